@@ -36,7 +36,7 @@ impl SetArgs {
                 arg(
                     "args",
                     ArgType::Map(Box::new(ArgType::Text)),
-                    "Arguments without dashes, with their values.",
+                    "A map from etcd flag names, without leading dashes, to their values.",
                 ),
             ],
             output: Type::record([("residue", Type::list(Type::Str))]),
@@ -45,7 +45,7 @@ impl SetArgs {
                 "host.service.set_args",
                 Changes::Service,
                 OnResume::Rerun,
-                "Puts arguments in force for the member's next starts, until they are reset.",
+                "Overrides the member's etcd arguments for future starts, until they are reset.",
             )
         })
     }
@@ -99,7 +99,8 @@ impl ResetArgs {
                 "host.service.reset_args",
                 Changes::Service,
                 OnResume::Rerun,
-                "Puts the member's own arguments back in force; a static pod that runs with others is restarted by that.",
+                "Restores the member's original etcd arguments. A static pod that is running with overrides is \
+                 restarted.",
             )
         })
     }
@@ -160,8 +161,10 @@ fn in_force(path: &Path) -> Result<Option<BTreeMap<String, String>>, Failure> {
     let args = text.lines().map(|line| {
         let pair = line.strip_prefix("--").and_then(|line| line.split_once('='));
         pair.map(|(name, value)| (name.to_owned(), value.to_owned())).ok_or_else(|| {
-            let message =
-                format!("{} holds a line that is not --name=value: reset it", path.display());
+            let message = format!(
+                "{} contains a line that is not in the form --name=value. Correct or remove the file",
+                path.display()
+            );
             Failure::new(ErrorKind::Invalid, message)
         })
     });
@@ -218,8 +221,8 @@ fn keep_anothers(
     }
     if names.any(|name| name == FORCE) {
         let message = format!(
-            "{} holds --{FORCE}, which no run writes: somebody makes a cluster of this member alone, or did. \
-             Ask who; then take the line out",
+            "{} holds --{FORCE}, which quorate never writes. Someone is forcing, or has forced, a new cluster from \
+             this member. Find out who, then remove the line",
             file.display()
         );
         return Err(Failure::new(ErrorKind::Conflict, message));
@@ -247,7 +250,7 @@ fn check_argument(name: &str, value: &str) -> Result<(), Failure> {
         return Err(Failure::new(
             ErrorKind::Invalid,
             format!(
-                "{name:?} is not an argument for a member's start, or its value has more than one line"
+                "{name:?} is not a valid etcd flag name, or its value has more than one line"
             ),
         ));
     }
@@ -255,7 +258,7 @@ fn check_argument(name: &str, value: &str) -> Result<(), Failure> {
         // Left in force it expels every member that was added since, at the next restart.
         return Err(Failure::new(
             ErrorKind::Invalid,
-            format!("{FORCE} is never put in force for a member"),
+            format!("{FORCE} cannot be set as an argument override"),
         ));
     }
     Ok(())

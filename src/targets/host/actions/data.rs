@@ -55,11 +55,11 @@ impl DataCopy {
         Self(ActionSpec {
             args: vec![
                 member(),
-                place_argument("to", "scratch or backup."),
+                place_argument("to", "The destination: scratch or backup."),
                 optional(
                     "from",
                     ArgType::Word(&["old"]),
-                    "Copies the data that this run has moved to `old` instead. The member may run meanwhile.",
+                    "Set to `old` to copy the data that this run moved aside instead. The member may then be running.",
                 ),
             ],
             output: Type::record([
@@ -117,7 +117,7 @@ pub(super) struct DataOut(ActionSpec);
 impl DataOut {
     pub(super) fn new() -> Self {
         Self(ActionSpec {
-            args: vec![member(), place_argument("to", "old, new or failed.")],
+            args: vec![member(), place_argument("to", "The run's directory for the data: old, new or failed.")],
             output: Type::record([
                 ("path", Type::Str),
                 ("moved", Type::list(Type::Str)),
@@ -132,7 +132,7 @@ impl DataOut {
                 "etcd.data_out",
                 Changes::Data,
                 OnResume::Probe,
-                "Renames the data of a stopped member to a place of this run; nothing is deleted.",
+                "Moves a stopped member's data aside, into a directory of this run. Nothing is deleted.",
             )
         })
     }
@@ -197,7 +197,7 @@ pub(super) struct DataIn(ActionSpec);
 impl DataIn {
     pub(super) fn new() -> Self {
         Self(ActionSpec {
-            args: vec![member(), place_argument("from", "old, new or failed.")],
+            args: vec![member(), place_argument("from", "The run's directory for the data: old, new or failed.")],
             output: Type::record([("path", Type::Str)]),
             undo: Some("etcd.data_out"),
             quiesces: true,
@@ -206,7 +206,7 @@ impl DataIn {
                 "etcd.data_in",
                 Changes::Data,
                 OnResume::Probe,
-                "Renames data of a place of this run back to where the member looks for it.",
+                "Moves data from a directory of this run into the member's data directory.",
             )
         })
     }
@@ -312,12 +312,12 @@ fn moved_before(places: &Paths, place: &str, before: &Value, out: bool) -> Resul
         return Ok(Probed::not_done(format!("the data is still at {}", at.display())));
     }
     Ok(Probed::Unknown(match both {
-        Some(part) => format!("both {} are there", shown(part)),
+        Some(part) => format!("both {} exist", shown(part)),
         None if stands.iter().all(|stands| *stands == Stands::Nowhere) => format!(
-            "the data is at neither of {}: it may be on a volume that is not mounted",
+            "the data is missing from both {}: it may be on a volume that is not mounted",
             shown(&parts[0])
         ),
-        None => "a part of the data is moved and another is not: look at both places".into(),
+        None => "only part of the data was moved. Check both the source and the destination".into(),
     }))
 }
 
@@ -405,7 +405,7 @@ fn data_in(places: &Paths, from: &str) -> Result<Done, Failure> {
             (true, false) => {}
             (false, false) => {
                 let message =
-                    format!("neither {} nor {} is there", part.kept.display(), part.home.display());
+                    format!("neither {} nor {} exists", part.kept.display(), part.home.display());
                 return Err(Failure::new(ErrorKind::NotFound, message));
             }
         }
@@ -415,7 +415,7 @@ fn data_in(places: &Paths, from: &str) -> Result<Done, Failure> {
 }
 
 fn taken(path: &std::path::Path) -> Failure {
-    let message = format!("{} is there already: look at it and move it away", path.display());
+    let message = format!("{} already exists. Check its contents and move it away", path.display());
     Failure::new(ErrorKind::Conflict, message)
 }
 

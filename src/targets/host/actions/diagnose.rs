@@ -31,7 +31,7 @@ impl Diagnose {
                 arg(
                     "service",
                     ArgType::Text,
-                    "The service as the inventory calls it: kubelet, runtime, api_server.",
+                    "The service's name in the inventory: kubelet, runtime or api_server.",
                 ),
             ],
             output: Type::record([
@@ -44,7 +44,8 @@ impl Diagnose {
                 "host.service.diagnose",
                 Changes::Nothing,
                 OnResume::Rerun,
-                "Finds out on its host what keeps a service from its work: a full disk, a certificate that ended, what it depends on, or itself.",
+                "Diagnoses why a host service is not working: a full disk, an expired certificate, a failed \
+                 dependency, or a fault in the service itself.",
             )
         })
     }

@@ -29,7 +29,7 @@ impl Halt {
                 "host.service.halt",
                 Changes::Service,
                 OnResume::Rerun,
-                "Stops a unit of a host that is not a member of etcd, and waits until its process has ended.",
+                "Stops a systemd unit other than etcd and waits for its process to exit.",
             )
         })
     }

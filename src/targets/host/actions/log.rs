@@ -33,7 +33,8 @@ impl Log {
                 "etcd.log",
                 Changes::Nothing,
                 OnResume::Rerun,
-                "Reads the last entry of the member's log on its host and whose log that is, also where this run moved it to `old`.",
+                "Reads the index and term of the last entry in the member's WAL, and the ID of the member that wrote \
+                 the WAL. Also finds a WAL that this run moved to `old`.",
             )
         })
     }
@@ -54,7 +55,7 @@ impl Action for Log {
             let last = blocking(move |stop| {
                 let dir = stands(&places)?;
                 let last = wal_tail::last(&dir, stop)?.ok_or_else(|| {
-                    let message = format!("the log in {} has no entry", dir.display());
+                    let message = format!("the WAL in {} has no entries", dir.display());
                     Failure::new(ErrorKind::NotFound, message)
                 })?;
                 Ok((last, wal::owner(&dir)))

@@ -87,7 +87,17 @@ impl ServiceLook {
                 "host.service.look",
                 Changes::Nothing,
                 OnResume::Rerun,
-                "Reads on its host whether the member runs, hangs, keeps crashing, is masked (`concealed`: so that its settings cannot be read) or disabled or could not be started, or told to join, or is started for whatever wants it (`on_demand`: a unit that is not masked; `maskable`: that, or commands that say so), or last ended with an error, which earlier run left it so, the `quota` of its next start in bytes, where it is told to force a new cluster or to run on another directory, and whether its data is there, or at least a database that may hold writes, whose log that is, of which cluster it holds keys (`keys_of`) and which members it `lists` then, and which of its directories takes no write; and whether somebody answers at its peer port as etcd does (`elsewhere`: nobody does, although a process has long been running on that data).",
+                "Reads the state of the member's process, service and data on its host. Process: `running`, `pid`, \
+                 `crashing`, and `hangs` with the cause in `hangs_on` and `why`. `answers` is true if etcd appears to \
+                 be listening on the peer port; `elsewhere` is true if it is not, although a process has been running \
+                 on the data for some time. Service: `masked`, `disabled`, `concealed` (a mask hides the unit's \
+                 settings), `left_by` (the earlier run that blocked it), `on_demand` (an unmasked unit, which other \
+                 units can start), `maskable` (such a unit, or custom commands that report it unmasked) and `quota` \
+                 (in bytes, at the next start). Data: `data` (whether it is present), `database` (a database exists \
+                 that may hold writes), `owner` (the member ID in the WAL), `keys_of` (the cluster whose keys it \
+                 holds) and `lists` (that cluster's members). These outputs describe a problem and are otherwise \
+                 absent: `unstartable`, `unjoinable`, `unwritable`, `failed` (the last exit was an error), `forces` \
+                 (where --force-new-cluster is set) and `repointed` (the service would use a different directory).",
             )
         })
     }

@@ -27,17 +27,19 @@ pub(super) struct Manifest {
 
 impl Manifest {
     pub(super) fn out() -> Self {
-        let help = "Moves the manifest of a static pod out of the kubelet's folder, and waits until its process has ended.";
+        let help = "Moves a static pod's manifest out of the kubelet's manifest directory and waits for its process to \
+            exit.";
         Self::new("host.static_pod.move_out", "host.static_pod.move_in", help, true)
     }
 
     pub(super) fn back() -> Self {
-        let help = "Moves the manifest of a static pod back into the kubelet's folder, which starts it anew.";
+        let help = "Moves a static pod's manifest back into the kubelet's manifest directory, which starts the pod \
+            again.";
         Self::new("host.static_pod.move_in", "host.static_pod.move_out", help, false)
     }
 
     fn new(name: &'static str, undo: &'static str, help: &'static str, is_out: bool) -> Self {
-        let service = "The service as the inventory calls it, by its manifest: api_server.";
+        let service = "The inventory name of a service that is defined by a manifest, such as api_server.";
         let spec = ActionSpec {
             args: vec![
                 arg("host", ArgType::Host, "The host."),
@@ -86,17 +88,17 @@ impl Action for Manifest {
                 .map(|key| before.get(key).and_then(Value::as_bool).unwrap_or_default());
             Ok(match pod::stands(manifest).await? {
                 (true, false) if !self.is_out => Probed::Done(done(!was_in_use)),
-                (true, false) => Probed::not_done("the manifest is where it was"),
+                (true, false) => Probed::not_done("the manifest has not been moved"),
                 // moved by half: the process may still run
                 (false, true) if self.is_out && pod::process(manifest).await?.is_none() => {
                     Probed::Done(done(true))
                 }
-                (false, true) => Probed::not_done("the manifest is out of use"),
-                (true, true) if !self.is_out => Probed::not_done("the old manifest is kept still"),
+                (false, true) => Probed::not_done("the manifest is outside the kubelet's manifest directory"),
+                (true, true) if !self.is_out => Probed::not_done("the old manifest is still set aside"),
                 // it was out, and somebody has written a new one since
                 (true, true) if !(was_in_use && was_kept) => Probed::Done(done(true)),
                 (true, true) | (false, false) => Probed::Unknown(format!(
-                    "{} is at both places, or at neither: look there and at {}",
+                    "{} and {} both exist or are both missing. Check both paths",
                     manifest.display(),
                     kept(manifest).display()
                 )),
@@ -120,7 +122,7 @@ fn manifest(on: On<'_>) -> Result<&Path, Failure> {
     match node::service(on.cluster, on.host()?, on.call.text("service").unwrap_or_default())? {
         HostService::Pod(manifest) => Ok(manifest),
         HostService::Unit(unit) => {
-            let message = format!("{unit} is a unit of systemd, and has no manifest: restart it");
+            let message = format!("{unit} is a systemd unit and has no manifest. Use host.service.restart instead");
             Err(Failure::new(ErrorKind::Invalid, message))
         }
     }

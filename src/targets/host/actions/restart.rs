@@ -28,7 +28,7 @@ use quorate_domain::{
 
 /// The arguments that name a service.
 pub(super) fn args() -> Vec<ArgSpec> {
-    let help = "The service as the inventory calls it: kubelet, runtime, api_server.";
+    let help = "The service's name in the inventory: kubelet, runtime or api_server.";
     vec![arg("host", ArgType::Host, "The host."), arg("service", ArgType::Text, help)]
 }
 
@@ -47,7 +47,8 @@ impl Restart {
                 "host.service.restart",
                 Changes::Service,
                 OnResume::Probe,
-                "Restarts a service of a host that is not a member of etcd, or starts it where it is down, and proves it by a new process; refused where somebody masked or disabled it.",
+                "Restarts a host service other than etcd, or starts it if it is down, and checks that a new process is \
+                 running. Refuses a unit that is masked, or that is down and disabled.",
             )
         })
     }
@@ -91,13 +92,13 @@ impl Action for Restart {
             Ok(match now {
                 Some(now) if value(Some(now)) != *before => Probed::Done(done(on, now)),
                 Some(now) if !shown.has_job() => {
-                    Probed::not_done(format!("{name} runs as process {}, as before", now.pid))
+                    Probed::not_done(format!("{name} is still running as process {}", now.pid))
                 }
                 // a further start harms nothing, whatever became of the first
                 None if shown.get("ActiveState") != "activating" => {
-                    Probed::not_done(format!("{name} does not run"))
+                    Probed::not_done(format!("{name} is not running"))
                 }
-                Some(_) | None => Probed::Unknown(format!("systemd is at work on {name}")),
+                Some(_) | None => Probed::Unknown(format!("systemd is still starting or stopping {name}")),
             })
         })
     }
@@ -131,7 +132,8 @@ pub(super) fn unit_of(on: On<'_>) -> Result<&str, Failure> {
         HostService::Unit(name) => Ok(name),
         HostService::Pod(manifest) => {
             let message = format!(
-                "{} is a static pod, which its kubelet starts: move its manifest out and in",
+                "{} is a static pod, which the kubelet manages. To restart it, use host.static_pod.move_out and then \
+                 host.static_pod.move_in",
                 manifest.display()
             );
             Err(Failure::new(ErrorKind::Invalid, message))
@@ -148,7 +150,8 @@ fn must_be_wanted(host: &HostName, shown: &Shown, old: Option<Identity>) -> Resu
         Some(Off::Disabled | Off::NoManifest) | None => return Ok(()),
     };
     let message = format!(
-        "{id} of {host} is {is}: somebody wants it off. If nobody does, `systemctl {undo} {id}` there"
+        "{id} on {host} is {is}, so quorate assumes that it was turned off on purpose. If not, run `systemctl {undo} \
+         {id}` on {host}"
     );
     Err(Failure::new(ErrorKind::RefusedByGuard, message))
 }
@@ -160,7 +163,7 @@ pub(super) async fn must_be_no_members(on: On<'_>, shown: &Shown) -> Result<(), 
     for member in on.cluster.etcd.members.iter().filter(|member| member.host == *host) {
         if is_of(member, shown).await {
             let message = format!(
-                "{} runs member {} of etcd: it is restarted as a member, and not as a service of {host}",
+                "{} runs etcd member {}. It can be restarted only as a member, not as a service of {host}",
                 shown.id(),
                 member.name
             );
@@ -169,8 +172,8 @@ pub(super) async fn must_be_no_members(on: On<'_>, shown: &Shown) -> Result<(), 
         let Service::Systemd(own) = &member.service else { continue };
         if unit::shown(&own.name, STATUS).await.is_ok_and(|own| shown.takes_along(&own)) {
             let message = format!(
-                "a restart of {} would start or restart {}, member {} of etcd, past all that guards members. Where that \
-                 one is down, it goes first; else take the dependency out of the units",
+                "restarting {} would also start or restart {} (etcd member {}) and bypass the safety checks for \
+                 members. If that member is down, repair it first. Otherwise, remove the dependency between the units",
                 shown.id(),
                 own.name,
                 member.name
@@ -214,7 +217,8 @@ async fn must_not_orphan(on: On<'_>) -> Result<(), Failure> {
         return Ok(());
     }
     let message = format!(
-        "the API server on {host} is down, and a kubelet that is restarted now would leave its static pods as they are: mend the API server first"
+        "the API server on {host} is down, and a kubelet that is restarted now would not start or stop its static \
+         pods. Fix the API server first"
     );
     Err(Failure::new(ErrorKind::RefusedByGuard, message))
 }

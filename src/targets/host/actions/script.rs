@@ -33,20 +33,22 @@ pub(super) struct Run(ActionSpec);
 
 impl Run {
     pub(super) fn new() -> Self {
-        let changes = "What it may change. Of `nothing` a second run does no harm: it is repeated where its result was lost.";
+        let changes = "What the program may change. With `nothing`, it must be safe to run twice: it is run again if \
+            its result is lost.";
         Self(ActionSpec {
             args: vec![
-                arg("host", ArgType::Host, "The host that it runs on."),
+                arg("host", ArgType::Host, "The host to run the program on."),
                 arg(
                     "argv",
                     ArgType::Argv,
-                    "The absolute path of the program, and its words; no shell reads them. No secrets: name a file that holds them.",
+                    "The absolute path of the program, followed by its arguments. No shell is used. Do not pass \
+                     secrets here; pass the path of a file that holds them.",
                 ),
                 arg("changes", ArgType::Word(Changes::SAID), changes),
                 optional(
                     "expect_code",
                     ArgType::Int,
-                    "The exit code of success, 0 where none is named.",
+                    "The exit code that means success. Defaults to 0.",
                 ),
             ],
             output: Type::record([("stdout", Type::Str), ("stderr", Type::Str)]),
@@ -55,7 +57,8 @@ impl Run {
                 "host.run",
                 Changes::Data,
                 OnResume::Park,
-                "Runs a program of your own on a host. What it prints is kept with the run, at most 16 KiB of each output; its time limit ends it with all that it started.",
+                "Runs your own program on a host. Up to 16 KiB each of stdout and stderr is stored with the run. On \
+                 timeout, the program and all processes that it started are killed.",
             )
         })
     }
@@ -92,7 +95,7 @@ impl Action for Run {
     fn probe<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Probed> {
         let program = argv(on.call).into_iter().next().unwrap_or_default();
         Box::pin(async move {
-            Ok(Probed::Unknown(format!("{program} was cut off: how far it came only you can tell")))
+            Ok(Probed::Unknown(format!("{program} was interrupted, and quorate cannot tell how far it got")))
         })
     }
 
@@ -132,8 +135,8 @@ async fn run(call: &Call, changed: bool) -> Result<Done, Failure> {
         let output = Value::map(output.map(|(name, text)| (name, Value::str(bounded(&text)))));
         return Ok(Done { output, changed });
     }
-    let how = code.map_or_else(|| "by a signal".into(), |code| format!("with {code}"));
-    let message = format!("{program} ended {how}, not with {expected}");
+    let how = code.map_or_else(|| "was killed by a signal".into(), |code| format!("exited with code {code}"));
+    let message = format!("{program} {how} (expected exit code {expected})");
     let output = [stdout, stderr].map(|text| bounded(&text)).join("\n").trim().to_owned();
     Err(Failure { output, ..Failure::new(ErrorKind::Tool, message) })
 }
@@ -146,7 +149,7 @@ fn bounded(text: &str) -> String {
     }
     let head = text.floor_char_boundary(SAID_MAX / 4);
     let tail = text.ceil_char_boundary(text.len() - SAID_MAX / 4 * 3);
-    format!("{}\n[… not all of it is kept …]\n{}", &text[..head], &text[tail..])
+    format!("{}\n[… output truncated …]\n{}", &text[..head], &text[tail..])
 }
 
 #[cfg(test)]
@@ -202,14 +205,14 @@ mod tests {
         let fails = ["/bin/sh", "-c", "echo password; seq 9000; echo no room >&2; exit 3"];
         let failure = ran(dir.path(), &call("service", &fails), ENOUGH).await.unwrap_err();
         assert_eq!((failure.kind, failure.still_running), (ErrorKind::Tool, false));
-        assert_eq!(failure.message, "/bin/sh ended with 3, not with 0");
+        assert_eq!(failure.message, "/bin/sh exited with code 3 (expected exit code 0)");
         assert!(failure.output.starts_with("password") && failure.output.ends_with("no room"));
-        assert!(failure.output.len() < 2 * SAID_MAX && failure.output.contains("not all of it"));
+        assert!(failure.output.len() < 2 * SAID_MAX && failure.output.contains("output truncated"));
         let mut expected = call("service", &fails);
         expected.args.insert("expect_code".into(), Value::Int(3));
         assert!(ran(dir.path(), &expected, ENOUGH).await.is_ok());
         let absent = ran(dir.path(), &call("nothing", &["/nowhere/drain"]), ENOUGH).await;
-        assert!(absent.unwrap_err().message.contains("/nowhere/drain is not there"));
+        assert!(absent.unwrap_err().message.contains("/nowhere/drain was not found"));
     }
 
     /// Rows: E22. Neither its limit nor its own end leaves anything of it at work.

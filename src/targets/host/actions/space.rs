@@ -1,6 +1,6 @@
 //! `host.file.free_space`.
 
-use quorate_domain::safety::Role;
+use quorate_domain::{base::text, safety::Role};
 use std::path::Path;
 
 use crate::{
@@ -30,7 +30,7 @@ impl FreeSpace {
                 optional(
                     "database",
                     ArgType::Int,
-                    "Bytes of the database that it is to be sent when it joins.",
+                    "The size in bytes of the database that the member will receive when it joins.",
                 ),
             ],
             output: Type::record([
@@ -47,7 +47,10 @@ impl FreeSpace {
                 "host.file.free_space",
                 Changes::Nothing,
                 OnResume::Rerun,
-                "Reads the free space for copies and data; enough is etcd.backups.min_free times the data, on both disks (`backups_enough`: on that of the backups, which has none if it is read-only). `lacks` says by how much its disk is too small for `database`, if it is.",
+                "Reads the free space on the member's data and backup disks. `enough` is true if both have \
+                 `etcd.backups.min_free` times the size of the data free. `backups_enough` checks only the backup \
+                 disk, which counts as full if it is read-only. If the data disk is too small for `database`, `lacks` \
+                 describes the shortfall.",
             )
         })
     }
@@ -105,6 +108,8 @@ fn free_space(
 /// A learner without room is sent the database again and again, and nobody else can join meanwhile.
 fn lacks(free: u64, database: u64) -> Option<String> {
     let needed = database.saturating_add(LOG_MB * MB);
-    (free <= needed)
-        .then(|| format!("its disk has {} MB free, and it needs {} MB", free / MB, needed / MB + 1))
+    (free <= needed).then(|| {
+        let (free, needed) = (text::bytes(free), text::bytes(needed));
+        format!("its disk has {free} free, but it needs more than {needed}")
+    })
 }

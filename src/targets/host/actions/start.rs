@@ -68,22 +68,28 @@ impl Start {
                 optional(
                     "masked",
                     ArgType::Word(&["refuse", "unmask"]),
-                    "refuse (default), or unmask: for a point of no return, which a boot could pass between two steps. A service that does not come up is masked again.",
+                    "How to treat a masked service: refuse (default) or unmask. Use unmask at a point of no return, \
+                     where a reboot between separate unmask and start steps could start the member. If the service \
+                     does not come up, it is masked again.",
                 ),
                 optional(
                     "disabled",
                     ArgType::Word(&["start", "refuse"]),
-                    "start (default), or refuse: a unit that is disabled, which somebody may have done since it was last read.",
+                    "How to treat a disabled unit: start (default) or refuse. Use refuse in case an operator has \
+                     disabled the unit since it was last checked.",
                 ),
                 optional(
                     "beside",
                     ArgType::List(Box::new(ArgType::Text)),
-                    "The ids of the other voters. One whose data lists none of them was forced, and would have them end.",
+                    "The IDs of the other voters. The start is refused if the member's data lists none of them: the \
+                     member was forced into a new cluster and would make them exit.",
                 ),
                 optional(
                     "ended_by",
                     ArgType::Word(ENDINGS),
-                    "What its host.service.stop gave. After `crash` it is only handed back to its manager, and need not stay up; not where commands start it.",
+                    "The `ended_by` output of host.service.stop. After `crash`, the member is handed back to its \
+                     service manager and does not have to stay up. This does not apply to members started by custom \
+                     commands.",
                 ),
             ],
             output: Type::record([("pid", Type::Int), ("started_at", Type::Time)]),
@@ -94,7 +100,8 @@ impl Start {
                 "host.service.start",
                 Changes::Service,
                 OnResume::Probe,
-                "Starts the member with the arguments in force; refused on empty data unless it joins an existing cluster.",
+                "Starts the member with any argument overrides. Refuses to start a member without data unless it is \
+                 joining an existing cluster.",
             )
         })
     }
@@ -134,7 +141,7 @@ impl Action for Start {
         let start = service::typed(member, Verb::Start);
         unmask
             .into_iter()
-            .chain(start.map(|typed| format!("{typed} [arguments in force]")))
+            .chain(start.map(|typed| format!("{typed} [with any argument overrides]")))
             .collect()
     }
 }
@@ -181,13 +188,13 @@ async fn started_before(on: On<'_>, before: &Value) -> Result<Probed, Failure> {
             });
         }
         Found::Changes => {
-            let message = format!("{name} is about to be started or ended, and stays so");
+            let message = format!("{name} is stuck starting or stopping");
             return Ok(Probed::Unknown(message));
         }
         Found::Down => must_be_unused(member).await?,
     }
     if ran {
-        let message = format!("{name} ran before it was to be started, and does not run now");
+        let message = format!("{name} was running before this step and is not running now");
         return Ok(Probed::Unknown(message));
     }
     let was = before.get("log").and_then(Value::as_str).map(str::to_owned);
@@ -196,19 +203,19 @@ async fn started_before(on: On<'_>, before: &Value) -> Result<Probed, Failure> {
     let args = args_of(&places).await?;
     Ok(match (was, now) {
         (Some(was), Some(now)) if was == now => Probed::not_done(format!(
-            "the log of {name} is what it was before the start, to the last byte"
+            "the WAL of {name} is unchanged since before the start"
         )),
         (None, None) if args.is_some() => {
-            Probed::not_done(format!("{name} has no log still, as before the start"))
+            Probed::not_done(format!("{name} still has no WAL"))
         }
         (None, None) => Probed::Unknown(format!(
-            "{name} does not run now, and whether it has a log is not known: it may be on a volume that is not mounted"
+            "{name} is not running and no WAL was found. The WAL may be on a volume that is not mounted"
         )),
         (Some(_), None) => Probed::Unknown(format!(
-            "{name} does not run now, and its log is not there any more: look for its volume"
+            "{name} is not running and its WAL has disappeared. Check that its volume is mounted"
         )),
         (_, Some(_)) => Probed::Unknown(format!(
-            "{name} does not run now, and its log is not what it was before the start: it may have run and answered clients"
+            "{name} is not running, but its WAL has changed since before the start. It may have run and served clients"
         )),
     })
 }
@@ -245,13 +252,14 @@ async fn must_not_go_on_alone(on: On<'_>, places: &Paths) -> Result<(), Failure>
     } else if !blocking(move |_| restored::is_in_place(&at)).await?
         && let Some(place) = service::forces(member).await?
     {
-        format!("is given --force-new-cluster ({place})")
+        format!("is configured with --force-new-cluster ({place})")
     } else {
         return Ok(());
     };
     let name = &member.name;
     let message = format!(
-        "{name} {told}: started with it, it would throw every other member out and go on alone, without what only they have. Take the flag out of there, then start {name} by hand"
+        "{name} {told}. Starting with this flag would remove every other member and lose any writes that only they \
+         hold. Remove the flag, then start {name} manually"
     );
     Err(Failure::new(ErrorKind::RefusedByGuard, message))
 }
@@ -275,7 +283,8 @@ fn started(process: &Process, changed: bool) -> Done {
 /// What is said of a process that was told to end and still runs.
 fn ending(member: &Member, process: &Process) -> String {
     format!(
-        "{} (process {}) was told to end and still runs: it is started when it has ended. Find out what keeps it running",
+        "{} (process {}) was asked to stop but is still running. It cannot be started until it exits. Find out what is \
+         blocking its shutdown",
         member.name, process.pid
     )
 }
@@ -325,8 +334,12 @@ async fn unmask_and_start(on: On<'_>) -> Result<Done, Failure> {
     };
     let said = match mask_again(member, on.call.run).await {
         Ok(false) => return Err(failure),
-        Ok(true) => "It is masked again, which ends no start that is still under way. `resume` lifts the mask".to_owned(),
-        Err(why) => format!("It could not be masked again: {}", why.message),
+        Ok(true) => format!(
+            "The member was masked again, which does not cancel a start in progress. \
+             `quorate resume {} --reason '…'` removes the mask",
+            on.call.run.short()
+        ),
+        Err(why) => format!("The member could not be masked again: {}", why.message),
     };
     let message = format!("{}. {said}", failure.message.trim_end_matches('.'));
     Err(Failure { message, ..failure })
@@ -349,16 +362,16 @@ async fn must_be_wanted(on: On<'_>) -> Result<(), Failure> {
     } else if on.call.text("disabled") == Some("refuse")
         && service::settings(member, on.call.run).await?.disabled == Some(true)
     {
-        "its unit is disabled by now, so somebody may want it off. If not, `systemctl enable` it"
+        "its unit is now disabled, possibly on purpose. If not, enable the unit with `systemctl enable`"
             .into()
     } else if has_thrown_out(on).await? {
-        "its data lists none of the other voters, as after a --force-new-cluster: it would tell them to end. \
-         Ask who did that, and keep it from starting. With its data moved aside it is replaced"
+        "its data lists none of the other voters, as happens after --force-new-cluster, so it would make them exit. \
+         Find out who forced it, and keep it from starting. Move its data aside to have it replaced"
             .into()
     } else {
         return Ok(());
     };
-    Err(Failure::new(ErrorKind::RefusedByGuard, format!("{} is not started: {why}", member.name)))
+    Err(Failure::new(ErrorKind::RefusedByGuard, format!("{} was not started: {why}", member.name)))
 }
 
 async fn start(on: On<'_>) -> Result<Done, Failure> {
@@ -370,7 +383,8 @@ async fn start(on: On<'_>) -> Result<Done, Failure> {
     if let Some(process) = process {
         if joins && is_by_another_hand(&process, on.call.started_at).await? {
             let message = format!(
-                "{} (process {}) was started by somebody else while this run adds it, and without being told to join: it may be a cluster of its own. Stop it and take its data away",
+                "{} (process {}) was started by somebody else while this run was adding it. It was not configured to \
+                 join, so it may have formed a separate cluster. Stop it and move its data aside",
                 member.name, process.pid
             );
             return Err(Failure::new(ErrorKind::Conflict, message));
@@ -388,7 +402,8 @@ async fn start(on: On<'_>) -> Result<Done, Failure> {
     let data = blocking(move |_| files::state(&at)).await?;
     if data != DataState::Present && !joins {
         let message = format!(
-            "{} has no data and initial-cluster-state=existing is not in force: started now it would form an empty cluster of its own. Add it to the cluster first",
+            "{} has no data and initial-cluster-state=existing is not set, so starting it would form a new, empty \
+             cluster. Add it to the cluster first",
             member.name
         );
         return Err(Failure::new(ErrorKind::Invalid, message));
@@ -440,7 +455,7 @@ async fn stays(member: &Member, process: &Process) -> Result<Option<Process>, Fa
 
 async fn ended(member: &Member) -> String {
     let why = service::why(member).await;
-    format!("{} ended right after its start: its own log says why{why}", member.name)
+    format!("{} exited right after it started. Check its logs{why}", member.name)
 }
 
 /// Fails where a member on an empty directory was not told to join: with another one like it, it would be
@@ -454,11 +469,13 @@ async fn must_join(member: &Member, process: &Process) -> Result<(), Failure> {
         let Some(why) = service::joiner::objection(member, None, forces) else { return Ok(()) };
         return Err(Failure::new(
             ErrorKind::Conflict,
-            format!("{} does not join: {why}", member.name),
+            format!("{} cannot join: {why}", member.name),
         ));
     }
     let message = format!(
-        "{} (process {}) has no data and was not told to join: its start command has to give etcd, last, what it is given itself. See `service` and `args` in the inventory. Until it is stopped it may acknowledge writes that the cluster never gets: look into the data that is kept of it",
+        "{} (process {}) has no data and started without the arguments for joining. Its start command must pass its \
+         own arguments to etcd, after all others (see `service` and `args` in the inventory). Until it is stopped, it \
+         may acknowledge writes that never reach the cluster, so check the data that is kept from it",
         member.name, process.pid
     );
     Err(Failure::new(ErrorKind::Conflict, message))
@@ -471,7 +488,8 @@ async fn runs_all_the_same(member: &Member, failure: Failure) -> Result<Process,
         return Ok(process);
     }
     let late = failure.kind == ErrorKind::Timeout;
-    let hint = " (a command that waits until the service is ready waits for quorum: systemctl takes --no-block)";
+    let hint = " (a start command that waits for readiness blocks until there is quorum; with systemctl, use \
+        --no-block)";
     let message = format!("{}{}", failure.message, if late { hint } else { "" });
     Err(Failure { message, ..failure })
 }
@@ -487,10 +505,10 @@ async fn appeared(member: &Member) -> Result<Process, Failure> {
         };
         if began.elapsed() >= patience {
             if let Says::Unseen(pid) = said {
-                return Err(unseen(member, "after its start", pid));
+                return Err(unseen(member, "after the start", pid));
             }
             let message = format!(
-                "{} was started, and no process of it appeared: its own log says why{}",
+                "{} was started, but no process appeared. Check its logs{}",
                 member.name,
                 service::why(member).await
             );

@@ -171,7 +171,7 @@ async fn a_member_that_was_told_to_end_is_not_seen_as_never_stopped() {
     cut_off_its_stop(&bench).await;
     let on = On { cluster: &bench.cluster, call: &call };
     let probed = Box::pin(stopped_before(on, &was, Duration::ZERO)).await.unwrap();
-    assert!(matches!(&probed, Probed::Unknown(why) if why.contains("told to end")), "{probed:?}");
+    assert!(matches!(&probed, Probed::Unknown(why) if why.contains("asked to stop")), "{probed:?}");
     let (probed, ()) = tokio::join!(probe(&bench.cluster, &call, &was), async {
         fs::write(bench.path("may_end"), "").unwrap();
     });
@@ -188,7 +188,7 @@ async fn a_member_that_is_still_ending_is_no_started_one() {
     let call = mk_call("host.service.start", &[("member", Value::str("m1"))]);
     let was = Value::map([("running", Value::Bool(true))]);
     let probed = probe(&bench.cluster, &call, &was).await.unwrap();
-    assert!(matches!(&probed, Probed::Unknown(why) if why.contains("told to end")), "{probed:?}");
+    assert!(matches!(&probed, Probed::Unknown(why) if why.contains("asked to stop")), "{probed:?}");
     let (again, ()) = tokio::join!(bench.act("host.service.start"), async {
         fs::write(
             bench.path("start"),
@@ -326,7 +326,7 @@ async fn a_member_that_hangs_gets_no_signal_but_the_last_one() {
     let pid: u32 = fs::read_to_string(bench.path("pid")).unwrap().trim().parse().unwrap();
     process::signal(pid, rustix::process::Signal::STOP).unwrap();
     let refused = bench.act("host.service.stop").await.unwrap_err();
-    assert!(refused.message.contains("hangs: it is stopped, by SIGSTOP"), "{refused}");
+    assert!(refused.message.contains("is hung: the process is suspended by SIGSTOP"), "{refused}");
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
     assert!(status.contains("ShdPnd:\t0000000000000000"), "{status}");
     let look = bench.act("host.service.look").await.unwrap().output;
@@ -420,7 +420,7 @@ async fn a_process_that_only_has_the_member_s_old_number_gets_no_signal() {
     let pid = other.id().unwrap();
     fs::write(bench.path("pid"), pid.to_string()).unwrap();
     let refused = bench.act("host.service.stop").await.unwrap_err();
-    assert!(refused.message.contains("a pid file that is out of date"), "{refused}");
+    assert!(refused.message.contains("The pid file may be stale"), "{refused}");
     process::signal(pid, rustix::process::Signal::STOP).unwrap();
     while process::hangs(pid).await.is_none() {}
     assert_eq!(bench.act("host.service.kill").await.unwrap_err().message, refused.message);

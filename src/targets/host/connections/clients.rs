@@ -98,7 +98,7 @@ pub(crate) async fn of(cluster: &Cluster, member: &Member, pid: u32) -> Vec<Stri
         .collect();
     if let Some(more) = names.len().checked_sub(TOLD_MAX).filter(|more| *more > 0) {
         names.truncate(TOLD_MAX);
-        names.push(format!("{more} more of {}", member.name));
+        names.push(format!("{more} more connected to {}", member.name));
     }
     names
 }

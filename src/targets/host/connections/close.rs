@@ -47,7 +47,8 @@ pub(in crate::host) async fn kept_by(member: &Member, pid: u32) -> String {
         return String::new();
     }
     format!(
-        ". Connections that it waits for: {}. End them, or let quorate close their connections (run it as root or with CAP_SYS_PTRACE)",
+        ". It is waiting for connections to close: {}. Close them, or run quorate as root or with CAP_SYS_PTRACE so \
+         that it can close them",
         clients.join(", ")
     )
 }

@@ -39,7 +39,7 @@ pub(in crate::host) fn must_have_no_twin(manifest: &Path) -> Result<(), Failure>
         files::entries(manifest.parent().unwrap_or(manifest))?.into_iter().filter(is_read);
     all.find(|file| file != manifest && pod(file).is_some_and(|pod| own.contains(&pod))).map_or(Ok(()), |twin| {
         let message = format!(
-            "{} defines the same pod, and the kubelet takes now one, now the other: move it out of that folder",
+            "{} defines the same pod, so the kubelet may use either file. Move it out of the manifest directory",
             twin.display()
         );
         Err(Failure::new(ErrorKind::Conflict, message))

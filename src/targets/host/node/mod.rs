@@ -25,7 +25,8 @@ pub(crate) fn service<'c>(
     let found = cluster.hosts.get(host).and_then(|host| host.services.get(name));
     found.ok_or_else(|| {
         let message = format!(
-            "{host} has no service {name:?}: name it in the inventory, under `kubernetes.services` or `services` of that host"
+            "{host} has no service {name:?}. Add it to the inventory, under `kubernetes.services` or the host's \
+             `services`"
         );
         Failure::new(ErrorKind::Invalid, message)
     })

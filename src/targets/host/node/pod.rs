@@ -179,7 +179,8 @@ pub(crate) async fn move_out(manifest: &Path) -> Result<(), Failure> {
         }
         if began.elapsed() >= ENDS + TOLD * 3 {
             let message = format!(
-                "{} (process {}) runs on although its manifest is out of use and it was killed: find out who starts it",
+                "{} (process {}) is still running after its manifest was moved out and it was killed. Find out what is \
+                 starting it",
                 program(manifest),
                 process.pid
             );

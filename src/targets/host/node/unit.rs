@@ -19,6 +19,7 @@ use crate::host::{
     storage::files,
 };
 use quorate_domain::{
+    base::time::format_duration,
     host::evidence::{Main, Off, ServiceObservation},
     inventory::{ArgsBy, Unit},
     rules::action::{ErrorKind, Failure},
@@ -135,7 +136,7 @@ pub(in crate::host) async fn restart(
         }
         let rests = matches!(shown.get("ActiveState"), "inactive" | "failed") && !shown.has_job();
         if rests {
-            let message = format!("{name} was started, and does not run{}", shown.why());
+            let message = format!("{name} was started but is not running{}", shown.why());
             return Err(Failure::new(ErrorKind::Tool, message));
         }
         if let Some(old) = old.filter(|_| !was_told && began.elapsed() >= TWICE) {
@@ -144,8 +145,9 @@ pub(in crate::host) async fn restart(
         }
         if began.elapsed() >= ANEW {
             let message = format!(
-                "{name} was told to start anew {} s ago, and no new process of it runs: `systemctl status {name}` says what it waits for",
-                ANEW.as_secs()
+                "{name} has no new process {} after the restart was requested. Run `systemctl status {name}` to see \
+                 what it is waiting for",
+                format_duration(ANEW)
             );
             return Err(Failure::new(ErrorKind::Timeout, message));
         }
@@ -159,9 +161,9 @@ async fn lives(name: &str, new: Identity) -> Result<Identity, Failure> {
     if main(&shown, STATUS).await? == Some(new) {
         return Ok(new);
     }
-    let words = said(name, STATUS).await.pop().map(|line| format!("; its last words: {line}"));
+    let words = said(name, STATUS).await.pop().map(|line| format!(". Last log line: {line}"));
     let message =
-        format!("{name} ended right after its start{}{}", shown.why(), words.unwrap_or_default());
+        format!("{name} exited right after it started{}{}", shown.why(), words.unwrap_or_default());
     Err(Failure::new(ErrorKind::Tool, message))
 }
 

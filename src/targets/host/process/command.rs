@@ -15,7 +15,10 @@ use super::{
     child::{Bond, Child, Start},
     refusal::refusal,
 };
-use quorate_domain::rules::action::{ErrorKind, Failure};
+use quorate_domain::{
+    base::text,
+    rules::action::{ErrorKind, Failure},
+};
 
 /// Limit of one try of what copies or reads a whole data directory.
 pub(crate) const BULK: Duration = Duration::from_mins(10);
@@ -42,10 +45,10 @@ impl Ran {
         if self.code == Some(0) {
             return Ok(self);
         }
-        let code = self.code.map_or_else(|| "by a signal".into(), |code| format!("with {code}"));
+        let code = self.code.map_or_else(|| "was killed by a signal".into(), |code| format!("exited with code {code}"));
         let words = [&self.stderr, &self.stdout].into_iter().find_map(|text| last_line(text));
         let words = words.map(|words| format!(": {words}")).unwrap_or_default();
-        Err(Failure::new(ErrorKind::Tool, format!("{} ended {code}{words}", program(argv))))
+        Err(Failure::new(ErrorKind::Tool, format!("{} {code}{words}", program(argv))))
     }
 }
 
@@ -97,7 +100,7 @@ pub(crate) async fn run(argv: &[String], bond: Bond, limit: Duration) -> Result<
 pub(crate) async fn carry_out(start: Start) -> Result<Ran, Failure> {
     let (bond, limit) = (start.bond, start.limit);
     let Some(program) = start.argv.first().cloned() else {
-        return Err(Failure::new(ErrorKind::Invalid, "an empty command"));
+        return Err(Failure::new(ErrorKind::Invalid, "the command is empty"));
     };
     let program = program.as_str();
     let patience = if bond == Bond::Command { limit + SLACK } else { limit };
@@ -138,7 +141,7 @@ pub(crate) async fn carry_out(start: Start) -> Result<Ran, Failure> {
 }
 
 fn too_long(program: &str, limit: Duration) -> Failure {
-    let message = format!("{program} did not end within {} s", limit.as_secs());
+    let message = format!("{program} did not finish within {}", text::duration(limit));
     Failure::new(ErrorKind::Timeout, message)
 }
 
@@ -146,10 +149,10 @@ pub(crate) fn cannot_run(program: &str, error: &io::Error) -> Failure {
     match error.kind() {
         io::ErrorKind::NotFound => Failure::new(
             ErrorKind::Tool,
-            format!("{program} is not there: install it, or correct its path in the inventory"),
+            format!("{program} was not found. Install it, or correct its path in the inventory"),
         ),
         io::ErrorKind::PermissionDenied => {
-            Failure::new(ErrorKind::Denied, format!("{program} may not be run by this user"))
+            Failure::new(ErrorKind::Denied, format!("this user does not have permission to run {program}"))
         }
         _ => Failure::new(ErrorKind::Tool, format!("{program} cannot be run: {error}")),
     }
@@ -223,7 +226,7 @@ mod tests {
     async fn a_failure_names_the_command_and_its_last_words() {
         let command = argv(&["sh", "-c", "echo first >&2; echo 'no room' >&2; exit 3"]);
         let ran = run(&command, Bond::Read, Duration::from_secs(10)).await.unwrap();
-        assert_eq!(ran.succeeded(&command).unwrap_err().message, "sh ended with 3: no room");
+        assert_eq!(ran.succeeded(&command).unwrap_err().message, "sh exited with code 3: no room");
         let absent = run(&argv(&["/nowhere/etcdutl"]), Bond::Ours, Duration::from_secs(1))
             .await
             .unwrap_err();

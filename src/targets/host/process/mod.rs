@@ -28,7 +28,7 @@ use tokio::time::Instant;
 
 use super::storage::files::blocking;
 use quorate_domain::{
-    base::time::Time,
+    base::time::{Time, format_duration},
     etcd::probe::evidence::Process,
     rules::action::{ErrorKind, Failure},
 };
@@ -135,9 +135,9 @@ impl Hang {
 impl fmt::Display for Hang {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Signal => f.write_str("it is stopped, by SIGSTOP or by a debugger"),
+            Self::Signal => f.write_str("the process is suspended by SIGSTOP or a debugger"),
             Self::Disk => {
-                write!(f, "a thread of it has waited for a disk for {} s", STUCK.as_secs())
+                write!(f, "a thread has been blocked on disk I/O for {}", format_duration(STUCK))
             }
         }
     }
@@ -289,7 +289,7 @@ fn sent(pid: u32, result: rustix::io::Result<()>) -> Result<(), Failure> {
         Ok(()) | Err(Errno::SRCH) => Ok(()),
         Err(error) => Err(Failure::new(
             ErrorKind::Denied,
-            format!("process {pid} takes no signal from us: {error}"),
+            format!("cannot send a signal to process {pid}: {error}"),
         )),
     }
 }
@@ -365,7 +365,7 @@ mod tests {
     async fn a_process_hangs_once_a_thread_of_it_waits_for_one_answer_of_its_disk_for_long() {
         let frozen = hangs_with(|_| ("D (disk sleep)", 41)).await;
         assert_eq!(frozen, Some(Hang::Disk));
-        assert!(Hang::Disk.to_string().contains("waited for a disk for 3 s"));
+        assert!(Hang::Disk.to_string().contains("blocked on disk I/O for 3s"));
         assert_eq!(hangs_with(|look| ("D (disk sleep)", look)).await, None, "a busy disk");
         let thawed = |look| (if look < 5 { "D (disk sleep)" } else { "S (sleeping)" }, 41);
         assert_eq!(hangs_with(thawed).await, None);

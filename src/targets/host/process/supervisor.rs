@@ -35,16 +35,16 @@ pub fn end_with(parent: u32, alone: bool, argv: &[String]) -> ExitCode {
     let Some((program, words)) = argv.split_first() else { return refuse(&empty()) };
     // Before the bond, which the kernel takes back where rights change.
     if alone && let Err(error) = leave_the_network() {
-        let message = format!("no network namespace can be made: {error}");
+        let message = format!("cannot create a network namespace: {error}");
         return refuse(&Failure::new(ErrorKind::Denied, message));
     }
     if let Err(error) = set_parent_process_death_signal(Some(Signal::KILL)) {
-        let message = format!("{program} cannot be bound to quorate: {error}");
+        let message = format!("cannot set up supervision of {program}: {error}");
         return refuse(&Failure::new(ErrorKind::Other, message));
     }
     if parent_id() != parent {
         // It ended before it could be told that we end with it.
-        return refuse(&Failure::new(ErrorKind::Other, "quorate has ended"));
+        return refuse(&Failure::new(ErrorKind::Other, "the parent quorate process has exited"));
     }
     let error = Command::new(program).args(words).exec();
     refuse(&cannot_run(program, &error))
@@ -58,7 +58,7 @@ pub(super) const END: Signal = Signal::USR1;
 pub fn end_all_with(parent: u32, argv: &[String]) -> ExitCode {
     let Some((program, words)) = argv.split_first() else { return refuse(&empty()) };
     let unbound = |error: io::Error| {
-        let message = format!("{program} cannot be bound to quorate: {error}");
+        let message = format!("cannot set up supervision of {program}: {error}");
         Failure::new(ErrorKind::Other, message)
     };
     let work = async {
@@ -72,7 +72,7 @@ pub fn end_all_with(parent: u32, argv: &[String]) -> ExitCode {
         let bound = set_parent_process_death_signal(Some(Signal::TERM));
         bound.map_err(|error| unbound(error.into()))?;
         if parent_id() != parent {
-            return Err(Failure::new(ErrorKind::Other, "quorate has ended"));
+            return Err(Failure::new(ErrorKind::Other, "the parent quorate process has exited"));
         }
         // It holds the lock, too: where we are killed all the same, nothing is run beside what is left of it.
         let child = Command::new(program).args(words).spawn();
@@ -121,7 +121,7 @@ pub fn stay(limit: Duration, argv: &[String]) -> ExitCode {
     let runtime = match runtime {
         Ok(runtime) => runtime,
         Err(error) => {
-            let message = format!("nothing can be started: {error}");
+            let message = format!("cannot start the async runtime: {error}");
             return refuse(&Failure::new(ErrorKind::Other, message));
         }
     };
@@ -129,7 +129,7 @@ pub fn stay(limit: Duration, argv: &[String]) -> ExitCode {
     let deadline = Deadline::after(limit + deadline::GRACE).or_when(cancelled.clone());
     let ran = runtime.block_on(async {
         let mut told = signal(SignalKind::terminate())
-            .map_err(|error| Failure::new(ErrorKind::Other, format!("no signals: {error}")))?;
+            .map_err(|error| Failure::new(ErrorKind::Other, format!("cannot install a signal handler: {error}")))?;
         let watch = async {
             told.recv().await;
             cancelled.cancel();
@@ -158,11 +158,11 @@ pub fn stay(limit: Duration, argv: &[String]) -> ExitCode {
 
 fn by_signal(argv: &[String]) -> Failure {
     let program = argv.first().map_or("", String::as_str);
-    Failure::new(ErrorKind::Tool, format!("{program} ended by a signal"))
+    Failure::new(ErrorKind::Tool, format!("{program} was killed by a signal"))
 }
 
 fn empty() -> Failure {
-    Failure::new(ErrorKind::Invalid, "an empty command")
+    Failure::new(ErrorKind::Invalid, "the command is empty")
 }
 
 fn refuse(failure: &Failure) -> ExitCode {

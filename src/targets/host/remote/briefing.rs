@@ -106,7 +106,7 @@ impl Known {
         let Briefing { name, mut etcd, hosts, probe_timeout, files: secrets } = briefing;
         let members = etcd.members.iter().map(|member| member.name.as_str());
         if let Some(odd) = members.chain([name.as_str()]).find(|name| !is_name(name)) {
-            let message = format!("{odd:?} is not a name that can be part of a path");
+            let message = format!("{odd:?} is not a valid cluster or member name");
             return Err(Failure::new(ErrorKind::Denied, message));
         }
         let mut kept = Vec::new();
@@ -116,7 +116,7 @@ impl Known {
                 continue;
             };
             let file = in_memory(&secret.text).map_err(|error| {
-                let message = format!("no file can be made in memory: {error}");
+                let message = format!("cannot create an in-memory file: {error}");
                 Failure::new(ErrorKind::Other, message)
             })?;
             *path = Path::new("/proc")

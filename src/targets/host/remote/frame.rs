@@ -10,7 +10,10 @@ use serde_json::Value as Json;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 use super::briefing::Briefing;
-use quorate_domain::{base::time::Time, rules::action::Failure};
+use quorate_domain::{
+    base::{text, time::Time},
+    rules::action::Failure,
+};
 
 /// The version of these messages and of the briefing. Server and agent must agree on it.
 pub(crate) const PROTOCOL: u32 = 2;
@@ -130,7 +133,8 @@ pub async fn read<T: DeserializeOwned>(
 }
 
 fn too_long(length: usize) -> io::Error {
-    let message = format!("a message of {length} bytes, and {FRAME_MAX} are the most");
+    let (size, limit) = (text::bytes(length as u64), text::bytes(FRAME_MAX.into()));
+    let message = format!("a message of {size} exceeds the limit of {limit}");
     io::Error::new(io::ErrorKind::InvalidData, message)
 }
 

@@ -96,7 +96,7 @@ impl Limits {
         }
         let file = self.file.display();
         let message =
-            format!("with {file} there, a member is given --initial-… only, and not {name:?}");
+            format!("the host has {file}, so only --initial-… flags may be set on a member, not {name:?}");
         Err(Failure::new(ErrorKind::Denied, message))
     }
 
@@ -106,7 +106,7 @@ impl Limits {
         }
         let file = self.file.display();
         let message =
-            format!("{file} there does not allow {what}: add it to `{list}` if it should");
+            format!("{file} on the host does not allow {what}. To allow it, add it to `{list}`");
         Err(Failure::new(ErrorKind::Denied, message))
     }
 }

@@ -23,7 +23,7 @@ use super::{
 };
 use crate::dispatch::deadline::UnderWay;
 use quorate_domain::{
-    base::id::HostName,
+    base::{id::HostName, text},
     inventory::{Cluster, Transport},
     rules::action::{ErrorKind, Failure},
 };
@@ -48,14 +48,14 @@ pub(crate) enum Unanswered {
 impl Unanswered {
     /// The same, with the host's name.
     pub(super) fn on(self, host: &HostName) -> Self {
-        let named = |why: &str, failure: Failure| Failure {
-            message: format!("{host} {why}: {}", failure.message),
+        let named = |what: String, failure: Failure| Failure {
+            message: format!("{what}: {}", failure.message),
             ..failure
         };
         match self {
-            Self::Unasked(failure) => Self::Unasked(named("cannot be asked", failure)),
+            Self::Unasked(failure) => Self::Unasked(named(format!("cannot reach {host}"), failure)),
             Self::Lost(failure, under_way) => {
-                Self::Lost(named("did not answer", failure), under_way)
+                Self::Lost(named(format!("{host} did not answer"), failure), under_way)
             }
             Self::Failed(failure) => Self::Failed(failure),
         }
@@ -113,7 +113,9 @@ impl Link {
         limit: Duration,
     ) -> Result<Q::Answer, Unanswered> {
         let garbled = |error: serde_json::Error| {
-            Failure::new(ErrorKind::Other, format!("{} is not understood: {error}", Q::NAME))
+            let message =
+                format!("cannot encode the `{}` request or decode its response: {error}", Q::NAME);
+            Failure::new(ErrorKind::Other, message)
         };
         let with = serde_json::to_value(question).map_err(garbled).map_err(Unanswered::Unasked)?;
         let open = timeout(limit, self.open()).await;
@@ -185,19 +187,19 @@ fn attempt(way: Transport) -> Attempt {
                 holds = again.unwrap_or(AGAIN);
                 failure
             }),
-            Transport::Local => Err(Failure::new(ErrorKind::Invalid, "it is this machine")),
+            Transport::Local => Err(Failure::new(ErrorKind::Invalid, "the host is local and has no agent")),
         };
         (Instant::now() + holds, connected)
     });
     let ended = |error: tokio::task::JoinError| {
-        let failure = Failure::new(ErrorKind::Unavailable, format!("it ended early: {error}"));
+        let failure = Failure::new(ErrorKind::Unavailable, format!("the connection attempt was aborted: {error}"));
         (Instant::now() + AGAIN, Err(failure))
     };
     connects.map(move |connected| connected.unwrap_or_else(ended)).boxed().shared()
 }
 
 fn late(limit: Duration) -> Failure {
-    Failure::new(ErrorKind::Timeout, format!("no answer within {} s", limit.as_secs()))
+    Failure::new(ErrorKind::Timeout, format!("no answer within {}", text::duration(limit)))
 }
 
 #[cfg(test)]
@@ -215,7 +217,7 @@ mod tests {
         let asks = crate::net::connection_runtime::here(async { Some(attempt(Transport::Local)) });
         let routine = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let begun = std::thread::spawn(move || routine.block_on(asks)).join().unwrap();
-        assert_eq!(begun.unwrap().await.1.err().unwrap().message, "it is this machine");
+        assert_eq!(begun.unwrap().await.1.err().unwrap().message, "the host is local and has no agent");
     }
 
     async fn asked(script: &str, limit: Duration) -> Unanswered {

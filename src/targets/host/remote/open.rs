@@ -167,7 +167,7 @@ impl Open {
         let id = self.next.fetch_add(1, Ordering::Relaxed);
         let (answer, answered) = oneshot::channel();
         let under_way = if Q::ACTS {
-            under_way_far(format!("{} in the agent of another machine", Q::NAME))
+            under_way_far(format!("the `{}` request on a remote agent", Q::NAME))
         } else {
             None
         };
@@ -262,7 +262,7 @@ pub(super) async fn greet(command: &[String]) -> Result<Greeted, Failure> {
         .map_err(|error| cannot_run(program, &error))?;
     let pipes = child.stdin.take().zip(child.stdout.take()).zip(child.stderr.take());
     let Some(((to, from), errors)) = pipes else {
-        return Err(Failure::new(ErrorKind::Other, format!("{program} has no pipes")));
+        return Err(Failure::new(ErrorKind::Other, format!("cannot open pipes to {program}")));
     };
     let mut from = BufReader::new(from);
     let complaints = tokio::spawn(drain(Some(errors))); // for as long as anybody complains: it must not block
@@ -283,7 +283,7 @@ pub(super) async fn greet(command: &[String]) -> Result<Greeted, Failure> {
 pub(super) async fn connect(command: &[String]) -> Result<Arc<Open>, Failure> {
     let Greeted { child, to, from, hello } = greet(command).await?;
     // behind aliases and jump hosts nothing else says which machine it was
-    tracing::info!(machine = ?hello.machine, boot = ?hello.boot, addresses = ?hello.addresses, "an agent answers");
+    tracing::info!(machine = ?hello.machine, boot = ?hello.boot, addresses = ?hello.addresses, "connected to agent");
     let (tell, listens) = mpsc::unbounded_channel();
     let open = Arc::new(Open {
         machine: Machine::of(&hello.machine, &hello.boot),

@@ -22,7 +22,10 @@ use super::{
     refusal,
 };
 use crate::host::{process::command::cannot_run, storage::copy::hex};
-use quorate_domain::rules::action::{ErrorKind, Failure};
+use quorate_domain::{
+    base::time::format_duration,
+    rules::action::{ErrorKind, Failure},
+};
 
 /// Where it stands there, under its digest. The package's own folders are quorate's user's.
 pub const DIR: &str = "/var/lib/quorate-agent";
@@ -61,7 +64,7 @@ async fn digest() -> Result<&'static str, Failure> {
     };
     let own = OWN.get_or_try_init(read).await;
     own.map(String::as_str).map_err(|error| {
-        let message = format!("quorate cannot read its own program to copy it: {error}");
+        let message = format!("quorate cannot read its own executable to copy it to the host: {error}");
         Failure::new(ErrorKind::Other, message)
     })
 }
@@ -97,7 +100,7 @@ pub(super) async fn connect_or_copy(
 async fn soon(
     connects: impl Future<Output = Result<Arc<Open>, Failure>>,
 ) -> Result<Arc<Open>, Failure> {
-    let late = |_| Err(Failure::new(ErrorKind::Timeout, "no answer to a greeting"));
+    let late = |_| Err(Failure::new(ErrorKind::Timeout, "the agent handshake timed out"));
     timeout(LOGIN, connects).await.unwrap_or_else(late)
 }
 
@@ -122,12 +125,12 @@ async fn copy(way: &[String], digest: &str) -> Result<bool, Failure> {
         (child.wait().await, drains)
     };
     let Ok((status, (said, errors))) = timeout(COPIES, ends).await else {
-        let message = format!("quorate was not copied there within {} s", COPIES.as_secs());
+        let message = format!("quorate could not be copied to the host within {}", format_duration(COPIES));
         return Err(Failure::new(ErrorKind::Timeout, message));
     };
     if said.windows(MAGIC.len() - 1).any(|words| words == &MAGIC[1..]) {
-        let message = "quorate's key is good for one command there, so no program is copied: install this \
-                       version of quorate there, and write `agent: installed`";
+        let message = "quorate's SSH key is restricted to one command on the host, so the agent cannot be copied. \
+            Install this version of quorate on the host and set `agent: installed`";
         return Err(Failure::new(ErrorKind::Denied, message));
     }
     let code = status.ok().and_then(|status| status.code());
@@ -136,18 +139,18 @@ async fn copy(way: &[String], digest: &str) -> Result<bool, Failure> {
         Some(IS_THERE) => return Ok(false),
         Some(NOT_ROOT) => (
             ErrorKind::Denied,
-            "only root may put quorate there: write `become: [sudo, -n]`, and allow that in sudoers",
+            "copying the agent to the host requires root. Set `become: [sudo, -n]` and allow it in sudoers",
         ),
         Some(NARROWED) => (
             ErrorKind::Denied,
-            "/etc/quorate/agent.yaml there says what quorate may do, so no program is copied: install quorate \
-             there, and write `agent: installed`",
+            "/etc/quorate/agent.yaml restricts quorate on the host, so the agent is not copied. Install quorate on the \
+             host and set `agent: installed`",
         ),
         Some(NO_ROOM) => (
             ErrorKind::Unavailable,
-            "less than 200 MB are free at /var/lib there, so quorate is not copied: make room",
+            "the host has less than 200 MiB free in /var/lib, so the agent is not copied. Free up disk space",
         ),
-        Some(BROKEN) => (ErrorKind::Unavailable, "quorate was not copied whole; it is tried again"),
+        Some(BROKEN) => (ErrorKind::Unavailable, "the copy of the agent failed its checksum and will be retried"),
         code => return Err(refusal::of(program, code, &String::from_utf8_lossy(&errors))),
     };
     Err(Failure::new(kind, message))
@@ -158,7 +161,8 @@ pub fn must_not_be_narrowed(limits: &Path) -> Result<(), String> {
     let is_copied = std::env::current_exe().is_ok_and(|own| own.starts_with(DIR));
     if is_copied && limits.symlink_metadata().is_ok() {
         return Err(format!(
-            "{} says what quorate may do here: install quorate here, and write `agent: installed`",
+            "{} restricts quorate on this host, so a copied agent cannot run. Install quorate on this host and set \
+             `agent: installed`",
             limits.display()
         ));
     }

@@ -11,27 +11,29 @@ const KNOWN: &[(&str, ErrorKind, &str)] = &[
     (
         UNREADABLE,
         ErrorKind::Denied,
-        "the user that quorate runs as cannot read its own key: let it own that file, with mode 0600",
+        "quorate cannot read its SSH key. Make quorate's user the owner of that file, with mode 0600",
     ),
     (
         "banner exchange",
         ErrorKind::Timeout,
-        "the machine takes connections and its sshd says nothing: it hangs, or is overloaded. Behind a jump host it may be off, too",
+        "the host accepts connections but sshd does not respond. The host may be hung or overloaded or, if it is \
+         behind a jump host, powered off",
     ),
     (
         "host key verification failed",
         ErrorKind::Denied,
-        "its host key is not the one in the known_hosts file: find out why, and write the new one there only if the machine is yours",
+        "the host key does not match the known_hosts file. Find out why, and update the file only after you have \
+         verified the host's identity",
     ),
     (
         "unable to execute",
         ErrorKind::Denied,
-        "the agent lies where nothing may be run (noexec?): install quorate there",
+        "the agent cannot be executed from its directory, which may be mounted noexec. Install quorate on the host",
     ),
     (
         "permission denied",
         ErrorKind::Denied,
-        "let quorate's key log in there (authorized_keys of that user)",
+        "add quorate's public key to the SSH user's authorized_keys on the host",
     ),
     (
         "a password is required",
@@ -39,23 +41,24 @@ const KNOWN: &[(&str, ErrorKind, &str)] = &[
         "allow `quorate agent` in sudoers without a password (NOPASSWD)",
     ),
     ("not in the sudoers", ErrorKind::Denied, "allow `quorate agent` in sudoers"),
-    ("command not found", ErrorKind::Tool, "install quorate there, or name its path"),
-    ("no such file", ErrorKind::Tool, "install quorate there, or name its path"),
-    ("unrecognized subcommand", ErrorKind::Tool, "install this version of quorate there"),
+    ("command not found", ErrorKind::Tool, "install quorate on the host, or set its path in the inventory"),
+    ("no such file", ErrorKind::Tool, "install quorate on the host, or set its path in the inventory"),
+    ("unrecognized subcommand", ErrorKind::Tool, "install this version of quorate on the host"),
     (
         "glibc_",
         ErrorKind::Tool,
-        "the C library there is older than this program needs: have the server run the static build that deploy/package makes, or install quorate there",
+        "the host's C library is too old for this binary. Run the static build from deploy/package on the server, or \
+         install quorate on the host",
     ),
     (
         "exec format error",
         ErrorKind::Tool,
-        "it is for another kind of machine: install quorate there",
+        "the binary was built for a different architecture. Install quorate on the host",
     ),
-    ("connection refused", ErrorKind::Unavailable, "start sshd there"),
+    ("connection refused", ErrorKind::Unavailable, "start sshd on the host"),
     ("no route to host", ErrorKind::Timeout, "the machine or its network is down"),
     ("timed out", ErrorKind::Timeout, "the machine or its network is down"),
-    ("could not resolve", ErrorKind::Timeout, "mend the name, or write an address"),
+    ("could not resolve", ErrorKind::Timeout, "correct the host name, or use an IP address"),
 ];
 
 /// The failure of a command that should have led to an agent, and ended or said something else.
@@ -67,11 +70,11 @@ pub(super) fn of(program: &str, code: Option<i32>, errors: &str) -> Failure {
     let known = KNOWN.iter().find(|(words, ..)| lower.contains(words));
     let kind = known.map_or(ErrorKind::Unavailable, |(_, kind, _)| *kind);
     let said = said.unwrap_or_else(|| match code {
-        Some(code) => format!("{program} ended with {code} and said nothing"),
-        None => format!("{program} was ended"),
+        Some(code) => format!("{program} exited with code {code} and no error message"),
+        None => format!("{program} was terminated"),
     });
     let todo = known.map(|(.., todo)| format!(": {todo}")).unwrap_or_default();
-    Failure::new(kind, format!("{said}{todo}"))
+    Failure::new(kind, format!("{}{todo}", said.trim_end_matches('.')))
 }
 
 /// Whether sshd let nobody in, as while its machine boots: then nothing is known of the program there.
@@ -100,13 +103,13 @@ mod tests {
         check(
             "Connection timed out during banner exchange",
             ErrorKind::Timeout,
-            "sshd says nothing",
+            "sshd does not respond",
         );
         check(
             "Load key \"/etc/quorate/id\": Permission denied\r\nquorate@h: Permission denied (publickey).",
             ErrorKind::Denied,
             "0600",
         );
-        check("", ErrorKind::Unavailable, "ended with 255 and said nothing");
+        check("", ErrorKind::Unavailable, "exited with code 255 and no error message");
     }
 }

@@ -84,19 +84,22 @@ pub(in crate::host) async fn await_answer(on: On<'_>, heard: Peer) -> Result<(),
         if began.elapsed() >= COMES_UP {
             let remedy = match now {
                 Peer::Silent => {
-                    "One listens there: let it read its database to the end, or restart it if it hangs"
+                    "A peer is listening but not responding. Wait for it to load its database, or restart it if it is \
+                     hung"
                 }
                 Peer::Refuses => &format!(
-                    "One listens there, and wants a certificate that this member's service does not show, so it is not \
-                     known that it has read its database and would answer. Once its log says \
-                     `serving peer traffic` since its last start, unblock this member by hand, and resume: {}",
+                    "A peer is listening, but it requires a certificate that is not in this member's service settings, \
+                     so quorate cannot confirm that the peer has loaded its database. Wait until the peer has logged \
+                     `serving peer traffic` since its last start. Then unblock this member and run `quorate resume {} \
+                     --reason '…'`. To unblock it: {}",
+                    on.call.run.short(),
                     typed(on.member()?, Verb::Unmask).unwrap_or_default()
                 ),
                 _ => "Bring up a member that has its data",
             };
             let message = format!(
-                "{} was not unblocked: it has no data, and no other member answered at its peer URL any more, so a start \
-                 could begin an empty cluster. {remedy}",
+                "{} was not unblocked: it has no data and no other member answers at its peer URL any more, so \
+                 starting it could form an empty cluster. {remedy}",
                 on.member()?.name
             );
             return Err(Failure::new(ErrorKind::RefusedByGuard, message).before_any_change());

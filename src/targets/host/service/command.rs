@@ -38,7 +38,7 @@ pub(super) async fn says(
         });
     }
     let message = format!(
-        "the status command of {name} prints {:?}, a pid or nothing is expected",
+        "the status command of {name} printed {:?}; expected a pid or no output",
         first(word)
     );
     Err(Failure::new(ErrorKind::Tool, message))

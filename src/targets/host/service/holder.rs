@@ -26,17 +26,17 @@ pub(crate) async fn stranger(member: &Member, pid: u32, limit: Duration) -> Opti
     let name = &member.name;
     is_other.await.unwrap_or(false).then(|| match &member.service {
         Service::Command(_) => format!(
-            "the status command of {name} prints process {pid}, which does not use the data of {name}: a pid \
-             file that is out of date? Let the command print nothing then"
+            "the status command of {name} prints process {pid}, which does not use the data of {name}. The pid file \
+             may be stale. Make the command print nothing when etcd is not running"
         ),
         Service::Systemd(unit) => format!(
-            "{} runs process {pid}, which does not use the data of {name}: either etcd has ended and what \
-             started it has not (stop the unit), or correct `service` or `data_dir` in the inventory",
+            "{} runs process {pid}, which does not use the data of {name}. If etcd has exited and its wrapper is still \
+             running, stop the unit. Otherwise, correct `service` or `data_dir` in the inventory",
             unit.name
         ),
         Service::StaticPod(_) | Service::StatefulSet(_) => format!(
-            "the pod of {name} runs process {pid}, which does not use the data of {name}: `data_dir` in the \
-             inventory is the directory on the host, the `hostPath` of its manifest"
+            "the pod of {name} runs process {pid}, which does not use the data of {name}. Set `data_dir` in the \
+             inventory to the directory on the host (the `hostPath` in the manifest)"
         ),
     })
 }
@@ -71,18 +71,18 @@ pub(crate) async fn hidden(member: &Member, limit: Duration) -> Option<String> {
     let name = &member.name;
     is_held.await.unwrap_or(false).then(|| match &member.service {
         Service::Command(_) => format!(
-            "the status command of {name} shows no process, and one holds the lock on its database: it runs, and \
-             quorate does not see it (another pid namespace, as in a container, or /proc mounted with \
-             hidepid): run quorate where it can"
+            "the status command of {name} shows no process, but a process holds the lock on its database. The member \
+             is running but hidden from quorate (another pid namespace, as in a container, or /proc mounted with \
+             hidepid). Run quorate where the process is visible"
         ),
         Service::Systemd(unit) => format!(
-            "{} has no process, and one holds the lock on the database of {name}: it was started by something \
-             else. Stop it, or correct `service` in the inventory",
+            "{} has no process, but a process started outside the unit holds the lock on the database of {name}. Stop \
+             that process, or correct `service` in the inventory",
             unit.name
         ),
         Service::StaticPod(_) | Service::StatefulSet(_) => format!(
-            "no pod runs {name}, and a process holds the lock on its database: it was started by something else. \
-             Stop it, or correct `service` in the inventory"
+            "no pod runs {name}, but a process started outside the pod holds the lock on its database. Stop that \
+             process, or correct `service` in the inventory"
         ),
     })
 }
@@ -108,7 +108,7 @@ fn unused(name: &MemberName, database: &Path) -> Result<(), Failure> {
         Ok(false) => Ok(()),
         Ok(true) => {
             let message = format!(
-                "a process that is not shown as that of {name} has its database open: its data is not touched"
+                "a process outside the service of {name} has its database open, so its data was not touched"
             );
             Err(Failure::new(ErrorKind::Conflict, message))
         }

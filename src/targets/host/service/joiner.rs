@@ -17,12 +17,13 @@ pub(in crate::host) fn objection(
     if let Some(place) = forces {
         // without data etcd passes over the flag
         return Some(format!(
-            "it has --force-new-cluster ({place}), and once restarted would throw all others out: take that out"
+            "it has --force-new-cluster ({place}), so a restart would remove every other member. Remove the flag"
         ));
     }
     // a join names it as the inventory does, and an etcd ends that does not find itself named
     let name = name.filter(|name| name != member.name.as_str())?;
-    Some(format!("it is started with --name={name}: write `name: {name}` in `etcd.members`"))
+    Some(format!("it is started with --name={name}, which differs from the inventory. Set `name: {name}` in \
+        `etcd.members`"))
 }
 
 /// Why one that does not run as root could not make its data.
@@ -31,6 +32,7 @@ pub(super) async fn shut_out(member: &Member) -> Option<String> {
     let is_bare = files::looked(&member.data_dir, DISK, move |_| Ok(mounts::awaits_volume(&dir)));
     is_bare.await.ok()?.then(|| {
         let dir = member.data_dir.display();
-        format!("{dir} is root's, and /etc/fstab has a volume for it that is not mounted: mount that, or take it out of there")
+        format!("{dir} is owned by root, and its volume in /etc/fstab is not mounted. Mount the volume, or remove it \
+            from /etc/fstab")
     })
 }

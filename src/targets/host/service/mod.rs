@@ -124,7 +124,7 @@ async fn settled(
         Says::Nothing => Ok(Found::Down),
         Says::Changes => Ok(Found::Changes),
         Says::Runs(process) => Ok(Found::Runs(process)),
-        Says::Unseen(pid) => Err(unseen(member, if pid == first { "again" } else { "then" }, pid)),
+        Says::Unseen(pid) => Err(unseen(member, if pid == first { "on two checks" } else { "on a second check" }, pid)),
     }
 }
 
@@ -133,22 +133,22 @@ pub(super) fn unseen(member: &Member, when: &str, pid: u32) -> Failure {
     let name = &member.name;
     let (who, stale) = match &member.service {
         Service::Command(_) => (
-            format!("the status command of {name} prints"),
-            " Either that process has ended (a stale pid file): let the command print nothing then. Or",
+            format!("the status command of {name} reports"),
+            " If the process has exited (a stale pid file), make the command print nothing in that case.",
         ),
-        Service::Systemd(unit) => (format!("systemd names, for {} of {name},", unit.name), ""),
-        Service::StaticPod(_) | Service::StatefulSet(_) => (format!("the pod of {name} has"), ""),
+        Service::Systemd(unit) => (format!("systemd unit {} of {name} reports", unit.name), ""),
+        Service::StaticPod(_) | Service::StatefulSet(_) => (format!("the pod of {name} reports"), ""),
     };
     let message = format!(
-        "{who} process {pid} {when}, and /proc does not show it: whether the member runs is unknown.{stale} \
-         quorate cannot see it (another pid namespace, /proc mounted with hidepid): run quorate where it can"
+        "{who} process {pid} {when}, but it is not in /proc, so the member's state is unknown.{stale} If the process \
+         is hidden (another pid namespace, or /proc mounted with hidepid), run quorate where it is visible"
     );
     Failure::new(ErrorKind::Tool, message)
 }
 
 /// Beside the volume of a pod only the lock on its database tells whether it runs, and nothing starts it.
 fn not_by_a_host(member: &Member) -> Failure {
-    let message = format!("{} is a pod of a stateful set, which no host manages", member.name);
+    let message = format!("{} is a StatefulSet pod, so host service actions do not apply to it", member.name);
     Failure::new(ErrorKind::Invalid, message).before_any_change()
 }
 
@@ -198,7 +198,7 @@ pub(super) async fn repointed(member: &Member) -> Result<Option<String>, Failure
     });
     if let Some(link) = link.await? {
         return Ok(Some(format!(
-            "{} is a link that leads nowhere: mount what it leads to",
+            "{} is a broken symlink. Mount the volume that it points to",
             link.display()
         )));
     }
@@ -259,6 +259,11 @@ pub(super) async fn left_by(member: &Member, run: RunId) -> Result<Option<String
         Service::StaticPod(home) => static_pod::blocked_by(home).await?,
     };
     Ok(by.filter(|by| *by != run.to_string()))
+}
+
+/// Shortens a run ID that was read from a block or mask file, for use in a message.
+fn short_run(run: String) -> String {
+    RunId::parse(&run).map_or(run, RunId::short)
 }
 
 /// Takes away what a run left on a member that runs; in words, what that was.
@@ -464,11 +469,11 @@ pub(crate) async fn must_be_gone(member: &Member) -> Result<(), Failure> {
             Found::Changes if is_unit && began.elapsed() < REFUSED_WITHIN => {
                 tokio::time::sleep(REFUSED_WITHIN / 30).await;
             }
-            Found::Changes => break "is about to be started or ended".to_owned(),
-            Found::Runs(process) => break format!("still runs (process {})", process.pid),
+            Found::Changes => break "is starting or stopping".to_owned(),
+            Found::Runs(process) => break format!("is still running (process {})", process.pid),
         }
     };
-    let message = format!("{} {how}: its data is not touched", member.name);
+    let message = format!("{} {how}, so its data was not touched", member.name);
     Err(Failure::new(ErrorKind::Conflict, message))
 }
 

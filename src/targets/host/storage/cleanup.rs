@@ -51,7 +51,11 @@ impl Question for Clean {
         let Self(run, aside) = self;
         let places = Paths::new(cluster, named(cluster, &aside.member)?, run);
         if !aside.is_of(cluster, run) {
-            let message = format!("these are not the folders that {run} has of {}", aside.member);
+            let message = format!(
+                "the requested paths are not the folders that {} keeps for {}",
+                run.short(),
+                aside.member
+            );
             return Err(Failure::new(ErrorKind::Denied, message));
         }
         let here = cluster.etcd.members.iter().filter(|member| member.host == aside.host);
@@ -66,7 +70,7 @@ impl Question for Clean {
 }
 
 fn refused(path: &Path, why: &str) -> Failure {
-    let message = format!("{} {why}. Nothing of this member was removed", path.display());
+    let message = format!("{} {why}. No files of this member were removed", path.display());
     Failure::new(ErrorKind::Conflict, message)
 }
 
@@ -79,7 +83,7 @@ fn remove(
     if files::state(places)? != DataState::Present {
         return Err(refused(
             &places.data_dir,
-            "holds no data, so what was put aside may be needed",
+            "holds no data, so the data that was moved aside may still be needed",
         ));
     }
     // by what they are, not by what they are called: a link or a mount may lead from there to old data
@@ -89,7 +93,7 @@ fn remove(
     for folder in folders {
         // `.quorate`, or the run's folder among the backups
         if let Some(link) = folder.parent().filter(|parent| parent.is_symlink()) {
-            return Err(refused(link, "is a link, and quorate makes none: take it away"));
+            return Err(refused(link, "is a link that quorate did not create. Remove the link"));
         }
         if exists(folder)? {
             bytes += weigh(folder, &homes, stop)?;
@@ -115,24 +119,25 @@ fn must_see_copies(places: &Paths) -> Result<(), Failure> {
     if fs::read_to_string(note).is_ok_and(|noted| noted == name) {
         return Ok(());
     }
-    let why = "is not there: mount what holds it. If it is gone, say so by making an empty folder of that name";
+    let why = "does not exist. Mount its volume or, if the directory is permanently gone, create an empty one at that \
+        path";
     Err(refused(folder, why))
 }
 
 /// The bytes below a path, where all there is of no use to anybody.
 fn weigh(path: &Path, homes: &[Metadata], stop: &AtomicBool) -> Result<u64, Failure> {
     if stop.load(Ordering::Relaxed) {
-        return Err(refused(path, "was not gone through in time"));
+        return Err(refused(path, "could not be scanned in time"));
     }
-    let meta = fs::symlink_metadata(path).map_err(|error| failure("looking at", path, &error))?;
+    let meta = fs::symlink_metadata(path).map_err(|error| failure("stat of", path, &error))?;
     if meta.is_symlink() {
-        return Err(refused(path, "is a link: see to where it leads, and take it away"));
+        return Err(refused(path, "is a link. Check its target, then remove the link"));
     }
     if homes.iter().any(|home| (home.dev(), home.ino()) == (meta.dev(), meta.ino())) {
-        return Err(refused(path, "is the data that a member has now: move it to its own place"));
+        return Err(refused(path, "is a member's current data. Move it to that member's data directory"));
     }
     if mounts::may_be_mounted(path) {
-        return Err(refused(path, "is a mount point: unmount it"));
+        return Err(refused(path, "is a mount point. Unmount it"));
     }
     if meta.is_dir() {
         return entries(path)?.iter().map(|entry| weigh(entry, homes, stop)).sum();
@@ -141,7 +146,7 @@ fn weigh(path: &Path, homes: &[Metadata], stop: &AtomicBool) -> Result<u64, Fail
     if meta.is_file() {
         let file = File::open(path).map_err(|error| failure("opening", path, &error))?;
         if matches!(file.try_lock(), Err(TryLockError::WouldBlock)) {
-            return Err(refused(path, "is in use: end the process that has it open"));
+            return Err(refused(path, "is in use. Stop the process that has it open"));
         }
     }
     Ok(meta.len())

@@ -15,7 +15,10 @@ use sha2::{Digest, Sha256};
 
 use super::files::{entries, exists, failure, make_dir, remove_own, rename, sync_dir};
 use crate::dispatch::progress::Progress;
-use quorate_domain::rules::action::{ErrorKind, Failure};
+use quorate_domain::{
+    base::text,
+    rules::action::{ErrorKind, Failure},
+};
 
 /// Bytes per read: a cancelled copy stops within one of these.
 const CHUNK: usize = 1 << 20;
@@ -65,7 +68,7 @@ fn make(parts: &[(PathBuf, &str)], to: &Path, stop: &AtomicBool) -> Result<(), F
 }
 
 fn copy_tree(from: &Path, to: &Path, stop: &AtomicBool) -> Result<(), Failure> {
-    let meta = fs::metadata(from).map_err(|error| failure("looking at", from, &error))?;
+    let meta = fs::metadata(from).map_err(|error| failure("stat of", from, &error))?;
     must_be_data(from, &meta)?;
     if !meta.is_dir() {
         return copy_file(from, to, stop);
@@ -80,16 +83,16 @@ fn copy_tree(from: &Path, to: &Path, stop: &AtomicBool) -> Result<(), Failure> {
 /// etcd's own user may have put a link among its data, for root to follow: it must not lead to what is another's.
 /// A device or a pipe would be read for ever.
 fn must_be_data(path: &Path, behind: &fs::Metadata) -> Result<(), Failure> {
-    let itself = fs::symlink_metadata(path).map_err(|error| failure("looking at", path, &error))?;
+    let itself = fs::symlink_metadata(path).map_err(|error| failure("stat of", path, &error))?;
     let what = if !behind.is_dir() && !behind.is_file() {
         "neither a file nor a directory"
     } else if itself.uid() != 0 && itself.uid() != behind.uid() {
-        "a link to what belongs to another user"
+        "a link to another user's file or directory"
     } else {
         return Ok(());
     };
     let message = format!(
-        "{} is {what}: it is not copied. Find out who put it there, and remove it",
+        "{} is {what}, so it was not copied. Find out who created it, and remove it",
         path.display()
     );
     Err(Failure::new(ErrorKind::Denied, message))
@@ -102,7 +105,7 @@ fn ours_left_out(dir: &Path) -> Result<Vec<PathBuf>, Failure> {
 
 fn copy_file(from: &Path, to: &Path, stop: &AtomicBool) -> Result<(), Failure> {
     let mut source = File::open(from).map_err(|error| failure("opening", from, &error))?;
-    let mut target = File::create(to).map_err(|error| failure("making", to, &error))?;
+    let mut target = File::create(to).map_err(|error| failure("creating", to, &error))?;
     let (mut length, mut unsynced) = (0, 0);
     let mut sink = |chunk: &[u8]| {
         length += chunk.len() as u64;
@@ -123,7 +126,7 @@ fn copy_file(from: &Path, to: &Path, stop: &AtomicBool) -> Result<(), Failure> {
     read_all(&mut source, from, stop, &mut sink)?;
     target.set_len(length).map_err(|error| failure("writing", to, &error))?;
     let mode =
-        source.metadata().map_err(|error| failure("looking at", from, &error))?.permissions();
+        source.metadata().map_err(|error| failure("stat of", from, &error))?.permissions();
     target.set_permissions(mode).map_err(|error| failure("writing", to, &error))?;
     target.sync_all().map_err(|error| failure("syncing", to, &error))
 }
@@ -140,7 +143,7 @@ fn read_all(
         if stop.load(Ordering::Relaxed) {
             return Err(Failure::new(
                 ErrorKind::Timeout,
-                format!("reading {} was given up", path.display()),
+                format!("reading {} was cancelled", path.display()),
             ));
         }
         match file.read(&mut chunk) {
@@ -170,9 +173,9 @@ fn check(parts: &[(PathBuf, &str)], to: &Path, stop: &AtomicBool) -> Result<Copi
     }
     if source.len() != target.len() {
         let message = format!(
-            "the copy {} has {} files, its source {}",
+            "the copy {} has {}, but its source has {}",
             to.display(),
-            target.len(),
+            text::count(target.len(), "file"),
             source.len()
         );
         return Err(Failure::new(ErrorKind::Conflict, message));

@@ -27,14 +27,15 @@ use quorate_domain::{
 pub(crate) fn failure(what: &str, path: &Path, error: &io::Error) -> Failure {
     let (kind, hint) = match error.kind() {
         io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => {
-            (ErrorKind::DiskFull, ": make room and try again")
+            (ErrorKind::DiskFull, ". Free up disk space and try again")
         }
         // Not `Denied`: playbooks read that as a login that etcd refused.
         io::ErrorKind::PermissionDenied => (ErrorKind::Other, ": check its owner and permissions"),
         io::ErrorKind::NotFound => (ErrorKind::NotFound, ""),
-        io::ErrorKind::CrossesDevices => {
-            (ErrorKind::Invalid, ": it is on another file system, and data is only ever renamed")
-        }
+        io::ErrorKind::CrossesDevices => (
+            ErrorKind::Invalid,
+            ". The destination is on another file system, and quorate moves data only by renaming it",
+        ),
         _ => (ErrorKind::Other, ""),
     };
     Failure::new(kind, format!("{what} {} failed: {error}{hint}", path.display()))
@@ -53,7 +54,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
     }
     let stop = Stop(Arc::default());
     let seen = stop.0.clone();
-    let holds = (deadline::held(), deadline::under_way("work on files"));
+    let holds = (deadline::held(), deadline::under_way("a file operation"));
     let progress = Progress::current();
     let done = tokio::task::spawn_blocking(move || {
         let done = progress.within(|| work(&seen));
@@ -62,7 +63,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
     })
     .await;
     done.unwrap_or_else(|error| {
-        Err(Failure::new(ErrorKind::Other, format!("file work ended early: {error}")))
+        Err(Failure::new(ErrorKind::Other, format!("a file operation was aborted: {error}")))
     })
 }
 
@@ -95,7 +96,7 @@ pub(crate) async fn looked<T: Send + 'static>(
     drop(turns);
     looked.unwrap_or_else(|_| {
         let message = format!(
-            "looking at {} took longer than {}: its file system hangs",
+            "reading {} took longer than {}: its file system is not responding",
             at.display(),
             format_duration(limit)
         );
@@ -108,7 +109,7 @@ pub(crate) fn exists(path: &Path) -> Result<bool, Failure> {
     match fs::symlink_metadata(path) {
         Ok(_) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
-        Err(error) => Err(failure("looking at", path, &error)),
+        Err(error) => Err(failure("stat of", path, &error)),
     }
 }
 
@@ -118,7 +119,7 @@ pub(crate) fn must_be_no_link(path: &Path) -> Result<(), Failure> {
     let mut ours = path.ancestors().take_while(|path| path.iter().any(|part| part == ".quorate"));
     let Some(link) = ours.find(|path| path.is_symlink()) else { return Ok(()) };
     let message = format!(
-        "{} is a link, and quorate makes none: it is not followed. Find out who put it there, and remove it",
+        "{} is a link that quorate did not create, so it was not followed. Find out who created it, and remove it",
         link.display()
     );
     Err(Failure::new(ErrorKind::Denied, message))
@@ -135,12 +136,12 @@ pub(crate) fn make_dir(path: &Path) -> Result<(), Failure> {
         let Some(parent) = there.parent() else { break };
         there = parent;
     }
-    let owner = fs::metadata(there).map_err(|error| failure("looking at", there, &error))?;
+    let owner = fs::metadata(there).map_err(|error| failure("stat of", there, &error))?;
     for dir in missing.into_iter().rev() {
         match DirBuilder::new().mode(0o700).create(dir) {
             Ok(()) => {}
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => continue,
-            Err(error) => return Err(failure("making", dir, &error)),
+            Err(error) => return Err(failure("creating", dir, &error)),
         }
         own_if_permitted(dir, &owner)?;
         sync_dir(dir)?;
@@ -151,7 +152,7 @@ pub(crate) fn make_dir(path: &Path) -> Result<(), Failure> {
 
 /// Gives a file the owner and group of another one, so that etcd can use it.
 fn own(path: &Path, like: &fs::Metadata) -> Result<(), Failure> {
-    let is = fs::symlink_metadata(path).map_err(|error| failure("looking at", path, &error))?;
+    let is = fs::symlink_metadata(path).map_err(|error| failure("stat of", path, &error))?;
     if (is.uid(), is.gid()) == (like.uid(), like.gid()) {
         return Ok(());
     }
@@ -193,7 +194,7 @@ pub(crate) fn rehearse(backups: &Path, data_dir: &Path) -> Result<(), Failure> {
 /// Gives all that stands under `path` the owner of `like`.
 pub(crate) fn own_all(path: &Path, like: &Path) -> Result<(), Failure> {
     must_be_no_link(path)?;
-    let like = fs::metadata(like).map_err(|error| failure("looking at", like, &error))?;
+    let like = fs::metadata(like).map_err(|error| failure("stat of", like, &error))?;
     own(path, &like)?;
     if path.is_dir() {
         for entry in entries(path)? {
@@ -232,7 +233,7 @@ pub(crate) fn sync_dir(dir: &Path) -> Result<(), Failure> {
 /// Makes all that stands under `path` durable: for what a tool wrote.
 pub(crate) fn sync_all(path: &Path, stop: &AtomicBool) -> Result<(), Failure> {
     if stop.load(Ordering::Relaxed) {
-        let message = format!("syncing {} was given up", path.display());
+        let message = format!("syncing {} was cancelled", path.display());
         return Err(Failure::new(ErrorKind::Timeout, message));
     }
     if path.is_dir() {
@@ -247,7 +248,7 @@ pub(crate) fn sync_all(path: &Path, stop: &AtomicBool) -> Result<(), Failure> {
 pub(crate) fn rename(from: &Path, to: &Path) -> Result<(), Failure> {
     must_be_no_link(from)?;
     if exists(to)? {
-        let message = format!("{} is there already: look at it and move it away", to.display());
+        let message = format!("{} already exists. Check its contents and move it away", to.display());
         return Err(Failure::new(ErrorKind::Conflict, message));
     }
     let parent = to.parent().unwrap_or(Path::new("/"));
@@ -276,7 +277,7 @@ pub(crate) fn write_atomic(path: &Path, text: &str) -> Result<(), Failure> {
         fs::remove_file(&partial).ok(); // a full disk has a part of it, and nobody else looks for that
         failure("writing", &partial, &error)
     })?;
-    let owner = fs::metadata(parent).map_err(|error| failure("looking at", parent, &error))?;
+    let owner = fs::metadata(parent).map_err(|error| failure("stat of", parent, &error))?;
     own_if_permitted(&partial, &owner)?;
     fs::rename(&partial, path).map_err(|error| failure("renaming", &partial, &error))?;
     sync_dir(parent)
@@ -322,7 +323,7 @@ pub(crate) fn size(path: &Path) -> Result<u64, Failure> {
     let meta = match fs::metadata(path) {
         Ok(meta) => meta,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
-        Err(error) => return Err(failure("looking at", path, &error)),
+        Err(error) => return Err(failure("stat of", path, &error)),
     };
     if !meta.is_dir() {
         return Ok(meta.len());
@@ -342,7 +343,7 @@ pub(crate) fn free(path: &Path) -> Result<u64, Failure> {
         there = parent;
     }
     let stat =
-        rustix::fs::statvfs(there).map_err(|error| failure("looking at", there, &error.into()))?;
+        rustix::fs::statvfs(there).map_err(|error| failure("stat of", there, &error.into()))?;
     Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
 }
 

@@ -29,7 +29,8 @@ pub(crate) async fn take(path: &Path, patience: Duration) -> Result<File, Failur
         }
         if tokio::time::Instant::now() >= until {
             let message = format!(
-                "what an earlier try started is still at work: {} is locked. Wait until it has ended, or find and end the process that has it open",
+                "{} is locked by work from an earlier attempt that is still running. Wait for it to finish, or find \
+                 and stop the process that has the file open",
                 path.display()
             );
             return Err(Failure {

@@ -18,7 +18,10 @@ use super::{
     paths::Paths,
 };
 use quorate_domain::{
-    base::id::{MemberName, RunId},
+    base::{
+        id::{MemberName, RunId},
+        text,
+    },
     inventory::{Cluster, Member},
 };
 
@@ -55,13 +58,15 @@ pub(in crate::host) const LOG_MB: u64 = 128;
 pub(in crate::host) fn unwritable(places: &Paths) -> Option<String> {
     [&places.data_dir].into_iter().chain(&places.wal_dir).find_map(|dir| {
         let found = dir.ancestors().find_map(|dir| statvfs(dir).ok())?;
-        let (dir, free) =
-            (dir.display(), found.f_bavail.saturating_mul(found.f_frsize) / 1_000_000);
+        let (dir, free) = (dir.display(), found.f_bavail.saturating_mul(found.f_frsize));
         if found.f_flag.contains(StatVfsMountFlags::RDONLY) {
             return Some(format!("{dir} is on a read-only file system"));
         }
-        (free < LOG_MB)
-            .then(|| format!("{dir} has {free} MB free, and a new log alone takes {LOG_MB}"))
+        let needed = LOG_MB * 1_000_000;
+        (free < needed).then(|| {
+            let (free, needed) = (text::bytes(free), text::bytes(needed));
+            format!("{dir} has {free} free, but a new WAL alone needs {needed}")
+        })
     })
 }
 
@@ -129,12 +134,13 @@ fn obstacle(name: &MemberName, places: &Paths, home: &Path, look: Locate<'_>) ->
     let path = home.display();
     let is_wal = places.wal_dir.as_deref() == Some(home);
     let why = if differ(here.mount, around.mount) {
-        "is a mount point of its own".to_owned()
+        "is a mount point".to_owned()
     } else if here.device != around.device {
-        format!("is on another device than {}", parent.display())
+        format!("is on a different device from {}", parent.display())
     } else if look(&beside, true).is_some_and(|there| there != here) {
         return Some(format!(
-            "{name}: {} is on another file system than {path}, so a repair cannot rename {path} into it: take that mount or link away",
+            "{name}: {} is on a different file system from {path}, so a repair cannot rename {path} into it. Remove \
+             that mount or link",
             beside.display()
         ));
     } else {
@@ -143,14 +149,15 @@ fn obstacle(name: &MemberName, places: &Paths, home: &Path, look: Locate<'_>) ->
     let instead = if is_wal {
         let inner: PathBuf = home.join("wal");
         format!(
-            "stop {name}, move its log into a subdirectory, as {}, and name that as its --wal-dir and as `wal_dir` here",
+            "Stop {name}, move its WAL into a subdirectory such as {}, and set both --wal-dir and `wal_dir` in the \
+             inventory to that path",
             inner.display()
         )
     } else {
-        format!("stop {name} and mount that file system at {} instead", parent.display())
+        format!("Stop {name} and mount that file system at {} instead", parent.display())
     };
     Some(format!(
-        "{name}: {path} {why}, so a repair cannot rename it into {}: {instead}",
+        "{name}: {path} {why}, so a repair cannot rename it into {}. {instead}",
         beside.display()
     ))
 }
@@ -189,10 +196,10 @@ mod tests {
     fn data_that_cannot_be_renamed_is_named_with_the_reason_and_the_way_out() {
         assert_eq!(said(&[]), [] as [String; 0]);
         let cases = [
-            ("/log/m2", at(2, 1), "/log/m2 is a mount point of its own"),
-            ("/log/m2", Lies { mount: None, ..at(0, 2) }, "is on another device than /log"),
-            ("/log/.quorate", at(3, 1), "/log/.quorate is on another file system"),
-            ("/x/m2/data/member", at(2, 2), "/x/m2/data/member is a mount point of its own"),
+            ("/log/m2", at(2, 1), "/log/m2 is a mount point, so"),
+            ("/log/m2", Lies { mount: None, ..at(0, 2) }, "is on a different device from /log"),
+            ("/log/.quorate", at(3, 1), "/log/.quorate is on a different file system"),
+            ("/x/m2/data/member", at(2, 2), "/x/m2/data/member is a mount point, so"),
         ];
         for (path, lies, told) in cases {
             let said = said(&[(path, lies)]);
@@ -232,6 +239,6 @@ mod tests {
         // The file system of processes is another one than the root's.
         cluster.etcd.members[0].wal_dir = Some("/proc".into());
         let refused = asked(&cluster).await;
-        assert!(refused[0].contains("m1: /proc is a mount point of its own"), "{refused:?}");
+        assert!(refused[0].contains("m1: /proc is a mount point, so"), "{refused:?}");
     }
 }

@@ -168,7 +168,7 @@ pub(crate) fn place(
         let allowed = allowed.join(", ");
         Failure::new(
             ErrorKind::Invalid,
-            format!("{}: {argument} is {given:?}, it can be {allowed}", call.action),
+            format!("{}: {argument} is {given:?}, but must be one of {allowed}", call.action),
         )
     })
 }

@@ -85,11 +85,11 @@ fn volume(path: &Path, mounts: &[Mount]) -> Result<Volume, Failure> {
     // of two at one place the later one covers the other
     let mount = above.max_by_key(|mount| mount.point.components().count());
     let Some(mount) = mount else {
-        let lost = std::io::Error::other("nothing is mounted above it");
+        let lost = std::io::Error::other("no mount point contains this path");
         return Err(failure("finding the file system of", &path, &lost));
     };
     let stat = rustix::fs::statvfs(&there);
-    let stat = stat.map_err(|error| failure("looking at", &there, &error.into()))?;
+    let stat = stat.map_err(|error| failure("stat of", &there, &error.into()))?;
     let part = if mount.root == "/" { String::new() } else { format!("[{}]", mount.root) };
     Ok(Volume {
         mount: format!("{}{part}", mount.point.display()),

@@ -32,7 +32,7 @@ pub(crate) fn mark_in(dir: &Path, stop: &AtomicBool) -> Result<Option<String>, F
     let mut newest = None;
     for path in entries(dir)? {
         let length = std::fs::symlink_metadata(&path)
-            .map_err(|error| failure("looking at", &path, &error))?
+            .map_err(|error| failure("stat of", &path, &error))?
             .len();
         mark.update(format!("{} {length}\n", name(&path)));
         if path.extension().is_some_and(|extension| extension == "wal") {

@@ -42,8 +42,9 @@ pub(in crate::host::actions) async fn must_not_run(
         return Ok(());
     }
     let message = format!(
-        "somebody has started {} on what this run restored, so that is not taken back. Do not put the old data back: \
-         abandon this run while the member answers, which leaves all as it is and records the loss",
+        "{} was started on the restored data outside this run, so the restore is not rolled back. Do not put the old \
+         data back. While the member is responding, run `quorate abandon RUN --reason '…'`, which changes nothing and \
+         records the loss",
         member.name
     );
     Err(unlooked(Failure::new(ErrorKind::Conflict, message)))
@@ -62,7 +63,8 @@ pub(super) fn must_be_unused_since(places: &Paths, stop: &AtomicBool) -> Result<
         return Ok(());
     }
     let message = format!(
-        "the log in {} is not what was restored: a member was started on it and may have answered clients, so it is not moved aside",
+        "the WAL in {} has changed since the restore, so it is not moved aside. A member was started on it and may \
+         have served clients",
         places.wal().display()
     );
     Err(Failure::new(ErrorKind::Conflict, message))

@@ -41,7 +41,8 @@ impl Kill {
                 "host.service.kill",
                 Changes::Service,
                 OnResume::Rerun,
-                "Ends a member that hangs with SIGKILL; one that goes on by itself is `spared`, and left to host.service.stop.",
+                "Kills a hung member with SIGKILL. A member that is not hung is left for host.service.stop and \
+                 reported as `spared`.",
             )
         })
     }
@@ -62,7 +63,7 @@ impl Action for Kill {
 
     fn commands(&self, on: On<'_>) -> Vec<String> {
         let Ok(member) = on.member() else { return Vec::new() };
-        vec![format!("kill -9 <process of {}> [only where it hangs]", member.name)]
+        vec![format!("kill -9 <process of {}> [only if it is hung]", member.name)]
     }
 }
 
@@ -80,7 +81,8 @@ async fn kill(on: On<'_>) -> Result<Done, Failure> {
     while status(member, STATUS).await?.is_some_and(|now| now.pid == found.pid) {
         if Instant::now() >= deadline {
             let message = format!(
-                "{} (process {}) is killed and still there ({why}): its last write may still reach its disk. Power its host off",
+                "{} (process {}) has not exited after SIGKILL ({why}). Its last write may still reach the disk. Power \
+                 off its host",
                 member.name, found.pid
             );
             return Err(Failure::new(ErrorKind::Timeout, message));

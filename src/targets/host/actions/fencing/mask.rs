@@ -47,7 +47,11 @@ impl Mask {
                 "host.service.mask",
                 Changes::Service,
                 OnResume::Rerun,
-                "Keeps the member from being started by anybody; without a mask command it changes nothing. `blank` is `answered` where it is a unit, or has `is_masked`, has no data, and another member answers it and so keeps it from beginning an empty cluster; `refused` where that one wants a certificate that its service does not show; `unlisted` where its answer does not name this member; `silent` where it still loads; `closed` where none listens.",
+                "Blocks the member from starting. With custom commands, it does nothing unless `mask` is set. For a \
+                 member without data that is a systemd unit or has `is_masked`, `blank` reports how its peers respond. \
+                 `answered`: a peer lists the member, which keeps it from forming an empty cluster. `refused`: a peer \
+                 requires a certificate that is not in the member's service settings. `unlisted`: a peer answers but \
+                 does not list the member. `silent`: a peer is still loading. `closed`: no peer is listening.",
             )
         };
         Self(spec)
@@ -60,14 +64,17 @@ impl Mask {
                 optional(
                     "whose",
                     ArgType::Word(&["any", "ours"]),
-                    "any (default), or ours: only this run's block of a unit of systemd, and no mask of a person.",
+                    "Which masks to remove: any (default) or ours. With ours, only this run's block on a systemd unit \
+                     is removed, and an operator's mask stays.",
                 ),
                 optional(
                     "blank",
                     ArgType::Word(&[
                         "any", HEARD[0].0, HEARD[1].0, HEARD[2].0, HEARD[3].0, HEARD[4].0,
                     ]),
-                    "any (default), or what its host.service.mask gave: a member without data stays blocked unless within 20 s it hears as much again, and more than the silence of one that loads.",
+                    "any (default), or the `blank` output of host.service.mask. A member without data then stays \
+                     blocked unless its peers respond at least as well within 20s. A peer that is still loading does \
+                     not count.",
                 ),
                 hung(),
             ],
@@ -77,7 +84,7 @@ impl Mask {
                 "host.service.unmask",
                 Changes::Service,
                 OnResume::Rerun,
-                "Takes a mask back.",
+                "Unmasks the member so that it can be started.",
             )
         };
         Self(spec)
@@ -119,7 +126,8 @@ impl Mask {
 }
 
 fn hung() -> ArgSpec {
-    let help = "Members that were seen to hang, and are not waited for. Any other that listens and does not answer still loads.";
+    let help = "Members known to be hung, which are not waited for. Any other member that listens but does not respond \
+        is assumed to be loading.";
     optional("hung", ArgType::List(Box::new(ArgType::Text)), help)
 }
 

@@ -52,7 +52,8 @@ impl Stop {
                 "host.service.stop",
                 Changes::Service,
                 OnResume::Probe,
-                "Stops the member with SIGTERM, never SIGKILL, closes connections that keep it from ending, and proves that its process is gone.",
+                "Stops the member with SIGTERM, never SIGKILL. Closes connections that block its shutdown and verifies \
+                 that its process has exited.",
             )
         })
     }
@@ -126,11 +127,12 @@ async fn still_there(
         if Instant::now() >= deadline {
             let why = match process {
                 Some(Process { pid, .. }) => format!(
-                    "{name} runs as process {pid}, it was told to end and may still end. Find out what keeps it running{}",
+                    "{name} (process {pid}) was asked to stop but is still running, and may yet exit. Find out what is \
+                     blocking its shutdown{}",
                     close::kept_by(member, pid).await
                 ),
                 None => format!(
-                    "{name} is about to be started or ended, and stays so. Find out what its service waits for"
+                    "{name} is stuck starting or stopping. Find out what its service is waiting for"
                 ),
             };
             return Ok(Some(Probed::Unknown(why)));
@@ -157,7 +159,7 @@ async fn stop(on: On<'_>) -> Result<Done, Failure> {
     };
     if let Some(why) = process::hangs(process.pid).await {
         let message = format!(
-            "{} (process {}) hangs: {why}. It is not told to end, for that could not be taken back",
+            "{} (process {}) is hung: {why}. No stop signal was sent, because a pending signal cannot be cancelled",
             member.name, process.pid
         );
         return Err(Failure::new(ErrorKind::Conflict, message));
@@ -178,7 +180,7 @@ async fn kept_down(member: &Member) -> Result<Done, Failure> {
     while !matches!(found(member, STATUS).await?, Found::Down) {
         if Instant::now() >= deadline {
             let message = format!(
-                "{} does not stay down: it was about to be started when it was told to end",
+                "{} was about to start when it was asked to stop, and has not stayed down",
                 member.name
             );
             return Err(Failure::new(ErrorKind::Timeout, message));
@@ -218,10 +220,11 @@ async fn end(member: &Member, places: &Paths, process: &Process) -> Result<Done,
                 return Err(Failure { message, ..failure.clone() });
             }
             if let Says::Unseen(pid) = said {
-                return Err(unseen(member, "after its stop", pid));
+                return Err(unseen(member, "after the stop", pid));
             }
             let message = format!(
-                "{} (process {}) still runs after its stop command; it is not killed, for that can lose an acknowledged write. Find out what keeps it{by}",
+                "{} (process {}) is still running after its stop command. It was not killed, because SIGKILL can lose \
+                 an acknowledged write. Find out what is blocking its shutdown{by}",
                 member.name, process.pid
             );
             return Err(Failure::new(ErrorKind::Timeout, message));

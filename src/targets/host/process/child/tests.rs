@@ -89,7 +89,7 @@ async fn a_thread_that_is_cut_off_is_waited_for_and_one_that_hears_nothing_is_to
     };
     let cut_off = deadline::whole_within(&Deadline::after(BRIEF), BRIEF, work).await;
     let failure = cut_off.unwrap_err();
-    assert!(failure.still_running && failure.message.contains("work on files"), "{failure}");
+    assert!(failure.still_running && failure.message.contains("a file operation"), "{failure}");
     assert!(lock::take(&path, BRIEF).await.is_err(), "nobody touches the same until it is over");
     release.send(()).unwrap();
     lock::take(&path, Duration::from_secs(10)).await.unwrap();

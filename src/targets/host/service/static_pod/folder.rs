@@ -77,8 +77,9 @@ impl Folder {
         let file = if self.in_use()? == InUse::Own { &self.home } else { &self.kept };
         let Some(text) = text(file)? else {
             let message = format!(
-                "there is no manifest at {}: somebody took it away, or `service.static_pod` is wrong. Put it back if the \
-                 member has its data; if it is to join again, put it at {}, where no kubelet starts it too early",
+                "there is no manifest at {}: it was removed, or `service.static_pod` is wrong. If the member has its \
+                 data, put the manifest back. If the member must rejoin, put the manifest at {}, where the kubelet \
+                 will not start it too early",
                 self.home.display(),
                 self.kept.display()
             );

@@ -71,7 +71,7 @@ impl Manifest {
             Failure::new(ErrorKind::Invalid, message)
         };
         if self.forces(home).is_some() {
-            return Err(refused("it holds --force-new-cluster. Take the flag out of there"));
+            return Err(refused("it contains --force-new-cluster. Remove the flag"));
         }
         let mut pod = self.0.clone();
         let containers = pod.pointer_mut("/spec/containers").and_then(Value::as_array_mut);
@@ -83,7 +83,7 @@ impl Manifest {
         })?;
         if member_flags::config_file(&argv(etcd), &variables(etcd)).is_some() {
             return Err(refused(
-                "with a configuration file etcd ignores them. Write its settings as flags",
+                "etcd ignores arguments when it is started with a configuration file. Use flags instead of the file",
             ));
         }
         // etcd ends at once where a variable and an argument have one name
@@ -173,10 +173,10 @@ mod tests {
         for (container, why) in [
             ("{command: [sh, -c, 'exec etcd']}", "a shell would not pass them on"),
             ("{command: [etcd, --config-file=/etcd.yml]}", "with a configuration file"),
-            ("{command: [etcd, --force-new-cluster]}", "Take the flag out"),
+            ("{command: [etcd, --force-new-cluster]}", "Remove the flag"),
             (
                 "{command: [etcd], env: [{name: ETCD_FORCE_NEW_CLUSTER, value: 'true'}]}",
-                "Take the flag out",
+                "Remove the flag",
             ),
         ] {
             let refused = copy(container).unwrap_err();

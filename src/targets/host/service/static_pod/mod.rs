@@ -27,7 +27,7 @@ use self::{
     folder::{Folder, InUse},
     manifest::Manifest,
 };
-use super::{POLL, STATUS, Says, Verb};
+use super::{POLL, STATUS, Says, Verb, short_run};
 use crate::host::{
     node::{
         manifests::{NOTICES, kept},
@@ -143,7 +143,7 @@ pub(super) async fn start(
     args: &BTreeMap<String, String>,
 ) -> Result<(), Failure> {
     if let Some(run) = looked(home, STATUS, Folder::masked_by).await? {
-        let message = format!("{} is masked by {run}: it is not started", member.name);
+        let message = format!("{} was not started: it is masked by {}", member.name, short_run(run));
         return Err(Failure::new(ErrorKind::Conflict, message));
     }
     let own = looked(home, STATUS, Folder::only).await?;
@@ -167,7 +167,7 @@ async fn put_in(
     while !matches!(says(member, home, STATUS).await?, Says::Nothing) {
         if began.elapsed() >= ENDS {
             let message = format!(
-                "{} was told to end and still runs: its manifest is out of use, at {}",
+                "{} was asked to stop but is still running. Its manifest was moved to {}",
                 member.name,
                 kept(home).display()
             );
@@ -244,7 +244,7 @@ pub(super) async fn masked(home: &Path, limit: Duration) -> Result<bool, Failure
 pub(super) async fn sweep(home: &Path) -> Result<Option<String>, Failure> {
     let Some(run) = blocked_by(home).await? else { return Ok(None) };
     unmask(home).await?;
-    Ok(Some(format!("{run} had left it blocked: the block was taken away")))
+    Ok(Some(format!("removed a start block left by {}", short_run(run))))
 }
 
 /// Fails where a repair could not manage it, or a run has left something.
@@ -252,26 +252,27 @@ pub(super) async fn fits(home: &Path, limit: Duration) -> Result<(), Failure> {
     let stands = |folder: &Folder| Ok((folder.only()?, folder.in_use()?));
     let (own, in_use) = looked(home, limit, stands).await?;
     if let Some(why) = unstartable().await {
-        return Err(Failure::new(ErrorKind::Invalid, format!("it could not be started: {why}")));
+        return Err(Failure::new(ErrorKind::Invalid, format!("a repair could not start the member: {why}")));
     }
     let back = format!("mv -n {} {}", kept(home).display(), home.display());
     let message = match in_use {
         InUse::Own if own.founds_alone() => format!(
-            "should it lose its data, its kubelet starts it as an empty cluster of its own that takes writes, under the \
-             same id: --initial-cluster names nobody else, as kubeadm has it on the first node. Add \
-             --initial-cluster-state=existing to the command in {}, which restarts it",
+            "if this member loses its data, the kubelet will start it as a separate, empty cluster that accepts writes \
+             under the same ID. Its --initial-cluster lists no other member, which is kubeadm's default on the first \
+             node. Add --initial-cluster-state=existing to the command in {} (this restarts the member)",
             home.display()
         ),
         InUse::Own => return own.with(&BTreeMap::new(), home).map(drop),
         InUse::Copy => format!(
-            "a run gave it arguments of its own. Where `quorate runs` shows that it is at work, that is as it should be. \
-             Else, while the others are a quorum without it: `rm {} && sleep 25 && {back}`, which restarts it",
+            "a run left argument overrides on this member. This is expected if `quorate runs` shows that the run is \
+             still active. Otherwise, while the other members have quorum without it, run `rm {} && sleep 25 && \
+             {back}` (this restarts the member)",
             home.display()
         ),
         InUse::Nothing => format!(
-            "a run took its manifest out of use. Where `quorate runs` shows that it is at work, that is as it should be. \
-             Else the next repair of this member puts it back; by hand: `{back}`. Do not do that if it has no data, or \
-             the cluster was rebuilt without it: it would be a cluster of its own"
+            "a run moved this member's manifest aside. This is expected if `quorate runs` shows that the run is still \
+             active. Otherwise, the next repair of this member puts it back, or you can run `{back}`. Do not move it \
+             back if the member has no data or the cluster was rebuilt without it: it would form a separate cluster"
         ),
     };
     Err(Failure::new(ErrorKind::Invalid, message))
@@ -281,18 +282,18 @@ pub(super) async fn fits(home: &Path, limit: Duration) -> Result<(), Failure> {
 pub(super) async fn unstartable() -> Option<String> {
     let has_kubelet = blocking(|_| Ok(!process::of_program("kubelet").is_empty())).await;
     (has_kubelet == Ok(false))
-        .then(|| "no kubelet runs on its host: `systemctl start kubelet`".into())
+        .then(|| "no kubelet runs on its host. Run `systemctl start kubelet`".into())
 }
 
 /// Why none runs, in words that may follow a sentence.
 pub(super) async fn why() -> String {
     if let Some(why) = unstartable().await {
-        return format!("; {why}");
+        return format!(". The pod cannot start because {why}");
     }
     let why = if runtime::answers().await {
-        " (below /var/log/pods; where there is none, the kubelet's log does)"
+        " in /var/log/pods, or the kubelet's logs if there are none"
     } else {
-        "; no container runtime answers on its host: `systemctl status containerd`"
+        ". No container runtime answers on its host. See `systemctl status containerd`"
     };
     why.to_owned()
 }
@@ -303,12 +304,13 @@ pub(super) fn typed(home: &Path, verb: Verb) -> String {
     let (home, kept, mask) = (home.display(), kept.display(), mask.display());
     match verb {
         Verb::Start => format!(
-            "put {kept} at {home} [with its data: by `mv -n`; without: only a copy, with the arguments for joining added]"
+            "put {kept} at {home} [with data: use `mv -n`; without data: use a copy that adds the arguments for \
+             joining]"
         ),
         Verb::Stop => format!("mv -n {home} {kept}; kill -TERM <its process>"),
         Verb::Mask => format!("write {mask}"),
         Verb::Unmask => format!("rm {mask}"),
-        Verb::SetArgs => format!("note them for the copy of {kept} that starts it"),
+        Verb::SetArgs => format!("record the arguments for the copy of {kept} that starts the member"),
         Verb::ResetArgs => format!("test -e {kept} && rm {home} && sleep 25 && mv {kept} {home}"),
     }
 }

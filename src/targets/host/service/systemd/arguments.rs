@@ -134,13 +134,14 @@ async fn command(shown: &Shown) -> Result<String, Failure> {
     let id = shown.id();
     if shown.is_masked() {
         let message = format!(
-            "{id} is masked by somebody, and systemd does not read its command: ask who did it and why, `systemctl unmask` it, do not start it, and try again"
+            "{id} is masked, so systemd does not load its command. Find out who masked it and why. Then run `systemctl \
+             unmask {id}` without starting the unit, and try again"
         );
         return Err(Failure::new(ErrorKind::Invalid, message));
     }
     let mut commands = own_command(shown).await?;
     let Some(command) = commands.pop().filter(|_| commands.is_empty()) else {
-        let message = format!("{id} has no ExecStart or several: arguments cannot be added to it");
+        let message = format!("{id} does not have exactly one ExecStart, so arguments cannot be added to it");
         return Err(Failure::new(ErrorKind::Invalid, message));
     };
     let program = program(&command);
@@ -148,7 +149,9 @@ async fn command(shown: &Shown) -> Result<String, Failure> {
     let passes_on = |code: &str| ["$@", "$*", "${@", "${*"].iter().any(|all| code.contains(all));
     if SHELLS.contains(&name) || script(&command).await?.is_some_and(|code| !passes_on(&code)) {
         let message = format!(
-            "{id} starts etcd through {name}, which does not pass arguments on: write `args: {{env_file: F}}` in the inventory, where F is the file that holds its variables. With a configuration file, have the unit start etcd itself"
+            "{id} starts etcd through {name}, which does not pass arguments on. Set `args: {{env_file: FILE}}` in the \
+             inventory, where FILE is the unit's environment file. If etcd uses a configuration file, make the unit \
+             start etcd directly"
         );
         return Err(Failure::new(ErrorKind::Invalid, message));
     }
@@ -189,7 +192,8 @@ async fn heeds_variables(shown: &Shown, file: &Path) -> Result<(), Failure> {
         return Ok(());
     }
     let message = format!(
-        "what {} runs reads {file} itself, so the member could not be told to join: leave that to the unit (EnvironmentFile=)",
+        "the command of {} reads {file} itself, which would overwrite the settings for joining. Load the file with \
+         EnvironmentFile= in the unit instead",
         shown.id()
     );
     Err(Failure::new(ErrorKind::Invalid, message))
@@ -235,7 +239,7 @@ async fn command_by(shown: &Shown, file: &Path) -> Result<String, Failure> {
     let both = blocking(move |_| Ok(both.map(|path| path.canonicalize().ok()))).await?;
     if matches!(both, [Some(own), Some(named)] if own != named) {
         let message = format!(
-            "{} reads {own}, not {}: write `args: {{config_file: {own}}}` in the inventory",
+            "{} reads {own}, not {}. Set `args: {{config_file: {own}}}` in the inventory",
             shown.id(),
             file.display()
         );
@@ -248,7 +252,8 @@ async fn command_by(shown: &Shown, file: &Path) -> Result<String, Failure> {
 async fn not_by_a_file(shown: &Shown, command: &str) -> Result<(), Failure> {
     let Some(file) = named_file(shown, command).await? else { return Ok(()) };
     let message = format!(
-        "{} has a configuration file, {file}, so etcd ignores arguments and variables: write `args: {{config_file: {file}}}` in the inventory",
+        "{} has a configuration file, {file}, so etcd ignores arguments and environment variables. Set `args: \
+         {{config_file: {file}}}` in the inventory",
         shown.id()
     );
     Err(Failure::new(ErrorKind::Invalid, message))
@@ -273,7 +278,7 @@ async fn write(
         files::write_atomic(&copy, &text)?;
         let mode = fs::metadata(&file).map_err(reading)?.permissions();
         fs::set_permissions(&copy, mode)
-            .map_err(|error| files::failure("opening", &copy, &error))?;
+            .map_err(|error| files::failure("chmod of", &copy, &error))?;
         files::own_all(&copy, &file)
     })
     .await
@@ -360,7 +365,7 @@ mod tests {
     async fn a_unit_that_a_person_masked_is_not_called_one_without_a_command() {
         let shown = Shown::read("Id=etcd.service\nLoadState=masked\nFragmentPath=/dev/null\n");
         let told = command(&shown).await.unwrap_err();
-        assert!(told.message.contains("`systemctl unmask` it"), "{told}");
+        assert!(told.message.contains("`systemctl unmask etcd.service`"), "{told}");
     }
 
     #[test]

@@ -70,7 +70,7 @@ pub(super) async fn blocked_by(shown: &Shown) -> Result<Option<String>, Failure>
     let text = blocking(move |_| read([path.as_path()].into_iter())).await?.concat();
     let mut words = text.split(|c: char| !(c.is_ascii_alphanumeric() || "_-".contains(c)));
     let run = words.find_map(RunId::parse).map(|run| run.to_string());
-    Ok(Some(run.unwrap_or_else(|| "a run that is not named".to_owned())))
+    Ok(Some(run.unwrap_or_else(|| "an unidentified run".to_owned())))
 }
 
 /// A member that waits for a quorum would be ended every 90 s, and one that ends slowly killed: that loses
@@ -142,7 +142,7 @@ pub(super) async fn put(
     }
     take(unit, what).await?;
     let message = format!(
-        "systemd does not load {} (the unit is {}): the file was removed again",
+        "systemd did not load {} (the unit's load state is {}), so the file was removed again",
         path.display(),
         shown.get("LoadState")
     );
@@ -181,7 +181,7 @@ pub(super) async fn reload() -> Result<(), Failure> {
 
 fn write(path: &Path, text: &str) -> Result<(), Failure> {
     let dir = path.parent().unwrap_or(Path::new("/"));
-    fs::create_dir_all(dir).map_err(|error| files::failure("making", dir, &error))?;
+    fs::create_dir_all(dir).map_err(|error| files::failure("creating", dir, &error))?;
     files::write_atomic(path, text).inspect_err(|_| {
         fs::remove_dir(dir).ok(); // with anything in it it stays
     })

@@ -22,7 +22,7 @@ use self::{
     next_start::NextStart,
     running::Last,
 };
-use super::{COMMAND, STATUS, Says, Settings, Verb, joiner};
+use super::{COMMAND, STATUS, Says, Settings, Verb, joiner, short_run};
 use crate::host::{
     process::{child::Bond, command::run},
     storage::files,
@@ -236,7 +236,7 @@ async fn wake_sockets(unit: &Unit) {
 /// Orders a stop. A timeout is only ever that of the order itself.
 pub(super) async fn stop(unit: &Unit) -> Result<(), Failure> {
     be_patient(unit).await.map_err(|failure| {
-        let message = format!("{} was not told to end: {}", unit.name, failure.message);
+        let message = format!("{} was not stopped: {}", unit.name, failure.message);
         Failure::new(ErrorKind::Tool, message)
     })?;
     // What requires the member goes on without it: stopped with it, nobody would start it again.
@@ -312,12 +312,12 @@ pub(super) async fn sweep(unit: &Unit) -> Result<Option<String>, Failure> {
     let run = blocked_by(unit).await?;
     let was_blocked = unblock(unit).await?;
     let had_args = arguments::put(unit, &BTreeMap::new()).await?;
-    let run = run.unwrap_or_else(|| "a run".to_owned());
+    let run = run.map_or_else(|| "a run".to_owned(), short_run);
     Ok(match (was_blocked, had_args) {
         (false, false) => None,
-        (true, _) => Some(format!("{run} had left it blocked: the block was taken away")),
+        (true, _) => Some(format!("removed a start block left by {run}")),
         (false, true) => {
-            Some("a run had left it arguments of its own: they were taken away".into())
+            Some("removed argument overrides left by a run".into())
         }
     })
 }
@@ -411,35 +411,37 @@ pub(super) async fn fits(unit: &Unit, member: &Member, limit: Duration) -> Resul
     let left = [DropIn::Block, DropIn::Arguments].map(|what| what.path(id));
     let message = if !rustix::process::geteuid().is_root() {
         format!(
-            "quorate is not root there, so it could neither stop {id} nor keep it from being started: write \
-             `become: [sudo, -n]` for this host, and allow `quorate agent` in its sudoers"
+            "quorate is not running as root on this host, so it cannot stop or mask {id}. Set `become: [sudo, -n]` for \
+             this host, and allow `quorate agent` in its sudoers"
         )
     } else if let Some(left) = shown.drop_ins().find(|one| left.iter().any(|path| path == one)) {
         let run = drop_in::blocked_by(&shown).await?;
-        let run = run.map_or_else(|| "a run".to_owned(), |run| format!("{run} of quorate"));
+        let run = run.map_or_else(|| "a run".to_owned(), short_run);
         format!(
-            "{run} left {left} in force. Where `quorate runs` shows that it is at work, that is as it should be. Else \
-             the next repair of this member takes it away; by hand: `rm {left} && systemctl daemon-reload`. Do not \
-             start the member then if the cluster was rebuilt without it: it would be a cluster of its own",
+            "{run} left the drop-in {left} in place. This is expected if `quorate runs` shows that the run is still \
+             active. Otherwise, the next repair of this member removes it, or you can run `rm {left} && systemctl \
+             daemon-reload`. If the cluster was rebuilt without this member, do not start it: it would form a separate \
+             cluster",
             left = left.display()
         )
     } else if shown.is_masked() {
-        format!("{id} is masked: nobody can start it. `systemctl unmask` it")
+        format!("{id} is masked and cannot be started. Run `systemctl unmask {id}`")
     } else if shown.get("UnitFileState") == "disabled" {
-        format!("{id} is disabled: no boot starts it. `systemctl enable` it")
+        format!("{id} is disabled and will not start at boot. Run `systemctl enable {id}`")
     } else if let Some(key) =
         ["RefuseManualStart", "RefuseManualStop"].iter().find(|key| shown.get(key) == "yes")
     {
-        format!("{id} has {key}=yes, so systemd would refuse a repair: take that out")
+        format!("{id} has {key}=yes, so systemd would refuse a repair. Remove that setting")
     } else if let Some(folder) = left[0].ancestors().skip(1).find(|folder| folder.exists())
         && let Err(error) = takes_files(folder)
     {
         format!(
-            "{} cannot be written ({error}), so {id} could not be kept from being started: make room there, or mount it for writing",
+            "{} cannot be written ({error}), so a repair could not block {id} from starting. Free up disk space, or \
+             mount the file system read-write",
             folder.display()
         )
     } else if let Some(place) = forces_by(shown.clone(), inherited(limit).await?, limit).await? {
-        format!("{id} would be started with --force-new-cluster ({place}): take that out")
+        format!("{id} would be started with --force-new-cluster ({place}). Remove the flag")
     } else if let Some(why) = repointed_by(shown.clone(), member, limit).await? {
         why
     } else {
@@ -461,7 +463,7 @@ pub(super) fn typed(unit: &Unit, verb: Verb) -> String {
         }
         Verb::Mask => format!("write {block}: AssertPathExists=!/; systemctl daemon-reload"),
         Verb::Unmask => format!(
-            "rm {block}; systemctl daemon-reload; systemctl unmask {name} [where somebody masked it]"
+            "rm {block}; systemctl daemon-reload; systemctl unmask {name} [if an operator masked it]"
         ),
         Verb::SetArgs => format!("write {args}; systemctl daemon-reload"),
         Verb::ResetArgs => format!("rm {args}; systemctl daemon-reload"),

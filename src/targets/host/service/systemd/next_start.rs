@@ -59,7 +59,7 @@ impl NextStart {
             [("data-dir", "data_dir", data_dir), ("wal-dir", "wal_dir", wal_dir.unwrap_or(&usual))];
         places.into_iter().find_map(|(flag, key, dir)| {
             Some(format!(
-                "{} would start it on {}, and `{key}` of the inventory is {}: put one of the two right",
+                "{} would start etcd on {}, but `{key}` in the inventory is {}. Correct the unit or the inventory",
                 self.shown.id(),
                 self.other_than(flag, dir)?.display(),
                 dir.display()

@@ -60,7 +60,7 @@ pub(in crate::host) async fn show(unit: &Unit, limit: Duration) -> Result<Shown,
     let shown = Shown::read(&ran.stdout);
     if shown.get("LoadState") == "not-found" && shown.get("ActiveState") == "inactive" {
         let message = format!(
-            "systemd has no unit {} on this host: correct `service` in the inventory",
+            "systemd has no unit {} on this host. Correct `service` in the inventory",
             unit.name
         );
         return Err(Failure::new(ErrorKind::NotFound, message));
@@ -134,13 +134,13 @@ impl Shown {
             return format!(". {id} is masked");
         }
         if self.get("AssertResult") == "no" || self.get("ConditionResult") == "no" {
-            return format!(". A condition of {id} is not met: `systemctl status {id}` says which");
+            return format!(". A condition of {id} is not met. See `systemctl status {id}`");
         }
         let (result, status) = (self.get("Result"), self.get("ExecMainStatus"));
         if self.was_restarted() && result == "success" {
-            return format!(". systemd keeps starting it again: `journalctl -u {id}` says more");
+            return format!(". systemd keeps restarting the unit. See `journalctl -u {id}`");
         }
-        format!(". systemd says {result}, with {status}: `journalctl -u {id}` says more")
+        format!(". systemd reports result `{result}` with status {status}. See `journalctl -u {id}`")
     }
 
     /// What is to be said where its program last ended with an error of its own: not by a signal, nor with its host.
@@ -150,8 +150,8 @@ impl Shown {
         let is_own = status.parse().is_ok_and(|status: u8| !(128..=192).contains(&status));
         (self.get("Result") == "exit-code" && is_own).then(|| {
             format!(
-                "{id} last ended with status {status}. If `journalctl -u {id}` shows that its settings are wrong, put \
-                 them right; then, or if its data was the cause: `systemctl stop {id}; systemctl reset-failed {id}`"
+                "{id} last exited with status {status}. Check `journalctl -u {id}` and fix any configuration error. \
+                 After that, or if the data was the cause, run `systemctl stop {id}; systemctl reset-failed {id}`"
             )
         })
     }
@@ -163,7 +163,8 @@ impl Shown {
             return String::new();
         }
         format!(
-            "; whenever it stops, systemd stops {}, too, and nobody starts that again (BindsTo=; Requires= and Wants= do not do so in a repair)",
+            "; stopping it also stops {}, which a repair does not start again (caused by BindsTo=; Requires= and \
+             Wants= do not have this effect in a repair)",
             bound.join(" and ")
         )
     }
@@ -248,7 +249,8 @@ fn pids(group: &str) -> Result<Vec<u32>, Failure> {
             Ok(Vec::new())
         }
         None => {
-            let message = "no cgroups are mounted in /sys/fs/cgroup: whether a process of the unit runs cannot be told";
+            let message = "no cgroups are mounted in /sys/fs/cgroup, so quorate cannot tell whether the unit \
+                           has a running process";
             Err(Failure::new(ErrorKind::Tool, message))
         }
     }

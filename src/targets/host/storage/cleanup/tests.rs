@@ -109,7 +109,7 @@ async fn old_data_stays_where_the_member_has_none_or_runs_on_it() {
     fs::remove_dir_all(&home).unwrap();
     bench.assert_refused("holds no data").await;
     symlink(old, home).unwrap();
-    bench.assert_refused("the data that a member has now").await;
+    bench.assert_refused("a member's current data").await;
 }
 
 #[tokio::test]
@@ -149,8 +149,8 @@ async fn copies_whose_volume_is_not_mounted_are_not_taken_for_removed() {
     let volume = &bench.cluster.etcd.backups.dir;
     fs::rename(volume, bench.dir.path().join("unmounted")).unwrap();
     fs::create_dir(volume).unwrap();
-    bench.assert_refused("mount what holds it").await;
-    bench.assert_refused("mount what holds it").await;
+    bench.assert_refused("Mount its volume").await;
+    bench.assert_refused("Mount its volume").await;
     fs::create_dir_all(bench.places().backups()).unwrap();
     assert_eq!(bench.clean().await, Ok(20));
 }
