@@ -172,7 +172,7 @@ impl FaultDomain for Etcd {
     }
 
     fn came_back(&self) -> &'static str {
-        "quorum is back: the cluster got well by itself"
+        "The cluster recovered by itself: quorum is back."
     }
 
     fn verdict(&self, cell: &Cell, _: &Subject) -> (String, String) {
@@ -185,8 +185,8 @@ impl FaultDomain for Etcd {
 /// The verdict where the inventory names no Kubernetes, or nobody has looked at it yet.
 fn unseen(cell: &Cell) -> (String, String) {
     let why = match cell.inventory().kubernetes {
-        Some(_) => "not looked at yet",
-        None => "the cluster's entry names no `kubernetes`, so nobody looks",
+        Some(_) => "not probed yet",
+        None => "not probed, because the cluster has no `kubernetes` section",
     };
     ("unknown".into(), why.into())
 }
@@ -254,7 +254,7 @@ impl FaultDomain for Node {
     }
 
     fn came_back(&self) -> &'static str {
-        "the node is ready again: it got well by itself"
+        "The node is ready again and needs no repair."
     }
 
     fn verdict(&self, cell: &Cell, subject: &Subject) -> (String, String) {
@@ -302,7 +302,7 @@ impl FaultDomain for Api {
     }
 
     fn came_back(&self) -> &'static str {
-        "the API servers are up again: they got well by themselves"
+        "The API servers are up again and need no repair."
     }
 
     fn verdict(&self, cell: &Cell, _: &Subject) -> (String, String) {
@@ -316,7 +316,9 @@ impl FaultDomain for Api {
         let down = down.filter_map(|one| one.host.as_ref());
         let kept = down.filter(|host| nodes.as_ref().is_some_and(|all| all.keeps_away(host)));
         let kept = kept.map(|host| {
-            format!("the node of {host} is cordoned or being worked on, so its server is left down")
+            format!(
+                "the node on {host} is cordoned or under maintenance, so its API server is not restarted"
+            )
         });
         let reasons: Vec<String> = [servers.reason.clone()].into_iter().chain(kept).collect();
         (servers.verdict.label().into(), reasons.join("; "))
@@ -365,7 +367,7 @@ impl FaultDomain for Network {
     }
 
     fn came_back(&self) -> &'static str {
-        "too few nodes are not ready by now to blame what they share"
+        "The number of unready nodes is now too low to suggest a shared fault."
     }
 
     fn verdict(&self, cell: &Cell, _: &Subject) -> (String, String) {

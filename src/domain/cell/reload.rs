@@ -127,12 +127,12 @@ impl Draft {
         let run = self.cell.state.open_run().filter(|run| run.is_active() && !is_given_up(run));
         let Some(run) = run.cloned() else { return };
         let why = format!(
-            "the entry of cluster {} names other members, hosts or places than when the run acted, or \
-             another way to a host, as by another key: put \
-             it back as it was, or make sure that what the run did lies where the new one says, then \
-             `quorate resume {id} --reason '…'` or `quorate abandon {id} --reason '…'`",
+            "The inventory entry of cluster {} has changed since the run acted: its members, hosts, paths or host \
+             access (such as an SSH key) differ. Restore the previous entry, or make sure that the run's changes are \
+             where the new entry points. Then run `quorate resume {id} --reason '…'` or `quorate abandon {id} \
+             --reason '…'`.",
             self.cell.name(),
-            id = run.id
+            id = run.id.short()
         );
         let armed = parking::armed(&run);
         self.write(Record::Run(RunRecord {
@@ -160,9 +160,9 @@ impl Draft {
             let Some(incident) = self.incident(id) else { continue };
             let response = incident.subject.response.clone();
             let why = if self.cell.setup.is_retired {
-                format!("cluster {} is not in the inventory any more", self.cell.name())
+                format!("Cluster {} is no longer in the inventory.", self.cell.name())
             } else if self.cell.response(response.as_str()).is_none() {
-                format!("response {response} is not loaded any more")
+                format!("The response {response} is no longer loaded.")
             } else {
                 continue;
             };

@@ -178,7 +178,7 @@ fn nobody_is_told_to_stop_a_third_cluster_after_a_rebuild() {
     let cluster_id = voters(&ALL, 100).cluster_id;
     cell.state.follow_ups.push(FollowUp { run, kind, from: NOW, until: NOW, cluster_id });
     for (of, said) in
-        [(old, "stop them"), (EtcdId(0xfeed), "not all are of the one that it replaced")]
+        [(old, "Stop them"), (EtcdId(0xfeed), "Not all of them belong to the cluster that it replaced")]
     {
         let ours = evidence().members(&ALL[..2], &up(100).leader("m1")).reads(voters(&ALL, 100));
         let case = ours.member("m3", up(40).with_id(EtcdId(13)).of_cluster(of));
@@ -196,7 +196,7 @@ fn is_old(note: &Note) -> Option<bool> {
 #[test]
 fn so_is_one_that_was_restored_under_the_old_ids() {
     let restored = evidence().members(&ALL, &up(40).leader("m1").mark("restored"));
-    restored_by_hand(&restored.reads(voters(&ALL, 40)), "counts as gone", false);
+    restored_by_hand(&restored.reads(voters(&ALL, 40)), "counts as permanently lost", false);
 }
 
 fn restored_by_hand(restored: &Case, answered: &str, is_foreign: bool) {
@@ -243,7 +243,7 @@ fn no_word_is_taken_on_a_leader_that_only_the_others_hear() {
     let (cell, _) = look(&seen(), &led, NOW);
     let (_, answer) = attest(&cell, "m1");
     assert!(
-        matches!(&answer, Err(OrderError::Invalid(why)) if !why.contains("nobody sees")),
+        matches!(&answer, Err(OrderError::Invalid(why)) if !why.contains("cannot tell whether")),
         "{answer:?}"
     );
 }

@@ -164,7 +164,9 @@ pub struct FollowUpReport {
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
     /// A later quorate wrote it.
-    #[error("journal record {kind:?} version {ver} was written by a later quorate; start that one")]
+    #[error(
+        "journal record {kind:?} version {ver} was written by a later quorate; upgrade quorate"
+    )]
     Unknown {
         /// Its kind.
         kind: String,
@@ -205,7 +207,7 @@ pub enum EncodeError {
         source: DecodeError,
     },
     /// It would read back as something else: a restart would fold another history.
-    #[error("record {kind:?} would read back as something else, so it is not written")]
+    #[error("record {kind:?} changed when it was read back, so it is not written")]
     Changed {
         /// Its kind.
         kind: &'static str,

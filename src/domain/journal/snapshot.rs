@@ -61,13 +61,13 @@ pub struct Snapshot {
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
     /// It is none.
-    #[error("it is not a snapshot that this version can read")]
+    #[error("this version of quorate cannot read the snapshot")]
     Body(#[source] serde_json::Error),
     /// Another version wrote it.
-    #[error("it is of version {0}; this program reads {SNAPSHOT}")]
+    #[error("the snapshot has format version {0}, but this version of quorate reads up to {SNAPSHOT}")]
     Version(u16),
     /// It would read back as something else.
-    #[error("it would read back as something else")]
+    #[error("the snapshot changed when it was read back")]
     Changed,
 }
 

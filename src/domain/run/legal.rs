@@ -22,7 +22,7 @@ use crate::rules::{
 
 /// A record that cannot follow on what is journalled.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{kind}{} cannot follow: {why}", place(.subject.as_deref()))]
+#[error("{kind}{} is not valid in the run's current state: {why}", place(.subject.as_deref()))]
 pub struct Illegal {
     /// The record's kind.
     pub kind: &'static str,
@@ -74,7 +74,7 @@ fn subject(event: &RunEvent) -> Option<String> {
 
 fn checked(run: &Run, event: &RunEvent) -> Check {
     if matches!(event, RunEvent::RunStarted { .. }) {
-        return Err("the run has begun".into());
+        return Err("the run has already started".into());
     }
     if let Some((outcome, ..)) = &run.finished {
         return Err(format!("the run has ended: {}", outcome.label()));
@@ -87,7 +87,7 @@ fn checked(run: &Run, event: &RunEvent) -> Check {
         // also for a reason from outside: what is under way then is in doubt when it goes on
         RunEvent::RunStarted { .. } | RunEvent::RunParked { .. } => Ok(()),
         RunEvent::ForeachStarted { step, items } => {
-            require(items.len() <= ITEMS_MAX, "it has too many items")?;
+            require(items.len() <= ITEMS_MAX, "the loop has too many items")?;
             expands(run, step, true)
         }
         RunEvent::CallStarted { step, .. } => expands(run, step, false),
@@ -98,7 +98,7 @@ fn checked(run: &Run, event: &RunEvent) -> Check {
             if !run.may_skip_again(step) {
                 unbegun(run, step)?;
             }
-            require(found.when.is_some(), "it has no `when`")?;
+            require(found.when.is_some(), "the step has no `when`")?;
             in_order(run, step)
         }
         RunEvent::StepStarted { step, attempt, irreversible, .. } => {
@@ -116,14 +116,14 @@ fn checked(run: &Run, event: &RunEvent) -> Check {
         RunEvent::EntryDone { entry, .. } => {
             let row = entry_open(run, entry)?;
             let started = row.is_some_and(|row| row.stage == Stage::Started);
-            require(started, "it was not started")
+            require(started, "the step was not started")
         }
         RunEvent::EntrySkipped { entry, .. }
         | RunEvent::EntryFailed { entry, .. }
         | RunEvent::EntryDoubted { entry, .. } => entry_ends(run, entry),
         RunEvent::ApprovalAsked { step, .. } => asks(run, step),
         RunEvent::Approved { .. } | RunEvent::Denied { .. } => {
-            require(run.is_asking(), "nobody is asked")
+            require(run.is_asking(), "no approval request is open")
         }
         RunEvent::UnwindStarted { undo, .. } => unwinds(run, *undo),
         RunEvent::RunResumed { retry, .. } => resumes(run, retry),
@@ -163,7 +163,7 @@ fn require(holds: bool, why: &str) -> Check {
 }
 
 fn forward(run: &Run) -> Check {
-    require(run.unwind.is_none(), "the run is on its way back")
+    require(run.unwind.is_none(), "the run is rolling back")
 }
 
 /// The step, where every scope around it is open.
@@ -178,7 +178,7 @@ fn open_step<'r>(run: &'r Run, path: &Path) -> Result<&'r Step, String> {
             }
             (_, _) => run.calls.contains_key(&scope),
         };
-        require(open, &format!("{scope} has not begun"))?;
+        require(open, &format!("{scope} has not started"))?;
         scope = scope.scope();
     }
     Ok(step)
@@ -192,7 +192,7 @@ fn unbegun(run: &Run, path: &Path) -> Check {
     let begun = run.steps.contains_key(path)
         || run.items.contains_key(path)
         || run.calls.contains_key(path);
-    require(!begun, "it has begun")
+    require(!begun, "the step has already started")
 }
 
 fn expands(run: &Run, path: &Path, is_loop: bool) -> Check {
@@ -208,7 +208,7 @@ fn expands(run: &Run, path: &Path, is_loop: bool) -> Check {
         | StepKind::RecordNote(_)
         | StepKind::Approve(_) => false,
     };
-    require(fits, if is_loop { "it is not a loop" } else { "it calls nothing" })?;
+    require(fits, if is_loop { "the step is not a loop" } else { "the step is not a call" })?;
     unbegun(run, path)?;
     in_order(run, path)
 }
@@ -216,7 +216,7 @@ fn expands(run: &Run, path: &Path, is_loop: bool) -> Check {
 fn stops(run: &Run, path: &Path, item: &str) -> Check {
     let asks = |todo: &Todo<'_>| matches!(todo, Todo::Until(at, _, next) if at.path == *path && **next == *item);
     let asked = next::next(run, &iterations_around(run, path)).iter().any(asks);
-    require(asked, "its `until` is not asked before that item")
+    require(asked, "the loop's `until` is not evaluated before that item")
 }
 
 /// The iterations of all loops around a step.
@@ -236,7 +236,7 @@ fn in_order(run: &Run, path: &Path) -> Check {
         let scope = at.scope();
         if let Some(before) = step_before(run, &at) {
             let over = forward::is_over(run, &before);
-            require(over, &format!("step {} is not over", before.path))?;
+            require(over, &format!("step {} has not finished", before.path))?;
         }
         if scope.is_root() {
             return Ok(());
@@ -262,13 +262,13 @@ fn step_before<'r>(run: &'r Run, path: &Path) -> Option<At<'r>> {
 fn has_room(run: &Run, path: &Path, looped: &Path, scope: &Path) -> Check {
     let Some(StepKind::Foreach { at_once, .. }) = run.plan.step(looped).map(|step| &step.kind)
     else {
-        return Err("it is not in a loop".into());
+        return Err("the step is not in a loop".into());
     };
     if *at_once > 1 {
         // a failure elsewhere in the loop ends what has not begun; `until` was asked before
         let todos = next::next(run, &iterations_around(run, path));
         let listed = todos.iter().any(|todo| todo.begins() == Some(path));
-        return require(listed, "it is not its turn");
+        return require(listed, "the step is not next");
     }
     for item in run.items_of(looped) {
         let other = looped.iteration(Arc::clone(item));
@@ -276,28 +276,28 @@ fn has_room(run: &Run, path: &Path, looped: &Path, scope: &Path) -> Check {
             return Ok(());
         }
         let over = forward::iteration_is_over(run, looped, &other);
-        require(over, &format!("{other} is not over"))?;
+        require(over, &format!("{other} has not finished"))?;
     }
-    Err(format!("{scope} has not begun"))
+    Err(format!("{scope} has not started"))
 }
 
 fn starts(run: &Run, path: &Path, attempt: u32, irreversible: bool) -> Check {
     forward(run)?;
-    require(!run.is_asking() && !waits(run, path), "a person is asked, or did not say yes")?;
+    require(!run.is_asking() && !waits(run, path), "approval is pending or was not given")?;
     let step = open_step(run, path)?;
-    require(is_action(step), "it is not an action")?;
-    require(irreversible == step.irreversible, "the plan has it otherwise irreversible")?;
+    require(is_action(step), "the step is not an action")?;
+    require(irreversible == step.irreversible, "`irreversible` differs from the plan")?;
     let row = run.steps.get(path);
     match row.map(|row| &row.stage) {
         None | Some(Stage::Disproved | Stage::Failed { last: false, .. }) => {}
-        Some(stage) => return Err(format!("it is {}", stage.label())),
+        Some(stage) => return Err(format!("the step's state is {}", stage.label())),
     }
     same_try(attempt, row.map_or(0, |row| row.attempts) + 1)?;
     in_order(run, path)
 }
 
 fn same_try(got: u32, expected: u32) -> Check {
-    require(got == expected, &format!("it is try {got}, but {expected} is next"))
+    require(got == expected, &format!("expected attempt {expected}, found attempt {got}"))
 }
 
 /// What was started ends; a control step ends without; on the way back also what is asked about.
@@ -307,38 +307,38 @@ fn ends(run: &Run, path: &Path, done: bool) -> Check {
     match row.map(|row| &row.stage) {
         Some(Stage::Started) => Ok(()),
         Some(Stage::Failed { .. } | Stage::Doubted { .. }) if run.unwind.is_some() => {
-            require(row.is_some_and(|row| row.started), "it was not started")
+            require(row.is_some_and(|row| row.started), "the step was not started")
         }
         None | Some(Stage::Disproved | Stage::Failed { last: false, .. }) => {
             forward(run)?;
             if row.is_none() {
                 unbegun(run, path)?;
             }
-            require(!(done && is_action(step)), "it was not started")?;
+            require(!(done && is_action(step)), "the step was not started")?;
             let expands = matches!(step.kind, StepKind::Foreach { .. } | StepKind::Call { .. });
-            require(!(done && expands), "it ends with what is in it")?;
-            require(!(done && waits(run, path)), "nobody said yes")?;
+            require(!(done && expands), "a loop or call has no result of its own")?;
+            require(!(done && waits(run, path)), "the step was not approved")?;
             in_order(run, path)
         }
-        Some(stage) => Err(format!("it is {}", stage.label())),
+        Some(stage) => Err(format!("the step's state is {}", stage.label())),
     }
 }
 
 fn fails(run: &Run, path: &Path, last: bool) -> Check {
     ends(run, path, false)?;
-    require(last || run.unwind.is_none(), "on the way back nothing is tried again")
+    require(last || run.unwind.is_none(), "steps are not retried during a rollback")
 }
 
 /// What is in doubt is asked about; on the way back also what failed.
 fn resolves(run: &Run, path: &Path) -> Check {
-    require(is_action(open_step(run, path)?), "it is not an action")?;
-    let row = run.steps.get(path).ok_or("it was not started")?;
+    require(is_action(open_step(run, path)?), "the step is not an action")?;
+    let row = run.steps.get(path).ok_or("the step was not started")?;
     let in_doubt = match &row.stage {
         Stage::Started => true,
         Stage::Failed { .. } | Stage::Doubted { .. } => row.started && run.unwind.is_some(),
         Stage::Done { .. } | Stage::Skipped | Stage::Disproved => false,
     };
-    require(in_doubt, &format!("it is {}", row.stage.label()))
+    require(in_doubt, &format!("the step's state is {}", row.stage.label()))
 }
 
 fn disproves(run: &Run, path: &Path, finding: &str) -> Check {
@@ -346,7 +346,7 @@ fn disproves(run: &Run, path: &Path, finding: &str) -> Check {
     let passed = run.steps.get(path).is_some_and(|row| row.irreversible);
     require(
         !(passed && finding.trim().is_empty()),
-        "a point of no return is disproved by a finding",
+        "disproving a point of no return requires a finding",
     )
 }
 
@@ -362,15 +362,15 @@ fn entry_open<'r>(run: &'r Run, key: &EntryKey) -> Result<Option<&'r StepRun>, S
     let listed = lists::entries(&at, key.list).get(key.index).is_some();
     require(listed, "the plan has no such entry")?;
     let row = run.steps.get(&key.step).filter(|row| lists::applies(row, key.list));
-    row.ok_or("its step left nothing to clean up after")?;
+    row.ok_or("the step left nothing to clean up")?;
     if key.list == List::Undo {
         let undoes = run.unwind.as_ref().is_some_and(|unwind| unwind.undo);
-        require(undoes, "nothing is taken back")?;
+        require(undoes, "the run is not rolling back")?;
     }
     let row = run.entries.get(key);
     match row.map(|row| &row.stage) {
         None | Some(Stage::Started | Stage::Disproved | Stage::Failed { last: false, .. }) => {}
-        Some(stage) => return Err(format!("it is {}", stage.label())),
+        Some(stage) => return Err(format!("the step's state is {}", stage.label())),
     }
     Ok(row)
 }
@@ -379,7 +379,7 @@ fn entry_open<'r>(run: &'r Run, key: &EntryKey) -> Result<Option<&'r StepRun>, S
 fn entry_next<'r>(run: &'r Run, key: &EntryKey) -> Result<Option<&'r StepRun>, String> {
     let row = entry_open(run, key)?;
     let is_in = |todos: Vec<Todo<'_>>| todos.iter().any(|todo| todo.entry() == Some(key));
-    require(is_in(todos(run)) || is_in(next::back_formerly(run)), "it is not its turn")?;
+    require(is_in(todos(run)) || is_in(next::back_formerly(run)), "the step is not next")?;
     Ok(row)
 }
 
@@ -403,24 +403,24 @@ fn asks(run: &Run, path: &Path) -> Check {
         | StepKind::RecordLoss { .. }
         | StepKind::RecordNote(_) => false,
     };
-    require(may_ask, "it does not ask")?;
+    require(may_ask, "the step does not request approval")?;
     let asked = run.ask.as_ref().is_some_and(|(asked, _)| asked == path);
-    require(!(asked || run.is_asking()), "a person is asked, or was")?;
+    require(!(asked || run.is_asking()), "approval was already requested")?;
     let is_due =
         |row: &StepRun| !row.started && matches!(row.stage, Stage::Failed { last: false, .. });
-    require(run.steps.get(path).is_none_or(is_due), "it has begun")?;
+    require(run.steps.get(path).is_none_or(is_due), "the step has already started")?;
     in_order(run, path)
 }
 
 /// Back goes what is not on its way back yet, or what a person gives up.
 fn unwinds(run: &Run, undo: bool) -> Check {
-    require(run.unwind.is_none() || run.parked.is_some(), "the run is on its way back")?;
+    require(run.unwind.is_none() || run.parked.is_some(), "the run is rolling back")?;
     require(!(undo && run.past_return.is_some()), "the point of no return is passed")?;
     let stays = run.past_return.is_some() || super::parking::is_at_its_end(run);
     // others may have put to use what it built
     require(
         undo || stays || (run.parked.is_some() && run.built.is_some()),
-        "what was done can be taken back",
+        "the run can still be rolled back",
     )
 }
 
@@ -438,15 +438,15 @@ fn resumes(run: &Run, retry: &[Path]) -> Check {
 fn verifies(run: &Run) -> Check {
     forward(run)?;
     require(run.plan.verify.is_some(), "the plan has nothing to verify")?;
-    require(!run.verified, "it is verified")?;
-    require(run.unverified.is_none(), "it has failed")?;
-    require(matches!(todos(run).as_slice(), [Todo::Verify(_)]), "a step is not over")
+    require(!run.verified, "the run is already verified")?;
+    require(run.unverified.is_none(), "verification has already failed")?;
+    require(matches!(todos(run).as_slice(), [Todo::Verify(_)]), "a step has not finished")
 }
 
 fn finishes(run: &Run, outcome: Outcome) -> Check {
     match todos(run).as_slice() {
         [Todo::Finish(expected, _)] if *expected == outcome => Ok(()),
-        [Todo::Finish(expected, _)] => Err(format!("it ends {}", expected.label())),
-        _ => Err("something is left to do".into()),
+        [Todo::Finish(expected, _)] => Err(format!("the expected outcome is {}", expected.label())),
+        _ => Err("the run has steps left".into()),
     }
 }

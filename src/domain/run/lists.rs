@@ -87,7 +87,8 @@ pub(super) fn next<'r>(run: &'r Run, row: &StepRun, at: &At<'r>, list: List) -> 
                 return Listed::Broken(Broken { entry: key, why, is_doubt: false });
             }
             Stage::Doubted { why } => {
-                let why = format!("what step {} did is not taken back: {why}", key.step);
+                let why =
+                    format!("the rollback or cleanup of step {} is incomplete: {why}", key.step);
                 return Listed::Broken(Broken { entry: key, why, is_doubt: true });
             }
         }

@@ -75,11 +75,11 @@ fn ahead<'r>(run: &'r Run, found: Forward<'r>) -> Vec<Todo<'r>> {
 
 fn doubt(run: &Run, (path, why): &(Path, String)) -> String {
     let again = if run.starts_again(path) {
-        ". Resumed, the run starts it again where that still cannot be told"
+        ". If that is still unknown when the run is resumed, the step is repeated"
     } else {
         ""
     };
-    format!("step {path} was started and nobody knows whether it took effect: {why}{again}")
+    format!("step {path} was started, but its result is unknown: {why}{again}")
 }
 
 /// The run cannot go on. What is still under way in other iterations comes to its result first; then

@@ -10,11 +10,14 @@ use super::{
 use crate::rules::playbook::model::Entry;
 
 /// How the advice begins that follows the causes.
-const LOOK: &str = "Look at it";
+const ADVICE: &str = "Investigate, then run";
+/// The same in journals of earlier versions.
+const FORMER_ADVICE: &str = "Look at it";
 
 /// Why a run is parked, without the advice.
 pub fn cause(parked: &Parked) -> &str {
-    parked.why.rsplit_once(LOOK).map_or(&parked.why, |(cause, _)| cause.trim_end())
+    let parts = parked.why.rsplit_once(ADVICE).or_else(|| parked.why.rsplit_once(FORMER_ADVICE));
+    parts.map_or(&parked.why, |(cause, _)| cause.trim_end())
 }
 
 /// The words for a run that parks for these causes.
@@ -31,14 +34,14 @@ pub(super) fn parking(run: &Run, causes: &[String]) -> Parking {
         }
     }
     let back = match (&run.past_return, &run.unwind) {
-        (None, None) => " and have what it did taken back",
-        (None, Some(_)) => "; what could not be taken back is then left to you",
-        (Some(_), _) => "",
+        (None, None) => "roll back",
+        (None, Some(_)) => "end the run and finish the rollback manually",
+        (Some(_), _) => "end the run without a rollback",
     };
-    let id = run.id;
+    let id = run.id.short();
     said.push(format!(
-        "{LOOK}, then `quorate resume {id} --reason '…'` to try again, or \
-         `quorate abandon {id} --reason '…'` to give it up{back}."
+        "{ADVICE} `quorate resume {id} --reason '…'` to try again, or \
+         `quorate abandon {id} --reason '…'` to {back}."
     ));
     Parking { why: said.join(". "), armed: armed(run) }
 }

@@ -137,7 +137,7 @@ fn escape(text: &str, marks: &[char], f: &mut fmt::Formatter<'_>) -> fmt::Result
 
 /// A text that is no path.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0:?} is not a step's path, as rejoin[m2].add is")]
+#[error("{0:?} is not a step path; expected a path such as rejoin[m2].add")]
 pub struct PathError(String);
 
 impl FromStr for Path {

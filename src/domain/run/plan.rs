@@ -215,7 +215,7 @@ impl Plan {
         let name = value.as_str().unwrap_or_default();
         let (cluster, ty) = (&self.cluster, param.ty.label());
         Err(if param.ty == ParamType::Node {
-            format!("`{}`: {cluster} was not seen to have a {ty} {name:?}", param.name)
+            format!("`{}`: quorate has not seen a {ty} {name:?} in {cluster}", param.name)
         } else {
             format!("`{}`: {cluster} has no {ty} {name:?}", param.name)
         })

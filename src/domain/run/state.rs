@@ -61,7 +61,7 @@ impl Stage {
             Self::Started => "started",
             Self::Done { .. } => "done",
             Self::Skipped => "skipped",
-            Self::Failed { last: true, .. } => "failed for good",
+            Self::Failed { last: true, .. } => "failed permanently",
             Self::Failed { .. } => "failed",
             Self::Disproved => "disproved",
             Self::Doubted { .. } => "doubted",

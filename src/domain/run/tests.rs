@@ -154,7 +154,7 @@ fn words(todo: &Todo<'_>) -> String {
             format!("unwind {}: {}", outcome.label(), failure.message)
         }
         Todo::Park(parking) => {
-            let cause = parking.why.split(". Look at it").next().unwrap_or_default();
+            let cause = parking.why.split(". Investigate, then run").next().unwrap_or_default();
             format!("park: {cause}")
         }
         Todo::Verify(_) => "verify".into(),

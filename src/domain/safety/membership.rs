@@ -57,7 +57,7 @@ pub(super) fn not_a_voter(facts: &Facts<'_>) -> Outcome {
     refuse(format!(
         "{member} is a voter, so its data is left alone. If someone has added it back, run `quorate abandon {} \
          --reason '…'`. Otherwise the playbook must remove the member first",
-        run.id
+        run.id.short()
     ))
 }
 

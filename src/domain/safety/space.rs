@@ -1,6 +1,7 @@
 //! Checks of disk space and quotas.
 
 use super::{Facts, Outcome, Read, refuse};
+use crate::base::text;
 
 pub(super) fn enough_space(facts: &Facts<'_>) -> Outcome {
     let member = facts.member();
@@ -38,8 +39,10 @@ pub(super) fn joiner_fits(facts: &Facts<'_>) -> Outcome {
         return Ok(());
     }
     refuse(format!(
-        "{member} allows {quota} bytes but the database has {bytes}, so the cluster would refuse writes. Give {member} \
-         the same --quota-backend-bytes as the other members"
+        "{member} has a quota of {} but the database is {}, so the cluster would refuse writes. Give {member} the \
+         same --quota-backend-bytes as the other members",
+        text::bytes(quota.unsigned_abs()),
+        text::bytes(bytes.unsigned_abs())
     ))
 }
 

@@ -87,11 +87,17 @@ impl Cleaner<'_> {
         let (run, kind) = (follow_up.run, follow_up.kind);
         let late = self.draft.now >= follow_up.until;
         let (is_well, text) = match equal {
-            Some(true) => (true, "all members still hold the same"),
+            Some(true) => (true, "All members still have the same data."),
             Some(false) => {
-                (false, "the members do not hold the same any more: stop clients, compare by hand")
+                let text =
+                    "The members no longer have the same data. Stop the clients, and compare the members with \
+                     `etcdctl endpoint hashkv`.";
+                (false, text)
             }
-            None if late => (false, "the members could not be compared again; compare by hand"),
+            None if late => {
+                let text = "The members could not be compared again. Compare them with `etcdctl endpoint hashkv`.";
+                (false, text)
+            }
             None => return, // a member moves or is silent: at the next look
         };
         let known = self.draft.cell.state.findings.get(&(run, kind));
@@ -117,15 +123,18 @@ impl Cleaner<'_> {
             let (names, ours) = (foreign.join(", "), follow_up.cluster_id);
             if leads && are_old {
                 format!(
-                    "old members are back with their old data: {names}; the rebuilt cluster {ours} is not \
-                     harmed; stop them, then move their data aside and keep it, for it may hold what counts \
-                     as lost"
+                    "Old members are back with their old data: {names}. The rebuilt cluster {ours} is not affected. \
+                     Stop them, then move their data aside. Keep that data, because it may contain the lost writes."
                 )
             } else {
-                let doubt = if leads { "not all are of the one that it replaced" } else { "that one has no leader" };
+                let doubt = if leads {
+                    "Not all of them belong to the cluster that it replaced"
+                } else {
+                    "The rebuilt cluster has no leader"
+                };
                 format!(
-                    "members answer that are not of the rebuilt cluster {ours}: {names}; and {doubt}: \
-                     find out which one people work with before anything is stopped"
+                    "Members that do not belong to the rebuilt cluster {ours} are answering: {names}. {doubt}. Find \
+                     out which cluster the clients use before you stop anything."
                 )
             }
         });
@@ -135,7 +144,7 @@ impl Cleaner<'_> {
             return None;
         }
         let is_well = found.is_none();
-        let text = found.unwrap_or_else(|| "no old member answers".into());
+        let text = found.unwrap_or_else(|| "No old member answers.".into());
         Some(FollowUpReport { run: follow_up.run, kind: follow_up.kind, is_well, ended, text })
     }
 

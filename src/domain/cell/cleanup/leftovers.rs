@@ -9,6 +9,7 @@ use super::Cleaner;
 use crate::{
     base::{
         id::{MemberName, RunId},
+        text,
         time::Time,
     },
     cell::{
@@ -47,7 +48,7 @@ impl Cell {
             return self.not_taken_back(run);
         }
         let armed = armed(run).map(|(key, entry)| Leftover {
-            what: format!("step {} left {} undone", key.step, entry.call.action),
+            what: format!("The cleanup of step {} did not finish {}.", key.step, entry.call.action),
             commands: entry_commands(run, self, &key, entry, now),
         });
         let missing = self.not_whole();
@@ -76,7 +77,7 @@ impl Cell {
         };
         let armed = parking::armed_but(run, |key, entry| is_overtaken(key, entry) == Some(true));
         let told = |armed| Leftover {
-            what: format!("not done when it ended: {armed}"),
+            what: format!("Not done when the run ended: {armed}"),
             commands: Vec::new(),
         };
         armed.into_iter().map(told).collect()
@@ -85,13 +86,14 @@ impl Cell {
     /// A member that is no healthy voter. On one that is in stands what clients wrote since: it is
     /// started, never emptied; only one that is not in joins with nothing.
     fn missing(&self, run: &Run, member: &MemberName, why: &str, now: Time) -> Leftover {
-        let what = format!("{member} is not a healthy voter: {why}");
+        let what = text::sentence(&format!("{member} is not a healthy voter: {why}"));
         if self.inventory().etcd.stateful_set().is_some() && !self.is_in(run, member) {
             // by hand it takes a pod on each volume, and a template that changes with each step
             let grow =
                 format!("quorate run etcd-grow-statefulset --cluster {} --reason '…'", self.name());
-            let what =
-                format!("{what}; do not scale its set, apply to it, or resume its owner or GitOps");
+            let what = format!(
+                "{what} Do not scale its StatefulSet, apply changes to it, or resume its owner or GitOps controller."
+            );
             return Leftover { what, commands: vec![grow] };
         }
         if !self.is_in(run, member) {
@@ -99,8 +101,9 @@ impl Cell {
         }
         if self.is_passed_by(run, member) {
             let what = format!(
-                "{what}; another cluster than this run's has taken writes since: keep {member} from starting, also at a boot, \
-                 for on what was restored it would be a second one. Keep its data until it is decided which one stays"
+                "{what} Another cluster has accepted writes since this run, and {member} would form a second cluster \
+                 from its restored data. Keep {member} from starting, including at boot. Keep its data until you have \
+                 decided which cluster stays."
             );
             return Leftover { what, commands: Vec::new() };
         }
@@ -109,15 +112,17 @@ impl Cell {
         if is_given_up && self.look().is_some_and(|look| look.judgement.voters == [member.clone()])
         {
             let what = format!(
-                "{what}; it was the only voter. What is left are backups, and the snapshots and old data that `quorate runs {}` lists \
-                 on other hosts: clean nothing, and restore the newest of them by hand (etcdutl snapshot restore)",
-                run.id
+                "{what} It was the only voter. Only backups remain, and the snapshots and old data on other hosts \
+                 that `quorate runs {}` lists. Do not clean up any of them. Restore the newest manually with `etcdutl \
+                 snapshot restore`.",
+                run.id.short()
             );
             return Leftover { what, commands: Vec::new() };
         }
         if is_given_up {
-            let what =
-                format!("{what}; it is given up: keep it off, the next repair does without it");
+            let what = format!(
+                "{what} It is attested as permanently lost. Keep it off. The next repair proceeds without it."
+            );
             return Leftover { what, commands: Vec::new() };
         }
         let readings = self.look().and_then(|look| look.evidence.members.get(member));
@@ -128,13 +133,13 @@ impl Cell {
         let data = state.and_then(|it| it.data);
         if is_denied || matches!(data, Some(DataState::Empty | DataState::Missing)) {
             let what = format!(
-                "{what}; its data, which is the cluster's, is not there: find its volume before anything is started. If it is \
-                 lost: quorate attest {} {member} --gone --despite-data --reason '…'",
+                "{what} Its copy of the cluster's data is missing. Find its volume before you start anything. If the \
+                 data is lost, run `quorate attest {} {member} --gone --despite-data --reason '…'`.",
                 self.name()
             );
             return Leftover { what, commands: Vec::new() };
         }
-        let what = format!("{what}; its data is the cluster's: start it, and move nothing");
+        let what = format!("{what} It has the cluster's data. Start it, and do not move its data.");
         Leftover { what, commands: start_commands(run, self, member.as_str()) }
     }
 
@@ -193,7 +198,7 @@ impl Cell {
         let missing = names.filter_map(|name| {
             let state = self.look().and_then(|look| look.judgement.members.get(name));
             let is_well = state.is_some_and(|state| state.voter && state.alive == Some(true));
-            let why = state.map_or("it was not looked at yet".into(), |state| state.why.clone());
+            let why = state.map_or("not probed yet".into(), |state| state.why.clone());
             (!is_well).then(|| (name.clone(), why))
         });
         missing.collect()
@@ -223,7 +228,7 @@ impl Cleaner<'_> {
 
     /// Nothing is left once all members of the inventory are healthy voters again.
     pub(super) fn leftovers_end(&self, follow_up: &FollowUp) -> Option<FollowUpReport> {
-        let text = "all members are healthy voters: nothing is left to do".to_owned();
+        let text = "All members are healthy voters. No manual work is left.".to_owned();
         let (run, kind) = (follow_up.run, follow_up.kind);
         let is_whole = self.draft.cell.not_whole().is_empty();
         is_whole.then_some(FollowUpReport { run, kind, is_well: true, ended: true, text })

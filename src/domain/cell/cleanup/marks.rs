@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use super::Cleaner;
 use crate::{
-    base::{id::EtcdId, time::Time},
+    base::{id::EtcdId, text, time::Time},
     cell::{Cell, effect::Effect},
     inventory::Mode,
     journal::record::{FollowUp, FollowUpKind, FollowUpReport, Record},
@@ -106,8 +106,9 @@ impl Cleaner<'_> {
         }));
         let left: Vec<String> = left.into_iter().map(|call| call.action).collect();
         let text = format!(
-            "{run} ended without {}: that is tried again until it is done; the log says what refuses it",
-            left.join(", ")
+            "{} ended without completing {}. quorate retries until that succeeds. See the log for the cause.",
+            run.short(),
+            text::list(left)
         );
         let report = FollowUpReport { run, kind, is_well: false, ended: false, text };
         self.draft.write(Record::FollowUpReported(report));
@@ -141,7 +142,7 @@ impl Cleaner<'_> {
         let (run, kind) = (follow_up.run, follow_up.kind);
         self.draft.cell.sight.unmarking.remove(&run);
         if is_done {
-            let text = format!("what {run} had left is taken back");
+            let text = format!("The changes that {} left behind are rolled back.", run.short());
             let report = FollowUpReport { run, kind, is_well: true, ended: true, text };
             self.draft.write(Record::FollowUpReported(report));
         }

@@ -13,6 +13,7 @@ use super::Cleaner;
 use crate::{
     base::{
         id::{MemberName, RunId},
+        text,
         time::Time,
     },
     cell::{Cell, commands::types::OrderError, effect::Effect},
@@ -40,16 +41,19 @@ impl Cell {
     pub fn why_kept(&self, run: RunId, now: Time) -> Option<String> {
         let kept = self.state.kept.get(&run)?;
         if kept.worth == Worth::NotPutBack {
-            let why = "the run did not take back all that it did, so this may be a member's only data: \
-                       look into it, and remove it by hand";
+            let why =
+                "The run was not fully rolled back, so this may be the only copy of a member's data. Check it, then \
+                 remove it manually.";
             return Some(why.into());
         }
         if self.inventory().etcd.stateful_set().is_some() {
-            return Some("the volumes of pods are not reached: remove it by hand".into());
+            let why = "quorate cannot clean up the volumes of pods. Remove the files manually.";
+            return Some(why.into());
         }
         if self.next_to_go(run, kept).is_none() {
-            let why = "the inventory names other hosts or places than those that the run used: remove \
-                       the rest by hand";
+            let why =
+                "The hosts or paths in the inventory differ from those that the run used. Remove the remaining files \
+                 manually.";
             return Some(why.into());
         }
         self.still_needed(run).or_else(|| self.not_at_rest(now))
@@ -61,32 +65,43 @@ impl Cell {
 
     /// Who looks for what was lost, or mends what was left, may need what any run keeps.
     fn still_needed(&self, run: RunId) -> Option<String> {
-        if let Some(loss) = self.state.open_loss().map(|loss| loss.id) {
-            return Some(format!("{loss} is not acknowledged: `quorate ack {loss}` first"));
+        if let Some(loss) = self.state.open_loss().map(|loss| loss.id.short()) {
+            return Some(format!(
+                "{loss} is not acknowledged. Run `quorate ack {loss} --reason '…'` first."
+            ));
         }
         let all = || self.state.follow_ups.iter();
         if let Some(left) = all().find(|one| one.kind == FollowUpKind::Leftovers) {
-            return Some(format!("something is left to do: `quorate runs {}`", left.run));
+            let id = left.run.short();
+            return Some(format!("An abandoned run left manual work. See `quorate runs {id}`."));
         }
         if let Some(found) = self.state.findings.values().next() {
-            return Some(format!("this was found after {}: {}", found.run, found.text));
+            return Some(format!(
+                "A check after {} found a problem. {}",
+                found.run.short(),
+                found.text
+            ));
         }
         // what a rebuild lost may come back on a disk that a later run puts aside
         let watches = all().filter(|one| one.run == run || one.kind != FollowUpKind::Marks);
         let last = watches.max_by_key(|one| one.until)?;
-        Some(format!("what {} did is watched until {} at least", last.run, last.until))
+        Some(format!(
+            "The checks after {} continue until at least {}.",
+            last.run.short(),
+            text::time(last.until)
+        ))
     }
 
     /// Old data is of no use only beside a cluster that has all its members, and is left alone.
     fn not_at_rest(&self, now: Time) -> Option<String> {
         if self.inventory().mode == Mode::Observe {
-            return Some("the cluster is only observed".into());
+            return Some("The cluster is in `observe` mode.".into());
         }
         if self.is_left_to_people(now) {
-            return Some("the cluster is paused, or in a maintenance window".into());
+            return Some("The cluster is paused or in a maintenance window.".into());
         }
         if let Some(open) = self.state.open_run().filter(|open| !open.plan.is_routine()) {
-            return Some(format!("{} has not ended", open.id));
+            return Some(format!("{} has not ended.", open.id.short()));
         }
         let look = self.look().filter(|_| self.sight.failed.is_none());
         let is_whole = look.is_some_and(|look| {
@@ -94,7 +109,9 @@ impl Cell {
         });
         if !is_whole || !self.not_whole().is_empty() || !self.sight.foreign.is_empty() {
             let name = self.name();
-            return Some(format!("not every member is a healthy voter: `quorate clusters {name}`"));
+            return Some(format!(
+                "Not every member is a healthy voter. See `quorate clusters {name}`."
+            ));
         }
         self.claimed_by_another(look?).map(ToString::to_string)
     }
@@ -175,17 +192,18 @@ impl Cleaner<'_> {
     ) -> Result<String, OrderError> {
         let is_open = self.draft.cell.state.open_run().is_some_and(|open| open.id == run);
         let why = match self.draft.cell.state.kept.get(&run).filter(|kept| kept.is_there()) {
-            None if is_open => Some("it has not ended".into()),
-            None => Some("it is not known to keep anything".into()),
-            Some(kept) if kept.is_going() => Some("that is under way already".into()),
+            None if is_open => Some("The run has not ended.".into()),
+            None => Some("quorate has no record of files kept by this run.".into()),
+            Some(kept) if kept.is_going() => Some("A cleanup is already in progress.".into()),
             Some(_) => self.draft.cell.why_kept(run, self.draft.now),
         };
+        let id = run.short();
         if let Some(why) = why {
-            let message = format!("{run} is not cleaned up: {why}");
+            let message = format!("{id} cannot be cleaned up. {}", text::sentence(&why));
             return Err(OrderError::Conflict { message, run: Some(run) });
         }
         self.write_kept(run, KeptEvent::Ordered { by: said.by, reason: said.reason });
-        Ok(format!("what {run} keeps is being removed: `quorate runs {run}` shows what came of it"))
+        Ok(format!("Removing the files that {id} kept. Run `quorate runs {id}` to see the result."))
     }
 
     /// Has the next member's removed, after a look.
@@ -200,8 +218,8 @@ impl Cleaner<'_> {
         };
         if ordered.is_none() {
             let keep = self.draft.cell.inventory().etcd.backups.keep;
-            let (by, reason) =
-                ("backups.keep".into(), format!("that of {keep} later repairs stays"));
+            let reason = format!("retention is limited to {}", text::count(keep, "repair"));
+            let by = "backups.keep".into();
             self.write_kept(run, KeptEvent::Ordered { by, reason });
         }
         if let Some(why) = self.draft.cell.why_kept(run, self.draft.now) {

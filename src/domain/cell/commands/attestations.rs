@@ -16,6 +16,7 @@ use crate::{
     base::{
         id::{EtcdId, MemberName, RunId},
         small::SmallMap,
+        text,
         time::Time,
     },
     cell::{Cell, executor::Executor},
@@ -60,13 +61,17 @@ impl CommandHandler<'_> {
         let is_doubted = self.draft.cell.look().is_some_and(|look| self.is_doubted(look, &member));
         self.must_not_live(&member, &state, is_doubted, terms)?;
         if let Some(since) = terms.since.filter(|since| *since > self.draft.now) {
-            let text =
-                format!("since: {since} is in the future: when did {member} last take part?");
+            let text = format!(
+                "--since {} is in the future. Give the time when {member} last took part in writes.",
+                text::time(since)
+            );
             return Err(OrderError::Invalid(text));
         }
         let readings = self.draft.cell.look().and_then(|look| look.evidence.members.get(&member));
         if let Some(why) = readings.and_then(|readings| readings.refusal()) {
-            let text = format!("{member} answers, and only does not let quorate ask: {why}");
+            let text = text::sentence(&format!(
+                "{member} answers, so it cannot be attested as lost. It only rejects quorate's requests: {why}"
+            ));
             return Err(OrderError::Invalid(text));
         }
         let in_its_place = readings.and_then(|one| Some(one.client.value()?.member_id));
@@ -88,26 +93,32 @@ impl CommandHandler<'_> {
         let (at, until) = (self.draft.now, self.draft.now.after(terms.lasts));
         let mut text = match in_its_place {
             None if is_doubted => gives_up_what_it_had(&member, until),
-            None => format!("{member} of {cluster} counts as gone for good until {until}"),
+            None => format!(
+                "{member} of {cluster} is attested as permanently lost until {}.",
+                text::time(until)
+            ),
             Some(id) => format!(
-                "your word on {member} of {cluster} is kept until {until}, but does not count while another \
-                 member ({id}) answers in its place: stop that one; or, if the whole cluster was restored on \
-                 purpose, give your word on each of the members last seen"
+                "The attestation for {member} of {cluster} is valid until {}, but has no effect while another member \
+                 ({id}) answers in its place. Stop that member. If the whole cluster was restored on purpose, attest \
+                 each of its previous members instead.",
+                text::time(until)
             ),
         };
         if is_there {
-            text.push_str("; its data stays where it is, ");
+            text.push_str(" Its data stays where it is. ");
             text.push_str(&self.held_at_most(&member));
         }
         if let Some(machine) = new_machine {
             let machine = machine.as_simple();
             write!(
                 text,
-                "; what machine {machine} shows as {} is believed from now on",
+                " Machine {machine} is now trusted as the host {}.",
                 state.host
             )
             .expect("writing to a string cannot fail");
         }
+        write!(text, " Run `quorate why {cluster}` to see what happens next.")
+            .expect("writing to a string cannot fail");
         let attestation = Attestation {
             by: said.by,
             reason: said.reason,
@@ -161,15 +172,14 @@ impl CommandHandler<'_> {
             (Some((now, then)), false) if !terms.despite_data => {
                 let (now, then) = (now.as_simple(), then.as_simple());
                 Err(OrderError::Invalid(format!(
-                    "another machine ({now}) answers in the place of {member}, and not the one that it served on \
-                     ({then}). If that one is off for good and this one has taken its place, say so with \
-                     --new-machine; else correct the host's address"
+                    "The host of {member} answers with the machine ID {now}, but {member} ran on {then}. If the old \
+                     machine is permanently off and the new one replaces it, add --new-machine. Otherwise correct the \
+                     host's address."
                 )))
             }
             (Some(_) | None, false) => Ok(None),
             (None, true) => Err(OrderError::Invalid(format!(
-                "no other machine than the one on which {member} served answers there: leave out \
-                 --new-machine, or start the new one first"
+                "No new machine answers as the host of {member}. Omit --new-machine, or start the new machine first."
             ))),
         }
     }
@@ -195,8 +205,8 @@ impl CommandHandler<'_> {
         let Some(look) = self.draft.cell.look() else {
             self.draft.cell.inventory().member(member.as_str()).ok_or_else(unknown)?;
             let message = format!(
-                "{cluster} was not looked at since quorate started or its entry changed, so whether {member} lives is not \
-                 known; try again in some seconds"
+                "{cluster} has not been probed since quorate started or its configuration changed, so the state of \
+                 {member} is unknown. Try again in a few seconds."
             );
             return Err(OrderError::Conflict { message, run: None });
         };
@@ -206,8 +216,8 @@ impl CommandHandler<'_> {
 
     fn can_be_read(&self, member: &MemberName, state: &MemberState) -> String {
         format!(
-            "the data of {member} can still be read on {}, {}: start the member, it needs no other repair. \
-             If it must be given up all the same, say so with --despite-data",
+            "The data of {member} can still be read on {}, so start the member instead. {} To give up its data \
+             anyway, add --despite-data.",
             state.host,
             self.held_at_most(member)
         )
@@ -216,20 +226,20 @@ impl CommandHandler<'_> {
     /// What is at stake with a member's data.
     fn held_at_most(&self, member: &MemberName) -> String {
         let Some(row) = self.draft.cell.sight.observed.as_deref() else {
-            return format!("and it is not known up to which revision {member} has it");
+            return format!("The last revision of {member} is unknown.");
         };
-        let (revision, at) = (row.voters.revision, row.at);
+        let (revision, at) = (row.voters.revision, text::time(row.at));
         let best = self.draft.cell.look().into_iter().flat_map(|look| &look.judgement.members);
         let others = best.filter(|(name, state)| *name != member && state.alive == Some(true));
         let best = others.filter_map(|(name, state)| Some((state.revision?, name))).max();
-        let best = best.map_or("no other live member says its revision".to_owned(), |best| {
-            format!("the best of those that live is {} at revision {}", best.1, best.0)
+        let best = best.map_or("no other live member reports a revision".to_owned(), |best| {
+            format!("the most recent live member is {} at revision {}", best.1, best.0)
         });
         let chosen = self.draft.cell.state.open_run().and_then(Executor::chosen);
         if let Some(chosen) = chosen.filter(|chosen| chosen.member == *member) {
             let revision = chosen.kept.revision;
             return format!(
-                "and is the best that the open run has read, at revision {revision}; {best}"
+                "{member} is the best survivor that the current run has read, at revision {revision}; {best}."
             );
         }
         let own = self.draft.cell.look().and_then(|look| look.evidence.members.get(member));
@@ -237,12 +247,13 @@ impl CommandHandler<'_> {
             Some((least, most)) => {
                 let range = if least == most { String::new() } else { format!(" to {most}") };
                 format!(
-                    "and holds revision {least}{range} by its own files, where the cluster was at \
-                     revision {revision} at {at}; {best}"
+                    "{member} holds revision {least}{range} according to its files. The cluster was at revision \
+                     {revision} at {at}; {best}."
                 )
             }
             None => format!(
-                "and may hold all up to revision {revision}, where the cluster was at {at}, and what came since; {best}"
+                "{member} may hold every write up to revision {revision}, which the cluster reached by {at}, and \
+                 later writes too; {best}."
             ),
         }
     }
@@ -254,11 +265,14 @@ impl CommandHandler<'_> {
         said: &Attribution,
     ) -> Result<String, OrderError> {
         if !self.draft.cell.state.attested.contains_key(&member) {
-            let what = format!("word on member {member} in {}", self.draft.cell.name());
+            let what = format!("attestation for member {member} in {}", self.draft.cell.name());
             return Err(OrderError::NotFound(what));
         }
-        let text = format!("{member} of {} may come back again", self.draft.cell.name());
-        let why = format!("taken back by {}: {}", said.by, said.reason);
+        let text = format!(
+            "The attestation for {member} of {} is revoked.",
+            self.draft.cell.name()
+        );
+        let why = format!("revoked by {}: {}", said.by, said.reason);
         self.draft.write(Record::WordEnded(WordEnded { member, why }));
         Ok(text)
     }
@@ -272,7 +286,7 @@ impl CommandHandler<'_> {
             (name != member).then(|| (member.clone(), name.clone(), word.clone()))
         });
         for (old, member, attestation) in renamed.collect::<Vec<_>>() {
-            let why = format!("the member that it was given on is {member} by now");
+            let why = format!("the attested member is now named {member}");
             if !self.draft.cell.state.attested.contains_key(&member) {
                 self.draft.write(Record::Attested(Attested { member, attestation }));
             }
@@ -289,7 +303,7 @@ impl CommandHandler<'_> {
         let epoch = self.draft.cell.sight.observed.as_deref().map(|row| row.epoch);
         let ended = |(member, word): (&MemberName, &Attestation)| {
             let Some(state) = look.judgement.members.get(member) else {
-                let why = "it is not a member any more".to_owned();
+                let why = "the member was removed from the cluster".to_owned();
                 return current.map(|_| WordEnded { member: member.clone(), why });
             };
             let listed = current.and_then(|set| set.members.get(member)).map(|listed| listed.id);
@@ -299,7 +313,7 @@ impl CommandHandler<'_> {
                 && !self.is_doubted(look, member)
                 && !self.draft.cell.is_held_unheard(look, member)
             {
-                "it was seen alive"
+                "the member was seen alive"
             } else if word.epoch.zip(epoch).is_some_and(|(then, now)| then != now) {
                 "the cluster was rebuilt since"
             } else if !word.despite_data && has_own_data(look, member, state) {
@@ -319,34 +333,36 @@ impl CommandHandler<'_> {
 
 fn gives_up_what_it_had(member: &MemberName, until: Time) -> String {
     format!(
-        "what {member} had before is given up; until its cluster is believed, or {until}, it counts as gone for good \
-         when it ends"
+        "The previous data of {member} is attested as lost. Until quorate accepts its new cluster, or until {}, \
+         {member} counts as permanently lost if it stops.",
+        text::time(until)
     )
 }
 
 fn held(member: &MemberName, run: RunId) -> OrderError {
     let message = format!(
-        "{run} holds {member}, which counts as alive as it was before that. If its machine is gone for good, \
-         give your word with --despite-data once the run has turned back and neither {member} nor its host answers; \
-         if it parks instead, `quorate abandon` it first"
+        "{id} has taken {member} out of service, so {member} still counts as alive. If its machine is permanently \
+         lost, attest it with --despite-data once the run is rolling back and neither {member} nor its host answers. \
+         If the run parks instead, first run `quorate abandon {id} --reason '…'`.",
+        id = run.short()
     );
     OrderError::Conflict { message, run: Some(run) }
 }
 
 fn anothers(member: &MemberName, state: &MemberState) -> OrderError {
     OrderError::Invalid(format!(
-        "the data directory of {member} on {} holds another member's data, as where people have restored \
-         a cluster there: a rebuild puts it aside, and counts none of its writes as lost. Ask whose it is. \
-         If it is not needed, say so with --despite-data",
+        "The data directory of {member} on {} holds another member's data, perhaps from a manual restore. A rebuild \
+         would move that data aside and not count its writes as lost. Find out whose data it is, and add \
+         --despite-data if it is not needed.",
         state.host
     ))
 }
 
 fn unseen(member: &MemberName, state: &MemberState) -> OrderError {
     OrderError::Invalid(format!(
-        "nobody sees whether {member} still runs: {}. It may only be cut off from quorate, and serve others: \
-         a rebuild would then make a second cluster that takes writes. Power it off first, then say so \
-         with --despite-data",
+        "quorate cannot tell whether {member} is still running: {}. If it is only cut off from quorate and still \
+         serves clients, a rebuild would create a second cluster that accepts writes. Power it off first, then add \
+         --despite-data.",
         state.why
     ))
 }
@@ -354,11 +370,11 @@ fn unseen(member: &MemberName, state: &MemberState) -> OrderError {
 /// Why no word is taken on a member that is alive.
 fn lives(member: &MemberName, is_doubted: bool) -> OrderError {
     let way = if is_doubted {
-        "If what it holds now is to be the cluster, whatever is missing in it, say so with --despite-data"
+        "To accept its current data as the cluster, even if writes are missing, add --despite-data."
     } else {
-        "If it is to be given up, stop it first"
+        "To give it up, stop it first."
     };
-    OrderError::Invalid(format!("{member} is alive: it cannot be attested gone. {way}"))
+    OrderError::Invalid(format!("{member} is alive, so it cannot be attested as lost. {way}"))
 }
 
 /// Whether a member's data can be read, and is its own.
@@ -379,10 +395,13 @@ pub(in crate::cell) fn lines(cell: &Cell, judgement: &Judgement, now: Time) -> V
     let words = cell.state.attested.iter();
     let words = words.filter(|(member, word)| word.is_given(now) && counts(member));
     let line = |(member, word): (&MemberName, &Attestation)| {
-        let since = word.since.map_or(String::new(), |since| format!(", since {since}"));
+        let since =
+            word.since.map_or(String::new(), |since| format!(" since {}", text::time(since)));
         let Attestation { by, reason, at, until, .. } = word;
         format!(
-            "{member} is gone for good{since}: the word of {by} of {at}, good until {until}: {reason}"
+            "{by} attested at {} that {member} is permanently lost{since} (valid until {}): {reason}",
+            text::time(*at),
+            text::time(*until)
         )
     };
     words.map(line).collect()

@@ -7,7 +7,7 @@ use super::{
     types::{Order, OrderError, Reply, Ticket},
 };
 use crate::{
-    base::id::RunId,
+    base::{id::RunId, text},
     cell::effect::Effect,
     journal::record::{Acknowledged, Attribution, Paused, Record},
     rules::{
@@ -23,6 +23,11 @@ use crate::{
 
 fn conflict(run: &Run, message: impl Into<String>) -> OrderError {
     OrderError::Conflict { message: message.into(), run: Some(run.id) }
+}
+
+/// The sentence that tells an operator how to follow a run.
+fn follow(run: RunId) -> String {
+    format!("Follow it with `quorate runs {} --watch`.", run.short())
 }
 
 impl CommandHandler<'_> {
@@ -53,23 +58,31 @@ impl CommandHandler<'_> {
             Order::Deny(run, said) => {
                 let asked = self.run(run)?;
                 if !asked.is_asking() {
-                    let text = format!("{run} asks nothing: it is {}", asked.state());
+                    let text = format!(
+                        "{} is not waiting for approval: it is {}.",
+                        run.short(),
+                        asked.state()
+                    );
                     return Err(conflict(asked, text));
                 }
                 let event = RunEvent::Denied { by: said.by, reason: said.reason };
                 if asked.past_return.is_some() {
-                    let what =
-                        "is denied past its point of no return, and parks: resumed, it asks again";
-                    return Ok(self.append(run, event, what));
+                    let what = format!(
+                        "is denied. It is past its point of no return, so it parks. To have it request approval \
+                         again, run `quorate resume {} --reason '…'`.",
+                        run.short()
+                    );
+                    return Ok(self.append(run, event, &what));
                 }
                 let again = self.draft.incidents().asks_again(run).map_or(String::new(), |again| {
                     let cluster = self.draft.cell.name();
                     format!(
-                        "; while this lasts the question comes again, not before {again}: `quorate pause \
-                         {cluster} --reason '…'` stops it"
+                        " If the problem persists, quorate requests approval again, no earlier than {}. To prevent \
+                         that, run `quorate pause {cluster} --reason '…'`.",
+                        text::time(again)
                     )
                 });
-                let what = format!("is denied; what was done is taken back{again}");
+                let what = format!("is denied and will be rolled back.{again}");
                 Ok(self.append(run, event, &what))
             }
             Order::Resume(run, said) => {
@@ -82,11 +95,11 @@ impl CommandHandler<'_> {
                 let event =
                     RunEvent::RunResumed { by: said.by, reason: said.reason, retry, places };
                 let what = if has_moved {
-                    "goes on, with the members and places that the entry names now"
+                    "is resumed with the members, hosts and paths that are now in the inventory."
                 } else {
-                    "goes on"
+                    "is resumed."
                 };
-                Ok(self.append(run, event, what))
+                Ok(self.append(run, event, &format!("{what} {}", follow(run))))
             }
             Order::Abandon(run, said) => self.abandon(run, &said),
             Order::Clean(run, said) => self.draft.cleaner().clean(run, said),
@@ -95,19 +108,23 @@ impl CommandHandler<'_> {
                     return Err(OrderError::NotFound(format!("loss {loss}")));
                 }
                 self.draft.write(Record::LossAcknowledged(Acknowledged { loss, said }));
-                Ok(format!("{loss} is acknowledged"))
+                Ok(format!("{} is acknowledged.", loss.short()))
             }
             Order::Attest { member, said, terms, .. } => self.attest(member, said, terms),
             Order::Revoke(_, member, said) => self.revoke(member, &said),
             Order::Pause { said, lasts, .. } => {
                 let until = lasts.map(|lasts| self.draft.now.after(lasts));
                 self.draft.write(Record::Paused(Paused { said, until }));
-                let text = until.map_or("until unpaused".into(), |until| format!("until {until}"));
-                Ok(format!("{} is paused {text}", self.draft.cell.name()))
+                let text =
+                    until.map_or(String::new(), |until| format!(" until {}", text::time(until)));
+                Ok(format!(
+                    "{cluster} is paused{text}. To end the pause, run `quorate unpause {cluster} --reason '…'`.",
+                    cluster = self.draft.cell.name()
+                ))
             }
             Order::Unpause(_, said) => {
                 self.draft.write(Record::Unpaused(said));
-                Ok(format!("{} is no longer paused", self.draft.cell.name()))
+                Ok(format!("{} is no longer paused.", self.draft.cell.name()))
             }
             Order::Run(by_hand) => self.run_by_hand(*by_hand),
             // answered by what they ask for
@@ -124,18 +141,26 @@ impl CommandHandler<'_> {
     ) -> Result<String, OrderError> {
         let found = self.run(run)?;
         let Some((_, ask)) = found.ask.as_ref().filter(|_| found.is_asking()) else {
-            return Err(conflict(found, format!("{run} asks nothing: it is {}", found.word())));
+            let text = format!(
+                "{} is not waiting for approval: it is {}.",
+                run.short(),
+                found.word()
+            );
+            return Err(conflict(found, text));
         };
         if ask.until <= self.draft.now {
-            let text = format!("the question ended unanswered at {}", ask.until);
+            let text = format!("The approval request expired at {}.", text::time(ask.until));
             return Err(OrderError::Gone(text));
         }
         if let Some(why) = self.draft.cell.makes_way(found, self.draft.now) {
-            return Err(OrderError::Gone(format!("the question is taken back: {why}")));
+            return Err(OrderError::Gone(format!("The approval request is withdrawn. {why}")));
         }
         if digest.is_some_and(|digest| *digest != ask.digest) {
-            let text = "what is asked changed since you looked; look at the run again";
-            return Err(OrderError::Gone(text.into()));
+            let text = format!(
+                "The approval request has changed since you read it. Review it again with `quorate runs {}`.",
+                run.short()
+            );
+            return Err(OrderError::Gone(text));
         }
         let event = RunEvent::Approved {
             by: said.by,
@@ -143,15 +168,16 @@ impl CommandHandler<'_> {
             digest: ask.digest.clone(),
             max_loss: max_loss.or(ask.loss.as_ref().and_then(|loss| loss.upper.most())),
         };
-        Ok(self.append(run, event, "is approved"))
+        Ok(self.append(run, event, &format!("is approved. {}", follow(run))))
     }
 
     fn abandon(&mut self, run: RunId, said: &Attribution) -> Result<String, OrderError> {
         let found = self.run(run)?;
         if found.plan.is_routine() && found.is_active() && found.unwind.is_none() {
             // a backup or a drill has changed nothing of the cluster, and may take long
-            self.draft.executor().cancel(run, &format!("given up by {}: {}", said.by, said.reason));
-            return Ok(format!("{run} is given up"));
+            let why = format!("abandoned by {}: {}", said.by, said.reason);
+            self.draft.executor().cancel(run, &why);
+            return Ok(format!("{} is abandoned.", run.short()));
         }
         let parked = self.parked(run)?;
         let undo = parked.past_return.is_none() && !self.draft.cell.is_built_in_use(parked);
@@ -166,33 +192,35 @@ impl CommandHandler<'_> {
             });
         let is_rebuild = parked.plan.destroys == Destroys::Data;
         if changes && is_rebuild && may_serve && !parked.plan.fits(self.draft.cell.inventory()) {
-            let message = "the entry names other members or places than when the run acted, and a cluster may take \
-                writes there: its members would be masked and their data moved. Put the entry back, then abandon the run";
+            let message =
+                "The members, hosts or paths in the inventory have changed since the run acted. A cluster may be \
+                 accepting writes there, and a rollback would mask its members and move their data. Restore the \
+                 previous inventory entry, then abandon the run.";
             return Err(OrderError::Conflict { message: message.into(), run: Some(run) });
         }
         if changes && is_nowhere {
             let message = format!(
-                "cluster {} is not in the inventory any more, and where its members are is not known: \
-                 nothing could be taken back; put its entry back, then abandon the run",
+                "Cluster {} is no longer in the inventory, so quorate cannot reach its members to roll back. Restore \
+                 its inventory entry, then abandon the run.",
                 self.draft.cell.name()
             );
             return Err(OrderError::Conflict { message, run: Some(run) });
         }
-        let mut message = format!("given up by {}: {}", said.by, said.reason);
+        let mut message = format!("abandoned by {}: {}", said.by, said.reason);
         let cause = parked.unwind.as_ref().filter(|unwind| !unwind.is_given_up());
-        message
-            .extend(cause.map(|cause| format!(". It had turned back: {}", cause.failure.message)));
+        message.extend(cause.map(|cause| format!(". Original failure: {}", cause.failure.message)));
         let failure = Failure::new(ErrorKind::Denied, message);
         let event = RunEvent::UnwindStarted { outcome: Outcome::Parked, failure, undo };
         if !undo {
             self.draft.executor().record_rebuild_loss(run);
         }
         let what = if undo {
-            "is given up; what it did is taken back as far as that can be done, and the rest is listed with it"
+            "is abandoned and will be rolled back as far as possible."
         } else {
-            "is given up; its finalizers run, and what is left to do by hand is listed with it"
+            "is abandoned. Its cleanup steps will run, but it is not rolled back."
         };
-        Ok(self.append(run, event, what))
+        let what = format!("{what} Run `quorate runs {}` to see any work left to do.", run.short());
+        Ok(self.append(run, event, &what))
     }
 
     fn run(&self, run: RunId) -> Result<&Run, OrderError> {
@@ -205,12 +233,12 @@ impl CommandHandler<'_> {
         if found.parked.is_some() {
             return Ok(found);
         }
-        Err(conflict(found, format!("{run} is not parked: it is {}", found.word())))
+        Err(conflict(found, format!("{} is not parked: it is {}.", run.short(), found.word())))
     }
 
     /// Adds an event of a run.
     fn append(&mut self, run: RunId, event: RunEvent, what: &str) -> String {
         self.draft.write(Record::Run(RunRecord { run, event }));
-        format!("{run} {what}")
+        format!("{} {what}", run.short())
     }
 }

@@ -10,7 +10,7 @@ use super::{
     types::{ByHand, OrderError},
 };
 use crate::{
-    base::id::RunId,
+    base::{id::RunId, text},
     cell::guards,
     incident::decision::{Action, Decision, Reason},
     inventory::Mode,
@@ -80,7 +80,7 @@ impl CommandHandler<'_> {
         let despite = if despite.is_empty() {
             String::new()
         } else {
-            format!(", despite {}", despite.join(", "))
+            format!(", overriding {}", despite.join(", "))
         };
         // one look is no grace: what destroys something asks once more, whatever the mode
         let is_unasked = plan.destroys == Destroys::Nothing && !is_weighed && !asks;
@@ -89,22 +89,30 @@ impl CommandHandler<'_> {
             incident: None,
             plan: Arc::new(plan),
             mode: mode.into(),
-            by: format!("{} by hand{despite}: {}", said.by, said.reason),
+            by: format!("{} (manual run{despite}): {}", said.by, said.reason),
         };
         self.draft.write(Record::Run(RunRecord { run, event }));
-        Ok(format!("{run} has begun: `quorate runs {run}` shows it, and what it asks"))
+        Ok(format!(
+            "{id} has started. Run `quorate runs {id} --watch` to see its progress and any approval request.",
+            id = run.short()
+        ))
     }
 
     fn in_the_way(&self, playbook: &Playbook, decision: &Decision) -> OrderError {
         let reason = decision.reason.filter(|reason| OVERRIDABLE.contains(reason));
-        let way = reason
-            .map_or(String::new(), |reason| format!("; `--override {reason}` passes over that"));
+        let way = reason.map_or(String::new(), |reason| {
+            format!(" To run it anyway, add `--override {reason}`.")
+        });
         let run = self.draft.cell.state.open_run().map(|run| run.id);
         if run.is_some() && decision.reason == Some(Reason::Conflict) {
             return OrderError::Conflict { message: decision.text.clone(), run };
         }
         let reason = decision.reason.map_or("", Reason::label);
-        let message = format!("{} is not run: {reason}: {}{way}", playbook.name, decision.text);
+        let message = format!(
+            "{} was not started ({reason}): {}{way}",
+            playbook.name,
+            text::sentence(&decision.text)
+        );
         OrderError::Conflict { message, run }
     }
 }
@@ -114,12 +122,14 @@ fn never(reason: Reason) -> String {
     let asks = [Reason::LossBudget, Reason::LossOpen, Reason::DailyLimit, Reason::Budget];
     if asks.contains(&reason) {
         return format!(
-            "{reason} is not passed over at the start: the run asks, and `quorate approve` answers"
+            "The guard {reason} cannot be overridden. Omit the override, and answer the run's approval request with \
+             `quorate approve`."
         );
     }
     if reason == Reason::Permanence {
-        return "permanence is not passed over: `quorate attest` says that a member is gone".into();
+        let text = "The guard permanence cannot be overridden. If a member is permanently lost, use `quorate attest`.";
+        return text.into();
     }
     let may = OVERRIDABLE.map(Reason::label).join(", ");
-    format!("{reason} cannot be passed over; only {may} can")
+    format!("The guard {reason} cannot be overridden. Only these can: {may}.")
 }

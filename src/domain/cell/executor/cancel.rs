@@ -33,7 +33,7 @@ use crate::{
 /// How long a quorum repair waits for the rollback of a run that does not touch etcd.
 const ROLLBACK_WAIT_MAX: Duration = Duration::from_secs(30);
 
-const GRAVER: &str = "a more urgent incident of this cluster goes first";
+const GRAVER: &str = "A more urgent incident in this cluster takes priority.";
 
 /// Whether a call of this run may have changed anything.
 fn has_changed(run: &Run) -> bool {
@@ -51,11 +51,10 @@ pub(super) fn gives_back(run: &Run) -> bool {
     may_turn && run.plan.destroys == Destroys::Data
 }
 
-const MAJORITY: &str =
-    "processes run again for a majority of the voters: all members are given back";
+const MAJORITY: &str = "A majority of the voters is running again, so no rebuild is needed.";
 
 const OTHER: &str =
-    "a cluster takes writes here, which people may have built: none of it is stopped";
+    "These members run a cluster that accepts writes, perhaps after a manual repair, so quorate does not stop them.";
 
 impl Cell {
     /// Whether a run that takes a node away has asked somebody else to: what becomes of the node then is its work.
@@ -103,13 +102,14 @@ impl Executor<'_> {
         if let Some(name) = back.filter(|_| gives_back(run) && run.is_asking()) {
             self.cancel(
                 id,
-                &format!("the data of {name} is there again: all members are given back"),
+                &format!("The data of {name} is available again, so the rebuild is cancelled."),
             );
             return;
         }
         if may_turn && run.plan.is_routine() {
             if self.draft.cell.is_needed_for_repairs(self.draft.now) {
-                self.cancel(id, "a repair needs the cluster: a schedule runs this again later");
+                let why = "A repair takes priority. If this playbook is scheduled, it runs again later.";
+                self.cancel(id, why);
             }
             return;
         }
@@ -162,7 +162,8 @@ impl Executor<'_> {
         if matches!(self.draft.cell.driving.under_way.remove(&place), Some(UnderWay::Acting)) {
             self.draft.effects.push(Effect::CutOff(CallKey { run: run.id, place }));
         }
-        let failure = Failure::new(ErrorKind::Timeout, format!("not finished: {why}"));
+        let message = format!("The rollback was cut short. {why}");
+        let failure = Failure::new(ErrorKind::Timeout, message);
         self.record(run.id, RunEvent::EntryFailed { entry, failure, last: true });
         true
     }
@@ -229,7 +230,7 @@ impl Executor<'_> {
         let pause =
             pause_text(&self.draft.cell, self.draft.now).filter(|one| Some(one) != passed_over);
         let is_observed = self.draft.cell.inventory().mode == Mode::Observe;
-        pause.or_else(|| is_observed.then(|| "the cluster is only observed by now".to_owned()))
+        pause.or_else(|| is_observed.then(|| "The cluster is now in `observe` mode.".to_owned()))
     }
 
     /// Before the point of no return a run ends where its node is gone: whoever comes under the same name is not
@@ -245,7 +246,7 @@ impl Executor<'_> {
         let mut names = run.plan.nodes.keys();
         let replaced = names.find_map(|name| self.draft.cell.replaced(&run.plan, name.as_str()));
         if let (id, Some(why)) = (run.id, replaced) {
-            self.cancel(id, &format!("{why}: it is not the one that was to be repaired"));
+            self.cancel(id, &format!("The repair no longer applies: {why}."));
         }
     }
 

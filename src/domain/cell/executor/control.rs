@@ -210,7 +210,7 @@ impl Executor<'_> {
         match look.map(|look| &look.judgement) {
             Some(seen) if seen.is_unknown() => format!(" ({})", seen.reason),
             Some(seen) if seen.voters.is_empty() && seen.lacks_quorum() => {
-                format!(" (the cluster has no quorum, so nobody tells who votes: {})", seen.reason)
+                format!(" (the cluster has no quorum, so its voters are unknown: {})", seen.reason)
             }
             Some(_) | None => String::new(),
         }
@@ -276,7 +276,7 @@ impl Executor<'_> {
             Read::True => Some(Ok(true)),
             Read::False => Some(Ok(false)),
             Read::Late(missed) => {
-                let why = format!("cannot tell whether it is needed: {missed}");
+                let why = format!("cannot tell whether the step is needed: {missed}");
                 Some(Err(Failure::new(ErrorKind::Invalid, why)))
             }
         }
@@ -374,11 +374,11 @@ fn timed_out(timeout: Duration, reason: &str, missed: &str) -> Failure {
 /// Items in the order of the inventory, names it does not know sorted behind; each once. What is no
 /// list of names is nothing a loop may take a part of.
 fn in_order(value: &Value, plan: &Plan) -> Result<Vec<Arc<str>>, String> {
-    let wrong = |found: &Value| format!("is {}, wanted a list of names", found.type_name());
+    let wrong = |found: &Value| format!("is {}, expected a list of names", found.type_name());
     let names = value.as_list().ok_or_else(|| wrong(value))?;
     let name = |item: &Value| {
         let name = item.as_str().map(Arc::from);
-        name.ok_or_else(|| format!("has {} in its list, wanted names", item.type_name()))
+        name.ok_or_else(|| format!("has {} in its list, expected names", item.type_name()))
     };
     let mut items = names.iter().map(name).collect::<Result<Vec<Arc<str>>, _>>()?;
     items.sort();

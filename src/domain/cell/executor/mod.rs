@@ -112,8 +112,8 @@ impl Executor<'_> {
         let is_given_up = run.unwind.as_ref().is_some_and(Unwind::is_given_up);
         if self.draft.cell.setup.is_retired && !is_given_up {
             let why = format!(
-                "cluster {} is not in the inventory any more: nothing more is done to it; put it back, \
-                 then resume or abandon the run",
+                "Cluster {} is no longer in the inventory, so the run cannot continue. Restore its inventory entry, \
+                 then resume or abandon the run.",
                 self.draft.cell.name()
             );
             let armed = parking::armed(run);
@@ -172,7 +172,10 @@ impl Executor<'_> {
         let status =
             || of_run.or(self.draft.cell.look())?.evidence.members.get(&own)?.client.value();
         status().is_none_or(|status| status.leader.is_none()).then(|| {
-            format!("{own} holds the rebuilt cluster: build no other until {own} is down and cannot start, also at a boot")
+            format!(
+                "{own} holds the rebuilt cluster. Do not build another until {own} is down and cannot start, \
+                 including at boot"
+            )
         })
     }
 
@@ -193,7 +196,7 @@ impl Executor<'_> {
     fn out_of_time(&self, run: &Run) -> Option<Failure> {
         let limit = run.plan.timeout;
         (run.worked(self.draft.now) > limit).then(|| {
-            let text = format!("the run has lasted for longer than {}", format_duration(limit));
+            let text = format!("The run exceeded its timeout of {}.", format_duration(limit));
             Failure::new(ErrorKind::Timeout, text)
         })
     }
@@ -233,7 +236,7 @@ impl Executor<'_> {
         let staying = run.and_then(|run| run.may_have_done(stays));
         if let Some(step) = staying.or_else(|| run?.done_for_good(is_own)) {
             let cause = failure.message.trim_end_matches('.');
-            failure.message = format!("{cause}. Nothing takes back what step {step} has done");
+            failure.message = format!("{cause}. The changes of step {step} cannot be rolled back.");
         }
         if staying.is_some() && outcome == Outcome::Undone {
             outcome = Outcome::Failed;

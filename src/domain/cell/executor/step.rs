@@ -303,7 +303,7 @@ impl Executor<'_> {
         }
         let Some(row) = run.steps.get(&at.path) else { return false };
         let StepKind::Action(action) = &at.step.kind else {
-            let finding = "it has no effect of its own".to_owned();
+            let finding = "the step has no side effects".to_owned();
             let event = RunEvent::StepDisproved { step: at.path.clone(), finding };
             self.record(run.id, event);
             return true;
@@ -312,7 +312,9 @@ impl Executor<'_> {
         let is_told = run.unwind.is_some() || row.is_forgiven();
         match action.traits.on_resume {
             OnResume::Park if !is_told => {
-                let why = "whether it took effect nobody can tell but you, and it is never repeated by itself. Look, then `resume` does it once more".to_owned();
+                let why =
+                    "quorate cannot check this step and never repeats it automatically. Check the result yourself, \
+                     because resuming the run repeats the step".to_owned();
                 self.record(run.id, RunEvent::StepDoubted { step: at.path.clone(), why });
                 true
             }
@@ -321,7 +323,7 @@ impl Executor<'_> {
                 let failure = if let Stage::Failed { failure, .. } = &row.stage {
                     failure.clone() // asked about on the way back: why it failed is known
                 } else {
-                    let text = "it was cut off before its result was known";
+                    let text = "The step was interrupted before its result was known.";
                     Failure::new(ErrorKind::Other, text)
                 };
                 let last = run.unwind.is_some();

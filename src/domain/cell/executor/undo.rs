@@ -114,7 +114,9 @@ impl Executor<'_> {
         match entry.call.traits.on_resume {
             OnResume::Rerun => return self.entry(run, key, at, entry),
             OnResume::Park => {
-                let why = "it was cut off, and is never repeated by itself. Look, then `resume` does it once more";
+                let why =
+                    "the step was interrupted, and quorate never repeats it automatically. Check the result yourself, \
+                     because resuming the run repeats the step";
                 self.doubt(run, key, why.to_owned());
                 return true;
             }

@@ -10,6 +10,7 @@ use super::{Executor, Waiting, step::entry_of};
 use crate::{
     base::{
         id::{HostName, RunId},
+        text,
         time::Time,
     },
     cell::{Cell, commands::attestations, effect::Place},
@@ -80,12 +81,11 @@ impl Cell {
             }
             let way = if attestations::is_unheard(look, name) {
                 let word = format!("quorate attest {} {name} --gone --despite-data", self.name());
-                format!("If that machine is off for good: {word} --reason '…'")
+                format!("If the machine is permanently off, run `{word} --reason '…'`.")
             } else {
-                format!("{name} itself runs: let quorate in there again")
+                format!("{name} itself is running, so restore quorate's access to the host.")
             };
-            let waits =
-                "is out of reach, and all that is left to take back waits for it for some minutes";
+            let waits = "is unreachable. The rest of the rollback waits a few minutes for it";
             Some(format!("{host} {waits}. {way}"))
         })
     }
@@ -100,15 +100,16 @@ impl Cell {
             let Stage::Failed { failure, last: false } = &row.stage else { return None };
             let retry = &run.plan.step(path)?.retry;
             let until = row.away.filter(|_| row.next_try() > retry.attempts)?.after(AWAY_MAX);
-            Some(format!("{}. Step {path} is tried again until {until}", failure.message))
+            let (cause, until) = (text::sentence(&failure.message), text::time(until));
+            Some(format!("{cause} Step {path} is retried until {until}"))
         });
         let waits = || {
             let since = self.driving.waits.values().map(|waiting| waiting.since).min()?;
             let (host, until) = (self.away(run)?, since.after(AWAY_MAX));
-            Some(format!("{host} is out of reach, and is waited for until {until}"))
+            Some(format!("{host} is unreachable. The run waits for it until {}", text::time(until)))
         };
         let text = tried.or_else(|| waits().filter(|_| self.driving.run == Some(run.id)))?;
-        Some(format!("{text}; then a person is asked"))
+        Some(format!("{text}. After that, an operator is needed."))
     }
 }
 

@@ -51,10 +51,9 @@ impl Cell {
         let idle: BTreeMap<_, &ListedMember> = idle.map(|listed| (listed.id, listed)).collect();
         let told = idle.into_iter().map(|(id, listed)| {
             format!(
-                "Somebody else added {} ({id}) as a voter, and it has never started: it counts against the \
-                 quorum, and no other member can join beside it. Start it with \
-                 --initial-cluster-state=existing, or, while there is a quorum, take it out: \
-                 `etcdctl member remove {id}`",
+                "Someone else added {} ({id}) as a voter, and it has never started. It raises the quorum size and \
+                 keeps other members from joining. Start it with --initial-cluster-state=existing, or remove it with \
+                 `etcdctl member remove {id}` while the cluster has quorum",
                 listed.peer_urls.join(",")
             )
         });

@@ -6,7 +6,7 @@
 //! nothing and are not affected.
 
 use crate::{
-    base::time::Time,
+    base::{text, time::Time},
     cell::Cell,
     maintenance,
     rules::{action::Changes, playbook::model::Destroys},
@@ -50,6 +50,6 @@ impl Cell {
             run.plan.destroys == Destroys::Nothing && run.has_changed(Changes::is_of_cluster)
         };
         (may_turn && (run.is_asking() || !goes_on))
-            .then(|| format!("a maintenance window has begun, and lasts until {until}"))
+            .then(|| format!("The cluster is in a maintenance window until {}.", text::time(until)))
     }
 }

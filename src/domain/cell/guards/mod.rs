@@ -67,7 +67,7 @@ pub(super) fn decision_beside(
     now: Time,
 ) -> (Option<(usize, Rung)>, Decision) {
     let Some(incident) = cell.state.incidents.get(&id) else {
-        let text = "the incident is not there any more".into();
+        let text = "The incident no longer exists.".into();
         return (None, Decision { action: Action::Skip, reason: Some(Reason::Unknown), text });
     };
     let subject = &incident.subject;
@@ -120,10 +120,9 @@ pub(super) fn at_work(cell: &Cell) -> Option<Conflict> {
     if let Some(text) = cell.look().and_then(|look| cell.blocked_by(look)) {
         return Some(Conflict { text, needs_person: true });
     }
-    let own = cell
-        .state
-        .open_run()
-        .map(|run| format!("repair already in progress: `quorate runs {}` shows it", run.id));
+    let own = cell.state.open_run().map(|run| {
+        format!("A repair is already in progress. See `quorate runs {}`.", run.id.short())
+    });
     let text = own.or_else(|| Some(cell.claimed_by_another(cell.look()?)?.to_string()))?;
     Some(Conflict { text, needs_person: false })
 }
@@ -249,7 +248,7 @@ pub(super) fn declared(cell: &Cell, declares: &Declares, look: Option<&Observati
         guards.push(Guard::LossOpen(cell.state.open_loss().map(|loss| loss.id)));
         guards.push(Guard::DailyLimit(cell.state.last_automatic()));
     }
-    let own_store = "the journal is in a data directory of this cluster";
+    let own_store = "quorate's journal is in a data directory of this cluster, so a repair could destroy it.";
     guards.push(Guard::OwnStore(cell.setup.store_on_target.then_some(own_store)));
     guards
 }
@@ -280,7 +279,7 @@ fn capability(cell: &Cell, declares: &Declares) -> Guard {
         (Some(tools), _) => tools.as_ref().map(drop).map_err(Clone::clone),
         // a run's were asked for when it was dispatched; a restart forgot the answer
         (None, Expected::Chosen(_)) => Ok(()),
-        (None, Expected::FromLook) => Err("the tools were not asked for yet".into()),
+        (None, Expected::FromLook) => Err("The etcd tools have not been checked yet.".into()),
     })
 }
 
@@ -300,7 +299,7 @@ fn permanence(look: Option<&Observation>, declares: &Declares) -> Guard {
     let untold = |name: &MemberName, member: &MemberState| {
         let readings = look?.evidence.members.get(name)?;
         let Answer::Unknown { detail, .. } = &readings.process.answer else { return None };
-        member.permanence.map(|_| format!("; whether it runs is not known: {detail}"))
+        member.permanence.map(|_| format!("; its process state is unknown: {detail}"))
     };
     let is_asked = |name: &MemberName, member: &MemberState| match declares.destroys {
         Destroys::Member if !declares.destroyed.is_empty() => declares.destroyed.contains(name),
@@ -317,7 +316,7 @@ fn permanence(look: Option<&Observation>, declares: &Declares) -> Guard {
         look.is_none_or(|look| look.judgement.members.contains_key(name.as_str()))
     };
     let unseen = declares.destroyed.iter().filter(|name| !is_seen(name));
-    let unseen = unseen.map(|name| format!("{name}: neither cluster nor inventory names it"));
+    let unseen = unseen.map(|name| format!("{name}: not in the cluster or the inventory"));
     let may_return = may_return.chain(unseen).collect();
     Guard::Permanence { may_return }
 }
@@ -333,7 +332,7 @@ fn loss_budget(cell: &Cell, declares: &Declares, look: Option<&Observation>) -> 
             look.and_then(|look| look.loss.as_ref())
         }
     };
-    let unknown = || Err("nothing is known of what would be lost".to_owned());
+    let unknown = || Err("the possible data loss is unknown".to_owned());
     let budget = cell.inventory().loss_budget;
     Some(Guard::LossBudget(loss.map_or_else(unknown, |loss| loss.within(budget))))
 }
@@ -454,7 +453,7 @@ pub(super) fn pause_text(cell: &Cell, now: Time) -> Option<String> {
 }
 
 fn verdict_line(look: Option<&Observation>) -> String {
-    look.map_or("not looked at yet".to_owned(), |look| {
+    look.map_or("not probed yet".to_owned(), |look| {
         format!("{}: {}", look.judgement.quorum, look.judgement.reason)
     })
 }

@@ -5,7 +5,10 @@
 
 use crate::{
     api_server::verdict::Judgement as Servers,
-    base::id::{HostName, MemberName},
+    base::{
+        id::{HostName, MemberName},
+        text,
+    },
     cell::{Cell, NodesObservation},
     incident::guard::Guard,
     node::verdict::{Judgement, NodeState, Verdict},
@@ -38,13 +41,17 @@ pub(in crate::cell) fn etcd(cell: &Cell) -> Guard {
     let look = cell.look().filter(|look| look.judgement.is_in_question());
     Guard::Etcd(look.map_or(cell.refuses_writes().map_or(Ok(()), Err), |look| {
         let judgement = &look.judgement;
-        Err(format!("its etcd goes first: {}: {}", judgement.quorum, judgement.reason))
+        Err(format!(
+            "etcd must recover first. Its verdict is {}: {}.",
+            judgement.quorum,
+            judgement.reason
+        ))
     }))
 }
 
 fn left_alone(node: &NodeState) -> Result<(), String> {
     match node.verdict {
-        Verdict::Excluded => Err(format!("it is left alone: {}", node.why)),
+        Verdict::Excluded => Err(format!("The node is excluded from repairs: {}.", node.why)),
         Verdict::Ready | Verdict::NotReady | Verdict::Unreachable | Verdict::Unknown => Ok(()),
     }
 }
@@ -55,14 +62,14 @@ fn unhealthy(
     node: Option<&NodeState>,
     most: MaxUnhealthy,
 ) -> Result<(), String> {
-    let Some(seen) = seen else { return Err("nobody has looked at the nodes yet".into()) };
+    let Some(seen) = seen else { return Err("The nodes have not been probed yet.".into()) };
     if !seen.servers.is_answering() {
         return Err(format!(
-            "no node is repaired while the API server is away, for nobody could say what became of it: {}",
+            "No node is repaired while the API server is unavailable, because the result could not be checked: {}.",
             seen.servers.reason
         ));
     }
-    let Some(nodes) = &seen.nodes else { return Err("the nodes were not read yet".into()) };
+    let Some(nodes) = &seen.nodes else { return Err("The nodes have not been read yet.".into()) };
     within(nodes, "the cluster", most.cluster, |_| true)?;
     match node.and_then(|node| node.node.zone.as_ref()) {
         Some(zone) => within(nodes, &format!("zone {zone}"), most.zone, |other| {
@@ -86,10 +93,12 @@ fn within(
     if ill <= most {
         return Ok(());
     }
-    let together = nodes.together.as_ref().map_or(String::new(), |why| format!(" {why}."));
+    let together =
+        nodes.together.as_ref().map_or(String::new(), |why| format!(" {}", text::sentence(why)));
     Err(format!(
-        "{ill} of {all} nodes in {place} are not well, more than the {most} of `max_unhealthy_nodes`: look for what \
-         they share (network plugin, balancer, a roll-out) before any of them.{together} `quorate run` asks for one"
+        "{ill} of {all} nodes in {place} are unhealthy, more than the {most} that `max_unhealthy_nodes` allows. Look \
+         for a shared cause first, such as the network plugin, a load balancer or a rollout.{together} To repair one \
+         node anyway, use `quorate run`, which requests approval."
     ))
 }
 
@@ -127,7 +136,7 @@ fn alone(servers: &Servers, node: &NodeState, going: &[&HostName]) -> Result<(),
     }
     let why = |host| {
         if going.contains(&host) {
-            ", and its node is being worked on, gone, or not known as that host's"
+            ", and its node is under maintenance, deleted, or not matched to that host"
         } else {
             ""
         }
@@ -135,12 +144,12 @@ fn alone(servers: &Servers, node: &NodeState, going: &[&HostName]) -> Result<(),
     let others: Vec<String> =
         others.map(|(host, server)| format!("{host}: {}{}", server.why, why(host))).collect();
     Err(if others.is_empty() {
-        "it is of the control plane, and no other one is known that would go on: name those hosts in the \
-         inventory with `control_plane: true`. If it is the only one, order the repair by `quorate run`"
+        "This is a control plane node, and quorate knows of no other. Set `control_plane: true` on the other control \
+         plane hosts in the inventory. If this is the only one, start the repair with `quorate run`."
             .into()
     } else {
         format!(
-            "it is of the control plane, and no other API server is ready ({}): one at a time, and the others first",
+            "This is a control plane node, and no other API server is ready ({}). Bring another one back first.",
             others.join("; ")
         )
     })
@@ -153,14 +162,14 @@ fn voters(cell: &Cell, node: &NodeState, going: &[&HostName]) -> Result<(), Stri
         if !node.node.control_plane || members.is_empty() {
             return Ok(());
         }
-        return Err("it is of the control plane and may hold a voter of etcd, and which host it runs on is not \
-                    known: give that host its `address` in the inventory"
+        return Err("This control plane node may run an etcd voter, but its host is unknown. Set that host's `address` \
+            in the inventory."
             .into());
     };
     let is_here = |name: &MemberName| {
         members.iter().any(|member| member.host == *host && member.name == *name)
     };
-    let Some(look) = cell.look() else { return Err("nobody has looked at its etcd yet".into()) };
+    let Some(look) = cell.look() else { return Err("etcd has not been probed yet.".into()) };
     let judgement = &look.judgement;
     let lives = |name: &MemberName| judgement.members.get(name).and_then(|member| member.alive);
     let (here, others): (Vec<_>, Vec<_>) = judgement.voters.iter().partition(|name| is_here(name));
@@ -178,9 +187,9 @@ fn voters(cell: &Cell, node: &NodeState, going: &[&HostName]) -> Result<(), Stri
         return Ok(());
     }
     Err(format!(
-        "its host {host} holds {}, and etcd has no quorum without: {live} of its {all} voters live elsewhere, on \
-         hosts that nobody is taking away (whose nodes are neither cordoned, nor being worked on, nor gone). Bring \
-         another one back first",
+        "The node's host {host} runs {}, which etcd needs for quorum. Only {live} of {all} voters would stay alive on \
+         other hosts (excluding nodes that are cordoned, under maintenance or deleted). Bring another voter back \
+         first.",
         needed.join(", ")
     ))
 }

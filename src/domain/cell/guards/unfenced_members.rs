@@ -7,7 +7,10 @@
 use std::{collections::BTreeSet, fmt};
 
 use crate::{
-    base::id::{MemberName, RunId},
+    base::{
+        id::{MemberName, RunId},
+        text,
+    },
     cell::Cell,
     etcd::{
         health::warnings::Concern,
@@ -22,11 +25,13 @@ use crate::{
 };
 
 /// What comes before data is put back, where the run that moved it is not in the journal.
-const UNKNOWN: &str = "Find that run, which may be another quorate's: if it is still open, or has started a rebuilt member, \
-                       move nothing, or there may be two clusters. Else";
+const UNKNOWN: &str =
+    "Find that run, which may belong to another quorate server. If it is still open or has started a rebuilt member, \
+     move nothing, or there may be two clusters. Otherwise";
 /// The same where it has passed its point of no return.
-const BUILT: &str = "That run has started a rebuilt member, which may hold writes that are nowhere else: start that one, and \
-                     move nothing. Only if its data is lost";
+const BUILT: &str =
+    "That run started a rebuilt member, which may hold writes that exist nowhere else. Start that member and move \
+     nothing. Only if its data is lost";
 
 /// A member's data that a run has moved to one of its places.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,7 +46,8 @@ impl fmt::Display for Left<'_> {
         let Self { member, run, place } = self;
         write!(
             to,
-            "the data of {member} may not be lost: a run has moved it to .quorate/{run}/{place} in its data directory, and has not put it back"
+            "The data of {member} may still exist: a run moved it to .quorate/{run}/{place} in its data directory and \
+             did not move it back"
         )
     }
 }
@@ -78,7 +84,7 @@ impl Cell {
     pub(in crate::cell) fn unseen(&self, look: Option<&Observation>) -> Option<String> {
         let aside = look.into_iter().flat_map(|look| self.not_put_back(look));
         let aside = aside.map(|left| self.how_to_put_back(left));
-        aside.chain(self.only_said_off(look)).reduce(|all, one| format!("{all}; {one}"))
+        aside.chain(self.only_said_off(look)).reduce(|all, one| format!("{all} {one}"))
     }
 
     /// Voters whose hosts answer, and whose data a run has left aside.
@@ -112,13 +118,14 @@ impl Cell {
         let then = match self.state.runs.get(&left.run) {
             None => UNKNOWN,
             Some(run) if run.past_return.is_some() => BUILT,
-            Some(_) => "Then",
+            Some(_) => "To use that data",
         };
         format!(
-            "{left}; a log of a `wal_dir` lies under the same path beside that directory. It may be the best there is, and \
-             this run does not read it. Say no, unless a true copy of it stands there. {then}: stop {0}; move aside any \
-             etcd data that stands in its places, deleting nothing, and move that data back; take that run's block away \
-             (`quorate doctor` has the command); and start {0}. The next attempt reads it",
+            "{left}. With a `wal_dir`, the WAL is under the same path beside that directory. This may be the newest \
+             data, and this run does not read it. Deny the request unless an exact copy is already in place. {then}: \
+             stop {0}, move any etcd data in its directories aside without deleting it, and move the old data back. \
+             Then remove that run's block (`quorate doctor` shows the command) and start {0}, so that the next \
+             attempt reads the data.",
             left.member
         )
     }
@@ -151,13 +158,12 @@ impl Cell {
         let row = self.sight.observed.as_deref()?;
         (!told.is_empty()).then(|| {
             format!(
-                "nobody sees whether these are off, and a person's word is all that says so: {}. They were \
-                 voters when the cluster was last read, at {}, revision {}. If they are alive there will be \
-                 two clusters that take writes, and what one of them acknowledges is lost: see that they \
-                 are powered off before you approve. A machine that refuses a connection is on, and members \
-                 without data begin an empty cluster",
+                "quorate cannot confirm that these attested members are off: {}. They were voters when the cluster \
+                 was last read, at {} (revision {}). If they are running, two clusters will accept writes, and the \
+                 writes to one of them will be lost. Make sure that they are powered off before you approve: a \
+                 machine that refuses connections is still on, and members without data can start an empty cluster.",
                 told.join("; "),
-                row.at,
+                text::time(row.at),
                 row.voters.revision
             )
         })
@@ -167,7 +173,7 @@ impl Cell {
 /// What the last look had of a member that nobody sees.
 fn last_seen(look: Option<&Observation>, name: &MemberName) -> String {
     let Some(readings) = look.and_then(|look| look.evidence.members.get(name)) else {
-        return format!("{name} (in no inventory, so nobody asks it)");
+        return format!("{name} (not in the inventory, so it is not probed)");
     };
     let port = readings.client.cause().map_or("answers", Cause::label);
     let process = match &readings.process.answer {

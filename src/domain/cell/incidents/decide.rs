@@ -200,9 +200,9 @@ impl IncidentHandler<'_> {
 
     /// The plan that a rung comes to; `Err` says why there is none.
     fn plan(&self, id: IncidentId, response: &Response, rung: &Rung) -> Result<Plan, String> {
-        let incident = self.draft.incident(id).ok_or("its incident is gone")?;
+        let incident = self.draft.incident(id).ok_or("the incident no longer exists")?;
         let rules = &self.draft.cell.setup.rules;
-        let playbook = rules.playbooks.get(&rung.playbook).ok_or("it is not loaded")?;
+        let playbook = rules.playbooks.get(&rung.playbook).ok_or("the playbook is not loaded")?;
         let subject = &incident.subject;
         let signals = signals(&self.draft.cell, subject, response, self.draft.now);
         let bindings = response_bindings(&self.draft.cell, subject, &signals, self.draft.now);
@@ -337,8 +337,10 @@ fn latency(
 /// A playbook that cannot be fixed to this cluster is as good as none: it is counted, and told.
 fn no_plan(rung: &Rung, wrong: &str) -> Decision {
     let text = format!(
-        "playbook {} cannot be planned for this incident: {wrong}; correct the playbook, or `with` of the ladder",
-        rung.playbook
+        "Playbook {} cannot be planned for this incident: {}. Correct the playbook, or the rung's `with` in the \
+         response.",
+        rung.playbook,
+        wrong.trim_end_matches('.')
     );
     Decision { action: Action::Escalate, reason: Some(Reason::NoPlaybook), text }
 }

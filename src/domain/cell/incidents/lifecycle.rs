@@ -124,9 +124,9 @@ impl IncidentHandler<'_> {
             self.draft.cell.not_voting().into_iter().map(MemberName::as_str).collect();
         (!missing.is_empty()).then(|| {
             format!(
-                "{} of the inventory do not vote: move the old data of each aside (keep it: it may hold what \
-                 the others lack), add it as a learner with initial-cluster-state=existing, then promote it; \
-                 until then fewer members may fail",
+                "These members are in the inventory but do not vote: {}. The cluster tolerates fewer failures until \
+                 they rejoin. For each, move its old data aside and keep it, because it may hold writes that the \
+                 others lack. Then add the member as a learner with --initial-cluster-state=existing, and promote it.",
                 missing.join(", ")
             )
         })

@@ -46,15 +46,15 @@ impl Cell {
         if run.incident.is_some() && self.is_lesser(run) && !touches_etcd(run) {
             return None;
         }
-        let (id, cluster) = (run.id, self.name());
+        let (id, cluster) = (run.id.short(), self.name());
         let given_up = if run.past_return.is_none() {
-            "has what it did taken back"
+            "to roll it back"
         } else {
-            "has its finalizers clean up"
+            "to end it after its cleanup steps"
         };
         Some(format!(
-            "{id} is parked, and {cluster} has no quorum: nothing repairs that until you end the run. \
-             `quorate abandon {id} --reason '…'` {given_up}; `quorate resume {id} --reason '…'` lets it go on"
+            "{cluster} has no quorum, and cannot be repaired while {id} is parked. Run `quorate abandon {id} --reason \
+             '…'` {given_up}, or `quorate resume {id} --reason '…'` to continue it."
         ))
     }
 
@@ -142,10 +142,12 @@ impl IncidentHandler<'_> {
         else {
             return;
         };
-        let why = "it was parked, nothing of it needs a person, and other repairs must not wait";
+        let why =
+            "quorate abandoned the parked run, because it needs no operator and would block other repairs. It had \
+             parked";
         let cause = run.parked.as_ref().map_or("", parking::cause);
         let is_done = parking::is_at_its_end(run);
-        let done = if is_done { "all its steps are done, and that stays; " } else { "" };
+        let done = if is_done { "All steps completed, and their changes are kept. " } else { "" };
         let failure = Failure::new(ErrorKind::Unavailable, format!("{done}{why}: {cause}"));
         let undo = run.past_return.is_none() && !is_done;
         let event = RunEvent::UnwindStarted { outcome: Outcome::Parked, failure, undo };
@@ -199,7 +201,7 @@ impl IncidentHandler<'_> {
                 event: RunEvent::RunParked { why, armed },
             }));
         }
-        let why = "it was parked while the cluster lost its quorum: a more urgent repair needs the cluster";
+        let why = "The cluster lost quorum while the run was parked. A more urgent repair takes priority.";
         let failure = Failure::new(ErrorKind::RefusedByGuard, why);
         let event = RunEvent::UnwindStarted { outcome, failure, undo };
         self.draft.write(Record::Run(RunRecord { run: id, event }));

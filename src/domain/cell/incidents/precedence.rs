@@ -57,6 +57,8 @@ pub(in crate::cell) fn goes_first(cell: &Cell, than: Precedence, now: Time) -> O
         let (rung, decision) = guards::decision_beside(None, cell, incident.id, response, now);
         let is_first =
             decision.action == Action::Run && Precedence::of_rung(cell, response, &rung?.1) < than;
-        is_first.then(|| format!("{} of this cluster goes first ({})", response.name, incident.id))
+        is_first.then(|| {
+            format!("The response {} takes priority ({}).", response.name, incident.id.short())
+        })
     })
 }

@@ -69,7 +69,11 @@ impl Cell {
 
 /// The reason that a lesser run or incident is given.
 pub(in crate::cell) fn goes_first(repair: &Incident) -> String {
-    format!("etcd has lost quorum, so {} goes first ({})", repair.subject.response, repair.id)
+    format!(
+        "etcd has lost quorum, so {} takes priority ({}).",
+        repair.subject.response,
+        repair.id.short()
+    )
 }
 
 /// Whether a run has begun a step that changes an etcd member, its data or the membership.
@@ -94,7 +98,10 @@ impl IncidentHandler<'_> {
         };
         let Some(parked) = &run.parked else { return };
         let Some(why) = self.draft.cell.preempts(run, self.draft.now) else { return };
-        let message = format!("abandoned: {why}. It had parked: {}", parking::cause(parked));
+        let message = format!(
+            "{why} This run was abandoned. It had parked: {}",
+            parking::cause(parked)
+        );
         let failure = Failure::new(ErrorKind::RefusedByGuard, message);
         let undo = run.past_return.is_none() && !parking::is_at_its_end(run);
         let event = RunEvent::UnwindStarted { outcome: Outcome::Parked, failure, undo };

@@ -29,13 +29,16 @@ pub(in crate::cell) fn inhibited(cell: &Cell, name: &ResponseName, now: Time) ->
         let domain = domain_of(other.about);
         if domain.is_in_question(cell) {
             let (verdict, _) = domain.verdict(cell, &incident.subject);
-            return Some(format!("{} of this cluster goes first while its verdict is {verdict}", other.name));
+            return Some(format!(
+                "The response {} takes priority while its verdict is {verdict}.",
+                other.name
+            ));
         }
         let is_blocked = response.is_some_and(|own| is_blocked(cell, incident, (other, own), now));
         is_blocked.then(|| {
             format!(
-                "{} of this cluster was confirmed, and what is known of the nodes may be from before: each has to be \
-                 heard again first (`quarantine`)",
+                "Node status may be stale after the outage that {} confirmed. Repairs wait until each node has \
+                 reported again (`quarantine`).",
                 other.name
             )
         })
@@ -103,7 +106,7 @@ impl IncidentHandler<'_> {
             return None;
         }
         if lasted >= rule.at_most {
-            return Some(format!("it lasted for {}", format_duration(rule.at_most)));
+            return Some(format!("the limit of {} was reached", format_duration(rule.at_most)));
         }
         let signals = signals(&self.draft.cell, &incident.subject, response, self.draft.now);
         let bindings =

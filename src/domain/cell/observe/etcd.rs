@@ -141,7 +141,7 @@ impl Observer<'_> {
             return;
         }
         let message =
-            format!("cluster {} is not in the inventory any more", self.draft.cell.name());
+            format!("Cluster {} is no longer in the inventory.", self.draft.cell.name());
         let examined = self.draft.cell.sight.examination.waiting();
         self.draft.cell.sight.waiting.extend(examined.into_iter().map(|(ticket, _)| ticket));
         self.refuse_waiting(&message);
@@ -191,7 +191,7 @@ impl Observer<'_> {
         let began = self.draft.cell.sight.looking.take().unwrap_or(self.draft.now);
         self.draft.cell.sight.failed = Some(why.to_owned());
         self.draft.cell.sight.away.clear(); // A member may recover unseen, so its downtime restarts.
-        self.refuse_waiting(&format!("{} was not looked at: {why}", self.draft.cell.name()));
+        self.refuse_waiting(&format!("{} could not be probed: {why}", self.draft.cell.name()));
         self.draft.cell.sight.look_due = self.draft.now.after(self.draft.cell.setup.look_every);
         self.look_again_for_incidents(began);
         self.draft.incidents().open_due();
@@ -249,8 +249,10 @@ impl Observer<'_> {
     fn too_late(&self, asked: Time, began: Time) -> Option<Warning> {
         let opened =
             self.draft.cell.state.open_incidents().map(|incident| incident.opened_at).min()?;
-        let text = "its looks wait for their turn so long that a grace may begin anew each time: too many \
-                    clusters with an incident are silent. Raise quorate's hard limit of open files, and `watch.concurrent`";
+        let text =
+            "Probes of this cluster are queued for so long that the grace period may never complete. Too many \
+             clusters with open incidents are unresponsive. Raise quorate's hard limit on open files, and \
+             `watch.concurrent`.";
         (began.since(asked.max(opened)) > self.gap(false)? / 2)
             .then(|| Warning { about: Concern::Unread, text: text.into() })
     }
@@ -288,7 +290,7 @@ impl Observer<'_> {
 
     fn answer_waiting(&mut self) {
         for ticket in std::mem::take(&mut self.draft.cell.sight.awaited) {
-            let text = format!("{} was looked at", self.draft.cell.name());
+            let text = format!("{} was probed.", self.draft.cell.name());
             self.draft.effects.push(Effect::Answer(ticket, Ok(Reply { text })));
         }
     }

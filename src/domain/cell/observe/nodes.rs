@@ -109,7 +109,7 @@ impl Cell {
         let uid = plan.nodes.get(name)?;
         match nodes.nodes.get(name) {
             Some(state) if state.node.uid == *uid => None,
-            Some(_) => Some(format!("another node came under the name {name}")),
+            Some(_) => Some(format!("the node {name} was replaced by another with the same name")),
             None => Some(format!("the node {name} was deleted")),
         }
     }
@@ -117,7 +117,7 @@ impl Cell {
     /// Why nothing can be written to Kubernetes though its API servers answer: not a lease, nor an eviction.
     pub(in crate::cell) fn refuses_writes(&self) -> Option<String> {
         let alarm = self.look()?.judgement.alarms.as_ref()?.first()?;
-        Some(format!("its etcd takes no writes (alarm {alarm}): no lease can be renewed"))
+        Some(format!("etcd refuses writes (alarm {alarm}), so no node lease can be renewed"))
     }
 
     /// What was last seen of one node.
@@ -172,7 +172,7 @@ impl Observer<'_> {
         }
         let servers = match looked {
             Some(looked) => self.judge_servers(looked),
-            None => Servers::unknown("a look at it brought nothing"),
+            None => Servers::unknown("the probe returned no result"),
         };
         if !servers.is_answering() {
             // whether it runs is for its host to say
@@ -238,7 +238,7 @@ impl Observer<'_> {
             _ if frozen.is_some() => frozen,
             // a server that cannot list what is of now goes on serving a watch, from what it had
             Some(read) => read.detail().map(str::to_owned).or_else(|| {
-                leases?.detail().map(|why| format!("their leases cannot be listed: {why}"))
+                leases?.detail().map(|why| format!("the node leases cannot be listed: {why}"))
             }),
             None => None,
         };

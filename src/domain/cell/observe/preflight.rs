@@ -73,7 +73,7 @@ impl Cell {
         let warnings = self.sight.warnings.iter();
         let unfit = warnings.filter(|one| matches!(one.about, Concern::Members | Concern::Vantage));
         let unfit = unfit.map(move |one| bad(Capability::Inventory, &one.text));
-        let deaf = "no response is loaded, so no alert leads to anything: see `rules` in the configuration";
+        let deaf = "No response is loaded, so no alert can start a repair. Check `rules` in the configuration.";
         let deaf = self.setup.rules.responses.is_empty().then(|| bad(Capability::Rules, deaf));
         unfit.chain(deaf)
     }
@@ -157,10 +157,10 @@ impl Observer<'_> {
         let name = self.draft.cell.name();
         for (ticket, _) in waiting {
             let answer = if found.is_empty() {
-                let message = format!("{name} could not be examined: it took too long");
+                let message = format!("The preflight checks of {name} timed out.");
                 Err(OrderError::Conflict { message, run: None })
             } else {
-                Ok(Reply { text: format!("{name} was examined") })
+                Ok(Reply { text: format!("The preflight checks of {name} are complete.") })
             };
             self.draft.effects.push(Effect::Answer(ticket, answer));
         }

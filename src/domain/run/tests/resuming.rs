@@ -272,7 +272,7 @@ fn a_finalizer_that_failed_is_tried_again_and_its_step_is_not() {
     assert_eq!(frontier(&run), ["finally save[m1].scratch 0"]);
     let stage = |run: &Run, path: &str| run.step(path).unwrap().stage.label();
     assert_eq!(stage(&run, "save[m1].scratch"), "done");
-    assert_eq!(stage(&run, "save[m1].snapshot"), "failed for good");
+    assert_eq!(stage(&run, "save[m1].snapshot"), "failed permanently");
 }
 
 /// A question that was answered is not asked again.

@@ -40,7 +40,7 @@ fn a_failed_finalizer_parks_until_that_is_journalled() {
         assert_eq!(frontier(&run), ["park: cleaning up after step a failed: no"]);
     }
     let well = RunEvent::RunFinished { outcome: Outcome::Succeeded, failure: None };
-    assert_eq!(refused(&mut run, &well).why, "something is left to do");
+    assert_eq!(refused(&mut run, &well).why, "the run has steps left");
     let [Todo::Park(parking)] = &todos(&run)[..] else { panic!("it parks") };
     assert_eq!(parking.armed, ["a: finally do.tidy", "a: undo do.back"]);
     let park = RunEvent::RunParked { why: parking.why.clone(), armed: parking.armed.clone() };
@@ -97,7 +97,7 @@ fn a_failure_that_is_a_sentence_keeps_one_full_stop() {
     let start = started(&run, "a");
     journal(&mut run, [start, RunEvent::StepFailed { step: at("a"), failure, last: true }]);
     let why = parking(&run, &["no".into()]).why;
-    assert!(why.starts_with("no. Before that, step a: Resume when it has one. Look"), "{why}");
+    assert!(why.starts_with("no. Before that, step a: Resume when it has one. Investigate"), "{why}");
 }
 
 /// A finalizer of one item is under way when the run turns back.
@@ -140,7 +140,10 @@ fn an_undo_that_cannot_be_told_parks_and_is_never_called_done() {
     let undo = key("a", List::Undo, 0);
     let doubt = RunEvent::EntryDoubted { entry: undo.clone(), why: "m3 is silent".into() };
     journal(&mut run, [doubt.clone()]);
-    assert_eq!(frontier(&run), ["park: what step a did is not taken back: m3 is silent"]);
+    assert_eq!(
+        frontier(&run),
+        ["park: the rollback or cleanup of step a is incomplete: m3 is silent"]
+    );
     let undone = RunEvent::RunFinished { outcome: Outcome::Undone, failure: None };
     refused(&mut run, &undone);
     journal(&mut run, [parked()]);
@@ -198,7 +201,7 @@ fn only_a_finding_disproves_a_point_of_no_return() {
     assert_eq!(refused(&mut run, &undo).why, "the point of no return is passed");
     let nothing = RunEvent::StepDisproved { step: at("gone"), finding: " ".into() };
     let why = refused(&mut run, &nothing).why;
-    assert_eq!(why, "a point of no return is disproved by a finding");
+    assert_eq!(why, "disproving a point of no return requires a finding");
     let mut doubts = run.clone();
     journal(&mut doubts, [doubted("gone")]);
     assert!(frontier(&doubts)[0].starts_with("park: step gone was started"));

@@ -218,7 +218,7 @@ fn a_loop_over_more_than_anybody_can_follow_is_refused() {
     let names: Vec<String> = (0..=ITEMS_MAX).map(|n| format!("n{n}")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let why = super::refused(&mut run, &items("each", &names)).why;
-    assert_eq!(why, "it has too many items");
+    assert_eq!(why, "the loop has too many items");
     journal(&mut run, [items("each", &names[1..])]);
 }
 

@@ -251,7 +251,7 @@ impl<'a> Listing<'a> {
                 }
                 StepKind::RecordLoss { .. } => self.comment(&path, "record the loss"),
                 StepKind::RecordNote(_) => self.comment(&path, "record a note"),
-                StepKind::Approve(_) => self.comment(&path, "a person is asked"),
+                StepKind::Approve(_) => self.comment(&path, "request approval"),
             }
             if is_new_phase && self.out.len() > start {
                 phase = step.phase.as_ref();

@@ -310,6 +310,6 @@ fn shown(value: &Value) -> String {
     format!(
         "{}…{}",
         &text[..end],
-        count.map(|count| format!(" ({count} in all)")).unwrap_or_default()
+        count.map(|count| format!(" ({count} in total)")).unwrap_or_default()
     )
 }

@@ -10,6 +10,7 @@ use super::{Executor, Moved, cancel::gives_back};
 use crate::{
     base::{
         id::{EtcdId, MemberName},
+        text,
         time::Time,
     },
     cell::{
@@ -47,8 +48,9 @@ use crate::{
 };
 
 /// What is said of an approval whose basis changed.
-const VOID: &str = "what was approved is not what is there any more: the survivor, a member or a \
-                    permanence changed since; everything is put back, approve again";
+const VOID: &str =
+    "The approval no longer applies, because the survivor, a member or the evidence that a member is lost has \
+     changed. The next attempt requests approval again.";
 
 /// How long a question stands where the response names no limit.
 const APPROVAL_TIMEOUT: Duration = Duration::from_mins(15);
@@ -86,7 +88,7 @@ impl Executor<'_> {
             return Consent::Later;
         };
         let Some(look) = look else {
-            let text = "the cluster could not be looked at";
+            let text = "The cluster could not be probed.";
             self.fail_unstarted(run, at, Failure::new(ErrorKind::Unavailable, text));
             return Consent::Asked;
         };
@@ -135,8 +137,9 @@ impl Executor<'_> {
         let decision = self.decision_of(run, look, chosen, false);
         let Some(reason) = decision.reason else {
             let backup = chosen.filter(|chosen| chosen.has_better_backup);
-            let backup = backup.map(|_| "a backup holds more than the survivor".to_owned());
-            let denial = self.denial(run).map(|(by, why)| format!("{by} said no before: {why}"));
+            let backup = backup.map(|_| "A backup has newer data than the survivor.".to_owned());
+            let denial =
+                self.denial(run).map(|(by, why)| format!("{by} denied an earlier request: {why}"));
             return Ok(backup.or(denial).map(|why| Person { why: Some(why) }));
         };
         let response = self.draft.cell.answered(run).map(|(response, _)| response.name.clone());
@@ -164,7 +167,7 @@ impl Executor<'_> {
         let held = guards.iter().filter_map(|guard| guard.decision(self.draft.now));
         let held =
             held.map(|one| format!("{}: {}", one.reason.map_or("", Reason::label), one.text));
-        held.reduce(|all, one| format!("{all}; {one}"))
+        held.reduce(|all, one| format!("{} {one}", text::sentence(&all)))
     }
 
     /// Evidence for a question, or for taking its answer, is from after it became due.
@@ -242,7 +245,7 @@ impl Executor<'_> {
             self.draft.wake_at(until);
             return false;
         }
-        let failure = Failure::new(ErrorKind::Timeout, "nobody answered in time");
+        let failure = Failure::new(ErrorKind::Timeout, "The approval request expired.");
         self.fail_unstarted(run, at, failure);
         true
     }
@@ -252,7 +255,7 @@ impl Executor<'_> {
         let open = run.ask.as_ref().filter(|_| run.is_asking() && run.past_return.is_none());
         let is_late = open.is_some_and(|(_, ask)| self.is_time(ask.until));
         if is_late {
-            self.cancel(run.id, "nobody answered in time");
+            self.cancel(run.id, "The approval request expired.");
         }
         is_late
     }
@@ -261,7 +264,7 @@ impl Executor<'_> {
     /// loss no more than was accepted; without an approval the guards are asked again.
     pub(super) fn recheck(&self, run: &Run, look: Option<&Observation>) -> Result<(), Failure> {
         let refused = |text: String| Failure::new(ErrorKind::RefusedByGuard, text);
-        let look = look.ok_or_else(|| refused("the cluster could not be looked at".into()))?;
+        let look = look.ok_or_else(|| refused("The cluster could not be probed.".into()))?;
         let chosen = Self::chosen(run);
         let digest = self.digest(run, look, chosen.as_ref());
         let upper = self.loss_of(chosen.as_ref()).and_then(|loss| loss.upper.most());
@@ -274,9 +277,11 @@ impl Executor<'_> {
                 if let Some(most) = approval.max_loss
                     && upper.is_none_or(|upper| upper > most)
                 {
-                    let upper = upper.map_or("unknown".to_owned(), |upper| upper.to_string());
+                    let upper = upper.map_or("An unknown number of revisions".to_owned(), |upper| {
+                        format!("Up to {}", text::count(upper, "revision"))
+                    });
                     return Err(refused(format!(
-                        "up to {upper} revisions could be lost, {most} were accepted"
+                        "{upper} could be lost, but the approval allows at most {most}."
                     )));
                 }
                 self.must_have_told(run, look)?;
@@ -285,13 +290,13 @@ impl Executor<'_> {
             (None, Mode::Auto) => {
                 if run.passed_digest().is_some_and(|before| before != digest) {
                     return Err(refused(
-                        "the survivor or the members changed since the guards passed".into(),
+                        "The survivor or the members have changed since the guards passed.".into(),
                     ));
                 }
                 self.guards(run, look, chosen.as_ref(), false)
             }
             (None, Mode::Observe | Mode::Propose) => {
-                Err(refused("nobody approved this run".into()))
+                Err(refused("The run has not been approved.".into()))
             }
         }
     }
@@ -302,7 +307,9 @@ impl Executor<'_> {
         let Some((_, ask)) = asked else { return Ok(()) };
         let mut aside = self.draft.cell.not_put_back(look).into_iter();
         let Some(left) = aside.find(|left| !ask.aside.contains(left.member)) else { return Ok(()) };
-        let text = format!("{left}. The question did not tell that; the next attempt asks anew");
+        let text = format!(
+            "{left}. The approval request did not mention this, so the next attempt requests approval again."
+        );
         Err(Failure::new(ErrorKind::RefusedByGuard, text))
     }
 
@@ -508,7 +515,8 @@ fn unmasked(run: &Run, look: &Observation) -> Option<String> {
     let rebuilds = run.plan.destroys == Destroys::Data;
     (rebuilds && !masked.is_empty()).then(|| {
         format!(
-            "masked by somebody, or blocked by an earlier run: {}. Say yes only if that is over: this run unmasks and starts whom it can reach",
+            "Masked by an operator or blocked by an earlier run: {}. This run unmasks and starts every member that it \
+             can reach, so approve only if the masks are no longer needed.",
             masked.join(", ")
         )
     })

@@ -159,7 +159,8 @@ impl Executor<'_> {
             let seen =
                 look.as_ref().map_or("no probe result arrived", |look| &look.judgement.reason);
             let why = format!(
-                "{member} was not taken down, for too little is seen of it: {seen}. See that its host or its API server answers; `quorate clusters {}` has every reading",
+                "{member} was not taken down, because quorate could not observe it: {seen}. Check that its host or \
+                 API server answers. Run `quorate clusters {}` to see every reading.",
                 self.draft.cell.name()
             );
             self.cancel(run.id, &why);
@@ -214,9 +215,12 @@ impl Executor<'_> {
         let mut fenced = fenced.filter_map(|name| self.draft.cell.inventory().member(name));
         let Member { name, host, .. } = fenced.find(is_unseen)?;
         Some(format!(
-            "{host} does not answer any more since {name} was fenced there, and people may have built a cluster on it. \
-             Bring it back, or let quorate in again where it is denied (`quorate doctor` tells). If it stays away, this run parks: power it off, `quorate abandon` the run and `quorate attest` \
-             {name}; the next one goes on without it"
+            "{host} stopped answering after {name} was fenced there, and someone may have built a cluster on it. \
+             Bring the host back or restore quorate's access (see `quorate doctor`). If it stays unreachable, this \
+             run parks: power the host off, then run `quorate abandon {} --reason '…'` and `quorate attest {} {name} \
+             --gone --reason '…'` so that the next run proceeds without {name}.",
+            run.id.short(),
+            self.draft.cell.name()
         ))
     }
 }

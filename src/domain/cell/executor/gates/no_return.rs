@@ -47,8 +47,9 @@ impl Gates<'_, '_> {
             };
         let Some(why) = why else { return Ok(()) };
         let why = format!(
-            "{why}. People may have built a cluster, so no second one is started. If theirs is to stay, abandon this run, and \
-             unless {own} serves in it keep {own} from starting, also at a boot; else stop theirs, move its data aside and resume"
+            "{why}. Someone may have built another cluster, so quorate does not start a second one. To keep that \
+             cluster, abandon this run and keep {own} from starting, including at boot, unless {own} is a member of \
+             it. Otherwise stop that cluster, move its data aside and resume this run."
         );
         self.executor.fail_unstarted(run, at, Failure::new(ErrorKind::RefusedByGuard, why));
         Err(Blocked::Changed)
@@ -86,7 +87,11 @@ impl Executor<'_> {
         let is_given_up = word.is_some_and(|word| word.is_given(self.draft.now) && word.at > since);
         let host = &readings.host;
         (!look.evidence.hosts.get(host)?.reachable && !is_given_up).then(|| {
-            format!("{host} does not answer since {name} was fenced there: bring it back, or power it off and `quorate attest` {name}")
+            format!(
+                "{host} has been unreachable since {name} was fenced there. Bring the host back, or power it off and \
+                 run `quorate attest {} {name} --gone --reason '…'`",
+                self.draft.cell.name()
+            )
         })
     }
 }

@@ -168,9 +168,9 @@ fn more_nodes_than_single_faults_explain_are_no_matter_of_one() {
     ward.ill(&["w1", "w3", "w5"]);
     ward.check("w1", &[]);
     ward.ill(&["n1"]);
-    ward.check("w1", &[("Unhealthy", "4 of 9 nodes in the cluster are not well, more than the 3")]);
+    ward.check("w1", &[("Unhealthy", "4 of 9 nodes in the cluster are unhealthy, more than the 3")]);
     ward.most.cluster = Some(Most::Nodes(4));
-    ward.check("w1", &[("Unhealthy", "2 of 3 nodes in zone a are not well, more than the 1")]);
+    ward.check("w1", &[("Unhealthy", "2 of 3 nodes in zone a are unhealthy, more than the 1")]);
     ward.check("w3", &[]);
     ward.most.zone = None;
     ward.check("w1", &[]);
@@ -186,9 +186,9 @@ fn no_node_is_repaired_while_the_api_servers_are_away() {
     let mut ward = Ward::new();
     ward.ill(&["w1"]);
     ward.api_down = ALL.into();
-    ward.check("w1", &[("Unhealthy", "while the API server is away")]);
+    ward.check("w1", &[("Unhealthy", "while the API server is unavailable")]);
     ward.most = MaxUnhealthy::default();
-    ward.check("w1", &[("Unhealthy", "while the API server is away")]);
+    ward.check("w1", &[("Unhealthy", "while the API server is unavailable")]);
 }
 
 /// Rows: C13, C(i).
@@ -209,11 +209,11 @@ fn no_node_is_touched_whose_host_holds_a_voter_that_etcd_needs() {
     let mut ward = Ward::new();
     ward.gone = vec!["m2"];
     ward.ill(&["n1"]);
-    ward.check("n1", &[("Voter", "its host h-m1 holds m1")]);
+    ward.check("n1", &[("Voter", "host h-m1 runs m1")]);
     ward.check("n2", &[]);
     ward.check("w1", &[]);
     ward.nodes.get_mut("n1").unwrap().addresses.clear();
-    ward.check("n1", &[("Voter", "give that host its `address`")]);
+    ward.check("n1", &[("Voter", "Set that host's `address`")]);
 }
 
 /// Their members and API servers still run: a machine that was ordered replaced takes its time to go.
@@ -224,9 +224,9 @@ fn nothing_is_counted_on_that_stands_on_a_node_which_is_being_taken_away() {
     ward.ill(&["n1", "n2"]);
     ward.check("n2", &[]);
     ward.nodes.get_mut("n1").unwrap().cordoned = true;
-    ward.check("n2", &[("Voter", "1 of its 3 voters live elsewhere")]);
+    ward.check("n2", &[("Voter", "1 of 3 voters would stay alive")]);
     ward.api_down = vec!["m3"];
-    ward.check("n2", &[("ControlPlane", "its node is being worked on"), ("Voter", "holds m2")]);
+    ward.check("n2", &[("ControlPlane", "its node is under maintenance"), ("Voter", "runs m2")]);
 }
 
 /// Its kubelet may come back once more before the machine goes, and its node may go first.
@@ -242,7 +242,7 @@ fn nor_is_it_where_that_node_is_ready_or_gone() {
         let mut ward = Ward::new();
         ward.ill(&["n2"]);
         change(&mut ward);
-        ward.check("n2", &[("Voter", "1 of its 3 voters live elsewhere")]);
+        ward.check("n2", &[("Voter", "1 of 3 voters would stay alive")]);
     }
 }
 
@@ -263,5 +263,5 @@ fn etcd_goes_first_while_its_quorum_is_in_question() {
     let mut ward = Ward::new();
     ward.ill(&["w1"]);
     ward.gone = vec!["m2", "m3"];
-    ward.check("w1", &[("Etcd", "its etcd goes first")]);
+    ward.check("w1", &[("Etcd", "etcd must recover first")]);
 }
