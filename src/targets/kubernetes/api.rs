@@ -50,7 +50,7 @@ pub(super) async fn list<T: DeserializeOwned>(
         }
         params.continue_token = Some(page.metadata.r#continue);
     }
-    Err(unreadable(path, "it has no end"))
+    Err(unreadable(path, "the list has too many pages"))
 }
 
 async fn get<T: DeserializeOwned>(

@@ -87,7 +87,8 @@ fn load(way: &Kubernetes) -> Result<(Config, Proxies), String> {
             let read = Kubeconfig::read_from(file).map_err(|error| chain(&error))?;
             // `kubectl config use-context` would turn a repair on another cluster
             if context.is_none() && read.contexts.len() > 1 {
-                return Err("it has several contexts, and which is the current one may change: name one by `context`".into());
+                return Err("the file has several contexts, and the current context can change. Select one with \
+                    `context`".into());
             }
             let proxy_url = proxy_url(&read, context.as_deref());
             let options = KubeConfigOptions { context: context.clone(), ..Default::default() };
@@ -250,7 +251,10 @@ pub(super) fn silence(error: &kube::Error) -> Silence {
         429 | 500..=599 => Cause::Timeout,
         _ => Cause::Unsupported,
     };
-    Silence { cause, detail: format!("it answers {}: {}", status.code, status.message) }
+    Silence { cause, detail: format!(
+        "the API server returned {}: {}",
+        status.code, status.message
+    ) }
 }
 
 /// The clock of who looks.
@@ -289,6 +293,6 @@ mod tests {
             load(&way).map(|(config, _)| config.cluster_url.to_string())
         };
         assert_eq!(host(Some("b")), Ok("http://b/".into()));
-        assert!(host(None).unwrap_err().contains("name one by `context`"));
+        assert!(host(None).unwrap_err().contains("Select one with `context`"));
     }
 }

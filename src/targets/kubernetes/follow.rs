@@ -56,7 +56,7 @@ pub(super) struct Following {
 }
 
 fn stale() -> Silence {
-    let detail = "the API server that they were read from is not ready: another one is asked";
+    let detail = "the API server that listed the nodes is not ready; switching to another one";
     Silence { cause: Cause::Stale, detail: detail.into() }
 }
 

@@ -21,10 +21,10 @@ use tokio_rustls::TlsConnector;
 
 use super::{access::Access, client::silence};
 use crate::net::http::{self, Silence};
-use quorate_domain::{etcd::probe::reading::Cause, inventory::Cluster};
+use quorate_domain::{base::text, etcd::probe::reading::Cause, inventory::Cluster};
 
 /// How every failure begins that is none of the pod's.
-pub(crate) const UNASKED: &str = "Kubernetes does not lead to its pod";
+pub(crate) const UNASKED: &str = "cannot reach the pod through Kubernetes";
 /// Most bytes of an answer: a page of metrics has a third of a megabyte.
 const BODY_MAX: usize = 8 << 20;
 
@@ -112,7 +112,9 @@ impl Port {
             let stream = TlsConnector::from(Arc::new(tls)).connect(name, stream).await?;
             // a peer port holds our certificate against the address that we come from, and closes without a word
             let closed = |error| {
-                io::Error::other(format!("it takes no request after the handshake: {error}"))
+                io::Error::other(format!(
+                    "the port accepted no request after the TLS handshake: {error}"
+                ))
             };
             get(stream, url).await.map_err(closed)
         };
@@ -125,7 +127,9 @@ impl Port {
             }
         })?;
         let cause = if matches!(code, 401 | 403) { Cause::Auth } else { Cause::Unsupported };
-        (code == 200).then_some(body).ok_or(Silence { cause, detail: format!("it answers {code}") })
+        (code == 200).then_some(body).ok_or(Silence { cause, detail: format!(
+            "the server returned {code}"
+        ) })
     }
 }
 
@@ -142,7 +146,8 @@ async fn get(stream: impl AsyncRead + AsyncWrite + Unpin, url: &str) -> io::Resu
             all.extend(frame.map_err(io::Error::other)?.into_data().unwrap_or_default());
             if all.len() > BODY_MAX {
                 return Err(io::Error::other(format!(
-                    "its answer is longer than {BODY_MAX} bytes"
+                    "the response is larger than {}",
+                    text::bytes(BODY_MAX as u64)
                 )));
             }
         }
@@ -159,7 +164,7 @@ async fn get(stream: impl AsyncRead + AsyncWrite + Unpin, url: &str) -> io::Resu
 }
 
 fn refused() -> io::Error {
-    io::Error::new(io::ErrorKind::ConnectionRefused, "Connection refused in its pod")
+    io::Error::new(io::ErrorKind::ConnectionRefused, "Connection refused in the pod")
 }
 
 /// A connection into a pod.

@@ -66,7 +66,7 @@ pub const ALWAYS: &[Verbs] = &[
 /// Writes an event beside what it is about.
 pub(crate) async fn announce(cluster: &Cluster, notice: &Notice) {
     if let Err(failure) = events::announce(cluster, notice).await {
-        tracing::warn!(cluster = %cluster.name, reason = notice.reason, "no event was written: {failure}");
+        tracing::warn!(cluster = %cluster.name, reason = notice.reason, "cannot create a Kubernetes event: {failure}");
     }
 }
 

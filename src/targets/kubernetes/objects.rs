@@ -95,7 +95,7 @@ fn refusal(error: kube::Error, what: &str) -> Refusal {
         504 => ErrorKind::Timeout,
         _ => ErrorKind::Unavailable,
     };
-    let message = format!("{what}: the API server answers {}: {}", status.code, status.message);
+    let message = format!("{what}: the API server returned {}: {}", status.code, status.message);
     Refusal { failure: Failure::new(kind, message), status: Some(status) }
 }
 
@@ -148,7 +148,10 @@ pub(super) fn name(text: &str) -> Result<&str, Failure> {
 /// Reads an object, from whichever API server answers first.
 pub(super) async fn find(cluster: &Cluster, path: &str) -> Result<(Server, Json), Refusal> {
     let Some(access) = Access::of(cluster) else {
-        let message = format!("{}: its entry in the inventory names no Kubernetes", cluster.name);
+        let message = format!(
+            "cluster {} has no `kubernetes` section in the inventory",
+            cluster.name
+        );
         return Err(Refusal::ours(Failure::new(ErrorKind::Invalid, message)));
     };
     find_by(&access, path).await
@@ -238,7 +241,7 @@ impl Server {
         };
         let read = serde_json::from_str(&text).or_else(|_| serde_json::from_slice(&shallow(&text)));
         read.map_err(|error| {
-            let message = format!("{what}: the answer cannot be read: {error}");
+            let message = format!("{what}: cannot parse the response: {error}");
             Refusal::ours(Failure::new(ErrorKind::Other, message))
         })
     }
@@ -303,7 +306,9 @@ impl Server {
         for _ in 1..TRIES {
             if object["metadata"]["uid"] != uid {
                 let message =
-                    format!("another one came in the place of {path}: it was not changed");
+                    format!(
+                        "{path} was replaced by a different object with the same name, which was left unchanged"
+                    );
                 return Err(Failure::new(ErrorKind::Conflict, message));
             }
             let Some(mut wanted) = change(&object)? else { return Ok(false) };
@@ -316,7 +321,9 @@ impl Server {
                 Err(refusal) => return Err(refusal.into()),
             }
         }
-        let message = format!("{path} is changed by somebody else all the time");
+        let message = format!(
+            "{path} could not be updated because another client keeps modifying it"
+        );
         Err(Failure::new(ErrorKind::Conflict, message))
     }
 }

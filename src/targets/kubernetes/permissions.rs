@@ -71,8 +71,7 @@ pub async fn review(cluster: &Cluster, needed: &BTreeSet<Verbs>) -> Option<Findi
         Ok("the role allows everything that the responses' playbooks do".to_owned())
     } else {
         Err(format!(
-            "repairs will fail because the role does not allow: {}. `quorate rbac` prints the role \
-             that they need",
+            "Repairs will fail because the role does not allow: {}. Run `quorate rbac` to print the required role.",
             denied.join(", ")
         ))
     };

@@ -55,11 +55,11 @@ pub async fn relay(
         }
     };
     let broken = |why: String| {
-        Failure::new(ErrorKind::Unavailable, format!("the agent on {node} ended: {why}"))
+        Failure::new(ErrorKind::Unavailable, format!("the agent on {node} exited: {why}"))
     };
     let pipes = agent.stdin().zip(agent.stdout()).zip(agent.stderr());
     let ((mut input, mut output), mut errors) =
-        pipes.ok_or_else(|| broken("it has no pipes".into()))?;
+        pipes.ok_or_else(|| broken("its standard streams are not attached".into()))?;
     let mut said = String::new();
     let complaints = async {
         (&mut errors).take(KEPT).read_to_string(&mut said).await.ok();
@@ -85,7 +85,9 @@ async fn start(access: &Access, namespace: &str, node: &str) -> Result<AttachedP
     let pod = pods["items"].as_array().into_iter().flatten().find(stays);
     let Some(pod) = pod.and_then(|pod| pod["metadata"]["name"].as_str()) else {
         let message =
-            format!("no pod of {namespace}/{AGENT} runs on {node}: apply deploy/kubernetes/agent");
+            format!(
+                "no pod of {namespace}/{AGENT} is running on {node}. Apply deploy/kubernetes/agent"
+            );
         return Err(Failure::new(ErrorKind::NotFound, message));
     };
     exec(server, (namespace, pod), &[AGENT]).await

@@ -21,14 +21,14 @@ pub(crate) async fn examine(cluster: &Cluster) -> Vec<Finding> {
         Ok(((server, _), _)) => server,
         Err(refusal) => {
             return vec![finding(Err(format!(
-                "{}. Try the kubeconfig with kubectl. `quorate rbac` prints the role that it needs",
+                "{}. Test the kubeconfig with kubectl, and run `quorate rbac` to print the required role.",
                 refusal.failure
             )))];
         }
     };
     let leftovers = [actions::overdue(cluster).await, actions::stale_kured_lock(&server).await];
     let leftovers = leftovers.into_iter().flatten().reduce(|all, one| format!("{all}; {one}"));
-    let readable = || Ok("its nodes and their leases can be read".to_owned());
+    let readable = || Ok("nodes and their leases can be read".to_owned());
     let mut findings = vec![finding(leftovers.map_or_else(readable, Err))];
     if let Ok(ways) = access.ways().await {
         let probes = ways.direct.iter().map(|way| probe_directly(way, &access));
@@ -49,6 +49,9 @@ async fn probe_directly(way: &Way, access: &Access) -> Option<Finding> {
             .to_owned(),
     };
     let text =
-        format!("the kubeconfig works, but a direct probe of {} fails: {cause}. {advice}", way.url);
+        format!(
+            "The kubeconfig works, but a direct probe of {} fails: {cause}. {advice}.",
+            way.url
+        );
     Some(Finding::new(Capability::Kubernetes, way.host.as_ref()?, Err(text)))
 }

@@ -26,7 +26,7 @@ impl Assess {
                 "etcd.assess",
                 Changes::Nothing,
                 OnResume::Rerun,
-                "Looks at every member by every vantage and journals what was seen.",
+                "Probes every member through every source and records the readings in the journal.",
             )
         })
     }

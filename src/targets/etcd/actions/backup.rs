@@ -12,7 +12,7 @@ use crate::{
     },
 };
 use quorate_domain::{
-    base::id::RunId,
+    base::{id::RunId, text},
     rules::{
         action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, Keeps, OnResume},
         expr::{Type, Value},
@@ -39,7 +39,9 @@ impl Keep {
                 "etcd.keep_backup",
                 Changes::OwnFiles,
                 OnResume::Rerun,
-                "Keeps this run's snapshot as a backup, and removes those beyond etcd.backups.keep and max_age, and the oldest ones that take the room of a repair (1.5 times min_free); not the last one before a rebuild whose loss is open or that is still watched.",
+                "Keeps this run's snapshot as a backup. Removes backups beyond `etcd.backups.keep` and `max_age`, then \
+                 the oldest ones until a repair has enough disk space (1.5 times `min_free`). The last backup before a \
+                 rebuild is kept while that rebuild's loss record is open or the rebuild is still being watched.",
             )
         })
     }
@@ -56,7 +58,7 @@ impl Action for Keep {
             let snapshot = on.call.args.get("snapshot").unwrap_or(&Value::Null);
             let bytes = snapshot.get("bytes").cloned();
             let bytes = bytes.ok_or_else(|| {
-                Failure::new(ErrorKind::Invalid, "snapshot is not the output of etcd.snapshot")
+                Failure::new(ErrorKind::Invalid, "`snapshot` is not the output of etcd.snapshot")
             })?;
             let (run, at) = (on.call.run, on.call.started_at);
             let note = Note { run, at, snapshot: snapshot.to_json() };
@@ -106,7 +108,7 @@ pub(super) struct Take(ActionSpec);
 
 impl Take {
     pub(super) fn new() -> Self {
-        let help = "The id of the run that made it; where that is empty, the newest that is whole.";
+        let help = "The full ID of the run that took the backup. If empty, the newest intact backup is used.";
         Self(ActionSpec {
             args: vec![member(), optional("backup", ArgType::Text, help)],
             output: snapshot::output(),
@@ -120,7 +122,7 @@ impl Take {
                 "etcd.take_backup",
                 Changes::OwnFiles,
                 OnResume::Rerun,
-                "Makes a backup on the member's host this run's snapshot, after reading all of it.",
+                "Verifies the checksum of a backup on the member's host, and uses that backup as this run's snapshot.",
             )
         })
     }
@@ -163,12 +165,15 @@ async fn take(on: On<'_>) -> Result<Done, Failure> {
                 .or_else(|_| fs::copy(&from, &to).map(drop))
                 .map_err(|error| files::failure("copying", &from, &error))?;
             spoilt += torn.iter().filter(|run| wanted.is_empty() && **run > note.run).count();
-            let newer =
-                if spoilt == 0 { String::new() } else { format!("; {spoilt} newer are spoilt") };
+            let newer = if spoilt == 0 {
+                String::new()
+            } else {
+                format!("; skipped {}", text::count(spoilt, "newer corrupt backup"))
+            };
             let mut told = note.snapshot;
             told["path"] = to.to_string_lossy().into();
             told["named"] = (!wanted.is_empty()).into();
-            told["backup_of"] = format!("{} ({}{newer})", note.at, note.run).into();
+            told["backup_of"] = format!("{} ({}{newer})", text::time(note.at), note.run).into();
             return Ok(Done {
                 output: Value::from_json(&told).unwrap_or(Value::Null),
                 changed: true,
@@ -177,7 +182,7 @@ async fn take(on: On<'_>) -> Result<Done, Failure> {
         let (dir, which) = (shelf.dir.display(), if wanted.is_empty() { "no" } else { "no such" });
         spoilt += torn.iter().filter(|run| wanted.is_empty() || run.to_string() == wanted).count();
         let message =
-            format!("there is {which} backup in {dir} that is whole ({spoilt} are spoilt)");
+            format!("there is {which} intact backup in {dir} ({spoilt} corrupt)");
         Err(Failure::new(ErrorKind::NotFound, message).before_any_change())
     })
     .await

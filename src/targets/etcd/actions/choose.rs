@@ -62,12 +62,14 @@ impl ChooseSurvivor {
                 arg(
                     "among",
                     ArgType::Any,
-                    "Per member, the outputs of its etcd.snapshot and, where it was read by a copy, etcd.scratch_start; of several such maps the last one that has a member counts.",
+                    "A map from each member to the outputs of its `etcd.snapshot` and, if it was read from a copy, \
+                     `etcd.scratch_start`. Given a list of maps, the last entry for a member is used.",
                 ),
                 optional(
                     "unread",
                     ArgType::Any,
-                    "Per member whose data could not be read, why: each is left out and reported. Several maps as above.",
+                    "A map from each member whose data could not be read to the reason. These members are skipped and \
+                     reported. A list of maps is read as for `among`.",
                 ),
             ],
             output: output(),
@@ -77,7 +79,8 @@ impl ChooseSurvivor {
                 "etcd.choose_survivor",
                 Changes::Nothing,
                 OnResume::Rerun,
-                "Chooses the member whose data a recovery starts from: one history, then the highest revision.",
+                "Chooses the survivor to rebuild from: checks that the candidates share one history, then picks the \
+                 highest revision.",
             )
         })
     }
@@ -173,9 +176,10 @@ async fn better_backup(cluster: &Cluster, all: &[Candidate]) -> Option<String> {
     let (revision, run, host) = found.max().filter(|(revision, ..)| *revision > best.revision)?;
     let (name, own, cluster) = (&best.member, best.revision, &cluster.name);
     Some(format!(
-        "a backup on {host} ({run}) has revision {revision}, and {name} only {own}. To lose less: `quorate pause {cluster}`, \
-         say no, and when this run has ended stop the members that run, `quorate attest {cluster} MEMBER --gone \
-         --despite-data` each that has data, and `quorate run etcd-restore-backup --cluster {cluster} --override paused`"
+        "A backup on {host} ({run}) has revision {revision}, but {name} has only {own}. To lose less data, run \
+         `quorate pause {cluster} --reason '…'`, deny the approval request, and wait for this run to end. Then stop \
+         the running members, run `quorate attest {cluster} MEMBER --gone --despite-data --reason '…'` for each member \
+         that has data, and run `quorate run etcd-restore-backup --cluster {cluster} --override paused --reason '…'`."
     ))
 }
 
@@ -206,7 +210,10 @@ async fn hash_at(
     }
     let member = cluster
         .member(one.member.as_str())
-        .ok_or_else(|| Failure::new(ErrorKind::Invalid, format!("no member {}", one.member)))?;
+        .ok_or_else(|| Failure::new(ErrorKind::Invalid, format!(
+            "member {} is not in the inventory",
+            one.member
+        )))?;
     if !one.scratch
         && one.compact_revision == compacted
         && let Ok(mut api) = Api::connect(&cluster.etcd, &member.client, false, RAFT).await
@@ -310,6 +317,6 @@ pub(super) async fn hash_of_copy(
         within(BULK, api.client().compact(compacted, physical)).await.map_err(failed)?;
         copy.end().await?;
     }
-    let message = format!("{what}: it cannot be compacted to revision {compacted}");
+    let message = format!("{what}: the snapshot cannot be compacted to revision {compacted}");
     Err(Failure::new(ErrorKind::Other, message))
 }

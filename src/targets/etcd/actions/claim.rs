@@ -22,14 +22,15 @@ impl Claim {
             args: vec![optional(
                 "given_up",
                 ArgType::List(Box::new(ArgType::Text)),
-                "Members that need not answer, also where no other one has data to write it beside.",
+                "Members that may be unreachable, even if no other member has data to store the claim next to.",
             )],
             undo: Some("etcd.unclaim"),
             ..ActionSpec::new(
                 "etcd.claim",
                 Changes::OwnFiles,
                 OnResume::Rerun,
-                "Writes beside the members' data that this run is at work; refused where another run is at work, also one of another quorate.",
+                "Claims the cluster for this run by writing a claim file next to each member's data. Fails if another \
+                 run holds a claim, including a run of another quorate server.",
             )
         })
     }
@@ -59,7 +60,7 @@ impl Unclaim {
             "etcd.unclaim",
             Changes::OwnFiles,
             OnResume::Rerun,
-            "Removes what `etcd.claim` of this run wrote.",
+            "Removes the claim that this run made with `etcd.claim`.",
         ))
     }
 }

@@ -47,21 +47,22 @@ impl Compare {
     pub(super) fn new() -> Self {
         Self(ActionSpec {
             args: vec![
-                optional("cluster_id", ArgType::Id, "The cluster id that all must have."),
+                optional("cluster_id", ArgType::Id, "The cluster ID that every member must report."),
                 optional(
                     "ids",
                     ArgType::List(Box::new(ArgType::Id)),
-                    "The voters' ids, all of them.",
+                    "The expected member IDs of all voters.",
                 ),
                 optional(
                     "members",
                     ArgType::List(Box::new(ArgType::Member)),
-                    "The members to compare; all voters where it is not given.",
+                    "The members to compare. Defaults to all voters.",
                 ),
                 optional(
                     "sentinel_on",
                     ArgType::Member,
-                    "The member that must answer by itself; every voter but the leader where it is not given.",
+                    "The member that must serve a test key from its local store. Defaults to every voter except the \
+                     leader.",
                 ),
             ],
             output: Type::record([
@@ -79,7 +80,8 @@ impl Compare {
                 "etcd.compare",
                 Changes::Nothing,
                 OnResume::Rerun,
-                "Compares the hash of all members' keys at one revision, their ids, and one key read node-locally.",
+                "Checks that the members hold the same data. Compares the hash of all keys at one revision, the \
+                 cluster and member IDs, and one key read from each member's local store.",
             )
         })
     }
@@ -128,7 +130,7 @@ async fn compare(on: On<'_>) -> Result<Done, Failure> {
     if has_all && all.windows(2).any(|pair| pair[0].compact_revision != pair[1].compact_revision) {
         return Err(Failure::new(
             ErrorKind::Moved,
-            "the members were compacted while they were compared",
+            "the members were compacted during the comparison",
         ));
     }
     let sentinel_read =
@@ -164,7 +166,7 @@ fn url(cluster: &Cluster, name: &MemberName, listed: &ListedMember) -> Result<St
     known.or_else(|| listed.client_urls.first().cloned()).ok_or_else(|| {
         Failure::new(
             ErrorKind::Unavailable,
-            format!("{name} has never started, it has no client URL"),
+            format!("{name} has no client URL because it has never started"),
         )
     })
 }

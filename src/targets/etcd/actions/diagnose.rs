@@ -45,7 +45,8 @@ impl Diagnose {
                 "etcd.diagnose",
                 Changes::Nothing,
                 OnResume::Rerun,
-                "Finds out why running members have no leader: has each host try the others' peer ports and certificates, names and its disk, and compares the clocks.",
+                "Diagnoses why running members have no leader. Each host checks its peers' ports, certificates and DNS \
+                 names, and its own disk. The hosts' clocks are also compared.",
             )
         })
     }
@@ -81,7 +82,7 @@ async fn hear(cluster: &Cluster, member: &Member) -> (MemberName, Result<Heard, 
             Ok(Heard { ahead_ms: ahead(began, theirs, now()), seen })
         }
         Ok(Err(failure)) => Err(failure.message),
-        Err(_) => Err(format!("{} does not answer", member.host)),
+        Err(_) => Err(format!("{} does not respond", member.host)),
     };
     (member.name.clone(), heard)
 }

@@ -54,7 +54,8 @@ impl MayForce {
                 "etcd.may_force",
                 Changes::Nothing,
                 OnResume::Rerun,
-                "Fails where the etcd on the member's host is known to harm what --force-new-cluster makes of its data, and where the member itself is started with that flag.",
+                "Fails if the etcd version on the member's host has a known --force-new-cluster bug, or if the member \
+                 itself is started with that flag.",
             )
         })
     }
@@ -91,10 +92,12 @@ pub fn must_not_be_told(call: &Call, runs: Option<String>) -> Result<(), Failure
     let seen = call.args.get("forces").and_then(|forces| forces.get("place"));
     let message = match (runs, seen.and_then(Value::as_str)) {
         (Some(place), _) => format!(
-            "{name} runs with --force-new-cluster ({place}): its next start throws out every member that joined since. Take the flag out of there, restart {name}, and wait half a minute before you go on"
+            "{name} runs with --force-new-cluster ({place}), so its next start would remove every member that has \
+             joined since. Remove the flag, restart {name}, and wait 30s before you continue"
         ),
         (None, Some(place)) => format!(
-            "{name} had --force-new-cluster ({place}) when it was last seen healthy, and is not started again under its old id. Take the flag out of there, then rebuild with an id of its own, by etcd-rebuild-hosts"
+            "{name} had --force-new-cluster ({place}) when it was last seen healthy, so it will not be restarted under \
+             its old member ID. Remove the flag, then rebuild with a new ID using the playbook etcd-rebuild-hosts"
         ),
         (None, None) => return Ok(()),
     };
@@ -143,7 +146,8 @@ pub(super) async fn make(
         && etcdutl::forces_badly(cluster).await?
     {
         let message = format!(
-            "{name} had crashed, and this etcd would cut its last writes from its log: every member that joins would lack them. Rebuild from a snapshot by etcd-rebuild-hosts, which keeps them"
+            "{name} had crashed, and this etcd version would truncate the last writes from its WAL, so every joining \
+             member would lack them. To keep them, rebuild from a snapshot with the playbook etcd-rebuild-hosts"
         );
         return Err(Failure::new(ErrorKind::RefusedByGuard, message));
     }
@@ -155,7 +159,9 @@ pub(super) async fn make(
     let others: Vec<&str> = others.map(|listed| listed.name.as_str()).collect();
     if !others.is_empty() {
         let message = format!(
-            "the data of {name} still names other members after --force-new-cluster ({}): etcd before 3.5.25 and 3.6.6 leaves learners behind (https://github.com/etcd-io/etcd/issues/20893). Install a newer one of the same minor, or rebuild from a snapshot by etcd-rebuild-hosts",
+            "the data of {name} still lists other members after --force-new-cluster ({}): etcd before 3.5.25 and 3.6.6 \
+             leaves learners behind (https://github.com/etcd-io/etcd/issues/20893). Install a newer patch release, or \
+             rebuild from a snapshot with the playbook etcd-rebuild-hosts",
             others.join(", ")
         );
         return Err(Failure::new(ErrorKind::RefusedByGuard, message));
@@ -163,7 +169,8 @@ pub(super) async fn make(
     let ids = |status: &Status| (status.member_id, status.cluster_id);
     if status.revision < held || ids(&status) != ids(&first) {
         let message = format!(
-            "--force-new-cluster made another history of the data of {name}: revision {} of cluster {}, and revision {held} was read from it before",
+            "--force-new-cluster changed the history of {name}'s data: it is now at revision {} of cluster {}, but \
+             revision {held} was read before",
             status.revision, status.cluster_id
         );
         return Err(Failure::new(ErrorKind::Conflict, message));
@@ -177,7 +184,7 @@ fn copy_all(parts: &[Part], stop: &AtomicBool) -> Result<(), Failure> {
     for Part { home, kept } in parts {
         let to = kept.parent().zip(kept.file_name().and_then(OsStr::to_str));
         let (to, name) = to.ok_or_else(|| {
-            Failure::new(ErrorKind::Invalid, format!("{} is not a place for data", kept.display()))
+            Failure::new(ErrorKind::Invalid, format!("{} is not a valid data path", kept.display()))
         })?;
         copies.entry(to).or_default().push((home.clone(), name));
     }
@@ -191,7 +198,7 @@ fn copy_all(parts: &[Part], stop: &AtomicBool) -> Result<(), Failure> {
 /// Starts it alone, asks who it is and whom it knows, and ends it.
 async fn once(cluster: &Cluster, copy: &Copy) -> Result<(Status, Vec<ListedMember>), Failure> {
     let (_, endpoint, status) = copy.start(cluster, copy.lock().await?).await?;
-    let what = format!("asking the copy of {}", copy.name);
+    let what = format!("querying the copy of {}", copy.name);
     let members = async {
         let mut api = Api::connect(&cluster.etcd, &endpoint, true, RAFT).await?;
         api.linearizable_members().await

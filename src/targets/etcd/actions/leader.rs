@@ -30,7 +30,8 @@ impl MoveLeader {
                 "etcd.move_leader",
                 Changes::Store,
                 OnResume::Rerun,
-                "Has another voter lead where this member does, the one that is furthest; does nothing where it does not.",
+                "If the member is the leader, transfers leadership to the most up-to-date other voter. Otherwise does \
+                 nothing.",
             )
         })
     }
@@ -48,7 +49,9 @@ impl Action for MoveLeader {
     fn commands(&self, on: On<'_>) -> Vec<String> {
         let Ok(member) = on.member() else { return Vec::new() };
         let from = &member.client;
-        vec![format!("etcdctl --endpoints {from} move-leader <another voter> [where it leads]")]
+        vec![format!(
+            "etcdctl --endpoints {from} move-leader <another voter> [if it is the leader]"
+        )]
     }
 }
 
@@ -79,11 +82,11 @@ async fn move_leader(on: On<'_>) -> Result<Done, Failure> {
             return Ok(named(own.name.as_str(), false)); // nobody else is there to lead
         }
         let message =
-            format!("no other voter answers that could lead in the place of {}", own.name);
+            format!("no other voter is available to take over leadership from {}", own.name);
         return Err(Failure::new(ErrorKind::Unavailable, message));
     };
     let moved = within(RAFT, voice.api.client().move_leader(next.0)).await;
-    let what = format!("moving the lead from {} to {name}", own.name);
+    let what = format!("transferring leadership from {} to {name}", own.name);
     moved.map_err(|trouble| trouble.failure(&what))?;
     Ok(named(name, true))
 }

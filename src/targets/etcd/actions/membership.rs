@@ -48,7 +48,7 @@ impl AddLearner {
                 "etcd.member_add_learner",
                 Changes::Membership,
                 OnResume::Probe,
-                "Adds the member to the cluster as a learner; it votes only once it is promoted.",
+                "Adds the member to the cluster as a learner. It does not vote until it is promoted.",
             )
         })
     }
@@ -90,7 +90,7 @@ impl Action for AddLearner {
 }
 
 fn id_argument() -> Vec<quorate_domain::rules::action::ArgSpec> {
-    vec![arg("id", ArgType::Id, "The member's id.")]
+    vec![arg("id", ArgType::Id, "The etcd member ID.")]
 }
 
 /// `etcd.member_promote`.
@@ -109,7 +109,8 @@ impl Promote {
                 "etcd.member_promote",
                 Changes::Membership,
                 OnResume::Probe,
-                "Makes a learner a voter; not one that does not answer, or is seen to hold less than its log says. `voters` counts them with it.",
+                "Promotes a learner to voter. Refuses a learner that is unresponsive, or that lacks writes its WAL \
+                 shows as applied. `voters` is the number of voters after the promotion.",
             )
         })
     }
@@ -158,7 +159,7 @@ impl Action for Promote {
 pub(super) struct Remove(ActionSpec);
 
 const LIVE: &str =
-    "remove (default), or refuse: a voter that follows the leader stays, at each try.";
+    "How to treat a voter that follows the leader: `remove` (default) or `refuse`. Checked on every attempt.";
 
 impl Remove {
     pub(super) fn new() -> Self {
@@ -170,7 +171,7 @@ impl Remove {
                 "etcd.member_remove",
                 Changes::Membership,
                 OnResume::Probe,
-                "Removes a member by id; refuses a voter whose removal would break quorum.",
+                "Removes a member by ID. Refuses to remove a voter if that would break quorum.",
             )
         })
     }
@@ -268,7 +269,7 @@ impl List {
         let meant = before.get("cluster_id").and_then(Value::as_str).and_then(EtcdId::parse);
         match meant.filter(|meant| *meant != self.cluster_id) {
             Some(meant) => Probed::Unknown(format!(
-                "cluster {} answers, and the change was put to {meant}",
+                "cluster {} responded, but the change was sent to cluster {meant}",
                 self.cluster_id
             )),
             None => told(),
@@ -287,18 +288,21 @@ fn added_before(own: &Member, before: &Value, list: &List) -> Probed {
             let changed = !was_there(before) || found.name.is_empty();
             Probed::Done(added(&list.names, found.id, &list.members, changed))
         }
-        Some(found) => Probed::Unknown(format!("{} is a voter by now, as {}", own.name, found.id)),
-        None => Probed::not_done(format!("{} lists no member at {}", list.cluster_id, own.peer)),
+        Some(found) => Probed::Unknown(format!("{} is now a voter with ID {}", own.name, found.id)),
+        None => Probed::not_done(format!(
+            "cluster {} lists no member at {}",
+            list.cluster_id, own.peer
+        )),
     }
 }
 
 fn promoted_before(id: EtcdId, before: &Value, list: &List) -> Probed {
     match list.by_id(id) {
         Some(found) if found.learner => {
-            Probed::not_done(format!("{} lists {id} as a learner", list.cluster_id))
+            Probed::not_done(format!("cluster {} lists {id} as a learner", list.cluster_id))
         }
         Some(_) => Probed::Done(promoted(id, &list.members, was_learner(before))),
-        None => Probed::Unknown(format!("{} does not list {id} any more", list.cluster_id)),
+        None => Probed::Unknown(format!("cluster {} no longer lists {id}", list.cluster_id)),
     }
 }
 
@@ -314,7 +318,7 @@ fn promoted(id: EtcdId, members: &[ListedMember], changed: bool) -> Done {
 
 fn removed_before(id: EtcdId, before: &Value, list: &List) -> Probed {
     match list.by_id(id) {
-        Some(_) => Probed::not_done(format!("{} lists {id}", list.cluster_id)),
+        Some(_) => Probed::not_done(format!("cluster {} still lists {id}", list.cluster_id)),
         None => Probed::Done(done(was_there(before))),
     }
 }
@@ -348,7 +352,7 @@ async fn add_learner(on: On<'_>) -> Result<Done, Failure> {
     if let Some(found) = there.iter().find(|listed| voice.names.of(listed) == own.name) {
         if !found.learner {
             let message =
-                format!("{} is a voter already (id {}): remove it first", own.name, found.id);
+                format!("{} is already a voter (ID {}). Remove it first", own.name, found.id);
             return Err(Failure::new(ErrorKind::Conflict, message));
         }
         learner::await_known(on.cluster, &voice.names, &there, found.id).await;
@@ -361,7 +365,7 @@ async fn add_learner(on: On<'_>) -> Result<Done, Failure> {
     let answer = answer.map_err(|trouble| in_the_way(&what, &voice.names, &there, &trouble))?;
     let id = answer.member().map(|member| EtcdId(member.id()));
     let id = id.ok_or_else(|| {
-        Failure::new(ErrorKind::Other, format!("{what}: the answer names no member"))
+        Failure::new(ErrorKind::Other, format!("{what}: etcd's response contains no member"))
     })?;
     let members: Vec<ListedMember> = answer.member_list().iter().map(listed).collect();
     learner::await_known(on.cluster, &voice.names, &members, id).await;
@@ -377,8 +381,8 @@ fn in_the_way(what: &str, names: &Names, there: &[ListedMember], trouble: &Troub
         return failure;
     }
     let message = format!(
-        "{what}: {} ({}) is a learner that this run did not add, and there may be one at a time. Somebody \
-         else is changing the members: let them finish, or `etcdctl member remove {}`",
+        "{what}: {} ({}) is a learner that this run did not add, and etcd allows only one at a time. Someone else is \
+         changing the membership. Let them finish, or run `etcdctl member remove {}`",
         names.of(other),
         other.id,
         other.id
@@ -407,7 +411,7 @@ async fn promote(on: On<'_>, id: EtcdId, before: &Value) -> Result<Done, Failure
         }
         Err(trouble) if trouble.kind == ErrorKind::NotFound => {
             let failure = trouble.failure(&what);
-            let message = format!("{}: somebody else removed it", failure.message);
+            let message = format!("{}: someone else removed the learner", failure.message);
             Err(Failure { message, ..failure })
         }
         Err(trouble) => Err(trouble.failure(&what)),
@@ -425,14 +429,17 @@ async fn remove(on: On<'_>) -> Result<Done, Failure> {
     };
     if !found.learner {
         if call.text("live") == Some("refuse") && is_back(on, &voice, found).await {
-            let message = format!("{} takes part again, and stays", voice.names.of(found));
+            let message = format!(
+                "{} is following the leader again, so it was not removed",
+                voice.names.of(found)
+            );
             return Err(Failure::new(ErrorKind::RefusedByGuard, message).before_any_change());
         }
         let live = live_voters(cluster, &voice, &there).await;
         let voters = there.iter().filter(|listed| !listed.learner).count();
         if !may_remove(voters, live.len(), live.contains(&id)) {
             let message =
-                format!("{what} would break quorum: {} of {voters} voters live", live.len());
+                format!("{what} would break quorum: {} of {voters} voters are up", live.len());
             return Err(Failure::new(ErrorKind::RefusedByGuard, message));
         }
     }

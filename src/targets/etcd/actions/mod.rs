@@ -61,7 +61,8 @@ pub(crate) fn all() -> Vec<Box<dyn Action>> {
 
 /// The argument that says where the others find a member.
 fn peers_arg() -> ArgSpec {
-    let help = "Its peer URLs as etcd listed them, with commas between; where that is empty, the inventory's.";
+    let help = "The member's peer URLs as etcd listed them, separated by commas. If empty, the URL in the inventory is \
+        used.";
     optional("peers", ArgType::Text, help)
 }
 

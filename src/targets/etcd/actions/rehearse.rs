@@ -66,7 +66,7 @@ impl Stage {
         blocking(move |_| {
             files::make_dir(&dir)?;
             let ours = fs::set_permissions(&dir, fs::Permissions::from_mode(0o700));
-            ours.map_err(|error| files::failure("closing", &dir, &error))
+            ours.map_err(|error| files::failure("chmod of", &dir, &error))
         })
         .await?;
         Ok(stage)
@@ -142,7 +142,8 @@ impl Verify {
                 "etcd.verify_snapshot",
                 Changes::OwnFiles,
                 OnResume::Rerun,
-                "Restores this run's snapshot beside the member and starts it; fails unless it holds what the member held.",
+                "Restores this run's snapshot to a temporary directory on the member's host and starts etcd on it. \
+                 Fails if the restored data differs from the member's.",
             )
         })
     }
@@ -170,7 +171,7 @@ impl Action for Verify {
 async fn verify(on: On<'_>, stage: &Stage) -> Result<(), Failure> {
     let int = |field| {
         let told = on.call.args.get("snapshot").and_then(|told| told.get(field)?.as_int());
-        told.ok_or_else(|| Failure::new(ErrorKind::Invalid, format!("snapshot has no {field}")))
+        told.ok_or_else(|| Failure::new(ErrorKind::Invalid, format!("`snapshot` has no `{field}`")))
     };
     let ground = Ground { at: int("revision")?, compacted: int("compact_revision")? };
     let copy = stage.restore(on, None).await?;
@@ -179,7 +180,8 @@ async fn verify(on: On<'_>, stage: &Stage) -> Result<(), Failure> {
         return Ok(());
     }
     let message = format!(
-        "what is restored from the snapshot of {} is not what that member held at revision {}: look at its disk",
+        "the data restored from the snapshot of {} differs from the member's data at revision {}. Check the member's \
+         disk",
         on.member()?.name,
         ground.at
     );
@@ -193,7 +195,7 @@ pub(super) struct Drill(ActionSpec);
 impl Drill {
     pub(super) fn new() -> Self {
         Self(ActionSpec {
-            args: vec![member(), arg("voters", ArgType::Int, "How large the cluster is to be.")],
+            args: vec![member(), arg("voters", ArgType::Int, "The number of voters in the test cluster.")],
             output: Type::record([("recovery_ms", Type::Int), ("loss_revisions", Type::Int)]),
             measures: true,
             timeout: BULK,
@@ -201,7 +203,8 @@ impl Drill {
                 "etcd.drill",
                 Changes::OwnFiles,
                 OnResume::Rerun,
-                "Builds a whole cluster from this run's snapshot beside the member, as a rebuild does, compares its members, and removes all of it.",
+                "Rehearses a rebuild: builds a disposable cluster from this run's snapshot on the member's host, \
+                 compares its members, and removes it.",
             )
         })
     }
@@ -216,7 +219,7 @@ impl Action for Drill {
         Box::pin(async move {
             let voters = on.call.int("voters").filter(|voters| (1..=9).contains(voters));
             let voters = voters
-                .ok_or_else(|| Failure::new(ErrorKind::Invalid, "voters is not within 1 and 9"))?;
+                .ok_or_else(|| Failure::new(ErrorKind::Invalid, "`voters` must be between 1 and 9"))?;
             let (behind, stage) = (behind(on.cluster).await, Stage::of(on).await?);
             let took = Box::pin(rebuild(on, &stage, voters)).await;
             stage.leave(voters).await?;
@@ -248,7 +251,7 @@ async fn rebuild(on: On<'_>, stage: &Stage, voters: i64) -> Result<Duration, Fai
         while !first.child.has_ended() {
             tokio::time::sleep(AGAIN).await;
         }
-        copy.failed(&copy.log, ErrorKind::Tool, "ended").await
+        copy.failed(&copy.log, ErrorKind::Tool, "exited").await
     };
     tokio::select! {
         grown = grow(cluster, stage, &first, voters) => grown.map(|()| began.elapsed()),
@@ -263,7 +266,7 @@ async fn grow(
     first: &Started,
     voters: i64,
 ) -> Result<(), Failure> {
-    let failed = |trouble: Trouble| trouble.failure("asking the restored copy");
+    let failed = |trouble: Trouble| trouble.failure("querying the restored copy");
     let mut api = Api::connect(&cluster.etcd, &first.endpoint, true, RAFT).await.map_err(failed)?;
     let mut others = Vec::new();
     for nth in 2..=voters {
@@ -280,7 +283,7 @@ async fn grow(
             api.hash_kv(revision, &first.status).await
         };
         if while_it_runs(copy, Some(child), hash).await?.0 != wanted {
-            let message = format!("{} does not hold what was restored", copy.name);
+            let message = format!("the data of {} differs from the restored snapshot", copy.name);
             return Err(Failure::new(ErrorKind::Conflict, message));
         }
     }
@@ -317,7 +320,7 @@ async fn while_it_runs<T, F: Future<Output = Result<T, Trouble>>>(
     use ErrorKind::{NotInSync, Timeout, Unavailable, UnhealthyCluster};
     loop {
         if child.is_some_and(Child::has_ended) {
-            return Err(copy.failed(&copy.log, ErrorKind::Tool, "ended").await);
+            return Err(copy.failed(&copy.log, ErrorKind::Tool, "exited").await);
         }
         match ask().await {
             Err(Trouble { kind: NotInSync | UnhealthyCluster | Unavailable | Timeout, .. }) => {

@@ -42,13 +42,14 @@ impl RestoreSnapshot {
             args: vec![
                 member(),
                 snapshot_arg(),
-                arg("to", ArgType::Place, "new."),
+                arg("to", ArgType::Place, "The destination. Must be `new`."),
                 bump_arg(),
                 peers_arg(),
                 optional(
                     "by",
                     ArgType::Word(&["snapshot", "force"]),
-                    "snapshot (default): the cluster gets ids of its own. force: the member's own data by --force-new-cluster, with the ids that it has, and nothing is added to its revision.",
+                    "`snapshot` (default) restores the snapshot with new cluster and member IDs. `force` runs \
+                     --force-new-cluster on the member's own data, which keeps its IDs and its revision.",
                 ),
             ],
             output: Type::record([
@@ -65,7 +66,8 @@ impl RestoreSnapshot {
                 "etcd.restore",
                 Changes::OwnFiles,
                 OnResume::Rerun,
-                "Builds a one-member data directory from a snapshot or from the member's data, beside the old one; its token is the run's id.",
+                "Builds a single-member data directory next to the old one, from a snapshot or from the member's data. \
+                 The cluster token is the run ID.",
             )
         })
     }
@@ -102,11 +104,12 @@ impl Action for RestoreSnapshot {
 }
 
 pub(super) fn snapshot_arg() -> ArgSpec {
-    arg("snapshot", ArgType::Path, "A snapshot that etcd.snapshot took.")
+    arg("snapshot", ArgType::Path, "A snapshot taken by `etcd.snapshot`.")
 }
 
 pub(super) fn bump_arg() -> ArgSpec {
-    arg("bump", ArgType::Int, "Added to the revision, so that no client's cache is ahead.")
+    arg("bump", ArgType::Int, "The amount to add to the revision, so that no client cache is ahead of the restored \
+        cluster.")
 }
 
 /// Everything that determines the result of restoring a snapshot.
@@ -129,7 +132,7 @@ impl Source {
         let snapshot = PathBuf::from(call.text("snapshot").unwrap_or_default());
         let bump = call.int("bump").filter(|bump| *bump >= 0);
         let bump = bump
-            .ok_or_else(|| Failure::new(ErrorKind::Invalid, "bump is not a number of revisions"))?;
+            .ok_or_else(|| Failure::new(ErrorKind::Invalid, "`bump` must be a non-negative number of revisions"))?;
         own_snapshot(&on.places()?, &snapshot).await?;
         let peers = peers(on, member).into_iter().map(str::to_owned).collect();
         Ok(Self {
@@ -179,7 +182,7 @@ fn is_forced(on: On<'_>) -> bool {
 pub(super) async fn own_snapshot(places: &Paths, snapshot: &Path) -> Result<(), Failure> {
     if snapshot != places.snapshot() {
         let message = format!(
-            "{} is not the snapshot that this run took, {}",
+            "{} is not the snapshot that this run took ({})",
             snapshot.display(),
             places.snapshot().display()
         );
@@ -189,7 +192,7 @@ pub(super) async fn own_snapshot(places: &Paths, snapshot: &Path) -> Result<(), 
     if blocking(move |_| exists(&at)).await? {
         Ok(())
     } else {
-        Err(Failure::new(ErrorKind::NotFound, format!("{} is not there", snapshot.display())))
+        Err(Failure::new(ErrorKind::NotFound, format!("{} does not exist", snapshot.display())))
     }
 }
 
@@ -203,7 +206,7 @@ async fn empty(member: &Member, places: &Paths, to: &str) -> Result<(), Failure>
     if blocking(move |_| Ok(!exists(&home)? && exists(&made)? && was_swapped()?)).await? {
         // Made before, and the member's own data moved out since: it may have been started.
         let message = format!(
-            "{} holds the only data of {}: it is not made again",
+            "{} holds the only data of {}, so it was not overwritten",
             dir.display(),
             member.name
         );

@@ -52,7 +52,8 @@ impl ScratchStart {
                 "etcd.scratch_start",
                 Changes::OwnFiles,
                 OnResume::Probe,
-                "Starts the copy of a member's data in a network of its own, to be read and thrown away.",
+                "Starts etcd on a disposable copy of the member's data, in an isolated network namespace, so that the \
+                 data can be read.",
             )
         })
     }
@@ -93,7 +94,8 @@ impl ScratchStop {
                 "etcd.scratch_stop",
                 Changes::OwnFiles,
                 OnResume::Rerun,
-                "Ends what runs on copies of the member's data and removes the scratch copy, unless its disk has become read-only.",
+                "Stops etcd processes that run on copies of the member's data, and removes the scratch copy unless its \
+                 disk has become read-only.",
             )
         })
     }
@@ -153,11 +155,14 @@ async fn started_before(on: On<'_>) -> Result<Probed, Failure> {
             return Ok(Probed::Done(done));
         }
         let Some((process, endpoint)) = copy.running().await else {
-            return Ok(Probed::not_done(format!("no process runs on {}", copy.data.display())));
+            return Ok(Probed::not_done(format!(
+                "no process is running on {}",
+                copy.data.display()
+            )));
         };
         if Instant::now() >= deadline {
             return Ok(Probed::Unknown(format!(
-                "the copy of {} runs as process {} and does not answer on {endpoint}",
+                "the copy of {} is running as process {} but does not respond on {endpoint}",
                 copy.name, process.pid
             )));
         }

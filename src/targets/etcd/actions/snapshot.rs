@@ -27,6 +27,7 @@ use crate::{
     },
 };
 use quorate_domain::{
+    base::text,
     etcd::{
         health::alarm::{Alarm, CORRUPT, alarms},
         probe::{evidence::Status, reading::Cause},
@@ -56,7 +57,7 @@ impl Snapshot {
                 optional(
                     "of",
                     ArgType::Word(&["member", "scratch"]),
-                    "Which process is read: the member itself (default) or its scratch copy.",
+                    "The source of the snapshot: `member` (default) or its `scratch` copy.",
                 ),
             ],
             output: output(),
@@ -212,13 +213,17 @@ fn way_in(cluster: &Cluster, member: &Member, scratch: bool) -> String {
     let name = &member.name;
     match (&cluster.etcd.auth, scratch) {
         (None, _) => {
-            ". Name a user that has the role root, and its password, in `etcd.auth`".into()
+            ". Set `etcd.auth` to a user with the root role and that user's password".into()
         }
         (Some(auth), true) => {
-            format!(". See to the password and the role root of {}", auth.username)
+            format!(
+                ". Check that user {} has the configured password and the root role",
+                auth.username
+            )
         }
         (Some(_), false) => format!(
-            ". Nobody can log in without a quorum, and {name} does not know us from before. A copy of its data takes the password: {name} is stopped for it, once you say yes"
+            ". Logging in needs quorum, and quorate has no valid token for {name}. A copy of its data accepts the \
+             password, so {name} will be stopped and copied after approval"
         ),
     }
 }
@@ -230,9 +235,9 @@ fn why_not(status: &Status, scratch: bool) -> Option<&'static str> {
         alarm.kind == CORRUPT && alarm.about.is_none_or(|about| about == status.member_id)
     };
     if alarms(status).any(corrupt) {
-        return Some("a CORRUPT alarm is about it");
+        return Some("the member has a CORRUPT alarm");
     }
-    (status.learner && !scratch).then_some("it is a learner")
+    (status.learner && !scratch).then_some("the member is a learner")
 }
 
 /// Writes the stream to a file; the file's SHA-256 and length.
@@ -261,7 +266,10 @@ async fn stream(
     file.flush().await.map_err(unwritten)?;
     file.into_inner().sync_all().await.map_err(unwritten)?;
     if tail.len() != SUM || body.finalize()[..] != tail[..] {
-        let message = format!("{what}: the {bytes} bytes that came do not match their checksum");
+        let message = format!(
+            "{what}: the received data ({}) does not match its checksum",
+            text::bytes(bytes)
+        );
         return Err(Failure::new(ErrorKind::Unavailable, message));
     }
     Ok((hex(&whole.finalize()), bytes))

@@ -35,7 +35,7 @@ impl Space {
                 "etcd.space",
                 Changes::Nothing,
                 OnResume::Rerun,
-                "Reads the size of the leader's database, how much of it is in use, and its quota where that is told.",
+                "Reads the size of the leader's database, the space in use, and the quota if etcd reports it.",
             )
         })
     }
@@ -51,7 +51,7 @@ impl Action for Space {
             let mut voice = voice(on.cluster, on.call).await?;
             let sizes = within(RAFT, voice.api.client().status()).await;
             let sizes =
-                sizes.map_err(|trouble| trouble.failure("reading the size of the store"))?;
+                sizes.map_err(|trouble| trouble.failure("reading the database size"))?;
             // etcd 3.6 and newer tell the quota here
             let quota = match sizes.db_size_quota() {
                 quota @ 1.. => Some(quota),

@@ -22,22 +22,23 @@ impl MayStart {
             args: vec![
                 member(),
                 names("voters", "All voters."),
-                arg("logs", ArgType::Any, "Per member, under `log`, the output of its etcd.log."),
-                names("running", "The voters that may run."),
-                names("serving", "Those of them that answer."),
+                arg("logs", ArgType::Any, "Each member's `etcd.log` output, under the key `log`."),
+                names("running", "The voters that may be running."),
+                names("serving", "The running voters that respond."),
                 ArgSpec {
                     required: false,
-                    ..names("hanging", "Those of them that hang, as their hosts show.")
+                    ..names("hanging", "The running voters that are hung, according to their hosts.")
                 },
-                names("down", "Those that are to be started; the better log goes first."),
-                names("whole", "Those that have all that is known to be acknowledged."),
-                names("heeded", "Those that may have more than that."),
+                names("down", "The voters to start. The one with the most recent WAL starts first."),
+                names("whole", "The voters that have every write known to be acknowledged."),
+                names("heeded", "The voters that may have additional writes."),
             ],
             ..ActionSpec::new(
                 "etcd.may_start",
                 Changes::Nothing,
                 OnResume::Rerun,
-                "Fails where, with the member, voters that lack what another one has would be a quorum: as not_in_sync where those before it can elect a leader, else as conflict.",
+                "Fails if starting the member would give a quorum to voters that lack another voter's writes. The \
+                 error is `not_in_sync` if the members started before it can elect a leader, and `conflict` otherwise.",
             )
         })
     }
@@ -78,27 +79,32 @@ pub fn judge(call: &Call) -> Result<Done, Failure> {
     let Err(Outvotes { holder, is_next }) = election.admits(name) else { return Ok(done(false)) };
     let (what, way) = match holder {
         Some(holder) if election.running.contains(holder) => (
-            format!("what {holder} may alone have"),
+            format!("writes that may exist only on {holder}"),
             format!(
-                "{holder} runs: see why it is not elected (`quorate run etcd-leaderless`), and restart it if it hangs. Stop whoever runs and is cut off from it: that one is not counted then"
+                "{holder} is running. Find out why it is not elected with `quorate run etcd-leaderless --cluster \
+                 CLUSTER --reason '…'`, and restart it if it is hung. Stop any running member that cannot reach \
+                 {holder}, so that its vote no longer counts"
             ),
         ),
         Some(holder) => (
-            format!("what {holder} may alone have"),
-            format!("Bring {holder} back first, or give it up"),
+            format!("writes that may exist only on {holder}"),
+            format!("Bring {holder} back first, or attest that it is permanently lost"),
         ),
         None => (
-            "what was acknowledged".to_owned(),
-            "One may have been emptied or rolled back: bring back a member that has it all"
+            "acknowledged writes".to_owned(),
+            "A member may have been wiped or rolled back. Bring back a member that has all acknowledged writes"
                 .to_owned(),
         ),
     };
     let why = format!(
-        "{name} is not started: with it, members that are not seen to have {what} could elect one of their own, and that would be lost"
+        "{name} was not started because {what} could be lost: members not known to have them could elect a leader \
+         among themselves"
     );
     Err(if is_next {
         let message =
-            format!("{why}. It is started once the others have a leader. If they get none: {way}");
+            format!(
+                "{why}. {name} will be started once the other members have a leader. If they do not elect one: {way}"
+            );
         Failure::new(ErrorKind::NotInSync, message)
     } else {
         Failure::new(ErrorKind::Conflict, format!("{why}. {way}"))

@@ -41,7 +41,8 @@ pub(super) struct Compact(ActionSpec);
 
 impl Compact {
     pub(super) fn new() -> Self {
-        let keep = "How many of the last revisions to keep, for clients that read or watch a little behind; default 0.";
+        let keep = "The number of recent revisions to keep, for clients that read or watch slightly behind. Defaults \
+            to 0.";
         Self(ActionSpec {
             args: vec![optional("keep", ArgType::Int, keep)],
             output: Type::record([("revision", Type::Int)]),
@@ -50,7 +51,8 @@ impl Compact {
                 "etcd.compact",
                 Changes::Store,
                 OnResume::Rerun,
-                "Removes the history of all keys, or all but its last revisions, and waits until it is removed.",
+                "Compacts the key history, except for the last `keep` revisions, and waits for the compaction to \
+                 finish.",
             )
         })
     }
@@ -118,7 +120,8 @@ impl Defragment {
                 "etcd.defragment",
                 Changes::Store,
                 OnResume::Rerun,
-                "Gives the free pages of the member's database back, once it has what the cluster agreed on before; the member does not answer meanwhile.",
+                "Waits for the member to catch up, then defragments its database to release free space. The member \
+                 does not respond during defragmentation.",
             )
         })
     }
@@ -142,7 +145,10 @@ impl Action for Defragment {
             tokio::select! {
                 answer = within(BULK, api.client().defragment()) => answer.map(drop).map_err(failed)?,
                 () = Box::pin(others_lose_their_leader(on, &member.name, is_led)) => {
-                    let message = format!("{what}: it does not answer, and the others have lost their leader. It may still be at it");
+                    let message = format!(
+                        "{what}: the member does not respond, and the other members have lost their leader. \
+                         Defragmentation may still be running"
+                    );
                     return Err(Failure::new(ErrorKind::Unavailable, message));
                 }
             }
@@ -190,13 +196,15 @@ async fn must_have_caught_up(
     loop {
         let status = api.status().await;
         let status = status
-            .map_err(|trouble| trouble.failure(&format!("reading how far {member} has come")))?;
+            .map_err(|trouble| trouble.failure(&format!("reading the applied index of {member}")))?;
         if status.applied_index >= agreed {
             return Ok(());
         }
         if began.elapsed() >= CATCHES_UP {
             let message = format!(
-                "{member} is not defragmented: it lacks {} entries of the log that the others have, and one that is sent a snapshot meanwhile can be damaged. Wait until it has caught up, or find out what keeps it from that (its peer port, its disk), and do this again",
+                "{member} was not defragmented: it is behind the other members (unapplied Raft entries: {}), and \
+                 defragmenting a member while it receives a snapshot can corrupt its data. Wait for it to catch up, or \
+                 check its peer port and disk, then try again",
                 agreed - status.applied_index
             );
             return Err(Failure::new(ErrorKind::NotInSync, message));
@@ -217,7 +225,7 @@ impl DisarmAlarm {
                 "etcd.disarm_alarm",
                 Changes::Store,
                 OnResume::Rerun,
-                "Disarms every alarm of a kind, whichever member it is about.",
+                "Disarms all alarms of the given kind, on every member.",
             )
         })
     }

@@ -14,9 +14,12 @@ use crate::{
         within,
     },
 };
-use quorate_domain::rules::{
-    action::{ActionSpec, Changes, Done, ErrorKind, Failure, OnResume},
-    expr::Value,
+use quorate_domain::{
+    base::text,
+    rules::{
+        action::{ActionSpec, Changes, Done, ErrorKind, Failure, OnResume},
+        expr::Value,
+    },
 };
 
 /// The key that is never written.
@@ -32,7 +35,7 @@ impl TryWrite {
             "etcd.try_write",
             Changes::Nothing,
             OnResume::Rerun,
-            "Proves that clients can write, by a transaction that needs quorum and space and changes nothing.",
+            "Checks that clients can write, using a transaction that needs quorum and free space but changes nothing.",
         ))
     }
 }
@@ -52,7 +55,7 @@ impl Action for TryWrite {
             match answer {
                 Ok(_) => Ok(done(false)),
                 Err(trouble) if trouble.detail.contains("space exceeded") => Err(full(voice).await),
-                Err(trouble) => Err(trouble.failure(&format!("{} takes no write", voice.name))),
+                Err(trouble) => Err(trouble.failure(&format!("test write to {}", voice.name))),
             }
         })
     }
@@ -63,10 +66,15 @@ async fn full(mut voice: ChosenEndpoint) -> Failure {
     let sizes = within(RAFT, voice.api.client().status()).await;
     let sizes = sizes.map(|status| {
         let (used, file) = (status.raft_used_db_size(), status.db_size());
-        format!(" ({used} bytes in use, in a file of {file})")
+        format!(
+            " ({} in use, file size {})",
+            text::bytes(used.unsigned_abs()),
+            text::bytes(file.unsigned_abs())
+        )
     });
     let message = format!(
-        "{} refuses every write: its database is above its quota{}. Start every member with a larger --quota-backend-bytes, or delete what is not needed, compact and defragment; then `etcdctl alarm disarm`",
+        "{} rejects all writes because its database exceeds its quota{}. Restart every member with a larger \
+         --quota-backend-bytes, or delete unneeded keys, compact and defragment. Then run `etcdctl alarm disarm`",
         voice.name,
         sizes.unwrap_or_default()
     );

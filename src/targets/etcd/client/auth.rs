@@ -231,7 +231,7 @@ impl User {
             answer => answer?,
         };
         let mut header = HeaderValue::from_str(answer.token())
-            .map_err(|_| Error::InvalidArgs("it gave a token that is not a header".into()))?;
+            .map_err(|_| Error::InvalidArgs("etcd returned a token that is not a valid HTTP header value".into()))?;
         header.set_sensitive(true);
         self.badge.show(Some(header.clone()));
         self.tokens.lock().insert(self.owner.clone(), Token { header, since: Instant::now() });

@@ -35,7 +35,7 @@ pub(super) async fn secure(
     limit: Duration,
 ) -> Result<Channel, String> {
     let name = ServerName::try_from(host(url).to_owned());
-    let name = name.map_err(|error| format!("the host of {url}: {error}"))?;
+    let name = name.map_err(|error| format!("invalid host in {url}: {error}"))?;
     let origin: Uri = url.parse().map_err(|error| format!("{url}: {error}"))?;
     let connector = TlsConnector::from(Arc::new(config(files).await?));
     let mut http = dns::connector();
@@ -49,7 +49,7 @@ pub(super) async fn secure(
             let stream = connector.connect(name, stream).await?;
             if stream.get_ref().1.alpn_protocol() != Some(HTTP2) {
                 return Err(io::Error::other(
-                    "it speaks TLS, but not HTTP/2: this is not a client port of etcd",
+                    "the port speaks TLS but not HTTP/2, so it is not an etcd client port",
                 ));
             }
             Ok(TokioIo::new(stream))
@@ -69,7 +69,7 @@ pub(super) async fn forwarded(
 ) -> Result<Channel, String> {
     let origin: Uri = url.parse().map_err(|error| format!("{url}: {error}"))?;
     let name = ServerName::try_from(host(url).to_owned());
-    let name = name.map_err(|error| format!("the host of {url}: {error}"))?;
+    let name = name.map_err(|error| format!("invalid host in {url}: {error}"))?;
     let is_secure = url.starts_with("https://");
     let config = if is_secure { Some(Arc::new(config(files).await?)) } else { None };
     let connect = tower::service_fn(move |_: Uri| {

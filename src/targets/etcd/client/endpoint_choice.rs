@@ -31,7 +31,7 @@ pub(crate) async fn voice(cluster: &Cluster, call: &Call) -> Result<ChosenEndpoi
     let built = built(cluster, call).await?;
     let mut heard = Vec::new();
     let (member, status) = speaker(cluster, built, &mut heard).await?;
-    let what = format!("asking {}", member.name);
+    let what = format!("connecting to {}", member.name);
     let api = Api::connect(&cluster.etcd, &member.client, true, RAFT)
         .await
         .map_err(|trouble| trouble.failure(&what))?;
@@ -72,14 +72,14 @@ async fn speaker<'c>(
     if clusters.len() > 1 {
         let ids: Vec<String> = clusters.iter().map(ToString::to_string).collect();
         let message = format!(
-            "members of two clusters name leaders ({}): stop the wrong one",
+            "members of two different clusters report a leader ({}). Stop the members of the wrong cluster",
             ids.join(", ")
         );
         return Err(Failure::new(ErrorKind::Conflict, message));
     }
     speakers.sort_by_key(|(_, status)| status.leader != Some(status.member_id));
     speakers.into_iter().next().ok_or_else(|| {
-        Failure::new(ErrorKind::Unavailable, "no member that is meant names a leader")
+        Failure::new(ErrorKind::Unavailable, "no member of the target cluster reports a leader")
     })
 }
 

@@ -24,7 +24,7 @@ use crate::{
     },
 };
 use quorate_domain::{
-    base::id::EtcdId,
+    base::{id::EtcdId, time::format_duration},
     etcd::probe::{
         evidence::{ListedMember, Status},
         reading::Cause,
@@ -174,7 +174,7 @@ impl Api {
         let is_copy = url.strip_prefix(scratch_tls::SCHEME).zip(etcd.tls.as_ref());
         let channel = if let Some((socket, files)) = is_copy {
             scratch_tls::channel(files, socket, limit).await.map_err(|error| {
-                let detail = format!("our certificate cannot be shown: {error}");
+                let detail = format!("cannot load quorate's client certificate: {error}");
                 Trouble::new(Cause::Tls, ErrorKind::Denied, detail)
             })?
         } else if let Some(port) = forward::to(url) {
@@ -385,7 +385,7 @@ pub(crate) async fn within<T>(
     if let Ok(answer) = tokio::time::timeout(limit, Box::pin(call)).await {
         return answer.map_err(Trouble::from);
     }
-    let detail = format!("{LATE} {} ms", limit.as_millis());
+    let detail = format!("{LATE} {}", format_duration(limit));
     Err(Trouble::new(Cause::Timeout, ErrorKind::Timeout, detail))
 }
 

@@ -75,7 +75,7 @@ async fn toolset_for(
     let at = etcd.clone();
     let is_there = looked(etcd, limit, move |_| Ok(at.metadata().is_ok())).await;
     if !is_there.map_err(|failure| failure.message)? {
-        return Err(format!("etcd is not at {} (etcd.tools.etcd)", etcd.display()));
+        return Err(format!("etcd was not found at {} (`etcd.tools.etcd`)", etcd.display()));
     }
     let tools = toolset(cluster).await.map_err(|failure| failure.message)?;
     let own: Vec<&Member> = own.iter().filter_map(|name| cluster.member(name.as_str())).collect();

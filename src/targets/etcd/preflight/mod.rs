@@ -38,6 +38,7 @@ use crate::{
 use quorate_domain::{
     base::{
         id::{HostName, MemberName, RunId},
+        text,
         time::Time,
     },
     etcd::{
@@ -115,9 +116,10 @@ impl Question for Examine {
 /// Where a copy of a silent member would be read, in words that may follow a sentence. Most repairs need none.
 async fn copies() -> String {
     match netns::can_be().await {
-        Ok(()) => "; copies are read in a network of their own".into(),
+        Ok(()) => "; copies of a member's data are read in an isolated network namespace".into(),
         Err(why) => format!(
-            "; copies get no network of their own ({}), so a silent member is read only while no other one answers: let quorate make network namespaces there",
+            "; cannot create a network namespace ({}), so an unresponsive member's data can be read only while no \
+             other member responds. Allow quorate to create network namespaces on this host",
             why.message
         ),
     }
@@ -142,12 +144,13 @@ async fn runs(member: &Member, left: Option<String>, limit: Duration) -> Result<
     let (process, more) = join(service::status(member, limit), service::fits(member, limit)).await;
     let (process, more) = (process.map_err(|f| f.message)?, more.map_err(|f| f.message)?);
     let more = more + &left.map_or_else(String::new, |left| format!("; {left}"));
-    let Some(process) = process else { return Ok(format!("does not run{more}")) };
+    let Some(process) = process else { return Ok(format!("not running{more}")) };
     let pid = process.pid;
     match blocking(move |_| Ok(member_flags::flagged(process).forces)).await {
-        Ok(None) => Ok(format!("runs as process {pid}{more}")),
+        Ok(None) => Ok(format!("running as process {pid}{more}")),
         Ok(Some(place)) => Err(format!(
-            "runs with --force-new-cluster ({place}): its next start throws every other member out; take the flag out of there before it is started again"
+            "The member runs with --force-new-cluster ({place}), so its next start would remove every other member. \
+             Remove the flag before the member restarts."
         )),
         Err(failure) => Err(failure.message),
     }
@@ -172,9 +175,10 @@ async fn about(
     let looked = looked.await.map_err(|failure| failure.message);
     let size = looked.as_ref().map_or(0, |(_, size)| *size);
     let data = looked.and_then(|(state, size)| match state {
-        DataState::Present => Ok(format!("{} holds {}", dir.display(), bytes(size))),
+        DataState::Present => Ok(format!("{} holds {}", dir.display(), text::bytes(size))),
         DataState::Empty | DataState::Missing => Err(format!(
-            "no data of a member at {}: correct `data_dir`, name `wal_dir` where its log lies elsewhere, or mount its volume. If the member has not joined yet, nothing is to be changed",
+            "No member data found at {}. Correct `data_dir`, set `wal_dir` if the WAL is stored elsewhere, or mount \
+             the volume. If the member has not joined yet, no change is needed.",
             dir.display()
         )),
     });
@@ -189,25 +193,20 @@ async fn about(
         // a whole number of bytes below 2^53 stays one
         #[expect(clippy::cast_precision_loss, reason = "it is compared with a rough factor")]
         let enough = free as f64 >= size as f64 * factor;
-        let text = format!("{dir} can be written and has {} free", bytes(free));
+        let text = format!("{dir} is writable and has {} free", text::bytes(free));
         if enough {
             return Ok(text);
         }
-        Err(format!("{text}: {factor} times the data ({}) are needed, make room", bytes(size)))
+        Err(format!(
+            "{text}, but a repair needs {factor} times the data size ({}). Free up disk space.",
+            text::bytes(size)
+        ))
     });
     [
         Finding::new(Capability::Service, name, runs),
         Finding::new(Capability::Data, name, data),
         Finding::new(Capability::Backups, name, room),
     ]
-}
-
-fn bytes(count: u64) -> String {
-    match count >> 20 {
-        0 => format!("{} KiB", count >> 10),
-        whole @ 1..10_240 => format!("{whole} MiB"),
-        whole => format!("{} GiB", whole >> 10),
-    }
 }
 
 /// Everything, tried now.
@@ -227,7 +226,7 @@ pub(crate) async fn examine(
     let clones = if cluster.hosting.is_none() { clones(cluster) } else { Vec::new() };
     let due = certificates.iter().filter(|one| one.is_due(now()));
     let certificates = due.map(|one| {
-        let text = format!("ends at {}: renew it", one.until);
+        let text = format!("The certificate expires at {}. Renew it.", text::time(one.until));
         Finding::new(Capability::Certificates, &one.whose, Err(text))
     });
     let all =
@@ -248,15 +247,15 @@ fn clones(cluster: &Cluster) -> Vec<Finding> {
         let (other, boot) = *first.entry(machine.id).or_insert((host, machine.boot));
         if boot != machine.boot {
             let text = format!(
-                "has the machine id of {other}, as if made from one image: quorate cannot tell them apart. Give \
-                 it its own: rm -f /etc/machine-id /var/lib/dbus/machine-id && systemd-machine-id-setup, then \
-                 reboot it"
+                "The host has the same machine ID as {other}, so quorate cannot tell them apart. They may have been \
+                 cloned from one image. Run `rm -f /etc/machine-id /var/lib/dbus/machine-id && \
+                 systemd-machine-id-setup` on the host, then reboot it."
             );
             found.push(Finding::new(Capability::Host, host, Err(text)));
         } else if let Some(dir) = shared_dir(cluster, host, other) {
             let text = format!(
-                "is the machine of {other}, and both keep a member in {}: look where the `address` or `transport` of \
-                 each leads. Containers of one image need machine ids of their own",
+                "The host is the same machine as {other}, and both have a member in {}. Check the `address` or \
+                 `transport` of each host. Containers created from one image need distinct machine IDs.",
                 dir.display()
             );
             found.push(Finding::new(Capability::Host, host, Err(text)));
@@ -285,24 +284,24 @@ async fn on(cluster: &Cluster, host: &HostName, at_rest: &[MemberName]) -> Vec<F
         Err(failure) => return vec![Finding::new(Capability::Host, host, Err(failure.message))],
     };
     for (member, what) in &examined.swept {
-        tracing::warn!(cluster = %cluster.name, %member, what, "what a run had left was found");
+        tracing::warn!(cluster = %cluster.name, %member, what, "found leftovers from an earlier run");
     }
     // it began after it was asked, and was done before now
-    let early = asked.since(examined.began).as_millis();
-    let late = examined.now.since(now()).as_millis();
+    let early = asked.since(examined.began);
+    let late = examined.now.since(now());
     let skew = early.max(late);
-    let clock = if skew <= SKEW.as_millis() {
-        Ok("goes as ours".to_owned())
+    let clock = if skew <= SKEW {
+        Ok("clock is in sync".to_owned())
     } else {
-        Err(format!("is {skew} ms from ours: let both follow one time server"))
+        Err(format!(
+            "The host's clock differs from quorate's by {}. Synchronize both with the same time server.",
+            text::duration(skew)
+        ))
     };
     let unfit = async { unfit(cluster, host, examined.tools.as_ref()?).await };
     let (anew, unfit) = join(would_connect(cluster, host), unfit).await;
     let anew = anew.map_err(|failure| {
-        format!(
-            "answers over the connection that stands, and takes no new one: {}",
-            failure.message
-        )
+        format!("the existing connection works, but new connections fail: {}", failure.message)
     });
     let host_is = Finding::new(Capability::Host, host, anew.and_then(|()| reached(cluster, host)));
     let clock = Finding::new(Capability::Clock, host, clock);
@@ -327,19 +326,20 @@ async fn unfit(cluster: &Cluster, host: &HostName, tools: &Toolset) -> Option<St
 /// What it is worth that a host answers today.
 fn reached(cluster: &Cluster, name: &HostName) -> Result<String, String> {
     let host = cluster.hosts.get(name).filter(|host| matches!(host.transport, Transport::Pod(_)));
-    let Some(host) = host else { return Ok("can be reached".to_owned()) };
-    let text = "can be reached by its pod, so only while an API server, its kubelet and its container runtime answer";
+    let Some(host) = host else { return Ok("reachable".to_owned()) };
+    let text = "reachable through its agent pod, which needs a working API server, kubelet and container runtime";
     if host.control_plane || cluster.etcd.members.iter().any(|member| member.host == *name) {
         return Err(format!(
-            "{text}: neither a lost quorum nor the last API server can be repaired that way. Use `transport: ssh`"
+            "The host is {text}. Lost quorum or a failure of the last API server cannot be repaired this way. Use \
+             `transport: ssh`."
         ));
     }
-    Ok(format!("{text}: a kubelet that is dead cannot be started that way"))
+    Ok(format!("{text}; a dead kubelet cannot be restarted this way"))
 }
 
 async fn answers(cluster: &Cluster, member: &Member) -> Finding {
     let status = status(cluster, &member.client, cluster.probe_timeout).await;
-    let status = status.map(|status| format!("answers, version {}", status.version));
+    let status = status.map(|status| format!("responds, version {}", status.version));
     Finding::new(Capability::Client, &member.name, status.map_err(|silence| silence.detail))
 }
 
@@ -356,10 +356,13 @@ async fn raft(cluster: &Cluster) -> Vec<Finding> {
                 continue;
             }
         };
-        let may = api.may_administer().await.map(|()| "may do all that a repair does".to_owned());
+        let may = api.may_administer().await.map(|()| "all required permissions granted".to_owned());
         let may =
-            may.map_err(|trouble| format!("{}: give quorate's user the role root", trouble.detail));
-        let read = Ok(format!("answers at revision {revision}"));
+            may.map_err(|trouble| format!(
+                "{}. Grant the root role to quorate's etcd user.",
+                trouble.detail
+            ));
+        let read = Ok(format!("linearizable read succeeded at revision {revision}"));
         return vec![
             Finding::new(Capability::Read, &cluster.name, read),
             Finding::new(Capability::Rights, &cluster.name, may),
@@ -391,7 +394,7 @@ async fn scraped(cluster: &Cluster) -> Option<Finding> {
         let silent = up.iter().filter_map(|(member, up)| Some((member, up.as_ref().err()?)));
         let silent: Vec<String> =
             silent.map(|(member, silence)| format!("{member}: {}", silence.detail)).collect();
-        if silent.is_empty() { Ok("has all members".to_owned()) } else { Err(silent.join("; ")) }
+        if silent.is_empty() { Ok("has a scrape target for every member".to_owned()) } else { Err(silent.join("; ")) }
     });
     Some(Finding::new(Capability::Prometheus, &api.url, found))
 }
@@ -401,7 +404,10 @@ async fn alerted(cluster: &Cluster) -> Vec<Finding> {
     let each = api.urls().map(async |url| {
         let found =
             alertmanager::alerts_at(api, url, &cluster.matches, cluster.probe_timeout).await;
-        let found = found.map(|alerts| format!("answers; {} alerts fire", alerts.len()));
+        let found = found.map(|alerts| format!(
+            "responds; {} firing",
+            text::count(alerts.len(), "alert")
+        ));
         Finding::new(Capability::Alertmanager, url, found.map_err(|failure| failure.message))
     });
     join_all(each).await

@@ -11,7 +11,7 @@ use crate::{
     net::http::{self, LATE, Silence, Trust},
 };
 use quorate_domain::{
-    base::id::EtcdId,
+    base::{id::EtcdId, time::format_duration},
     etcd::probe::{
         evidence::{ListedMember, MetricsView, PeerView},
         reading::Cause,
@@ -42,7 +42,10 @@ impl<'c> Clients<'c> {
             let asked = Box::pin(async {
                 port.get(url, http::tls_of(self.cluster.etcd.tls.as_ref()).await?).await
             });
-            let late = |_| Silence { cause: Cause::Timeout, detail: format!("{LATE} the limit") };
+            let late = |_| Silence { cause: Cause::Timeout, detail: format!(
+                "{LATE} {}",
+                format_duration(self.cluster.probe_timeout)
+            ) };
             return tokio::time::timeout(self.cluster.probe_timeout, asked).await.map_err(late)?;
         }
         let client = if url.starts_with("https://") { &self.peers } else { &self.plain };
@@ -106,7 +109,7 @@ pub(in crate::etcd) async fn peer(clients: &Clients<'_>, url: &str) -> Result<Pe
     let (version, members) = join(clients.get(&version_url), clients.get(&members_url)).await;
     let garbled = |error: serde_json::Error| Silence {
         cause: Cause::Unsupported,
-        detail: format!("its answer cannot be read: {error}"),
+        detail: format!("cannot parse the response: {error}"),
     };
     let version: Version = serde_json::from_slice(&version?).map_err(garbled)?;
     let members = listed(&members?).map_err(garbled)?;

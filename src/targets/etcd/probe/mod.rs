@@ -41,7 +41,10 @@ use crate::{
     },
 };
 use quorate_domain::{
-    base::id::{HostName, MemberName},
+    base::{
+        id::{HostName, MemberName},
+        time::format_duration,
+    },
     etcd::probe::{
         evidence::{
             DataState, Evidence, HostEvidence, MemberEvidence, Members, MetricsView, PeerView,
@@ -233,7 +236,7 @@ async fn look_at(
     let data = read(now, Box::pin(host.ask(ReadData(member.name.clone()))));
     let (client, peer, metrics, mut process, mut data) = if depth == Depth::Shallow {
         let (client, data) = join(client, data).await;
-        let skipped = "not asked in a watch";
+        let skipped = "skipped in a routine probe";
         (client, not_asked(now, skipped), not_asked(now, skipped), not_asked(now, skipped), data)
     } else {
         let peer = Box::pin(host.page(peer(clients, &member.peer)));
@@ -273,7 +276,7 @@ async fn look_at(
     if client.value().is_none() {
         host.look_closer(&mut process.answer).await;
     }
-    let up = not_asked(now, "no Prometheus was asked");
+    let up = not_asked(now, "Prometheus was not queried");
     let is_down = depth == Depth::Full && process.value().is_some_and(Option::is_none);
     let masked =
         is_down && host.ask(IsMasked(member.name.clone())).await.is_ok_and(|is| is == Some(true));
@@ -298,13 +301,16 @@ impl Host<'_> {
         if self.limit >= self.cluster.probe_timeout {
             return asked.await;
         }
-        let late = |_| Silence { cause: Cause::Timeout, detail: format!("{LATE} the limit") };
+        let late = |_| Silence { cause: Cause::Timeout, detail: format!(
+            "{LATE} {}",
+            format_duration(self.limit)
+        ) };
         tokio::time::timeout(self.limit, asked).await.map_err(late)?
     }
 
     async fn ask<Q: Question>(self, question: Q) -> Result<Q::Answer, Silence> {
         if self.cluster.hosting.is_some() {
-            let detail = "a pod has no host to ask".into();
+            let detail = "the member runs in a pod, so there is no host to probe".into();
             return Err(Silence { cause: Cause::NotConfigured, detail });
         }
         let answer = ask(self.cluster, &self.member.host, question, self.limit).await;
@@ -397,7 +403,7 @@ async fn beside(
         let is_as_before = pid.is_some() && pid == host.was_silent;
         metrics.value().map_or(is_as_before, is_unled) && takes_none(BEHIND).await
     };
-    let given_up = "silent although the member's other ports answered";
+    let given_up = "no response, although the member's other ports responded";
     let client = tokio::select! {
         biased;
         client = client => client,

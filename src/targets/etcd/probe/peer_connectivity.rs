@@ -99,7 +99,7 @@ impl Question for LookAround {
         let runs = found.as_ref().ok().map(Option::is_some);
         let process = found.and_then(|found| {
             let down =
-                || Failure::new(ErrorKind::Unavailable, format!("{} does not run", member.name));
+                || Failure::new(ErrorKind::Unavailable, format!("{} is not running", member.name));
             found.ok_or_else(down)
         });
         let papers = match &process {
@@ -172,7 +172,7 @@ fn read(process: &Process) -> Result<PeerTls, String> {
             let own = own.map(|(own, key)| (bytes(own), bytes(key)));
             tls_files::config(Some(&authorities), own.as_ref())
         }
-        None => Err("its process names no --peer-trusted-ca-file".into()),
+        None => Err("the etcd process has no --peer-trusted-ca-file".into()),
     };
     // of several the first says nothing about the others
     let is_one = |(text, _): &&(String, String)| text.matches("BEGIN CERTIFICATE").count() == 1;
@@ -192,7 +192,7 @@ async fn write_ms(dir: &Path) -> Option<u64> {
 }
 
 fn timed(dir: &Path) -> Result<Duration, Failure> {
-    let failed = |error: io::Error| failure("writing below", dir, &error);
+    let failed = |error: io::Error| failure("writing to", dir, &error);
     let flags = OFlags::TMPFILE | OFlags::WRONLY | OFlags::CLOEXEC;
     let unnamed = rustix::fs::open(dir, flags, Mode::RUSR | Mode::WUSR);
     let mut unnamed = File::from(unnamed.map_err(|error| failed(error.into()))?);
@@ -230,7 +230,7 @@ async fn tried(
 ) -> (MemberName, Way) {
     let way = match (way(told.unwrap_or(&other.peer), config).await, told) {
         (Way::Distrusts(Doubt::Address), None) => Way::Untold(format!(
-            "the certificate is not for {}, and by which URL it is called is not known",
+            "the certificate is not valid for {}, and the URL that peers use for the member is unknown",
             other.peer
         )),
         (way, _) => way,
@@ -323,9 +323,9 @@ fn unshaken(error: &io::Error) -> Way {
                 Doubt::Address
             }
             // etcd has another TLS than we, and may take it
-            other => return Way::Untold(format!("quorate cannot judge that certificate: {other}")),
+            other => return Way::Untold(format!("quorate cannot verify the certificate: {other}")),
         }),
-        Some(other) => Way::Untold(format!("quorate's TLS fails there: {other}")),
+        Some(other) => Way::Untold(format!("quorate's TLS handshake failed: {other}")),
         None => Way::Closed(Closed::Silent),
     }
 }
@@ -337,7 +337,9 @@ fn refused(alert: AlertDescription) -> Way {
         AlertDescription::ProtocolVersion
         | AlertDescription::HandshakeFailure
         | AlertDescription::InsufficientSecurity => {
-            Way::Untold(format!("quorate and etcd have no way in common to speak TLS ({alert:?})"))
+            Way::Untold(format!(
+                "quorate and etcd have no TLS version or cipher suite in common ({alert:?})"
+            ))
         }
         _ => Way::Refused(Doubt::Unsaid),
     }

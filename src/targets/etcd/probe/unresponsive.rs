@@ -100,11 +100,11 @@ mod tests {
         }
         let target = target(Arc::new(cluster));
         let looks = [
-            (Depth::FailFast, "within 2 s"),
-            (Depth::FailFast, "within 2 s"),
-            (Depth::Full, "within 2 s"),
-            (Depth::FailFast, "within 1 s"),
-            (Depth::Full, "within 2 s"),
+            (Depth::FailFast, "within 2s"),
+            (Depth::FailFast, "within 2s"),
+            (Depth::Full, "within 2s"),
+            (Depth::FailFast, "within 1s"),
+            (Depth::Full, "within 2s"),
         ];
         for (depth, limit) in looks {
             let evidence = target.assess(depth, &|| Time(0)).await;

@@ -106,9 +106,9 @@ fn why(member: &MemberName, trouble: &Trouble) -> String {
     let detail = &trouble.detail;
     if trouble.cause == Cause::Auth {
         return format!(
-            "{member} refuses to be read ({detail}): etcd asks for a user. Name one that has the role \
-             root in `etcd.auth`, with its password of now (after a restore: that of the backup's time), \
-             or show a client certificate whose CN is one"
+            "{member} denied a read ({detail}): etcd requires authentication. Set `etcd.auth` to a user with the root \
+             role and its current password (after a restore, the password at the time of the backup), or use a client \
+             certificate whose CN is such a user"
         );
     }
     format!("{member}: {detail}")
@@ -123,8 +123,8 @@ fn rivals(clusters: &BTreeSet<EtcdId>, naming: &[(&MemberName, &Status)]) -> Str
     };
     let all: Vec<_> = clusters.iter().map(one).collect();
     format!(
-        "members of two clusters have a leader each: {}. Clients may write to both: stop the members \
-         of the wrong one",
+        "members of two clusters have a leader each: {}. Clients may be writing to both. Stop the members of the wrong \
+         cluster",
         all.join(" and ")
     )
 }
@@ -146,7 +146,8 @@ async fn linearized(
         |status: &Status| status.leader.is_some_and(|id| listed.iter().all(|one| one.id != id));
     if is_astray(status) && is_astray(&api.status().await?) {
         let detail =
-            "its leader is not in its member list: was it started without its data?".into();
+            "the member follows a leader that is not in its member list, so it may have been started without its \
+             data".into();
         return Err(Trouble { cause: Cause::Conflicting, kind: ErrorKind::Conflict, detail });
     }
     let mut names = Names::new(cluster, ids);
@@ -174,7 +175,7 @@ mod tests {
             why(&MemberName::from("m1"), &trouble)
         };
         let refused = told(Cause::Auth, "user name is empty");
-        assert!(refused.starts_with("m1 refuses to be read (user name is empty): "), "{refused}");
+        assert!(refused.starts_with("m1 denied a read (user name is empty): "), "{refused}");
         assert!(refused.contains("`etcd.auth`"), "{refused}");
         assert_eq!(told(Cause::Timeout, "no answer within 8 s"), "m1: no answer within 8 s");
     }

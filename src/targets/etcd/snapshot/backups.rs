@@ -166,7 +166,7 @@ impl Shelf {
                 Err(_) => return Ok(false), // a bad sector: an older one may be sound
             }
         }
-        Err(Failure::new(ErrorKind::Timeout, format!("reading {} was given up", path.display())))
+        Err(Failure::new(ErrorKind::Timeout, format!("reading {} was cancelled", path.display())))
     }
 }
 

@@ -12,7 +12,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use quorate_domain::{
-    base::id::{EtcdId, MemberName},
+    base::{
+        id::{EtcdId, MemberName},
+        text,
+    },
     rules::{
         action::{ErrorKind, Failure},
         expr::Value,
@@ -91,7 +94,7 @@ impl Past {
 pub fn candidates(among: &Value, order: &[MemberName]) -> Result<Vec<Candidate>, Failure> {
     let maps = among.as_list().unwrap_or(std::slice::from_ref(among));
     if maps.iter().any(|map| map.as_map().is_none()) {
-        return Err(invalid("among is not a map from member to outputs"));
+        return Err(invalid("`among` is not a map from member to outputs"));
     }
     let mut found = Vec::new();
     for member in order {
@@ -150,20 +153,23 @@ fn candidate(
 pub fn exclude(candidates: &mut [Candidate], seen: &Past) -> Result<(), Failure> {
     for one in candidates.iter_mut().filter(|one| one.why_not.is_none()) {
         if seen.voters.as_ref().is_some_and(|voters| !voters.contains(&one.member)) {
-            one.why_not = Some("it was not a voter when the cluster last had a leader".into());
+            one.why_not = Some("the member was not a voter when the cluster last had a leader".into());
         } else if seen.cluster_id.is_some_and(|id| id != one.cluster_id) && !one.named {
             let advice = one.backup_of.as_ref().map(|of| {
-                format!("; if its backup of {of} is from before a rebuild, name that run: `--set backup=RUN`")
+                format!(
+                    ". If its backup of {of} predates a rebuild, select that backup with `--set backup=RUN`"
+                )
             });
             let (id, advice) = (one.cluster_id, advice.unwrap_or_default());
-            one.why_not = Some(format!("it belongs to another cluster, {id}{advice}"));
+            one.why_not = Some(format!("the data belongs to another cluster, {id}{advice}"));
         }
     }
     let mut ids = standing(candidates).map(|one| (one.cluster_id, &one.member));
     let Some((first, a)) = ids.next() else { return Ok(()) };
     match ids.find(|(id, _)| *id != first) {
         Some((other, b)) => Err(refused(&format!(
-            "{a} belongs to cluster {first} and {b} to cluster {other}, and no earlier sighting tells which one is this cluster's. Stop the wrong one and move its data aside"
+            "{a} belongs to cluster {first} and {b} to cluster {other}, and no earlier probe shows which ID is \
+             correct. Stop the wrong member and move its data aside"
         ))),
         None => Ok(()),
     }
@@ -205,7 +211,8 @@ pub fn ground(candidates: &mut [Candidate]) -> Option<Ground> {
         if one.revision < compacted {
             let revision = one.revision;
             one.why_not = Some(format!(
-                "its data ends at revision {revision}, and {by} has compacted everything up to {compacted}: they cannot be compared any more"
+                "its data ends at revision {revision}, but {by} has compacted up to revision {compacted}, so the two \
+                 cannot be compared"
             ));
         }
     }
@@ -236,7 +243,8 @@ pub fn one_history(ground: Ground, hashes: &BTreeMap<MemberName, i64>) -> Result
     let Some((a, first)) = all.next() else { return Ok(()) };
     match all.find(|(_, hash)| *hash != first) {
         Some((b, hash)) => Err(refused(&format!(
-            "{a} and {b} hold different data at revision {} (hash {first} and {hash}): one of them is corrupt or of another history. Find out which, and move its data aside",
+            "{a} and {b} hold different data at revision {} (hash {first} and {hash}), so one of them is corrupt or \
+             has a different history. Find out which member is wrong, and move its data aside",
             ground.at
         ))),
         None => Ok(()),
@@ -306,15 +314,16 @@ impl Found<'_> {
         if let Some(longer) = standing(self.candidates).find(is_longer) {
             let (best, old, laggard) = (&best.member, &longer.member, &shortest.member);
             return Err(refused(&format!(
-                "the data of {best} is not what it last served with, and is compared with that of {old} only as far as \
-                 that of {laggard} goes. {laggard} has nothing that they lack: stop {laggard} and move its data aside, \
-                 and the two are compared further"
+                "the data of {best} was replaced after the member last served, and can be compared with that of {old} \
+                 only up to the revision of {laggard}. {laggard} has no writes that they lack. To compare them \
+                 further, stop {laggard} and move its data aside"
             )));
         }
         let Some((old, why)) = old else { return Ok(false) };
         Err(refused(&format!(
-            "the data of {} is not what it last served with, and may be of another history. It cannot be compared with \
-             that of {old} ({why}). Find out which one is the cluster's, and move the other one's data aside",
+            "the data of {} was replaced after the member last served, and may have a different history. It cannot be \
+             compared with that of {old} ({why}). Find out which member has the cluster's data, and move the other \
+             member's data aside",
             best.member
         )))
     }
@@ -323,15 +332,19 @@ impl Found<'_> {
     fn notes(&self, best: &Candidate) -> Vec<String> {
         let passed = self.passed_over();
         let mut notes: Vec<String> =
-            passed.map(|(member, why)| format!("{member} is passed over: {why}")).collect();
+            passed.map(|(member, why)| format!(
+                "{member} was skipped: {}",
+                text::sentence(why)
+            )).collect();
         if let Some(at) = &best.backup_of {
             notes.push(format!(
-                "{}: this is its backup of {at}, at revision {}: all that was written since is lost",
+                "{} is restored from its backup of {at}, at revision {}. All later writes will be lost.",
                 best.member, best.revision
             ));
         } else if !self.checked {
             notes.push(format!(
-                "{}: the integrity of its data is unchecked, for there is no other to compare it with",
+                "{}: the integrity of its data was not checked, because no other member's data is available to \
+                 compare.",
                 best.member
             ));
         }
@@ -339,7 +352,8 @@ impl Found<'_> {
         let in_company = self.candidates.iter().filter(|one| one.in_company);
         notes.extend(in_company.map(|one| {
             format!(
-                "{}: its copy was read in the network of its host, for no network namespace could be made; no other member answered then",
+                "{}: its copy was read on the host's network, because no network namespace could be created. No other \
+                 member was responding at the time.",
                 one.member
             )
         }));
@@ -363,7 +377,8 @@ pub fn output(found: &Found<'_>, order: &[MemberName], seen: &Past) -> Result<Va
     let mut notes = found.notes(best);
     let replaced = (!is_vouched_for).then(|| {
         notes.push(format!(
-            "{}: its data is not what it last served with. Unless it is a true copy, all that the cluster held is lost",
+            "The data of {} was replaced after the member last served. Unless it is a true copy, all of the cluster's \
+             data will be lost.",
             best.member
         ));
         ("replaced", Value::Bool(true))
@@ -371,7 +386,8 @@ pub fn output(found: &Found<'_>, order: &[MemberName], seen: &Past) -> Result<Va
     // of an earlier cluster: by so much its revision has to be raised to be where this one was
     let behind = seen.cluster_id.filter(|id| *id != best.cluster_id).map(|id| {
         notes.push(format!(
-            "it is of the cluster {}, not of {id}: all that this one holds beyond it is lost, and cannot be counted",
+            "The chosen data belongs to cluster {}, not {id}. Everything written to the current cluster beyond that \
+             data will be lost, and the loss cannot be counted.",
             best.cluster_id
         ));
         ("behind", Value::Int(seen.highest.saturating_sub(best.revision).max(0)))
@@ -410,7 +426,7 @@ fn shown(one: &Candidate, seen: &Past) -> Value {
         let log_revision = one.revision.saturating_add(one.discarded.max(0));
         fields.push(("log_revision", Value::Int(log_revision)));
     }
-    let unread = |at| format!("its data was not read, only its backup of {at}");
+    let unread = |at| format!("only the member's backup of {at} was read, not its data");
     let why_not = one.why_not.clone().or_else(|| one.backup_of.as_ref().map(unread));
     fields.extend(why_not.map(|why| ("why_not", Value::str(why))));
     Value::map(fields)
@@ -420,7 +436,9 @@ fn no_survivor(found: &Found<'_>) -> Failure {
     let why: Vec<String> =
         found.passed_over().map(|(member, why)| format!("{member}: {why}")).collect();
     let why = if why.is_empty() { "no member's data could be read".into() } else { why.join("; ") };
-    refused(&format!("no survivor ({why}). Mend that; only if none has data, restore a backup"))
+    refused(&format!(
+        "no survivor ({why}). Fix the cause, and restore a backup only if no member has data"
+    ))
 }
 
 fn invalid(message: &str) -> Failure {

@@ -109,7 +109,9 @@ pub(crate) async fn may_force(cluster: &Cluster) -> Result<(), Failure> {
     match force_gate(version) {
         Err(why) if !is_accepted => {
             let message = format!(
-                "{why}. {} is it: install a newer one of the same minor and name it in etcd.tools.etcd, accept it with etcd.allow: [{BELOW_FIX}], or rebuild from a snapshot by etcd-rebuild-hosts, which needs none of this",
+                "{why}. The affected binary is {}. Install a newer patch release and set `etcd.tools.etcd` to it, \
+                 accept the risk with `etcd.allow: [{BELOW_FIX}]`, or rebuild from a snapshot with the playbook \
+                 etcd-rebuild-hosts, which is not affected",
                 etcd.path.display()
             );
             Err(Failure::new(ErrorKind::RefusedByGuard, message))
@@ -140,7 +142,7 @@ fn told(printed: &str, label: &str) -> String {
 }
 
 fn unreadable(path: &Path, version: &str) -> Failure {
-    let message = format!("{} names its version as {version:?}", path.display());
+    let message = format!("{} reports an unrecognized version: {version:?}", path.display());
     Failure::new(ErrorKind::Tool, message)
 }
 
@@ -155,7 +157,8 @@ fn raises(cluster: &Cluster, version: &str) -> Result<bool, Failure> {
         return Ok(false);
     }
     let message = format!(
-        "etcdutl {version} cannot raise the revision of what it restores, so clients' caches would be ahead of the store: install 3.5.10 or newer, or accept it with etcd.allow: [{WITHOUT_BUMP}]"
+        "etcdutl {version} cannot raise the revision during a restore, so client caches would be ahead of the restored \
+         cluster. Install 3.5.10 or newer, or accept the risk with `etcd.allow: [{WITHOUT_BUMP}]`"
     );
     Err(Failure::new(ErrorKind::RefusedByGuard, message))
 }
@@ -190,7 +193,10 @@ pub(crate) async fn snapshot_status(
         found.get(field).and_then(Json::as_i64).ok_or_else(|| {
             Failure::new(
                 ErrorKind::Tool,
-                format!("etcdutl snapshot status of {} names no {field}", path.display()),
+                format!(
+                    "the output of `etcdutl snapshot status` for {} has no `{field}`",
+                    path.display()
+                ),
             )
         })
     };
@@ -245,7 +251,9 @@ pub(crate) async fn restore(
     let said = format!("{}\n{}", ran.stderr, ran.stdout);
     let id = |field: &str| {
         id_in(&said, field).ok_or_else(|| {
-            Failure::new(ErrorKind::Tool, format!("etcdutl snapshot restore names no {field}"))
+            Failure::new(ErrorKind::Tool, format!(
+                "the output of `etcdutl snapshot restore` has no `{field}`"
+            ))
         })
     };
     Ok((id("added-peer-id")?, id("cluster-id")?))

@@ -166,7 +166,10 @@ impl Copy {
         let started = self.start_with(cluster, again, tls_args).await?;
         started.ok_or_else(|| {
             let message =
-                format!("the copy of {} asks for a user, and takes us for none", self.name);
+                format!(
+                    "the copy of {} requires authentication and does not accept quorate's certificate as a user",
+                    self.name
+                );
             Failure::new(ErrorKind::Denied, message)
         })
     }
@@ -230,7 +233,7 @@ impl Copy {
         };
         Child::start(start).await.map_err(|error| {
             let message = format!(
-                "{} cannot be started: {error}. Install it, or correct etcd.tools.etcd",
+                "{} cannot be started: {error}. Install it, or correct `etcd.tools.etcd`",
                 etcd.display()
             );
             Failure::new(ErrorKind::Tool, message)
@@ -256,7 +259,7 @@ impl Copy {
         let deadline = Instant::now() + left.saturating_sub((GONE * 2).min(left / 4));
         loop {
             if child.has_ended() {
-                return Err(self.failed(&path, ErrorKind::Tool, "ended at once").await);
+                return Err(self.failed(&path, ErrorKind::Tool, "exited immediately").await);
             }
             if let Some((process, endpoint)) = self.running().await {
                 let status = status(cluster, &endpoint).await;
@@ -278,7 +281,7 @@ impl Copy {
                     .failed(
                         &path,
                         ErrorKind::Timeout,
-                        "does not answer within this step's `timeout`",
+                        "did not respond within this step's `timeout`",
                     )
                     .await;
                 self.end().await?;
@@ -303,7 +306,8 @@ impl Copy {
             let connect = TcpStream::connect(http::authority(&other.peer));
             if matches!(tokio::time::timeout(cluster.probe_timeout, connect).await, Ok(Ok(_))) {
                 let message = format!(
-                    "a copy of {} would speak to {}, which answers, and cannot be kept from it ({}). Run quorate as root, or where it may make network namespaces",
+                    "a copy of {} could contact {}, which is running, and the copy cannot be isolated ({}). Run \
+                     quorate as root, or allow it to create network namespaces",
                     self.name, other.name, why.message
                 );
                 return Err(Failure::new(ErrorKind::RefusedByGuard, message));
@@ -319,7 +323,7 @@ impl Copy {
         let said = said.ok().flatten();
         let said = said.map(|said| format!(": {said}")).unwrap_or_default();
         let log = log.display();
-        Failure::new(kind, format!("the copy of {} {what}{said} (its log: {log})", self.name))
+        Failure::new(kind, format!("the copy of {} {what}{said} (log: {log})", self.name))
     }
 
     /// Ends its process. Whether there was one.
@@ -348,7 +352,7 @@ impl Copy {
 async fn empty_log(path: PathBuf) -> Result<[File; 2], Failure> {
     blocking(move |_| {
         let made = File::create(&path).and_then(|log| Ok([log.try_clone()?, log]));
-        made.map_err(|error| files::failure("making", &path, &error))
+        made.map_err(|error| files::failure("creating", &path, &error))
     })
     .await
 }

@@ -92,7 +92,7 @@ impl ServerCertVerifier for OnlyOwn {
         if self.own.as_ref() == Some(shown) {
             return Ok(ServerCertVerified::assertion());
         }
-        Err(Error::General("the copy shows another certificate than ours".into()))
+        Err(Error::General("the copy presented a certificate other than quorate's".into()))
     }
 
     fn verify_tls12_signature(

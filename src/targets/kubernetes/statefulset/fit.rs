@@ -11,7 +11,7 @@ use super::{
     template::{self, Start},
 };
 use quorate_domain::{
-    base::id::RunId,
+    base::{id::RunId, text},
     etcd::health::{
         preflight::{Capability, Finding},
         versions::{OF_MEMBERS, Tool, Toolset, Toolsets},
@@ -20,16 +20,17 @@ use quorate_domain::{
     rules::action::Failure,
 };
 
-const BEGINS_ANEW: &str = "pods of its stateful set that lose their volumes together begin an empty cluster that takes writes, \
-     after a rebuild also beside a member that runs. Where that has happened, save what they took, delete their claims and \
-     volumes, and let them have none until a rebuild holds the set";
+const BEGINS_ANEW: &str = "If several pods of the StatefulSet lose their volumes together, they form an empty cluster \
+    that accepts writes. After a rebuild, this can happen even while a member is running. If it has already happened, \
+    save the data they accepted, delete their PersistentVolumeClaims and volumes, and give them no new volumes until a \
+    rebuild holds the StatefulSet";
 
-const VOTES_EMPTY: &str = "pods of its stateful set that lose their volumes together vote under their old ids with nothing, \
-     and may elect a member that lacks acknowledged writes before any alert fires";
+const VOTES_EMPTY: &str = "If several pods of the StatefulSet lose their volumes together, they vote under their old \
+    member IDs without data. They may elect a member that lacks acknowledged writes before any alert fires";
 
 /// etcd reads both settings only where it finds no data.
-const BAR: &str = "Have no pod start without data: give its template initial-cluster-state=existing and \
-     initial-cluster=nobody=http://nobody.invalid:2380";
+const BAR: &str = "To keep pods from starting without data, set initial-cluster-state=existing and \
+    initial-cluster=nobody=http://nobody.invalid:2380 in the pod template.";
 
 impl Set<'_> {
     /// All that is in the way, each with what to do.
@@ -45,19 +46,22 @@ impl Set<'_> {
         };
         found.extend(scalers.iter().filter(is_ours).map(|one| {
             format!(
-                "the autoscaler {} would scale it meanwhile: delete that",
+                "the HorizontalPodAutoscaler {} could scale the StatefulSet during a repair. Delete the autoscaler",
                 one["metadata"]["name"]
             )
         }));
         for member in &cluster.etcd.members {
             found.extend(self.doomed_claim(member).await?.map(|claim| {
-                format!("the claim {claim} was deleted, and goes as soon as its pod is stopped: set its volume to Retain, delete the pod and bind the volume again")
+                format!(
+                    "the PersistentVolumeClaim {claim} was deleted and will disappear as soon as its pod stops. Set \
+                     its volume's reclaim policy to Retain, delete the pod, and bind the volume again"
+                )
             }));
             let pod = self.find("pods", member.name.as_str()).await?.unwrap_or_default();
             found.extend(self.silent_node(&pod).await?.map(|node| {
                 format!(
-                    "the pod {} is on {node}, whose kubelet is not heard, so it cannot be ended: bring that node back, \
-                     or switch it off and delete it",
+                    "the pod {} cannot be stopped because the kubelet on {node} is unresponsive. Bring that node back, \
+                     or power it off and delete it",
                     member.name
                 )
             }));
@@ -75,29 +79,32 @@ impl Set<'_> {
         if !whole.clone().eq(known) {
             let count = whole.end - whole.start;
             found.push(format!(
-                "it has {count} replicas from ordinal {}, and `etcd.members` names others",
+                "`etcd.members` does not match the StatefulSet's {} starting at ordinal {}",
+                text::count(count, "replica"),
                 whole.start
             ));
         }
         found.extend(deletes_claims(&self.object).then(|| DELETES_CLAIMS.into()));
         if held.as_ref().is_some_and(|held| !held.is_true_of(&self.object)) {
             found.push(format!(
-                "somebody has scaled it, or changed its updateStrategy, while a run held it. Put back the ordinals `now` \
-                 of its annotation {HELD}, and OnDelete. Only where all pods are members, remove that annotation, and give \
-                 the set the `container` and `strategy` that were noted there"
+                "someone scaled the StatefulSet or changed its updateStrategy while a run held it. Restore \
+                 `updateStrategy.type: OnDelete` and the ordinals listed under `now` in the annotation {HELD}. Only if \
+                 all pods are members, remove that annotation and restore the `container` and `strategy` saved in it"
             ));
         }
         let mut modes = items(&self.object["spec"]["volumeClaimTemplates"])
             .flat_map(|one| items(&one["spec"]["accessModes"]));
         if modes.any(|mode| mode == "ReadWriteOncePod") {
-            found.push("its claims are ReadWriteOncePod, so no other pod can read them".into());
+            found.push("its PersistentVolumeClaims are ReadWriteOncePod, so a helper pod cannot read them".into());
         }
         let container = held.as_ref().map_or(self.container(), |held| &held.container);
         if template::has(container, "force-new-cluster") {
             found.push(FORCES.into());
         }
         let unfit = Start::Barred.of(container).err();
-        found.extend(unfit.map(|why| format!("its pods cannot be told to join: {why}")));
+        found.extend(unfit.map(|why| format!(
+            "its pods cannot be configured to join a cluster: {why}"
+        )));
         // etcd-druid is paused for a repair, and with it the sidecar that manages membership.
         let api_version = owner(&self.object).and_then(|owner| owner["apiVersion"].as_str());
         if !api_version.is_some_and(|version| version.starts_with(DRUID)) {
@@ -115,8 +122,8 @@ fn unpausable(owner: &Json) -> Option<String> {
         if version.starts_with("operator.etcd.io/") { "etcd-operator" } else { "its controller" };
     (!version.starts_with(DRUID)).then(|| {
         format!(
-            "it belongs to the {kind} {own}, and {who} has no pause: it would put back every change. Stop that \
-             controller and take the set's ownerReference away for the time of the repair"
+            "the StatefulSet is owned by {kind} {own}, and {who} cannot be paused, so it would revert every change. \
+             Stop that controller and remove the StatefulSet's ownerReference for the duration of the repair"
         )
     })
 }
@@ -125,7 +132,7 @@ fn unpausable(owner: &Json) -> Option<String> {
 pub(super) async fn refusal(set: &Set<'_>, cluster: &Cluster) -> Result<Option<String>, Failure> {
     let found = set.obstacles(cluster).await?;
     Ok((!found.is_empty())
-        .then(|| format!("stateful set {}: {}", set.named.name, found.join("; "))))
+        .then(|| format!("StatefulSet {}: {}", set.named.name, found.join("; "))))
 }
 
 /// The tools of a repair, where nothing is in its way.
@@ -150,11 +157,11 @@ pub(crate) async fn examine(cluster: &Cluster) -> Vec<Finding> {
             None if template::names_peers(set.container(), &cluster.etcd.members) => {
                 Err(format!("{VOTES_EMPTY}. {BAR}"))
             }
-            None => Ok("its stateful set can be scaled and told to join".into()),
+            None => Ok("the StatefulSet can be scaled, and its pods can be configured to join".into()),
             Some(held) => Err(format!(
-                "its stateful set is held by {}: do not scale it, nor apply to it. If that run is over and the \
-                 cluster has a leader, {GROW}",
-                held.run
+                "The StatefulSet is held by {}. Do not scale it or apply manifests to it. If that run has ended and \
+                 the cluster has a leader, {GROW}.",
+                held.run.short()
             )),
         }
     };
@@ -167,9 +174,9 @@ pub(crate) async fn examine(cluster: &Cluster) -> Vec<Finding> {
         set.server.create(&format!("{}?dryRun=All", set.all("pods")), &pod).await?;
         Ok(())
     };
-    let offered = offered.await.map(|()| "takes a pod on a member's volume".into()).map_err(
+    let offered = offered.await.map(|()| "a helper pod can be created on a member's volume".into()).map_err(
         |failure: Failure| {
-            format!("{failure}: deploy/kubernetes/statefulset has the roles that it needs")
+            format!("{failure}. The required roles are in deploy/kubernetes/statefulset.")
         },
     );
     vec![

@@ -70,11 +70,14 @@ impl Held {
 
 /// The way on for a set that is left held while its cluster works.
 pub(super) const GROW: &str =
-    "`quorate run etcd-grow-statefulset` brings the other pods back and lets it go";
+    "run `quorate run etcd-grow-statefulset --cluster CLUSTER --reason '…'` to bring back the other pods and release \
+     the StatefulSet";
 
-pub(super) const DELETES_CLAIMS: &str = "`persistentVolumeClaimRetentionPolicy.whenScaled` is Delete, so scaling it down would delete the survivor's volume: set it to Retain";
+pub(super) const DELETES_CLAIMS: &str = "`persistentVolumeClaimRetentionPolicy.whenScaled` is Delete, so scaling down \
+    would delete the survivor's volume. Set it to Retain";
 
-pub(super) const FORCES: &str = "its template has --force-new-cluster, by which each pod that starts throws the others out: take that out";
+pub(super) const FORCES: &str = "the pod template has --force-new-cluster, so each pod that starts removes the other \
+    members. Remove the flag";
 
 pub(super) fn deletes_claims(object: &Json) -> bool {
     object["spec"]["persistentVolumeClaimRetentionPolicy"]["whenScaled"] == "Delete"
@@ -161,7 +164,9 @@ impl Set<'_> {
         let own = &self.named.name;
         let held = self.noted(object).filter(|held| held.run == run);
         let held =
-            held.ok_or_else(|| conflict(format!("{own} is not held by this run any more")))?;
+            held.ok_or_else(|| conflict(format!(
+                "the StatefulSet {own} is no longer held by this run"
+            )))?;
         if deletes_claims(object) {
             return Err(conflict(DELETES_CLAIMS.into()));
         }
@@ -171,8 +176,8 @@ impl Set<'_> {
         if !held.is_true_of(object) {
             let (start, count) = (held.now.start, held.now.end - held.now.start);
             return Err(conflict(format!(
-                "somebody else has scaled {own} or changed its updateStrategy. Stop that one, then put back \
-                 `replicas: {count}`, `ordinals.start: {start}` and `updateStrategy.type: OnDelete`"
+                "someone else has scaled {own} or changed its updateStrategy. Stop that person or controller, then \
+                 restore `replicas: {count}`, `ordinals.start: {start}` and `updateStrategy.type: OnDelete`"
             )));
         }
         Ok(held)
@@ -239,8 +244,8 @@ impl Set<'_> {
         let release = |object: &Json| {
             if Held::of(object).is_none() && range(object).count() < members {
                 return Err(conflict(format!(
-                    "somebody has removed the annotation {HELD}, and {} does not run all its pods: its owner and GitOps \
-                     stay paused, for they would start the others empty",
+                    "someone has removed the annotation {HELD}, and {} is not running all its pods. Its owner and \
+                     GitOps stay paused, because they would start the remaining pods without data",
                     self.named.name
                 )));
             }
@@ -252,8 +257,8 @@ impl Set<'_> {
             }
             if !held.is_whole(object) {
                 return Err(conflict(format!(
-                    "only some of the pods of {} are members, so it stays held, and its owner and GitOps stay paused. Do not \
-                     scale it up. Once it has a leader, {GROW}",
+                    "only some of the pods of {} are members, so the StatefulSet stays held, and its owner and GitOps \
+                     stay paused. Do not scale it up. Once the cluster has a leader, {GROW}",
                     self.named.name
                 )));
             }

@@ -59,7 +59,7 @@ pub(crate) async fn ask(cluster: &Cluster, with_pods: bool) -> Told {
         Ok(join_all(each).await)
     });
     let told = tokio::time::timeout(limit, asked).await;
-    let told = told.unwrap_or_else(|_| Err(late(limit).failure("asking Kubernetes")));
+    let told = told.unwrap_or_else(|_| Err(late(limit).failure("querying Kubernetes")));
     told.unwrap_or_else(|failure| {
         members.iter().map(|_| (with_pods.then(|| unread(&failure)), unread(&failure))).collect()
     })
@@ -81,7 +81,7 @@ pub(crate) async fn add(cluster: &Cluster, told: Told, members: &mut Members) {
         match process {
             Some(Answer::Known(shown)) if shown.is_none() && readings.client.value().is_some() => {
                 readings.process.answer =
-                    unknown(Cause::Unearned, "its kubelet has not told yet that it runs");
+                    unknown(Cause::Unearned, "the kubelet has not yet reported the container as running");
             }
             Some(process) => readings.process.answer = process,
             None => {}
@@ -110,7 +110,7 @@ async fn process(set: &Set<'_>, member: &Member) -> Result<Answer<Option<Process
         return Ok(Answer::known(None));
     };
     if let Some(node) = set.silent_node(&pod).await? {
-        return Ok(unknown(Cause::Stale, format!("the kubelet of its node {node} is not heard")));
+        return Ok(unknown(Cause::Stale, format!("the kubelet on node {node} is unresponsive")));
     }
     Ok(running(status_of(&pod, set.container()), lease::now()))
 }
@@ -123,7 +123,7 @@ fn running(status: &Json, now: Time) -> Answer<Option<Process>> {
     let last = time(&last["startedAt"]).zip(time(&last["finishedAt"]));
     if last.is_some_and(|(from, until)| until.since(from) < CRASHES) && now.since(started) < CRASHES
     {
-        return unknown(Cause::Unearned, "its container is started again and again");
+        return unknown(Cause::Unearned, "the container is crash-looping");
     }
     // no pid is told; the container's id is as good for telling one start from another
     let id = Sha256::digest(status["containerID"].to_string());

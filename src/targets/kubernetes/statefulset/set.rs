@@ -28,7 +28,7 @@ pub(in crate::kubernetes) fn path(named: &StatefulSet) -> String {
 /// The set that the inventory names.
 pub(super) fn named(cluster: &Cluster) -> Result<&StatefulSet, Failure> {
     cluster.etcd.stateful_set().ok_or_else(|| {
-        let message = format!("the members of {} are not pods of a stateful set", cluster.name);
+        let message = format!("the members of {} are not pods of a StatefulSet", cluster.name);
         Failure::new(ErrorKind::Invalid, message).before_any_change()
     })
 }
@@ -104,7 +104,7 @@ impl<'c> Set<'c> {
         let mut claims = member.dirs().map(|dir| self.template_under(dir));
         let first = claims.next().unwrap_or(Ok(""))?;
         if claims.any(|other| other != Ok(first)) {
-            return Err("its `wal_dir` lies on another volume than its `data_dir`".into());
+            return Err("`wal_dir` and `data_dir` are on different volumes".into());
         }
         Ok(format!("{first}-{}", member.name))
     }
@@ -116,7 +116,8 @@ impl<'c> Set<'c> {
         let dir = dir.display();
         let Some(mount) = mount else {
             return Err(format!(
-                "{dir} lies in the container's own layer, and is lost whenever the container starts anew: give it a volumeClaimTemplate"
+                "{dir} is in the container's writable layer, so it is lost whenever the container restarts. Put it on \
+                 a volumeClaimTemplate"
             ));
         };
         let is_it = |name: &Json| *name == mount["name"];
@@ -127,10 +128,10 @@ impl<'c> Set<'c> {
         let mut volumes = items(&self.object["spec"]["template"]["spec"]["volumes"]);
         if volumes.any(|one| is_it(&one["name"]) && one["emptyDir"].is_object()) {
             return Err(format!(
-                "{dir} lies in an emptyDir, and is lost with its pod: give it a volumeClaimTemplate"
+                "{dir} is on an emptyDir volume, so it is lost with its pod. Put it on a volumeClaimTemplate"
             ));
         }
-        Err(format!("{dir} does not lie on a volumeClaimTemplate, or lies there by a subPathExpr"))
+        Err(format!("{dir} is not on a volumeClaimTemplate, or is mounted with a subPathExpr"))
     }
 
     /// Deletes the pod of this name that is there now, and waits until it is gone; whether there was one.
@@ -144,7 +145,7 @@ impl<'c> Set<'c> {
                 until(|| async {
                     let now = self.find("pods", own).await?;
                     let is_there = now.is_some_and(|now| now["metadata"]["uid"] == *uid);
-                    Ok(is_there.then(|| format!("pod {own} has not ended: look at its node")))
+                    Ok(is_there.then(|| format!("pod {own} has not terminated. Check its node")))
                 })
                 .await?;
                 Ok(true)
@@ -159,7 +160,7 @@ impl<'c> Set<'c> {
             let now = self.server.get(&at).await?;
             let seen = now["status"]["observedGeneration"].as_i64();
             let is_behind = seen < now["metadata"]["generation"].as_i64();
-            Ok(is_behind.then(|| "the controller of stateful sets does not answer".to_owned()))
+            Ok(is_behind.then(|| "the StatefulSet controller has not observed the latest change".to_owned()))
         })
         .await?;
         Ok(self.server.get(&at).await?)
@@ -202,7 +203,10 @@ pub(super) fn why_not(pod: &Json) -> String {
     let said = said.filter_map(|one| one["message"].as_str().or(one["reason"].as_str()));
     let said: Vec<&str> = said.collect();
     let own = pod["metadata"]["name"].as_str().unwrap_or_default();
-    format!("pod {own} does not run ({}): `kubectl describe pod {own}` says more", said.join("; "))
+    format!(
+        "pod {own} is not running ({}). Run `kubectl describe pod {own}` for details",
+        said.join("; ")
+    )
 }
 
 #[cfg(test)]

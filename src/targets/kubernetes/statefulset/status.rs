@@ -28,7 +28,7 @@ impl Status {
             match write(cluster, recovery).await {
                 Err(failure) if failure.may_pass() => drop(last),
                 Err(failure) => {
-                    return tracing::warn!(cluster = %cluster.name, "its stateful set was not annotated: {failure}");
+                    return tracing::warn!(cluster = %cluster.name, "cannot annotate the StatefulSet: {failure}");
                 }
                 Ok(()) => return,
             }

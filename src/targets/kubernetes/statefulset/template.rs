@@ -68,7 +68,7 @@ impl Start {
         };
         if has(own, "config-file") {
             return Err(
-                "it reads a configuration file, and etcd then takes no flag and no variable".into(),
+                "etcd reads a configuration file, so it ignores flags and environment variables".into(),
             );
         }
         let mut container = own.clone();
@@ -127,11 +127,14 @@ fn set(container: &mut Json, flag: &str, value: &str) -> Result<(), String> {
             let used = found.get(2).map(|used| used.as_str());
             let used = used.filter(|used| !text.contains(&format!("{used}=")));
             name = used.map(str::to_owned).ok_or_else(|| {
-                format!("its script makes {own} by itself: let it take that from a variable of the container")
+                format!(
+                    "the start script builds {own} itself. Make the script read the value from an environment variable \
+                     of the container"
+                )
             })?;
         } else if text.contains(&format!("{name}=")) {
             return Err(format!(
-                "its script sets {name} by itself: let the container have that variable"
+                "the start script sets {name} itself. Set that variable on the container instead"
             ));
         }
     }

@@ -118,8 +118,9 @@ impl Set<'_> {
         }
         if let Some(claim) = self.doomed_claim(member).await? {
             let message = format!(
-                "somebody has deleted the claim {claim}, and its volume goes with the last pod on it. Set that \
-                 volume to Retain, or copy what is on it, and then delete the pod {own}"
+                "someone has deleted the PersistentVolumeClaim {claim}, so its volume will be deleted with the last \
+                 pod that uses it. Set the volume's reclaim policy to Retain, or copy its data, then delete the pod \
+                 {own}"
             );
             return Err(Failure::new(ErrorKind::Conflict, message).before_any_change());
         }

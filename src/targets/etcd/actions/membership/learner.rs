@@ -111,7 +111,7 @@ pub(super) async fn must_be_fit(
     must_lack_nothing(on, voice, name.as_str(), what).await?;
     // Asked last. etcd goes by how much it once had: as a voter that is down it may cost the quorum.
     if !runs(on.cluster, voice, learner).await {
-        return Err(Failure::new(ErrorKind::NotInSync, format!("{what}: {name} does not answer")));
+        return Err(Failure::new(ErrorKind::NotInSync, format!("{what}: {name} does not respond")));
     }
     Ok(())
 }
@@ -130,16 +130,17 @@ async fn must_lack_nothing(
         Ok(Ok(true)) => None,
         Ok(Ok(false)) => return Ok(()),
         Ok(Err(trouble)) => Some(trouble.detail),
-        Err(_) => Some("it is silent, as after a snapshot".to_owned()),
+        Err(_) => Some("the learner is unresponsive, which is normal after it receives a snapshot".to_owned()),
     };
     if let Some(why) = why {
         let run = on.call.run;
-        tracing::info!(run.id = %run, member = name, why, "a learner's data is not checked before it votes");
+        tracing::info!(run.id = %run, member = name, why, "cannot check the learner's data before promotion");
         return Ok(());
     }
     let message = format!(
-        "{what}: {name} has applied the whole log and lacks writes that {} has, as after a --force-new-cluster on a member \
-         that had crashed. Whoever joins will lack them: save a snapshot of {0} and restore the cluster from that",
+        "{what}: {name} has applied the whole Raft log but lacks writes that {} has. This can follow \
+         --force-new-cluster on a member that had crashed, and every joining member will lack the same writes. Save a \
+         snapshot of {0} and restore the cluster from it",
         voice.name
     );
     Err(Failure::new(ErrorKind::Conflict, message))

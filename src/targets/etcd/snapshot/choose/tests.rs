@@ -126,7 +126,7 @@ fn whoever_approves_reads_who_is_passed_over_and_what_nobody_checked() {
         .iter()
         .filter_map(Value::as_str)
         .collect();
-    let told = ["m3 is passed over: it hangs", "integrity of its data", "network namespace"];
+    let told = ["m3 was skipped: it hangs", "integrity of its data", "network namespace"];
     assert_eq!(notes.len(), told.len());
     for (note, told) in notes.iter().zip(told) {
         assert!(note.contains(told), "{note}");

@@ -10,9 +10,12 @@ use serde::Deserialize as _;
 use serde_json::Value as Json;
 use tokio::time::{Instant, sleep};
 
-use quorate_domain::rules::{
-    action::{Call, ErrorKind, Failure},
-    expr::Value,
+use quorate_domain::{
+    base::text,
+    rules::{
+        action::{Call, ErrorKind, Failure},
+        expr::Value,
+    },
 };
 
 /// Cluster API looks at a health check once in 15 s at most: this is two such turns.
@@ -71,8 +74,9 @@ pub(super) async fn await_all<F: Future<Output = Result<Vec<Check>, Failure>>>(
                 format!("{} {why} (`despite: [{}]`)", check.name, check.healer)
             });
             let message = format!(
-                "after {} s another healer may still repair nodes, too; see to it, or answer for it: {}",
-                began.elapsed().as_secs(),
+                "after {}, another remediation controller may still repair nodes: {}. Pause that controller, or ignore \
+                 it with the `despite` value shown",
+                text::duration(began.elapsed()),
                 told.collect::<Vec<_>>().join("; ")
             );
             return Err(Failure::new(ErrorKind::Conflict, message));

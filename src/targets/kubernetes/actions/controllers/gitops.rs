@@ -141,7 +141,10 @@ impl Deployer {
         found.retain(|one| namespace.is_none_or(|it| one.object["metadata"]["namespace"] == it));
         found.retain(|one| named.is_some() || lists(&one.object, workload));
         let refused = |why: &str| {
-            let message = format!("{} deploys it by {}/{own}, {why}", self.name, self.resource);
+            let message = format!(
+                "{} deploys the workload through {}/{own}, {why}",
+                self.name, self.resource
+            );
             Err(Failure::new(ErrorKind::Conflict, message))
         };
         let deployer = match &found[..] {
@@ -149,10 +152,10 @@ impl Deployer {
             [] if named.is_none() => return Ok(false),
             [] => {
                 return refused(
-                    "which is not here: name the cluster that has it as `kubernetes.management`",
+                    "which was not found. Set `kubernetes.management` to the cluster that has that object",
                 );
             }
-            _ => return refused("and several are called so: none was paused"),
+            _ => return refused("but several objects have that name, so none was paused"),
         };
         // no pause stops what has begun; Flux waits for another try for as long as the workload is unwell
         let status = &deployer["status"];
@@ -164,7 +167,7 @@ impl Deployer {
                     && one["reason"] != "ProgressingWithRetry"
             })
         {
-            return refused("and is at work on that right now");
+            return refused("and is currently reconciling it");
         }
         Ok(true)
     }
@@ -185,7 +188,8 @@ impl Pause {
                 "kubernetes.pause_gitops",
                 Changes::Nodes,
                 OnResume::Rerun,
-                "Pauses what deploys a workload, of Argo CD or Flux; refused where that is at work or cannot be found.",
+                "Pauses the Argo CD or Flux object that deploys a workload. Fails if that object is currently \
+                 reconciling or cannot be found.",
             )
         })
     }
@@ -215,7 +219,7 @@ impl Action for Pause {
     }
 
     fn commands(&self, on: On<'_>) -> Vec<String> {
-        vec![format!("pause Argo CD or Flux [where they deploy {:?}]", workload::shown(on.call))]
+        vec![format!("pause Argo CD or Flux [if they deploy {:?}]", workload::shown(on.call))]
     }
 }
 
@@ -231,7 +235,8 @@ impl Resume {
                 "kubernetes.resume_gitops",
                 Changes::Nodes,
                 OnResume::Rerun,
-                "Takes back every `kubernetes.pause_gitops` of this run, whatever became of the workloads; what others paused stays so.",
+                "Reverts every `kubernetes.pause_gitops` of this run, even if the workloads have changed or are gone. \
+                 Pauses set by others are kept.",
             )
         })
     }
@@ -251,7 +256,7 @@ impl Action for Resume {
     }
 
     fn commands(&self, _: On<'_>) -> Vec<String> {
-        vec!["resume Argo CD and Flux [where this run paused them]".to_owned()]
+        vec!["resume Argo CD and Flux [if this run paused them]".to_owned()]
     }
 }
 

@@ -36,7 +36,8 @@ pub(in crate::kubernetes::actions) struct Pause(ActionSpec);
 impl Pause {
     pub(in crate::kubernetes::actions) fn new() -> Self {
         let healers = ArgType::List(Box::new(ArgType::Word(&["cluster-api", "medik8s"])));
-        let help = "Healers that you answer for, where their checks cannot be reached or do not say that they pause.";
+        let help = "Remediation controllers to ignore, at your own risk, if their health checks are unreachable or do \
+            not confirm the pause.";
         Self(ActionSpec {
             args: vec![optional("despite", healers, help)],
             output: Type::record([("paused", Type::list(Type::Str)), ("any", Type::Bool)]),
@@ -46,7 +47,9 @@ impl Pause {
                 "kubernetes.pause_health_checks",
                 Changes::Nodes,
                 OnResume::Rerun,
-                "Pauses every MachineHealthCheck and NodeHealthCheck of the cluster, and waits until each says so. What they have begun goes on. `any`: whether there is one, also one that a person answers for.",
+                "Pauses every MachineHealthCheck and NodeHealthCheck of the cluster, and waits for each to confirm. \
+                 Remediations in progress continue. `any` is true if there is at least one health check, including \
+                 those ignored with `despite`.",
             )
         })
     }
@@ -118,7 +121,7 @@ impl Resume {
                 "kubernetes.resume_health_checks",
                 Changes::Nodes,
                 OnResume::Rerun,
-                "Takes back `kubernetes.pause_health_checks` of this run; what others paused stays so.",
+                "Reverts this run's `kubernetes.pause_health_checks`. Pauses set by others are kept.",
             )
         })
     }

@@ -32,6 +32,8 @@ pub(in crate::kubernetes::actions) fn began(holder: &str) -> Option<SystemTime> 
 /// A failure to pause, after what was paused until then was taken back, or not.
 pub(super) fn given_up(failure: Failure, resumed: Result<bool, Failure>) -> Failure {
     let Err(left) = resumed else { return failure };
-    let message = format!("{failure}. What was paused until then may be so still: {left}");
+    let message = format!(
+        "{failure}. The rollback also failed, so some controllers may still be paused: {left}"
+    );
     Failure { message, ..failure }
 }

@@ -36,7 +36,8 @@ pub(in crate::kubernetes::actions) async fn take(
     let take = |lease: &Json| match held_by_another(lease, hold) {
         Some(holder) => {
             let message = format!(
-                "{holder} works on {}, by its lease {name} in medik8s-leases: wait for it, or delete that where nobody does",
+                "{holder} is working on {} and holds the Lease {name} in medik8s-leases. Wait for it to finish, or \
+                 delete the Lease if it is stale",
                 subject.name()
             );
             Err(Failure::new(ErrorKind::Conflict, message))

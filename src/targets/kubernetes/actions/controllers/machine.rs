@@ -59,7 +59,8 @@ impl Machine {
         let id = |object: &Json| object["spec"]["providerID"].clone();
         if object["status"]["nodeRef"]["name"] != node.name() || id(&object) != id(&node.object) {
             let message = format!(
-                "{} names {path} as its machine, whose providerID or nodeRef is another: neither is touched",
+                "{} refers to the Machine {path}, but that Machine's providerID or nodeRef does not match the node. \
+                 Neither was changed",
                 node.name()
             );
             return Err(Failure::new(ErrorKind::Conflict, message));
@@ -89,7 +90,8 @@ impl Machine {
             Self::Found(machine) => Ok(Some(machine)),
             Self::Elsewhere if !despite.contains(&"cluster-api") => Err(Failure::new(
                 ErrorKind::Conflict,
-                "Cluster API manages the nodes from another cluster: name that as `kubernetes.management`, or pause its health checks there and say so by `despite: [cluster-api]`",
+                "Cluster API manages the nodes from another cluster. Set `kubernetes.management` to that cluster, or \
+                 pause the health checks there and set `despite: [cluster-api]`",
             )),
             Self::Elsewhere | Self::None => Ok(None),
         }

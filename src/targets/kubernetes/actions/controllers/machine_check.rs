@@ -48,8 +48,8 @@ pub(in crate::kubernetes::actions) async fn all(
     let found = find_above(cluster, "/version").await.map_err(|refusal| match cluster.management {
         Some(_) => {
             let message = format!(
-                "the management cluster cannot be asked, so nobody knows what its health checks do: {}. Where it is \
-                 gone for long, take `kubernetes.management` out and say `despite: [cluster-api]`",
+                "the management cluster cannot be queried, so the state of its health checks is unknown: {}. For a \
+                 long outage, remove `kubernetes.management` and set `despite: [cluster-api]`",
                 refusal.failure
             );
             Failure { message, ..refusal.failure }
@@ -65,8 +65,8 @@ pub(crate) async fn overdue(cluster: &Cluster) -> Option<String> {
         let by = annotation(&check.object, PAUSED)?;
         (began(by)?.elapsed().ok()? > LASTS).then(|| {
             format!(
-                "{} is still paused by {by}, and replaces no machine: unless that run is open, take the annotation \
-                 {PAUSED} off",
+                "{} is still paused by {by}, so it replaces no machines. If that run has ended, remove the annotation \
+                 {PAUSED}",
                 name(check)
             )
         })
@@ -89,7 +89,7 @@ async fn pause(checks: &[Subject], run: RunId) -> Vec<Check> {
     for check in checks {
         let doubt = match mark(check, &[(PAUSED, &holder)], &run).await {
             Ok(now) if says(&now, "Paused", "True") => None,
-            Ok(_) => Some(Doubt::Passing("has not seen its pause".into())),
+            Ok(_) => Some(Doubt::Passing("has not confirmed the pause".into())),
             Err(failure) if failure.may_pass() => {
                 Some(Doubt::Passing(format!("cannot be paused: {failure}")))
             }
@@ -97,7 +97,7 @@ async fn pause(checks: &[Subject], run: RunId) -> Vec<Check> {
         };
         // whoever did may go on with it at any time, and knows of no run
         let theirs = annotation(&check.object, PAUSED).filter(|by| *by != holder);
-        let by = theirs.map(|by| format!(" (by somebody else: {by:?})")).unwrap_or_default();
+        let by = theirs.map(|by| format!(" (paused by someone else: {by:?})")).unwrap_or_default();
         all.push(Check { name: name(check) + &by, healer: HEALER, doubt });
     }
     all
@@ -118,13 +118,15 @@ pub(super) async fn ask(machine: &Subject, run: RunId) -> Result<Vec<Check>, Fai
     if let Some(why) = is_remediated(&now, &checks) {
         let names: Vec<String> = checks.iter().map(name).collect();
         let by = if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) };
-        let message = format!("Cluster API works on the node's machine: {why}{by}");
+        let message = format!("Cluster API is working on the node's Machine: {why}{by}");
         return Err(Failure::new(ErrorKind::Conflict, message));
     }
     let owner = refusal_of_owner(&now).map(|why| Check {
         name: format!("the owner of {}", shown("Machine", &now)),
         healer: HEALER,
-        doubt: Some(Doubt::Lasting(format!("was asked to replace it, and says {why:?}"))),
+        doubt: Some(Doubt::Lasting(format!(
+            "was asked to replace the Machine but reports {why:?}"
+        ))),
     });
     Ok(paused.into_iter().chain(owner).collect())
 }
@@ -168,13 +170,13 @@ fn refusal_of_owner(machine: &Json) -> Option<&str> {
 /// Why a machine is being repaired or taken away.
 fn is_remediated(machine: &Json, checks: &[Subject]) -> Option<&'static str> {
     if machine["metadata"]["deletionTimestamp"].is_string() {
-        return Some("it is being deleted");
+        return Some("the Machine is being deleted");
     }
     if says(machine, "Paused", "True") || annotation(machine, PAUSED).is_some() {
-        return Some("somebody has paused it, as for a move of its cluster");
+        return Some("someone has paused the Machine, for example to move its cluster");
     }
     if is_asked_for(machine) && refusal_of_owner(machine).is_none() {
-        return Some("its health check has asked for another one");
+        return Some("a health check has requested a replacement");
     }
     // `ExternallyRemediated` does not tell: v1beta1 lacks it, and nobody has to take it back afterwards
     let hands_on = |check: &Subject| {
@@ -182,5 +184,5 @@ fn is_remediated(machine: &Json, checks: &[Subject]) -> Option<&'static str> {
         spec["remediation"]["templateRef"].is_object() || spec["remediationTemplate"].is_object()
     };
     (says(machine, "HealthCheckSucceeded", "False") && checks.iter().any(hands_on))
-        .then_some("it has failed a health check that has another controller repair it")
+        .then_some("the Machine has failed a health check that delegates remediation to another controller")
 }

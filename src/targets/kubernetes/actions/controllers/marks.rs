@@ -53,7 +53,9 @@ pub(in crate::kubernetes) async fn mark(
     for (key, wanted) in marks {
         if !value(&object, key).is_some_and(|is| *key == PAUSED || is == *wanted) {
             let message =
-                format!("{path} cannot be paused: somebody keeps {key} from being {wanted:?}");
+                format!(
+                    "{path} cannot be paused: another client prevents {key} from being set to {wanted:?}"
+                );
             return Err(Failure::new(ErrorKind::Conflict, message));
         }
     }

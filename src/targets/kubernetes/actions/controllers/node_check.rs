@@ -50,14 +50,18 @@ pub(super) async fn ask(node: &Subject, kept: KeptBy<'_>) -> Result<Vec<Check>, 
         repaired(&check.object).contains(&node.name()) && !has_given_up(&check.object, node.name())
     };
     if let Some(check) = all.iter().find(repairs) {
-        let message = format!("NodeHealthCheck {} repairs {} already", check.name(), node.name());
+        let message = format!(
+            "NodeHealthCheck {} is already remediating {}",
+            check.name(),
+            node.name()
+        );
         return Err(Failure::new(ErrorKind::Conflict, message));
     }
     let mut checks = Vec::new();
     for check in all.iter().filter(|check| covers(&check.object, &node.object)) {
         let mut told = keep_away(check, kept).await?;
         if has_given_up(&check.object, node.name()) {
-            let why = "has tried the node in vain, and what it began may still go on";
+            let why = "timed out remediating the node, and the remediation may still be running";
             told.doubt = Some(Doubt::Lasting(why.into()));
         }
         checks.push(told);
@@ -77,7 +81,7 @@ pub(super) async fn ask_all(server: &Server, kept: KeptBy<'_>) -> Result<Vec<Che
 async fn keep_away(check: &Subject, kept: KeptBy<'_>) -> Result<Check, Failure> {
     let doubt = match kept {
         KeptBy::Request(holder) if request(check, holder, true).await? => {
-            Some("was asked to pause just now".into())
+            Some("has only just been asked to pause".into())
         }
         KeptBy::Lease => doubt(&check.object, true),
         KeptBy::Request(_) | KeptBy::Person => doubt(&check.object, false),
@@ -108,11 +112,11 @@ fn doubt(check: &Json, is_leased: bool) -> Option<String> {
     match check["status"]["phase"].as_str() {
         Some("Paused" | "Disabled") => None,
         Some("Remediating") if repaired(check).is_empty() => {
-            Some("repairs a node, and does not say which".into())
+            Some("is remediating a node but does not report which".into())
         }
         Some("Enabled" | "Remediating") if is_leased => None,
-        Some(phase) => Some(format!("is in the phase {phase:?}")),
-        None => Some("tells no phase".into()),
+        Some(phase) => Some(format!("is in phase {phase:?}")),
+        None => Some("reports no phase".into()),
     }
 }
 

@@ -113,7 +113,9 @@ impl Pause {
                 "kubernetes.pause_healers",
                 Changes::Nodes,
                 OnResume::Rerun,
-                "Keeps other healers from a node: those of medik8s, kured, the cluster autoscaler, karpenter and Cluster API; refused where one of them, or an upgrade, is at work.",
+                "Stops other remediation controllers from acting on a node: medik8s, kured, the cluster autoscaler, \
+                 karpenter and Cluster API. Fails if one of them is already working on the node, or if the node is \
+                 being upgraded.",
             )
         })
     }
@@ -179,7 +181,7 @@ impl Action for Pause {
 
     fn commands(&self, on: On<'_>) -> Vec<String> {
         let node = word(on.call, "node", "<node>");
-        vec![format!("pause the healers of {node:?} [until this run ends]")]
+        vec![format!("pause the remediation controllers for {node:?} [until this run ends]")]
     }
 }
 
@@ -191,7 +193,9 @@ fn must_be_idle(subject: &Subject) -> Result<(), Failure> {
     let unreadable = |error| Failure::new(ErrorKind::Other, format!("{}: {error}", subject.path));
     let object: Object = serde_json::from_value(subject.object.clone()).map_err(unreadable)?;
     let (name, node) = object.into_node();
-    at_work(&node).map_or(Ok(()), |who| Err(refused(format!("{name} is left alone: {who}"))))
+    at_work(&node).map_or(Ok(()), |who| Err(refused(format!(
+        "another controller is working on {name}: {who}"
+    ))))
 }
 
 /// Fails on every obstacle that can be seen without changing anything. Returns the node's Cluster API Machine.
@@ -202,7 +206,7 @@ async fn check(on: On<'_>, subject: &Subject) -> Result<Option<Subject>, Failure
         && let Some(plan) = upgrade::applied_to(subject).await?
     {
         return Err(refused(format!(
-            "{plan} upgrades {}: wait for it, or where it is stuck say so by `despite: [system-upgrade]`",
+            "{plan} is upgrading {}. Wait for it to finish, or set `despite: [system-upgrade]` if it is stuck",
             subject.name()
         )));
     }
@@ -288,7 +292,7 @@ impl Resume {
                 "kubernetes.resume_healers",
                 Changes::Nodes,
                 OnResume::Rerun,
-                "Takes back `kubernetes.pause_healers` of this run; what others paused stays so.",
+                "Reverts this run's `kubernetes.pause_healers`. Pauses set by others are kept.",
             )
         })
     }
@@ -305,6 +309,6 @@ impl Action for Resume {
 
     fn commands(&self, on: On<'_>) -> Vec<String> {
         let node = word(on.call, "node", "<node>");
-        vec![format!("resume the healers of {node:?} [that this run paused]")]
+        vec![format!("resume the remediation controllers for {node:?} [that this run paused]")]
     }
 }

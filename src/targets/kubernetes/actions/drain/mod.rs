@@ -30,11 +30,14 @@ use crate::{
     },
     kubernetes::objects::{Refusal, Server, name},
 };
-use quorate_domain::rules::{
-    action::{
-        ActionSpec, ArgSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume, Verbs,
+use quorate_domain::{
+    base::text,
+    rules::{
+        action::{
+            ActionSpec, ArgSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume, Verbs,
+        },
+        expr::{Type, Value},
     },
-    expr::{Type, Value},
 };
 
 /// Evictions at once.
@@ -83,7 +86,9 @@ impl Drain {
                 "kubernetes.drain",
                 Changes::Nodes,
                 OnResume::Rerun,
-                "Evicts the pods of a node, within their disruption budgets, and waits until they are gone. Those of daemon sets and static ones stay. `stuck` are those that were told to end while nobody hears from the node's kubelet.",
+                "Evicts a node's pods within their disruption budgets, and waits until they are gone. DaemonSet pods \
+                 and static pods are not evicted. `stuck` lists the pods that remain Terminating because the node's \
+                 kubelet is not working.",
             )
         })
     }
@@ -113,7 +118,7 @@ impl Action for Drain {
             let stuck = stuck.map_err(|failure| match drained.evicted {
                 0 if drained.is_in_doubt => failure,
                 0 => failure.before_any_change(),
-                some => partly(&format!("{some} pods were evicted"), failure),
+                some => partly(&format!("the drain evicted {}", text::count(some, "pod")), failure),
             })?;
             let count = i64::try_from(all).unwrap_or(i64::MAX);
             let output = Value::map([
@@ -178,7 +183,7 @@ pub(super) enum Answer {
 pub(super) async fn pods(server: &Server, node: &str) -> Result<Vec<Pod>, Failure> {
     let path = format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}");
     let unreadable = |error: serde_json::Error| {
-        Failure::new(ErrorKind::Other, format!("a pod of {node} cannot be read: {error}"))
+        Failure::new(ErrorKind::Other, format!("cannot parse a pod on {node}: {error}"))
     };
     let pods = server.list(&path).await?.into_iter();
     pods.map(|pod| serde_json::from_value(pod).map_err(unreadable)).collect()
@@ -222,7 +227,10 @@ impl Drained {
             }
         }
         if !refused.is_empty() {
-            let message = format!("nothing of {node} was evicted, for {}", some(&refused));
+            let message = format!(
+                "no pods were evicted from {node}, because `allow` does not cover {}",
+                some(&refused)
+            );
             return Err(Failure::new(ErrorKind::RefusedByGuard, message));
         }
         let told = left.values().filter(|pod| pod.is_ending());
@@ -239,7 +247,7 @@ impl Drained {
             let node = Subject::of(on).await?;
             if self.was_cordoned && !is_cordoned(&node.object) {
                 let message =
-                    format!("somebody has uncordoned {}: no more is evicted from it", self.node);
+                    format!("someone uncordoned {}, so the drain was stopped", self.node);
                 return Err(Failure::new(ErrorKind::Conflict, message));
             }
             self.evict().await?;
@@ -303,12 +311,17 @@ impl Drained {
     fn late(&self) -> Failure {
         let left = self.left.iter().map(|(uid, pod)| match self.blocked.get(uid) {
             Some((why, _)) if !self.told.contains(uid) => format!("{} ({why})", pod.shown()),
-            Some(_) | None => format!("{} (was told to end, and still runs)", pod.shown()),
+            Some(_) | None => format!("{} (still Terminating)", pod.shown()),
         });
         let left: Vec<String> = left.collect();
         let is_blocked = self.left.keys().any(|uid| !self.told.contains(uid));
         let kind = if is_blocked { ErrorKind::RefusedByGuard } else { ErrorKind::Timeout };
-        let message = format!("{} pods are still on {}: {}", left.len(), self.node, some(&left));
+        let message = format!(
+            "the drain gave up with {} still on {}: {}",
+            text::count(left.len(), "pod"),
+            self.node,
+            some(&left)
+        );
         Failure::new(kind, message)
     }
 }
@@ -342,7 +355,7 @@ pub(super) async fn evict(server: &Server, pod: &Pod, kind: Eviction) -> Result<
     let refusal = match server.create(&path, &eviction).await {
         // two budgets for one pod are refused with the code of a success
         Ok(said) if said["status"] == "Failure" => {
-            let message = said["message"].as_str().unwrap_or("it was refused").to_owned();
+            let message = said["message"].as_str().unwrap_or("the API server gave no reason").to_owned();
             let message = format!("{namespace}/{own} cannot be evicted: {message}");
             return Err(Failure::new(ErrorKind::RefusedByGuard, message));
         }

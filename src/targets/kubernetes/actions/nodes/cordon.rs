@@ -32,7 +32,7 @@ impl Cordon {
                 "kubernetes.cordon",
                 Changes::Nodes,
                 OnResume::Rerun,
-                "Keeps new pods from a node; one that takes none already is left as it is.",
+                "Marks a node as unschedulable. A node that is already cordoned is left unchanged.",
             )
         })
     }
@@ -84,7 +84,7 @@ impl Uncordon {
                 "kubernetes.uncordon",
                 Changes::Nodes,
                 OnResume::Rerun,
-                "Takes back `kubernetes.cordon` of this run; anybody else's cordon stays.",
+                "Reverts this run's `kubernetes.cordon`. A cordon set by anyone else is kept.",
             )
         })
     }
@@ -105,7 +105,7 @@ impl Action for Uncordon {
 
     fn commands(&self, on: On<'_>) -> Vec<String> {
         let command = kubectl(&["uncordon", word(on.call, "node", "<node>")]);
-        vec![format!("{command} [only where this run cordoned it]")]
+        vec![format!("{command} [only if this run cordoned it]")]
     }
 }
 

@@ -27,7 +27,8 @@ pub(in crate::kubernetes::actions) struct Delete(ActionSpec);
 
 impl Delete {
     pub(in crate::kubernetes::actions) fn new() -> Self {
-        let what = "`machine`: what Cluster API has of it, which ends the machine and, in a set, has another one made; `node`: only what Kubernetes has of it.";
+        let what = "The object to delete. `machine` deletes the Cluster API Machine, which shuts down the host and has \
+            it replaced if it belongs to a set. `node` deletes only the Node object.";
         Self(ActionSpec {
             args: vec![arg("what", ArgType::Word(WHAT), what), node(), uid()],
             output: Type::record([("uid", Type::Str), ("path", Type::Str)]),
@@ -46,7 +47,7 @@ impl Delete {
                 "kubernetes.delete",
                 Changes::Nodes,
                 OnResume::Probe,
-                "Deletes a node, or its machine. Nothing brings it back.",
+                "Deletes a Node or its Cluster API Machine. This cannot be rolled back.",
             )
         })
     }
@@ -90,7 +91,7 @@ impl Action for Delete {
             let (path, uid) = target(before)?;
             Ok(match read(on, path).await {
                 Ok((_, object)) if is_there(&object, uid) => {
-                    Probed::not_done(format!("{path} is there"))
+                    Probed::not_done(format!("{path} still exists"))
                 }
                 Ok(_) => Probed::Done(deleted(before, true)),
                 Err(refusal) if refusal.is_absent() => Probed::Done(deleted(before, true)),
@@ -103,7 +104,7 @@ impl Action for Delete {
         let node = word(on.call, "node", "<node>");
         if on.call.text("what") == Some("machine") {
             let machine = kubectl(&["delete", "machines.cluster.x-k8s.io", "<machine>"]);
-            return vec![format!("{machine} [that of {node:?}]")];
+            return vec![format!("{machine} [the Machine of {node:?}]")];
         }
         vec![kubectl(&["delete", "node", node])]
     }
@@ -128,7 +129,7 @@ fn deleted(before: &Value, changed: bool) -> Done {
 
 fn target(before: &Value) -> Result<(&str, &str), Failure> {
     let text = |name| before.get(name).and_then(Value::as_str).filter(|text| !text.is_empty());
-    let unread = || Failure::new(ErrorKind::Other, "what is to be deleted was not read before");
+    let unread = || Failure::new(ErrorKind::Other, "the object to delete was not identified before the step began");
     text("path").zip(text("uid")).ok_or_else(unread)
 }
 
@@ -138,8 +139,8 @@ async fn machine(on: On<'_>, subject: &Subject) -> Result<(String, Json), Failur
     match Machine::of(on.cluster, subject).await? {
         Machine::Found(Subject { path, object, .. }) => Ok((path, object)),
         Machine::Elsewhere => refused(
-            "its machine is managed from another cluster: name that as `kubernetes.management`",
+            "the node's Machine is managed from another cluster. Set `kubernetes.management` to that cluster",
         ),
-        Machine::None => refused("no machine of Cluster API is noted on the node"),
+        Machine::None => refused("the node has no Cluster API Machine annotation"),
     }
 }

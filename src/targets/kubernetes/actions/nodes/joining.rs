@@ -26,7 +26,7 @@ use quorate_domain::{
 /// On a node whose services and certificates stay when its join is taken back.
 const KEEPS: &str = "quorate.dev/keep-services";
 
-const ONLY_NEW: &str = "`new`: refuse a node that was there before this run.";
+const ONLY_NEW: &str = "`new` refuses to delete a node that existed before this run.";
 /// How far the API server's clock may be behind ours.
 const SKEW: Duration = Duration::from_secs(5);
 
@@ -43,7 +43,7 @@ fn is_older(node: &Json, run: RunId) -> bool {
 fn args() -> Vec<ArgSpec> {
     vec![
         arg("host", ArgType::Host, "The host."),
-        arg("name", ArgType::Text, "What its node is called, or will be."),
+        arg("name", ArgType::Text, "The current or future name of the host's node."),
     ]
 }
 
@@ -92,7 +92,8 @@ impl Read {
                 "kubernetes.node",
                 Changes::Nothing,
                 OnResume::Rerun,
-                "Reads whether there is a node of this name, whether it is that host's and ready, and since when it is there.",
+                "Reads whether a node with this name exists, whether it belongs to the host, whether it is Ready, and \
+                 when it was created.",
             )
         })
     }
@@ -135,7 +136,8 @@ impl Forget {
                 "kubernetes.forget_node",
                 Changes::Nodes,
                 OnResume::Rerun,
-                "Deletes the node that a host has registered under this name, if there is one; its kubelet is stopped first, or it comes back.",
+                "Deletes the node that a host registered under this name, if it exists. Stop the kubelet first, or it \
+                 registers the node again.",
             )
         })
     }
@@ -150,12 +152,15 @@ impl Action for Forget {
         Box::pin(async move {
             let Some((server, path, node)) = read(on).await? else { return Ok(done(false)) };
             if !is_on_host(on, &node).await? {
-                let message = format!("{path} is not on {}: it was not deleted", on.host()?);
+                let message = format!(
+                    "{path} does not belong to host {}, so it was not deleted",
+                    on.host()?
+                );
                 return Err(Failure::new(ErrorKind::RefusedByGuard, message).before_any_change());
             }
             if on.call.text("only").is_some() && is_older(&node, on.call.run) {
                 let message = format!(
-                    "{path} was there before this run, and was not deleted: look whose it is"
+                    "{path} existed before this run, so it was not deleted. Check which host it belongs to"
                 );
                 return Err(Failure::new(ErrorKind::RefusedByGuard, message).before_any_change());
             }

@@ -16,12 +16,12 @@ use quorate_domain::rules::{
 
 /// The argument that names the node.
 pub(in crate::kubernetes::actions) fn node() -> ArgSpec {
-    arg("node", ArgType::Node, "The node, by its name in Kubernetes.")
+    arg("node", ArgType::Node, "The name of the Kubernetes node.")
 }
 
 /// The argument that pins it.
 pub(in crate::kubernetes::actions) fn uid() -> ArgSpec {
-    let help = "Its uid, as an earlier step gave it: another node may come under the same name, and is left alone.";
+    let help = "The node's UID, from an earlier step. A different node with the same name is left unchanged.";
     optional("uid", ArgType::Text, help)
 }
 
@@ -60,7 +60,9 @@ impl Subject {
         match on.call.text("uid") {
             Some(uid) if uid != subject.uid() => {
                 let message =
-                    format!("another node came under the name {node}: nothing was done to it");
+                    format!(
+                        "node {node} was replaced by a different node with the same name, which was left unchanged"
+                    );
                 Err(Failure::new(ErrorKind::Conflict, message))
             }
             Some(_) | None => Ok(Ok(subject)),
@@ -142,5 +144,7 @@ pub(in crate::kubernetes::actions) fn word<'c>(
 /// A failure after some of the work was done for good. Of a call that was denied it would be thought that none was.
 pub(in crate::kubernetes::actions) fn partly(done: &str, failure: Failure) -> Failure {
     let kind = if failure.kind == ErrorKind::Denied { ErrorKind::Other } else { failure.kind };
-    Failure { kind, message: format!("{done}, then: {failure}"), did_nothing: false, ..failure }
+    Failure { kind, message: format!(
+        "{done}, then the step failed: {failure}"
+    ), did_nothing: false, ..failure }
 }

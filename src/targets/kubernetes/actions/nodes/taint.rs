@@ -39,8 +39,8 @@ fn args() -> Vec<ArgSpec> {
     vec![
         node(),
         arg("key", ArgType::Text, "The taint's key."),
-        optional("value", ArgType::Text, "Its value; none where none is given."),
-        arg("effect", ArgType::Word(EFFECTS), "What it does to pods that do not tolerate it."),
+        optional("value", ArgType::Text, "The taint's value. Empty by default."),
+        arg("effect", ArgType::Word(EFFECTS), "The taint's effect on pods that do not tolerate it."),
     ]
 }
 
@@ -91,7 +91,8 @@ pub(in crate::kubernetes::actions) struct Put(ActionSpec);
 
 impl Put {
     pub(in crate::kubernetes::actions) fn new() -> Self {
-        let off = "Who saw that the machine is off, and how; for the taint out-of-service, which is refused without it, or without the cloud's own word.";
+        let off = "Who confirmed that the machine is powered off, and how. Required for the out-of-service taint, \
+            unless the cloud provider reports the machine as shut down.";
         let mut args = args();
         args.extend([uid(), optional("off", ArgType::Text, off)]);
         Self(ActionSpec {
@@ -103,7 +104,7 @@ impl Put {
                 "kubernetes.taint",
                 Changes::Nodes,
                 OnResume::Rerun,
-                "Puts a taint on a node; refused where it has the same one with another value.",
+                "Adds a taint to a node. Fails if the node has the same taint with a different value.",
             )
         })
     }
@@ -144,7 +145,10 @@ fn put(node: &Json, taint: &Taint<'_>, run: &str) -> Result<Option<Json>, Failur
             return Ok(None);
         }
         let value = there["value"].as_str().unwrap_or_default();
-        let message = format!("it has {} with the value {value:?} already", taint.name());
+        let message = format!(
+            "the node already has the taint {} with the value {value:?}",
+            taint.name()
+        );
         return Err(Failure::new(ErrorKind::Conflict, message));
     }
     let mut new = json!({"key": taint.key, "effect": taint.effect});
@@ -161,11 +165,13 @@ fn put(node: &Json, taint: &Taint<'_>, run: &str) -> Result<Option<Json>, Failur
 async fn must_be_off(subject: &Subject, off: Option<&str>) -> Result<(), Failure> {
     let refused = |why: &str| {
         let message =
-            format!("the taint {OUT_OF_SERVICE} is only for a machine that is off: {why}");
+            format!(
+                "the taint {OUT_OF_SERVICE} is only for a machine that is powered off, but {why}"
+            );
         Err(Failure::new(ErrorKind::RefusedByGuard, message))
     };
     if subject.ready() != "Unknown" {
-        return refused("its kubelet answers");
+        return refused("the node's kubelet is responding");
     }
     let is_shut_down = taints(&subject.object).iter().any(|taint| taint["key"] == SHUT_DOWN);
     if is_shut_down {
@@ -173,13 +179,14 @@ async fn must_be_off(subject: &Subject, off: Option<&str>) -> Result<(), Failure
     }
     if off.is_none_or(|off| off.trim().is_empty()) {
         return refused(
-            "neither its cloud nor anybody else says so. Look at its power, and name in `off` who did",
+            "neither the cloud provider nor an operator has confirmed that. Check the machine's power state, and set \
+             `off` to the name of the person who checked",
         );
     }
     sign_of_life(&subject.object).await.map_or(Ok(()), |address| {
         refused(&format!(
-            "something answers at its address {address}. See whether another one was switched off; where a \
-             firewall answers for it, leave `off` out"
+            "something responds at the node's address {address}. Check that the right machine was powered off. If a \
+             firewall responds in its place, omit `off`"
         ))
     })
 }
@@ -212,7 +219,7 @@ impl TakeOff {
                 "kubernetes.untaint",
                 Changes::Nodes,
                 OnResume::Rerun,
-                "Takes off a taint that this run put on a node; anybody else's stays.",
+                "Removes a taint that this run added to a node. Taints added by anyone else are kept.",
             )
         })
     }
@@ -236,7 +243,7 @@ impl Action for TakeOff {
     fn commands(&self, on: On<'_>) -> Vec<String> {
         let (node, taint) = (word(on.call, "node", "<node>"), Taint::of(on.call).shown());
         let command = kubectl(&["taint", "nodes", node, &format!("{taint}-")]);
-        vec![format!("{command} [only where this run put it there]")]
+        vec![format!("{command} [only if this run added it]")]
     }
 }
 

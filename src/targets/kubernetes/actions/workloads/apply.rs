@@ -14,11 +14,14 @@ use crate::{
         objects::{Refusal, Server, TRIES, find},
     },
 };
-use quorate_domain::rules::{
-    action::{
-        ActionSpec, ArgSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume, Verbs,
+use quorate_domain::{
+    base::text,
+    rules::{
+        action::{
+            ActionSpec, ArgSpec, ArgType, Call, Changes, Done, ErrorKind, Failure, OnResume, Verbs,
+        },
+        expr::{Type, Value},
     },
-    expr::{Type, Value},
 };
 
 /// Longest diff, as long as a text of an argument may be: a whole new daemon set comes to 40 KB.
@@ -31,10 +34,11 @@ const VERBS: &[Verbs] = &[
 ];
 
 fn args() -> Vec<ArgSpec> {
-    let conflicts = "What becomes of fields that somebody else has set otherwise: `refuse`, as without it, or `overwrite`.";
+    let conflicts = "How to handle fields that another field manager has set differently: `refuse` (default) or \
+        `overwrite`.";
     vec![
-        arg("file", ArgType::Text, "A file of daemon sets and config maps, where quorate runs."),
-        arg("sha256", ArgType::Text, "Its digest, as `sha256sum` prints it."),
+        arg("file", ArgType::Text, "The path of a manifest of DaemonSets and ConfigMaps on the quorate server."),
+        arg("sha256", ArgType::Text, "The file's SHA-256 digest, as printed by `sha256sum`."),
         optional("conflicts", ArgType::Word(&["refuse", "overwrite"]), conflicts),
     ]
 }
@@ -57,7 +61,8 @@ impl Diff {
                 "kubernetes.diff",
                 Changes::Nothing,
                 OnResume::Rerun,
-                "Has the API server say what a pinned local manifest would change, a line for each value. `namespaces` are those of its daemon sets that are there already, by name.",
+                "Shows what a pinned local manifest would change, using a server-side dry run, with one line per \
+                 value. `namespaces` maps the name of each of its existing DaemonSets to the namespace.",
             )
         })
     }
@@ -83,8 +88,8 @@ impl Action for Diff {
             let diff = lines.join("\n");
             if diff.len() > DIFF_BYTES_MAX {
                 let message = format!(
-                    "a diff of {} bytes is too long to be shown: apply it by hand",
-                    diff.len()
+                    "the diff ({}) is too long to show for approval. Apply the manifest manually",
+                    text::bytes(diff.len() as u64)
                 );
                 return Err(Failure::new(ErrorKind::RefusedByGuard, message));
             }
@@ -100,7 +105,7 @@ pub(in crate::kubernetes::actions) struct Apply(ActionSpec);
 
 impl Apply {
     pub(in crate::kubernetes::actions) fn new() -> Self {
-        let diff = arg("diff", ArgType::Text, "What it may change, as `kubernetes.diff` gave it.");
+        let diff = arg("diff", ArgType::Text, "The permitted changes, as returned by `kubernetes.diff`.");
         Self(ActionSpec {
             args: args().into_iter().chain([diff]).collect(),
             output: Type::record([("at", Type::Time)]),
@@ -111,7 +116,8 @@ impl Apply {
                 "kubernetes.apply",
                 Changes::Nodes,
                 OnResume::Rerun,
-                "Applies a pinned local manifest; refused where that would change anything that `diff` does not show. Nothing takes it back.",
+                "Applies a pinned local manifest. Fails if that would change anything not shown in `diff`. This cannot \
+                 be rolled back.",
             )
         })
     }
@@ -158,7 +164,10 @@ fn after(applied: &[Wanted], failure: Failure) -> Failure {
         return failure;
     }
     let applied: Vec<&str> = applied.iter().map(|one| one.path.as_str()).collect();
-    partly(&format!("a part was applied and stays so ({})", applied.join(", ")), failure)
+    partly(&format!(
+        "part of the manifest was applied and is not rolled back ({})",
+        applied.join(", ")
+    ), failure)
 }
 
 /// What a dry run said of one object.
@@ -176,7 +185,10 @@ async fn again<T, F: Future<Output = Result<T, Refusal>>>(
         match work().await {
             Err(refusal) if refusal.has_cause("FieldManagerConflict") => {
                 let message =
-                    format!("{}. `conflicts: overwrite` takes such fields over", refusal.failure);
+                    format!(
+                        "{}. Set `conflicts: overwrite` to take over these fields",
+                        refusal.failure
+                    );
                 return Err(Failure::new(ErrorKind::Conflict, message));
             }
             Err(refusal) if refusal.code() == 409 => {}
@@ -200,7 +212,9 @@ async fn as_shown(server: &Server, call: &Call, wanted: &Wanted) -> Result<Tried
     let tried = dry_run(server, call, wanted).await?;
     let shown: Vec<&str> = word(call, "diff", "").lines().collect();
     if let Some(line) = tried.lines.iter().find(|line| !shown.contains(&line.as_str())) {
-        let message = format!("by now the manifest would change what was not shown: {line}");
+        let message = format!(
+            "the manifest would now make a change that was not in the diff: {line}"
+        );
         return Err(Refusal::ours(Failure::new(ErrorKind::Conflict, message)));
     }
     Ok(tried)

@@ -14,7 +14,10 @@ use crate::{
     host::storage::files::{blocking, failure},
     kubernetes::objects::name,
 };
-use quorate_domain::rules::action::{Call, ErrorKind, Failure};
+use quorate_domain::{
+    base::text,
+    rules::action::{Call, ErrorKind, Failure},
+};
 
 /// The daemon set and config map of the largest network plugin have 30 KB.
 const BYTES_MAX: u64 = 1 << 20;
@@ -52,7 +55,8 @@ pub(in crate::kubernetes::actions) async fn read(call: &Call) -> Result<Vec<Want
         let shown = file.display();
         if !file.metadata().is_ok_and(|it| it.is_file() && it.len() <= BYTES_MAX) {
             return Err(invalid(format!(
-                "{shown} is not a file of at most {BYTES_MAX} bytes where quorate runs; nothing is fetched"
+                "{shown} is not a file of at most {} on the quorate server. URLs are not supported",
+                text::bytes(BYTES_MAX)
             )));
         }
         let mut bytes = Vec::new();
@@ -60,7 +64,7 @@ pub(in crate::kubernetes::actions) async fn read(call: &Call) -> Result<Vec<Want
         read.map_err(|error| failure("reading", &file, &error))?;
         // the digest that it has is not told: whoever orders a run may name any file
         if !sha256(&bytes).eq_ignore_ascii_case(&pin) {
-            let message = format!("{shown} is not what was pinned: its SHA-256 is another");
+            let message = format!("{shown} does not match the pinned SHA-256");
             return Err(Failure::new(ErrorKind::RefusedByGuard, message));
         }
         parse(&bytes).map_err(|wrong| invalid(format!("{shown}: {wrong}")))
@@ -85,7 +89,7 @@ fn parse(bytes: &[u8]) -> Result<Vec<Wanted>, Failure> {
             .iter()
             .any(|other| (other.is_daemon_set, &other.name) == (one.is_daemon_set, &one.name))
         {
-            return Err(invalid(format!("two of a kind are called {}", one.name)));
+            return Err(invalid(format!("two objects of the same kind are named {}", one.name)));
         }
         all.push(one);
     }
@@ -99,7 +103,7 @@ fn must_have_no_aliases(text: &str) -> Result<(), Failure> {
         if let (Event::Alias(..), span) = event.map_err(|error| invalid(error.to_string()))? {
             let line = span.start.line();
             return Err(invalid(format!(
-                "aliases are not supported: write the one in line {line} out"
+                "YAML aliases are not supported. Expand the alias on line {line}"
             )));
         }
     }
@@ -130,7 +134,7 @@ impl Wanted {
             Some("DaemonSet") => ("/apis/apps/v1", "daemonsets"),
             Some(_) | None => {
                 return Err(invalid(format!(
-                    "only DaemonSet and ConfigMap are applied, not {kind}"
+                    "only DaemonSet and ConfigMap objects can be applied, not {kind}"
                 )));
             }
         };
@@ -222,9 +226,9 @@ mod tests {
             ("DaemonSet", "ClusterRole", "not \"ClusterRole\""),
             (", namespace: b", "", "no namespace"),
             ("name: a", "name: ../a", "not a valid name"),
-            ("b}", "c}", "two of a kind"),
+            ("b}", "c}", "two objects of the same kind"),
             ("}", "", "line"),
-            ("a, namespace: b", "&x c, namespace: *x", "the one in line 7"),
+            ("a, namespace: b", "&x c, namespace: *x", "the alias on line 7"),
         ] {
             let refused = with(from, to).unwrap_err();
             assert!(refused.message.contains(told), "{refused}");

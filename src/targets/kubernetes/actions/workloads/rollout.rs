@@ -56,7 +56,8 @@ impl Restart {
                 "kubernetes.rollout_restart",
                 Changes::Nodes,
                 OnResume::Rerun,
-                "Has the pods of a daemon set, deployment or stateful set made anew, a few at a time, as they are.",
+                "Performs a rolling restart of a DaemonSet, Deployment or StatefulSet, without changing its \
+                 configuration.",
             )
         })
     }
@@ -103,11 +104,11 @@ fn must_roll(object: &Json) -> Result<(), Failure> {
     let spec = &object["spec"];
     let waits = ["updateStrategy", "strategy"].iter().any(|key| spec[*key]["type"] == "OnDelete");
     let why = match (waits, spec["paused"] == true) {
-        (true, _) => "its pods are made anew only where somebody deletes them (OnDelete)",
-        (false, true) => "it is paused",
+        (true, _) => "its update strategy is OnDelete",
+        (false, true) => "its rollout is paused",
         (false, false) => return Ok(()),
     };
-    Err(Failure::new(ErrorKind::Invalid, format!("it cannot be restarted: {why}")))
+    Err(Failure::new(ErrorKind::Invalid, format!("the workload cannot be restarted: {why}")))
 }
 
 /// The daemon sets by which nodes reach each other, as their makers name them.
@@ -146,7 +147,7 @@ pub(in crate::kubernetes::actions) struct Network(ActionSpec);
 
 impl Network {
     pub(in crate::kubernetes::actions) fn new() -> Self {
-        let also = "Names of more daemon sets that are part of it, in whatever namespace.";
+        let also = "The names of additional DaemonSets that belong to the pod network, in any namespace.";
         Self(ActionSpec {
             args: vec![optional("also", ArgType::List(Box::new(ArgType::Text)), also)],
             output: Type::record([
@@ -159,7 +160,7 @@ impl Network {
                 "kubernetes.network",
                 Changes::Nothing,
                 OnResume::Rerun,
-                "Finds the daemon sets by which nodes and pods reach each other: those of the usual networks, and kube-proxy, last.",
+                "Finds the DaemonSets of the pod network: those of well-known CNI plugins, followed by kube-proxy.",
             )
         })
     }
@@ -196,7 +197,7 @@ fn network(sets: &[Json], also: &[&str], at: Time) -> Result<Value, Failure> {
     found.sort_unstable_by_key(|(name, _)| (*name == PROXY, *name));
     if let Some([(name, one), (_, other)]) = found.windows(2).find(|two| two[0].0 == two[1].0) {
         let message = format!(
-            "both {one} and {other} have a daemon set {name}: restart the right one by hand"
+            "the namespaces {one} and {other} both have a DaemonSet {name}. Restart the correct one manually"
         );
         return Err(Failure::new(ErrorKind::Conflict, message));
     }

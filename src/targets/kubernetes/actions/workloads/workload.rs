@@ -11,9 +11,9 @@ const KINDS: &[&str] = &["daemonset", "deployment", "statefulset"];
 /// The arguments that name it.
 pub(in crate::kubernetes::actions) fn args() -> Vec<ArgSpec> {
     vec![
-        arg("kind", ArgType::Word(KINDS), "What it is."),
-        arg("namespace", ArgType::Text, "Its namespace."),
-        arg("name", ArgType::Text, "Its name."),
+        arg("kind", ArgType::Word(KINDS), "The workload's kind."),
+        arg("namespace", ArgType::Text, "The workload's namespace."),
+        arg("name", ArgType::Text, "The workload's name."),
     ]
 }
 

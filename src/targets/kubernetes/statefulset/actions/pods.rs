@@ -36,7 +36,8 @@ pub(super) fn all() -> Vec<Verb> {
         ..row(
             "statefulset.open",
             Changes::OwnFiles,
-            "Puts a pod on the member's volume, where it has one: there it is worked on as on a host.",
+            "Starts a helper pod on the member's volume, if it has one, so that later steps can work on the data as \
+             they would on a host.",
         )
     };
     let stop = ActionSpec {
@@ -48,11 +49,12 @@ pub(super) fn all() -> Vec<Verb> {
         ..row(
             "statefulset.stop",
             Changes::Service,
-            "Takes the member, the first or last that the set runs, out of it, and waits until its pod is gone.",
+            "Scales the StatefulSet down by this member, which must have the lowest or highest running ordinal, and \
+             waits until its pod is gone.",
         )
     };
     let help =
-        "A member whose peer port has to answer first; the pod itself is not waited for then.";
+        "A member whose peer port must respond first. If set, the step does not wait for the new pod.";
     let start = ActionSpec {
         args: vec![member(), optional("beside", ArgType::Member, help)],
         undo: Some("statefulset.stop"),
@@ -60,7 +62,7 @@ pub(super) fn all() -> Vec<Verb> {
         ..row(
             "statefulset.start",
             Changes::Service,
-            "Has the set run the member, too, which is next to those that it runs.",
+            "Scales the StatefulSet up by this member, whose ordinal must be adjacent to the running ones.",
         )
     };
     let renew = ActionSpec {
@@ -68,7 +70,7 @@ pub(super) fn all() -> Vec<Verb> {
         ..row(
             "statefulset.renew",
             Changes::Service,
-            "Replaces the member's pod where it is not of the set's template.",
+            "Replaces the member's pod if it does not match the StatefulSet's template.",
         )
     };
     vec![
@@ -118,7 +120,10 @@ fn with(all: Range<u64>, ordinal: u64) -> Option<Range<u64>> {
 
 async fn stop(on: On<'_>) -> Result<Done, Failure> {
     let (set, member) = (Set::of(on.cluster).await?, on.member()?);
-    let between = || format!("{} is between two pods that run", member.name);
+    let between = || format!(
+        "{} cannot be stopped because its ordinal is between two running pods",
+        member.name
+    );
     let to = |all| without(all, set.ordinal(member)).ok_or_else(between);
     let changed = set.scale(on.call.run, to).await?;
     let set = Set::of(on.cluster).await?;
@@ -138,7 +143,10 @@ async fn start(on: On<'_>) -> Result<Done, Failure> {
         answers(on, &set, other).await.map_err(Failure::before_any_change)?;
     }
     set.close(member, None).await?; // it may hold the volume on another node
-    let apart = || format!("{} is not next to the pods that run", member.name);
+    let apart = || format!(
+        "{} cannot be started because its ordinal is not adjacent to the running pods",
+        member.name
+    );
     let to = |all| with(all, set.ordinal(member)).ok_or_else(apart);
     let scale = async |set: &Set<'_>| set.scale(on.call.run, to).await;
     let changed = if set.is_joining() { scale(&set).await? } else { as_its_own(on, scale).await? };
@@ -177,7 +185,7 @@ async fn answers(on: On<'_>, set: &Set<'_>, member: &Member) -> Result<(), Failu
     until(|| async {
         let Some(pod) = set.find("pods", member.name.as_str()).await? else {
             return Ok(Some(format!(
-                "the set has not made the pod {}: look at its events",
+                "the StatefulSet has not created the pod {}. Check the StatefulSet's events",
                 member.name
             )));
         };

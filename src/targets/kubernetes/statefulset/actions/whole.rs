@@ -19,7 +19,7 @@ fn look_row() -> ActionSpec {
         args: vec![optional(
             "around",
             ArgType::Member,
-            "The member that the others are counted from.",
+            "The member whose ordinal the stop and start order is measured from.",
         )],
         output: Type::record([
             ("namespace", Type::Str),
@@ -31,7 +31,8 @@ fn look_row() -> ActionSpec {
         ..row(
             "statefulset.look",
             Changes::Nothing,
-            "Fails where the set cannot be rebuilt, and tells in which order its pods can be stopped and started.",
+            "Fails if the StatefulSet cannot be rebuilt. Returns the order in which its pods can be stopped and \
+             started.",
         )
     }
 }
@@ -40,46 +41,47 @@ pub(super) fn all() -> Vec<Verb> {
     let hold = row(
         "statefulset.hold",
         Changes::Service,
-        "Notes on the set how it is, keeps it from replacing pods and from starting any without data, and suspends etcd-druid where that owns it.",
+        "Saves the StatefulSet's settings in an annotation, and prevents it from replacing pods or starting pods \
+         without data. Suspends etcd-druid if it owns the StatefulSet.",
     );
     let release = row(
         "statefulset.release",
         Changes::Service,
-        "Puts back what statefulset.hold noted; refused while some of its pods are away.",
+        "Restores the settings that `statefulset.hold` saved. Fails while the StatefulSet is still scaled down.",
     );
     let set_args = ActionSpec {
-        args: vec![arg("initial_cluster", ArgType::Text, "As etcd.member_add_learner gave it.")],
+        args: vec![arg("initial_cluster", ArgType::Text, "The `initial_cluster` output of `etcd.member_add_learner`.")],
         undo: Some("statefulset.reset_args"),
         ..row(
             "statefulset.set_args",
             Changes::Service,
-            "Tells the pods that are made next to join these members.",
+            "Configures new pods to join the given members.",
         )
     };
     let reset_args = row(
         "statefulset.reset_args",
         Changes::Service,
-        "Tells the pods that are made next to join nobody: without data they do not start.",
+        "Configures new pods not to join any cluster, so that a pod without data does not start.",
     );
     let close =
-        row("statefulset.close", Changes::OwnFiles, "Removes the pods of statefulset.open.");
+        row("statefulset.close", Changes::OwnFiles, "Removes the helper pods that `statefulset.open` started.");
     vec![
         Verb { spec: look_row(), act: |on| Box::pin(look(on)), typed: &[] },
         Verb {
             spec: hold,
             act: |on| Box::pin(self::hold(on)),
-            typed: &["patch SET [updateStrategy: OnDelete; how it was, in an annotation]"],
+            typed: &["patch SET [updateStrategy: OnDelete; original settings saved in an annotation]"],
         },
         Verb {
             spec: release,
             act: |on| Box::pin(self::release(on)),
-            typed: &["patch SET [its own updateStrategy and template]"],
+            typed: &["patch SET [original updateStrategy and template]"],
         },
         Verb {
             spec: set_args,
             act: |on| Box::pin(start_as(on, on.call.text("initial_cluster"))),
             typed: &[
-                "patch SET [initial-cluster-state=existing, initial-cluster as the add answered]",
+                "patch SET [initial-cluster-state=existing, initial-cluster as returned by member add]",
             ],
         },
         Verb {
