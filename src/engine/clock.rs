@@ -16,7 +16,7 @@ use std::{
 use rustix::time::{ClockId, clock_gettime};
 use tokio::time::Instant;
 
-use quorate_domain::base::time::Time;
+use quorate_domain::base::{text, time::Time};
 
 /// A difference that is told: below it lies what a synchronised clock corrects by itself.
 pub(super) const TOLERATED: Duration = Duration::from_secs(5);
@@ -24,13 +24,12 @@ pub(super) const TOLERATED: Duration = Duration::from_secs(5);
 const JITTER: Duration = Duration::from_secs(1);
 
 /// What a person should know of a clock that is ahead.
-const AHEAD: &str = "quorate's own goes on from there, so that no span that is journalled is cut short. \
-    If the wall clock is right, a restart does not help: the journal was written ahead of it. Spans that \
-    quorate measures while it runs are right, and a loss across a restart is asked about; \
-    the times it shows, the age of an alert since its start, and the outage \
-    that Prometheus is asked about are too late by as much. Maintenance windows count by both clocks. \
-    To end it, stop quorate for as long as it is ahead. Or, when no incident is open: stop quorate, move its store away and start with an \
-    empty one (what the old one knows of past repairs, losses and pauses is not known then)";
+const AHEAD: &str = "quorate's clock never goes back, so it now runs ahead and a restart does not help. \
+    Durations measured while quorate runs stay correct, data loss across a restart needs approval, and maintenance \
+    windows apply on both clocks. Displayed times, alert ages and the outage times in Prometheus queries are off by \
+    the difference. If the wall clock is correct, stop quorate for as long as the difference. Alternatively, when no \
+    incident is open, stop quorate, move its store aside and start with an empty store, which discards the history of \
+    repairs, losses and pauses.";
 
 /// Epoch plus what has passed since. Clones are the same clock.
 #[derive(Clone, Debug)]
@@ -97,7 +96,8 @@ impl Clock {
         }
         let seconds = i64::try_from(behind.as_secs()).unwrap_or(i64::MAX);
         self.0.told.store(-seconds, Ordering::Relaxed);
-        Some(format!("the wall clock is {seconds} s behind the last time in the journal; {AHEAD}"))
+        let behind = text::duration(behind);
+        Some(format!("The wall clock is {behind} behind the last time in the journal. {AHEAD}"))
     }
 
     /// Sleeps until a time has come, by this clock.
@@ -124,8 +124,8 @@ impl Clock {
             let millis = u64::try_from(suspended.as_millis()).unwrap_or(u64::MAX);
             self.0.suspended.store(millis, Ordering::Relaxed);
             return Some(format!(
-                "the machine was suspended for {} s; that time has passed",
-                more.as_secs()
+                "The machine was suspended for {}. This counts as elapsed time.",
+                text::duration(more)
             ));
         }
         let seconds = wall.0.saturating_sub(self.now().0) / 1000;
@@ -135,13 +135,13 @@ impl Clock {
             return None;
         }
         self.0.told.store(seconds, Ordering::Relaxed);
+        let skew = text::duration(Duration::from_secs(seconds.unsigned_abs()));
         Some(if seconds < 0 {
-            let behind = seconds.unsigned_abs();
-            format!("the wall clock was set: it is {behind} s behind quorate's; {AHEAD}")
+            format!("The wall clock was set and is now {skew} behind quorate's clock. {AHEAD}")
         } else {
             format!(
-                "the wall clock was set: it is {seconds} s ahead of quorate's, which goes on as it \
-                 was; if the wall clock is right now, restart quorate when nothing is under way"
+                "The wall clock was set and is now {skew} ahead of quorate's clock, which is unaffected. \
+                 If the wall clock is correct, restart quorate when no repair is in progress."
             )
         })
     }
@@ -168,7 +168,7 @@ mod tests {
     async fn a_clock_that_was_set_back_before_the_start_is_at_the_last_journalled_time() {
         let clock = Clock::at(EPOCH);
         let told = clock.never_before(EPOCH.after(Duration::from_hours(1))).unwrap();
-        assert!(told.contains("3600 s behind") && told.contains("restart does not help"), "{told}");
+        assert!(told.contains("is 1h behind") && told.contains("restart does not help"), "{told}");
         assert_eq!(clock.now(), EPOCH.after(Duration::from_hours(1)));
         assert_eq!(clock.compare_with(Duration::ZERO, EPOCH), None, "told already");
         assert_eq!(clock.never_before(EPOCH), None);
@@ -205,7 +205,7 @@ mod tests {
         assert!(clock.compare_with(hour, day).is_some_and(|told| told.contains("was set")));
         assert_eq!(clock.compare_with(hour, day), None, "told once");
         let back = clock.compare_with(hour, EPOCH).unwrap();
-        assert!(back.contains("3600 s behind") && back.contains("restart does not help"), "{back}");
+        assert!(back.contains("now 1h behind") && back.contains("restart does not help"), "{back}");
         assert_eq!(clock.now(), EPOCH.after(hour));
     }
 }

@@ -24,18 +24,19 @@ pub enum CommandError {
     #[error(transparent)]
     Refused(OrderError),
     /// It could not be made durable: nothing was done.
-    #[error("the journal did not take it: {0}")]
+    #[error("cannot record the command in the journal: {0}")]
     Store(String),
     /// The engine has stopped.
     #[error("the engine has stopped")]
     Stopped,
     /// It stopped while it had the order.
     #[error(
-        "the engine stopped before it answered: the order may be in force after the next start, look then"
+        "The engine stopped before it responded. The command may have been applied, so check `quorate status` after \
+         the next start."
     )]
     Unanswered,
     /// The cluster alone is not worked on any more.
-    #[error("cluster {cluster} is not worked on any more: {why}")]
+    #[error("quorate has stopped managing cluster {cluster}: {why}")]
     ClusterStopped {
         /// The cluster.
         cluster: ClusterName,
@@ -58,17 +59,20 @@ pub(super) fn cluster_of(order: &Order, state: &State) -> Result<ClusterName, Or
         | Order::Deny(run, _)
         | Order::Resume(run, _)
         | Order::Abandon(run, _) => {
-            let cell = state.cell_of_run(*run).ok_or_else(|| missing(format!("run {run}")))?;
+            let cell =
+                state.cell_of_run(*run).ok_or_else(|| missing(format!("run {}", run.short())))?;
             Ok(cell.name().clone())
         }
         Order::Clean(run, _) => {
             // what a run keeps may outlive its records
             let keeps = || state.cells().iter().find(|it| it.state.kept.contains_key(run)).cloned();
             let cell = state.cell_of_run(*run).or_else(keeps);
-            Ok(cell.ok_or_else(|| missing(format!("run {run}")))?.name().clone())
+            Ok(cell.ok_or_else(|| missing(format!("run {}", run.short())))?.name().clone())
         }
         Order::Ack(loss, _) => {
-            let cell = state.cell_of_loss(*loss).ok_or_else(|| missing(format!("loss {loss}")))?;
+            let cell = state
+                .cell_of_loss(*loss)
+                .ok_or_else(|| missing(format!("loss {}", loss.short())))?;
             Ok(cell.name().clone())
         }
         Order::Attest { cluster, .. }

@@ -99,8 +99,8 @@ impl Refusal {
     fn whole(&self) -> &str {
         match self {
             Self::Locked { .. } => {
-                "an order needs the bearer token in the file that `token_file` names; the command \
-                 line finds it by itself where it may read it, as the server's user and root may"
+                "This command needs the bearer token from the file named in `token_file`. The quorate CLI reads \
+                 that file automatically when you run it as the server's user or as root."
             }
             Self::Usage(message)
             | Self::Unauthorized(message)

@@ -109,7 +109,7 @@ async fn nothing(State(api): State<Arc<ApiState>>, request: Request) -> Response
         return Refusal::NotFound(missing).into_response();
     }
     let right = format!(
-        "webhooks go to {}, alerts of Prometheus to {}",
+        "send webhooks to {} and Prometheus alerts to {}",
         routes::webhook::PATH,
         routes::webhook::POSTED
     );

@@ -92,7 +92,7 @@ impl Entrance for ApiState {
     /// A probe that only connects is no news.
     fn turned_away(&self, from: Option<IpAddr>, error: &io::Error) {
         if error.kind() == io::ErrorKind::InvalidData {
-            let refusal = Refusal::Unauthorized(format!("no TLS came about: {error}"));
+            let refusal = Refusal::Unauthorized(format!("TLS handshake failed: {error}"));
             self.refusal_log.log("connection", None, from.map(Client), &refusal);
         }
     }
@@ -167,7 +167,7 @@ impl ApiState {
             let deliveries = self.tasks.len();
             tracing::warn!(
                 deliveries,
-                "the journal does not answer; what came last is not durable"
+                "the journal is not responding at shutdown; the most recent alerts may not be stored"
             );
         }
         self.refusal_log.log_rest();
@@ -182,7 +182,7 @@ impl ApiState {
         match answer {
             Ok(Some(seen)) => Ok(seen),
             Ok(None) => Err(Refusal::Unavailable("the engine has stopped".into())),
-            Err(_) => Err(Refusal::Unavailable("the engine does not answer".into())),
+            Err(_) => Err(Refusal::Unavailable("the engine is not responding".into())),
         }
     }
 
@@ -199,8 +199,8 @@ impl ApiState {
         let looked = tokio::task::spawn_blocking(move || look(&state));
         match tokio::time::timeout(ANSWER_WITHIN, looked).await {
             Ok(Ok(seen)) => Ok(seen),
-            Ok(Err(_)) => Err(Refusal::Unavailable("it panicked: a bug in quorate".into())),
-            Err(_) => Err(Refusal::Unavailable("there is too much to look through".into())),
+            Ok(Err(_)) => Err(Refusal::Unavailable("the query panicked: a bug in quorate".into())),
+            Err(_) => Err(Refusal::Unavailable("the query timed out: too many entries to search".into())),
         }
     }
 }
@@ -218,7 +218,7 @@ impl ApiState {
         match tokio::time::timeout(ANSWER_WITHIN, recalled).await {
             Ok(Ok(cell)) => Ok(cell),
             Ok(Err(error)) => Err(Refusal::Unavailable(chain(&error))),
-            Err(_) => Err(Refusal::Unavailable("the journal does not answer".into())),
+            Err(_) => Err(Refusal::Unavailable("the journal is not responding".into())),
         }
     }
 }

@@ -133,7 +133,7 @@ impl Faults {
 
 /// The error of a call that fails for a test.
 pub(super) fn failure(kind: ErrorKind, what: &str) -> Failure {
-    Failure::new(kind, format!("{what} fails for the test"))
+    Failure::new(kind, format!("injected failure of {what}"))
 }
 
 #[cfg(test)]

@@ -118,7 +118,7 @@ pub(super) fn look(
     for kubelet in kubernetes.nodes.values_mut() {
         kubelet.since.get_or_insert(now);
     }
-    let silence = "the model does not answer here";
+    let silence = "no response (simulated)";
     let ready = if hangs || !kubernetes.services.is_served() {
         Reading::unknown(Cause::Timeout, silence, now, 8_000)
     } else {

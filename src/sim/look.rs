@@ -45,7 +45,7 @@ pub(super) fn look(world: &World, at: Time) -> Evidence {
         hosts: hosts.collect(),
         certificates: Vec::new(),
         voters,
-        unread: rivals.first().map(|_| "members of two clusters have a leader each".into()),
+        unread: rivals.first().map(|_| "the members form two clusters, each with its own leader".into()),
         refused: false,
         rivals,
         claims: world.claim_at(at).into_iter().collect(),
@@ -58,7 +58,7 @@ pub(super) fn nothing(world: &World, at: Time) -> Evidence {
     seen.control.iter_mut().for_each(|control| control.reachable = false);
     seen.hosts.values_mut().for_each(|host| (host.reachable, host.free_bytes) = (false, None));
     (seen.voters, seen.rivals, seen.unread) = (None, Vec::new(), None);
-    let (cause, detail, took) = (Cause::Timeout, "the model answers nobody", 1);
+    let (cause, detail, took) = (Cause::Timeout, "no response from any source (simulated)", 1);
     for member in seen.members.values_mut() {
         member.client = Reading::unknown(cause, detail, at, took);
         member.peer = Reading::unknown(cause, detail, at, took);
@@ -154,7 +154,7 @@ fn reading<T>(
 ) -> Reading<T> {
     match asked.and_then(|()| answer().ok_or(Cause::Timeout)) {
         Ok(value) => Reading::known(value, at, 1),
-        Err(cause) => Reading::unknown(cause, "the model does not answer here", at, 1),
+        Err(cause) => Reading::unknown(cause, "no response (simulated)", at, 1),
     }
 }
 
@@ -218,7 +218,7 @@ fn data_reading(machine: &Machine) -> DataReading {
     };
     let mark = machine.data.as_ref().map(|data| data.mark.to_string());
     let is_mounted = !machine.places.contains_key(UNMOUNTED);
-    let disk = if is_mounted { "the disk of the model" } else { "the disk of the system" };
+    let disk = if is_mounted { "the simulated data disk" } else { "the simulated system disk" };
     let disk = FileSystem::Lasting(disk.into());
     let volumes = vec![Volume { mount: "/".into(), file_system: disk }];
     let owner = machine.data.as_ref().map(|data| data.id);

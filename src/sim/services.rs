@@ -55,7 +55,7 @@ impl Services {
                 let failing = if has_etcd { Vec::new() } else { vec!["etcd".to_owned()] };
                 Reading::known(Readiness { failing }, now, 1)
             } else {
-                Reading::unknown(Cause::Refused, "nobody listens", now, 1)
+                Reading::unknown(Cause::Refused, "connection refused", now, 1)
             };
             Server {
                 host: Some(host.clone()),

@@ -137,7 +137,7 @@ impl FakeTarget {
             let Some(until) = self.world().locked_until(call) else { return Ok(()) };
             if until > patience {
                 tokio::time::sleep_until(patience).await;
-                let message = format!("an earlier call is still at work on {}", subject(call));
+                let message = format!("an earlier action is still running on {}", subject(call));
                 let failure = Failure::new(ErrorKind::Timeout, message);
                 return Err(Failure { still_running: true, ..failure });
             }

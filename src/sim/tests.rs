@@ -117,7 +117,7 @@ async fn named_calls_fail_or_halt_and_the_probe_tells_what_happened() {
     let call = mk_call("host.service.stop", &[("member", Value::str("m1"))]);
     let before = target.before(&call).await.unwrap();
     assert_eq!(target.act(&call, &before, &soon()).await.unwrap_err().kind, ErrorKind::Tool);
-    assert_eq!(target.probe(&call, &before).await, Probed::not_done("it runs"));
+    assert_eq!(target.probe(&call, &before).await, Probed::not_done("the member is still running"));
     let deadline = soon();
     tokio::select! {
         _ = target.act(&call, &before, &deadline) => unreachable!("it halts"),

@@ -15,7 +15,7 @@ pub type Cause = Arc<dyn Error + Send + Sync>;
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum StoreError {
     /// The caller's idea of the stream's position is wrong; nothing of the batch was written.
-    #[error("stream {stream} is at {found}, not at {expected}")]
+    #[error("stream {stream} is at position {found}, expected {expected}")]
     Conflict {
         /// The stream that was to grow or be compacted.
         stream: StreamName,
@@ -25,7 +25,7 @@ pub enum StoreError {
         found: u64,
     },
     /// A former owner: a higher fence has appended since. Nothing of the batch was written.
-    #[error("stream {stream} has an owner with fence {found}, an append with {fence} is too late")]
+    #[error("stream {stream} has a newer owner (fencing token {found}); rejected a write with token {fence}")]
     Fenced {
         /// The stream that was to grow.
         stream: StreamName,
@@ -38,7 +38,7 @@ pub enum StoreError {
     /// [`Store::heal`].
     ///
     /// [`Store::heal`]: crate::Store::heal
-    #[error("the store could not make it durable")]
+    #[error("cannot write to the store")]
     Failed {
         /// The first failure since the last heal.
         source: Cause,
@@ -47,20 +47,20 @@ pub enum StoreError {
     /// All later ones fail until [`Store::heal`].
     ///
     /// [`Store::heal`]: crate::Store::heal
-    #[error("the store cannot tell whether it became durable")]
+    #[error("the store cannot confirm that the write reached the disk")]
     Unknown {
         /// What hides the answer.
         source: Cause,
     },
     /// What the store shows from now on proves nothing: a sync failed, or its files are gone.
     /// Nothing was tried. The process has to end; the next start reads what is really there.
-    #[error("the store is broken, and this process has to end")]
+    #[error("the store is unusable, so quorate must exit")]
     Broken {
         /// What broke it.
         source: Cause,
     },
     /// A record that would not read back as it is. Nothing of its batch was written.
-    #[error("the journal takes only what it can read back")]
+    #[error("the journal rejected a record that could not be read back")]
     Unreadable(#[source] Arc<EncodeError>),
     /// The store could not be read. Nothing changed.
     #[error("the store could not be read")]
@@ -77,14 +77,14 @@ pub enum StoreError {
         source: Cause,
     },
     /// Another server works on this store.
-    #[error("the store is held by {}", holder(*pid))]
+    #[error("the store is locked by {}", holder(*pid))]
     Held {
         /// The holder's process id; `None` where the system does not tell.
         pid: Option<u32>,
     },
     /// A later version of quorate wrote this store; this one must not touch it.
     #[error(
-        "the store has schema {found}, written by quorate {written_by}; this one knows {known}"
+        "the store has schema {found}, written by quorate {written_by}; this version supports up to schema {known}"
     )]
     NewerSchema {
         /// The schema in the store.
@@ -97,10 +97,9 @@ pub enum StoreError {
     /// Commits that were durable are not there any more: the log was deleted or damaged, or an older
     /// database was put in its place.
     #[error(
-        "the journal in {dir} has lost commits that were durable: it ends at state {found} (entry \
-         {found_seq}), and was known at state {known} (entry {known_seq}). Look at it with \
-         `quorate store check {dir}` and restore a backup; to go on without what is lost, delete \
-         {dir}/{mark}",
+        "the journal in {dir} has lost commits: it ends at state {found} (entry {found_seq}), but had reached \
+         state {known} (entry {known_seq}). Inspect it with `quorate store check {dir}` and restore a backup. \
+         To continue without the lost commits, delete {dir}/{mark}",
         dir = dir.display()
     )]
     Shorter {
@@ -122,8 +121,8 @@ pub enum StoreError {
     Closed,
     /// What is stored contradicts itself. A person has to look.
     #[error(
-        "the store is corrupt: {what}. `quorate store check` says more and `quorate store export` reads what is left; \
-         move its folder aside, then put a backup in its place or begin without one"
+        "the store is corrupt: {what}. Run `quorate store check` for details, and `quorate store export` to read the \
+         remaining data. Then move the store directory aside, and restore a backup or start with an empty store"
     )]
     Corrupt {
         /// What was found.

@@ -27,7 +27,7 @@ use tracing_subscriber::{
 
 use self::outlet::Outlet;
 
-const GAP: &str = "lines are missing here: the log took none for too long";
+const GAP: &str = "log lines were dropped because stderr was blocked for too long";
 
 /// How a line looks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -43,7 +43,7 @@ pub enum Format {
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
     /// The filter cannot be read.
-    #[error("{filter:?} is not a log filter, as info or quorate=debug,info is")]
+    #[error("{filter:?} is not a log filter (examples: `info`, `quorate=debug,info`)")]
     Filter {
         /// What was given.
         filter: String,
@@ -52,7 +52,7 @@ pub enum LogError {
         source: tracing_subscriber::filter::ParseError,
     },
     /// Something logs already.
-    #[error("logs were set up before")]
+    #[error("logging is already initialized")]
     Again,
 }
 

@@ -43,7 +43,7 @@ pub(super) async fn table(
 fn decode(rows: Vec<AlertRow>, roll: &ClusterIndex, now: Time) -> Vec<Arc<Alert>> {
     let decoded = rows.into_iter().filter_map(|row| {
         let alert = Alert::from_row(row.id, &row.body?, now);
-        let failed = |error| tracing::warn!(row.id, error = %chain(&error), "alert left out");
+        let failed = |error| tracing::warn!(row.id, error = %chain(&error), "skipped an unreadable stored alert");
         let alert = alert.map_err(failed).ok()?;
         let owner = roll.number(&alert.labels);
         Some(alert.filed(owner))

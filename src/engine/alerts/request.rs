@@ -20,10 +20,10 @@ pub struct Receipt {
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ObserveError {
     /// The queue is full.
-    #[error("too many deliveries wait already")]
+    #[error("the alert queue is full")]
     Full,
     /// It could not be made durable.
-    #[error("the alerts could not be made durable")]
+    #[error("the alerts could not be stored")]
     NotDurable(#[source] CommitError),
     /// The intake has stopped.
     #[error("quorate is stopping")]

@@ -51,7 +51,7 @@ impl AlertTable {
                 each.collect::<Vec<_>>().join(", ")
             ))
         } else if has(&|alert| alert.delivered || alert.ends_at.is_some()) {
-            Ok("have arrived".to_owned())
+            Ok("alerts have arrived".to_owned())
         } else if let Some(label) = self.label_missing_for(cluster) {
             Err(format!(
                 "alerts arrive, but without the `{label}` label. Add it to `external_labels` in Prometheus, or \

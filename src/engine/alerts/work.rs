@@ -233,7 +233,7 @@ impl Intake {
         metrics.alerts_old_news(tally.old_news.len() as u64);
         metrics.alerts_unmatched(tally.strangers.len() as u64);
         for alert in &tally.old_news {
-            tracing::debug!(alert = %alert.labels, "old news: this delivery speaks of what is over");
+            tracing::debug!(alert = %alert.labels, "ignored an outdated alert notification");
         }
         for alert in &tally.strangers {
             self.log_stranger(alert, now);
@@ -246,7 +246,7 @@ impl Intake {
         let Some(hidden) = self.strangers.due(now) else { return };
         let names: Vec<_> = names.iter().map(ClusterName::as_str).collect();
         tracing::warn!(alert = %alert.labels, clusters = names.join(", "), alerts.more = hidden,
-            "alert refused: it matches several clusters; make their `match` disjoint");
+            "alert ignored: it matches several clusters; make their `match` selectors disjoint");
     }
 
     fn report_refused(&mut self, refused: usize, now: Time) {
@@ -265,8 +265,7 @@ impl Intake {
                 alerts.bytes = counts.bytes,
                 alerts.max = self.parts.limits.alerts_max,
                 bytes.max = self.parts.limits.bytes_max,
-                "alerts are not kept: there are too many already; look for a label that takes ever \
-                 new values in what is sent here"
+                "alert limit reached, so new alerts are refused; check incoming alerts for a high-cardinality label"
             );
         }
     }
@@ -276,7 +275,7 @@ fn refuse(mut entry: Entry, error: &CommitError) {
     match entry.answer.take() {
         Some(answer) => answer.give(Err(error.clone())),
         None if entry.commit.is_some() => tracing::warn!(error = %chain(error),
-            "alerts that were settled or forgotten are not durable; it is tried again later"),
+            "cannot store background updates to alerts; will retry"),
         None => {}
     }
 }

@@ -77,7 +77,8 @@ impl Performer {
             let (deadline, mut is_done) = (Deadline::after(UNMARK), true);
             for call in calls {
                 if let Err(failure) = target.act(&call, &Value::Null, &deadline).await {
-                    tracing::warn!(%cluster, run.id = %call.run, "{} is tried again: {failure}", call.action);
+                    tracing::warn!(%cluster, run.id = %call.run,
+                        "{} failed and will be retried: {failure}", call.action);
                     is_done = false;
                 }
             }
@@ -102,7 +103,7 @@ impl Performer {
         self.begin(&self.tasks, async move {
             let work = async {
                 while AssertUnwindSafe(target.follow()).catch_unwind().await.is_err() {
-                    tracing::error!(cluster = %name, "following the nodes panicked: a bug in quorate");
+                    tracing::error!(cluster = %name, "the node watch panicked: a bug in quorate; retrying in 1m");
                     tokio::time::sleep(AGAIN).await;
                 }
             };

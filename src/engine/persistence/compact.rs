@@ -68,7 +68,7 @@ impl Engine {
             let done = take(store, cell, last_at, fence).await;
             if let Err(why) = &done {
                 tracing::warn!(cluster = %name, error = %why,
-                    "no snapshot was taken; it is tried again within the hour");
+                    "journal snapshot failed; will retry within 1h");
             }
             Event::Compacted(name, done.ok())
         });
@@ -102,7 +102,7 @@ async fn take(
         snapshot()
     } else {
         let taken = tokio::task::spawn_blocking(snapshot).await;
-        taken.map_err(|_| "it panicked: a bug in quorate".to_owned())?
+        taken.map_err(|_| "the snapshot task panicked: a bug in quorate".to_owned())?
     };
     let (bytes, rested) = taken.map_err(|error| chain(&error))?;
     store.compact(&stream, upto, fence, bytes).await.map_err(|error| chain(&error))?;

@@ -18,6 +18,7 @@ use std::{
 
 use tokio::time::Instant;
 
+use quorate_domain::base::time::format_duration;
 use quorate_store::{Batch, Committed, Pending, Store, StoreError};
 use quorate_telemetry::metrics::Metrics;
 
@@ -71,16 +72,16 @@ struct State {
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum CommitError {
     /// Only this batch was refused: its owner's idea of a stream is wrong. All others go on.
-    #[error("the store refused it")]
+    #[error("the store rejected the commit")]
     Refused(#[source] StoreError),
     /// Nothing of it is on the disk.
-    #[error("it could not be made durable")]
+    #[error("the commit failed")]
     NotDurable(#[source] StoreError),
     /// It may be on the disk or not: what it was to change must be read back, or written again.
-    #[error("whether it is durable is not known")]
+    #[error("the outcome of the commit is unknown")]
     Unknown(#[source] StoreError),
     /// The store takes nothing any more; only another start helps.
-    #[error("the store has ended")]
+    #[error("the store no longer accepts writes")]
     Ended(#[source] StoreError),
 }
 
@@ -187,8 +188,8 @@ impl State {
     fn check_hanging(&mut self) -> bool {
         let hangs = self.owes_since.is_some_and(|since| since.elapsed() >= HANGS_AFTER);
         if hangs && !self.hangs {
-            let (waiting, seconds) = (self.unanswered, HANGS_AFTER.as_secs());
-            tracing::error!(waiting, "the store hangs: it has answered nothing for {seconds} s");
+            let (waiting, limit) = (self.unanswered, format_duration(HANGS_AFTER));
+            tracing::error!(waiting, "the store has not responded for {limit}; check its disk");
         }
         self.hangs |= hangs;
         hangs
@@ -204,7 +205,7 @@ impl Shared {
     fn record_result(&self, result: &Result<Committed, CommitError>, is_proof: bool) {
         let mut state = self.state();
         if std::mem::take(&mut state.hangs) && result.is_ok() {
-            tracing::info!("the store answers again");
+            tracing::info!("the store is responding again");
         }
         match result {
             Ok(_) if is_proof => state.healed_at = None,
@@ -213,7 +214,7 @@ impl Shared {
                 state.ended |= matches!(failure, CommitError::Ended(_));
                 if state.failed.is_none() {
                     tracing::error!(error = %crate::chain(failure),
-                        "the store fails: what comes in is refused until it takes commits again");
+                        "store writes are failing; alerts and commands are refused until the store recovers");
                     state.failed = Some(failure.clone());
                 }
             }

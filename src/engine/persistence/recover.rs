@@ -19,7 +19,7 @@ use crate::{
     shell::slot::Slot,
 };
 use quorate_domain::{
-    base::{id::ClusterName, time::Time},
+    base::{id::ClusterName, text, time::Time},
     cell::{Cell, Commands, Setup},
     etcd::probe::evidence::Observed,
     incident::owners::Owners,
@@ -131,8 +131,8 @@ pub(crate) async fn everything(
             || state.open_loss().is_some()
             || state.open_incidents().next().is_some()
         {
-            tracing::warn!(cluster = %name, "the inventory does not name this cluster any more; \
-                what it left open is closed, and its run and its loss are shown");
+            tracing::warn!(cluster = %name, "cluster is no longer in the inventory; \
+                its open incidents are closed, and its run and loss record remain visible");
             cells.push(recovered);
         }
     }
@@ -148,7 +148,7 @@ async fn observed(store: &Arc<dyn Store>) -> Result<BTreeMap<ClusterName, Observ
         match current.or_else(|error| schema1::observed(&row.body).ok_or(error)) {
             Ok(seen) => drop(observed.insert(row.cluster, seen)),
             Err(error) => tracing::warn!(cluster = %row.cluster, error = %error,
-                "what was observed cannot be read; the cluster counts as forming until it is seen healthy"),
+                "cannot read the cluster's last observed state; its verdict is `forming` until it is seen healthy"),
         }
     }
     Ok(observed)
@@ -183,8 +183,9 @@ pub(crate) async fn more(
         let ahead = recovered.last_at.since(clock.now());
         if ahead > TOLERATED {
             // moving the clock would cut the graces and pauses of all others short
-            tracing::warn!(cluster = %recovered.cell.name(), "what is known of this cluster was written {} s ahead of \
-                quorate's clock: it is looked at again only then; sooner after a restart of quorate", ahead.as_secs());
+            tracing::warn!(cluster = %recovered.cell.name(), "the cluster's stored state is {} ahead of \
+                quorate's clock; probes resume when the clock catches up, or when quorate is restarted",
+                text::duration(ahead));
         }
         cells.push(Recovered { fence, ..recovered });
     }

@@ -29,7 +29,7 @@ impl Engine {
                 let chunk = ns[..ns.len().min(CHUNK)].to_vec();
                 if let Err(error) = store.drop_entries(&stream, chunk).await {
                     tracing::warn!(cluster = %name, error = %crate::chain(&error),
-                        "ended runs were not dropped; it is tried again within the hour");
+                        "cannot delete expired journal entries; will retry within 1h");
                     // a run of which only the end were gone would be open again at the next start
                     break;
                 }

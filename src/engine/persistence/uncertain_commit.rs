@@ -39,7 +39,7 @@ impl UncertainCommit {
                 Err(error) if !error.retryable() => return Err(error),
                 Err(error) => {
                     tracing::error!(stream = %self.stream, error = %chain(&error),
-                        "what was committed cannot be read back; it is tried again");
+                        "cannot read the journal to confirm a commit; retrying");
                     tokio::time::sleep(AGAIN_AFTER).await;
                 }
             }

@@ -24,7 +24,7 @@ use quorate_store::Batch;
 #[derive(Debug, thiserror::Error)]
 pub enum ReloadError {
     /// The journal of a cluster that is new.
-    #[error("the journal of a cluster that is new cannot be read")]
+    #[error("cannot read the journal of a newly added cluster")]
     Journal(#[source] StartError),
     /// It ends.
     #[error("the engine has stopped")]
@@ -99,8 +99,8 @@ impl Engine {
             if !slot.cell.setup.is_retired
                 && (state.pause(now).is_some() || state.open_loss().is_some())
             {
-                tracing::warn!(cluster = %name, "this cluster is taken out while it is paused or has an open \
-                    loss: if it was only renamed, neither holds a repair back under the new name");
+                tracing::warn!(cluster = %name, "removed a cluster that is paused or has an unacknowledged loss; \
+                    if the cluster was only renamed, neither blocks repairs under the new name");
             }
             let cluster = slot.cell.inventory().clone();
             let setup = recover::setup(settings, cluster, &slot.target);

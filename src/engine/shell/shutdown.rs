@@ -38,7 +38,7 @@ impl Engine {
         self.intake.ended().await;
         self.store.close().await.map_err(|error| Fatal(chain(&error)))?;
         self.intake_tasks.wait().await;
-        tracing::info!("the engine has stopped; runs go on from the journal at the next start");
+        tracing::info!("the engine has stopped; unfinished runs resume at the next start");
         Ok(())
     }
 
@@ -62,7 +62,7 @@ impl Engine {
                 }
                 () = tokio::time::sleep_until(until) => {
                     let what = if acting { "a step" } else { "a commit" };
-                    tracing::warn!("{what} is still under way: it will be in doubt after the restart");
+                    tracing::warn!("{what} is still in progress; its outcome will be in doubt after the restart");
                     return Ok(());
                 }
                 () = tokio::time::sleep(LOOK_EVERY) => {}

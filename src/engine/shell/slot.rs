@@ -26,7 +26,7 @@ use quorate_targets::Target;
 const INPUTS_MAX: usize = 256;
 
 /// Why a look counts as failed where only the disk did.
-pub(crate) const UNWRITTEN: &str = "what was seen could not be written down";
+pub(crate) const UNWRITTEN: &str = "the probe results could not be stored";
 
 /// One cell with what the shell keeps beside it.
 #[derive(Debug)]

@@ -58,14 +58,14 @@ fn entry(api: &ApiState, request: &Request) -> Entry {
         reason: None,
         terms: None,
         status: None,
-        answer: "its sender did not wait; the journal says whether it was done".into(),
+        answer: "client disconnected before the response; the command may have been applied".into(),
         suppressed: 0,
     }
 }
 
 /// An order that the gate did not let in. Whoever can reach the port can send those, so few are written, and little of each.
 pub(crate) async fn refused(api: &ApiState, request: Request, refusal: &Refusal) {
-    let Some(line) = api.refusal_log.line("order", refusal) else { return };
+    let Some(line) = api.refusal_log.line("command", refusal) else { return };
     let (entry, statement) = (entry(api, &request), Statement::default());
     let body = to_bytes(request.into_body(), REFUSED_MAX);
     if let Ok(Ok(body)) = tokio::time::timeout(REFUSED_WITHIN, body).await {
@@ -105,7 +105,7 @@ pub(crate) async fn answered(api: &ApiState, mut request: Request, next: Next) -
     let is_viewer = request.extensions().get::<Caller>().is_some_and(|it| it.role == Role::Viewer);
     if is_viewer {
         let refusal = Refusal::Forbidden(String::new());
-        let line = api.refusal_log.line("a viewer's order", &refusal);
+        let line = api.refusal_log.line("viewer command", &refusal);
         open.entry = line.map(|line| Entry { suppressed: line.suppressed, ..entry.clone() });
     }
     request.extensions_mut().insert(statement.clone());
@@ -122,7 +122,7 @@ pub(crate) async fn answered(api: &ApiState, mut request: Request, next: Next) -
             http.status = entry.status,
             http.path = entry.path,
             http.client = entry.from.map(tracing::field::display),
-            "order {end}: {message}"
+            "command {end}: {message}"
         );
         entry.answer.clone_from(message);
     } else {

@@ -64,7 +64,7 @@ impl Entry {
         static THREADS: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(16);
         let write = move || {
             if let Err(error) = self.append(&file) {
-                tracing::error!(%error, file = %file.display(), entry = ?self, "the audit log lacks this order");
+                tracing::error!(%error, file = %file.display(), entry = ?self, "cannot write to the audit log");
             }
         };
         tokio::spawn(async {
@@ -110,7 +110,8 @@ impl Entry {
             Ok(())
         } else {
             Err(io::Error::other(
-                "it was filled within a week, and takes only orders that were done until then",
+                "the audit log is full and was last rotated less than 7d ago; until it can be rotated again, \
+                 only successful commands are recorded",
             ))
         }
     }

@@ -50,7 +50,7 @@ impl LocalToken {
         let failed = |source| SecretError::Unreadable { path: path.clone(), source };
         if !path.exists() {
             make(&path).map_err(failed)?;
-            tracing::info!(file = %path.display(), "made the token that orders need");
+            tracing::info!(file = %path.display(), "created the local API token");
         }
         read(&path).map_err(failed)?;
         fs::set_permissions(&path, Permissions::from_mode(0o600)).map_err(failed)?;
@@ -99,7 +99,7 @@ pub fn read(path: &Path) -> io::Result<String> {
     if hex.len() == 64 && hex.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return Ok(token.to_owned());
     }
-    let what = "it holds no token that quorate made; remove it, and the next start makes one";
+    let what = "not a token created by quorate; delete the file and restart quorate to create a new token";
     Err(io::Error::new(io::ErrorKind::InvalidData, what))
 }
 

@@ -58,7 +58,7 @@ impl Caller {
             return Ok(());
         }
         let (name, role, least) = (&self.name, self.role.label(), least.label());
-        Err(Refusal::Forbidden(format!("{name} is {role}; this needs the role {least}")))
+        Err(Refusal::Forbidden(format!("{name} has the role {role}; this request needs the role {least}")))
     }
 }
 
@@ -119,8 +119,8 @@ pub(super) fn on_loopback(headers: &HeaderMap) -> Result<(), Refusal> {
         return Ok(());
     }
     Err(Refusal::Forbidden(
-        "without a token only requests to 127.0.0.1, [::1] or localhost are answered; write one of \
-         these in the URL, or configure tokens"
+        "No tokens are configured, so quorate only accepts requests addressed to 127.0.0.1, [::1] or localhost. \
+         Use one of these hosts in the URL, or configure tokens."
             .into(),
     ))
 }
@@ -134,7 +134,7 @@ pub(super) fn same_origin(headers: &HeaderMap) -> Result<(), Refusal> {
     let authority = origin.split_once("://").map(|(_, authority)| authority);
     match (authority, host) {
         (Some(authority), Some(host)) if authority.eq_ignore_ascii_case(host) => Ok(()),
-        _ => Err(Refusal::Forbidden("pages of another origin may change nothing here".into())),
+        _ => Err(Refusal::Forbidden("cross-origin write requests are not allowed".into())),
     }
 }
 
@@ -159,7 +159,7 @@ impl<S: Send + Sync> FromRequestParts<S> for Caller {
     /// The gate has found out who it is.
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Refusal> {
         let caller = parts.extensions.get().cloned();
-        caller.ok_or_else(|| Refusal::Unauthorized("the caller is not known".into()))
+        caller.ok_or_else(|| Refusal::Unauthorized("the request is not authenticated".into()))
     }
 }
 

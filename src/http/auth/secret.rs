@@ -17,6 +17,8 @@ use rustix::fs::OFlags;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
+use quorate_domain::base::text;
+
 /// Largest file of a secret: tokens have some dozen bytes, the longest (JWTs) some thousand.
 const SECRET_BYTES_MAX: u64 = 64 << 10;
 
@@ -64,7 +66,10 @@ pub enum SecretError {
         path: PathBuf,
     },
     /// The file has more lines than a rotation needs: it is some other file, and each line of it would let in.
-    #[error("{path} has more than two lines: it holds one secret, or the old and the new one", path = path.display())]
+    #[error(
+        "{path} has more than two lines; expected one secret, or the old and the new secret during a rotation",
+        path = path.display()
+    )]
     Many {
         /// The file.
         path: PathBuf,
@@ -77,7 +82,7 @@ impl Secret {
         let (stamp, lines) = (stamp(path), read(path)?);
         if is_open_to_all(path) {
             let file = path.display();
-            tracing::warn!(%file, "every user of this machine can read this secret; chmod o-r it");
+            tracing::warn!(%file, "secret file is world-readable; restrict it with `chmod o-r`");
         }
         Ok(Self { path: path.into(), kept: Mutex::new(Kept { stamp, lines }) })
     }
@@ -119,7 +124,10 @@ impl Secret {
         if stamp != kept.stamp || kept.lines.is_empty() {
             let read = read(&self.path);
             if let Some(error) = read.as_ref().err().filter(|_| stamp != kept.stamp) {
-                tracing::warn!(error = quorate_engine::chain(error), "nobody is let in by it");
+                tracing::warn!(
+                    error = quorate_engine::chain(error),
+                    "cannot load a secret file; requests that use this secret are refused"
+                );
             }
             *kept = Kept { stamp, lines: read.unwrap_or_default() };
         }
@@ -171,9 +179,10 @@ fn digest(secret: &[u8]) -> [u8; 32] {
 pub fn read_regular(path: &Path, bytes_max: u64) -> io::Result<String> {
     let refuse = |what: String| io::Error::new(io::ErrorKind::InvalidInput, what);
     let check = |meta: &fs::Metadata| match irregular(meta) {
-        Some(what) => Err(refuse(format!("it is {what}, not a regular file"))),
+        Some(what) => Err(refuse(format!("the path is {what}, not a regular file"))),
         None if meta.len() > bytes_max => {
-            Err(refuse(format!("it has {} bytes, more than {bytes_max}", meta.len())))
+            let (size, limit) = (text::bytes(meta.len()), text::bytes(bytes_max));
+            Err(refuse(format!("the file is too large ({size}, limit {limit})")))
         }
         None => Ok(()),
     };
@@ -191,11 +200,11 @@ fn text(file: File, bytes_max: u64) -> io::Result<String> {
     // it may have grown
     file.take(bytes_max + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > bytes_max {
-        let what = format!("it has more than {bytes_max} bytes");
+        let what = format!("the file is too large (limit {})", text::bytes(bytes_max));
         return Err(io::Error::new(io::ErrorKind::InvalidInput, what));
     }
     String::from_utf8(bytes)
-        .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "it is not UTF-8"))
+        .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "the file is not UTF-8"))
 }
 
 /// What it is, where it is no regular file.
@@ -203,7 +212,7 @@ fn irregular(meta: &fs::Metadata) -> Option<&'static str> {
     let kind = meta.file_type();
     match () {
         () if kind.is_file() => None,
-        () if kind.is_dir() => Some("a folder"),
+        () if kind.is_dir() => Some("a directory"),
         () if kind.is_fifo() => Some("a FIFO"),
         () if kind.is_socket() => Some("a socket"),
         () => Some("a device"),
@@ -251,10 +260,10 @@ mod tests {
             (fifo.as_path(), "a FIFO"),
             (&socket, "a socket"),
             (Path::new("/dev/zero"), "a device"),
-            (dir.path(), "a folder"),
+            (dir.path(), "a directory"),
         ] {
             let error = read_regular(path, 10).unwrap_err();
-            assert_eq!(error.to_string(), format!("it is {what}, not a regular file"));
+            assert_eq!(error.to_string(), format!("the path is {what}, not a regular file"));
             assert!(matches!(Secret::open(path), Err(SecretError::Unreadable { .. })));
         }
         let file = dir.path().join("file");

@@ -59,11 +59,11 @@ impl Signatures {
         match self.lock().entry(signature) {
             Entry::Vacant(free) => free.insert(Taken::UnderWay),
             Entry::Occupied(taken) if *taken.get() == Taken::Kept => {
-                return Err(unauthorized("this delivery was taken already"));
+                return Err(unauthorized("replayed request: this signature was already used"));
             }
             // the first may yet fail, and a sender does not repeat what got a 4xx
             Entry::Occupied(_) => {
-                let why = "this delivery is being taken; send it again if that fails";
+                let why = "A request with the same signature is in progress. Retry if that request fails.";
                 return Err(Refusal::Unavailable(why.into()));
             }
         };
@@ -124,7 +124,7 @@ impl Sender {
                 let skew = now.since(at).max(at.since(now));
                 (
                     skew <= SKEW_MAX,
-                    "the signed time is more than 5 minutes from ours: look at both clocks",
+                    "The signed timestamp differs from quorate's clock by more than 5m. Check both clocks.",
                 )
             }
         };
@@ -141,7 +141,7 @@ impl Sender {
         let Self::Signed(secret) = self else { return Ok(None) };
         let (written, signature) = signature(headers)?;
         if !secret.has_signed(&[written.as_bytes(), b":", body], &signature.1) {
-            return Err(unauthorized("the signature is not that of this time and body"));
+            return Err(unauthorized("the signature does not match the timestamp and body"));
         }
         signatures.reserve(signature).map(Some)
     }

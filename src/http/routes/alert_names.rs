@@ -79,7 +79,7 @@ impl AlertNames {
             told.insert(alertname.to_owned());
             tracing::info!(
                 alertname,
-                "no response listens to alerts of this name; if one should, add it to its `signals`"
+                "no response matches this alert name; to act on the alert, add it to a response's `signals`"
             );
         }
     }

@@ -24,6 +24,7 @@ use crate::{
 use quorate_domain::{
     base::{
         id::{ClusterName, LossId, MemberName, RunId},
+        text,
         time::{Time, parse_duration},
     },
     cell::commands::types::Terms,
@@ -51,7 +52,8 @@ impl<T: DeserializeOwned> FromRequest<Arc<ApiState>> for Order<T> {
         let body = axum::body::to_bytes(request.into_body(), API_BODY_MAX).await;
         let body = body.map_err(|_| {
             Refusal::TooLarge(format!(
-                "the body ended early or is larger than {API_BODY_MAX} bytes"
+                "the request body is incomplete or larger than {}",
+                text::bytes(API_BODY_MAX as u64)
             ))
         })?;
         if let Some(statement) = because {
@@ -59,7 +61,7 @@ impl<T: DeserializeOwned> FromRequest<Arc<ApiState>> for Order<T> {
         }
         // serde takes a list for a struct, and the audit log would have nothing of it
         if body.trim_ascii_start().starts_with(b"[") {
-            return Err(Refusal::Usage("an order is a JSON object, not a list".into()));
+            return Err(Refusal::Usage("the request body must be a JSON object, not a list".into()));
         }
         serde_json::from_slice(&body).map(Self).map_err(|error| Refusal::Usage(error.to_string()))
     }
@@ -106,10 +108,10 @@ impl Caller {
     pub(super) fn says(self, reason: Option<String>) -> Result<Attribution, Refusal> {
         let reason = reason.unwrap_or_default().trim().to_owned();
         if reason.is_empty() {
-            return Err(Refusal::Usage("a `reason` is needed: it is kept with the order".into()));
+            return Err(Refusal::Usage("a `reason` is needed for the audit log".into()));
         }
         if reason.chars().count() > REASON_MAX {
-            return Err(Refusal::Usage(format!("a reason of more than {REASON_MAX} characters")));
+            return Err(Refusal::Usage(format!("`reason` has more than {REASON_MAX} characters")));
         }
         Ok(Attribution { by: self.name, reason })
     }
@@ -118,8 +120,13 @@ impl Caller {
 impl ApiState {
     pub(super) async fn order(&self, command: commands::Order) -> Answer {
         let reply = tokio::time::timeout(crate::ANSWER_WITHIN, self.handle.command(command)).await;
-        let late =
-            |_| Refusal::Unavailable("the engine does not answer; see whether it was done".into());
+        let late = |_| {
+            Refusal::Unavailable(
+                "The engine did not respond in time. The command may still be applied, so check \
+                 `quorate status` before you retry."
+                    .into(),
+            )
+        };
         let reply = reply.map_err(late)??;
         Ok(Json(Done { message: reply.text }))
     }

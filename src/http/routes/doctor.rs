@@ -20,10 +20,10 @@ pub(crate) async fn doctor(
     let examined = state.handle.command(Order::Examine(cluster.clone()));
     match tokio::time::timeout(LOOK_WITHIN, examined).await {
         Ok(examined) => examined?,
-        Err(_) => return Err(Refusal::Unavailable("the examination takes too long".into())),
+        Err(_) => return Err(Refusal::Unavailable("the doctor checks timed out".into())),
     };
     let found = move |state: &Engine| DoctorView::of(state, &cluster);
     let found = state.look(found).await?;
-    let found = found.ok_or_else(|| Refusal::NotFound("the cluster is gone".into()))?;
+    let found = found.ok_or_else(|| Refusal::NotFound("the cluster is no longer configured".into()))?;
     Ok(Json(found.beside_refusal(state.refusal())))
 }

@@ -32,8 +32,9 @@ pub(crate) async fn metrics(
             (CLASSIC, api.metrics.render_classic())
         }
     });
-    let (kind, page) =
-        made.await.map_err(|_| Refusal::Unavailable("it panicked: a bug in quorate".into()))?;
+    let (kind, page) = made
+        .await
+        .map_err(|_| Refusal::Unavailable("rendering metrics panicked: a bug in quorate".into()))?;
     Ok(([(header::CONTENT_TYPE, kind)], page).into_response())
 }
 
@@ -47,14 +48,13 @@ pub(crate) async fn healthy() -> &'static str {
 pub(crate) async fn ready(State(api): State<Arc<ApiState>>) -> Result<&'static str, Refusal> {
     match tokio::time::timeout(READY_WITHIN, api.handle.read(|_| ())).await {
         Ok(Some(())) if !api.handle.is_durable() => Err(Refusal::Unavailable(
-            "the journal takes nothing at the moment: alerts are refused, nothing is repaired"
-                .into(),
+            "The journal is not writable. Alerts are refused and repairs cannot proceed.".into(),
         )),
         Ok(Some(())) if !api.handle.state().is_beating() => Err(Refusal::Unavailable(
-            "the engine hangs: nothing is decided; restart quorate".into(),
+            "The engine is stalled and makes no decisions. Restart quorate.".into(),
         )),
         Ok(Some(())) => Ok("quorate is ready\n"),
         Ok(None) => Err(Refusal::Unavailable("the engine has stopped".into())),
-        Err(_) => Err(Refusal::Unavailable("the engine does not answer".into())),
+        Err(_) => Err(Refusal::Unavailable("the engine is not responding".into())),
     }
 }

@@ -62,7 +62,7 @@ pub(crate) fn parse(body: &[u8], now: Time) -> Result<Delivery, Refusal> {
 pub(super) fn parse_posted(body: &[u8], now: Time) -> Result<Delivery, Refusal> {
     json(body, "list", |text| {
         let alerts = whole(text, ListVisitor(|alert: RawAlert<'_>| alert.incoming(None, now)))?;
-        let alerts = Some(alerts.ok_or_else(|| serde_json::Error::custom("it is null"))?);
+        let alerts = Some(alerts.ok_or_else(|| serde_json::Error::custom("found null"))?);
         let raw = Raw { version: Some(Scalar::Text(VERSION.into())), truncated: None, alerts };
         Ok(delivery(raw))
     })
@@ -73,7 +73,7 @@ pub fn recorded(text: &[u8], now: Time) -> Result<Vec<Incoming>, String> {
     let mut body_budget = serde_json::Deserializer::from_slice(text).into_iter::<IgnoredAny>();
     let (mut alerts, mut from, mut nth) = (Vec::new(), 0, 0);
     while let Some(body) = body_budget.next() {
-        body.map_err(|error| format!("this is not JSON: {error}"))?;
+        body.map_err(|error| format!("invalid JSON: {error}"))?;
         let body = text[from..body_budget.byte_offset()].trim_ascii_start();
         (from, nth) = (body_budget.byte_offset(), nth + 1);
         let wrong = |refusal: Refusal| format!("body {nth}: {}", refusal.message());
@@ -121,8 +121,8 @@ impl Delivery {
     pub(super) fn checked(self) -> Result<Self, Refusal> {
         let missing = |field: &str, what: &str| Refusal::Unusable {
             message: format!(
-                "the body has no {what}: is a custom `payload` set in Alertmanager's \
-                 webhook_config? quorate reads the standard one"
+                "The body has no {what}. quorate only reads the standard webhook format, so remove any custom \
+                 `payload` from Alertmanager's webhook_config."
             ),
             field: Some(field.into()),
             position: None,
@@ -133,14 +133,14 @@ impl Delivery {
             other => {
                 let other = shown(other);
                 let message = format!(
-                    "version {other:?} is not known; Alertmanager's is \"4\", Grafana's \"1\""
+                    "unsupported webhook version {other:?}; expected \"4\" (Alertmanager) or \"1\" (Grafana)"
                 );
                 let field = Some("version".into());
                 return Err(Refusal::Unusable { message, field, position: None });
             }
         }
         if !self.has_alerts {
-            return Err(missing("alerts", "list `alerts`"));
+            return Err(missing("alerts", "`alerts` list"));
         }
         if self.too_many {
             return Err(Refusal::TooLarge(format!(
@@ -185,7 +185,7 @@ impl RawAlert<'_> {
 
 fn time(field: &'static str, given: Option<Scalar<'_>>) -> Result<Option<Time>, Wrong> {
     let Some(given) = given.filter(|given| !matches!(given, Scalar::Null)) else { return Ok(None) };
-    let text = given.text().ok_or_else(|| (field, "must be a text".to_owned()))?;
+    let text = given.text().ok_or_else(|| (field, "must be a string".to_owned()))?;
     // the last year that can be written, and any beyond it, stand for "never"
     let year = || text.trim_start_matches('+').split('-').next()?.parse::<u64>().ok();
     if field == "endsAt" && (text.is_empty() || text == NO_END || year() >= Some(9999)) {

@@ -57,7 +57,8 @@ pub(crate) struct Running {
 fn values(params: &BTreeMap<String, Json_>) -> Result<BTreeMap<String, Value>, Refusal> {
     let value = |(name, json): (&String, &Json_)| {
         let value = Value::from_json(json);
-        let value = value.ok_or_else(|| Refusal::Usage(format!("params.{name} is not a value")))?;
+        let value =
+            value.ok_or_else(|| Refusal::Usage(format!("params.{name} must not be or contain null")))?;
         Ok((name.clone(), value))
     };
     params.iter().map(value).collect()
@@ -78,7 +79,7 @@ pub(crate) async fn run(
     let overrides: Vec<_> = order.r#override.iter().map(reason).collect::<Result<_, _>>()?;
     // the audit log keeps so much of an order: none is padded until the rest falls out
     if overrides.iter().collect::<BTreeSet<_>>().len() < overrides.len() {
-        return Err(Refusal::Usage("a guard is named twice".into()));
+        return Err(Refusal::Usage("a guard is named twice in `override`".into()));
     }
     let (cluster, playbook) = (ClusterName::from(order.cluster), order.playbook);
     let _place = api.request_limits.take(Class::Plan)?; // a look takes longer than an order

@@ -20,18 +20,18 @@ pub(crate) async fn reload(
     caller: Caller,
 ) -> Result<String, Refusal> {
     caller.require(Role::Operator)?;
-    tracing::info!(by = %caller.name, "reload asked for");
+    tracing::info!(by = %caller.name, "reload requested");
     let (reply, outcome) = oneshot::channel();
     api.reload.try_send(reply).map_err(|error| match error {
         mpsc::error::TrySendError::Full(_) => {
-            Refusal::Unavailable(format!("{WAITING_MAX} reloads wait already"))
+            Refusal::Unavailable(format!("{WAITING_MAX} reloads are already queued"))
         }
-        mpsc::error::TrySendError::Closed(_) => Refusal::Unavailable("quorate stops".into()),
+        mpsc::error::TrySendError::Closed(_) => Refusal::Unavailable("quorate is stopping".into()),
     })?;
     let outcome = tokio::time::timeout(ANSWER_WITHIN, outcome).await.map_err(|_| {
-        Refusal::Unavailable("the reload is still under way; the log will say how it ends".into())
+        Refusal::Unavailable("The reload is still in progress. See the server log for the result.".into())
     })?;
-    let outcome = outcome.map_err(|_| Refusal::Unavailable("quorate stops".into()))?;
+    let outcome = outcome.map_err(|_| Refusal::Unavailable("quorate is stopping".into()))?;
     let lines = outcome.map_err(Refusal::unusable)?;
     Ok(lines.into_iter().map(|line| line + "\n").collect())
 }

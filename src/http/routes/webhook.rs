@@ -42,7 +42,7 @@ pub(crate) async fn receive(State(api): State<Arc<ApiState>>, request: Request) 
     let began = Instant::now();
     let mut measured = Measured::of(&request);
     let answer = tokio::time::timeout(ANSWER_WITHIN, take(&api, request, &mut measured)).await;
-    let late = || Err(Refusal::Unavailable("the body or the journal took too long".into()));
+    let late = || Err(Refusal::Unavailable("timed out reading the body or writing the journal".into()));
     let response = match answer.unwrap_or_else(|_| late()) {
         Ok(receipt) => Json(receipt).into_response(),
         Err(refusal) => return refuse(&api, refusal, began, &measured),
@@ -94,7 +94,7 @@ async fn take(
         if delivery.alerts.is_empty() {
             return Err(first);
         }
-        api.refusal_log.log("an alert of a webhook was", None, measured.client, &first);
+        api.refusal_log.log("invalid alert in a webhook", None, measured.client, &first);
     }
     let accepted = delivery.alerts.len();
     if accepted == 0 {
@@ -110,7 +110,7 @@ async fn take(
     };
     let kept = to_its_end(&api.tasks, durable).await?;
     if kept.refused > 0 {
-        let text = format!("{} of {accepted} alerts were not kept: there is no room", kept.refused);
+        let text = format!("alert limit reached: {} of {accepted} alerts were not stored", kept.refused);
         return Err(Refusal::Unavailable(text));
     }
     if let Some(signed) = signed {

@@ -16,6 +16,7 @@ use axum::{
 use futures::StreamExt;
 
 use crate::{error::Refusal, routes::payload::ALERTS_MAX};
+use quorate_domain::base::text;
 
 /// How much of a body that is too large is still taken and thrown away, in bytes: a client that is
 /// cut off while it sends sees a broken connection, which Alertmanager tries again, not the 413.
@@ -71,7 +72,7 @@ impl BodyBudget {
         let (mut came, mut chunks) = (0, body.into_data_stream());
         while let Some(chunk) = chunks.next().await {
             let chunk =
-                chunk.map_err(|error| Refusal::Usage(format!("the body ended early: {error}")))?;
+                chunk.map_err(|error| Refusal::Usage(format!("cannot read the request body: {error}")))?;
             came += chunk.len() as u64;
             if came.max(*size) <= most {
                 let room = held.make_room(came, announced.unwrap_or(most))?;
@@ -103,7 +104,8 @@ impl BodyBudget {
         let done = self.0.taken.fetch_update(Ordering::AcqRel, Ordering::Acquire, fits);
         done.map(drop).map_err(|_| {
             Refusal::Unavailable(format!(
-                "the bodies under way fill webhook.bodies_max ({max} bytes); try again"
+                "Webhook requests in progress have reached webhook.bodies_max ({}). Try again later.",
+                text::bytes(max)
             ))
         })
     }
@@ -134,8 +136,9 @@ impl Drop for Buffered {
 
 fn too_large(most: u64) -> Refusal {
     Refusal::TooLarge(format!(
-        "the body is larger than webhook.max_body ({most} bytes); set `max_alerts` in \
-         Alertmanager's webhook_config (quorate takes up to {ALERTS_MAX} alerts in one body)"
+        "The body is larger than webhook.max_body ({}). To send smaller requests, set `max_alerts` in \
+         Alertmanager's webhook_config. quorate accepts up to {ALERTS_MAX} alerts per request.",
+        text::bytes(most)
     ))
 }
 

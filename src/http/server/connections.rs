@@ -108,11 +108,11 @@ impl Connection {
         let doing = self.doing();
         let late = |since: Instant, most: Duration| now.duration_since(since) > most;
         if doing.stuck.is_some_and(|since| late(since, TAKE_WITHIN)) {
-            return Some("it does not take its answer");
+            return Some("the client is not reading the response");
         }
         match doing.phase {
-            Phase::Idle if late(doing.since, IDLE_MAX) => Some("it was idle for too long"),
-            Phase::Head if late(doing.since, HEAD_WITHIN) => Some("its header does not end"),
+            Phase::Idle if late(doing.since, IDLE_MAX) => Some("idle timeout"),
+            Phase::Head if late(doing.since, HEAD_WITHIN) => Some("request header timeout"),
             Phase::Idle | Phase::Head | Phase::Busy => None,
         }
     }
@@ -161,7 +161,7 @@ impl Connections {
             let resting = resting.filter_map(|(at, connection)| Some((connection.resting()?, at)));
             let (_, longest) = resting.min()?;
             self.all.swap_remove(longest).cut();
-            tracing::debug!(connections = most, "the longest idle connection gave its place");
+            tracing::debug!(connections = most, "connection limit reached; closed the longest-idle connection");
         }
         let connection = Connection::taken(Instant::now());
         self.all.push(Arc::clone(&connection));
@@ -173,7 +173,7 @@ impl Connections {
         self.all.retain(|connection| !connection.is_gone());
         for connection in &self.all {
             if let Some(why) = connection.overdue(now) {
-                tracing::debug!("a connection was cut: {why}");
+                tracing::debug!("closed a connection: {why}");
                 connection.cut();
             }
         }

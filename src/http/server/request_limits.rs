@@ -62,7 +62,7 @@ impl Class {
     fn label(self) -> &'static str {
         match self {
             Self::Webhook => "webhooks",
-            Self::Order => "orders",
+            Self::Order => "commands",
             Self::Read => "reads",
             Self::Plan => "plans",
             Self::Stream => "streams",
@@ -99,7 +99,7 @@ impl RequestLimits {
         let request_limits = Arc::clone(&self.0[class as usize]);
         request_limits.try_acquire_owned().map_err(|_| {
             let (many, what) = (class.limit(), class.label());
-            Refusal::Unavailable(format!("{many} {what} are under way already; try again"))
+            Refusal::Unavailable(format!("Too many concurrent {what} (limit {many}). Try again later."))
         })
     }
 }

@@ -102,7 +102,7 @@ pub async fn serve(
                         let (entrance, router) = (Arc::clone(&entrance), router.clone());
                         tasks.spawn(talk(stream, ConnectionGuard(connection), entrance, router, cancel.clone()));
                     }
-                    Ok((_, None)) => tracing::debug!("a connection was refused: all places work"),
+                    Ok((_, None)) => tracing::debug!("connection refused: all connection slots are busy"),
                     Err(error) => {
                         tracing::warn!(%error, "a connection could not be accepted");
                         tokio::time::sleep(ACCEPT_RETRY).await;
@@ -120,7 +120,7 @@ pub async fn serve(
 
 fn log_panic(ended: Result<(), tokio::task::JoinError>) {
     if let Err(error) = ended {
-        tracing::error!(%error, "a connection ended by a fault of its own");
+        tracing::error!(%error, "connection handler panicked: a bug in quorate");
     }
 }
 
@@ -187,7 +187,7 @@ async fn talk(
 
 /// Its certificate may be good still, and a sender tries again after a 503, not after a 401.
 fn connect_again() -> Response {
-    let why = "the authority of clients has changed since this connection began: connect again";
+    let why = "The client CA changed after this connection was opened. Reconnect and try again.";
     ([(CONNECTION, "close")], Refusal::Unavailable(why.into())).into_response()
 }
 
@@ -205,7 +205,7 @@ fn without_spare_slashes(uri: &Uri) -> Option<Uri> {
 /// Clients that go away or talk nonsense are no news.
 fn closed(result: hyper::Result<()>) {
     if let Err(error) = result {
-        tracing::debug!(%error, "a connection broke");
+        tracing::debug!(%error, "connection closed with an error");
     }
 }
 
@@ -290,7 +290,7 @@ impl hyper::body::Body for Timed {
         let frame = Pin::new(&mut self.body).poll_frame(cx);
         // a body that is there at once sets no timer
         if frame.is_pending() && self.deadline.as_mut().poll(cx).is_ready() {
-            let late = io::Error::new(io::ErrorKind::TimedOut, "it took too long");
+            let late = io::Error::new(io::ErrorKind::TimedOut, "timed out");
             return Poll::Ready(Some(Err(axum::Error::new(late))));
         }
         frame.map_err(axum::Error::new)

@@ -95,7 +95,7 @@ impl Tls {
             match self.files.read() {
                 Ok(config) => (kept.config, kept.read) = (config, stamps),
                 Err(error) if kept.tried != stamps => {
-                    tracing::warn!(%error, "the server's certificate stays the one before");
+                    tracing::warn!(%error, "cannot reload the TLS files; keeping the previous server certificate");
                 }
                 Err(_) => {}
             }
@@ -119,7 +119,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let text = read_regular(path, PEM_BYTES_MAX).map_err(wrong(path))?;
     let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
     let all = all.map_err(wrong(path))?;
-    if all.is_empty() { Err(wrong(path)("it holds no certificate")) } else { Ok(all) }
+    if all.is_empty() { Err(wrong(path)("no certificate found")) } else { Ok(all) }
 }
 
 impl Files {
@@ -130,7 +130,7 @@ impl Files {
     fn read(&self) -> Result<Arc<ServerConfig>, TlsError> {
         let key = read_regular(&self.key, PEM_BYTES_MAX).map_err(wrong(&self.key))?;
         let key = PrivateKeyDer::from_pem_slice(key.as_bytes());
-        let key = key.map_err(|_| wrong(&self.key)("it holds no private key"))?;
+        let key = key.map_err(|_| wrong(&self.key)("no private key found"))?;
         let own = CertifiedKey::from_der(certificates(&self.cert)?, key, &default_provider());
         self.around(Arc::new(SingleCertAndKey::from(own.map_err(wrong(&self.key))?)))
     }

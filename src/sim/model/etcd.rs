@@ -31,7 +31,7 @@ pub(super) fn snapshot(world: &mut World, call: &Call) -> Result<Done, Failure> 
         machine.data.as_ref().filter(|_| speaks)
     };
     let data =
-        read.cloned().ok_or_else(|| refused(ErrorKind::Unavailable, "it does not answer"))?;
+        read.cloned().ok_or_else(|| refused(ErrorKind::Unavailable, "etcd is not responding"))?;
     machine.places.insert(format!("/snapshot/{}", name(call)), data.clone());
     Ok(done(told(call, &data), true))
 }
@@ -82,7 +82,7 @@ pub(super) fn scratch_started(world: &World, call: &Call, _before: &Value) -> Pr
     let machine = world.machine_of(call);
     let copy = machine.and_then(|machine| machine.scratch.zip(machine.places.get("scratch")));
     copy.map_or_else(
-        || Probed::not_done("no process runs on the copy"),
+        || Probed::not_done("no etcd process is running on the scratch copy"),
         |(pid, data)| Probed::Done(scratch_output(pid, data)),
     )
 }
@@ -123,7 +123,7 @@ pub(super) fn choose_survivor(world: &World, call: &Call) -> Result<Done, Failur
 pub(super) fn log(world: &mut World, call: &Call) -> Result<Done, Failure> {
     let machine = machine(world, call)?;
     let data = machine.data.as_ref().or(machine.places.get(&format!("{}/old", call.run)));
-    let data = data.ok_or_else(|| refused(ErrorKind::NotFound, "there is no log"))?;
+    let data = data.ok_or_else(|| refused(ErrorKind::NotFound, "the member has no WAL"))?;
     let id = ("member_id", Value::str(data.id.to_string()));
     Ok(done([("index", Value::Int(data.revision + 7)), ("term", Value::Int(2)), id], false))
 }
@@ -151,7 +151,7 @@ pub(super) fn restore(world: &mut World, call: &Call) -> Result<Done, Failure> {
     let was_swapped = machine.places.contains_key(&format!("{}/old", call.run))
         || machine.restored_by == Some(call.run);
     if machine.data.is_none() && machine.places.contains_key(&to) && was_swapped {
-        return Err(refused(ErrorKind::Conflict, "the place holds the only data"));
+        return Err(refused(ErrorKind::Conflict, "the destination holds the only copy of the data"));
     }
     if call.text("by") == Some("force") {
         let own = machine.data.clone();

@@ -91,7 +91,7 @@ pub(super) fn data_out(world: &mut World, call: &Call) -> Result<Done, Failure> 
     let was_used = machine.restored.is_some_and(|log| log != data.log);
     if machine.places.contains_key(&place) || (takes_back && was_used) {
         machine.data = Some(data);
-        let why = if was_used { "a member was started on it" } else { "the place is taken" };
+        let why = if was_used { "a member was started on this data" } else { "the destination already exists" };
         return Err(unlooked(refused(ErrorKind::Conflict, why)));
     }
     machine.places.insert(place, data);
@@ -100,10 +100,10 @@ pub(super) fn data_out(world: &mut World, call: &Call) -> Result<Done, Failure> 
 
 pub(super) fn moved_out(world: &World, call: &Call, before: &Value) -> Probed {
     match stands(world, call, before) {
-        (true, false) => Probed::not_done("the data is where it was"),
+        (true, false) => Probed::not_done("the data has not been moved"),
         (false, true) => Probed::Done(moved(call, was(before, "data"))),
         (false, false) if !was(before, "data") => Probed::Done(moved(call, false)),
-        _ => Probed::Unknown("the data is at both places, or at neither".into()),
+        _ => Probed::Unknown("the data is at both the source and the destination, or at neither".into()),
     }
 }
 
@@ -127,10 +127,10 @@ pub(super) fn data_in(world: &mut World, call: &Call) -> Result<Done, Failure> {
     }
     let machine = idle(world, call)?;
     if machine.data.is_some() {
-        return Err(refused(ErrorKind::Conflict, "there is data already"));
+        return Err(refused(ErrorKind::Conflict, "the data directory is not empty"));
     }
     let data = machine.places.remove(&place);
-    let data = data.ok_or_else(|| refused(ErrorKind::NotFound, "the place is empty"))?;
+    let data = data.ok_or_else(|| refused(ErrorKind::NotFound, "the source directory has no data"))?;
     machine.restored = (call.text("from") == Some("new")).then_some(data.log).or(machine.restored);
     machine.restored_by = (call.text("from") == Some("new")).then_some(call.run);
     machine.data = Some(data);
@@ -140,8 +140,8 @@ pub(super) fn data_in(world: &mut World, call: &Call) -> Result<Done, Failure> {
 pub(super) fn moved_in(world: &World, call: &Call, before: &Value) -> Probed {
     match stands(world, call, before) {
         (true, false) => Probed::Done(done([("path", path(call))], !was(before, "data"))),
-        (false, true) => Probed::not_done("the data is in its place"),
-        _ => Probed::Unknown("the data is at both places, or at neither".into()),
+        (false, true) => Probed::not_done("the data has not been moved"),
+        _ => Probed::Unknown("the data is at both the source and the destination, or at neither".into()),
     }
 }
 
@@ -173,7 +173,7 @@ pub(super) fn start(world: &mut World, call: &Call) -> Result<Done, Failure> {
         if !joins {
             return Err(refused(
                 ErrorKind::Invalid,
-                "the data directory is empty and initial-cluster-state=existing is not in force",
+                "the data directory is empty and initial-cluster-state=existing is not set",
             ));
         }
         machine.directory = true;
@@ -209,14 +209,14 @@ pub(super) fn started_before(world: &World, call: &Call, before: &Value) -> Prob
         return Probed::Done(done(fields, !was(before, "running")));
     }
     if was(before, "running") {
-        return Probed::Unknown("it ran before, and does not run now".into());
+        return Probed::Unknown("the member was running before, but is not running now".into());
     }
     match (before.get("log"), log(machine)) {
         (Some(was), Some(now)) if *was == now => {
-            Probed::not_done("its log is what it was before the start")
+            Probed::not_done("the member's WAL is unchanged since before the start")
         }
-        (None, None) if machine.args.is_some() => Probed::not_done("it has no log still"),
-        _ => Probed::Unknown("it does not run, and its log is not what it was".into()),
+        (None, None) if machine.args.is_some() => Probed::not_done("the member still has no WAL"),
+        _ => Probed::Unknown("the member is not running, but its WAL may have changed".into()),
     }
 }
 
@@ -229,7 +229,7 @@ pub(super) fn kill(world: &mut World, call: &Call) -> Result<Done, Failure> {
 pub(super) fn stop(world: &mut World, call: &Call) -> Result<Done, Failure> {
     let machine = machine(world, call)?;
     if machine.process.as_ref().is_some_and(|process| process.hung) {
-        return Err(refused(ErrorKind::Conflict, "it hangs: it is not told to end"));
+        return Err(refused(ErrorKind::Conflict, "the process is hung, so no stop signal was sent"));
     }
     let process = machine.process.take();
     let ended_by = Value::str(if process.is_some() { "term" } else { "was_gone" });
@@ -240,7 +240,7 @@ pub(super) fn stop(world: &mut World, call: &Call) -> Result<Done, Failure> {
 
 pub(super) fn stopped_before(world: &World, call: &Call, before: &Value) -> Probed {
     match world.machine_of(call).and_then(|machine| machine.process.as_ref()) {
-        Some(_) => Probed::not_done("it runs"),
+        Some(_) => Probed::not_done("the member is still running"),
         None => Probed::Done(done([("ended_by", Value::str("term"))], was(before, "running"))),
     }
 }
@@ -253,7 +253,7 @@ pub(super) fn look(world: &mut World, call: &Call) -> Result<Done, Failure> {
         (None, false) => DataState::Missing,
     };
     let hangs = machine.process.as_ref().is_some_and(|process| process.hung);
-    let on = [("hangs_on", "signal"), ("why", "it is stopped")].into_iter().filter(|_| hangs);
+    let on = [("hangs_on", "signal"), ("why", "the process is stopped by a signal")].into_iter().filter(|_| hangs);
     let fields = [
         ("running", Value::Bool(machine.process.is_some())),
         ("answers", Value::Bool(machine.process.is_some())),
@@ -276,7 +276,7 @@ pub(super) fn mask(world: &mut World, call: &Call, masked: bool) -> Result<Done,
         return Ok(done([], false));
     }
     if masked && machine.restored_by == Some(call.run) && machine.process.is_some() {
-        let failure = refused(ErrorKind::Conflict, "somebody has started it on what was restored");
+        let failure = refused(ErrorKind::Conflict, "the member was already started on the restored data");
         return Err(Failure { still_running: true, ..failure });
     }
     let changed = machine.masked != masked;

@@ -16,7 +16,7 @@ use quorate_domain::{
 };
 
 fn leading(world: &World) -> Result<EtcdId, Failure> {
-    world.leading().ok_or_else(|| refused(ErrorKind::Unavailable, "no member leads"))
+    world.leading().ok_or_else(|| refused(ErrorKind::Unavailable, "the cluster has no leader"))
 }
 
 pub(super) fn learner_of(world: &World, call: &Call) -> Option<EtcdId> {
@@ -53,7 +53,7 @@ pub(super) fn add_learner(world: &mut World, call: &Call) -> Result<Done, Failur
         return Err(refused(ErrorKind::TooManyLearners, "too many learner members in cluster"));
     }
     if members.values().any(|entry| entry.name == name(call)) {
-        return Err(refused(ErrorKind::Conflict, "it is a voter already"));
+        return Err(refused(ErrorKind::Conflict, "the member is already a voter"));
     }
     members.insert(id, Entry { name: name(call), learner: true });
     Ok(added(world, id, true))
@@ -93,7 +93,7 @@ pub(super) fn remove(world: &mut World, call: &Call) -> Result<Done, Failure> {
     let Some((id, found)) = entry(world, call) else { return Ok(done([], false)) };
     let is_heard = world.machines.get(&found.name).is_some_and(|machine| machine.reachable);
     if call.text("live") == Some("refuse") && !found.learner && is_heard && runs(world, id, found) {
-        return Err(refused(ErrorKind::RefusedByGuard, "it follows the leader").before_any_change());
+        return Err(refused(ErrorKind::RefusedByGuard, "the member is following the leader").before_any_change());
     }
     world.memberships.entry(cluster).or_default().remove(&id);
     Ok(done([], true))
@@ -102,11 +102,11 @@ pub(super) fn remove(world: &mut World, call: &Call) -> Result<Done, Failure> {
 /// Whether the cluster that leads is the one the change was put to: another one tells nothing.
 fn told(world: &World, before: &Value) -> Result<(), Probed> {
     let Some(leading) = world.leading() else {
-        return Err(Probed::Unknown("no member leads".into()));
+        return Err(Probed::Unknown("the cluster has no leader".into()));
     };
     let meant = before.get("cluster_id").and_then(Value::as_str).and_then(EtcdId::parse);
     match meant.filter(|meant| *meant != leading) {
-        Some(_) => Err(Probed::Unknown("another cluster leads than the one that was asked".into())),
+        Some(_) => Err(Probed::Unknown("the cluster ID has changed since the request".into())),
         None => Ok(()),
     }
 }
@@ -126,9 +126,9 @@ pub(super) fn promoted_before(world: &World, call: &Call, before: &Value) -> Pro
         return unknown;
     }
     match entry(world, call).map(|(_, entry)| entry.learner) {
-        Some(true) => Probed::not_done("it is listed as a learner"),
+        Some(true) => Probed::not_done("the member is still listed as a learner"),
         Some(false) => Probed::Done(promoted(world, true)),
-        None => Probed::Unknown("it is not listed any more".into()),
+        None => Probed::Unknown("the member is no longer listed".into()),
     }
 }
 
@@ -137,7 +137,7 @@ pub(super) fn removed_before(world: &World, call: &Call, before: &Value) -> Prob
         return unknown;
     }
     match entry(world, call) {
-        Some(_) => Probed::not_done("it is listed"),
+        Some(_) => Probed::not_done("the member is still listed"),
         None => Probed::Done(done([], true)),
     }
 }

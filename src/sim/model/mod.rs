@@ -154,18 +154,18 @@ pub(super) fn before(world: &World, call: &Call) -> Value {
 pub(super) fn act(world: &mut World, call: &Call) -> Result<Done, Failure> {
     match model(call) {
         Some(model) => (model.act)(world, call),
-        None => Err(Failure::new(ErrorKind::Invalid, format!("no action {}", call.action))),
+        None => Err(Failure::new(ErrorKind::Invalid, format!("unknown action {}", call.action))),
     }
 }
 
 /// Asks whether an earlier call took effect.
 pub(super) fn probe(world: &World, call: &Call, before: &Value) -> Probed {
     if world.machine_of(call).is_some_and(|machine| !machine.reachable) {
-        return Probed::Unknown(format!("{} does not answer", name(call)));
+        return Probed::Unknown(format!("{} is unreachable", name(call)));
     }
     match model(call).and_then(|model| model.probe) {
         Some(probe) => probe(world, call, before),
-        None => Probed::Unknown(format!("{} is done again, not asked about", call.action)),
+        None => Probed::Unknown(format!("{} cannot check whether an earlier attempt took effect", call.action)),
     }
 }
 
@@ -203,7 +203,7 @@ fn machine<'w>(world: &'w mut World, call: &Call) -> Result<&'w mut Machine, Fai
     if machine.reachable {
         Ok(machine)
     } else {
-        Err(refused(ErrorKind::Unavailable, &format!("{name} does not answer")))
+        Err(refused(ErrorKind::Unavailable, &format!("{name} is unreachable")))
     }
 }
 
@@ -211,7 +211,7 @@ fn machine<'w>(world: &'w mut World, call: &Call) -> Result<&'w mut Machine, Fai
 fn idle<'w>(world: &'w mut World, call: &Call) -> Result<&'w mut Machine, Failure> {
     let machine = machine(world, call)?;
     if machine.process.is_some() {
-        return Err(refused(ErrorKind::Conflict, &format!("{} still runs", name(call))));
+        return Err(refused(ErrorKind::Conflict, &format!("{} is still running", name(call))));
     }
     Ok(machine)
 }

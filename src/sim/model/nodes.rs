@@ -16,7 +16,7 @@ fn api(world: &World) -> Result<(), Failure> {
     if world.kubernetes.api == ApiState::Runs && has_store {
         return Ok(());
     }
-    Err(refused(ErrorKind::Unavailable, "the API server does not answer"))
+    Err(refused(ErrorKind::Unavailable, "the API server is not responding"))
 }
 
 fn name(call: &Call) -> NodeName {
@@ -166,10 +166,10 @@ pub(super) fn delete(world: &mut World, call: &Call) -> Result<Done, Failure> {
 
 pub(super) fn deleted_before(world: &World, call: &Call, _: &Value) -> Probed {
     if api(world).is_err() {
-        return Probed::Unknown("the API server does not answer".into());
+        return Probed::Unknown("the API server is not responding".into());
     }
     if world.kubernetes.nodes.contains_key(&name(call)) {
-        return Probed::not_done("the node is there");
+        return Probed::not_done("the node still exists");
     }
     Probed::Done(deleted(call))
 }

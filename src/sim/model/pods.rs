@@ -43,7 +43,7 @@ pub(super) fn start(world: &mut World, call: &Call) -> Result<Done, Failure> {
         if world.machines.get(other).is_none_or(|other| other.process.is_none()) {
             return Err(refused(
                 ErrorKind::Timeout,
-                &format!("{} has nobody beside it", name(call)),
+                &format!("{} cannot start because its peer {other} is not running", name(call)),
             ));
         }
         let own = machine(world, call)?;

@@ -65,7 +65,7 @@ fn restarted(call: &Call) -> Done {
 pub(super) fn restarted_before(world: &World, call: &Call, was: &Value) -> Probed {
     let now = before(world, call).next().map(|(_, starts)| starts);
     if now.as_ref() == was.get("starts") {
-        return Probed::not_done("it runs as before");
+        return Probed::not_done("the service has not been restarted");
     }
     Probed::Done(restarted(call))
 }
@@ -96,7 +96,7 @@ pub(super) fn moved_before(world: &World, call: &Call, was: &Value, out: bool) -
         return Probed::Unknown("there is no API server".into());
     };
     if plane.is_out != out {
-        return Probed::not_done("the manifest is where it was");
+        return Probed::not_done("the manifest has not been moved");
     }
     let was_in_use = was.get("in_use").and_then(Value::as_bool) == Some(true);
     Probed::Done(done([], was_in_use == out))
@@ -106,7 +106,7 @@ pub(super) fn diagnose(world: &World, call: &Call) -> Result<Done, Failure> {
     let (host, service) = named(call);
     let found = if service == API_SERVER {
         let plane = world.kubernetes.services.planes.get(host.as_str());
-        let plane = plane.ok_or_else(|| refused(ErrorKind::Unavailable, "it does not answer"))?;
+        let plane = plane.ok_or_else(|| refused(ErrorKind::Unavailable, "the host is not responding"))?;
         match plane.state {
             PlaneState::Up => Trouble::None,
             PlaneState::Stopped => Trouble::Stopped,

@@ -13,7 +13,7 @@ use quorate_domain::{
 const QUOTA: i64 = 1 << 31;
 
 fn leading(world: &World) -> Result<EtcdId, Failure> {
-    world.leading().ok_or_else(|| refused(ErrorKind::Unavailable, "no member leads"))
+    world.leading().ok_or_else(|| refused(ErrorKind::Unavailable, "the cluster has no leader"))
 }
 
 /// Turns what fills the store of the cluster that leads into something else; whether it did.
@@ -71,6 +71,6 @@ pub(super) fn try_write(world: &mut World, _call: &Call) -> Result<Done, Failure
     if world.takes_writes(cluster) {
         Ok(done([], false))
     } else {
-        Err(refused(ErrorKind::DiskFull, "it refuses every write: the database is above its quota"))
+        Err(refused(ErrorKind::DiskFull, "etcd rejects all writes: the database is above its quota"))
     }
 }

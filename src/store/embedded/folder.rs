@@ -60,13 +60,13 @@ struct Name {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Gone {
     /// There is no such name any more.
-    #[error("{} was deleted or moved away while the server worked with it", .0.display())]
+    #[error("{} was deleted or moved while the server was using it", .0.display())]
     Deleted(PathBuf),
     /// The name stands for another file.
-    #[error("{} was replaced while the server worked with it", .0.display())]
+    #[error("{} was replaced while the server was using it", .0.display())]
     Replaced(PathBuf),
     /// Nobody knows.
-    #[error("{} cannot be looked at", path.display())]
+    #[error("cannot stat {}", path.display())]
     Unseen {
         /// The name.
         path: PathBuf,
@@ -89,7 +89,7 @@ impl Folder {
         folder.lock(file, true).map_err(|error| error.at(dir))?;
         if mode & 0o077 != 0 {
             tracing::warn!(path = %dir.display(), mode = format!("{:o}", mode & 0o7777),
-                "the store's folder is open to others; `chmod 700` closes it");
+                "the store directory is accessible to other users; restrict it with `chmod 700`");
         }
         for name in [FILE].into_iter().chain(BESIDE) {
             folder.is_plain(name).map_err(|source| unusable(&folder.file(name), source))?;
@@ -150,7 +150,7 @@ impl Folder {
     fn is_plain(&self, name: &str) -> io::Result<()> {
         match fs::symlink_metadata(self.file(name)) {
             Ok(found) if found.is_file() => Ok(()),
-            Ok(_) => Err(io::Error::other("it is a link or no file; put the file itself there")),
+            Ok(_) => Err(io::Error::other("not a regular file (symbolic links are not supported)")),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             Err(error) => Err(error),
         }

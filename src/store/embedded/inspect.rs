@@ -98,7 +98,7 @@ impl Inspection {
                 problems.push(newer.to_string());
             }
             Some(_) => {}
-            None => problems.push("the database has no schema number".into()),
+            None => problems.push("the database has no schema version".into()),
         }
         match self.is_whole() {
             Ok(()) => {}
@@ -203,7 +203,7 @@ impl Inspection {
         while from <= highest && hops < HOPS_MAX {
             let stopped = self.run(sql, &mut from, |at, row| {
                 if let Some((first, error)) = hole.take() {
-                    each(Err(format!("{what} {first} and up to {at} cannot be read: {error}")));
+                    each(Err(format!("{what} {first} and any others before {at} cannot be read: {error}")));
                 }
                 each(read(row).map_err(|error| format!("{what} {at} cannot be read: {error}")));
             });
@@ -216,7 +216,7 @@ impl Inspection {
             (from, hops) = (from.saturating_add(1), hops + 1);
         }
         if let Some((first, error)) = hole {
-            each(Err(format!("{what} {first} and what follows cannot be read: {error}")));
+            each(Err(format!("{what} {first} and all later rows cannot be read: {error}")));
         }
     }
 
@@ -247,7 +247,7 @@ fn stream(row: &Row<'_>, column: usize) -> rusqlite::Result<StreamName> {
     let kind = rusqlite::types::Type::Text;
     let parsed = StreamName::parse(&name);
     parsed.ok_or_else(|| {
-        let source = format!("{name:?} names no stream").into();
+        let source = format!("invalid stream name {name:?}").into();
         rusqlite::Error::FromSqlConversionFailure(column, kind, source)
     })
 }

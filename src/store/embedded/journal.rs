@@ -57,7 +57,7 @@ impl From<rusqlite::Error> for Stop {
     fn from(error: rusqlite::Error) -> Self {
         match error.sqlite_error_code() {
             Some(ErrorCode::ConstraintViolation) => Self::Refused(corrupt(&format!(
-                "an entry is already where the next one belongs: {error}"
+                "the next journal position already has an entry: {error}"
             ))),
             _ => Self::Broken(error),
         }
@@ -167,7 +167,7 @@ impl Journal {
         if found >= known {
             return Ok(());
         }
-        let source = Arc::new(corrupt(&format!("it went back from state {known} to {found}")));
+        let source = Arc::new(corrupt(&format!("the database went back from state {known} to {found}")));
         Err(self.broken.get_or_insert(StoreError::Broken { source }).clone())
     }
 

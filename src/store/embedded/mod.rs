@@ -97,9 +97,9 @@ impl Embedded {
         let opened = schema::open(&path, version, pages_max, known)?;
         if lacks_mark && !opened.predates_marks {
             tracing::warn!(file = %side.display(), last.seq = opened.seq,
-                "this file is missing or damaged, so nobody can tell whether the journal has lost its last \
-                 entries; it counts as whole from now on. Where nobody deleted it on purpose, \
-                 compare the journal with a backup (`quorate store check`)");
+                "The journal marker file is missing or damaged, so quorate cannot detect whether the latest journal \
+                 entries were lost. The journal is assumed to be complete. Unless you deleted the file on purpose, \
+                 compare the journal with a backup (`quorate store check`).");
         }
         let mark = Mark::open(&side, opened.state).map_err(failed)?;
         folder.sync_names().map_err(failed)?;

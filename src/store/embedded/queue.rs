@@ -15,6 +15,7 @@ use tokio::sync::{oneshot, watch};
 
 use super::{journal::Journal, write::Write};
 use crate::{Batch, Cause, Committed, Fence, Pending, QUEUED_MAX, StoreError, StreamName};
+use quorate_domain::base::{text, time::format_duration};
 
 /// Who waits for it.
 pub(super) enum Answer {
@@ -169,10 +170,10 @@ impl Queue {
         let in_line = mem::replace(&mut state.requests, VecDeque::from([Request::Close]));
         let waited = in_line.iter().filter(|one| matches!(one, Request::Write(..))).count();
         let source: Cause = Arc::new(io::Error::other(format!(
-            "the disk has not answered for {} s; {} commits under way may be durable, {waited} \
-             that waited behind them are not",
-            within.as_secs(),
-            writing.len(),
+            "the disk has not responded for {}; {} in progress may have been written, and {} will not be",
+            format_duration(within),
+            text::count(writing.len(), "commit"),
+            text::count(waited, "queued commit"),
         )));
         let error = StoreError::Unknown { source };
         state.broken.get_or_insert_with(|| error.clone());
@@ -226,7 +227,7 @@ impl Queue {
         drop(state);
         self.gone.notify_all();
         if !writing.is_empty() {
-            let source: Cause = Arc::new(io::Error::other("the writer ended while it wrote"));
+            let source: Cause = Arc::new(io::Error::other("the writer thread exited during a write"));
             refuse(writing, &StoreError::Unknown { source });
         }
         drop(in_line);
@@ -270,5 +271,5 @@ fn refuse(answers: Vec<Answer>, error: &StoreError) {
 }
 
 fn full() -> Cause {
-    Arc::new(io::Error::other(format!("{QUEUED_MAX} requests wait for the disk")))
+    Arc::new(io::Error::other(format!("{QUEUED_MAX} requests are already waiting for the disk")))
 }

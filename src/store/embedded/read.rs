@@ -69,7 +69,7 @@ impl Journal {
 
     fn tail(&self, stream: &str, from: u64, room: usize) -> Result<Vec<Entry>, StoreError> {
         let name = StreamName::parse(stream);
-        let name = name.ok_or_else(|| corrupt(&format!("{stream:?} names no stream")))?;
+        let name = name.ok_or_else(|| corrupt(&format!("invalid stream name {stream:?}")))?;
         self.all(
             "SELECT seq, n, fence, kind, ver, at, body FROM journal
              WHERE stream = ?1 AND n >= ?2 ORDER BY n LIMIT ?3",
@@ -92,7 +92,7 @@ impl Journal {
             },
         )?;
         let heads = heads.into_iter().collect::<Result<Vec<_>, _>>();
-        let mut heads = heads.map_err(|name| corrupt(&format!("{name:?} names no stream")))?;
+        let mut heads = heads.map_err(|name| corrupt(&format!("invalid stream name {name:?}")))?;
         heads.sort_by(|a, b| a.stream.cmp(&b.stream));
         Ok(heads)
     }

@@ -77,10 +77,10 @@ pub(super) fn open(
         });
     }
     let number = |key| meta::<u32>(&conn, key).map_err(failed);
-    let found = number("schema")?.ok_or_else(|| corrupt("it has no schema number"))?;
+    let found = number("schema")?.ok_or_else(|| corrupt("the database has no schema version"))?;
     let written_by = meta::<String>(&conn, "written_by").map_err(failed)?;
     if found > SCHEMA {
-        let written_by = written_by.unwrap_or_else(|| "of an unknown version".into());
+        let written_by = written_by.unwrap_or_else(|| "(unknown version)".into());
         return Err(StoreError::NewerSchema { found, known: SCHEMA, written_by });
     }
     let kept = meta::<i64>(&conn, "seq").map_err(failed)?.unwrap_or(0);

@@ -150,7 +150,7 @@ fn a_second_open_is_refused_and_names_the_holder() {
     let dir = tempfile::tempdir().unwrap();
     let store = open_embedded(dir.path(), "1.0.0").unwrap();
     let held = open_embedded(dir.path(), "1.0.0").unwrap_err();
-    assert_eq!(held.to_string(), format!("the store is held by process {}", std::process::id()));
+    assert_eq!(held.to_string(), format!("the store is locked by process {}", std::process::id()));
     drop(store);
     open_embedded(dir.path(), "1.0.0").unwrap();
 }
@@ -172,7 +172,7 @@ async fn a_newer_schema_is_refused_with_the_version_that_wrote_it() {
     let raise = "UPDATE meta SET value = 7 WHERE key = 'schema'";
     Connection::open(dir.path().join(FILE)).unwrap().execute(raise, []).unwrap();
     let error = open_embedded(dir.path(), "1.0.0").unwrap_err();
-    let said = "the store has schema 7, written by quorate 1.0.0; this one knows 3";
+    let said = "the store has schema 7, written by quorate 1.0.0; this version supports up to schema 3";
     assert_eq!(error.to_string(), said);
 }
 

@@ -105,7 +105,7 @@ impl Journal {
         if let Err(error) = &done
             && !self.is_stuck
         {
-            tracing::warn!(error = %error, "the store's log could not be copied back");
+            tracing::warn!(error = %error, "WAL checkpoint of the store failed; will retry");
         }
         self.is_stuck = is_stuck;
         match done {

@@ -18,8 +18,8 @@ impl Notify {
         let severity = ArgType::Word(&["warning", "critical"]);
         Self(ActionSpec {
             args: vec![
-                arg("text", ArgType::Text, "What people read. No secrets."),
-                optional("severity", severity, "`warning`, unless it is `critical`."),
+                arg("text", ArgType::Text, "The notification text. Do not include secrets."),
+                optional("severity", severity, "The severity: `warning` (default) or `critical`."),
             ],
             is_incidental: true,
             tells: true,
@@ -27,7 +27,8 @@ impl Notify {
                 "notify",
                 Changes::Nothing,
                 OnResume::Rerun,
-                "Tells the channels of the configuration's `notify`. The run neither waits for them nor fails by it.",
+                "Sends a notification to the channels configured under `notify`. The run does not wait for delivery, \
+                 and continues if delivery fails.",
             )
         })
     }

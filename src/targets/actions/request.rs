@@ -42,21 +42,22 @@ impl Request {
     pub(super) fn new() -> Self {
         let texts = || ArgType::Map(Box::new(ArgType::Text));
         let files = ArgType::Map(Box::new(ArgType::Path));
-        let changes = "What it may change. Of `nothing` a second request does no harm: it is repeated where its result was lost.";
+        let changes = "What the request may change. `nothing` declares it safe to repeat, so it is sent again if its \
+                       result is lost.";
         Self(ActionSpec {
             args: vec![
-                arg("method", ArgType::Word(METHODS), "The method."),
-                arg("url", ArgType::Text, "Where to; `http://` or `https://`, without a password."),
-                optional("query", texts(), "Parameters for the URL, encoded as it needs them."),
-                optional("headers", texts(), "Headers. No secrets: `headers_from` is for those."),
+                arg("method", ArgType::Word(METHODS), "The HTTP method."),
+                arg("url", ArgType::Text, "The `http://` or `https://` URL, without credentials."),
+                optional("query", texts(), "Query parameters. quorate URL-encodes them."),
+                optional("headers", texts(), "Request headers. Use `headers_from` for secrets."),
                 optional("headers_from", files, "Headers whose values are read from these files."),
-                optional("body", ArgType::Text, "What is sent."),
-                optional("body_from", ArgType::Path, "The file that is sent instead."),
+                optional("body", ArgType::Text, "The request body."),
+                optional("body_from", ArgType::Path, "A file to send as the request body, instead of `body`."),
                 arg("changes", ArgType::Word(Changes::SAID), changes),
                 optional(
                     "expect",
                     ArgType::List(Box::new(ArgType::Int)),
-                    "The codes of success; any from 200 to 299 where none are named.",
+                    "The status codes that count as success. Defaults to 200 to 299.",
                 ),
             ],
             output: Type::record([("code", Type::Int), ("body", Type::Str)]),
@@ -65,7 +66,7 @@ impl Request {
                 "http.request",
                 Changes::Data,
                 OnResume::Park,
-                "Puts one request to an API of your own. At most 16 KiB of the answer are kept with the run.",
+                "Sends one HTTP request to your own API. Up to 16 KiB of the response body is stored with the run.",
             )
         })
     }
@@ -85,7 +86,7 @@ impl Action for Request {
         let url = on.call.text("url").unwrap_or_default().to_owned();
         Box::pin(async move {
             Ok(Probed::Unknown(format!(
-                "the answer of {url} was lost: what came of it only you can tell"
+                "the response from {url} was lost, and quorate cannot check whether the request took effect"
             )))
         })
     }
@@ -126,11 +127,11 @@ fn url(call: &Call) -> Result<Url, Failure> {
         Url::parse(text).map_err(|error| invalid(format!("{text:?} is not a URL: {error}")))?;
     if !url.username().is_empty() || url.password().is_some() {
         return Err(invalid(
-            "a URL is shown and kept: put its password into a file of `headers_from`",
+            "The URL must not contain credentials, because it is displayed and stored. Use `headers_from` instead.",
         ));
     }
     if !matches!(url.scheme(), "http" | "https") {
-        return Err(invalid(format!("{text:?} begins neither with http:// nor with https://")));
+        return Err(invalid(format!("{text:?} must begin with http:// or https://")));
     }
     if texts(call, "query").next().is_some() {
         url.query_pairs_mut().extend_pairs(texts(call, "query"));
@@ -150,13 +151,13 @@ async fn filled(mut request: RequestBuilder, call: &Call) -> Result<RequestBuild
     for (name, value) in texts(call, "headers") {
         let value = HeaderValue::from_str(value);
         let value =
-            value.map_err(|_| invalid(format!("the header {name} cannot hold its value")))?;
+            value.map_err(|_| invalid(format!("invalid value for the header {name}")))?;
         request = request.header(named(name)?, value);
     }
     for (name, file) in texts(call, "headers_from") {
         let value = secret(file).await?;
         let value = HeaderValue::from_bytes(value.trim_ascii());
-        let value = value.map_err(|_| invalid(format!("{file} holds no value of a header")))?;
+        let value = value.map_err(|_| invalid(format!("invalid header value in {file}")))?;
         request = request.header(named(name)?, value);
     }
     Ok(match (call.text("body_from"), call.text("body")) {
@@ -186,7 +187,7 @@ async fn request(call: &Call, changed: bool) -> Result<Done, Failure> {
         expected.contains(&Value::Int(code.into()))
     };
     if !is_expected {
-        let message = format!("{what}: it answers {code}, which was not expected");
+        let message = format!("{what}: unexpected HTTP status {code}");
         return Err(Failure { output: body, ..Failure::new(kind(code), message) });
     }
     let output = Value::map([("code", Value::Int(code.into())), ("body", Value::str(body))]);
@@ -305,8 +306,8 @@ mod tests {
         };
         let busy = fails("/busy", &[]).await;
         assert_eq!((busy.kind, busy.output.as_str()), (ErrorKind::Unavailable, "later"));
-        assert!(busy.message.contains("answers 503") && !busy.message.contains("later"));
-        assert!(fails("/away", &[]).await.message.contains("answers 308"), "it follows nobody");
+        assert!(busy.message.contains("status 503") && !busy.message.contains("later"));
+        assert!(fails("/away", &[]).await.message.contains("status 308"), "it follows nobody");
         assert_eq!(fails("/hangs", &[]).await.kind, ErrorKind::Timeout);
         assert_eq!(fails("/hook", &[("expect", codes(&[201]))]).await.kind, ErrorKind::Other);
         let busy = call(&format!("{url}/busy"), &[("expect", codes(&[200, 503]))]);

@@ -40,8 +40,8 @@ pub(super) struct Silence(ActionSpec);
 impl Silence {
     pub(super) fn new() -> Self {
         let names =
-            "Their whole names. Left out are quorate's own, and all that a response listens to.";
-        let lasts = "When it ends by itself: after 30, unless this says 1 to 240.";
+            "Exact alert names. quorate's own alerts, and alerts that a response matches, are never silenced.";
+        let lasts = "The duration of the silence in minutes, from 1 to 240. Defaults to 30.";
         Self(ActionSpec {
             args: vec![
                 arg("alerts", ArgType::List(Box::new(ArgType::Text)), names),
@@ -55,7 +55,8 @@ impl Silence {
                 "alertmanager.silence",
                 Changes::OwnFiles,
                 OnResume::Rerun,
-                "Silences these alerts of the cluster in its Alertmanager, if it has a `match` and that answers within 3 s; the run goes on in any case.",
+                "Silences the given alerts in the cluster's Alertmanager. The cluster must have a `match`, and \
+                 Alertmanager must respond within 3s. The run continues even if no silence is created.",
             )
         })
     }
@@ -72,11 +73,11 @@ impl Action for Silence {
                 Ok(Done { output: Value::map([(field, Value::str(text))]), changed })
             };
             let Some(manager) = &on.cluster.alertmanager else {
-                return told("why_not", "the cluster names no Alertmanager".into(), false);
+                return told("why_not", "the cluster has no Alertmanager configured".into(), false);
             };
             if !is_told_apart(on) {
                 let why =
-                    "the cluster has no `match`: the alerts of all others would be silenced, too";
+                    "the cluster has no `match`, so the silence would also cover other clusters' alerts";
                 return told("why_not", why.into(), false);
             }
             let Some(wanted) = wanted(on) else {
@@ -113,7 +114,7 @@ impl Expire {
                 "alertmanager.expire",
                 Changes::OwnFiles,
                 OnResume::Rerun,
-                "Ends all silences of this run, and no other; the run goes on in any case.",
+                "Expires the silences that this run created, and no others. The run continues even if this fails.",
             )
         })
     }
@@ -128,7 +129,7 @@ impl Action for Expire {
         Box::pin(async move {
             let Some(manager) = &on.cluster.alertmanager else { return Ok(done(false)) };
             let stays = |why| {
-                let message = format!("the silence stays until it ends by itself: {why}");
+                let message = format!("cannot expire the silence, so it stays active until its end time: {why}");
                 Failure::new(ErrorKind::Unavailable, message)
             };
             in_time(on, expire(manager, on.call)).await.map(done).map_err(stays)
@@ -177,7 +178,7 @@ async fn in_time<T>(
     let late = |_| Err(format!("no answer within {}", format_duration(LIMIT)));
     tokio::time::timeout(LIMIT, work).await.unwrap_or_else(late).inspect_err(|error| {
         tracing::warn!(cluster = %on.cluster.name, run.id = %on.call.run, action = on.call.action,
-            error, "the Alertmanager did not take it; the run goes on");
+            error, "Alertmanager silence request failed; the run continues");
     })
 }
 
@@ -196,14 +197,14 @@ async fn ask(
     let request = http::admitted(request, at).await?;
     match http::answered(request, ANSWER_MAX).await.map_err(|it| it.detail)? {
         (200..300, body) => Ok(serde_json::from_slice(&body).unwrap_or_default()),
-        (status, _) => Err(format!("it answers {status}")),
+        (status, _) => Err(format!("Alertmanager returned HTTP {status}")),
     }
 }
 
 /// The ids and comments of the run's silences that have not ended.
 async fn own(at: &Endpoint, call: &Call) -> Result<Vec<(String, String)>, String> {
     let (all, mark) = (ask(at, Method::GET, "silences", None).await?, mark(call));
-    let all = all.as_array().ok_or("its silences cannot be read")?.iter();
+    let all = all.as_array().ok_or("cannot parse Alertmanager's list of silences")?.iter();
     let ours = all.filter(|one| one["createdBy"] == AUTHOR && one["status"]["state"] != "expired");
     let found = ours.filter_map(|one| Some((one["id"].as_str()?, one["comment"].as_str()?)));
     let found = found.filter(|(_, comment)| comment.starts_with(&mark));
@@ -229,7 +230,7 @@ async fn put(at: &Endpoint, call: &Call, wanted: &Json) -> Result<String, String
         return Ok(id);
     }
     let made = ask(at, Method::POST, "silences", Some(wanted)).await?;
-    Ok(made["silenceID"].as_str().ok_or("its answer names no silence")?.to_owned())
+    Ok(made["silenceID"].as_str().ok_or("Alertmanager returned no silence ID")?.to_owned())
 }
 
 /// Whether there was any.

@@ -119,7 +119,7 @@ impl Agent {
     fn begin(&mut self, ask: Ask) {
         let (id, say) = (ask.id, self.say.clone());
         let known = self.known.get(&ask.cluster).cloned().unwrap_or_else(|| {
-            let message = format!("nothing was told of the cluster {}", ask.cluster);
+            let message = format!("the agent has received no configuration for cluster {}", ask.cluster);
             Err(Failure::new(ErrorKind::Invalid, message))
         });
         let known = match known {
@@ -137,7 +137,7 @@ impl Agent {
                 progress::told(work, |bytes| drop(say.send(Reply::Progress(id, bytes)))).await
             });
             let answer = answer.catch_unwind().await.unwrap_or_else(|_| {
-                let broke = "it broke off: a bug of quorate's; what it began may still run";
+                let broke = "the agent panicked (a bug in quorate); work that it started may still be running";
                 Err(Failure { still_running: true, ..Failure::new(ErrorKind::Other, broke) })
             });
             cancelled.cancel(); // it needs not be remembered any more

@@ -155,6 +155,6 @@ async fn a_long_copy_tells_how_far_it_is_and_ends_when_it_is_cancelled() {
     assert!(id == 1 && bytes > 0, "{id}: {bytes}");
     frame::write(&mut line, &Told::Cancel(id)).await.unwrap();
     let failure = await_answer(&mut line).await.expect("it answers").unwrap_err();
-    assert!(failure.message.contains("cut off") && !failure.still_running, "{failure}");
+    assert!(failure.message.contains("cancelled") && !failure.still_running, "{failure}");
     assert!(bytes_in(&backups) < 1 << 20, "half a copy is left");
 }

@@ -104,9 +104,9 @@ pub(crate) trait Action: Send + Sync + Debug {
     /// Asks reality whether an earlier, unrecorded `act` took effect: what is absent proves nothing.
     fn probe<'a>(&'a self, _on: On<'a>, _before: &'a Value) -> Doing<'a, Probed> {
         let name = self.spec().name;
-        Box::pin(
-            async move { Ok(Probed::Unknown(format!("{name} is done again, not asked about"))) },
-        )
+        Box::pin(async move {
+            Ok(Probed::Unknown(format!("{name} cannot check whether an earlier attempt took effect")))
+        })
     }
 
     /// What a person would type to do the same; a read has none. What an earlier step will give
@@ -186,7 +186,7 @@ pub(crate) fn optional(name: &'static str, ty: ArgType, help: &'static str) -> A
 
 /// The argument that names the member.
 pub(crate) fn member() -> ArgSpec {
-    arg("member", ArgType::Member, "The member; host, paths and service come from the inventory.")
+    arg("member", ArgType::Member, "The member. Its host, paths and service come from the inventory.")
 }
 
 /// An etcd id as an output has it: 16 hex digits.

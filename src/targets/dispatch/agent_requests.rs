@@ -82,7 +82,7 @@ pub async fn answer(
             match ask.question.as_str() {
                 $(<$question>::NAME => reply::<$question>(known, limits, ask.with, ask.limit, cancelled).await,)+
                 other => {
-                    let message = format!("this quorate cannot be asked for {other:?}");
+                    let message = format!("this agent does not support the request {other:?}");
                     Err(Failure::new(ErrorKind::Invalid, message))
                 }
             }
@@ -99,7 +99,7 @@ async fn reply<Q: Question>(
     cancelled: CancellationToken,
 ) -> Result<Json, Failure> {
     let garbled = |error: serde_json::Error| {
-        Failure::new(ErrorKind::Invalid, format!("{} is not understood: {error}", Q::NAME))
+        Failure::new(ErrorKind::Invalid, format!("malformed agent message for {}: {error}", Q::NAME))
     };
     let question: Q = serde_json::from_value(with).map_err(garbled)?;
     let narrowed = limits.map(|limits| within(limits, &known.cluster, &question)).transpose()?;

@@ -15,7 +15,7 @@ use tokio::{sync::watch, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use quorate_domain::{
-    base::time::format_duration,
+    base::{text, time::format_duration},
     rules::action::{ErrorKind, Failure},
 };
 
@@ -63,7 +63,7 @@ impl Deadline {
             () = tokio::time::sleep_until(self.at) => {
                 format!("no result within {}", format_duration(self.limit))
             }
-            () = self.cancelled.cancelled() => "it was cut off before its result was known".into(),
+            () = self.cancelled.cancelled() => "cancelled before the result was known".into(),
         };
         Failure::new(ErrorKind::Timeout, message)
     }
@@ -130,7 +130,7 @@ pub(crate) fn under_way_far(what: impl Into<String>) -> Option<UnderWay> {
     Some(under_way)
 }
 
-/// Notes something as under way, in words that may follow "still runs:"; nothing outside an effect.
+/// Notes something as under way, in words that may follow "Still running:"; nothing outside an effect.
 pub fn under_way(what: impl Into<String>) -> Option<UnderWay> {
     let effect = EFFECT.try_with(Clone::clone).ok()?;
     let mut key = 0;
@@ -193,8 +193,9 @@ pub(crate) async fn whole_within<T>(
         return result;
     }
     let left: Vec<String> = effect.0.running.borrow().values().cloned().collect();
-    let why = result.err().map_or_else(|| "it is done".to_owned(), |failure| failure.message);
-    let message = format!("{why}, and it still runs: {}", left.join("; "));
+    let why =
+        result.err().map_or_else(|| "The action completed".to_owned(), |failure| failure.message);
+    let message = format!("{} Still running: {}.", text::sentence(&why), left.join("; "));
     Err(Failure { still_running: true, ..Failure::new(ErrorKind::Timeout, message) })
 }
 

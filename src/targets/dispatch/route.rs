@@ -25,7 +25,10 @@ use crate::{
     kubernetes::statefulset::volume,
 };
 use quorate_domain::{
-    base::id::{HostName, MemberName},
+    base::{
+        id::{HostName, MemberName},
+        text,
+    },
     inventory::Cluster,
     rules::{
         action::{Call, Changes, Done, ErrorKind, Failure, OnResume, Probed},
@@ -50,7 +53,7 @@ const MARGIN: Duration = Duration::from_secs(1);
 pub(crate) fn action(call: &Call) -> Result<&'static dyn Action, Failure> {
     registry()
         .get(&call.action)
-        .ok_or_else(|| Failure::new(ErrorKind::Invalid, format!("no action {}", call.action)))
+        .ok_or_else(|| Failure::new(ErrorKind::Invalid, format!("unknown action {}", call.action)))
 }
 
 /// Fails for a call that the server carries out itself: no limit of a host's keeper is about those.
@@ -58,7 +61,7 @@ fn must_be_for_hosts(call: &Call) -> Result<(), Failure> {
     if action(call)?.is_on_host() {
         return Ok(());
     }
-    Err(Failure::new(ErrorKind::Denied, format!("{} is not done by an agent", call.action)))
+    Err(Failure::new(ErrorKind::Denied, format!("{} cannot run on an agent", call.action)))
 }
 
 /// The member that a call is about.
@@ -239,7 +242,7 @@ async fn reopen(on: On<'_>) -> Result<Option<Done>, Failure> {
     {
         return Ok(None);
     }
-    let message = format!("{} has no volume: look at its claim", on.member()?.name);
+    let message = format!("{} has no volume. Check its PersistentVolumeClaim.", on.member()?.name);
     let none = || Failure::new(ErrorKind::NotFound, message).before_any_change();
     action.without_volume().map(Some).ok_or_else(none)
 }
@@ -321,7 +324,7 @@ async fn send_in_time(
 ) -> Result<Done, Unanswered> {
     let left = deadline.left();
     if timeout(left.saturating_sub(MARGIN).max(left / 2), connect(cluster, host)).await.is_err() {
-        let message = format!("{host} cannot be asked: no connection was made in time");
+        let message = format!("cannot reach {host}: the connection timed out");
         return Err(Unanswered::Unasked(Failure::new(ErrorKind::Unavailable, message)));
     }
     send(cluster, host, act, deadline.left()).await
@@ -362,19 +365,20 @@ async fn found_out(
         match answer {
             Ok(Probed::Done(done)) => return Ok(done),
             Ok(Probed::NotDone { finding }) => {
-                let message = format!("{why}. {name} took no effect: {finding}");
+                let (why, finding) = (text::sentence(&why), text::sentence(&finding));
+                let message = format!("{why} {name} did not take effect: {finding}");
                 let failure = Failure::new(ErrorKind::Unavailable, message);
                 return Err(Failure { was_lost: true, ..failure });
             }
             Ok(Probed::Unknown(finding)) => {
-                (why, was_lost) = (format!("{why}. {finding}"), true);
+                (why, was_lost) = (format!("{} Follow-up check: {finding}", text::sentence(&why)), true);
                 break;
             }
             Err(unanswered) => why = unanswered.into_failure().message,
         }
         sleep(AGAIN).await;
     }
-    let message = format!("{why}. Whether {name} took effect there is not known");
+    let message = format!("{} It is unknown whether {name} took effect on {host}.", text::sentence(&why));
     Err(Failure { still_running: true, was_lost, ..Failure::new(ErrorKind::Unavailable, message) })
 }
 

@@ -108,12 +108,12 @@ async fn get<T>(
     timeout: Duration,
     parse: fn(&[u8]) -> Result<T, serde_json::Error>,
 ) -> Result<T, Failure> {
-    let what = format!("asking the Alertmanager {}", http::authority(url));
+    let what = format!("querying Alertmanager at {}", http::authority(url));
     let client = http::client_for(endpoint, timeout).await.map_err(|error| error.failure(&what))?;
     let body =
         get_api(&client, endpoint, url, query).await.map_err(|error| error.failure(&what))?;
     parse(&body).map_err(|error| {
-        Failure::new(ErrorKind::Other, format!("{what}: its answer cannot be read: {error}"))
+        Failure::new(ErrorKind::Other, format!("{what}: cannot parse the response: {error}"))
     })
 }
 

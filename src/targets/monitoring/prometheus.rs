@@ -8,7 +8,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    time::{SystemTime, UNIX_EPOCH},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use futures::future::try_join;
@@ -16,7 +16,7 @@ use serde::Deserialize;
 
 use crate::net::http::{Client, Silence, authority, get_api};
 use quorate_domain::{
-    base::{id::MemberName, time::Time},
+    base::{id::MemberName, text, time::Time},
     etcd::probe::reading::Cause,
     inventory::{Cluster, Endpoint, Member},
 };
@@ -68,7 +68,7 @@ pub(crate) async fn up(
         let current: Vec<&Series> = ours().filter(|one| fresh(&one.values, now).is_ok()).collect();
         if let Some(label) = ambiguity(&current) {
             let detail = format!(
-                "several series have its `instance` and differ in `{label}`, so they are ignored. Set \
+                "several series have the member's `instance` and differ in `{label}`, so they are ignored. Set \
                  `prometheus.selector` to select one"
             );
             return (member.name.clone(), Err(Silence { cause: Cause::Unsupported, detail }));
@@ -122,13 +122,14 @@ fn fresh(samples: &[(f64, String)], now: f64) -> Result<bool, Silence> {
     let mut gaps: Vec<f64> = samples.windows(2).map(|pair| pair[1].0 - pair[0].0).collect();
     gaps.sort_by(f64::total_cmp);
     let Some(interval) = gaps.get(gaps.len() / 2) else {
-        return Err(stale("a single sample: its scrape interval is not known".into()));
+        return Err(stale("only a single sample, so the scrape interval is unknown".into()));
     };
     let age = now - at;
     if age > interval * FRESH_INTERVALS {
-        return Err(stale(format!(
-            "the last sample is {age:.0} s old, scraped every {interval:.0} s"
-        )));
+        let [age, interval] = [age, *interval].map(|seconds| {
+            text::duration(Duration::try_from_secs_f64(seconds.round()).unwrap_or_default())
+        });
+        return Err(stale(format!("the last sample is {age} old, scraped every {interval}")));
     }
     Ok(value == "1")
 }
@@ -162,7 +163,7 @@ async fn clock(client: &Client, endpoint: &Endpoint) -> Result<f64, Silence> {
     let told = series.first().and_then(|one| one.value.as_ref()?.1.parse().ok());
     told.ok_or_else(|| Silence {
         cause: Cause::Unsupported,
-        detail: "it does not say what time it is there".into(),
+        detail: "Prometheus returned no result for `vector(time())`".into(),
     })
 }
 
@@ -175,7 +176,7 @@ async fn ask(
     let body = get_api(client, endpoint, &format!("{}/api/v1/query", endpoint.url), &query).await?;
     let answer: Answer = serde_json::from_slice(&body).map_err(|error| Silence {
         cause: Cause::Unsupported,
-        detail: format!("its answer cannot be read: {error}"),
+        detail: format!("cannot parse the Prometheus response: {error}"),
     })?;
     if answer.is_partial || !answer.warnings.is_empty() {
         let warnings: String = answer.warnings.join("; ").chars().take(WARNING_CHARS_MAX).collect();

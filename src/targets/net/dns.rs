@@ -38,7 +38,7 @@ fn lookup(name: &str, ask: impl FnOnce(&str) -> Found + Send + 'static) -> io::R
         return Ok(lookup.clone());
     }
     if all.len() >= WAITING_MAX {
-        return Err(io::Error::other(format!("{WAITING_MAX} names wait for the resolver")));
+        return Err(io::Error::other(format!("{WAITING_MAX} DNS lookups are already pending")));
     }
     let ((tell, answer), own) = (oneshot::channel(), name.to_owned());
     thread::Builder::new().name("dns".into()).spawn(move || {

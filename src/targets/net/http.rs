@@ -19,6 +19,7 @@ use reqwest::{
 
 use super::tls_files::{self, TlsFiles};
 use quorate_domain::{
+    base::text,
     etcd::probe::reading::Cause,
     inventory::{Credentials, Endpoint, Tls},
     rules::action::{ErrorKind, Failure},
@@ -245,17 +246,17 @@ async fn answer(request: RequestBuilder) -> Result<Vec<u8>, Silence> {
     let mut response = request.send().await.map_err(|error| silence(&error))?;
     let status = response.status();
     if matches!(status.as_u16(), 401 | 403) {
-        return Err(Silence::new(Cause::Auth, format!("it answers {status}")));
+        return Err(Silence::new(Cause::Auth, format!("HTTP {status}")));
     }
     if !status.is_success() {
-        return Err(Silence::new(Cause::Unsupported, format!("it answers {status}")));
+        return Err(Silence::new(Cause::Unsupported, format!("HTTP {status}")));
     }
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(|error| silence(&error))? {
         if body.len() + chunk.len() > BODY_MAX {
             return Err(Silence::new(
                 Cause::Unsupported,
-                format!("its answer is longer than {BODY_MAX} bytes"),
+                format!("the response is larger than {}", text::bytes(BODY_MAX as u64)),
             ));
         }
         body.extend_from_slice(&chunk);

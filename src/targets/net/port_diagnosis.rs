@@ -21,7 +21,11 @@ use super::{
     tls_files::{self, TlsFiles},
 };
 use crate::kubernetes::forward;
-use quorate_domain::{base::time::Time, etcd::probe::reading::Cause, inventory::Tls};
+use quorate_domain::{
+    base::{text, time::Time},
+    etcd::probe::reading::Cause,
+    inventory::Tls,
+};
 
 /// Limit of all of it.
 const KNOCK: Duration = Duration::from_secs(3);
@@ -52,17 +56,17 @@ pub(crate) async fn or_refusal<T>(
 /// to answer it.
 async fn unasked(url: &str, silence: &Silence, limit: Duration) -> Option<String> {
     if silence.detail.contains("Network is unreachable") {
-        return Some("this machine has no route to its address: look at its network".into());
+        return Some("quorate's host has no route to this address; check that host's network".into());
     }
     if silence.detail.contains("Too many open files") {
-        return Some("quorate has too many open files: raise its hard limit".into());
+        return Some("quorate has too many open files; raise its hard limit (RLIMIT_NOFILE)".into());
     }
     let url = reqwest::Url::parse(url).ok()?;
     let name = url.domain()?;
     let found = tokio::time::timeout(limit, dns::resolve((name, 0))).await;
     let is_known = found.is_ok_and(|found| found.is_ok_and(|mut found| found.next().is_some()));
     let text =
-        || format!("the name {name} does not resolve here: look at DNS, or write the address");
+        || format!("the name {name} does not resolve on quorate's host; check DNS, or use an IP address");
     (!is_known).then(text)
 }
 
@@ -84,15 +88,15 @@ async fn knock(files: Option<&Tls>, url: &str) -> Option<String> {
     let shaken = TlsConnector::from(Arc::new(config)).connect(name.to_owned(), tcp).await;
     if !speaks_tls {
         let answered = shaken.map_or_else(|error| has_tls_answer(&error), |_| true);
-        let text = "the port speaks TLS and the inventory says http://: write https://, and who is \
-                    trusted in `etcd.tls`";
+        let text = "the port uses TLS, but the inventory has an http:// URL; use https:// and set the CA \
+                    in `etcd.tls`";
         return answered.then(|| text.into());
     }
     match shaken {
         Ok(stream) => after_handshake(stream, papers).await,
         Err(error) if has_tls_answer(&error) => Some(describe(tls_error(&error)?, papers)),
         Err(_) => speaks_http(at).await.then(|| {
-            "the port speaks plain HTTP and the inventory says https://: write http://".into()
+            "the port uses plain HTTP, but the inventory has an https:// URL; use http://".into()
         }),
     }
 }
@@ -130,7 +134,7 @@ fn describe(error: &rustls::Error, papers: Option<&TlsFiles>) -> String {
     match error {
         rustls::Error::AlertReceived(alert) => refused(*alert, papers),
         rustls::Error::InvalidCertificate(why) => distrusted(why, papers),
-        other => format!("TLS fails: {other}"),
+        other => format!("TLS error: {other}"),
     }
 }
 
@@ -139,25 +143,27 @@ fn refused(alert: AlertDescription, papers: Option<&TlsFiles>) -> String {
     let own = papers.and_then(|papers| Some((papers, papers.files.cert_file.as_deref()?)));
     let Some((papers, file)) = own else {
         return format!(
-            "it wants a client certificate ({alert:?}), and the inventory names none: set \
+            "the member requires a client certificate ({alert:?}), but none is configured; set \
              `etcd.tls.cert_file` and `key_file`"
         );
     };
-    let whose = format!("the client certificate {} of quorate", file.display());
+    let whose = format!("quorate's client certificate {}", file.display());
     let now = Time(jiff::Timestamp::now().as_millisecond());
     match (papers.validity(), alert) {
         (Some(Validity { until, .. }), _) if until < now => {
-            format!("{whose} expired on {until}: renew it")
+            format!("{whose} expired on {}; renew it", text::time(until))
         }
         (Some(Validity { from, .. }), _) if now < from => {
-            format!("{whose} is not valid before {from}: set the clock right, or renew it")
+            format!("{whose} is not valid before {}; correct the clock, or reissue the certificate", text::time(from))
         }
         (_, AlertDescription::CertificateExpired) => {
-            format!("it takes {whose} for expired, and here it is valid: compare the hosts' clocks")
+            format!(
+                "the member rejects {whose} as expired, but it is valid by quorate's clock; compare the hosts' clocks"
+            )
         }
         (_, AlertDescription::UnknownCA) => format!(
-            "it does not know who signed {whose}: take one that the authority in the members' \
-             --trusted-ca-file signed"
+            "the member does not trust the issuer of {whose}; use a certificate signed by a CA in the members' \
+             --trusted-ca-file"
         ),
         (
             _,
@@ -165,10 +171,10 @@ fn refused(alert: AlertDescription, papers: Option<&TlsFiles>) -> String {
             | AlertDescription::HandshakeFailure
             | AlertDescription::InsufficientSecurity,
         ) => format!(
-            "no way to speak TLS is common to it and quorate ({alert:?}): allow TLS 1.2 or 1.3 with \
-             usual ciphers (--tls-min-version, --cipher-suites)"
+            "the member and quorate have no TLS version or cipher suite in common ({alert:?}); allow TLS 1.2 or 1.3 \
+             with standard ciphers (--tls-min-version, --cipher-suites)"
         ),
-        _ => format!("it refuses {whose} ({alert:?}): its log says why (\"rejected connection\")"),
+        _ => format!("the member rejects {whose} ({alert:?}); search its log for \"rejected connection\""),
     }
 }
 
@@ -176,19 +182,17 @@ fn refused(alert: AlertDescription, papers: Option<&TlsFiles>) -> String {
 fn distrusted(why: &CertificateError, papers: Option<&TlsFiles>) -> String {
     match why {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => {
-            "its server certificate expired: renew it on that host (etcd reads it without a restart)"
+            "the member's server certificate expired; renew it on that host (etcd reloads it without a restart)"
                 .into()
         }
         CertificateError::UnknownIssuer => match papers {
             Some(papers) => format!(
-                "its server certificate is not signed by the authority in {} (`etcd.tls.ca_file`)",
+                "the member's server certificate is not signed by the CA in {} (`etcd.tls.ca_file`)",
                 papers.files.ca_file.display()
             ),
-            None => "it speaks TLS, and the inventory names no authority to trust: set \
-                     `etcd.tls.ca_file`"
-                .into(),
+            None => "the member uses TLS, but no CA is configured; set `etcd.tls.ca_file`".into(),
         },
-        other => format!("its server certificate is not valid for this address: {other}"),
+        other => format!("the member's server certificate is not valid for this address: {other}"),
     }
 }
 

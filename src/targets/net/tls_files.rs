@@ -133,10 +133,10 @@ pub fn config(
         None => builder.with_no_client_auth(),
         Some((cert, key)) => {
             let chain = CertificateDer::pem_slice_iter(cert).collect::<Result<Vec<_>, _>>();
-            let chain = chain.map_err(|error| format!("our certificate: {error}"))?;
+            let chain = chain.map_err(|error| format!("invalid client certificate: {error}"))?;
             let key = PrivateKeyDer::from_pem_slice(key);
-            let key = key.map_err(|error| format!("the key of our certificate: {error}"))?;
-            let unusable = |error| format!("our certificate and its key: {error}");
+            let key = key.map_err(|error| format!("invalid client certificate key: {error}"))?;
+            let unusable = |error| format!("cannot use the client certificate with its key: {error}");
             if chain.first().is_some_and(|own| is_v1(own)) {
                 // etcd accepts a v1 certificate. rustls can present one, but cannot compare it with its key.
                 let key = rustls::crypto::ring::sign::any_supported_type(&key).map_err(unusable)?;

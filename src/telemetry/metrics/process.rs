@@ -28,15 +28,15 @@ impl Process {
 impl Collector for Process {
     fn encode(&self, mut to: DescriptorEncoder<'_>) -> fmt::Result {
         let to = &mut to;
-        let help = "Seconds of processor time spent by this process";
+        let help = "Total user and system CPU time spent in seconds";
         counter(to, "process_cpu_seconds", help, one(cpu()))?;
-        let help = "Bytes of memory that this process has in RAM";
+        let help = "Resident memory size in bytes";
         gauge(to, "process_resident_memory_bytes", help, one(resident()))?;
-        let help = "Files that this process has open";
+        let help = "Number of open file descriptors";
         gauge(to, "process_open_fds", help, one(open_fds()))?;
-        let help = "Files that this process may have open";
+        let help = "Maximum number of open file descriptors";
         gauge(to, "process_max_fds", help, one(max_fds()))?;
-        let help = "When this process started, in seconds since the epoch";
+        let help = "Start time of the process since the Unix epoch in seconds";
         gauge(to, "process_start_time_seconds", help, one(self.started))
     }
 }

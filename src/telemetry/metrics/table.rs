@@ -182,126 +182,126 @@ const LONG: &[f64] =
 const BYTES: &[f64] = &[1024.0, 4096.0, 16384.0, 65536.0, 262_144.0, 1_048_576.0, 10_485_760.0];
 
 events! {
-    /// Webhook requests, by who sent them and how they were answered
+    /// Webhook requests, by source and HTTP status code
     webhook_requests: counters;
-    /// Seconds from a webhook request to its answer
+    /// Time taken to respond to a webhook request, in seconds
     webhook_request_duration_seconds: histogram SHORT;
-    /// Bytes in the body of a webhook request
+    /// Size of webhook request bodies, in bytes
     webhook_body_bytes: histogram BYTES;
-    /// Alerts that came in valid, by their status
+    /// Valid alerts received, by status
     alerts_received: counters;
-    /// Alerts that came in again and changed nothing
+    /// Alerts received that were duplicates of known alerts
     alerts_deduplicated: counter;
-    /// Alerts that came in and were held back for this one delivery, because they speak of what is over
+    /// Alert notifications ignored because they were older than the alert's known state
     alerts_old_news: counter;
-    /// Alerts that came in and were not kept, because there are too many already
+    /// Alerts refused because the limit on stored alerts was reached
     alerts_refused: counter;
-    /// Alerts that came in and match no cluster, or several
+    /// Alerts received that match no cluster or more than one cluster
     alerts_unmatched: counter;
-    /// Alerts that came in firing, under a name that no response listens to
+    /// Firing alerts received whose name matches no response
     alerts_unheard: counter;
-    /// Tries to call a person that a channel of `notify` did not take
+    /// Failed attempts to send a notification, by cluster and `notify` channel
     notices_failed: counters;
-    /// Alerts that came in and could not be read
+    /// Alerts received that could not be parsed
     alerts_invalid: counter;
-    /// Alerts that the sender left out because the group was too large
+    /// Alerts that the sender omitted from a webhook because the group was too large
     alerts_truncated: counter;
-    /// Alerts left aside, or without incident, because their response has too many subjects there
+    /// Alerts that were ignored or opened no incident because the response has too many subjects, such as nodes
     subjects_refused: counters;
-    /// Incidents that ended, by how
+    /// Incidents closed, by response and outcome
     incidents_closed: counters;
-    /// Seconds from the opening of an incident to its end
+    /// Time from the opening of an incident to its closing, in seconds
     incident_duration_seconds: histograms LONG;
-    /// Dispatches that were held back by cooldown, tolerance or backoff
+    /// Repairs deferred by a cooldown, tolerance or backoff
     backoff_skips: counters;
-    /// Decisions not to act, by reason, counted when they change
+    /// Decisions not to repair, by reason; counted only when the decision changes
     repair_skips: counters;
-    /// Seconds that a probe took, by what it asked, from where, and how it ended
+    /// Duration of probes in seconds, by target, source (`vantage`) and outcome
     probe_duration_seconds: histograms SHORT;
-    /// Readings that could not be had, by cause
+    /// Probe readings with an unknown result, by target and cause
     evidence_unknown: counters;
-    /// Seconds that a step of a run took, by action and how it ended
+    /// Duration of run steps in seconds, by action and outcome
     step_duration_seconds: histograms LONG;
-    /// Steps that were undone, by how that ended
+    /// Step rollbacks, by outcome
     undo: counters;
-    /// Seconds from the arrival of an alert, or the end of a wait, to the decision
+    /// Time from the arrival of an alert, or the end of a wait, to the decision, in seconds
     decision_latency_seconds: histogram SHORT;
-    /// Seconds from a journal append to its being durable
+    /// Time taken to commit a journal append to disk, in seconds
     store_append_duration_seconds: histogram SHORT;
-    /// Whether the last load of the configuration was taken (1) or refused (0)
+    /// Whether the last configuration reload succeeded (1) or failed (0)
     config_last_reload_successful: gauge;
-    /// When a configuration was taken last, in seconds since the epoch
+    /// Unix timestamp of the last successful configuration reload
     config_last_reload_success_timestamp_seconds: gauge;
 }
 
 scraped! {
-    /// Alerts that fire, whether a response is about them or not
+    /// Alerts currently firing, including those that match no response
     alerts_active: gauge;
-    /// Incidents that are open, by cluster and phase
+    /// Open incidents, by cluster, response and phase
     incidents_open: gauge;
-    /// Attempts to repair, by how they ended; kept across restarts and never reset
+    /// Repair attempts, by outcome; persists across restarts and is never reset
     repair_attempts: counter;
-    /// Until when the next repair is held back, in seconds since the epoch; 0 if it is not
+    /// Unix timestamp at which the repair backoff ends; 0 if there is no backoff
     repair_backoff_until_timestamp_seconds: gauge;
-    /// Whether data may have been lost and nobody has acknowledged it yet
+    /// Whether the cluster has a possible data loss that has not been acknowledged
     data_loss_possible: gauge;
-    /// Revisions that may have been lost in losses that nobody has acknowledged, as bounds; an unknown one is +Inf
+    /// Lower and upper bounds on the revisions lost in unacknowledged losses; +Inf if unknown
     data_loss_revisions: gauge;
-    /// The time whose writes may be missing in losses that nobody has acknowledged; an unknown one is +Inf
+    /// Total data loss window of unacknowledged losses, in seconds; +Inf if unknown
     data_loss_window_seconds: gauge;
-    /// Losses that were recorded, acknowledged or not, but for those proven to be none; never reset
+    /// Possible data losses recorded, acknowledged or not, except those proven to have lost nothing; never reset
     data_loss_events: counter;
-    /// What follow-ups after a rebuild found that is not well: members that differ, old members that are back
+    /// Problems found by checks after a rebuild, such as members whose data differs or old members that returned
     watch_findings: gauge;
-    /// Whether a cluster is not worked on any more until quorate is restarted: a fault of quorate's
+    /// Whether an internal error has stopped quorate from managing the cluster until quorate is restarted
     cluster_stopped: gauge;
-    /// What a repair that was given up past its point of no return left to be done by hand, in items
+    /// Manual cleanup tasks left by repairs that were abandoned after their point of no return
     repair_leftovers: gauge;
-    /// What is wrong about a cluster or with what quorate was told of it, and changes no verdict, by what it is about
+    /// Warnings about a cluster or its configuration that do not affect the verdict, by topic
     cluster_warnings: gauge;
-    /// Seconds between two runs of a playbook of the cluster's schedule
+    /// Configured interval between runs of a scheduled playbook, in seconds
     schedule_interval_seconds: gauge;
-    /// When the last run of a scheduled playbook began that succeeded, in seconds since the epoch; 0 if none has
+    /// Unix timestamp of the start of a scheduled playbook's last successful run; 0 if there is none
     schedule_last_success_timestamp_seconds: gauge;
-    /// 1 for the step at which the last run of a scheduled playbook failed: what was in its way
+    /// 1 if the last run of a scheduled playbook failed, labelled with the failed step
     schedule_failed: gauge;
-    /// Bytes of the last backup
+    /// Size of the last backup, in bytes
     backup_bytes: gauge;
-    /// Seconds that the last drill took from a snapshot to a whole cluster
+    /// Time that the last drill took to rebuild a full cluster from a snapshot, in seconds
     drill_recovery_seconds: gauge;
     /// Revisions that a rebuild from the slowest voter would have lost at the time of the last drill
     drill_loss_revisions: gauge;
-    /// Whether what a repair needs is there, as last tried: 1, or 0 where `quorate doctor` says what to do
+    /// Whether a prerequisite for repairs passed its last check (1) or failed it (0); see `quorate doctor`
     capability_ok: gauge;
-    /// What the last evidence says: 1 for the verdict that holds
+    /// 1 for the current verdict on etcd or the API servers, 0 for the other verdicts
     cluster_verdict: gauge;
-    /// Nodes of the cluster's Kubernetes, by what the last evidence says of them
+    /// Kubernetes nodes in the cluster, by current verdict
     nodes: gauge;
-    /// Runs that are stored, by state
+    /// Stored runs, by state
     runs_in_state: gauge;
-    /// Runs that wait for a person, by cluster and state
+    /// Runs waiting for an operator, by cluster and state
     runs_waiting: gauge;
-    /// 1 for each firing alert that a response matches but no cluster does, with the label that it lacks
+    /// 1 for each firing alert that matches a response but no cluster, labelled with the missing label
     alerts_missing_label: gauge;
-    /// Open incidents for which quorate has given up and calls a person
+    /// Open incidents that quorate has escalated to an operator
     incidents_escalated: gauge;
-    /// Open incidents whose repair waits for a person's word, or for something that is missing, by reason
+    /// Open incidents whose repair is waiting for an attestation or a missing prerequisite, by reason
     incidents_blocked: gauge;
-    /// 1 for each probe of a member that had no answer at the last look, with the cause
+    /// 1 for each probe of a member that failed in the last round, labelled with the cause
     probe_failed: gauge;
-    /// When the last alert of a cluster that fires always came in, in seconds since the epoch
+    /// Unix timestamp of the last QuorateHeartbeat alert received for the cluster
     last_heartbeat_timestamp_seconds: gauge;
-    /// Seconds until an incident's grace has passed; 0 if none runs
+    /// Time left in an incident's grace period, in seconds; 0 if there is none
     grace_remaining_seconds: gauge;
-    /// When the last alert came in, in seconds since the epoch
+    /// Unix timestamp of the last alert received
     last_alert_timestamp_seconds: gauge;
-    /// Whether the store takes what is written: 1, or 0 while it fails or hangs
+    /// Whether the store accepts writes (1), or is failing or unresponsive (0)
     store_healthy: gauge;
-    /// Bytes of the store on disk
+    /// Size of the store on disk, in bytes
     store_bytes: gauge;
-    /// Clusters that this process owns
+    /// Clusters managed by this process
     store_owned_clusters: gauge;
-    /// The version that runs, always 1
+    /// Always 1, labelled with the version and revision of quorate
     build_info: gauge;
 }
 

@@ -98,8 +98,7 @@ impl Folded {
             }
             Err(error) => {
                 tracing::warn!(stream = %head.stream, error = %chain(&error),
-                    "the snapshot of this stream cannot be read; all of its entries are read \
-                     instead, and another one is made");
+                    "cannot read the journal snapshot; replaying all entries instead, and a new snapshot will follow");
                 let mut before = store.read(&head.stream, 0).await?;
                 before.retain(|entry| entry.n < upto);
                 folded.take_all(&before, store)?;

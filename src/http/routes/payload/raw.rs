@@ -8,9 +8,12 @@ use serde::{
 };
 
 use crate::error::shown;
-use quorate_domain::alert::{
-    Incoming,
-    labels::{Builder, Labels},
+use quorate_domain::{
+    alert::{
+        Incoming,
+        labels::{Builder, Labels},
+    },
+    base::text,
 };
 
 /// Alerts in one body. Alertmanager groups of that size are a broken `group_by`; 10 MiB hold a few
@@ -153,7 +156,7 @@ fn pass_map<'de, A: MapAccess<'de>>(mut map: A) -> Result<(), A::Error> {
 }
 
 /// A text where none belongs; the default would repeat all of it.
-const TEXT: Unexpected<'_> = Unexpected::Other("a text");
+const TEXT: Unexpected<'_> = Unexpected::Other("string");
 
 /// The name of a label, borrowed where it holds no escape.
 #[derive(Deserialize)]
@@ -298,7 +301,7 @@ impl<'de> Deserialize<'de> for RawLabels {
 
 struct LabelsVisitor;
 
-const NO_LABELS: &str = "must be an object of texts";
+const NO_LABELS: &str = "must be an object with string values";
 
 impl<'de> Visitor<'de> for LabelsVisitor {
     type Value = RawLabels;
@@ -308,7 +311,7 @@ impl<'de> Visitor<'de> for LabelsVisitor {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        let (mut labels, mut count, mut bytes, mut wrong) = (Builder::default(), 0, 0, None);
+        let (mut labels, mut count, mut bytes, mut wrong) = (Builder::default(), 0, 0_usize, None);
         while let Some(Name(name)) = map.next_key()? {
             count += 1;
             // forwarders send ports as numbers, and what they lack as null
@@ -318,13 +321,13 @@ impl<'de> Visitor<'de> for LabelsVisitor {
                 Scalar::Word(word) => word.into(),
                 Scalar::Null => continue,
                 Scalar::Other => {
-                    wrong = Some(format!("{:?} is a list or an object, not a text", shown(&name)));
+                    wrong = Some(format!("{:?} is a list or an object, not a string", shown(&name)));
                     continue;
                 }
             };
             bytes += name.len() + text.len();
             if name.is_empty() {
-                wrong = Some("a name is empty".into());
+                wrong = Some("a label name is empty".into());
             } else if count <= LABELS_MAX && bytes <= LABELS_BYTES_MAX {
                 labels.push(name, &text);
             }
@@ -332,11 +335,12 @@ impl<'de> Visitor<'de> for LabelsVisitor {
         let labels = labels.finish();
         Ok(RawLabels(match wrong {
             Some(wrong) => Err(wrong),
-            None if count > LABELS_MAX => Err(format!("{count} labels are more than {LABELS_MAX}")),
+            None if count > LABELS_MAX => Err(format!("{count} labels exceed the limit of {LABELS_MAX}")),
             None if bytes > LABELS_BYTES_MAX => {
-                Err(format!("{bytes} bytes of labels are more than {LABELS_BYTES_MAX}"))
+                let (size, limit) = (text::bytes(bytes as u64), text::bytes(LABELS_BYTES_MAX as u64));
+                Err(format!("the labels are too large ({size}, limit {limit})"))
             }
-            None if labels.is_empty() => Err("at least one is needed".into()),
+            None if labels.is_empty() => Err("at least one label is needed".into()),
             None => Ok(labels),
         }))
     }

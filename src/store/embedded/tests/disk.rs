@@ -43,7 +43,7 @@ fn a_failed_sync_is_unknown_and_breaks_the_store_for_good() {
     let out = child.wait_with_output().unwrap();
     let said = String::from_utf8_lossy(&out.stdout);
     assert!(out.status.success(), "{said}");
-    let broken = "the store is broken, and this process has to end";
+    let broken = "the store is unusable, so quorate must exit";
     assert!(said.contains(&format!("then unknown=true | {broken}: disk I/O error")), "{said}");
     assert!(said.contains(&format!("healed: {broken} | read: {broken}")), "{said}");
     // what was acknowledged before is there at the next start
@@ -83,7 +83,7 @@ async fn a_hanging_disk_holds_up_neither_a_close_nor_the_size() {
     assert!(store.bytes() > 0);
     let error = store.close().await.unwrap_err();
     let cause = std::error::Error::source(&error).unwrap().to_string();
-    assert!(error.may_be_durable() && cause.contains("1 that waited"), "{cause}");
+    assert!(error.may_be_durable() && cause.contains("and 1 queued commit will not be"), "{cause}");
     assert!(matches!(waits.await, Err(StoreError::Closed)), "it never will be durable");
     assert!(read.await.is_err());
     drop(go);

@@ -94,7 +94,7 @@ async fn a_refusal_that_was_lost_on_its_way_is_heard_and_says_what_to_mend() {
     let none = Tls { ca_file: ca_file.clone(), cert_file: None, key_file: None };
     let old = client(&ours, "old", 2020);
     let expired = format!(
-        "the client certificate {} of quorate expired on 2020-12-31",
+        "quorate's client certificate {} expired on 2020-12-31",
         dir.path().join("old.crt").display()
     );
     let stranger = client(&other, "stranger", 2090);
@@ -115,7 +115,7 @@ async fn a_refusal_that_was_lost_on_its_way_is_heard_and_says_what_to_mend() {
         let distrusted = broken(None, &url).await;
         assert!(distrusted.detail.contains("set `etcd.tls.ca_file`"), "{}", distrusted.detail);
         let plain = broken(None, &format!("http://{at}")).await;
-        assert!(plain.detail.contains("write https://"), "{}", plain.detail);
+        assert!(plain.detail.contains("use https://"), "{}", plain.detail);
     }
 }
 
@@ -134,7 +134,7 @@ async fn a_port_without_tls_is_told_and_a_closed_one_is_no_refusal() {
         }
     });
     let silence = broken(None, &url).await;
-    assert!(silence.detail.contains("write http://"), "{}", silence.detail);
+    assert!(silence.detail.contains("use http://"), "{}", silence.detail);
     served.await.unwrap();
     assert_eq!(broken(None, &url).await.cause, Cause::Refused);
 }
