@@ -234,7 +234,7 @@ impl Matchers {
         }
         at.space();
         if at.at != text.len() {
-            return Err(at.wrong("the end was expected here"));
+            return Err(at.wrong("unexpected text after `}`"));
         }
         Ok(Self { all, text: text.to_owned() })
     }
@@ -403,7 +403,7 @@ impl Cursor<'_> {
             }
             escaped = !escaped && c == '\\';
         }
-        Err(MatcherError { message: "the text is not closed".into(), at: start - 1 })
+        Err(MatcherError { message: "unterminated string".into(), at: start - 1 })
     }
 }
 

@@ -10,7 +10,7 @@ pub(super) fn compile(pattern: &str) -> Result<Regex, String> {
     let anchored = format!("^(?:{})$", translated(pattern));
     RegexBuilder::new(&anchored).size_limit(BYTES_MAX).build().map_err(|error| {
         if matches!(error, Error::CompiledTooBig(_)) {
-            return "the pattern is too large: split it into several matchers, or repeat less often".into();
+            return "the pattern is too large: split it into several matchers, or use smaller repetition counts".into();
         }
         error.to_string().lines().last().unwrap_or("bad pattern").to_owned()
     })

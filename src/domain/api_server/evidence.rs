@@ -25,7 +25,7 @@ impl Readiness {
         let names = lines.map(|line| line.split(" failed").next().unwrap_or(line).to_owned());
         let mut failing: Vec<String> = names.take(CHECKS_MAX).collect();
         if failing.is_empty() {
-            failing.push(format!("it answers {status}"));
+            failing.push(format!("HTTP {status}"));
         }
         Self { failing }
     }
@@ -66,7 +66,7 @@ mod tests {
         for (is_ok, body, failing) in [
             (true, "[+]ping ok\nreadyz check passed\n", vec![]),
             (false, body, vec!["etcd", "poststarthook/rbac/bootstrap-roles"]),
-            (false, "<html>no server is available</html>", vec!["it answers 503"]),
+            (false, "<html>no server is available</html>", vec!["HTTP 503"]),
         ] {
             assert_eq!(Readiness::of(is_ok, "503", body).failing, failing);
         }

@@ -149,8 +149,8 @@ fn verdict(servers: &[ServerState]) -> (Verdict, String) {
             servers.iter().all(|one| one.host.is_none() != (one.standing == Standing::Ready));
         let text = if is_way {
             format!(
-                "each control plane is ready, and the way of the kubeconfig leads to none: {others}; look at \
-                     the balancer there, and restart no API server"
+                "every API server is ready, but not through the kubeconfig's address: {others}; check the load \
+                 balancer instead of restarting API servers"
             )
         } else {
             others
@@ -160,15 +160,15 @@ fn verdict(servers: &[ServerState]) -> (Verdict, String) {
     if !of(|standing| standing == Standing::Refuses).is_empty() {
         return (
             Verdict::Unknown,
-            format!("{others}; mend what quorate shows or trusts, or the server's own certificate"),
+            format!("{others}; check quorate's credentials and CA, and the server's certificate"),
         );
     }
     if !of(|standing| standing == Standing::Unreached).is_empty() {
-        return (Verdict::Unknown, format!("{others}; look at the balancer, routes and firewalls"));
+        return (Verdict::Unknown, format!("{others}; check the load balancer, routes and firewalls"));
     }
     if of(|standing| standing.is_ready() == Some(false)).is_empty() {
         let text = format!(
-            "{others}; nobody else says whether it runs: mark the hosts of the control planes with \
+            "{others}; no other source confirms the outage; mark the control plane hosts with \
              `control_plane: true`"
         );
         return (Verdict::Unknown, text);
@@ -188,7 +188,7 @@ fn state(server: &Server, reachable: &BTreeSet<HostName>, hosts: &Hosts) -> Serv
         {
             (
                 Standing::Unreached,
-                format!("it is ready at its host, and {} does not lead there", server.url),
+                format!("ready on its host, but unreachable at {}", server.url),
             )
         }
         heard => heard,
@@ -207,19 +207,19 @@ fn standing(server: &Server, has_host: bool) -> (Standing, String) {
         (Answer::Unknown { detail, .. }, _) => detail,
     };
     if let Some(refusal) = server.ready.refusal() {
-        return (Standing::Refuses, format!("it answers, and does not let quorate ask: {refusal}"));
+        return (Standing::Refuses, format!("reachable, but cannot be queried: {refusal}"));
     }
     if has_host {
         return (
             Standing::Gone,
-            format!("its host answers, and no API server does there: {answer}"),
+            format!("the host responds, but the API server does not: {answer}"),
         );
     }
     (Standing::Silent, answer.to_string())
 }
 
 fn no_etcd() -> (Standing, String) {
-    (Standing::NoEtcd, "it runs, and its etcd does not answer it".into())
+    (Standing::NoEtcd, "the API server is running, but gets no response from etcd".into())
 }
 
 /// What the checks that fail come to. The graver ones first: a server that has no etcd fails at others too.
@@ -229,13 +229,13 @@ pub fn said(readiness: &Readiness) -> (Standing, String) {
     if failing.is_empty() {
         (Standing::Ready, "ready".into())
     } else if has(|check| check == "shutdown") {
-        (Standing::Stopping, "it was told to end".into())
+        (Standing::Stopping, "the API server is shutting down".into())
     } else if has(|check| check.starts_with("etcd")) {
         no_etcd()
     } else if failing.iter().all(|check| is_of_start(check)) {
-        (Standing::Starting, format!("it has not started yet: {}", failing.join(", ")))
+        (Standing::Starting, format!("the API server has not started yet: {}", failing.join(", ")))
     } else {
-        (Standing::Failing, format!("it says that these fail: {}", failing.join(", ")))
+        (Standing::Failing, format!("readiness checks fail: {}", failing.join(", ")))
     }
 }
 

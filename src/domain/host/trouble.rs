@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     api_server::verdict::{Standing, said},
-    base::time::Time,
+    base::{text, time::Time},
 };
 
 /// With less than this on a disk nothing starts, and what runs stops at its next log line.
@@ -97,13 +97,9 @@ pub fn of(service: &str, host: &HostObservation) -> Option<(Trouble, String)> {
 /// One that runs is in use, whatever its next boot will make of it.
 fn off(service: &str, seen: &ServiceObservation) -> Option<(Trouble, String)> {
     let text = match seen.off? {
-        Off::Masked => {
-            "is masked: nobody can start it. Whoever did that wants it off, or forgot it"
-        }
-        Off::Disabled if seen.process.is_none() => {
-            "is down, and disabled: somebody wants it off, or forgot to enable it"
-        }
-        Off::NoManifest => "has no manifest where the kubelet looks for it: somebody moved it out",
+        Off::Masked => "is masked, possibly on purpose, and cannot be started",
+        Off::Disabled if seen.process.is_none() => "is down and disabled, possibly on purpose",
+        Off::NoManifest => "has no manifest in the kubelet's static pod directory",
         Off::Disabled => return None,
     };
     Some((Trouble::Off, format!("{service} {text}")))
@@ -111,8 +107,8 @@ fn off(service: &str, seen: &ServiceObservation) -> Option<(Trouble, String)> {
 
 fn full(host: &HostObservation) -> Option<(Trouble, String)> {
     let disk = host.disks.iter().find(|disk| disk.free_bytes < ROOM)?;
-    let text =
-        format!("{} bytes are free on the disk of {}: make room", disk.free_bytes, disk.path);
+    let free = text::bytes(disk.free_bytes);
+    let text = format!("only {free} is free on the disk of {}; free up disk space", disk.path);
     Some((Trouble::DiskFull, text))
 }
 
@@ -121,9 +117,9 @@ fn expired(service: &str, host: &HostObservation) -> Option<(Trouble, String)> {
     let mut dates = own.map(|dated| &dated.certificate);
     let wrong = dates.find(|date| host.now >= date.until || host.now < date.from)?;
     let when = if host.now < wrong.from {
-        format!("is valid from {} only: look at the clock", wrong.from)
+        format!("is not valid before {}; check the clock", text::time(wrong.from))
     } else {
-        format!("ended at {}: renew it, then restart what uses it", wrong.until)
+        format!("expired at {}; renew it, then restart {service}", text::time(wrong.until))
     };
     Some((Trouble::Certificate, format!("the certificate {} {when}", wrong.whose)))
 }
@@ -131,13 +127,13 @@ fn expired(service: &str, host: &HostObservation) -> Option<(Trouble, String)> {
 /// What an API server said of its etcd when it ended is old: it may be back, and then a restart helps.
 fn cut_off(host: &HostObservation, standing: Option<Standing>) -> Option<(Trouble, String)> {
     let text = match standing {
-        Some(Standing::NoEtcd) => "it runs, and its etcd does not answer it",
+        Some(Standing::NoEtcd) => "the API server is running, but gets no response from etcd",
         None if host.reaches_etcd == Some(false) => {
-            "no member of etcd that it asks takes a connection from there"
+            "none of the API server's etcd endpoints accepts connections from this host"
         }
         Some(_) | None => return None,
     };
-    Some((Trouble::Etcd, format!("{text}. Mend that first: restarting the API server does not")))
+    Some((Trouble::Etcd, format!("{text}; restarting the API server does not fix this")))
 }
 
 /// What it stands on.
@@ -166,7 +162,8 @@ fn keyless(seen: &ServiceObservation) -> Option<(Trouble, String)> {
     let mut failing = seen.answer.as_ref()?.failing.iter();
     let check = failing.find(|check| check.starts_with("kms-provider"))?;
     let text = format!(
-        "it runs, and its KMS plugin fails ({check}). Mend that, or the key service behind it: a restart loses the keys that it still holds"
+        "the API server is running, but its KMS plugin fails ({check}); fix the plugin or the key service, because a \
+         restart would lose the cached keys"
     );
     Some((Trouble::Kms, text))
 }
@@ -178,8 +175,8 @@ fn itself(
     now: Time,
 ) -> (Trouble, String) {
     let words =
-        seen.said.last().map(|line| format!("; its last words: {line}")).unwrap_or_default();
-    let again = format!("{service} was started again {} times by now{words}", seen.restarts);
+        seen.said.last().map(|line| format!("; last log line: {line}")).unwrap_or_default();
+    let again = format!("{service} has restarted {}{words}", text::count(seen.restarts, "time"));
     let Some(process) = seen.process else {
         return if seen.restarts >= CRASHES {
             (Trouble::Crashes, again)
@@ -191,18 +188,18 @@ fn itself(
         return (Trouble::None, format!("{service} runs (process {})", process.pid));
     }
     if matches!(answer, Some((Standing::Stopping, _))) {
-        return (Trouble::Starts, format!("{service} was told to end, and begins anew by itself"));
+        return (Trouble::Starts, format!("{service} is shutting down and will restart by itself"));
     }
     let is_new = process.began.is_some_and(|began| now.since(began) < STARTS);
     let said = answer.map(|(_, said)| said);
     match (is_new, said) {
         (true, Some(said)) => (Trouble::Starts, said),
         (true, None) if seen.restarts >= CRASHES => (Trouble::Crashes, again),
-        (true, None) => (Trouble::Starts, "it has just begun, and answers nobody yet".into()),
+        (true, None) => (Trouble::Starts, "the API server is still starting".into()),
         (false, Some(said)) => (Trouble::Hangs, said),
         (false, None) => (
             Trouble::Hangs,
-            format!("it runs (process {}), and answers nobody{words}", process.pid),
+            format!("the API server is running (process {}), but unresponsive{words}", process.pid),
         ),
     }
 }

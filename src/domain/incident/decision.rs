@@ -9,7 +9,7 @@ use std::time::Duration;
 pub use super::reason::{Action, Decision, Reason};
 use super::{backoff::Ledger, guard::Guard};
 use crate::{
-    base::time::Time,
+    base::{text, time::Time},
     rules::response::{Attempts, Backoff, Guards, MaxUnhealthy},
     run::event::Outcome,
 };
@@ -96,7 +96,7 @@ pub fn decide(facts: &Facts<'_>) -> Decision {
         .unwrap_or_else(|| Decision {
             action: Action::Run,
             reason: None,
-            text: "confirmed, and no guard holds it back".into(),
+            text: "No guard blocks the repair.".into(),
         })
 }
 
@@ -108,8 +108,9 @@ fn blocked(action: Action, reason: Reason, text: impl Into<String>) -> Option<De
 /// Everything else lets it run: what would be done is told, and not done.
 fn observed(what: &str) -> Option<Decision> {
     let text = format!(
-        "mode `observe`: {what} would be run now, and nothing is done; to be asked instead, set \
-         `mode: propose` in the cluster's entry of `clusters`, or in the override that sets `observe`; a changed file is in force within seconds"
+        "{what} would be run now, but the mode is `observe`. To get an approval request instead, set `mode: propose` \
+         in the cluster's entry under `clusters`, or in the override that sets `observe`. Changes take effect within \
+         seconds."
     );
     blocked(Action::Skip, Reason::Observe, text)
 }
@@ -117,30 +118,30 @@ fn observed(what: &str) -> Option<Decision> {
 /// never healthy, blind, paused, maintenance, silenced, inhibited.
 fn standing(facts: &Facts<'_>) -> Option<Decision> {
     if facts.ever_healthy == Some(false) {
-        let text = "no voter set of this cluster was ever seen, so it may still be forming; it is \
-                    acted on only after it was once healthy under watch";
+        let text = "quorate has never seen this cluster's voters, so the cluster may still be forming. Repairs start \
+                    only after quorate has seen it healthy.";
         return blocked(Action::Skip, Reason::Forming, text);
     }
     if let Some(why) = facts.blind {
-        let text = format!("{why}; quorate itself may be the one that is cut off");
+        let text = format!("quorate may be network-isolated, so it starts no repair: {why}.");
         return blocked(Action::Skip, Reason::Blind, text);
     }
     if let Some(pause) = &facts.paused {
         return blocked(
             Action::Skip,
             Reason::Paused,
-            format!("{pause}; `quorate unpause` ends it"),
+            format!("{} Use `quorate unpause` to resume repairs.", text::sentence(pause)),
         );
     }
     if let Some(until) = facts.maintenance {
-        let text = format!("the cluster is in a maintenance window until {until}");
+        let text = format!("The cluster is in a maintenance window until {}.", text::time(until));
         return blocked(Action::Wait(until), Reason::Maintenance, text);
     }
     if facts.silenced {
         return blocked(
             Action::Skip,
             Reason::Silenced,
-            "every firing alert of the trigger is silenced",
+            "All firing alerts that trigger this response are silenced.",
         );
     }
     if let Some(first) = &facts.inhibited {
@@ -153,28 +154,35 @@ fn standing(facts: &Facts<'_>) -> Option<Decision> {
 fn confirmation(facts: &Facts<'_>) -> Option<Decision> {
     let grace = &facts.grace;
     if !grace.complete && (grace.is_first || grace.holds == Some(true)) {
-        let (verdict, until) = (&grace.verdict, grace.until);
+        let (verdict, until) = (text::sentence(&grace.verdict), text::time(grace.until));
         let text = if grace.holds == Some(true) {
-            format!("verdict {verdict}; it must hold until {until} at least")
+            format!("The verdict is {verdict} The grace period lasts until at least {until}.")
         } else {
-            format!("verdict {verdict}; looked at until {until} at least, as the alert is new")
+            format!(
+                "The verdict is {verdict} The alert is new, so quorate keeps probing until at least {until}."
+            )
         };
         return blocked(Action::Wait(grace.until), Reason::Grace, text);
     }
     match grace.holds {
         None => {
             let missing = grace.missing.as_deref().unwrap_or("a reading");
-            let text = format!("verdict {}; not known: {missing}", grace.verdict);
+            let text = format!(
+                "The verdict is {} Missing evidence: {}",
+                text::sentence(&grace.verdict),
+                text::sentence(missing)
+            );
             return blocked(Action::Skip, Reason::Unknown, text);
         }
         Some(false) => {
-            let text = format!("verdict {}, so there is nothing to repair here", grace.verdict);
+            let verdict = text::sentence(&grace.verdict);
+            let text = format!("The verdict is {verdict} This repair does not apply.");
             return blocked(Action::Skip, Reason::NotConfirmed, text);
         }
         Some(true) => {}
     }
     if !facts.has_rung {
-        let text = "the response's ladder names no playbook for this";
+        let text = "No playbook in the response's ladder applies.";
         return blocked(Action::Skip, Reason::NoPlaybook, text);
     }
     None
@@ -189,23 +197,26 @@ fn pace(facts: &Facts<'_>) -> Option<Decision> {
     }
     let until = ledger.last_success().map(|at| at.after(guards.cooldown)).filter(|at| *at > now);
     if let Some(until) = until {
-        let text = format!("the last run succeeded a short while ago; cooldown until {until}");
+        let text = format!("A repair succeeded recently. In cooldown until {}.", text::time(until));
         return blocked(Action::Wait(until), Reason::Cooldown, text);
     }
     let ripe = ledger.unhealthy_since.unwrap_or(now).after(guards.tolerance);
     if guards.tolerance > Duration::ZERO && ripe > now {
-        let text = format!("not unhealthy for long enough; tolerated until {ripe}");
+        let text = format!("The failure is recent and is tolerated until {}.", text::time(ripe));
         return blocked(Action::Wait(ripe), Reason::Tolerance, text);
     }
     if let Some((run, until)) = ledger.asks_again(&guards.backoff).filter(|(_, at)| *at > now) {
         let text = format!(
-            "{run} got no yes; the question comes again at {until}, while this lasts; `quorate pause` \
-             stops it"
+            "{} was not approved. If the failure persists, quorate requests approval again at {}. Use \
+             `quorate pause` to stop these requests.",
+            run.short(),
+            text::time(until)
         );
         return blocked(Action::Wait(until), Reason::Approval, text);
     }
     if let Some(until) = ledger.backoff_until(&guards.backoff).filter(|until| *until > now) {
-        let text = format!("{} failed attempts; backoff until {until}", ledger.failures);
+        let failed = text::count(ledger.failures, "failed attempt");
+        let text = format!("After {failed}, quorate backs off until {}.", text::time(until));
         return blocked(Action::Wait(until), Reason::Backoff, text);
     }
     if ledger.within(guards.attempts.per, now) >= guards.attempts.max as usize {
@@ -213,7 +224,7 @@ fn pace(facts: &Facts<'_>) -> Option<Decision> {
         return blocked(Action::Escalate, Reason::Attempts, text);
     }
     if facts.rung_from > now {
-        let text = format!("the next rung of the ladder is due at {}", facts.rung_from);
+        let text = format!("The ladder's next playbook is due at {}.", text::time(facts.rung_from));
         return blocked(Action::Wait(facts.rung_from), Reason::Grace, text);
     }
     None
@@ -224,12 +235,12 @@ fn attempts_text(ledger: &Ledger, limit: Attempts) -> String {
     let tried = ledger.recent.iter().rev();
     let mut tried = tried.filter(|a| a.outcome != Outcome::Cancelled && !a.denied);
     let oldest = tried.nth((limit.max as usize).saturating_sub(1));
-    let until =
-        oldest.map_or_else(String::new, |a| format!("from {} on, or ", a.at.after(limit.per)));
+    let until = oldest
+        .map_or_else(String::new, |a| format!("at {}, or ", text::time(a.at.after(limit.per))));
     format!(
-        "{} attempts within {}: more of the same does not help; a person must look; the next is made \
-         {until}once `guards.attempts` of the response is raised; a changed file is in force within seconds",
-        limit.max,
+        "The limit of {} within {} is reached, so an operator must investigate. The next attempt can start \
+         {until}when you raise `guards.attempts` in the response. Changes take effect within seconds.",
+        text::count(limit.max, "attempt"),
         crate::base::time::format_duration(limit.per)
     )
 }

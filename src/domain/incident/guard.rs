@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use super::reason::{Action, Decision, Reason};
-use crate::base::{id::LossId, time::Time};
+use crate::base::{id::LossId, text, time::Time};
 
 /// The window of [`Guard::DailyLimit`].
 const DAY: Duration = Duration::from_hours(24);
@@ -56,28 +56,28 @@ impl Guard {
     /// The reason that it gives, and what has to be so for it to pass.
     pub fn about(&self) -> (Reason, &'static str) {
         match self {
-            Self::Etcd(_) => (Reason::Inhibited, "etcd has a quorum and takes writes"),
-            Self::LeftAlone(_) => (Reason::Maintenance, "nobody keeps the node away on purpose"),
+            Self::Etcd(_) => (Reason::Inhibited, "etcd has a quorum and accepts writes"),
+            Self::LeftAlone(_) => (Reason::Maintenance, "the node is not excluded from repairs"),
             Self::Unhealthy(_) => {
-                (Reason::Budget, "no more nodes are unwell than single faults explain")
+                (Reason::Budget, "the number of unhealthy nodes is within `max_unhealthy_nodes`")
             }
-            Self::ControlPlane(_) => (Reason::Budget, "an API server goes on without the node"),
+            Self::ControlPlane(_) => (Reason::Budget, "an API server stays up without the node"),
             Self::Voter(_) => (Reason::Budget, "etcd keeps its quorum without the node"),
             Self::Version(_) => {
-                (Reason::Version, "these versions of etcd can be repaired this way")
+                (Reason::Version, "the etcd versions support this repair")
             }
-            Self::Capability(_) => (Reason::Capability, "the tools are there"),
-            Self::Survivor { .. } => (Reason::NoSurvivor, "a voter holds the data, or may"),
-            Self::Permanence { .. } => (Reason::Permanence, "nobody who is given up can come back"),
-            Self::Unseen(_) => (Reason::Permanence, "who is given up is seen to be off"),
+            Self::Capability(_) => (Reason::Capability, "the required tools are available"),
+            Self::Survivor { .. } => (Reason::NoSurvivor, "a voter may still have its data"),
+            Self::Permanence { .. } => (Reason::Permanence, "lost members cannot come back"),
+            Self::Unseen(_) => (Reason::Permanence, "attested members are confirmed to be down"),
             Self::LossBudget(_) => {
-                (Reason::LossBudget, "no more is lost than `loss_budget` allows")
+                (Reason::LossBudget, "the possible data loss is within `loss_budget`")
             }
             Self::LossOpen(_) => (Reason::LossOpen, "every earlier loss is acknowledged"),
             Self::DailyLimit(_) => {
-                (Reason::DailyLimit, "nothing was destroyed unasked within a day")
+                (Reason::DailyLimit, "no automatic destructive repair ran in the last day")
             }
-            Self::OwnStore(_) => (Reason::OwnStore, "the journal is not in this cluster's data"),
+            Self::OwnStore(_) => (Reason::OwnStore, "the journal is not stored in this cluster"),
         }
     }
 
@@ -99,7 +99,11 @@ impl Guard {
             }
             Self::LossBudget(found) => found.as_ref().err().map(|over| loss_budget(over)),
             Self::LossOpen(loss) => loss.map(|loss| {
-                let text = format!("{loss} is not acknowledged: `quorate ack {loss}` first");
+                let loss = loss.short();
+                let text = format!(
+                    "An earlier data loss, {loss}, is not acknowledged. Review it, then run \
+                     `quorate ack {loss} --reason '…'`."
+                );
                 Decision::blocked(Action::Ask, Reason::LossOpen, text)
             }),
             Self::DailyLimit(last) => last.and_then(|last| daily_limit(last, now)),
@@ -116,9 +120,10 @@ fn refused(reason: Reason, found: &Result<(), String>) -> Option<Decision> {
 }
 
 fn no_survivor() -> Decision {
-    let text = "no voter holds its data any more: nothing can be rebuilt from a member. Look first for what \
-                a repair put aside: `.quorate/*/old` in the data directories, and the newest copies in \
-                `etcd.backups.dir`; where there is nothing, `quorate run etcd-restore-backup` finds the newest backup and asks";
+    let text = "No voter still has its data, so the cluster cannot be rebuilt from a member. First look for data kept \
+                by earlier repairs, in `.quorate/*/old` in the data directories and in `etcd.backups.dir`. If there is \
+                none, run `quorate run etcd-restore-backup --cluster CLUSTER --reason '…'`, which finds the newest \
+                backup and requests approval.";
     Decision::blocked(Action::Escalate, Reason::NoSurvivor, text)
 }
 
@@ -127,7 +132,8 @@ fn permanence(may_return: &[String]) -> Option<Decision> {
         return None;
     }
     let text = format!(
-        "these may still come back: {}; bring them back, or `quorate attest` that they are gone",
+        "These members may still come back: {}. Bring them back, or use `quorate attest` to state that they are \
+         permanently lost.",
         may_return.join("; ")
     );
     Some(Decision::blocked(Action::Ask, Reason::Permanence, text))
@@ -135,8 +141,9 @@ fn permanence(may_return: &[String]) -> Option<Decision> {
 
 fn loss_budget(over: &str) -> Decision {
     let text = format!(
-        "{over}, so a person is asked; to let that be lost unasked, give the cluster's entry of `clusters` a \
-         `loss_budget` that allows it, as `{{window: 30s}}`; a changed file is in force within seconds"
+        "The repair needs approval: {} To accept such a loss automatically, set a `loss_budget` that covers it, such \
+         as `{{window: 30s}}`, in the cluster's entry under `clusters`. Changes take effect within seconds.",
+        text::sentence(over)
     );
     Decision::blocked(Action::Ask, Reason::LossBudget, text)
 }
@@ -147,7 +154,8 @@ fn daily_limit(last: Time, now: Time) -> Option<Decision> {
         return None;
     }
     let text = format!(
-        "one automatic destructive run per day, and there was one; until {until} a person is asked"
+        "The limit of one automatic destructive run per day is reached. Until {}, another needs approval.",
+        text::time(until)
     );
     Some(Decision::blocked(Action::Ask, Reason::DailyLimit, text))
 }

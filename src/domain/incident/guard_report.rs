@@ -68,12 +68,12 @@ pub fn standing(facts: &Facts<'_>) -> Vec<Asked> {
     let Facts { ever_healthy, blind, paused, maintenance, grace, conflict, observes, .. } =
         facts.clone();
     let each = [
-        (Facts { ever_healthy, ..clear() }, Reason::Forming, "it was once seen healthy"),
-        (Facts { blind, ..clear() }, Reason::Blind, "quorate is not the one that is cut off"),
-        (Facts { paused, ..clear() }, Reason::Paused, "nobody has paused the cluster"),
+        (Facts { ever_healthy, ..clear() }, Reason::Forming, "the cluster has been seen healthy"),
+        (Facts { blind, ..clear() }, Reason::Blind, "quorate is not network-isolated"),
+        (Facts { paused, ..clear() }, Reason::Paused, "the cluster is not paused"),
         (Facts { maintenance, ..clear() }, Reason::Maintenance, "no maintenance window is open"),
-        (Facts { grace, ..clear() }, Reason::NotConfirmed, "the verdict allows what it destroys"),
-        (Facts { conflict, ..clear() }, Reason::Conflict, "no other run is at work"),
+        (Facts { grace, ..clear() }, Reason::NotConfirmed, "the verdict justifies this repair"),
+        (Facts { conflict, ..clear() }, Reason::Conflict, "no other run is in progress"),
     ];
     let each = each.iter().map(|(facts, reason, about)| Asked::among(facts, *reason, about));
     let declared = facts.declared.iter().map(|guard| Asked::declared(guard, facts.now));
@@ -97,18 +97,14 @@ pub fn pace(ledger: &Ledger, guards: &Guards, now: Time) -> Vec<Asked> {
     let Guards { cooldown, tolerance, attempts, .. } = *guards;
     let backoff = || Guards { backoff: guards.backoff, ..no_guards() };
     vec![
-        ask(
-            Reason::Cooldown,
-            "no repair succeeded only just now",
-            Guards { cooldown, ..no_guards() },
-        ),
+        ask(Reason::Cooldown, "no cooldown is in effect", Guards { cooldown, ..no_guards() }),
         ask(
             Reason::Tolerance,
-            "it has been unwell for long enough",
+            "the failure has lasted longer than the tolerance",
             Guards { tolerance, ..no_guards() },
         ),
-        ask(Reason::Approval, "no question went without a yes only just now", backoff()),
-        ask(Reason::Backoff, "no attempt failed only just now", backoff()),
+        ask(Reason::Approval, "no approval request was recently denied or expired", backoff()),
+        ask(Reason::Backoff, "no backoff is in effect", backoff()),
         ask(Reason::Attempts, "attempts are left", Guards { attempts, ..no_guards() }),
     ]
 }

@@ -267,7 +267,7 @@ impl Streaks {
 
 fn opened(alert: &Labels) -> String {
     if alert.is_empty() {
-        return "opened by what was seen, without an alert".into();
+        return "opened by a probe, without an alert".into();
     }
     format!("opened by {alert}")
 }
@@ -312,15 +312,15 @@ impl Incident {
             }
             IncidentEvent::QuarantineDue => {
                 self.quarantine = Quarantined::Due;
-                "it does not answer; what it holds back waits".into()
+                "outage in progress; inhibited responses are on hold".into()
             }
             IncidentEvent::QuarantineBegan => {
                 self.quarantine = Quarantined::Since(at);
-                "it answers; what it held back waits for the nodes to be heard again".into()
+                "quarantine started; inhibited responses wait for fresh node heartbeats".into()
             }
             IncidentEvent::QuarantineEnded { why } => {
                 self.quarantine = Quarantined::No;
-                format!("what it held back goes on: {why}")
+                format!("quarantine ended; inhibited responses resume: {why}")
             }
             IncidentEvent::Decided { action, reason, text, until, basis: _ } => {
                 let (action, reason) = (action.clone(), reason.clone());
@@ -335,7 +335,7 @@ impl Incident {
             IncidentEvent::Dispatched { run, playbook, rung } => {
                 self.runs.push((*run, playbook.clone(), None));
                 self.rung = rung + 1;
-                format!("{run} started: {playbook}")
+                format!("{} started: {playbook}", run.short())
             }
             IncidentEvent::RungEnded { run, outcome, is_last } => {
                 if *is_last {
@@ -343,7 +343,7 @@ impl Incident {
                 }
                 let hit = self.runs.iter_mut().filter(|(id, ..)| id == run);
                 hit.for_each(|(.., ended)| *ended = Some(*outcome));
-                format!("{run} {}", outcome.label())
+                format!("{} {}", run.short(), outcome.label())
             }
             IncidentEvent::IncidentClosed { outcome, why } => {
                 self.closed = Some((*outcome, at));

@@ -7,17 +7,17 @@ use super::evidence::Node;
 
 /// Taints that say so by being there.
 const TAINTS: &[(&str, &str)] = &[
-    ("ToBeDeletedByClusterAutoscaler", "the cluster autoscaler takes it away"),
-    ("karpenter.sh/disrupted", "karpenter takes it away"),
-    ("medik8s.io/drain", "the node maintenance operator drains it"),
-    ("remediation.medik8s.io/self-node-remediation", "self node remediation restarts it"),
+    ("ToBeDeletedByClusterAutoscaler", "the cluster autoscaler is removing the node"),
+    ("karpenter.sh/disrupted", "karpenter is removing the node"),
+    ("medik8s.io/drain", "the node maintenance operator is draining the node"),
+    ("remediation.medik8s.io/self-node-remediation", "self node remediation is rebooting the node"),
 ];
 
 /// Annotations that say so by being there, with any value but this one.
 const ANNOTATIONS: &[(&str, &str, &str)] = &[
-    ("weave.works/kured-reboot-in-progress", "", "kured reboots it"),
+    ("weave.works/kured-reboot-in-progress", "", "kured is rebooting the node"),
     ("machineconfiguration.openshift.io/state", "Done", UPDATED),
-    ("karpenter.sh/nodeclaim-termination-timestamp", "", "karpenter takes it away"),
+    ("karpenter.sh/nodeclaim-termination-timestamp", "", "karpenter is removing the node"),
 ];
 
 /// What the machine config operator has done to a node and what it is to do: they differ before its state says so.
@@ -25,7 +25,7 @@ const CONFIGS: [&str; 2] = [
     "machineconfiguration.openshift.io/currentConfig",
     "machineconfiguration.openshift.io/desiredConfig",
 ];
-const UPDATED: &str = "the machine config operator updates it";
+const UPDATED: &str = "the machine config operator is updating the node";
 
 /// Whether an annotation is kept of a node: of thousands of nodes they are most of what would be kept.
 pub fn is_mark(annotation: &str) -> bool {

@@ -22,7 +22,8 @@ use super::{
 };
 use crate::base::{
     id::{HostName, NodeName},
-    time::{Time, format_duration},
+    text,
+    time::Time,
 };
 
 pub mod fixtures;
@@ -105,31 +106,31 @@ pub enum Why {
 impl fmt::Display for Why {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Ready => "its kubelet says so",
+            Self::Ready => "the kubelet reports Ready",
             Self::Kubelet(reason, message) => return write!(f, "{reason}: {message}"),
             Self::Still(span, false) => {
-                return write!(f, "its lease has not moved for {}", format_duration(*span));
+                return write!(f, "the lease has not been renewed for {}", text::duration(*span));
             }
             Self::Still(span, true) => {
-                let span = format_duration(*span);
+                let span = text::duration(*span);
                 return write!(
                     f,
-                    "its lease has not moved for {span}, and it is still called ready: look at the \
-                     controller-manager, too"
+                    "the lease has not been renewed for {span}, but the node is still marked Ready; also check the \
+                     controller-manager"
                 );
             }
-            Self::Lost => "the controllers have not heard from its kubelet",
-            Self::NeverCame => "its kubelet never said anything",
+            Self::Lost => "the kubelet stopped posting node status",
+            Self::NeverCame => "the kubelet never posted node status",
             Self::Together(why) | Self::Unread(why) => why,
-            Self::Deleting => "it is being deleted",
-            Self::Cordoned => "it is cordoned",
-            Self::Young => "it is new and was never ready yet",
+            Self::Deleting => "the node is being deleted",
+            Self::Cordoned => "the node is cordoned",
+            Self::Young => "the node is new and has not become ready yet",
             Self::AtWork(who) => who,
             Self::Renews => {
-                "its kubelet renews its lease, and the controllers call it lost: its condition is old"
+                "the kubelet is renewing its lease, so the node's Ready=Unknown condition is stale"
             }
             Self::Settles => {
-                "the API server came back a short while ago: what it has may be from before"
+                "the API server recovered recently, so the node's status may be stale"
             }
         })
     }
@@ -302,8 +303,8 @@ impl Judgement {
             return;
         }
         let text: Arc<str> = format!(
-            "{} of {all} nodes are lost at once, and the API server answers: look at the kubelets' way to it \
-             (balancer, network, certificates) before any node",
+            "{} of {all} nodes are unreachable at once while the API server responds; first check the kubelets' \
+             connection to the API server (load balancer, network, certificates)",
             lost.len()
         )
         .into();

@@ -40,16 +40,16 @@ fn api_servers_are_judged_by_what_answers() {
     check([server("", ready())], Up, "ready");
     check([server("", ready()), server("cp1", ready())], Up, "ready");
     check([server("", ready()), server("cp1", ready()), server("cp2", refused())], Degraded, "cp2");
-    check([server("", says(&["etcd", "etcd-readiness"]))], Down, "its etcd does not answer");
-    check([hung("", ready())], Down, "its etcd does not answer");
-    check([hung("", silence(Cause::Timeout))], Unknown, "nobody else says");
+    check([server("", says(&["etcd", "etcd-readiness"]))], Down, "no response from etcd");
+    check([hung("", ready())], Down, "no response from etcd");
+    check([hung("", silence(Cause::Timeout))], Unknown, "no other source");
     check([server("", says(&["poststarthook/rbac/bootstrap-roles"]))], Down, "not started yet");
-    check([server("", says(&["shutdown", "etcd"]))], Down, "told to end");
-    check([server("", says(&["log"]))], Down, "these fail: log");
+    check([server("", says(&["shutdown", "etcd"]))], Down, "shutting down");
+    check([server("", says(&["log"]))], Down, "checks fail: log");
     check([server("", refused())], Unknown, "control_plane: true");
     check([server("", late())], Unknown, "control_plane: true");
-    check([server("", refused()), server("cp1", refused())], Down, "its host answers");
-    check([server("", refused()), server("cp2", refused())], Unknown, "nobody else says");
+    check([server("", refused()), server("cp1", refused())], Down, "the host responds");
+    check([server("", refused()), server("cp2", refused())], Unknown, "no other source");
     check([server("", refused()), server("cp1", late()), server("cp2", late())], Down, "cp1");
 }
 
@@ -57,18 +57,18 @@ fn api_servers_are_judged_by_what_answers() {
 #[test]
 fn a_way_that_leads_to_nobody_is_no_fault_of_the_servers() {
     let direct = [server("cp1", says(&[])), server("cp2", says(&[]))];
-    let balancer = server("", says(&["it answers 503 Service Unavailable"]));
+    let balancer = server("", says(&["HTTP 503 Service Unavailable"]));
     let all: Vec<Server> = direct.into_iter().chain([balancer]).collect();
-    check(all, Verdict::Degraded, "restart no API server");
+    check(all, Verdict::Degraded, "instead of restarting API servers");
 }
 
 /// Rows: E16. An answer that we may not hear is no sign of death.
 #[test]
 fn a_server_that_does_not_let_us_ask_is_not_down() {
     for cause in [Cause::Tls, Cause::Auth] {
-        check([server("", silence(cause))], Verdict::Unknown, "mend what quorate shows");
+        check([server("", silence(cause))], Verdict::Unknown, "quorate's credentials");
         let other = server("cp1", says(&["etcd"]));
-        check([server("", silence(cause)), other], Verdict::Unknown, "does not let quorate ask");
+        check([server("", silence(cause)), other], Verdict::Unknown, "cannot be queried");
     }
 }
 

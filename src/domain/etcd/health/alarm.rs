@@ -45,18 +45,12 @@ pub fn standing(evidence: &Evidence) -> Option<BTreeSet<String>> {
     Some(told.flat_map(alarms).map(|alarm| alarm.kind).collect())
 }
 
-/// What an alarm means, and what to do about it.
+/// What an alarm means for clients.
 pub fn meaning(kind: &str) -> String {
     match kind {
-        NOSPACE => {
-            "a NOSPACE alarm is raised, every write is refused: compact, defragment every member, \
-                    and only then disarm (in another order it comes back)"
-                .into()
-        }
+        NOSPACE => "a NOSPACE alarm is raised, so etcd rejects writes".into(),
         CORRUPT => {
-            "a CORRUPT alarm is raised, clients are refused: find out which member's data differs \
-                    and replace that member, then disarm"
-                .into()
+            "a CORRUPT alarm is raised (a member's data differs), so etcd rejects requests".into()
         }
         other => format!("an alarm is raised: {other}"),
     }

@@ -7,6 +7,7 @@
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
+    time::Duration,
 };
 
 use self::{
@@ -14,7 +15,7 @@ use self::{
     words::list,
 };
 use crate::{
-    base::{id::MemberName, time::Time},
+    base::{id::MemberName, text, time::Time},
     etcd::probe::host_report::{Closed, Doubt, Surroundings, Way},
     inventory::Cluster,
 };
@@ -80,21 +81,23 @@ pub fn diagnose(
         Some((first, rest)) => {
             let first = if can_elect {
                 format!(
-                    "enough members hear each other for a leader; still, this is wrong: {first}"
+                    "Enough members can reach each other to elect a leader, but a fault was found. {first}"
                 )
             } else {
-                format!("no leader can be elected: {first}")
+                format!("No leader can be elected. {first}")
             };
-            let rest = rest.iter().map(|cause| format!("also: {cause}"));
+            let rest = rest.iter().map(|cause| format!("Also: {cause}"));
             std::iter::once(first).chain(rest).collect()
         }
-        None => vec![format!("no cause was found; {}", view.fine())],
+        None => vec![format!("No cause was found. {}", view.fine())],
     };
     if can_elect {
         lines.push(words::NEXT.into());
     }
     let silent = heard.iter().filter_map(|(name, heard)| Some((name, heard.as_ref().err()?)));
-    lines.extend(silent.map(|(name, why)| format!("not known: how {name} sees the others: {why}")));
+    lines.extend(silent.map(|(name, why)| {
+        format!("Could not check the connections from {name}: {}", text::sentence(why))
+    }));
     lines.extend(view.untold());
     lines.extend(view.clocks(&off));
     Diagnosis { causes, page: lines.join("\n") }
@@ -152,19 +155,19 @@ impl<'a> View<'a> {
         let wrong = self.seen().filter_map(|(name, seen)| {
             let host = self.host(name);
             if let Some(why) = &seen.hangs {
-                let text = format!("{name} hangs: {why}. Look at its process and the kernel's log on {host}");
+                let text = format!("{name} hangs: {why}. Check its process and the kernel log on {host}.");
                 return Some(Cause(self.of_one(), text));
             }
             if seen.is_blank && seen.runs == Some(false) {
                 let text = format!(
-                    "{name} does not run and has no data. Do not start it without its data: mount its volume on {host}, or \
-                     have it replaced once the others have a leader"
+                    "{name} is not running and has no data. Do not start it without its data. Mount its volume on \
+                     {host}, or replace it once the other members have a leader."
                 );
                 return Some(Cause(0, text)); // whatever else is wrong is mended sooner
             }
             let text = || {
                 format!(
-                    "{name} does not run. Start it: `quorate run etcd-start-members --cluster {} --reason '…'`",
+                    "{name} is not running. Start it with `quorate run etcd-start-members --cluster {} --reason '…'`.",
                     self.cluster.name
                 )
             };
@@ -177,8 +180,9 @@ impl<'a> View<'a> {
         let slow = self.seen().filter_map(|(name, seen)| {
             let ms = seen.write_ms.filter(|ms| *ms >= SLOW_MS)?;
             Some(format!(
-                "the disk of {name} takes {ms} ms for a small write, and a member that waits for its disk hears \
-                 nobody; a leader is given up after 1 s. See who else writes there: `iostat -x 1` on {}",
+                "The disk of {name} takes {} for a small write. A member that waits for its disk misses heartbeats, \
+                 and the default election timeout is 1s. Check the disk load with `iostat -x 1` on {}.",
+                text::duration(Duration::from_millis(ms)),
                 self.host(name)
             ))
         });
@@ -235,11 +239,11 @@ impl<'a> View<'a> {
                     off.entry(who).or_default().insert(whose);
                 }
                 Doubt::Expired(until) => {
-                    dated.entry(words::dated("expired", until)).or_default().insert(whose);
+                    dated.entry(words::dated("expired", "at", until)).or_default().insert(whose);
                 }
                 Doubt::NotYet(from) => {
                     dated
-                        .entry(words::dated("is not valid before", from))
+                        .entry(words::dated("is not valid yet", "and starts at", from))
                         .or_default()
                         .insert(whose);
                 }
@@ -349,14 +353,15 @@ impl<'a> View<'a> {
     /// What was looked at where nothing is wrong.
     fn fine(&self) -> String {
         let write = self.seen().filter_map(|(_, seen)| seen.write_ms).max();
-        let write =
-            write.map_or(String::new(), |ms| format!(", disks (a write takes {ms} ms at most)"));
+        let write = write.map_or(String::new(), |ms| {
+            format!(" Disk writes take at most {}.", text::duration(Duration::from_millis(ms)))
+        });
         let asked: BTreeSet<MemberName> = self.heard.keys().map(|name| (*name).clone()).collect();
         if asked.is_empty() {
-            return "no host could be asked".into();
+            return "No host could be queried.".into();
         }
         format!(
-            "fine, as {} see it: processes, names, the ways to the peer ports and the certificates there{write}",
+            "Processes, name resolution, peer connections and peer certificates were checked on {}.{write}",
             list(&asked)
         )
     }
@@ -364,7 +369,8 @@ impl<'a> View<'a> {
     fn untold(&self) -> BTreeSet<String> {
         let untold = self.ways().filter_map(|((from, to), way)| match way {
             Way::Untold(why) => Some(format!(
-                "not known: whether {from} and {to} take each other's certificate: {why}"
+                "Could not check whether {from} and {to} accept each other's certificates: {}",
+                text::sentence(why)
             )),
             Way::Open { .. } | Way::Closed(_) | Way::Distrusts(_) | Way::Refused(_) => None,
         });

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, path::PathBuf};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    base::id::MemberName,
+    base::{id::MemberName, text},
     etcd::probe::{
         evidence::{DataState, MemberEvidence, Observed, Quiesced},
         observation::Observation,
@@ -40,7 +40,9 @@ impl Toolset {
         for (key, Tool { path, version }) in [("etcd", &self.etcd), ("etcdutl", &self.etcdutl)] {
             if version != OF_MEMBERS && minor_of(version) != Some((major, minor)) {
                 return Err(format!(
-                    "etcd.tools.{key} ({}) is {version}, and {major}.{minor} wrote the data of {whose}; another minor changes it for good: install {key} {major}.{minor} there and name it in etcd.tools.{key}",
+                    "etcd.tools.{key} ({}) is {version}, but etcd {major}.{minor} wrote the data of {whose}. A \
+                     different minor version would change the data irreversibly. Install {key} {major}.{minor} on \
+                     that host and set etcd.tools.{key} to its path.",
                     path.display()
                 ));
             }
@@ -67,7 +69,7 @@ pub fn check_rebuildable((major, minor): (u32, u32)) -> Result<(), String> {
     if (major, minor) >= FIRST {
         return Ok(());
     }
-    Err(format!("rebuilds need etcd 3.5 or later, and this is etcd {major}.{minor}. Upgrade etcd"))
+    Err(format!("Rebuilds need etcd 3.5 or later, but this is etcd {major}.{minor}. Upgrade etcd."))
 }
 
 /// The version of tools that are taken from the members' own image.
@@ -91,7 +93,7 @@ pub fn version_gate(
         match version.or(seen.map(|version| (version.as_str(), ", as last seen"))) {
             Some((version, how)) => {
                 let minor = minor_of(version)
-                    .ok_or_else(|| format!("{name} names its version as {version:?}"))?;
+                    .ok_or_else(|| format!("{name} reports an invalid version: {version:?}."))?;
                 let whose = format!("{name} ({version}{how})");
                 with_data.push((name, &readings.host, whose.clone()));
                 minors.entry(minor).or_default().push(whose);
@@ -101,9 +103,7 @@ pub fn version_gate(
                 with_data.push((
                     name,
                     &readings.host,
-                    format!(
-                        "{name} (its version is not known, and taken to be that of the others)"
-                    ),
+                    format!("{name} (version unknown, assumed to match the other members)"),
                 ));
             }
             None => {}
@@ -132,8 +132,9 @@ pub fn older_joiners<'m>(
     let (older, (major, minor)) = (older.collect::<Vec<_>>().join(", "), own);
     (!older.is_empty()).then(|| {
         format!(
-            "the cluster will be one of etcd {major}.{minor}, which lets no older one join, and etcd.tools.etcd is older \
-             on the host of {older}. If its service runs that one, install {major}.{minor} there first, or the run parks without it"
+            "The rebuilt cluster will run etcd {major}.{minor} and reject older members, but etcd.tools.etcd is older \
+             on the host of {older}. If the service there uses that binary, install {major}.{minor} first. Otherwise \
+             the member cannot join and the run is parked."
         )
     })
 }
@@ -149,16 +150,16 @@ fn one_minor(
     untold: &[&MemberName],
 ) -> Result<(), String> {
     if minors.is_empty() && !untold.is_empty() {
-        let names: Vec<&str> = untold.iter().map(|name| name.as_str()).collect();
         return Err(format!(
-            "it is not known which etcd wrote the data of {}: start one of them once, its peer port says it",
-            names.join(", ")
+            "The etcd version that wrote the data of {} is unknown. Start one such member once, so that its peer \
+             port reports the version.",
+            text::list(untold)
         ));
     }
     if let Some(((major, minor), members)) = minors.iter().find(|(minor, _)| **minor < FIRST) {
         return Err(format!(
-            "etcd {major}.{minor} is what {} runs; this repair needs 3.5 or newer",
-            members.join(", ")
+            "etcd {major}.{minor} runs on {}, but this repair needs 3.5 or newer.",
+            text::list(members)
         ));
     }
     if minors.len() > 1 {
@@ -166,7 +167,7 @@ fn one_minor(
             .iter()
             .map(|((major, minor), names)| format!("{major}.{minor} on {}", names.join(", ")));
         return Err(format!(
-            "members of different minors: {}; finish the upgrade by hand",
+            "The members run different minor versions: {}. Finish the upgrade manually.",
             found.collect::<Vec<_>>().join(" and ")
         ));
     }
@@ -187,7 +188,8 @@ struct Fault {
 /// Minors below [`FIRST`] never got the fixes.
 const FORCE_FAULTS: &[Fault] = &[Fault {
     fixed: &[((3, 5), 22), ((3, 6), 1)],
-    harm: "may drop entries that the member had applied and use their numbers again, so that it differs later from the members that join it, and nothing tells",
+    harm: "may drop applied entries and reuse their indexes, so the member silently diverges from members that \
+           join later",
     source: "https://github.com/etcd-io/etcd/issues/20055",
 }];
 
@@ -195,7 +197,7 @@ const FORCE_FAULTS: &[Fault] = &[Fault {
 pub fn force_gate((major, minor, patch): (u32, u32, u32)) -> Result<(), String> {
     if (major, minor) < FIRST {
         return Err(format!(
-            "etcd {major}.{minor} is never told so by this repair; it needs 3.5 or newer"
+            "this repair needs 3.5 or newer to use --force-new-cluster, but found etcd {major}.{minor}"
         ));
     }
     let has = |fault: &&Fault| {
@@ -274,10 +276,10 @@ mod tests {
         assert_eq!(gate(&case, Some(&tools("3.5.30", "3.5.10"))), Ok(()));
         assert_eq!(gate(&case, None), Ok(()), "not asked yet: another guard says so");
         let told =
-            ["etcd.tools.etcd ", "/opt/etcd)", "3.6.1", "3.5 wrote", "m1 (3.5.16)", "install"];
+            ["etcd.tools.etcd ", "/opt/etcd)", "3.6.1", "3.5 wrote", "m1 (3.5.16)", "Install"];
         refused(&case, Some(&tools("3.6.1", "3.5.16")), &told);
         let told =
-            ["etcd.tools.etcdutl", "/opt/etcdutl", "3.4.27", "m1 (3.5.16)", "install etcdutl 3.5"];
+            ["etcd.tools.etcdutl", "/opt/etcdutl", "3.4.27", "m1 (3.5.16)", "Install etcdutl 3.5"];
         refused(&case, Some(&tools("3.5.16", "3.4.27")), &told);
         refused(&serving("3.10.0"), Some(&tools("3.1.0", "3.1.0")), &["3.10 wrote"]);
     }
@@ -316,7 +318,7 @@ mod tests {
         refused(
             &all(&stopped()),
             None,
-            &["is not known which etcd", "m1, m2, m3", "start one of them"],
+            &["etcd version that wrote", "m1, m2 and m3 is unknown", "Start one such member"],
         );
     }
 
@@ -327,7 +329,7 @@ mod tests {
         let fits = tools("3.5.16", "3.5.16");
         assert_eq!(gate(&last_seen(serving("3.5.16"), &seen), Some(&fits)), Ok(()));
         let case = last_seen(serving("3.5.16").member("m2", stopped()), &seen);
-        refused(&case, Some(&fits), &["different minors", "m2 (3.6.1, as last seen)"]);
+        refused(&case, Some(&fits), &["different minor versions", "m2 (3.6.1, as last seen)"]);
         refused(&serving("3.4.23"), Some(&fits), &["3.4", "needs 3.5"]);
     }
 

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use crate::{
-    base::{id::MemberName, time::Time},
+    base::{id::MemberName, text, time::Time},
     etcd::{
         probe::{
             evidence::{DataState, Evidence, ListedMember, MemberEvidence, Observed},
@@ -108,9 +108,9 @@ fn unread(look: &Observation) -> impl Iterator<Item = Warning> {
     never.into_iter().chain(why.map(|text| Warning { about, text }))
 }
 
-const BEYOND: &str = "a voter told a revision that a later linearizable read did not find: the voters' data differ. Was one \
-    started without its data? `etcdctl endpoint status` shows which. Save a snapshot of each (etcdctl snapshot save), then \
-    replace the member whose data you give up";
+const BEYOND: &str = "The voters' data has diverged: a voter reported a revision higher than a later linearizable \
+    read, so a member may have started without its data. Compare the members with `etcdctl endpoint status`. Save a \
+    snapshot of each with `etcdctl snapshot save`, then replace the member whose data you choose to discard.";
 
 /// Voters that have applied as much of the log as another one, and lack a revision that this one has. Only the one
 /// that an earlier look has `read` counts: etcd does not take index and revision of a status at one instant. What was
@@ -132,9 +132,10 @@ pub fn diverged(look: &Observation, read: Option<i64>, told: &[Warning]) -> Vec<
     let enough = all.iter().flatten().filter(|(_, revision)| *revision >= read).min();
     let warn = set.voters().zip(&all).filter_map(|((name, listed), own)| {
         let text = format!(
-            "{name} has applied the same log as the other voters and lacks their revision (member {}): their data differ, \
-             and each may hold acknowledged writes that the other lacks. No loss is recorded for that. Save a snapshot \
-             of each (etcdctl snapshot save), then replace the member whose data you give up",
+            "{name} (member {}) has applied the same log as the other voters but has a lower revision, so their data \
+             has diverged. Each side may hold acknowledged writes that the other lacks, and no loss record covers \
+             them. Save a snapshot of each member with `etcdctl snapshot save`, then replace the member whose data \
+             you choose to discard.",
             listed.id
         );
         let lacks = own.zip(enough).is_some_and(|((applied, revision), (enough, _))| {
@@ -167,7 +168,7 @@ fn refusals(look: &Observation) -> impl Iterator<Item = Warning> {
         }
     }
     said.into_iter().map(|(detail, who)| {
-        let text = format!("{} cannot be asked: {detail}", who.join(", "));
+        let text = format!("{} cannot be queried: {}", text::list(who), text::sentence(detail));
         Warning { about: Concern::Refused, text }
     })
 }
@@ -188,7 +189,14 @@ fn members(inventory: &Etcd, look: &Observation) -> impl Iterator<Item = Warning
         let is_unknown = member.is_none() && !listed.learner;
         let unknown = is_unknown.then(|| unknown(name, listed, look));
         let unstarted = listed.never_started() && !listed.learner;
-        let unstarted = unstarted.then(|| format!("{name}: {}", never_started(listed)));
+        let unstarted = unstarted.then(|| {
+            format!(
+                "{name} {}. Unless quorate is repairing it, start it with `--initial-cluster-state=existing`, or \
+                 remove it with `etcdctl member remove {}`.",
+                never_started(listed),
+                listed.id
+            )
+        });
         [spelling, member.and_then(|member| misnamed(member, listed)), unknown, unstarted]
     });
     all.flatten().map(|text| Warning { about: Concern::Members, text })
@@ -201,13 +209,15 @@ fn moved(inventory: &Etcd, look: &Observation, row: Option<&Observed>) -> Vec<Wa
         let (name, cluster) = (&entry.name, &look.evidence.cluster);
         let state = look.judgement.members.get(name).filter(|one| one.alive.is_none())?;
         let data = if state.data == Some(DataState::Present) {
-            " Its data is on the new machine. If that can take over the old address, do so and start the member; else a rebuild reads it there."
+            " The new machine has its data: give that machine the old address and start the member, or let a \
+             rebuild read the data there."
         } else {
             ""
         };
         let text = format!(
-            "{name} served at {}, and its entry names {} now: nobody is asked about the old machine.{data} If the old one is off \
-             for good: quorate attest {cluster} {name} --gone --despite-data --reason '…'",
+            "{name} last ran at {}, but its inventory entry now names {}, so the old machine is not probed.{data} If \
+             the old machine is permanently off, run `quorate attest {cluster} {name} --gone --despite-data \
+             --reason '…'`.",
             row.voters.members.get(name)?.peer_urls.join(", "),
             entry.peer
         );
@@ -217,27 +227,28 @@ fn moved(inventory: &Etcd, look: &Observation, row: Option<&Observed>) -> Vec<Wa
 }
 
 fn unknown(name: &MemberName, listed: &ListedMember, look: &Observation) -> String {
-    let called: &str = if listed.name.is_empty() { "without a name yet" } else { &listed.name };
+    let called: &str = if listed.name.is_empty() { "unnamed" } else { &listed.name };
     let ListedMember { id, .. } = listed;
     let is_gone = look.judgement.members.get(name).is_some_and(|one| one.permanence.is_some());
     let advice = if is_gone {
         format!(
-            "it is gone for good by a person's word, and replaced once `etcd.members` names a member on another \
-             host; to have none in its place: etcdctl member remove {id}"
+            "The voter is attested as permanently lost, and will be replaced once `etcd.members` lists a member on \
+             another host. To remove it without a replacement, run `etcdctl member remove {id}`."
         )
     } else if look.judgement.leader.as_ref() == Some(name) {
         format!(
-            "it runs, and leads: add it to `etcd.members`; or take it out: etcdctl member remove {id}"
+            "The voter is the current leader: add it to `etcd.members`, or remove it with \
+             `etcdctl member remove {id}`."
         )
     } else {
         format!(
-            "nobody can be asked about it: add it to `etcd.members`; or, if its machine is off for good: quorate \
-             attest {} {name} --gone --despite-data --reason '…'",
+            "quorate cannot probe the voter until you add it to `etcd.members`. If its machine is permanently off, \
+             run `quorate attest {} {name} --gone --despite-data --reason '…'`.",
             look.evidence.cluster
         )
     };
     format!(
-        "etcd lists a voter that the inventory does not name: {called} ({id}), peer URL {name}; {advice}"
+        "etcd lists a voter that is not in the inventory: {called} ({id}), peer URL {name}. {advice}"
     )
 }
 
@@ -248,8 +259,8 @@ fn spelling(name: &MemberName, peer: &str, listed: &ListedMember) -> Option<Stri
     let first = urls.first()?;
     (!urls.contains(&plain(peer))).then(|| {
         format!(
-            "{name} answers as {}, which etcd lists with the peer URL {first}, and the inventory says \
-             {peer}: write `peer: {first}`",
+            "etcd lists {name} (member {}) with the peer URL {first}, but the inventory has {peer}. \
+             Set `peer: {first}`.",
             listed.id
         )
     })
@@ -260,7 +271,10 @@ fn misnamed(member: &Member, listed: &ListedMember) -> Option<String> {
     let (name, own) = (&member.name, &listed.name);
     let keeps_its_own = matches!(member.service, Service::Systemd(_) | Service::StaticPod(_));
     (keeps_its_own && !own.is_empty() && own != name.as_str()).then(|| {
-        format!("{name} runs with --name={own}, and could not join again under another: write `name: {own}` in `etcd.members`")
+        format!(
+            "{name} runs with --name={own} and cannot rejoin under a different name. Set `name: {own}` in \
+             `etcd.members`."
+        )
     })
 }
 
@@ -269,8 +283,8 @@ fn vantages(row: Option<&Observed>) -> impl Iterator<Item = Warning> {
     all.map(|one| {
         let (said, member) = (&one.said, &one.member);
         let text = format!(
-            "{said}, although {member} serves: what is said from there counts for nothing until that is \
-             mended; see `host`, `service`, `data_dir` and `metrics` of {member} in the inventory"
+            "{member} is serving, but {said}. quorate ignores this source until that is fixed. Check `host`, \
+             `service`, `data_dir` and `metrics` of {member} in the inventory."
         );
         Warning { about: Concern::Vantage, text }
     })
@@ -280,8 +294,8 @@ fn flags(evidence: &Evidence) -> impl Iterator<Item = Warning> {
     evidence.members.iter().filter_map(|(name, readings)| {
         let place = readings.process.value()?.as_ref()?.forces.as_ref()?;
         let text = format!(
-            "{name} runs with --force-new-cluster ({place}): its next start throws every other member \
-             out and goes on alone; take the flag out of there before {name} is started again"
+            "{name} runs with --force-new-cluster ({place}). Its next start will remove all other members from \
+             its cluster. Remove the flag before {name} restarts."
         );
         Some(Warning { about: Concern::ForceNewCluster, text })
     })
@@ -290,8 +304,8 @@ fn flags(evidence: &Evidence) -> impl Iterator<Item = Warning> {
 fn certificates(evidence: &Evidence, now: Time) -> impl Iterator<Item = Warning> {
     evidence.certificates.iter().filter(move |one| one.is_due(now)).map(move |one| {
         let (whose, until) = (&one.whose, one.until);
-        let ends = if until <= now { "has expired" } else { "expires" };
-        let text = format!("the certificate of {whose} {ends} ({until}): renew it");
+        let ends = if until <= now { "expired" } else { "expires" };
+        let text = format!("The certificate of {whose} {ends} at {}. Renew it.", text::time(until));
         Warning { about: Concern::Certificate, text }
     })
 }

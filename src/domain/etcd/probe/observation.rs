@@ -57,7 +57,10 @@ impl Observation {
         let heard = source_trust::hear(evidence.clone(), observed, attested);
         let mut judgement = verdict::judge(&heard, observed, attested, quiesced, built, now);
         for wrong in observed.into_iter().flat_map(Observed::contradictions) {
-            let text = format!("; {}, as while {} served: not believed", wrong.said, wrong.member);
+            let text = format!(
+                "; {} (ignored: also reported while {} was serving)",
+                wrong.said, wrong.member
+            );
             judgement.reason.push_str(&text);
         }
         // these grew by doubling, and are kept for each cluster

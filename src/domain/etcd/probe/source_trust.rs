@@ -19,6 +19,7 @@ use super::{
 use crate::{
     base::{
         id::{EtcdId, HostName, MemberName},
+        text,
         time::Time,
     },
     inventory::{Cluster, Member, Transport},
@@ -48,21 +49,18 @@ impl Vantages {
         let readings = members.get(name)?;
         let host = &readings.host;
         let process = readings.process.value().map(|process| match process {
-            None => wrong(format!("{host} shows no process of {name}"), at),
+            None => wrong(format!("{host} reports no process for {name}"), at),
             Some(process) => match whose(process, name, listed, members) {
                 None => earned(process.pid, at),
                 Some(other) => {
                     let pid = process.pid;
-                    wrong(
-                        format!("{host} shows process {pid} as that of {name}; it is {other}"),
-                        at,
-                    )
+                    wrong(format!("{host} reports process {pid} for {name}, but it {other}"), at)
                 }
             },
         });
         let data = readings.data.value().map(|data| match (data.state, data.owner) {
             (DataState::Present, Some(owner)) if owner != listed.id => wrong(
-                format!("the data that {host} shows of {name} is of another member ({owner})"),
+                format!("the data directory of {name} on {host} belongs to another member ({owner})"),
                 at,
             ),
             (DataState::Present, _) => earned(data.volumes.clone(), at),
@@ -73,7 +71,7 @@ impl Vantages {
         });
         let id = readings.metrics.value().and_then(|metrics| metrics.member_id);
         let metrics = id.map(|id| {
-            let text = || format!("at the metrics URL of {name} another member answers ({id})");
+            let text = || format!("another member responds at the metrics URL of {name} ({id})");
             if id == listed.id { earned((), at) } else { wrong(text(), at) }
         });
         let up = readings.up.value().map(|up| {
@@ -111,7 +109,7 @@ fn whose(
     members: &Members,
 ) -> Option<String> {
     if let Some(called) = called(process).filter(|_| !listed.name.is_empty()) {
-        return (called != listed.name).then(|| format!("that of {called}"));
+        return (called != listed.name).then(|| format!("belongs to {called}"));
     }
     let is_same = |other: &MemberEvidence| {
         let other = other.process.value().and_then(Option::as_ref);
@@ -121,7 +119,7 @@ fn whose(
     let mut others = members.iter().filter(|(other, _)| *other != name);
     others
         .find(|(_, other)| is_same(other))
-        .map(|(other, _)| format!("shown as that of {other} too"))
+        .map(|(other, _)| format!("is also reported for {other}"))
 }
 
 /// The name that a process of etcd was started with.
@@ -184,7 +182,7 @@ pub fn hear(
             hear_another(readings, machine, then);
         }
         if readings.process.value() == Some(&None) {
-            let said = format!("{host} shows no process of it");
+            let said = format!("{host} reports no process for it");
             doubt(&mut readings.process, known.process.as_ref(), &said);
         }
         if let Some(said) = crossed.get(name) {
@@ -195,7 +193,7 @@ pub fn hear(
         }
         let answering = readings.metrics.value().and_then(|metrics| metrics.member_id);
         if answering.is_some() && id.is_some() && answering != id {
-            let said = "another member answers at its metrics URL";
+            let said = "another member responds at its metrics URL";
             doubt(&mut readings.metrics, known.metrics.as_ref(), said);
         }
         hear_new_volume(readings, known.data.as_ref());
@@ -253,14 +251,18 @@ fn forgetful(
     // whoever takes the one with the old data for dead removes it; one that is left alone on purpose is no majority
     (moved.len() > set.voters().count().max(row.voters.voters().count()) / 2).then(|| {
         if !was_behind && moved.iter().any(|name| is_unread(name)) {
-            return format!("none counts while the API server does not tell whether {} have the volumes that they had: see to that, and to quorate's role, first", moved.join(", "));
+            return format!(
+                "no read is trusted until the API server confirms that {} still have their volumes; check the API \
+                 server and quorate's RBAC role",
+                text::list(&moved)
+            );
         }
         format!(
-            "{} vote under their old ids on other data, so none is believed: they may have begun anew, and what \
-             they acknowledge is lost when a member with the old data leads. Stop the clients and save what is on \
-             them; then stop them, and rebuild or restore. If their data was put there on purpose, \
-             `quorate attest --despite-data` each, and the other voters",
-            moved.join(", ")
+            "{} vote under their old IDs with different data and are not trusted: writes that they acknowledge are \
+             lost if a member with the old data becomes leader; stop the clients, save these members' data, then \
+             stop them and rebuild or restore, or if the data is intended, use `quorate attest --despite-data` on \
+             every voter",
+            text::list(&moved)
         )
     })
 }
@@ -268,9 +270,9 @@ fn forgetful(
 /// That another machine, under the name of the host, shows nothing of the member proves nothing of the one
 /// that has it.
 fn hear_another(readings: &mut MemberEvidence, now: Option<Uuid>, then: Uuid) {
-    let now = now.map_or("not told".into(), |now| now.as_simple().to_string());
+    let now = now.map_or("unknown".into(), |now| now.as_simple().to_string());
     let said = format!(
-        "the machine that answers as {} (machine id {now}) is not known to be the one on which the member served ({})",
+        "{} (machine ID {now}) may not be the machine that the member ran on ({})",
         readings.host,
         then.as_simple()
     );
@@ -291,7 +293,7 @@ fn crossed<'l>(
         let process = readings.process.value()?.as_ref()?;
         let other = whose(process, name, listed(name)?, members)?;
         let (host, pid) = (&readings.host, process.pid);
-        Some((name.clone(), format!("{host} shows process {pid}, and it is {other}")))
+        Some((name.clone(), format!("{host} reports process {pid}, but it {other}")))
     });
     crossed.collect()
 }
@@ -305,7 +307,7 @@ fn strange(
 ) -> Option<(Cause, String)> {
     let data = reading.value().filter(|data| data.state == DataState::Present)?;
     if let Some(owner) = data.owner.filter(|owner| id.is_some_and(|id| id != *owner)) {
-        let said = format!("{ANOTHERS} ({owner}) is there instead");
+        let said = format!("{ANOTHERS} ({owner}) is in its data directory");
         return Some((Cause::Unearned, said));
     }
     match known {
@@ -354,10 +356,10 @@ fn hear_data(reading: &mut Reading<Data>, known: Option<&Standing<Vec<Volume>>>,
 fn doubt<T, S>(reading: &mut Reading<T>, standing: Option<&Standing<S>>, said: &str) {
     let why = match standing {
         Some(Standing::Earned { .. }) => return,
-        Some(Standing::Wrong { .. }) => "as it was said while the member served",
-        None => "which counts only of who showed the member while it served",
+        Some(Standing::Wrong { .. }) => "also reported while the member was serving",
+        None => "this source never saw the member serving",
     };
-    silence(reading, Cause::Unearned, format!("{said}, {why}"));
+    silence(reading, Cause::Unearned, format!("{said} (ignored: {why})"));
 }
 
 fn silence<T>(reading: &mut Reading<T>, cause: Cause, mut detail: String) {
@@ -389,9 +391,7 @@ impl Data {
         let is_taken = self.volumes.iter().any(|volume| volume.mount == first.mount);
         let mount = &first.mount;
         Err(if is_taken {
-            format!(
-                "what is mounted at {mount} is not known to be the file system that held its data"
-            )
+            format!("the file system that held its data may not be the one mounted at {mount}")
         } else {
             format!("the file system that held its data is not mounted at {mount}")
         })

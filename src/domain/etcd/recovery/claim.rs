@@ -7,7 +7,11 @@ use std::{fmt, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::{id::RunId, time::Time};
+use crate::base::{
+    id::RunId,
+    text,
+    time::{Time, format_duration},
+};
 
 /// How long a run may give no sign of life and still be respected: time enough to mend a quorate that
 /// went down in the middle of a repair.
@@ -47,8 +51,11 @@ impl fmt::Display for Claim {
         let Self { run, by, since, .. } = self;
         write!(
             f,
-            "{run} of {by} has worked on this cluster since {since}: nothing is done here until it has \
-             ended, or gave no sign of life for an hour"
+            "{by} has been working on this cluster in {} since {}. This server makes no changes until that run ends \
+             or has not renewed its claim for {}.",
+            run.short(),
+            text::time(*since),
+            format_duration(SILENT_MAX)
         )
     }
 }

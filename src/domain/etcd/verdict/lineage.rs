@@ -11,7 +11,7 @@ use crate::{
     etcd::probe::evidence::{DataState, Evidence, Observed, Status, VoterSet},
 };
 
-const OTHER_LOG: &str = "its raft log is not the old one";
+const OTHER_LOG: &str = "its raft log does not continue the old log";
 
 /// What the cluster of a look is to the one that was seen before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -123,16 +123,16 @@ fn sign(
         let mark = |name: &MemberName| evidence.members.get(name)?.data.value()?.mark.as_ref();
         let left_out: Vec<&MemberName> = left_out.map(|(name, _)| name).collect();
         if left_out.iter().any(|name| mark(name).is_some() && mark(name) == row.marks.get(*name)) {
-            return Some("it has left out a voter that still has it");
+            return Some("it excludes a voter that still has that data");
         }
         let readings = left_out.iter().filter_map(|name| evidence.members.get(*name));
         let unseen = readings.filter(|one| one.data.value().is_none());
         (unseen.count() * 2 >= then.voters().count())
-            .then_some("those that it has left out cannot be seen, and may serve on")
+            .then_some("the voters that it excludes cannot be checked and may still be serving")
     } else if now.cluster_id != then.cluster_id {
-        Some("it has another cluster id")
+        Some("it has a different cluster ID")
     } else if left_out.count() * 2 >= then.voters().count() {
-        Some("it has left the others out")
+        Some("it excludes at least half of the previous voters")
     } else {
         has_other_log(status, then).then_some(OTHER_LOG)
     }
@@ -192,23 +192,31 @@ mod tests {
         };
         let restored = || led(up(9000).mark("new").of_cluster(other), alone);
         for (what, case, said) in [
-            ("forced on one that lagged", lagged(100), Some("were away")),
-            ("the same after an earlier rebuild", lagged(9000), Some("were away")),
+            ("forced on one that lagged", lagged(100), Some("that lagged")),
+            ("the same after an earlier rebuild", lagged(9000), Some("that lagged")),
             ("followed by an old one", followed, Some("raft log")),
-            ("grown again", regrown, Some("left the others out")),
+            ("grown again", regrown, Some("excludes at least half")),
             ("shrunk", led(up(100).mark("wal-m1"), alone), None),
             ("moved", led(up(100).mark("new"), &ALL), None),
             ("restored", restored().member("m2", gone(DataState::Empty)), None),
             (
                 "beside unseen ones",
                 restored().members(&ALL[1..], &stopped().no_host()),
-                Some("may serve on"),
+                Some("may still be serving"),
             ),
-            ("only just up", restored().member("m1", stopped()), Some("may have begun anew")),
-            ("restored beside one", restored(), Some("still has it")),
-            ("beside two", restored().member("m3", stopped().mark("wal-m3")), Some("still has it")),
-            ("alone", led(up(100).mark("new"), alone), Some("left the others out")),
-            ("other", led(up(100).no_host().of_cluster(other), alone), Some("another cluster id")),
+            ("only just up", restored().member("m1", stopped()), Some("have been recreated")),
+            ("restored beside one", restored(), Some("still has that data")),
+            (
+                "beside two",
+                restored().member("m3", stopped().mark("wal-m3")),
+                Some("still has that data"),
+            ),
+            ("alone", led(up(100).mark("new"), alone), Some("excludes at least half")),
+            (
+                "other",
+                led(up(100).no_host().of_cluster(other), alone),
+                Some("different cluster ID"),
+            ),
             ("fewer entries", led(up(101).mark("new"), &ALL), Some("raft log")),
             ("earlier term", later, Some("raft log")),
             ("unread", led(up(100).no_host(), alone), Some("quorate doctor")),

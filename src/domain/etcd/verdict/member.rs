@@ -76,7 +76,8 @@ impl MemberObservation {
             return self;
         };
         state.why = format!(
-            "{replaced}, and holds writes that the cluster never made: stop it and move its data aside, and it is replaced"
+            "{replaced} and contains writes that the cluster never made; the member can be replaced only once it is \
+             stopped and its data is moved aside"
         );
         let (claim, follows) = (None, None);
         Self { claim, has_leader: false, follows, follows_some: false, says_none: true, ..self }
@@ -120,8 +121,8 @@ pub(super) fn stranger(listed: &ListedMember, context: Context<'_>) -> MemberObs
         Some(word) => attested(word),
         None if listed.never_started() && !listed.learner => never_started(listed),
         None => {
-            "the inventory does not know it, so nobody was asked: add it to `etcd.members`, or say that its \
-             machine is gone for good: `quorate attest`"
+            "not in the inventory, so not probed; add it to `etcd.members`, or use `quorate attest` if its \
+             machine is permanently lost"
                 .into()
         }
     };
@@ -194,13 +195,13 @@ pub(super) fn see(
     let amnesia = memory.as_ref().and_then(|it| it.amnesia(revision(readings), answers(readings)));
     let word_counts = amnesia.is_none();
     let (life, mut why) = match (&amnesia, other_hand) {
-        (_, true) => (Life::Alive, "this run holds it, yet it runs by another hand".into()),
+        (_, true) => (Life::Alive, "held by this run, but started by something else".into()),
         (Some(why), false) => (Life::Gone, why.clone()),
         (None, false) => life(readings, who),
     };
     if !matches!(life, Life::Alive) {
         why.extend(unheard(readings).map(|said| format!("; {said}")));
-        why.push_str(if is_back { "; its data is there again" } else { "" });
+        why.push_str(if is_back { "; its data has reappeared" } else { "" });
     }
     let (life, why) = match (life, current_attestation(&context)) {
         (Life::Unknown, Some(word)) if !answers(readings) => (Life::Gone, attested(word)),
@@ -263,8 +264,8 @@ fn with_advice(
 ) -> String {
     let unstarted = listed.filter(|listed| listed.never_started() && !listed.learner);
     match (life, readings.refusal(), unstarted) {
-        (Life::Alive, Some(refusal), _) => format!("{why}; it cannot be asked: {refusal}"),
-        (Life::Unknown, Some(refusal), _) => format!("it is there, and cannot be asked: {refusal}"),
+        (Life::Alive, Some(refusal), _) => format!("{why}; cannot be queried: {refusal}"),
+        (Life::Unknown, Some(refusal), _) => format!("reachable, but cannot be queried: {refusal}"),
         (Life::Gone | Life::Unreachable | Life::Unknown, _, Some(listed)) => never_started(listed),
         (Life::Alive | Life::Gone | Life::Unreachable | Life::Unknown, _, _) => why,
     }
@@ -399,38 +400,33 @@ fn life(readings: &MemberEvidence, who: Who<'_>) -> (Life, String) {
     let masked = if readings.masked { ", and it is masked" } else { "" };
     if who.is_other(readings) {
         let (does, id) = match own_id(readings) {
-            Some(id) => ("answers", Some(id)),
-            None => ("is silent", owner(readings)),
+            Some(id) => ("is responding", Some(id)),
+            None => ("is running but unresponsive", owner(readings)),
         };
         let id = id.unwrap_or_default();
-        let todo = "stop it, unless somebody meant it to run there";
-        return (Life::Unknown, format!("another member {does} in its place ({id}): {todo}"));
+        return (Life::Unknown, format!("another member {does} in its place ({id})"));
     }
     if who.answers(readings) {
         let why = match readings.client.cause().filter(|_| !readings.client.has_answered()) {
             Some(cause) => format!(
-                "its metrics answer, and the URL that the inventory names as `client` does not: {}",
+                "its metrics endpoint responds, but its `client` URL does not: {}",
                 cause.label()
             ),
-            None => "it answers".into(),
+            None => "responds to probes".into(),
         };
         return (Life::Alive, why);
     }
     match (process, empty) {
         (Some(true), None) if data.is_some() => {
-            (Life::Alive, format!("its process runs on {host} and its data is there"))
+            (Life::Alive, format!("its process runs on {host} and its data is present"))
         }
         (Some(true), Some(state)) => {
             (Life::Gone, format!("its process runs on {host}, but its data directory is {state}"))
         }
         (Some(false), _) | (None, Some(_)) if answers(readings) => {
-            (Life::Unknown, format!("{host} says that it is gone, yet something answers"))
+            (Life::Unknown, format!("{host} reports it as gone, but there are signs that it runs"))
         }
-        (Some(false), None) => {
-            let ask = ": ask who did it and why before you unmask and start it";
-            let ask = if readings.masked { ask } else { "" };
-            (Life::Gone, format!("no etcd process runs on {host}{masked}{ask}"))
-        }
+        (Some(false), None) => (Life::Gone, format!("no etcd process runs on {host}{masked}")),
         (Some(false) | None, Some(state)) => {
             (Life::Gone, format!("its data directory on {host} is {state}{masked}"))
         }
@@ -443,20 +439,20 @@ fn life(readings: &MemberEvidence, who: Who<'_>) -> (Life, String) {
 fn silence(readings: &MemberEvidence, runs: bool) -> (Life, String) {
     let down = readings.up.value() == Some(&false);
     if runs {
-        let said = format!("its process runs on {}, and whether its data is there", readings.host);
-        return (Life::Unknown, format!("{said} cannot be read"));
+        let said = format!("its process runs on {}", readings.host);
+        return (Life::Unknown, format!("{said}, but its data directory cannot be checked"));
     }
     if answers(readings) {
-        return (Life::Unknown, "something answers there, and its client port does not".into());
+        return (Life::Unknown, "appears to run, but its client port is unresponsive".into());
     }
     if let Some(why) = unasked(readings) {
-        return (Life::Unknown, format!("nobody could ask it from here: {why}"));
+        return (Life::Unknown, format!("quorate could not probe it: {why}"));
     }
     if down && groups(readings).len() >= 2 {
-        return (Life::Unreachable, "it is silent, and Prometheus cannot scrape it either".into());
+        return (Life::Unreachable, "unresponsive, and Prometheus cannot scrape it either".into());
     }
-    let cause = readings.client.cause().map_or("silent", Cause::label);
-    (Life::Unknown, format!("it is silent ({cause}), and nobody else says that it is down"))
+    let cause = readings.client.cause().map_or("no response", Cause::label);
+    (Life::Unknown, format!("unresponsive ({cause}), but no other source confirms that it is down"))
 }
 
 /// Why no question ever left for it: then our silence is none of its own.

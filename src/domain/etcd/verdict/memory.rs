@@ -59,7 +59,7 @@ impl<'a> Memory<'a> {
     pub(super) fn amnesia(&self, revision: Option<i64>, answers: bool) -> Option<String> {
         let seen = self.seen;
         if revision == Some(1) && seen > 1 {
-            return Some(format!("its store is empty, the cluster was seen at revision {seen}"));
+            return Some(format!("its store is empty, but the cluster reached revision {seen}"));
         }
         let runs = matches!(self.readings.process.value(), Some(Some(_))) || answers;
         let caught_up = revision.is_some_and(|revision| revision >= seen && revision > 1);
@@ -75,11 +75,11 @@ impl<'a> Memory<'a> {
         let revision = told.or(least);
         let is_copy = revision == Some(self.seen) && !self.has_strayed;
         (self.was_rolled_back || (self.has_moved && !is_copy))
-            .then(|| self.told("its data is not what it ran on", revision))
+            .then(|| self.told("its data was replaced", revision))
     }
 
     fn told(&self, what: &str, revision: Option<i64>) -> String {
         let at = revision.map_or("unknown".into(), |revision| revision.to_string());
-        format!("{what} (revision {at}, the cluster was seen at {})", self.seen)
+        format!("{what} (revision {at}, cluster last seen at {})", self.seen)
     }
 }

@@ -23,19 +23,19 @@ pub(super) fn taken(
     }
     let Some(status) = readings.client.value() else {
         let refusal = readings.client.refusal()?;
-        return Some(format!("an etcd answers that does not let quorate in ({refusal})"));
+        return Some(format!("an etcd is running that rejects quorate's requests ({refusal})"));
     };
     let (set, cluster) = (set?, status.cluster_id);
     if cluster != set.cluster_id {
         let is_old = observed.is_some_and(|row| {
             row.replaced == Some(cluster) && (row.is_rebuilt || status.leader.is_none())
         });
-        return (!is_old).then(|| format!("a member of another cluster serves ({cluster})"));
+        return (!is_old).then(|| format!("a member of another cluster is running ({cluster})"));
     }
     // --force-new-cluster keeps the id
     let is_listed = |id: &EtcdId| set.members.values().any(|listed| listed.id == *id);
     let leader = status.leader.filter(|leader| !is_listed(leader))?;
-    Some(format!("an etcd serves whose leader is not a member of this cluster ({leader})"))
+    Some(format!("an etcd is running whose leader is not a member of this cluster ({leader})"))
 }
 
 /// Whether nothing listens there and no process is shown. A learner's host has not earned its no yet.

@@ -14,6 +14,7 @@ use super::{
 use crate::{
     base::{
         id::{EtcdId, MemberName},
+        text,
         time::Time,
     },
     etcd::{
@@ -25,7 +26,7 @@ use crate::{
 };
 
 /// Where nobody said who leads whom.
-const TWO_LEAD: &str = "members of two clusters have a leader each: stop those of the wrong one";
+const TWO_LEAD: &str = "the members form two clusters, each with its own leader";
 
 /// Judges one look at a cluster.
 ///
@@ -134,21 +135,21 @@ fn strand(seen: &mut BTreeMap<MemberName, MemberObservation>, evidence: &Evidenc
 fn not_believed(other: &VoterSet, row: &Observed, lineage: Lineage) -> String {
     let what = match lineage {
         Lineage::Unread if is_same_history(other, Some(row)) => {
-            return "a cluster answers that may have begun anew. It is believed once a host shows that one of its voters has \
-                    the old data: `quorate doctor` tells why none does".into();
+            return "the responding cluster may have been recreated, and is not trusted until a host confirms that a \
+                    voter has the old data; see `quorate doctor`"
+                .into();
         }
         Lineage::Broken(sign) => {
-            format!("another history (it does not run on the old data, and {sign})")
+            format!("a different history (it does not run on the old data, and {sign})")
         }
-        Lineage::Lagging => "another history (it goes on from members that were away then)".into(),
-        Lineage::Unbroken | Lineage::Unread => "another history".into(),
+        Lineage::Lagging => "a different history (it continues from members that lagged)".into(),
+        Lineage::Unbroken | Lineage::Unread => "a different history".into(),
     };
     let voters: Vec<MemberName> = row.voters.voters().map(|(name, _)| name.clone()).collect();
     format!(
-        "a cluster answers that takes writes at revision {}, and {} was seen: {what}, not \
-         believed, and not to be stopped before somebody knows whose it is. What was acknowledged up to there \
-         may be missing in it. If it was restored on purpose, or is to be kept, \
-         say so: `quorate attest` each of the members last seen ({})",
+        "the responding cluster accepts writes at revision {} (last seen: {}), but has {what}, so it is not trusted \
+         and may lack acknowledged writes; find out who started it before stopping it, and to keep it, use \
+         `quorate attest` on each previous voter ({})",
         other.revision,
         row.voters.revision,
         names(&voters)
@@ -167,8 +168,8 @@ fn in_their_places(
     let taken = serving.filter_map(|(name, seen)| {
         let taken = seen.state.taken.as_ref()?;
         Some(format!(
-            "; in the place of {name}, {taken}, and may take writes: was it started without its data? Then stop it and \
-             move what it wrote away, and it is replaced"
+            "; in place of {name}, {taken} and may accept writes; {name} may have started without its data, and can \
+             be replaced only once it is stopped and its new data is moved aside"
         ))
     });
     taken.collect()
@@ -225,7 +226,7 @@ fn blindness(control: &[ControlReading]) -> Option<String> {
     }
     let lost: Vec<_> = control.iter().filter(|t| !t.reachable).map(|t| t.target.as_str()).collect();
     Some(format!(
-        "only {reached} of {} control targets answer us (silent: {})",
+        "only {reached} of {} control targets respond (unresponsive: {})",
         control.len(),
         lost.join(", ")
     ))
@@ -279,7 +280,7 @@ impl Table<'_> {
             return (Quorum::Forming, self.never_read());
         };
         if let Some(blind) = blind {
-            return (Quorum::Unknown, format!("we may be the ones who are cut off: {blind}"));
+            return (Quorum::Unknown, format!("quorate may be network-isolated: {blind}"));
         }
         if let Some(rival) = self.rival {
             return (Quorum::Unknown, rival.into());
@@ -300,11 +301,11 @@ impl Table<'_> {
 
     /// Why no voter set was ever read: what is wrong with it is ours to mend as often as theirs.
     fn never_read(&self) -> String {
-        let never = "no quorum of this cluster was ever seen, so nothing is ever done to it";
+        let never = "quorate has never seen a quorum in this cluster and will not repair it";
         let silent = self.silent(&self.seen.keys().cloned().collect::<Vec<_>>());
         match (self.unread, silent.as_slice()) {
             (Some(unread), _) => format!("{never}: {unread}"),
-            (None, []) => format!("{never}: its members answer, and none has a leader"),
+            (None, []) => format!("{never}: the members respond, but none has a leader"),
             (None, silent) => format!("{never}: {}", self.explain(silent)),
         }
     }
@@ -318,10 +319,7 @@ impl Table<'_> {
         let outside: Vec<_> = outside.map(|(name, _)| name.clone()).collect();
         let alone = match voters {
             [voter] if self.seen.get(voter).is_some_and(|it| it.state.alive == Some(false)) => {
-                return format!(
-                    "the cluster has a single voter, and that is down: {}",
-                    self.explain(voters)
-                );
+                return format!("the cluster's single voter is down: {}", self.explain(voters));
             }
             [voter] => format!("the cluster has a single voter, {voter}"),
             _ => "the cluster has no voter".into(),
@@ -329,24 +327,18 @@ impl Table<'_> {
         if outside.is_empty() || voters.is_empty() {
             return alone;
         }
-        format!(
-            "{alone}: the failure of that one ends it. Not in it: {}; add them again one at a time \
-             (etcdctl member add NAME --learner --peer-urls=…), each after its old data was moved aside, and \
-             keep that data: it may hold what the cluster lacks",
-            names(&outside)
-        )
+        format!("{alone}; not in the cluster: {}", names(&outside))
     }
 
     /// Members agree on a leader, and nothing proves that it can still commit: two of three whose disks
     /// stall go on naming it for as long as they stall.
     fn unproven(&self, leader: Leader) -> String {
-        let (who, why) = (self.who(leader), self.unread.unwrap_or("none was tried"));
+        let (who, why) = (self.who(leader), self.unread.unwrap_or("not attempted"));
         if self.refused {
-            return format!("{who} by the word of its members, which let us prove nothing: {why}");
+            return format!("the members report {who}, but reject quorate's reads: {why}");
         }
         format!(
-            "{who} by the word of its members, but no linearizable read succeeds ({why}): look at the \
-             disks and the load of the members"
+            "the members report {who}, but no linearizable read succeeds ({why}); check their disks and load"
         )
     }
 
@@ -359,13 +351,11 @@ impl Table<'_> {
         match (claimants.as_slice(), silent.as_slice()) {
             ([], _) => None,
             ([one], []) => Some(format!(
-                "only {one} says that there is a leader; not confirmed yet{why}. A member whose disk \
-                 stalls says so for as long as that lasts: if this stays, mend that disk or power its host off"
+                "only {one} reports a leader, which is not confirmed{why}; if this persists, its disk may be stalled"
             )),
             (_, []) => Some(format!("{all} do not agree on a leader{why}")),
             (_, silent) => Some(format!(
-                "there is a leader by the metrics of {all}, but the way to their client ports is not \
-                 open to us: {}",
+                "the metrics of {all} show a leader, but quorate cannot reach the client port of {}",
                 self.explain(silent)
             )),
         }
@@ -395,9 +385,10 @@ impl Table<'_> {
             some => format!(", {what}: {}", self.explain(some)),
         };
         let reason = format!(
-            "{who} has a quorum{}{}; {can_lose} more may fail",
+            "{who} has a quorum{}{}; the cluster can tolerate {}",
             part("down", &down),
-            part("not known to follow", &others)
+            part("not known to follow", &others),
+            text::count(can_lose, "more failure")
         );
         (Quorum::Degraded { down, can_lose }, reason)
     }
@@ -415,8 +406,8 @@ impl Table<'_> {
         let none_leads = says_none > 0 && may_lead.len() < needed;
         if says_none >= needed || (alive.len() >= needed && none_leads) {
             let reason = format!(
-                "{} of {total} voters are alive ({needed} are needed), but none has a leader: look at \
-                 peer certificates, peer ports, clocks, disks and NOSPACE",
+                "{} of {total} voters are alive (quorum needs {needed}), but none has a leader; check \
+                 peer certificates, peer ports, clocks, disks and NOSPACE alarms",
                 alive.len(),
             );
             return (Quorum::LeaderlessAlive, reason);
@@ -425,27 +416,27 @@ impl Table<'_> {
             let living: Vec<_> =
                 voters.iter().filter(|name| !dead.contains(name)).cloned().collect();
             let reason = if says_none == 0 {
-                format!("no voter could be asked for a leader: {}", self.explain(&living))
+                format!("no voter could be queried: {}", self.explain(&living))
             } else {
                 format!(
-                    "no voter that answers has a leader, and too little is known of the others: {}",
+                    "no responding voter has a leader, and the state of the others is unknown: {}",
                     self.explain(&may_lead)
                 )
             };
             return (Quorum::Unknown, reason);
         }
         if !self.two_groups {
-            let reason = "the voters are silent, but there is one way only to look at them".into();
+            let reason = "the voters appear down, but only one source is available".into();
             return (Quorum::Unknown, reason);
         }
         let permanent = dead.iter().all(|name| self.seen[name].state.permanence.is_some());
         let living = match alive.as_slice() {
-            [] => "no voter is known to live".to_owned(),
+            [] => "no voter is known to be alive".to_owned(),
             some => format!("alive: {}", names(some)),
         };
-        let doubt = if permanent { "" } else { "; not all of them are proven to be gone for good" };
+        let doubt = if permanent { "" } else { "; some of the down voters may come back" };
         let reason = format!(
-            "{} of {total} voters are down and {needed} are needed: {}; {living}{doubt}",
+            "{} of {total} voters are down (quorum needs {needed}): {}; {living}{doubt}",
             dead.len(),
             self.explain(&dead)
         );
@@ -470,13 +461,13 @@ impl Table<'_> {
                 None => reasons.push((why, vec![name.as_str()])),
             }
         }
-        let one = |(why, sharing): &(&str, Vec<&str>)| format!("{} ({why})", sharing.join(" and "));
+        let one = |(why, sharing): &(&str, Vec<&str>)| format!("{} ({why})", text::list(sharing));
         reasons.iter().map(one).collect::<Vec<_>>().join(", ")
     }
 }
 
 fn names(members: &[MemberName]) -> String {
-    members.iter().map(MemberName::as_str).collect::<Vec<_>>().join(", ")
+    text::list(members)
 }
 
 /// How many of `voters` must agree.

@@ -70,7 +70,7 @@ fn one_of_3_down_is_degraded() {
     let judgement = check(&healthy().member("m3", stopped()), &degraded(&["m3"], 0));
     assert_eq!(
         judgement.reason,
-        "leader m1 has a quorum, down: m3 (no etcd process runs on h3); 0 more may fail"
+        "leader m1 has a quorum, down: m3 (no etcd process runs on h3); the cluster can tolerate 0 more failures"
     );
 }
 
@@ -80,7 +80,7 @@ fn two_of_3_down_is_lost() {
     let case = evidence().member("m1", up(100)).members(&["m2", "m3"], &stopped());
     let judgement = check(&case, &lost(&["m1"], false));
     assert!(
-        judgement.reason.contains("2 of 3 voters are down and 2 are needed"),
+        judgement.reason.contains("2 of 3 voters are down (quorum needs 2)"),
         "{}",
         judgement.reason
     );
@@ -149,7 +149,7 @@ fn stale_leader_is_unknown_until_confirmed() {
         case.members(&["m2", "m3"], &stopped())
     };
     let judgement = check(&stale(), &Quorum::Unknown);
-    assert!(judgement.reason.contains("only m1 says"), "{}", judgement.reason);
+    assert!(judgement.reason.contains("only m1 reports"), "{}", judgement.reason);
     check(&stale().member("m1", up(100).leader("m1")), &Quorum::Unknown);
     check(&stale().member("m1", up(100)), &lost(&["m1"], false));
     check(&stale().member("m2", up(100).leader("m2")), &Quorum::Unknown);
@@ -248,7 +248,7 @@ fn one_vantage_group_never_leads_to_lost() {
     let mut host = gone(DataState::Missing).no_prometheus().client(Cause::NotConfigured);
     host.0.metrics = unknown(Cause::NotConfigured);
     let judgement = check(&evidence().members(&["m1", "m2", "m3"], &host), &Quorum::Unknown);
-    assert!(judgement.reason.contains("one way only"), "{}", judgement.reason);
+    assert!(judgement.reason.contains("only one source"), "{}", judgement.reason);
 }
 
 /// Rows: E9.
@@ -301,7 +301,7 @@ fn a_voter_that_the_inventory_does_not_know_is_unknown() {
     let case = evidence().seen(&["m1", "m2", url], 100).member("m1", up(100));
     let judgement = check(&case.member("m2", stopped()), &Quorum::Unknown);
     assert_eq!(judgement.members[url].alive, None);
-    assert!(judgement.reason.contains("the inventory does not know it"), "{}", judgement.reason);
+    assert!(judgement.reason.contains("not in the inventory"), "{}", judgement.reason);
 }
 
 /// Rows: E12. A member that was removed has no vote, even if it is the only one that answers.

@@ -2,17 +2,13 @@
 
 use crate::etcd::probe::evidence::{Attestation, ListedMember, MemberEvidence};
 
-/// What to do about a voter that was added and never came up.
+/// The state of a voter that was added and never came up.
 pub(in crate::etcd) fn never_started(listed: &ListedMember) -> String {
-    format!(
-        "it was added as a voter and has never started, and it counts against the quorum: start it with \
-         --initial-cluster-state=existing, or take it out: etcdctl member remove {}",
-        listed.id
-    )
+    format!("was added as voter {} and has never started, but counts towards quorum", listed.id)
 }
 
 pub(super) fn attested(word: &Attestation) -> String {
-    format!("{} attested that it will not come back: {}", word.by, word.reason)
+    format!("{} attested that it is permanently lost: {}", word.by, word.reason)
 }
 
 /// What was said of it and may not be heard, or not yet.

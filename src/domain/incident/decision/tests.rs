@@ -203,7 +203,7 @@ fn a_no_holds_the_question_back_for_a_while_and_names_what_stops_it() {
     let mut held = facts(&ledger);
     check(&held, "wait", Some(Reason::Approval));
     let again = Time(NOW.0 + 1000);
-    check_text(&held, &[&run.to_string(), &again.to_string(), "`quorate pause`"]);
+    check_text(&held, &[&run.short(), &text::time(again), "`quorate pause`"]);
     held.now = again;
     check(&held, "run", None);
 }
@@ -270,11 +270,11 @@ fn a_limit_says_when_it_ends_and_which_key_moves_it() {
     let clean = Ledger::default();
     let mut over = facts(&clean);
     over.declared = vec![Guard::LossBudget(Err("9 are lost".into()))];
-    let budget = ["9 are lost", "a person is asked", "`loss_budget`", "in force within seconds"];
+    let budget = ["9 are lost", "needs approval", "`loss_budget`", "take effect within seconds"];
     check_text(&over, &budget);
     let mut daily = facts(&clean);
     daily.declared = vec![Guard::DailyLimit(Some(NOW))];
-    check_text(&daily, &[&NOW.after(Duration::from_hours(24)).to_string(), "a person is asked"]);
+    check_text(&daily, &[&text::time(NOW.after(Duration::from_hours(24))), "needs approval"]);
     let tried = [
         (Outcome::Failed, 90_000),
         (Outcome::Failed, 9000),
@@ -283,6 +283,6 @@ fn a_limit_says_when_it_ends_and_which_key_moves_it() {
         (Outcome::Undone, 7000),
     ];
     let tried = ledger(&tried);
-    let ends = Time(NOW.0 - 9_000_000).after(Duration::from_hours(24)).to_string();
-    check_text(&facts(&tried), &[&ends, "`guards.attempts`", "in force within seconds"]);
+    let ends = text::time(Time(NOW.0 - 9_000_000).after(Duration::from_hours(24)));
+    check_text(&facts(&tried), &[&ends, "`guards.attempts`", "take effect within seconds"]);
 }

@@ -52,16 +52,16 @@ fn a_node_is_judged_by_its_condition_and_by_its_lease() {
     use Leases::{Move, Stand, Unasked};
     use Verdict::{NotReady, Ready, Unknown, Unreachable};
     for leases in [Unasked, Move] {
-        check(with(Some(true)), leases, Ready, "kubelet says so");
+        check(with(Some(true)), leases, Ready, "kubelet reports Ready");
         check(with(Some(false)), leases, NotReady, "KubeletNotReady: container runtime network");
     }
-    check(with(None), Unasked, Unreachable, "have not heard");
-    check(Node { ready: None, ..ready() }, Unasked, Unreachable, "never said anything");
-    check(with(None), Stand, Unreachable, "not moved for 1m");
-    check(with(Some(false)), Stand, Unreachable, "not moved for 1m");
+    check(with(None), Unasked, Unreachable, "stopped posting");
+    check(Node { ready: None, ..ready() }, Unasked, Unreachable, "never posted");
+    check(with(None), Stand, Unreachable, "not been renewed for 1m");
+    check(with(Some(false)), Stand, Unreachable, "not been renewed for 1m");
     // the controllers do not look, or have not looked since
-    check(with(Some(true)), Stand, Unreachable, "look at the controller-manager");
-    check(with(None), Move, Unknown, "its condition is old");
+    check(with(Some(true)), Stand, Unreachable, "check the controller-manager");
+    check(with(None), Move, Unknown, "condition is stale");
 }
 
 /// Rows: C(g), E24, E26.
@@ -84,14 +84,14 @@ fn a_node_that_is_away_on_purpose_is_excluded_and_one_that_is_ready_never_is() {
         (Node { marks: mark("weave.works/kured-reboot-in-progress", "x"), ..ready() }, "kured"),
         (Node { marks: mark(state, "Working"), ..ready() }, "machine config operator"),
     ] {
-        check(node.clone(), Leases::Unasked, Verdict::Ready, "kubelet says so");
+        check(node.clone(), Leases::Unasked, Verdict::Ready, "kubelet reports Ready");
         for holds in [None, Some(false)] {
             let away = Node { ready: condition(holds), ..node.clone() };
             check(away, Leases::Unasked, Verdict::Excluded, told);
         }
     }
     let updated = Node { marks: config("a"), ..with(None) };
-    check(updated, Leases::Unasked, Verdict::Unreachable, "have not heard");
+    check(updated, Leases::Unasked, Verdict::Unreachable, "stopped posting");
 }
 
 fn many(count: usize, lost: usize) -> Nodes {
@@ -126,7 +126,7 @@ fn many_nodes_that_are_lost_at_once_have_one_reason() {
         let judgement = look(&many(count, lost), Leases::Unasked, true, None);
         assert_eq!(judgement.counts()[&Verdict::Unreachable], lost);
         assert_eq!(judgement.together.is_some(), is_one, "{lost} of {count}");
-        let told = judgement.nodes["n0"].why.to_string().contains("the kubelets' way");
+        let told = judgement.nodes["n0"].why.to_string().contains("the kubelets' connection");
         assert_eq!(told, is_one);
     }
 }

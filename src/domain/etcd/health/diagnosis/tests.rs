@@ -59,7 +59,7 @@ impl Told {
     fn check(&self, is_why: bool, words: &[&str]) {
         let page = self.page();
         let first = page.lines().next().unwrap();
-        assert_eq!(first.starts_with("no leader can be elected: "), is_why, "{page}");
+        assert_eq!(first.starts_with("No leader can be elected. "), is_why, "{page}");
         for word in words {
             assert!(first.contains(word), "no {word:?} in: {page}");
         }
@@ -72,19 +72,20 @@ const ALL: [&str; 6] = ["m1>m2", "m2>m1", "m1>m3", "m3>m1", "m2>m3", "m3>m2"];
 #[test]
 fn where_nothing_is_wrong_it_says_what_was_looked_at_and_where_to_look_next() {
     let page = well().page();
-    assert!(page.starts_with("no cause was found; fine, as m1, m2 and m3 see it: "), "{page}");
-    assert!(page.contains("a write takes 3 ms at most") && page.contains("look next at"), "{page}");
+    assert!(page.starts_with("No cause was found. Processes, "), "{page}");
+    assert!(page.contains("were checked on m1, m2 and m3."), "{page}");
+    assert!(page.contains("writes take at most 3ms") && page.contains("Next, check"), "{page}");
     let nobody = Told(well().0.into_keys().map(|name| (name, Err("no route".into()))).collect());
     let page = nobody.page();
-    assert!(page.starts_with("no cause was found; no host could be asked"), "{page}");
-    assert!(page.contains("not known: how m2 sees the others: no route"), "{page}");
+    assert!(page.starts_with("No cause was found. No host could be queried."), "{page}");
+    assert!(page.contains("Could not check the connections from m2: no route"), "{page}");
 }
 
 /// Rows: E10.
 #[test]
 fn ways_are_named_with_their_direction_and_their_kind() {
     let closed = |how| Way::Closed(how);
-    well().way(&ALL, &closed(Closed::Dropped)).check(true, &["no member gets", "timed out"]);
+    well().way(&ALL, &closed(Closed::Dropped)).check(true, &["No member can reach", "timed out"]);
     let alone = ["m1>m3", "m3>m1", "m2>m3", "m3>m2"];
     let one = well().way(&alone, &closed(Closed::Refused));
     one.check(false, &["between the peer ports of m3 (", ") and m1 (", "is refused"]);
@@ -92,10 +93,10 @@ fn ways_are_named_with_their_direction_and_their_kind() {
     let half = well()
         .heard("m1", |heard| heard.seen.runs = Some(false))
         .way(&["m2>m3"], &closed(Closed::Dropped));
-    half.check(false, &["m1 does not run", "etcd-start-members"]);
-    let line = "also: m2 does not get through to the peer port of m3 (";
+    half.check(false, &["m1 is not running", "etcd-start-members"]);
+    let line = "Also: m2 does not reach the peer port of m3 (";
     let page = half.page();
-    assert!(page.contains(line) && page.contains("the other way is open"), "{page}");
+    assert!(page.contains(line) && page.contains("the reverse direction works"), "{page}");
     let names = well().way(&["m1>m2", "m3>m2"], &closed(Closed::Unresolved));
     names.check(false, &["peer URL of m2 (", "does not resolve on h-m1 and h-m3"]);
 }
@@ -111,22 +112,23 @@ fn certificates_are_named_once_whoever_complains() {
         // the other side refuses ours, and may not say why
         .way(&["m2>m1"], &Way::Refused(Doubt::Expired(None)))
         .way(&["m3>m1"], &Way::Refused(Doubt::Unsaid));
-    let when = at(-1).to_string();
+    let when = text::time(at(-1));
     told.check(true, &["of m2 and m3 expired", &when, "/tls/peer.crt on h-m2"]);
-    assert!(!told.page().contains("also"), "{}", told.page());
+    assert!(!told.page().contains("Also"), "{}", told.page());
 
     let strangers = ["m1>m3", "m3>m1", "m2>m3", "m3>m2"];
     let told = well().way(&strangers, &Way::Distrusts(Doubt::Issuer));
-    told.check(false, &["m3 and m1 and m2 do not take each other's", "--peer-trusted-ca-file"]);
+    told.check(false, &["m3 does not trust the peer certificate of m1 and m2, and vice versa"]);
+    told.check(false, &["--peer-trusted-ca-file"]);
     let told = well().way(&["m1>m2", "m3>m2"], &Way::Distrusts(Doubt::Address));
-    told.check(false, &["peer certificate of m2 (", "does not name that address"]);
+    told.check(false, &["peer certificate of m2 (", "does not include that address"]);
     let told = well().way(&["m1>m2"], &Way::Refused(Doubt::Unsaid));
-    told.check(false, &["m2 ends the connection of m1", "rejected connection"]);
+    told.check(false, &["of m1 is rejected by m2", "rejected connection"]);
 
     // Go judges authorities by their time, too
     let over = |heard: &mut Heard| heard.seen.authority.as_mut().unwrap().until = at(-2);
     let told = well().heard("m1", over).heard("m2", over).heard("m3", over);
-    told.check(true, &["the authority of the peer certificates expired", "/tls/ca.crt on h-m1"]);
+    told.check(true, &["The peer CA certificate expired", "/tls/ca.crt on h-m1"]);
 }
 
 /// Rows: E10.
@@ -134,22 +136,22 @@ fn certificates_are_named_once_whoever_complains() {
 fn a_clock_matters_only_where_a_certificate_is_judged_by_it() {
     let ahead = |told: Told| told.heard("m3", |heard| heard.ahead_ms = 10 * DAY);
     let page = ahead(well()).page();
-    assert!(page.starts_with("no cause was found"), "{page}");
-    assert!(page.contains("the clock of h-m3 is 10d ahead: no cause"), "{page}");
+    assert!(page.starts_with("No cause was found"), "{page}");
+    assert!(page.contains("The clock of h-m3 is 10d ahead. This does not prevent"), "{page}");
     let told = ahead(well())
         .way(&["m3>m1", "m3>m2"], &Way::Distrusts(Doubt::Expired(Some(at(9)))))
         .way(&["m1>m3", "m2>m3"], &Way::Refused(Doubt::Expired(None)));
-    told.check(false, &["the clock of h-m3 is 10d ahead: by it", "of m1 and m2 is not valid now"]);
-    assert!(!told.page().contains("no cause"), "{}", told.page());
+    told.check(false, &["clock of h-m3 is 10d ahead, so", "valid peer certificate of m1 and m2"]);
+    assert!(!told.page().contains("does not prevent"), "{}", told.page());
     // where all others agree, it is ours that is off, and a certificate is over that by ours is not
     let behind = |told: Told, name| {
         told.heard(name, |heard| (heard.ahead_ms, heard.seen.authority) = (10 * DAY, None))
     };
     let told = behind(behind(behind(well(), "m1"), "m2"), "m3");
     let told = told.way(&["m1>m3", "m2>m3"], &Way::Distrusts(Doubt::Expired(Some(at(9)))));
-    told.check(false, &["the peer certificate of m3 expired"]);
+    told.check(false, &["The peer certificate of m3 expired"]);
     let page = told.page();
-    assert!(page.contains("the clock of quorate's own machine is 10d behind: no cause"), "{page}");
+    assert!(page.contains("of quorate's own machine is 10d behind. This does not prevent"), "{page}");
 }
 
 /// Rows: E10.
@@ -161,11 +163,11 @@ fn members_that_hang_or_wait_for_their_disk_are_heard_by_nobody() {
     let told = well().heard("m1", stopped).heard("m2", slow).way(&["m2>m1", "m3>m1"], &silent);
     told.check(true, &["m1 hangs: it is stopped"]);
     let page = told.page();
-    assert!(page.contains("also: the disk of m2 takes 1900 ms"), "{page}");
-    assert!(!page.contains("gets through"), "that m1 is silent is explained: {page}");
+    assert!(page.contains("Also: The disk of m2 takes 2s"), "{page}");
+    assert!(!page.contains("peer port"), "that m1 is silent is explained: {page}");
     let once = |heard: &mut Heard| heard.seen.write_ms = Some(600);
-    well().heard("m1", once).heard("m2", once).check(false, &["the disk of m1 takes 600 ms"]);
-    well().way(&["m1>m2"], &Way::Open { ms: 1010 }).check(false, &["connections from m1 to m2"]);
+    well().heard("m1", once).heard("m2", once).check(false, &["The disk of m1 takes 600ms"]);
+    well().way(&["m1>m2"], &Way::Open { ms: 1010 }).check(false, &["Connections from m1 to m2"]);
 }
 
 #[test]
@@ -174,9 +176,9 @@ fn nobody_is_told_to_start_a_member_without_data() {
         .heard("m1", |heard| (heard.seen.runs, heard.seen.is_blank) = (Some(false), true))
         .heard("m2", |heard| heard.seen.hangs = Some("it is stopped".into()));
     let page = told.page();
-    assert!(page.starts_with("no leader can be elected: m2 hangs"), "{page}");
+    assert!(page.starts_with("No leader can be elected. m2 hangs"), "{page}");
     assert!(
-        page.contains("m1 does not run and has no data") && !page.contains("Start it"),
+        page.contains("m1 is not running and has no data") && !page.contains("Start it"),
         "{page}"
     );
 }

@@ -6,6 +6,7 @@ use super::pairs::Group;
 use crate::{
     base::{
         id::MemberName,
+        text,
         time::{Time, format_duration},
     },
     etcd::probe::host_report::Closed,
@@ -13,9 +14,10 @@ use crate::{
 };
 
 /// Where to look when what was found explains nothing.
-pub(super) const NEXT: &str = "look next at what etcd says (\"rejected connection\", \"cluster ID mismatch\", \
-    \"took too long\"), at the load of the hosts, and at --heartbeat-interval and --election-timeout, which have \
-    to be the same everywhere; a fault that comes and goes is seen only while it lasts: run this again then";
+pub(super) const NEXT: &str = "Next, check the load on the hosts, and search the etcd logs for \"rejected \
+    connection\", \"cluster ID mismatch\" and \"took too long\". Make sure that --heartbeat-interval and \
+    --election-timeout are the same on all members. If the fault is intermittent, run this diagnosis again while it \
+    occurs.";
 
 /// `a, b and c`.
 pub(super) fn list(names: impl IntoIterator<Item = impl ToString>) -> String {
@@ -59,35 +61,35 @@ pub(super) fn closed(cluster: &Cluster, how: Closed, group: &Group, back: bool) 
         return unresolved(cluster, group);
     }
     let what = match group {
-        Group::All => "no member gets through to the peer port of any other".into(),
+        Group::All => "No member can reach the peer port of any other member".into(),
         Group::Between(one, others) => format!(
-            "nothing gets through between the peer ports of {} and {}, in either direction",
+            "Connections fail in both directions between the peer ports of {} and {}",
             places(cluster, std::slice::from_ref(one)),
             places(cluster, others)
         ),
         Group::Towards(from, to) => {
             let (who, places) = (list(from), places(cluster, to));
-            let back = if back { ", though the other way is open" } else { "" };
-            format!("{who} {} get through to the peer port of {places}{back}", do_not(from))
+            let back = if back { ", although the reverse direction works" } else { "" };
+            format!("{who} {} reach the peer port of {places}{back}", do_not(from))
         }
     };
     let why = match how {
         Closed::Unresolved | Closed::Dropped => {
-            "no answer comes (timed out). A firewall drops it, or a route is missing: see `nft list ruleset`, \
-             `iptables -S` and `ip route` on both hosts"
+            "the connection timed out. A firewall may be dropping packets, or a route may be missing. Check \
+             `nft list ruleset`, `iptables -S` and `ip route` on both hosts."
         }
         Closed::Refused => {
-            "the connection is refused. Nobody listens at that address (--listen-peer-urls; `ss -ltn` there), or \
-             a firewall rejects it"
+            "the connection is refused. Either nothing listens on that address or a firewall rejects it. Check \
+             --listen-peer-urls and `ss -ltn` on the target host."
         }
-        Closed::Unrouted => "there is no route. See `ip route` and `ip addr` on both hosts",
+        Closed::Unrouted => "there is no route. Check `ip route` and `ip addr` on both hosts.",
         Closed::Silent => {
-            "the connection is taken, and nobody says anything. Something between them answers in the member's \
-             place, or its host has no time for it: see the load there"
+            "the connection is accepted, but there is no response. A proxy may be intercepting it, or the target host \
+             may be overloaded. Check the load on that host."
         }
         Closed::Foreign => {
-            "who answers there does not speak what the peer URL says. Compare http:// and https:// in \
-             --listen-peer-urls and in the members' peer URLs"
+            "the listener does not use the protocol of the peer URL. Compare http:// and https:// in \
+             --listen-peer-urls and in the members' peer URLs."
         }
     };
     format!("{what}: {why}")
@@ -107,32 +109,32 @@ fn unresolved(cluster: &Cluster, group: &Group) -> String {
     let host = |name: &MemberName| Some(cluster.member(name.as_str())?.host.to_string());
     let hosts: BTreeSet<String> = from.iter().filter_map(host).collect();
     format!(
-        "the name in the peer URL of {} does not resolve on {}. Put it into DNS, or into /etc/hosts there; \
-         `getent hosts NAME` tries it",
+        "The hostname in the peer URL of {} does not resolve on {}. Add it to DNS or /etc/hosts, and test it with \
+         `getent hosts NAME`.",
         places(cluster, &to),
         list(hosts)
     )
 }
 
 /// A certificate outside of its time.
-pub(super) fn dated(what: &str, at: Option<Time>) -> String {
-    at.map_or_else(|| what.to_owned(), |at| format!("{what} {at}"))
+pub(super) fn dated(what: &str, link: &str, at: Option<Time>) -> String {
+    at.map_or_else(|| what.to_owned(), |at| format!("{what} {link} {}", text::time(at)))
 }
 
 /// The certificates of these are outside of their time.
 pub(super) fn renew(whose: &str, what: &str, files: &[String]) -> String {
     let files = if files.is_empty() { "it".to_owned() } else { files.join(", ") };
     format!(
-        "the peer certificate of {whose} {what}. Renew {files}: etcd reads it with the next connection, without a \
-         restart"
+        "The peer certificate of {whose} {what}. Renew {files}. etcd reloads the certificate on the next \
+         connection, without a restart."
     )
 }
 
 /// A clock by which good certificates are bad.
 pub(super) fn clock(host: &str, ahead_ms: i64, whose: &str) -> String {
     format!(
-        "the clock of {host} is {}: by it the peer certificate of {whose} is not valid now, and it is. Set that clock \
-         right: `timedatectl`, `chronyc makestep`",
+        "The clock of {host} is {}, so that host rejects the valid peer certificate of {whose}. Correct the clock \
+         with `timedatectl` or `chronyc makestep`.",
         off(ahead_ms)
     )
 }
@@ -140,8 +142,8 @@ pub(super) fn clock(host: &str, ahead_ms: i64, whose: &str) -> String {
 /// A clock that is off and explains nothing.
 pub(super) fn idle_clock(whose: &str, ahead_ms: i64) -> String {
     format!(
-        "the clock of {whose} is {}: no cause, since no leader is elected by a clock; certificates are judged and \
-         logs are dated by it",
+        "The clock of {whose} is {}. This does not prevent an election, but affects certificate checks and log \
+         timestamps.",
         off(ahead_ms)
     )
 }
@@ -149,72 +151,72 @@ pub(super) fn idle_clock(whose: &str, ahead_ms: i64) -> String {
 /// An authority that is over.
 pub(super) fn authority(until: Time, file: &str, hosts: &str) -> String {
     format!(
-        "the authority of the peer certificates expired {until}, so nothing that it signed is taken. Make a new one, \
-         sign the certificates anew, put both on all hosts ({file} on {hosts}), and restart the members: they read \
-         an authority at their start only"
+        "The peer CA certificate expired at {}, so all certificates that it signed are rejected. Create a new CA, \
+         reissue the peer certificates and install both on all hosts ({file} on {hosts}). Then restart the members, \
+         because etcd loads the CA only at startup.",
+        text::time(until)
     )
 }
 
 /// Certificates whose signer is not known.
 pub(super) fn distrusted(group: &Group) -> String {
     let what = match group {
-        Group::All => "no member takes the peer certificate of any other".into(),
+        Group::All => "No member trusts the peer certificate of any other member".into(),
         Group::Between(one, others) => {
-            format!("{one} and {} do not take each other's peer certificates", list(others))
+            format!("{one} does not trust the peer certificate of {}, and vice versa", list(others))
         }
         Group::Towards(from, to) => {
-            format!("{} {} take the peer certificate of {}", list(from), do_not(from), list(to))
+            format!("{} {} trust the peer certificate of {}", list(from), do_not(from), list(to))
         }
     };
     format!(
-        "{what}: no authority in the other's --peer-trusted-ca-file signed them. Have them signed by the common \
-         one (a certificate is read anew with each connection), or add the other authority to that file \
-         (which is read at the start only)"
+        "{what}: the issuer is not in --peer-trusted-ca-file. Reissue the certificates from the shared CA (no restart \
+         needed), or add the issuer to that file and restart the members."
     )
 }
 
 /// Certificates that are refused without a word why.
 pub(super) fn refused(group: &Group) -> String {
     let (who, whose) = match group {
-        Group::All => ("each member".to_owned(), "any other".to_owned()),
-        Group::Between(one, others) => (format!("{one} and {}", list(others)), "the other".into()),
+        Group::All => ("every member".to_owned(), "every other member".to_owned()),
+        Group::Between(one, others) => (format!("{one}, and vice versa"), list(others)),
         Group::Towards(from, to) => (list(from), list(to)),
     };
     format!(
-        "{who} ends the connection of {whose} once it has seen the peer certificate, and does not say why: its log \
-         does (\"rejected connection\"). Mostly the certificate does not name the address that the connection comes \
-         from, or is none for clients (extendedKeyUsage clientAuth), or is not in --peer-cert-allowed-cn"
+        "The peer certificate of {whose} is rejected by {who}. Search the etcd log for \"rejected connection\" to see \
+         why. Usually the certificate does not include the connection's source address, lacks extendedKeyUsage \
+         clientAuth, or does not match --peer-cert-allowed-cn."
     )
 }
 
 /// Certificates that are not for the address of their member.
 pub(super) fn misnamed(cluster: &Cluster, group: &Group) -> String {
     let what = match group {
-        Group::All => "no peer certificate names the address of its member".into(),
+        Group::All => "No peer certificate includes the address of its member".into(),
         Group::Between(one, others) => format!(
-            "the peer certificates of {} and {} do not name their addresses",
+            "The peer certificates of {} and {} do not include their addresses",
             places(cluster, std::slice::from_ref(one)),
             places(cluster, others)
         ),
         Group::Towards(_, to) => {
-            format!("the peer certificate of {} does not name that address", places(cluster, to))
+            format!("The peer certificate of {} does not include that address", places(cluster, to))
         }
     };
     format!(
-        "{what}, so others do not take it. Issue it anew with the address among its names (SAN): `openssl x509 \
-         -noout -ext subjectAltName -in FILE` shows those it has"
+        "{what}, so peer connections are rejected. Reissue the certificate with the address as a subject alternative \
+         name (SAN). To list the current names, run `openssl x509 -noout -ext subjectAltName -in FILE`."
     )
 }
 
 /// Connections that stand late.
 pub(super) fn slow(group: &Group) -> String {
     let what = match group {
-        Group::All => "connections between all members".into(),
-        Group::Between(one, others) => format!("connections between {one} and {}", list(others)),
-        Group::Towards(from, to) => format!("connections from {} to {}", list(from), list(to)),
+        Group::All => "Connections between all members".into(),
+        Group::Between(one, others) => format!("Connections between {one} and {}", list(others)),
+        Group::Towards(from, to) => format!("Connections from {} to {}", list(from), list(to)),
     };
     format!(
-        "{what} take half a second or more to open: packets are lost, or the line is slow, and a leader is given \
-         up after 1 s. See `ip -s link` on the hosts"
+        "{what} take 500ms or more to open, and the default election timeout is 1s. The network is slow or is losing \
+         packets. Check `ip -s link` on the hosts."
     )
 }

@@ -62,14 +62,14 @@ fn a_voter_that_has_applied_all_and_lacks_what_was_read_before_is_told_and_one_t
         diverged(&observation(&case), Some(read), told)
     };
     let told = of_m1(82, 500, 90, &[]);
-    assert!(told[0].text.starts_with("m1 has applied the same log"));
+    assert!(told[0].text.starts_with("m1 (member 0000000000000001) has applied the same log"));
     assert_eq!(of_m1(99, 500, 100, &[]), told, "nothing was written since the last look");
     assert_eq!(of_m1(82, 499, 90, &[]), [], "it lags");
     assert_eq!(of_m1(99, 500, 90, &[]), [], "a write came between its two numbers");
     assert_eq!(of_m1(99, 500, 90, &told), told, "that does not show that it is mended");
     assert_eq!(of_m1(100, 500, 90, &told), []);
     let beyond = of_m1(140, 540, 90, &[]);
-    assert!(beyond[0].text.starts_with("a voter told a revision"));
+    assert!(beyond[0].text.contains("a voter reported a revision higher"));
     assert_eq!(of_m1(100, 540, 90, &beyond), beyond, "the others have only passed it");
 }
 
@@ -79,8 +79,8 @@ fn another_spelling_is_told_with_what_to_write() {
     inventory.members[0].peer = "http://localhost:2380".into();
     let all = of(&inventory, &healthy());
     let [one] = all.as_slice() else { panic!("{all:?}") };
-    assert!(one.contains("m1 answers as 0000000000000001"), "{one}");
-    assert!(one.ends_with("write `peer: https://m1:2380`"), "{one}");
+    assert!(one.contains("m1 (member 0000000000000001)"), "{one}");
+    assert!(one.ends_with("Set `peer: https://m1:2380`."), "{one}");
 }
 
 #[test]
@@ -99,7 +99,7 @@ fn voters_that_nobody_knows_or_that_never_started_are_told() {
 fn a_refusal_is_told_once_for_all_and_a_cluster_that_was_never_read_says_why() {
     let refused = healthy().members(&["m2", "m3"], &up(100).refuses("renew it"));
     let all = of(&inventory(), &refused);
-    assert_eq!(all, ["m2 (client port), m3 (client port) cannot be asked: renew it"]);
+    assert_eq!(all, ["m2 (client port) and m3 (client port) cannot be queried: renew it."]);
     let never = evidence().never_seen().members(&ALL, &up(1).refuses("write https://"));
     let all = of(&inventory(), &never);
     assert!(all.len() == 1 && all[0].contains("write https://"), "{all:?}");
@@ -140,7 +140,7 @@ fn another_name_is_told_unless_commands_start_the_member() {
     listed.get_mut("m3").unwrap().name = "etcd3".into();
     assert_eq!(of(&inventory, &case), Vec::<String>::new());
     inventory.members[2].service = Service::StaticPod("/etcd.yaml".into());
-    assert!(of(&inventory, &case)[0].contains("write `name: etcd3`"));
+    assert!(of(&inventory, &case)[0].contains("Set `name: etcd3`"));
 }
 
 /// Rows: E11, E25.
@@ -151,6 +151,6 @@ fn nobody_is_told_to_give_up_a_voter_that_leads() {
         inventory.members.retain(|member| member.name.as_str() != missing);
         format!("{:?}", warnings(&inventory, &observation(&healthy()), None, NOW))
     };
-    assert!(told("m1").contains("it runs, and leads") && !told("m1").contains("attest"));
+    assert!(told("m1").contains("is the current leader") && !told("m1").contains("attest"));
     assert!(told("m2").contains("quorate attest"));
 }

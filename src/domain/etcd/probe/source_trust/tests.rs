@@ -76,14 +76,14 @@ fn who_denied_a_member_that_served_is_not_believed_when_it_falls_silent() {
     let said = denied.contradictions();
     assert_eq!(said.len(), 4, "process and data of two members: {said:?}");
     assert_eq!((said[0].member.as_str(), said[0].vantage), ("m2", Vantage::Host));
-    assert!(said[0].said.contains("h2 shows no process of m2"), "{said:?}");
+    assert!(said[0].said.contains("h2 reports no process for m2"), "{said:?}");
     // Prometheus showed them while they served: it can say that they are silent, not that they are gone
     let heard = judged(dead, &denied);
     assert!(matches!(heard.quorum, Quorum::Lost { permanent: false, .. }), "{}", heard.reason);
     let dead = silent(&gone(DataState::Missing).no_prometheus());
     let judgement = judged(dead.clone(), &denied);
     assert_eq!(judgement.quorum, Quorum::Unknown, "{}", judgement.reason);
-    assert!(judgement.reason.contains("h2 shows no process of it, as it was said while"));
+    assert!(judgement.reason.contains("h2 reports no process for it (ignored: also reported while"));
 
     let never = Observed { vantages: SmallMap::default(), ..denied };
     let judgement = judged(dead, &never);
@@ -233,7 +233,7 @@ fn a_process_or_data_of_another_member_earns_nothing() {
         clients: Vec::new(),
     };
     let of_m2 = wrong(&|member| member.process = known(Some(process(&["etcd", "--name", "m2"]))));
-    assert_eq!(of_m2, ["h3 shows process 7 as that of m3; it is that of m2"]);
+    assert_eq!(of_m2, ["h3 reports process 7 for m3, but it belongs to m2"]);
     let equals = wrong(&|member| member.process = known(Some(process(&["etcd", "--name=m3"]))));
     assert_eq!(equals.len(), 1, "{equals:?}");
     let shared = wrong(&|member| member.process = known(Some(process(&["etcd"]))));
@@ -242,7 +242,10 @@ fn a_process_or_data_of_another_member_earns_nothing() {
         let seen = Data::seen(DataState::Present, None, vec![volume()]);
         member.data = known(Data { owner: Some(EtcdId(2)), ..seen });
     });
-    assert_eq!(data, ["the data that h3 shows of m3 is of another member (0000000000000002)"]);
+    assert_eq!(
+        data,
+        ["the data directory of m3 on h3 belongs to another member (0000000000000002)"]
+    );
 }
 
 /// A host that was set up from another one's disk shows that one's data: a start on it would give the
@@ -276,7 +279,7 @@ fn what_is_another_members_is_not_shown_as_this_ones() {
     }));
     let judgement = judged(silent(&crossed.no_prometheus()), &seen);
     assert_eq!(judgement.members["m2"].alive, None, "{}", judgement.members["m2"].why);
-    assert!(judgement.members["m2"].why.contains("process 7, and it is that of m1"));
+    assert!(judgement.members["m2"].why.contains("process 7, but it belongs to m1"));
 }
 
 /// Its URL leads to another member, so what answers there says nothing of this one.
@@ -432,7 +435,7 @@ fn a_majority_of_pods_on_other_volumes_under_their_old_ids_is_not_believed() {
     );
     let anew = judged(healthy(&pod("new")), &seen);
     assert_eq!((anew.quorum, anew.voters_current), (Quorum::Unknown, false));
-    assert!(anew.reason.contains("m2, m3 vote under their old ids"), "{}", anew.reason);
+    assert!(anew.reason.contains("m2 and m3 vote under their old IDs"), "{}", anew.reason);
     let mut unread = pod("new");
     silence(&mut unread.0.data, Cause::Timeout, "no answer".into());
     let unread = judged(healthy(&unread), &seen);
@@ -456,7 +459,7 @@ fn a_cluster_that_began_anew_under_the_old_ids_is_not_believed_once_it_has_caugh
     assert_eq!(judged(marked("new"), &seen).quorum, Quorum::Unknown);
     let without = marked("new").reads(voters(&ALL[1..], 100));
     let reason = judged(without, &seen).reason;
-    assert!(reason.contains("vote under their old ids"), "nor once m1 is removed: {reason}");
+    assert!(reason.contains("vote under their old IDs"), "nor once m1 is removed: {reason}");
     let mut unread = serving();
     unread.0.data.answer = Answer::Unknown { cause: Cause::Auth, detail: "denied".into() };
     assert_eq!(

@@ -132,7 +132,7 @@ fn members_that_lost_their_memory_are_gone_whatever_they_say() {
     let read = fork.reads(voters(&["m1", "m2", "m3"], 3));
     let judgement = check(&read, &lost(&["m1"], true));
     assert!(!judgement.voters_current);
-    assert!(judgement.reason.contains("another history"), "{}", judgement.reason);
+    assert!(judgement.reason.contains("a different history"), "{}", judgement.reason);
     assert!(judgement.remembered(&read.evidence, &read.quiesced).marks.is_empty());
 
     // nobody saw its directory: the old one may lie on a volume that is not mounted
@@ -209,7 +209,7 @@ fn data_that_is_back_while_a_run_holds_its_member_is_not_gone() {
     let judgement = check(&during(&stopped()), &lost(&["m1"], false));
     let m2 = &judgement.members["m2"];
     assert_eq!((m2.data, m2.permanence), (Some(DataState::Present), None), "{}", m2.why);
-    assert!(m2.why.contains("its data is there again"), "{}", m2.why);
+    assert!(m2.why.contains("its data has reappeared"), "{}", m2.why);
     let mut learner = stopped();
     let Answer::Known(data) = &mut learner.0.data.answer else { panic!("its data is read") };
     data.owner = Some(EtcdId(77));
@@ -224,7 +224,7 @@ fn a_held_member_that_runs_by_another_hand_is_alive() {
     };
     let back = quiesced().member("m2", silent()).member("m3", gone(DataState::Empty));
     let judgement = check(&back, &Quorum::LeaderlessAlive);
-    assert!(judgement.members["m2"].why.contains("another hand"));
+    assert!(judgement.members["m2"].why.contains("started by something else"));
     let emptied = quiesced().member("m2", silent().data(DataState::Missing));
     check(&emptied.member("m3", gone(DataState::Empty)), &Quorum::LeaderlessAlive);
     let led = quiesced().members(&["m2", "m3"], &up(100).leader("m2").pid(9));
@@ -273,7 +273,7 @@ fn the_process_from_before_is_no_contradiction() {
     let before = up(100).leader("m1");
     let case = healthy().member("m3", silent()).quiesced("m3", before.clone());
     let judgement = case.judge();
-    assert_eq!(judgement.members["m3"].why, "it answers");
+    assert_eq!(judgement.members["m3"].why, "responds to probes");
     check(&case, &Quorum::Healthy);
     let stale = evidence().member("m1", up(100)).member("m2", stopped());
     check(&stale.member("m3", stopped()).quiesced("m3", before), &Quorum::LeaderlessAlive);
@@ -306,7 +306,7 @@ fn readings_of_held_members_survive_silence() {
 fn a_list_from_below_what_was_seen_is_believed_only_of_the_cluster_that_a_run_built() {
     let answers = || healthy().reads(voters(&["m1", "m2"], 40));
     let judgement = answers().judge();
-    assert!(!judgement.voters_current && judgement.reason.contains("not believed"));
+    assert!(!judgement.voters_current && judgement.reason.contains("not trusted"));
     assert_eq!(judgement.voters.len(), 3);
     let cluster = voters(&["m1"], 1).cluster_id;
     assert!(!answers().built(EtcdId(cluster.0 + 1)).judge().voters_current);
@@ -394,7 +394,8 @@ fn a_silent_process_on_another_member_s_data_is_not_gone() {
     assert_eq!(on(id("m3")).alive, Some(false));
     let other = on(EtcdId(77));
     assert_eq!((other.alive, other.permanence), (None, None), "{}", other.why);
-    assert!(other.why.contains("another member is silent in its place"), "{}", other.why);
+    let expected = "another member is running but unresponsive in its place";
+    assert!(other.why.contains(expected), "{}", other.why);
 }
 
 /// Rows: E4, E23.

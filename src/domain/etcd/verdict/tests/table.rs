@@ -26,23 +26,28 @@ fn check(situation: &str, case: &Case, expected: &Quorum, says: &str) {
 fn the_rows_hold_in_their_order() {
     let rows = [
         ("never seen", led().never_seen().unread("m1 times out"), Quorum::Forming, "m1 times out"),
-        ("blind", healthy().control(&[false]), Quorum::Unknown, "cut off"),
+        ("blind", healthy().control(&[false]), Quorum::Unknown, "network-isolated"),
         (
             "two clusters",
             led().rivals(two()).built(CLUSTER),
             Quorum::Unknown,
-            "stop those of the wrong one",
+            "two clusters, each with its own leader",
         ),
-        ("one voter", led().seen(&["m1"], 100), Quorum::Single, "add them again"),
+        (
+            "one voter",
+            led().seen(&["m1"], 100),
+            Quorum::Single,
+            "the cluster has a single voter, m1; not in the cluster: m2 and m3",
+        ),
         ("a read succeeds", healthy(), Quorum::Healthy, "all 3 voters follow leader m1"),
         ("one is down", healthy().member("m3", stopped()), degraded(&["m3"], 0), "m3"),
-        ("no read succeeds", led().unread("8 s"), Quorum::Unknown, "(8 s): look at the disks"),
-        ("no read is let in", led().refused("see `auth`"), Quorum::Unknown, "nothing: see `auth`"),
+        ("no read succeeds", led().unread("8 s"), Quorum::Unknown, "(8 s); check their disks"),
+        ("no read is let in", led().refused("see `auth`"), Quorum::Unknown, "reads: see `auth`"),
         (
             "a lone claim",
             evidence().members(&ALL, &stopped()).member("m1", up(100).leader("m1")),
             Quorum::Unknown,
-            "only m1 says",
+            "only m1 reports",
         ),
         (
             "two of three say none",
@@ -56,7 +61,12 @@ fn the_rows_hold_in_their_order() {
             lost(&["m1"], true),
             "2 of 3 voters are down",
         ),
-        ("nothing is known", evidence().members(&ALL, &nothing()), Quorum::Unknown, "m1 and m2"),
+        (
+            "nothing is known",
+            evidence().members(&ALL, &nothing()),
+            Quorum::Unknown,
+            "m1, m2 and m3",
+        ),
     ];
     for (situation, case, expected, says) in &rows {
         check(situation, case, expected, says);
@@ -94,14 +104,14 @@ fn leaderless_needs_everybody_who_could_lead() {
         "they may follow each other",
         &one_says(&silent()),
         &Quorum::Unknown,
-        "too little is known",
+        "the others is unknown",
     );
     let by_metrics = one_says(&silent()).member("m2", none("m2")).member("m3", none("m3"));
     check("their metrics say none", &by_metrics, &Quorum::LeaderlessAlive, "3 of 3");
     let one_dead = one_says(&silent()).member("m3", stopped());
     check("one of them alone is not a majority", &one_dead, &Quorum::LeaderlessAlive, "2 of 3");
     let five = evidence().seen(&FIVE, 100).members(&FIVE, &silent()).member("m1", up(100));
-    check("four of five may have one", &five, &Quorum::Unknown, "too little is known");
+    check("four of five may have one", &five, &Quorum::Unknown, "the others is unknown");
 }
 
 /// Only our way to the members is cut, or only we are refused: they may all be well.
@@ -109,13 +119,13 @@ fn leaderless_needs_everybody_who_could_lead() {
 #[test]
 fn a_look_that_reached_no_voter_never_ends_in_leaderless_alive() {
     let silent_all = evidence().members(&ALL, &silent());
-    check("their processes run", &silent_all, &Quorum::Unknown, "no voter could be asked");
+    check("their processes run", &silent_all, &Quorum::Unknown, "no voter could be queried");
     let scraped = evidence().members(&ALL, &silent().scraped(true));
-    check("Prometheus reaches them", &scraped, &Quorum::Unknown, "no voter could be asked");
+    check("Prometheus reaches them", &scraped, &Quorum::Unknown, "no voter could be queried");
     let led = ALL
         .iter()
         .fold(evidence(), |case, name| case.member(name, silent().metrics(id(name), 100, true)));
-    check("their metrics name a leader", &led, &Quorum::Unknown, "the way to their client ports");
+    check("their metrics name a leader", &led, &Quorum::Unknown, "cannot reach the client port");
     for others in [silent(), nothing(), unreachable(), nothing().no_host()] {
         let refused = evidence().members(&ALL, &others.refuses(RENEW));
         check("our certificate expired", &refused, &Quorum::Unknown, RENEW);
@@ -124,6 +134,6 @@ fn a_look_that_reached_no_voter_never_ends_in_leaderless_alive() {
         assert!(members.values().all(|member| member.quiet == Some(false)));
     }
     let denied = evidence().members(&ALL, &unreachable().client(Cause::Auth));
-    check("our user is refused", &denied, &Quorum::Unknown, "cannot be asked");
+    check("our user is refused", &denied, &Quorum::Unknown, "cannot be queried");
     check("all are dead", &evidence().members(&ALL, &stopped()), &lost(&[], false), "3 of 3");
 }
