@@ -1,6 +1,6 @@
 """What the dashboards are made of: panels as Grafana's JSON has them, with one look for all.
 
-A panel's title is the question that it answers. Colours mean states, and the same one everywhere.
+A panel's title names what it shows. Each state has the same colour everywhere.
 """
 
 SOURCE = {"type": "prometheus", "uid": "${datasource}"}
@@ -11,19 +11,19 @@ UNKNOWN, HELD, NOTHING = "purple", "semi-dark-purple", "#5A5E66"
 VERDICTS = {
     "healthy": (1, "healthy", GOOD),
     "up": (0, "up", GOOD),
-    "single": (2, "single", WATCH),
+    "single": (2, "single voter", WATCH),
     "forming": (3, "forming", WORK),
     "degraded": (4, "degraded", BAD),
     "unknown": (5, "unknown", UNKNOWN),
     "leaderless_alive": (6, "no leader", WORST),
-    "lost": (7, "lost", WORST),
+    "lost": (7, "quorum lost", WORST),
     "down": (8, "down", WORST),
 }
 PHASES = {
-    "pending": (11, "checking", WATCH),
+    "pending": (11, "pending", WATCH),
     "confirmed": (12, "confirmed", BAD),
     "repairing": (13, "repairing", WORK),
-    "quarantine": (14, "settling", HELD),
+    "quarantine": (14, "quarantine", HELD),
 }
 
 
@@ -75,13 +75,13 @@ LAST = {"calcs": ["lastNotNull"], "fields": "", "values": False}
 LEGEND = {"displayMode": "list", "placement": "bottom", "showLegend": True, "calcs": []}
 
 
-def stat(title, about, expr, width=6, **defaults):
+def stat(title, about, expr, width=6, now=None, **defaults):
     """One figure, its colour behind it."""
     options = {
         "reduceOptions": LAST, "colorMode": "background", "graphMode": "none", "textMode": "value",
         "justifyMode": "center", "orientation": "auto", "wideLayout": True, "showPercentChange": False,
     }
-    return panel("stat", title, about, [ask(expr)], (width, 4), options, **defaults)
+    return panel("stat", title, about, [ask(expr, now=now)], (width, 4), options, **defaults)
 
 
 def graph(title, about, *asks, width=12, stacked=False, **defaults):
@@ -133,7 +133,7 @@ def column(name, **properties):
 def to_cluster(value):
     """A link to the dashboard of one cluster."""
     url = f"/d/quorate-cluster?var-cluster={value}&var-datasource=${{datasource}}&${{__url_time_range}}"
-    return [{"title": "Look at this cluster", "url": url, "targetBlank": False}]
+    return [{"title": "Open the cluster dashboard", "url": url, "targetBlank": False}]
 
 
 def query_variable(name, label, expr, **more):

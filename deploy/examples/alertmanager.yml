@@ -1,5 +1,5 @@
-# The part of Alertmanager's configuration that posts to quorate. Its own route comes first and continues; the last one
-# takes what goes on from there, so whoever is paged today is paged as before.
+# Alertmanager routes for quorate. The first route sends alerts to quorate and continues. The last route delivers them
+# to your existing receiver, so paging is unchanged.
 route:
   receiver: oncall
   group_by: [cluster, alertname]
@@ -14,10 +14,10 @@ route:
       matchers: ['alertname="QuorateHeartbeat"']
       group_interval: 1m
       repeat_interval: 4m
-    - receiver: oncall                 # quorate as a whole: one page, however many clusters it watches
+    - receiver: oncall                 # one page for a failure of quorate itself, not one per cluster
       matchers: ['alertname=~"QuorateDeaf|QuorateStoreFails"']
       group_by: [alertname]
-    # Keep it last. Once a route has matched, `continue` leads to those beside it, and never to the `receiver` above.
+    # Keep this route last. After a match, `continue` tries only sibling routes, never the top-level `receiver`.
     - receiver: oncall
 receivers:
   - name: oncall

@@ -1,5 +1,5 @@
-# The parts of Prometheus' configuration that quorate needs: its alert rules, who gets the alerts, and two jobs. The label
-# `cluster` says which entry of quorate's `clusters` an alert is about.
+# The Prometheus settings that quorate needs: its alert rules, an Alertmanager and two scrape jobs. The `cluster` label
+# matches an alert to an entry in quorate's `clusters`.
 global: {evaluation_interval: 15s}
 rule_files: [/usr/share/quorate/alerts/*.yaml]
 alerting:

@@ -1,12 +1,12 @@
 # yaml-language-server: $schema=../../rules/schemas/config.schema.json
-# Three hosts with an etcd that systemd manages, reached over ssh. Put it at /etc/quorate/quorate.yaml, with the names,
-# addresses and files of yours; `quorate check` finds what is wrong with it, `quorate doctor` what a repair would lack.
+# Three etcd hosts, managed by systemd and reached over SSH. Copy this to /etc/quorate/quorate.yaml and set your names,
+# addresses and files. `quorate check` validates it, and `quorate doctor` checks the prerequisites for a repair.
 listen: 127.0.0.1:9912
 store: {embedded: {path: /var/lib/quorate}}
 clusters:
   - name: prod
-    match: '{cluster="prod"}'      # which alerts are about it
-    mode: observe                  # tells what it would do; then `propose` asks a person, and `auto` repairs
+    match: '{cluster="prod"}'      # selects this cluster's alerts
+    mode: observe                  # only reports decisions; `propose` requests approval, and `auto` repairs
     prometheus: {url: http://10.0.1.1:9090}
     alertmanager: {url: http://10.0.1.1:9093}
     ssh: {user: quorate, key_file: id_ed25519, known_hosts_file: known_hosts}

@@ -1,11 +1,11 @@
-# Alerts that quorate answers, and alerts about quorate itself.
+# The etcd alerts that quorate responds to, and alerts about quorate itself.
 #
-# The etcd names and expressions are those of the etcd mixin, grouped `without (instance, pod)`: a rule that keeps
-# `pod` puts every member into a group of its own and calls one dead pod "insufficient members". quorate refuses
-# to act on an alert that carries `pod` for this reason. etcdMembersDown filters its first half before the `or`:
-# a 0 there would hide the second half, which is there for members that are no longer scraped at all.
-# Every alert has the label `cluster` where the series that it rests on have one.
-# An alert is a hint. Whether quorum is lost is asked of the members before anything is done.
+# The etcd alerts follow the etcd mixin, aggregated `without (instance, pod)`. A rule that keeps `pod` puts each member
+# in its own group and reports one dead pod as "insufficient members", so quorate ignores such an alert.
+# etcdMembersDown drops zeros before the `or`. A zero would hide the second operand, which covers members that are no
+# longer scraped.
+# Every alert has a `cluster` label if its source series do.
+# An alert only opens an incident. quorate probes the members before it repairs anything.
 groups:
   - name: etcd
     rules:
@@ -24,8 +24,8 @@ groups:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#etcdmembersdown
           summary: etcd members are down.
           description: >-
-            {{ $labels.job }}: {{ $value }} member(s) are down. With a majority left nothing is lost: repair the
-            member or its host. `quorate clusters` shows who is missing.
+            {{ $labels.job }}: {{ $value }} member(s) are down. No data is lost while a majority remains. Run
+            `quorate clusters` to see which members are down and whether a repair is in progress.
 
       - alert: etcdInsufficientMembers
         expr: |
@@ -38,8 +38,9 @@ groups:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#etcdinsufficientmembers
           summary: etcd has too few members for a quorum.
           description: >-
-            {{ $labels.job }}: only {{ $value }} member(s) answer. Try to bring the others back with their data
-            first; restart no member that still runs. `quorate incidents` shows what quorate knows and waits for.
+            {{ $labels.job }}: only {{ $value }} member(s) are up. Run `quorate incidents` to see whether a repair is in
+            progress. If not, try to bring the other members back with their data. Do not restart members that are still
+            running.
 
       - alert: etcdNoLeader
         expr: etcd_server_has_leader{job=~".*etcd.*"} == 0
@@ -49,9 +50,9 @@ groups:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#etcdnoleader
           summary: An etcd member has no leader.
           description: >-
-            {{ $labels.job }}: {{ $labels.instance }} sees no leader. One member alone is cut off from a healthy
-            cluster; all of them together have lost the quorum, or cannot reach each other's peer ports. `quorate
-            incidents` names what was found out.
+            {{ $labels.job }}: {{ $labels.instance }} has no leader. If only this member is affected, it is isolated
+            from a healthy cluster. If all are, they have lost quorum or cannot reach each other's peer ports. Run
+            `quorate incidents` for the diagnosis.
 
       - alert: etcdHighNumberOfLeaderChanges
         expr: |
@@ -66,11 +67,11 @@ groups:
         labels: {severity: warning}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#etcdhighnumberofleaderchanges
-          summary: An etcd cluster changes its leader again and again.
+          summary: The etcd leader changes frequently.
           description: >-
-            {{ $labels.job }}: {{ $value | humanize }} leader changes within 15 minutes. Each stops all writes for a
-            second. Slow disks, a busy host or a bad network are the usual causes; `quorate incidents` names what was
-            found out.
+            {{ $labels.job }}: {{ $value | humanize }} leader changes in the last 15m. Each election blocks writes for
+            about a second. Common causes are slow disks, an overloaded host and an unreliable network. Run
+            `quorate incidents` for the diagnosis.
 
       - alert: etcdDatabaseQuotaLowSpace
         expr: |
@@ -82,24 +83,23 @@ groups:
         labels: {severity: critical}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#etcddatabasequotalowspace
-          summary: An etcd member's database is nearly as large as its quota.
+          summary: An etcd member's database is close to its quota.
           description: >-
-            {{ $labels.job }}: the database of {{ $labels.instance }} takes {{ $value | humanizePercentage }} of its quota.
-            When it is full the whole cluster refuses writes. Compact, then defragment one member after the other; find
-            out who writes so much, or raise --quota-backend-bytes.
+            {{ $labels.job }}: the database of {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its
+            quota. At the quota, the whole cluster rejects writes. Unless quorate is already doing so, compact the
+            history and defragment one member at a time. Find the source of the growth, or raise --quota-backend-bytes.
 
   - name: quorate
     rules:
-      # Fires always, for each cluster that is scraped here. Routed to quorate it proves that alerts arrive; QuorateDeaf and
-      # QuorateClusterDeaf are its other half.
+      # Always fires, once for each scraped cluster. QuorateDeaf and QuorateClusterDeaf fire when it stops arriving.
       - alert: QuorateHeartbeat
         expr: group by (cluster) (up{job=~".*etcd.*|apiserver"}) or on () vector(1)
         labels: {severity: none}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quorateheartbeat
-          summary: Fires always, so that quorate can tell silence from deafness.
+          summary: This alert always fires, so that quorate can verify alert delivery.
           description: >-
-            Route it to quorate's webhook with a repeat_interval of 5m or less, and to nobody's pager.
+            Route this alert to quorate's webhook with a repeat_interval of 5m or less, and never to a pager.
 
       - alert: QuorateRunParked
         expr: quorate_runs_waiting{state="parked"} > 0
@@ -107,49 +107,49 @@ groups:
         labels: {severity: critical}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoraterunparked
-          summary: A repair has stopped half way and waits for a person.
+          summary: A repair stopped partway and needs an operator.
           description: >-
-            {{ $labels.cluster }}: `quorate runs --state parked` names the run, `quorate runs RUN` shows
-            the step, what it said, and whether the point of no return was passed. Set right what the message asks
-            for, then `quorate resume RUN --reason '…'`. `quorate abandon RUN --reason '…'` gives the run up: before the
-            point of no return everything is taken back (the members' data goes home, the members are started);
-            after it only finalizers run. Whoever rebuilt the cluster by hand looks at `quorate runs RUN` first, and
-            does not abandon a run that has not passed its point of no return before the old members' data is moved
-            away: old members would start beside the rebuilt ones. Start no second repair.
+            {{ $labels.cluster }}: a run is parked. Do not start another repair. Find the run with
+            `quorate runs --state parked`. `quorate runs RUN` shows the failed step and whether the point of no return
+            was passed. Fix the cause and run `quorate resume RUN --reason '…'`, or give up with
+            `quorate abandon RUN --reason '…'`. After the point of no return, abandoning only cleans up. Before it,
+            abandoning restores the old data and starts the old members. If you rebuilt the cluster manually, move the
+            old data away first, or the old members will start beside the new cluster.
 
       - alert: QuorateRepairHeld
         expr: quorate_cluster_warnings{about="held"} > 0
         labels: {severity: critical}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoraterepairheld
-          summary: An etcd cluster has no quorum, and a parked repair keeps quorate from bringing it back.
+          summary: etcd has lost quorum, and a parked run is blocking the repair.
           description: >-
-            {{ $labels.cluster }} stays down until somebody ends that run: quorate could not take it back by itself, or a
-            person began it. `quorate clusters {{ $labels.cluster }}` names it and gives the command. The repair of the
-            quorum follows by itself.
+            {{ $labels.cluster }} stays down until an operator ends the parked run. quorate could not roll the run back,
+            or the run was started manually. Run `quorate clusters {{ $labels.cluster }}` for the command that ends it.
+            The quorum repair then starts automatically.
 
       - alert: QuorateApprovalWaiting
         expr: quorate_runs_waiting{state="awaiting_approval"} > 0
         labels: {severity: critical}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quorateapprovalwaiting
-          summary: A repair waits for approval; the cluster is down until someone decides.
+          summary: A repair is waiting for approval.
           description: >-
-            {{ $labels.cluster }}: `quorate runs` names the run, `quorate runs RUN` shows the evidence, the survivor,
-            the expected loss and the exact commands. Ask first whether a lost member can come back with its data.
-            Then `quorate approve RUN --reason '…'` or `quorate deny RUN --reason '…'`: the offer has a time limit.
+            {{ $labels.cluster }}: a repair cannot continue until an operator decides. Find the run with `quorate runs`,
+            and review its evidence, expected loss and commands with `quorate runs RUN`. For a rebuild, first check
+            whether a lost member can return with its data. Run `quorate approve RUN --reason '…'` or
+            `quorate deny RUN --reason '…'` before the request expires.
 
-      # No run has begun yet, so QuorateApprovalWaiting is silent.
+      # No run has started yet, so QuorateApprovalWaiting does not fire.
       - alert: QuorateAsks
         expr: quorate_incidents_blocked{reason!~"capability|version|own_store"} > 0
         for: 1m
         labels: {severity: critical}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quorateasks
-          summary: A fault is confirmed, and quorate begins no repair without a person's word.
+          summary: A fault is confirmed, but its repair needs an operator's decision.
           description: >-
-            {{ $labels.cluster }}, {{ $labels.response }}: {{ $labels.reason }}. `quorate why {{ $labels.cluster }}` says what
-            has to be weighed, and gives the command.
+            {{ $labels.cluster }}: {{ $labels.response }} cannot start a repair without an operator (reason:
+            {{ $labels.reason }}). Run `quorate why {{ $labels.cluster }}` for the details and the next command.
 
       - alert: QuorateCannotRepair
         expr: quorate_incidents_blocked{reason=~"capability|version|own_store"} > 0
@@ -157,22 +157,24 @@ groups:
         labels: {severity: critical}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratecannotrepair
-          summary: A fault is confirmed, and something is missing that its repair needs.
+          summary: A fault is confirmed, but a prerequisite for its repair is missing.
           description: >-
-            {{ $labels.cluster }}, {{ $labels.response }}: {{ $labels.reason }}. `quorate why {{ $labels.cluster }}` names it;
-            the repair begins by itself once it is there.
+            {{ $labels.cluster }}: {{ $labels.response }} cannot start a repair (reason: {{ $labels.reason }}). Run
+            `quorate why {{ $labels.cluster }}` to see what is missing. The repair starts automatically once that is
+            fixed.
 
-      # What is not taken is tried again each minute.
+      # A failed notification is retried, so the counter keeps rising while the channel is down.
       - alert: QuorateNoticesFail
         expr: increase(quorate_notices_failed_total[3m]) > 0
         for: 5m
         labels: {severity: critical}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratenoticesfail
-          summary: quorate has something to tell a person, and a channel does not take it.
+          summary: quorate cannot deliver notifications.
           description: >-
-            {{ $labels.cluster }}, {{ $labels.channel }}. `quorate why {{ $labels.cluster }}` says what is the matter, and
-            quorate's log why the channel refuses.
+            {{ $labels.cluster }}: notifications to {{ $labels.channel }} are failing, so you may have missed a page.
+            Run `quorate why {{ $labels.cluster }}` for the state of the cluster, and check quorate's log for the
+            delivery error.
 
       - alert: QuorateAlertsIgnored
         expr: quorate_alerts_missing_label > 0
@@ -189,34 +191,34 @@ groups:
         labels: {severity: critical}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quorateescalated
-          summary: quorate has given up on an incident, and leaves it to a person.
+          summary: quorate has stopped trying to repair an incident and needs an operator.
           description: >-
-            {{ $labels.cluster }}, {{ $labels.response }}: `quorate why {{ $labels.cluster }}` says what was tried, and what
-            is in the way.
+            {{ $labels.cluster }}: {{ $labels.response }} has escalated an incident. Run
+            `quorate why {{ $labels.cluster }}` to see what was tried and what is blocking the repair.
 
       - alert: QuorateDataLossOpen
         expr: quorate_data_loss_possible > 0
         labels: {severity: warning}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratedatalossopen
-          summary: A repair may have lost writes, and nobody has acknowledged it.
+          summary: A repair may have lost writes, and the loss is unacknowledged.
           description: >-
-            {{ $labels.cluster }}: `quorate losses` gives the bounds in revisions and the time they span, and names the
-            clients to restart: they may go on with what is lost. Tell those who own the data, check what was written in
-            that time, then `quorate ack LOSS --reason '…'`. Until then quorate makes no further repair that could lose data.
+            {{ $labels.cluster }}: run `quorate losses` for the affected revisions, the time window and the clients to
+            restart, which may still cache lost writes. Inform the data's owners, check what was written in that window,
+            then run `quorate ack LOSS --reason '…'`. Until then, any repair that could lose data needs approval.
 
       - alert: QuorateWatchFinding
         expr: quorate_watch_findings{kind!="marks"} > 0
         labels: {severity: critical}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratewatchfinding
-          summary: After a rebuild, something is not as it was proven.
+          summary: A check after a rebuild found a problem.
           description: >-
-            {{ $labels.cluster }}: `quorate clusters {{ $labels.cluster }}` says what was found. Kind zombies: old
-            members are back with their old data; the rebuilt cluster is not harmed, but clients may reach them:
-            stop them and this ends. Move their data aside and keep it: it may hold what counts as lost. Kind proof:
-            the members do not hold the same, or could not be compared again: stop clients, compare by hand; it is
-            proven once, so silence this then.
+            {{ $labels.cluster }}: run `quorate clusters {{ $labels.cluster }}` for the finding. With kind="zombies",
+            old members are running again with their old data. They do not harm the rebuilt cluster, but clients may
+            reach them. Stop them to resolve this alert, and move their data aside: it may contain lost writes. With
+            kind="proof", the members' data differs or could not be compared. Stop the clients and compare the members
+            manually, then silence this alert, because the check is not repeated.
 
       - alert: QuorateMarksLeft
         expr: quorate_watch_findings{kind="marks"} > 0
@@ -224,21 +226,22 @@ groups:
         labels: {severity: warning}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratemarksleft
-          summary: A cordon, a taint or the pause of another healer outlives its repair.
+          summary: A finished repair left a cordon, a taint or a paused controller.
           description: >-
-            {{ $labels.cluster }}: `quorate clusters {{ $labels.cluster }}` names the run. quorate takes it off by itself
-            while an API server answers, no run is open, and the cluster is neither paused nor only observed. If all that
-            is so, its log says why it is refused.
+            {{ $labels.cluster }}: run `quorate clusters {{ $labels.cluster }}` to find the run. quorate cleans up
+            automatically when an API server is available, no run is open, and the cluster is neither paused nor in
+            observe mode. If all of that holds, check quorate's log for the error.
 
       - alert: QuorateClusterStopped
         expr: quorate_cluster_stopped > 0
         labels: {severity: critical}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quorateclusterstopped
-          summary: quorate does not work on a cluster any more; a lost quorum there would not be answered.
+          summary: quorate has stopped monitoring and repairing a cluster.
           description: >-
-            {{ $labels.cluster }}: a fault of quorate's own stopped its work on this cluster alone. Restart quorate: it
-            goes on from its journal. `quorate clusters {{ $labels.cluster }}` says why it stopped; please report that.
+            {{ $labels.cluster }}: an internal error stopped quorate's work on this cluster, so a quorum loss would not
+            be repaired. Other clusters are unaffected. Save the output of `quorate clusters {{ $labels.cluster }}` for
+            a bug report, then restart quorate. It resumes from its journal.
 
       - alert: QuorateReloadRefused
         expr: |
@@ -249,11 +252,12 @@ groups:
         labels: {severity: warning}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratereloadrefused
-          summary: quorate works by an older configuration than its files have, and would not start again.
+          summary: quorate failed to reload its configuration.
           description: >-
-            No change since is in force: no mode, no maintenance window, no token. `quorate check` says what is wrong.
+            quorate is still using the previous configuration, and would fail to start if restarted. Changes to modes,
+            maintenance windows and tokens are not in effect. Run `quorate check` to see the errors.
 
-      # Once for each cluster that this quorate watches, so that whoever counts on it is told; without a cluster where it has none.
+      # Fires once per cluster, so that each cluster's owners are notified. A server with no clusters fires it once.
       - alert: QuorateStoreFails
         expr: |
           group by (cluster, job, instance) (quorate_cluster_verdict) and on (job, instance) quorate_store_healthy == 0
@@ -263,32 +267,32 @@ groups:
         labels: {severity: critical}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratestorefails
-          summary: quorate cannot write its journal; alerts are refused and nothing is repaired.
+          summary: quorate cannot write its journal, so it rejects alerts and repairs nothing.
           description: >-
-            The disk of quorate's store is full, fails or does not answer; its log says which. It goes on by itself once
-            the disk takes writes again.
+            The disk that holds quorate's store is full, failing or unresponsive. Check quorate's log for the cause.
+            quorate resumes automatically once the disk accepts writes.
 
-      # That no alert ever arrived is said by `quorate doctor` alone: it is so for every cluster that was always well.
+      # Only `quorate doctor` reports the `alerts` check. A cluster that was always healthy has never sent an alert.
       - alert: QuorateNotCapable
         expr: quorate_capability_ok{what!="alerts"} == 0
         for: 2h
         labels: {severity: warning}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratenotcapable
-          summary: A repair of an etcd cluster would fail tonight; something that it needs is missing.
+          summary: A prerequisite for repairing an etcd cluster is missing.
           description: >-
-            {{ $labels.cluster }}, {{ $labels.what }}: `quorate doctor {{ $labels.cluster }}` tries everything again now
-            and says for each thing that is not well what to do.
+            {{ $labels.cluster }}: the {{ $labels.what }} check is failing, so a repair would fail too. Run
+            `quorate doctor {{ $labels.cluster }}` to repeat the checks and see how to fix each problem.
 
       - alert: QuorateSplit
         expr: quorate_cluster_warnings{about="split"} > 0
         labels: {severity: critical}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratesplit
-          summary: Members of two etcd clusters have a leader each, and clients may write to both.
+          summary: etcd has split into two clusters, and clients may write to both.
           description: >-
-            {{ $labels.cluster }}: `quorate clusters {{ $labels.cluster }}` says who leads whom. Stop the members of the
-            one that is not to live, and keep their data.
+            {{ $labels.cluster }}: run `quorate clusters {{ $labels.cluster }}` to see both leaders and their members.
+            Choose the cluster to keep. Stop the members of the other cluster, and keep their data.
 
       - alert: QuorateCannotRead
         expr: quorate_cluster_warnings{about=~"unread|refused"} > 0
@@ -296,10 +300,11 @@ groups:
         labels: {severity: warning}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratecannotread
-          summary: quorate cannot read an etcd cluster or a member of it; a lost quorum would not be answered.
+          summary: quorate cannot read an etcd cluster or one of its members.
           description: >-
-            {{ $labels.cluster }}: `quorate clusters {{ $labels.cluster }}` says who refuses quorate or does not answer,
-            and what to mend: mostly a certificate, a user or a URL of quorate's own.
+            {{ $labels.cluster }}: a quorum loss would not be repaired. Run `quorate clusters {{ $labels.cluster }}` to
+            see which members reject quorate or do not respond. The usual cause is a wrong certificate, user or URL in
+            quorate's configuration.
 
       - alert: QuorateVantageDenied
         expr: quorate_cluster_warnings{about="vantage"} > 0
@@ -307,31 +312,33 @@ groups:
         labels: {severity: warning}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratevantagedenied
-          summary: quorate looks for a member in the wrong place; a lost quorum would wait for a person.
+          summary: A probe reports that an etcd member is down although it is serving.
           description: >-
-            {{ $labels.cluster }}: a member serves, and its host, its metrics URL or Prometheus says that it does not.
-            What is said from there counts for nothing until that is mended. `quorate clusters {{ $labels.cluster }}`
-            names the member and what to look at: mostly `host`, `service` or `data_dir` in quorate's inventory.
+            {{ $labels.cluster }}: a member is serving, but its host, its metrics URL or Prometheus reports that it is
+            down. quorate ignores that source until it is fixed, so repairing a quorum loss would need an operator. Run
+            `quorate clusters {{ $labels.cluster }}` to see the member. The usual cause is a wrong `host`, `service` or
+            `data_dir` in the inventory.
 
       - alert: QuorateDiverged
         expr: quorate_cluster_warnings{about="diverged"} > 0
         labels: {severity: critical}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratediverged
-          summary: Members of one etcd cluster hold different data; what a client reads depends on whom it asks.
+          summary: Members of an etcd cluster hold different data.
           description: >-
-            {{ $labels.cluster }}: `quorate clusters {{ $labels.cluster }}` names the member. Save a snapshot of each
-            member before any is replaced.
+            {{ $labels.cluster }}: clients get different results from different members. Run
+            `quorate clusters {{ $labels.cluster }}` to see which member differs. Save a snapshot of each member before
+            replacing any.
 
       - alert: QuorateForceNewCluster
         expr: quorate_cluster_warnings{about="force_new_cluster"} > 0
         labels: {severity: critical}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quorateforcenewcluster
-          summary: An etcd member runs with --force-new-cluster; its next start breaks the cluster up.
+          summary: An etcd member has --force-new-cluster set, and its next start would remove all other members.
           description: >-
-            {{ $labels.cluster }}: `quorate clusters {{ $labels.cluster }}` names the member and where the flag is.
-            Take it out of there before the member is started again; the running process needs no restart.
+            {{ $labels.cluster }}: run `quorate clusters {{ $labels.cluster }}` to see the member and where the flag is
+            set. Remove the flag before the member next starts. The running process needs no restart.
 
       - alert: QuorateCertificateExpires
         expr: quorate_cluster_warnings{about="certificate"} > 0
@@ -339,10 +346,11 @@ groups:
         labels: {severity: warning}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratecertificateexpires
-          summary: A certificate that an etcd cluster rests on expires soon, or has.
+          summary: A certificate for an etcd cluster expires soon or has expired.
           description: >-
-            {{ $labels.cluster }}: `quorate clusters {{ $labels.cluster }}` names it and its end. With expired peer
-            certificates members that restart find no leader; with an expired one of quorate's no member answers it.
+            {{ $labels.cluster }}: run `quorate clusters {{ $labels.cluster }}` to see the certificate and its expiry
+            time, then renew it. With an expired peer certificate, a restarted member finds no leader. With an expired
+            client certificate, quorate cannot read any member.
 
       - alert: QuorateRepairLeftovers
         expr: quorate_repair_leftovers > 0
@@ -350,11 +358,11 @@ groups:
         labels: {severity: critical}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoraterepairleftovers
-          summary: A repair was given up past its point of no return, and the cluster is not whole yet.
+          summary: A repair was abandoned after its point of no return, and the cluster is incomplete.
           description: >-
-            {{ $labels.cluster }}: {{ $value }} thing(s) are left to be done by hand. `quorate runs` names the run that
-            was given up, `quorate runs RUN` lists what is left and the commands that end it. This ends by itself once
-            all members of the inventory are healthy voters.
+            {{ $labels.cluster }}: {{ $value }} manual task(s) remain. Find the abandoned run with `quorate runs`.
+            `quorate runs RUN` lists the tasks and their commands. This alert resolves when all members in the inventory
+            are healthy voters.
 
       - alert: QuorateBackupOld
         expr: |
@@ -364,10 +372,10 @@ groups:
         labels: {severity: warning}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratebackupold
-          summary: The last backup of an etcd cluster is older than two turns of its schedule, or there is none.
+          summary: No etcd backup has succeeded for two scheduled intervals.
           description: >-
-            {{ $labels.cluster }}: `quorate runs` shows the last tries and why they failed. None is made while the cluster is
-            paused or being repaired, or has no quorum.
+            {{ $labels.cluster }}: run `quorate runs` to see the recent backups and why they failed. No backup is taken
+            while the cluster is paused, under repair or without quorum.
 
       - alert: QuorateDrillFailed
         expr: quorate_schedule_failed{playbook="etcd-drill"} > 0
@@ -375,12 +383,12 @@ groups:
         labels: {severity: warning}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratedrillfailed
-          summary: The rehearsal of a rebuild has failed, and so might a rebuild.
+          summary: A recovery drill failed, so a real rebuild might fail too.
           description: >-
-            {{ $labels.cluster }}: it failed at the step {{ $labels.step }}. `quorate runs` names the run, which says what was in
-            the way.
+            {{ $labels.cluster }}: the drill failed at step {{ $labels.step }}. Find the run with `quorate runs`, and
+            see the cause with `quorate runs RUN`.
 
-      # Likewise. A quorate that is gone names no clusters: they are those of its last scrapes, and then those of this alert.
+      # Fires once per cluster. While quorate is down, the clusters come from its last scrapes, then from this alert.
       - alert: QuorateDeaf
         expr: |
           group by (cluster) (
@@ -395,13 +403,13 @@ groups:
         labels: {severity: critical}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratedeaf
-          summary: quorate hears nothing, or is not there; a lost quorum would not be answered.
+          summary: quorate is down or receives no alerts, so a quorum loss would not be repaired.
           description: >-
-            No alert has reached quorate for 15 minutes although QuorateHeartbeat fires always, or quorate is not
-            scraped. Ask `/-/ready` of quorate, then look in Alertmanager for failed notifications to its webhook
-            (alertmanager_notifications_failed_total) and for a silence or route that holds the heartbeat back.
+            No alert has reached quorate for 15m although QuorateHeartbeat always fires, or Prometheus cannot scrape
+            quorate. Check quorate's `/-/ready` endpoint. Then check Alertmanager for failed webhook notifications
+            (alertmanager_notifications_failed_total), and for a silence or route that blocks the heartbeat.
 
-      # Only of clusters whose heartbeat has arrived within a week: a restart of quorate forgets the last one.
+      # Covers clusters that sent a heartbeat in the last 7d. The range is needed because a restart resets the metric.
       - alert: QuorateClusterDeaf
         expr: |
           time() - max by (cluster) (max_over_time(quorate_last_heartbeat_timestamp_seconds[7d])) > 900
@@ -411,7 +419,7 @@ groups:
         labels: {severity: critical}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quorateclusterdeaf
-          summary: The alerts of one cluster do not reach quorate any more; a lost quorum there would not be answered.
+          summary: A cluster's alerts no longer reach quorate, so a quorum loss there would not be repaired.
           description: >-
-            {{ $labels.cluster }}: its QuorateHeartbeat has not arrived for 15 minutes. Look at its Prometheus,
-            its Alertmanager and the route to quorate.
+            {{ $labels.cluster }}: QuorateHeartbeat has not arrived for 15m. Check the cluster's Prometheus, its
+            Alertmanager and the route to quorate.

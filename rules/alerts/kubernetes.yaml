@@ -1,13 +1,13 @@
-# Alerts about API servers and nodes that quorate answers, by the names and expressions of the Kubernetes mixin.
+# The API server and node alerts that quorate responds to. Names and expressions follow the Kubernetes mixin.
 #
-# They wait a quarter of an hour there, and quorate looks for itself before it does anything: here they wait less. The
-# node is in the label `node`; `instance` is kube-state-metrics, which goes on telling what it saw last while the API
-# server is down. So no alert about a node is believed then, and none that is resolved either.
+# They fire sooner than the mixin's 15m, because quorate confirms each fault with its own probes.
+# The `node` label names the node. `instance` is kube-state-metrics, which reports stale data while the API server is
+# down. quorate trusts neither firing nor resolved node alerts during that time.
 groups:
   - name: kubernetes
     rules:
       - alert: KubeAPIDown
-        # a cluster that is no longer scraped at all has no series, and is not told of here
+        # Does not fire for a cluster that is no longer scraped, because that cluster has no series.
         expr: |
           count by (cluster) (up{job="apiserver"})
           unless on (cluster)
@@ -16,10 +16,10 @@ groups:
         labels: {severity: critical}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#kubeapidown
-          summary: No API server answers.
+          summary: No API server is reachable.
           description: >-
-            None of {{ $value }} API server(s) of {{ $labels.cluster }} can be scraped. Look at their etcd first: without a
-            quorum none works. `quorate clusters {{ $labels.cluster }}` says which control plane says what.
+            {{ $labels.cluster }}: none of the {{ $value }} API server(s) can be scraped. Check etcd first, because API
+            servers need its quorum. Run `quorate clusters {{ $labels.cluster }}` to see etcd and each API server.
 
       - alert: KubeAPIInstanceUnreachable
         expr: up{job="apiserver"} == 0
@@ -27,10 +27,10 @@ groups:
         labels: {severity: warning}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#kubeapiinstanceunreachable
-          summary: An API server does not answer.
+          summary: An API server is unreachable.
           description: >-
-            {{ $labels.instance }} of {{ $labels.cluster }} cannot be scraped. `quorate clusters {{ $labels.cluster }}` says
-            what each control plane says of itself.
+            {{ $labels.cluster }}: {{ $labels.instance }} cannot be scraped. Run
+            `quorate clusters {{ $labels.cluster }}` to see the state of each API server.
 
       - alert: KubeNodeNotReady
         expr: |
@@ -43,8 +43,8 @@ groups:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#kubenodenotready
           summary: A node is not ready.
           description: >-
-            {{ $labels.node }} has been unready for 5 minutes. `quorate clusters {{ $labels.cluster }}` says why, as far as
-            anybody knows.
+            {{ $labels.node }} has not been ready for 5m. Run `quorate clusters {{ $labels.cluster }}` to see the cause,
+            if it is known.
 
       - alert: KubeNodeUnreachable
         expr: |
@@ -55,12 +55,12 @@ groups:
         labels: {severity: warning}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#kubenodeunreachable
-          summary: The control plane has lost a node.
+          summary: A node is unreachable.
           description: >-
-            The controllers have not heard from {{ $labels.node }} for 5 minutes. Its pods may still run.
+            The control plane has received no heartbeat from {{ $labels.node }} for 5m. Its pods may still be running.
 
       - alert: KubeNodeJoinFailed
-        # not of the mixin: it is younger than all that is looked back on, so it never was ready
+        # Not in the mixin. The node is younger than the 3h range, so it has never been ready.
         expr: |
           time() - kube_node_created{job="kube-state-metrics"} < 3 * 3600
           unless on (cluster, node)
@@ -69,7 +69,7 @@ groups:
         labels: {severity: warning}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#kubenodejoinfailed
-          summary: A new node does not become ready.
+          summary: A new node has never become ready.
           description: >-
-            {{ $labels.node }} has registered, and has not been ready once. Mend it, or have its join taken back:
-            `quorate runs` shows the question.
+            {{ $labels.node }} has registered but has never been ready. Fix the node, or approve the run that reverts
+            its join. `quorate runs` shows the approval request.

@@ -4,7 +4,7 @@ apiVersion: quorate/v1
 kind: Playbook
 metadata:
   name: api-server-restart
-  description: Restart API servers, one control plane at a time, until one is ready.
+  description: Restart the failed API servers one at a time until one is ready.
 spec:
   destroys: nothing
   timeout: 1h

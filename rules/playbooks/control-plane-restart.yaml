@@ -5,7 +5,7 @@ apiVersion: quorate/v1
 kind: Playbook
 metadata:
   name: control-plane-restart
-  description: Restart the API servers, controller managers and schedulers to clear their caches.
+  description: Restart the API servers, controller managers and schedulers.
 spec:
   destroys: nothing
   timeout: 1h
@@ -47,5 +47,5 @@ spec:
             when: 'size(steps.planes.failed) > 0'
             record:
               note: >-
-                Restart ${service} by hand, it may still believe in what is lost.
-                ${steps.planes.failed.map(h, h + ": " + steps.planes.why[h]).join("; ")}.
+                ${service} was not restarted on every host, and may still cache lost data. Restart it manually on these
+                hosts after this run. ${steps.planes.failed.map(h, h + ": " + steps.planes.why[h]).join(" | ")}

@@ -5,7 +5,7 @@ apiVersion: quorate/v1
 kind: Playbook
 metadata:
   name: etcd-backup
-  description: Snapshot each voter, verify the snapshot by restoring it, and keep it.
+  description: Back up each etcd voter and verify the backups.
 spec:
   destroys: nothing
   timeout: 2h

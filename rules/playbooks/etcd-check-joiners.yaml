@@ -1,11 +1,10 @@
 # yaml-language-server: $schema=../schemas/playbook.schema.json
-# Reports, before the approval of a rebuild or restore, which members will not be able to join. It never fails, because
-# a cluster of one member is better than none.
+# Runs before a rebuild or restore is approved. It never fails, because a cluster of one member is better than none.
 apiVersion: quorate/v1
 kind: Playbook
 metadata:
   name: etcd-check-joiners
-  description: Report which members could not join a new cluster.
+  description: Report which members cannot join a rebuilt cluster.
 spec:
   destroys: nothing
   params:
@@ -26,18 +25,25 @@ spec:
           - name: too_small
             when: 'has(steps.disk.output.lacks)'
             record:
-              note: "Before anybody was fenced, ${m} had no room to join: ${steps.disk.output.lacks}. Unless room is made, the run parks once the others have joined."
+              note: >-
+                Before fencing, ${m} had too little disk space to join: ${steps.disk.output.lacks}. Unless space is
+                freed, the run parks after the other members have joined.
           - name: unit
             host.service.look: {member: "${m}"}
           # A full database is compacted before any member joins, so this may resolve itself.
           - name: quota
             when: 'has(steps.unit.output.quota) && params.database > steps.unit.output.quota'
             record:
-              note: "Before anybody was fenced, the database had ${params.database} bytes, and ${m} allowed ${steps.unit.output.quota} (--quota-backend-bytes). A full database is made smaller first; if it is still larger then, the run parks once the others have joined."
+              note: >-
+                Before fencing, the database (${params.database} bytes) exceeded the --quota-backend-bytes of ${m}
+                (${steps.unit.output.quota} bytes). This run first shrinks a full database. If it is still too large,
+                the run parks after the other members have joined.
           - name: unjoinable
             when: 'has(steps.unit.output.unjoinable)'
             record:
-              note: "Before anybody was fenced, ${m} could not be told to join: ${steps.unit.output.unjoinable}. Unless that is mended, the run parks once the others have joined."
+              note: >-
+                Before fencing, ${m} could not be configured to join: ${steps.unit.output.unjoinable}. Unless this is
+                fixed, the run parks after the other members have joined.
 
     # Note the members that could not be checked.
     - name: unchecked
@@ -47,7 +53,7 @@ spec:
         do:
           - name: unknown
             record:
-              note: "Before anybody was fenced, it could not be read whether ${m} can join: ${steps.each.why[m]}."
+              note: "Before fencing, quorate could not check whether ${m} can join: ${steps.each.why[m]}"
 
     # An attestation ends with the old cluster, so the caller passes this result to the join.
     - name: unmounted
@@ -57,7 +63,9 @@ spec:
         do:
           - name: given_up
             record:
-              note: "${m} was attested, so it joins where its directory is now, although the volume that held its data is not mounted there."
+              note: >-
+                ${m} was attested as lost, so it joins with its current data directory although its former data volume
+                is not mounted there.
 
     # Note the learners, which a rebuild leaves alone.
     - name: learners
@@ -67,4 +75,6 @@ spec:
         do:
           - name: left_out
             record:
-              note: "${m} is a learner: this run neither fences it nor adds it to the new cluster. Until it is stopped it may serve reads of the old data."
+              note: >-
+                ${m} is a learner: this run neither fences it nor adds it to the new cluster. It may serve reads of the
+                old data until it is stopped.

@@ -5,7 +5,7 @@ apiVersion: quorate/v1
 kind: Playbook
 metadata:
   name: etcd-check-place
-  description: Fail unless a member can join on its host and nobody else is working there.
+  description: Check that a member can join on its host.
 spec:
   destroys: nothing
   params:

@@ -5,7 +5,7 @@ apiVersion: quorate/v1
 kind: Playbook
 metadata:
   name: etcd-drill
-  description: Rehearse a rebuild on copies, and measure how long it takes.
+  description: Rehearse a rebuild on copies of the data and measure its duration.
 spec:
   destroys: nothing
   timeout: 2h

@@ -11,7 +11,7 @@ apiVersion: quorate/v1
 kind: Playbook
 metadata:
   name: etcd-force-new-cluster
-  description: Rebuild etcd from the best survivor's data, keeping the cluster ID and revisions.
+  description: Rebuild etcd from the best survivor, keeping the cluster ID and revisions.
 spec:
   destroys: data
   params:
@@ -30,9 +30,9 @@ spec:
     - name: caches
       record:
         note: >-
-          The cluster kept its id, and its revision was not raised. If writes were lost, clients that saw them go on
-          believing in them: restart those that watch or cache. Of Kubernetes, that was done on the hosts with
-          `control_plane: true`; kubelets and controllers that run elsewhere are left to you.
+          The cluster kept its ID, and its revision was not raised. If writes were lost, clients may still cache them,
+          so restart clients that watch or cache. This run handled the control plane on hosts with
+          `control_plane: true`. It did not restart kubelets, or controllers that run elsewhere.
   verify:
     that: 'etcd.verdict in ["healthy", "single"] && etcd.has_quorum'
     message: "The rebuilt cluster is not healthy. Run `quorate clusters ${cluster.name}` to see every member."

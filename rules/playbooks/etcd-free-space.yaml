@@ -5,7 +5,7 @@ apiVersion: quorate/v1
 kind: Playbook
 metadata:
   name: etcd-free-space
-  description: Free space in an etcd that refuses writes because it has reached its quota (NOSPACE).
+  description: Compact and defragment etcd, then clear the NOSPACE alarm.
 spec:
   destroys: nothing
   params:

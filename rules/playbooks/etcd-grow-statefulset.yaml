@@ -6,7 +6,7 @@ apiVersion: quorate/v1
 kind: Playbook
 metadata:
   name: etcd-grow-statefulset
-  description: Add the missing pods of a StatefulSet that a rebuild left held, and release it.
+  description: Add the missing pods to a partly rebuilt etcd StatefulSet.
 spec:
   destroys: nothing
   params:

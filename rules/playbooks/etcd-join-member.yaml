@@ -5,7 +5,7 @@ apiVersion: quorate/v1
 kind: Playbook
 metadata:
   name: etcd-join-member
-  description: Add a member on an empty data directory as a learner and promote it.
+  description: Add an empty member as a learner and promote it.
 spec:
   destroys: nothing
   params:

@@ -4,7 +4,7 @@ apiVersion: quorate/v1
 kind: Playbook
 metadata:
   name: etcd-join-pod
-  description: Add the next pod of a StatefulSet as a learner, and promote it.
+  description: Add the next StatefulSet pod as a learner and promote it.
 spec:
   destroys: nothing
   params:

@@ -5,7 +5,7 @@ apiVersion: quorate/v1
 kind: Playbook
 metadata:
   name: etcd-leaderless
-  description: Find out why running etcd members have no leader.
+  description: Diagnose why etcd has no leader.
 spec:
   destroys: nothing
   timeout: 5m

@@ -4,7 +4,7 @@ apiVersion: quorate/v1
 kind: Playbook
 metadata:
   name: etcd-make-writable
-  description: Disarm the alarms that a rebuilt cluster has inherited, and prove that it takes writes.
+  description: Clear the alarms of a rebuilt cluster and test a write.
 spec:
   destroys: nothing
   params:

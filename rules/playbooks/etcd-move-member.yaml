@@ -5,7 +5,7 @@ apiVersion: quorate/v1
 kind: Playbook
 metadata:
   name: etcd-move-member
-  description: Replace an etcd voter whose machine is permanently lost with a member on another host.
+  description: Replace a permanently lost etcd voter with a member on another host.
 spec:
   destroys: member
   params:

@@ -4,7 +4,7 @@ apiVersion: quorate/v1
 kind: Playbook
 metadata:
   name: etcd-promote-member
-  description: Promote an etcd learner that runs and was never promoted.
+  description: Promote a running etcd learner to voter.
 spec:
   destroys: nothing
   params:
@@ -15,7 +15,7 @@ spec:
     - name: fit
       expect:
         that: 'etcd.verdict in ["healthy", "degraded"] && etcd.members[params.member].learner && etcd.members[params.member].alive'
-        message: "${params.member} is not a learner that runs. Nothing was changed."
+        message: "${params.member} is not a running learner of a cluster that has quorum. Nothing was changed."
     - name: caught_up
       wait:
         until: 'etcd.voters.exists(v, etcd.members[v].leader && etcd.members[params.member].revision + params.max_lag >= etcd.members[v].revision)'

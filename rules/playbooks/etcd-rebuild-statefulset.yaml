@@ -5,7 +5,7 @@ apiVersion: quorate/v1
 kind: Playbook
 metadata:
   name: etcd-rebuild-statefulset
-  description: Rebuild an etcd StatefulSet from the best survivor after its majority is permanently lost.
+  description: Rebuild the etcd StatefulSet from the best surviving member.
 spec:
   destroys: data
   params:

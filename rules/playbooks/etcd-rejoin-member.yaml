@@ -5,7 +5,7 @@ apiVersion: quorate/v1
 kind: Playbook
 metadata:
   name: etcd-rejoin-member
-  description: Bring a member back that the cluster left out, or that was added and never started.
+  description: Add a missing member back to the etcd cluster.
 spec:
   destroys: nothing
   params:

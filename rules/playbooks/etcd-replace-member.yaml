@@ -5,7 +5,7 @@ apiVersion: quorate/v1
 kind: Playbook
 metadata:
   name: etcd-replace-member
-  description: Replace a permanently lost etcd voter while the others have a quorum.
+  description: Replace a permanently lost etcd voter on the same host.
 spec:
   destroys: member
   params:

@@ -5,7 +5,7 @@ apiVersion: quorate/v1
 kind: Playbook
 metadata:
   name: etcd-restart-member
-  description: Restart an unresponsive etcd member while the others have a quorum.
+  description: Restart an unresponsive etcd member.
 spec:
   destroys: nothing
   params: {member: {type: member, required: true}}

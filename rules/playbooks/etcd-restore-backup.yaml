@@ -10,7 +10,7 @@ apiVersion: quorate/v1
 kind: Playbook
 metadata:
   name: etcd-restore-backup
-  description: Rebuild etcd from its newest backup when no member has survived.
+  description: Restore etcd from a backup.
 spec:
   destroys: data
   params:
@@ -41,4 +41,4 @@ spec:
     - use: verify-cluster
   verify:
     that: 'size(steps.rejoin.failed) == 0 && size(etcd.voters) == size(steps.rejoin.output) + 1 && etcd.verdict in ["healthy", "single"] && etcd.has_quorum'
-    message: "Not every reachable member is a healthy voter. Run `quorate runs ${run.id}` to see why, fix the cause, then resume."
+    message: "Not every reachable member is a healthy voter. Fix the cause, then resume the run."

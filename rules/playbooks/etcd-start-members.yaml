@@ -5,7 +5,7 @@ apiVersion: quorate/v1
 kind: Playbook
 metadata:
   name: etcd-start-members
-  description: Start the etcd members that have exited but still have their data.
+  description: Start the stopped etcd members that still have their data.
 spec:
   destroys: nothing
   params:

@@ -11,7 +11,7 @@ apiVersion: quorate/v1
 kind: Playbook
 metadata:
   name: k3s-cluster-reset
-  description: Run k3s server --cluster-reset on a copy of the best survivor's data, and have the other servers join again.
+  description: Rebuild the embedded etcd of k3s from the best survivor with --cluster-reset.
 spec:
   destroys: data
   params:
@@ -25,8 +25,8 @@ spec:
     - name: caches
       record:
         note: >-
-          The cluster kept its id, and its revision was not raised. Its servers were restarted. If writes were lost, restart
-          the agents of k3s and the controllers that run as pods, too: they go on believing in them.
+          The cluster kept its ID, and its revision was not raised. The k3s servers were restarted. If writes were lost,
+          also restart the k3s agents and any controllers that run as pods, because they may still cache those writes.
   verify:
     that: 'etcd.verdict in ["healthy", "single"] && etcd.has_quorum'
     message: "The rebuilt cluster is not healthy. Run `quorate clusters ${cluster.name}` to see every member."

@@ -6,7 +6,7 @@ apiVersion: quorate/v1
 kind: Playbook
 metadata:
   name: network-apply
-  description: Apply a pinned local manifest of the pod network, after its diff was shown.
+  description: Apply the pinned manifest of the pod network.
 spec:
   destroys: nothing
   params:

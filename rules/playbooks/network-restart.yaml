@@ -4,7 +4,7 @@ apiVersion: quorate/v1
 kind: Playbook
 metadata:
   name: network-restart
-  description: Restart the DaemonSets of the pod network and kube-proxy when many nodes are not ready.
+  description: Restart the pod network and, if needed, kube-proxy.
 spec:
   destroys: nothing
   params:

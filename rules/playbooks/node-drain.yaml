@@ -29,9 +29,9 @@ spec:
       when: 'size(steps.drain.output.stuck) > 0'
       record:
         note: >-
-          ${size(steps.drain.output.stuck)} pods were told to leave ${params.node} and are there still, for nobody hears
-          from its kubelet. They end once it is back, or once its machine is proven off (node-replace, with
-          `--override maintenance`, since it is cordoned now).
+          ${size(steps.drain.output.stuck)} evicted pod(s) are still on ${params.node}, because its kubelet is
+          unresponsive. They terminate when the kubelet returns or the machine is confirmed to be off. In the second
+          case, run node-replace with `--override maintenance`, because the node is now cordoned.
   verify:
     that: 'nodes[params.node].cordoned'
     message: "${params.node} is not cordoned. Check whether someone has uncordoned it."

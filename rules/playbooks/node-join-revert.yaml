@@ -5,7 +5,7 @@ apiVersion: quorate/v1
 kind: Playbook
 metadata:
   name: node-join-revert
-  description: Clean up the node and the etcd member that a failed join has left.
+  description: Remove the node and etcd member left by a failed join.
 spec:
   destroys: nothing
   params:

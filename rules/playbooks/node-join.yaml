@@ -10,7 +10,7 @@ apiVersion: quorate/v1
 kind: Playbook
 metadata:
   name: node-join
-  description: Join a host as a node and as a member of etcd, or leave the cluster as it was.
+  description: Join a host as a Kubernetes node and etcd member.
 spec:
   destroys: nothing
   params:

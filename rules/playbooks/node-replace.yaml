@@ -4,7 +4,7 @@ apiVersion: quorate/v1
 kind: Playbook
 metadata:
   name: node-replace
-  description: Drain a node that does not come back, and have its machine replaced.
+  description: Drain a failed node and replace its machine.
 spec:
   destroys: nothing
   params:
@@ -19,7 +19,7 @@ spec:
     - name: needed
       expect:
         that: '!nodes[params.node].ready'
-        message: "${params.node} is ready, or nobody can tell. Nothing was done to it."
+        message: "${params.node} is ready, or its state is unknown. Nothing was changed."
 
     # Find other controllers that act on the node, and pods whose eviction would lose data.
     - use: check-drain
@@ -36,7 +36,7 @@ spec:
     - name: still_needed
       expect:
         that: '!nodes[params.node].ready'
-        message: "${params.node} came back meanwhile, or nobody can tell. Nothing was done to it."
+        message: "${params.node} has recovered, or its state is unknown. Nothing was changed."
     - use: drain-node
 
     # Detach volumes early only if `off` is set and the machine does not answer.

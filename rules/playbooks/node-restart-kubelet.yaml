@@ -4,7 +4,7 @@ apiVersion: quorate/v1
 kind: Playbook
 metadata:
   name: node-restart-kubelet
-  description: Restart the kubelet or the container runtime of a node that is not ready.
+  description: Restart the node's kubelet or container runtime.
 spec:
   destroys: nothing
   params:

@@ -1,11 +1,11 @@
 # yaml-language-server: $schema=../schemas/response.schema.json
-# An API server is away while others serve. It may stay so for days, and no restart may help: what is tried for it must
-# not use up the attempts of `api-server-down`, which the last one will need.
+# One API server is down while others serve. This can last for days, and a restart may not help. A separate response
+# keeps these attempts from using up those of `api-server-down`, which a full outage needs.
 apiVersion: quorate/v1
 kind: Response
 metadata:
   name: api-server-degraded
-  description: An API server of a cluster is not ready while others are.
+  description: An API server is not ready while others are.
 spec:
   about: api
   subject: [cluster]
@@ -18,7 +18,7 @@ spec:
 
   # A static pod takes up to two minutes to start.
   grace: {for: 2m, samples: 8, max_gap: 30s}
-  # Not where only the balancer is down, nor for one whose node is cordoned or being worked on.
+  # Excludes a load balancer failure, and servers whose node is cordoned or under maintenance.
   confirm: >-
     api.verdict == "degraded" && signals.outage.firing == 0
     && api.servers.exists(s, !s.kept_away && (!has(s.ready) || !s.ready))

@@ -1,11 +1,11 @@
 # yaml-language-server: $schema=../schemas/response.schema.json
-# An API server that is away while its etcd has a quorum. While it has none, that goes first (`etcd-quorum-lost`), with
-# or without an alert.
+# The API is down while etcd has quorum. If etcd has lost quorum, that is repaired first (`etcd-quorum-lost`), whether
+# or not its alert is firing.
 apiVersion: quorate/v1
 kind: Response
 metadata:
   name: api-server-down
-  description: API servers of a cluster are not ready while etcd is well.
+  description: The API servers are not ready while etcd has quorum.
 spec:
   about: api
   subject: [cluster]
@@ -18,14 +18,14 @@ spec:
 
   # A static pod takes up to two minutes to start.
   grace: {for: 2m, samples: 8, max_gap: 30s}
-  # One that is down beside others is a matter of `api-server-degraded`, which has attempts of its own. Where each is
-  # ready by itself the balancer is to blame, and no attempt is spent on that.
+  # `api-server-degraded` handles a single failed server. If every server is ready when queried directly, the load
+  # balancer is at fault, and no attempt is made.
   confirm: >-
     api.verdict == "down"
     || (api.verdict == "degraded" && signals.outage.firing > 0
       && api.servers.exists(s, !s.kept_away && (!has(s.ready) || !s.ready)))
 
-  # What is known of nodes stands still without an API server, and is old for a while after.
+  # Node status is not updated while the API is down, and stays stale for a while afterwards.
   inhibits: [node-not-ready, network-down]
   quarantine:
     until: 'nodes.all(n, has(nodes[n].lease_fresh))'

@@ -1,24 +1,24 @@
 # yaml-language-server: $schema=../schemas/response.schema.json
-# Nothing is lost yet, and one more failure may be the one too many. Nobody waits for this repair: it is made with one
-# member at a time, later than a lost quorum's, and never where it would cost the quorum.
+# A member is down, and one more failure may cost the quorum. Clients are still served, so this response waits longer
+# than `etcd-quorum-lost`, repairs one member at a time, and never risks the quorum.
 apiVersion: quorate/v1
 kind: Response
 metadata:
   name: etcd-member-down
-  description: An etcd member does not take part while the others hold the quorum.
+  description: An etcd member is down or missing while the others have quorum.
 spec:
   about: etcd
   subject: [cluster]
   signals:
-    members: '{alertname=~"etcdMembersDown|[eE]tcdNoLeader|KubeEtcd3MainNoLeader"}'      # etcdNoLeader is said by one member
+    members: '{alertname=~"etcdMembersDown|[eE]tcdNoLeader|KubeEtcd3MainNoLeader"}'      # etcdNoLeader fires per member
   when: 'signals.members.firing > 0 && cluster.etcd.layout != "statefulset"'    # every rung needs a host
   memory: 30m
   stale_after: 8h5m
 
-  # Longer than a restart by hand takes, or a reboot. Each member has this time for itself: `away` are those that
-  # have taken no part for as long. One that is booting while another is long down is left to come back.
+  # Longer than a manual restart or a reboot. Each member has its own grace period, and `away` lists those that have
+  # been down for all of it. A member that is rebooting is left alone even if another has been down for longer.
   grace: {for: 3m, samples: 9, max_gap: 30s}
-  # A cluster of one that the inventory wants larger is what a rebuild leaves while the other hosts are off.
+  # Includes `single`, because a rebuild leaves a cluster of one while the other hosts are off.
   confirm: >-
     (etcd.verdict == "degraded" && etcd.voters.exists(m, !has(etcd.members[m].follows) || !etcd.members[m].follows))
     || (etcd.verdict in ["healthy", "single"] && etcd.members.exists(m, !(m in etcd.voters) && etcd.members[m].host != ""))
@@ -29,8 +29,8 @@ spec:
     attempts: {max: 3, per: 24h, then: escalate}
 
   ladder:
-    # Its process ended, and its data is there. Somebody may have stopped it for a while: where the cluster
-    # proposes, this is asked, too.
+    # The member has exited and still has its data. It may have been stopped on purpose, so this needs approval in
+    # propose mode.
     - playbook: etcd-start-members
       with:
         all: true
@@ -39,15 +39,15 @@ spec:
         away.exists(m, has(etcd.members[m].alive) && !etcd.members[m].alive
           && has(etcd.members[m].data) && etcd.members[m].data == "present"
           && !has(etcd.members[m].permanence))
-    # It runs, and by its own or its host's word it serves nobody. One that only we do not reach is left alone.
+    # The member is running, but it or its host reports that it does not serve. A member that is merely unreachable
+    # from quorate is left alone.
     - playbook: etcd-restart-member
       with:
         member: "${away.filter(m, has(etcd.members[m].follows) && !etcd.members[m].follows && etcd.members[m].alive && !has(etcd.members[m].replaced))[0]}"
       when: >-
         away.exists(m, has(etcd.members[m].follows) && !etcd.members[m].follows && etcd.members[m].alive && !has(etcd.members[m].replaced))
-    # Its machine is gone: the inventory names it no more, and has a member on another host that is none of the
-    # cluster's yet.
-    - playbook: etcd-move-member          # with it go all that are lost for good: until they are out, nobody can join
+    # The member's machine is lost. The inventory no longer lists it, and has a new member on another host.
+    - playbook: etcd-move-member          # also removes other lost voters, which would block the join
       with:
         old: "${etcd.voters.filter(m, etcd.members[m].host == '' && has(etcd.members[m].permanence))[0]}"
         also: "${etcd.voters.filter(m, has(etcd.members[m].permanence) && m != etcd.voters.filter(v, etcd.members[v].host == '' && has(etcd.members[v].permanence))[0])}"
@@ -55,8 +55,8 @@ spec:
       when: >-
         etcd.voters.exists(m, etcd.members[m].host == "" && has(etcd.members[m].permanence))
         && etcd.members.exists(m, etcd.members[m].host != "" && !has(etcd.members[m].started) && hosts[etcd.members[m].host].reachable)
-    # Its disk or its data is gone, or somebody gave it up: nothing else makes it lost for good. One whose host does
-    # not answer keeps its place, and keeps nobody else from being replaced.
+    # The member is permanently lost: its disk or data is gone, or an operator has attested it. A member whose host is
+    # unreachable is not replaced, and does not block the replacement of others.
     - playbook: etcd-replace-member
       with:
         member: "${etcd.voters.filter(m, has(etcd.members[m].permanence) && etcd.members[m].started && has(hosts[etcd.members[m].host].reachable) && hosts[etcd.members[m].host].reachable)[0]}"
@@ -64,15 +64,15 @@ spec:
       when: >-
         etcd.voters.exists(m, has(etcd.members[m].permanence) && etcd.members[m].started
           && hosts[etcd.members[m].host].reachable)
-    # It runs as a learner, and whoever added it forgot the last step. There may be one at a time, so it goes first.
+    # The member is a learner that was never promoted. etcd allows one learner at a time, so this precedes a rejoin.
     - playbook: etcd-promote-member
       with:
         member: "${etcd.members.filter(m, etcd.members[m].host != '' && etcd.members[m].learner && etcd.members[m].serving)[0]}"
       when: >-
         etcd.members.exists(m, etcd.members[m].host != "" && etcd.members[m].learner && etcd.members[m].serving)
-    # The cluster left it out, or it was added and never came up; a learner that is in the way of others is first. One
-    # that runs is left alone: it may be reading the snapshot that it was sent, and is silent for as long. Until all
-    # other voters are there, etcd takes no new member. The others take turns: one that is refused keeps nobody out.
+    # The member is not in the cluster, or was added but never started. A learner goes first, because it blocks other
+    # joins. A running member is left alone, because it may be loading a snapshot. etcd accepts no new member until all
+    # other voters are up. Candidates take turns, so that one that fails does not block the rest.
     - playbook: etcd-rejoin-member
       with:
         member: >-

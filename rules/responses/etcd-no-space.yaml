@@ -1,11 +1,11 @@
 # yaml-language-server: $schema=../schemas/response.schema.json
-# An etcd whose quota is used up has its quorum and refuses every write. The alert comes earlier, at 95 %: nothing is
-# done until the alarm stands.
+# At its quota, etcd keeps its quorum but rejects every write. The alert fires earlier, at 95%, but no repair starts
+# until etcd raises the NOSPACE alarm.
 apiVersion: quorate/v1
 kind: Response
 metadata:
   name: etcd-no-space
-  description: An etcd refuses writes because its quota is used up.
+  description: etcd rejects writes because its database has reached the quota.
 spec:
   about: etcd
   subject: [cluster]
@@ -21,7 +21,7 @@ spec:
   guards:
     cooldown: 5m
     backoff: {initial: 5m, factor: 2, max: 1h, jitter: 0.1}
-    attempts: {max: 3, per: 24h, then: escalate}         # filled again and again: somebody has to find out who writes so much
+    attempts: {max: 3, per: 24h, then: escalate}         # an operator must find out why it keeps filling
 
   ladder:
     - playbook: etcd-free-space

@@ -3,17 +3,18 @@ apiVersion: quorate/v1
 kind: Response
 metadata:
   name: etcd-quorum-lost
-  description: No quorum among the cluster's etcd voters.
+  description: etcd has lost quorum.
 spec:
   about: etcd
   subject: [cluster]
 
-  # What Prometheus says. An alert is a hint: nothing below trusts it without `confirm`.
+  # The alerts that open an incident. No repair starts until probes satisfy `confirm`.
   signals:
-    quorum:                                   # any of these; InsufficientMembers with a `pod` is a broken rule
+    quorum:                                   # any of these; a `pod` label on the first indicates a broken rule
       - '{alertname="etcdInsufficientMembers", pod=""}'
       - '{alertname=~"etcdNoLeader|etcdMembersDown"}'
-      # kubermatic, Gardener, etcd's rules before its mixin. Not EtcdInsufficientMembers: to some that is an even number.
+      # Kubermatic, Gardener and etcd's older rules. EtcdInsufficientMembers is omitted, because some rule sets use it
+      # for an even number of members.
       - '{alertname=~"EtcdNoLeader|KubeEtcdMainDown|KubeEtcd3MainNoLeader"}'
       - '{alertname=~"NoLeader|InsufficientMembers", job=~".*etcd.*"}'
     nodes: '{alertname=~"KubeNodeNotReady|KubeNodeUnreachable"}'
@@ -22,17 +23,17 @@ spec:
   memory: 30m
   stale_after: 8h5m
 
-  # What we ask ourselves, every max_gap/2, for the whole of `for`.
+  # quorate probes every max_gap/2, and `confirm` must hold for the whole of `for`.
   grace: {for: 60s, samples: 6, max_gap: 15s}
-  # The verdict on a cluster of one is `single` whether or not it lives. That one is started again, and never rebuilt.
+  # A cluster of one has the verdict `single` even when its member is down. That member is started, never rebuilt.
   confirm: >-
     etcd.verdict == "lost"
     || (etcd.verdict == "single" && etcd.voters.exists(m, has(etcd.members[m].alive) && !etcd.members[m].alive))
 
-  # While this is open and not healthy, nobody restarts kubelets or API servers, and no lesser repair of etcd is in its way.
+  # Until etcd recovers, hold back node and API server repairs, and any etcd repair that could block this one.
   inhibits: [api-server-down, api-server-degraded, node-not-ready, network-down, etcd-member-down, etcd-no-space, node-join-failed]
-  # What Kubernetes has of its nodes is from before: hold on until each lease was seen to move, or to stand still for
-  # longer than it lasts. Without Kubernetes there is none.
+  # Node status is stale after an outage. Wait until each node's lease has been renewed or has expired. This does not
+  # apply without Kubernetes.
   quarantine:
     until: 'nodes.all(n, has(nodes[n].lease_fresh))'
     at_least: 2m
@@ -45,10 +46,10 @@ spec:
     attempts: {max: 3, per: 24h, then: escalate}
 
   ladder:
-    # Processes that ended, with their data still there, are started again. `mode: auto`: also in a cluster
-    # that proposes, since it destroys nothing; leave `mode` out to be asked before that, too. Not beside
-    # a member that answers from an emptied directory: what it took from clients would be overwritten. Nor is an only voter
-    # started beside others that serve: people may have stopped it to go back to those.
+    # Start the members that have exited and still have their data. This destroys nothing, so `mode: auto` skips
+    # approval even in propose mode. Remove `mode` to require approval.
+    # Skipped while a member serves from an emptied directory, because the writes that it accepted would be overwritten.
+    # Also skipped for a sole voter while other members serve: an operator may have stopped it to return to them.
     - playbook: etcd-start-members
       mode: auto
       when: >-

@@ -1,10 +1,10 @@
 # yaml-language-server: $schema=../schemas/response.schema.json
-# Many kubelets say at once that their nodes are not ready, and the API answers: no single node is to blame.
+# Many kubelets report not ready while the API is available, which suggests a shared cause such as the pod network.
 apiVersion: quorate/v1
 kind: Response
 metadata:
   name: network-down
-  description: Many nodes are not ready at once while the API and etcd are well.
+  description: Many nodes are not ready while the API and etcd are available.
 spec:
   about: network
   subject: [cluster]
@@ -15,7 +15,7 @@ spec:
   stale_after: 8h5m
 
   grace: {for: 2m, samples: 8, max_gap: 30s}
-  # More than `node-not-ready` repairs one by one. Not those that are silent: their kubelets would restart no pod.
+  # Above the limit of `node-not-ready`. Unreachable nodes do not count, because their kubelets would restart no pod.
   confirm: 'size(nodes.filter(n, has(nodes[n].verdict) && nodes[n].verdict == "not_ready")) * 100 > size(nodes) * 40'
 
   guards:
@@ -24,8 +24,8 @@ spec:
     attempts: {max: 2, per: 24h, then: escalate}
 
   ladder:
-    - {playbook: network-restart, mode: propose}      # it reaches the nodes that work, too
-    # A restart did not help, or there is nothing left to restart.
+    - {playbook: network-restart, mode: propose}      # also affects healthy nodes
+    # The restart did not help, or the DaemonSet is missing.
     - playbook: network-apply
       mode: propose
       with: {file: "${cluster.labels.network_manifest}", sha256: "${cluster.labels.network_sha256}"}

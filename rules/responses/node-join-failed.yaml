@@ -1,12 +1,12 @@
 # yaml-language-server: $schema=../schemas/response.schema.json
-# A node that is new and never was ready. It is taken back only when a person says so: it may yet come up.
+# A new node has never been ready. Reverting its join always needs approval, because the node may still come up.
 apiVersion: quorate/v1
 kind: Response
 metadata:
   name: node-join-failed
-  description: A node has registered and never became ready.
+  description: A new node has registered but never became ready.
 spec:
-  about: etcd                       # its member may be taken out, so the cluster's quorum decides
+  about: etcd                       # the repair may remove an etcd member, so it depends on quorum
   subject: [cluster, node]
   signals:
     failed: '{alertname="KubeNodeJoinFailed", node!=""}'

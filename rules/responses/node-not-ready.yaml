@@ -3,7 +3,7 @@ apiVersion: quorate/v1
 kind: Response
 metadata:
   name: node-not-ready
-  description: One node is not ready while the API and etcd are well.
+  description: A node is not ready while the API and etcd are available.
 spec:
   about: node
   subject: [cluster, node]          # KubeNode* alerts carry the node in `node`; `instance` is kube-state-metrics
@@ -14,7 +14,7 @@ spec:
   stale_after: 8h5m
 
   grace: {for: 2m, samples: 8, max_gap: 30s}
-  # unknown, and so never confirmed, while the API server is down: what it says of nodes is from before
+  # While the API server is down, node status is stale, so the verdict is unknown and the fault is not confirmed.
   confirm: 'nodes[subject.node].verdict in ["not_ready", "unreachable"]'
 
   guards:
@@ -24,12 +24,12 @@ spec:
     attempts: {max: 3, per: 24h, then: escalate}
     max_unhealthy_nodes: 40%
 
-  # While etcd has lost its quorum, `etcd-quorum-lost` inhibits this one.
+  # While etcd has lost its quorum, `etcd-quorum-lost` inhibits this response.
   ladder:
     - playbook: node-restart-kubelet
       with: {node: "${subject.node}"}
-      when: 'hosts[nodes[subject.node].host].reachable'      # nobody gets to a host that is off
-    # It does not come back. `mode: propose`: a person is asked, also in a cluster that repairs by itself.
+      when: 'hosts[nodes[subject.node].host].reachable'      # a restart needs access to the host
+    # The node has not recovered. `mode: propose` requires approval even in auto mode.
     - playbook: node-replace
       mode: propose
       after: 15m

@@ -3,7 +3,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: api-server-down-acts
-  description: No API server runs while etcd is well.
+  description: All API servers are down while etcd is healthy, and are restarted.
 spec:
   response: api-server-down
   cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
@@ -18,7 +18,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: api-server-down-waits
-  description: An alert that the probes contradict is waited out, and nothing is done.
+  description: An alert that the probes do not confirm starts no repair.
 spec:
   response: api-server-down
   cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
@@ -33,7 +33,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: api-server-down-resolves-in-grace
-  description: It is over before the grace is, and nothing is done.
+  description: A fault that resolves within the grace period starts no repair.
 spec:
   response: api-server-down
   cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
@@ -51,7 +51,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: api-server-down-storm
-  description: Five hundred alerts, and all of them again, are one incident and one run.
+  description: 500 alerts, each delivered twice, produce one incident and one run.
 spec:
   response: api-server-down
   cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
@@ -66,7 +66,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: api-server-down-paused
-  description: Nothing is done while a person has paused the cluster.
+  description: No repair starts while the cluster is paused.
 spec:
   response: api-server-down
   cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
@@ -83,7 +83,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: api-server-down-cooldown
-  description: The same fault soon after a repair is not repaired at once.
+  description: A fault that recurs soon after a repair waits for the cooldown.
 spec:
   response: api-server-down
   cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
@@ -99,7 +99,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: api-server-down-gives-up
-  description: A repair that keeps failing is tried later each time, and then left to a person.
+  description: A repair that keeps failing is retried with backoff, then escalated.
 spec:
   response: api-server-down
   cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}

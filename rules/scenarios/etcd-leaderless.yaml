@@ -3,7 +3,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-leaderless-acts
-  description: All members live and do not reach one another; the cause is looked for, and nothing is rebuilt.
+  description: Running members that cannot reach each other are diagnosed, not rebuilt.
 spec:
   response: etcd-leaderless
   cluster: {mode: auto}
@@ -18,7 +18,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-leaderless-waits
-  description: An alert that the probes contradict is waited out, and nothing is done.
+  description: An alert that the probes do not confirm starts no repair.
 spec:
   response: etcd-leaderless
   cluster: {mode: auto}
@@ -33,7 +33,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-leaderless-resolves-in-grace
-  description: It is over before the grace is, and nothing is done.
+  description: A fault that resolves within the grace period starts no repair.
 spec:
   response: etcd-leaderless
   cluster: {mode: auto}
@@ -51,7 +51,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-leaderless-storm
-  description: Five hundred alerts, and all of them again, are one incident and one run.
+  description: 500 alerts, each delivered twice, produce one incident and one run.
 spec:
   response: etcd-leaderless
   cluster: {mode: auto}
@@ -66,7 +66,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-leaderless-paused
-  description: Nothing is done while a person has paused the cluster.
+  description: No repair starts while the cluster is paused.
 spec:
   response: etcd-leaderless
   cluster: {mode: auto}
@@ -83,7 +83,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-leaderless-cooldown
-  description: The same fault soon after a repair is not repaired at once.
+  description: A fault that recurs soon after a repair waits for the cooldown.
 spec:
   response: etcd-leaderless
   cluster: {mode: auto}
@@ -99,7 +99,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-leaderless-gives-up
-  description: A repair that keeps failing is tried later each time, and then left to a person.
+  description: A repair that keeps failing is retried with backoff, then escalated.
 spec:
   response: etcd-leaderless
   cluster: {mode: auto}
@@ -115,7 +115,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-leaderless-starts-beside-one-that-hangs
-  description: Two of three live and elect nobody; the third is started, after a yes where the cluster proposes.
+  description: Two of three members run without a leader. In propose mode, the third is started after approval.
 spec:
   response: etcd-leaderless
   cluster: {mode: propose}
@@ -131,7 +131,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-leaderless-looks-where-a-start-fails
-  description: Where the member that has ended cannot be started, the cause is looked for.
+  description: If the stopped member cannot be started, the cluster is diagnosed.
 spec:
   response: etcd-leaderless
   cluster: {mode: auto}

@@ -3,7 +3,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-member-down-acts
-  description: The process of one member has ended; it is started.
+  description: A member that has exited is started.
 spec:
   response: etcd-member-down
   cluster: {mode: auto}
@@ -20,7 +20,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-member-down-restarts
-  description: One that hangs is restarted.
+  description: A member that hangs is restarted.
 spec:
   response: etcd-member-down
   cluster: {mode: auto}
@@ -37,7 +37,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-member-down-replaces
-  description: One whose disk is gone is replaced.
+  description: A member that has lost its disk is replaced.
 spec:
   response: etcd-member-down
   cluster: {mode: auto}
@@ -54,7 +54,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-member-down-promotes
-  description: A learner that somebody forgot is promoted.
+  description: A learner that was left unpromoted is promoted.
 spec:
   response: etcd-member-down
   cluster: {mode: auto}
@@ -71,7 +71,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-member-down-rejoins
-  description: One that was taken out joins again.
+  description: A removed member is added back.
 spec:
   response: etcd-member-down
   cluster: {mode: auto}
@@ -88,7 +88,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-member-down-waits
-  description: An alert that the probes contradict is waited out, and nothing is done.
+  description: An alert that the probes do not confirm starts no repair.
 spec:
   response: etcd-member-down
   cluster: {mode: auto}
@@ -103,7 +103,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-member-down-resolves-in-grace
-  description: It is over before the grace is, and nothing is done.
+  description: A fault that resolves within the grace period starts no repair.
 spec:
   response: etcd-member-down
   cluster: {mode: auto}
@@ -121,7 +121,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-member-down-storm
-  description: Five hundred alerts, and all of them again, are one incident and one run.
+  description: 500 alerts, each delivered twice, produce one incident and one run.
 spec:
   response: etcd-member-down
   cluster: {mode: auto}
@@ -136,7 +136,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-member-down-paused
-  description: Nothing is done while a person has paused the cluster.
+  description: No repair starts while the cluster is paused.
 spec:
   response: etcd-member-down
   cluster: {mode: auto}
@@ -153,7 +153,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-member-down-cooldown
-  description: The same fault soon after a repair is not repaired at once.
+  description: A fault that recurs soon after a repair waits for the cooldown.
 spec:
   response: etcd-member-down
   cluster: {mode: auto}
@@ -169,7 +169,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-member-down-gives-up
-  description: A repair that keeps failing is tried later each time, and then left to a person.
+  description: A repair that keeps failing is retried with backoff, then escalated.
 spec:
   response: etcd-member-down
   cluster: {mode: auto}

@@ -3,7 +3,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-no-space-acts
-  description: The quota is used up by old revisions; afterwards clients can write again.
+  description: Old revisions fill the quota. After the repair, clients can write again.
 spec:
   response: etcd-no-space
   cluster: {mode: auto}
@@ -19,7 +19,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-no-space-waits
-  description: An alert that the probes contradict is waited out, and nothing is done.
+  description: An alert that the probes do not confirm starts no repair.
 spec:
   response: etcd-no-space
   cluster: {mode: auto}
@@ -34,7 +34,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-no-space-resolves-in-grace
-  description: It is over before the grace is, and nothing is done.
+  description: A fault that resolves within the grace period starts no repair.
 spec:
   response: etcd-no-space
   cluster: {mode: auto}
@@ -52,7 +52,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-no-space-storm
-  description: Five hundred alerts, and all of them again, are one incident and one run.
+  description: 500 alerts, each delivered twice, produce one incident and one run.
 spec:
   response: etcd-no-space
   cluster: {mode: auto}
@@ -67,7 +67,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-no-space-paused
-  description: Nothing is done while a person has paused the cluster.
+  description: No repair starts while the cluster is paused.
 spec:
   response: etcd-no-space
   cluster: {mode: auto}
@@ -84,7 +84,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-no-space-cooldown
-  description: The same fault soon after a repair is not repaired at once.
+  description: A fault that recurs soon after a repair waits for the cooldown.
 spec:
   response: etcd-no-space
   cluster: {mode: auto}
@@ -100,7 +100,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-no-space-gives-up
-  description: A repair that keeps failing is tried later each time, and then left to a person.
+  description: A repair that keeps failing is retried with backoff, then escalated.
 spec:
   response: etcd-no-space
   cluster: {mode: auto}

@@ -3,7 +3,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-quorum-lost-acts
-  description: Two of three hosts lose their disks; after the grace the survivor is rebuilt.
+  description: Two of three hosts lose their disks. After the grace period, the cluster is rebuilt from the survivor.
 spec:
   response: etcd-quorum-lost
   cluster: {mode: auto, loss_budget: {window: 30s}}
@@ -22,7 +22,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-quorum-lost-starts-members
-  description: Processes that ended beside their data are started, also where the cluster only proposes.
+  description: Stopped members that still have their data are started without approval, even in propose mode.
 spec:
   response: etcd-quorum-lost
   cluster: {mode: propose}
@@ -37,7 +37,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-quorum-lost-asks
-  description: Where the cluster proposes, a rebuild waits for a yes, also across a restart of quorate.
+  description: In propose mode, a rebuild waits for approval, even across a restart of quorate.
 spec:
   response: etcd-quorum-lost
   cluster: {mode: propose}
@@ -55,7 +55,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-quorum-lost-silent-survivor
-  description: A survivor that was restarted and says nothing is read from a copy of its data.
+  description: A survivor that was restarted and serves no clients is read from a copy of its data.
 spec:
   response: etcd-quorum-lost
   cluster: {mode: propose, etcd: {layout: static_pods}}
@@ -70,7 +70,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-quorum-lost-stateful-set
-  description: The pods of a majority lose their volumes.
+  description: A StatefulSet is rebuilt after a majority of its pods lose their volumes.
 spec:
   response: etcd-quorum-lost
   cluster: {mode: auto, loss_budget: {window: 30s}, etcd: {layout: statefulset}}
@@ -84,7 +84,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-quorum-lost-undoes
-  description: A rebuild that fails before its point of no return takes all back.
+  description: A rebuild that fails before its point of no return is rolled back.
 spec:
   response: etcd-quorum-lost
   cluster: {mode: auto, loss_budget: {window: 30s}}
@@ -100,7 +100,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-quorum-lost-parks
-  description: One that fails after it waits for a person, and goes on at their word.
+  description: A rebuild that fails after its point of no return parks until an operator resumes it.
 spec:
   response: etcd-quorum-lost
   cluster: {mode: auto, loss_budget: {window: 30s}}
@@ -117,7 +117,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-quorum-lost-denied
-  description: After a no the question comes again, later.
+  description: A denied approval request is repeated later.
 spec:
   response: etcd-quorum-lost
   cluster: {mode: propose}
@@ -133,7 +133,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-quorum-lost-observe
-  description: A cluster that is only observed is never changed.
+  description: A cluster in observe mode is never changed.
 spec:
   response: etcd-quorum-lost
   cluster: {mode: observe}
@@ -147,7 +147,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-quorum-lost-forming
-  description: A cluster that was never seen healthy may still be forming.
+  description: A cluster that was never seen healthy is not repaired, because it may still be forming.
 spec:
   response: etcd-quorum-lost
   cluster: {mode: auto, loss_budget: {window: 30s}}
@@ -162,7 +162,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-quorum-lost-blind
-  description: Who reaches nothing at all may be the one who is cut off.
+  description: No repair starts while quorate itself may be network-isolated.
 spec:
   response: etcd-quorum-lost
   cluster: {mode: auto, loss_budget: {window: 30s}}
@@ -176,7 +176,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-quorum-lost-silenced
-  description: Somebody silences the alert during the grace.
+  description: An alert that is silenced during the grace period starts no repair.
 spec:
   response: etcd-quorum-lost
   cluster: {mode: auto, loss_budget: {window: 30s}}
@@ -191,7 +191,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-quorum-lost-unknown
-  description: Hosts that answer nobody may be serving others.
+  description: No repair starts while every member's state is unknown, because the members may still serve clients.
 spec:
   response: etcd-quorum-lost
   cluster: {mode: auto, loss_budget: {window: 30s}}
@@ -205,7 +205,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-quorum-lost-permanence
-  description: Members that may come back are given up only on the word of a person.
+  description: Members that may return are given up only after an operator attests them.
 spec:
   response: etcd-quorum-lost
   cluster: {mode: auto, loss_budget: {window: 30s}}
@@ -222,7 +222,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-quorum-lost-no-survivor
-  description: Nobody holds the data any more.
+  description: The incident is escalated if no member has any data.
 spec:
   response: etcd-quorum-lost
   cluster: {mode: auto, loss_budget: {window: 30s}}
@@ -236,7 +236,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-quorum-lost-version
-  description: The tools on the hosts are of a version that cannot do it safely.
+  description: No rebuild starts if the etcd tools on the hosts are too old.
 spec:
   response: etcd-quorum-lost
   cluster: {mode: auto, loss_budget: {window: 30s}}
@@ -250,7 +250,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-quorum-lost-loss-budget
-  description: More may be lost than the cluster allows, so a person is asked.
+  description: A rebuild needs approval if the possible loss exceeds the loss budget.
 spec:
   response: etcd-quorum-lost
   cluster: {mode: auto, loss_budget: {revisions: 10}, etcd: {write_rate_max: 100}}
@@ -264,7 +264,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-quorum-lost-loss-open
-  description: A second rebuild asks while the first loss is not acknowledged.
+  description: A second rebuild needs approval while the first loss is unacknowledged.
 spec:
   response: etcd-quorum-lost
   cluster: {mode: auto, loss_budget: {window: 30s}}
@@ -280,7 +280,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-quorum-lost-daily-limit
-  description: It also asks after that, for a day.
+  description: A second rebuild within a day needs approval even after the first loss is acknowledged.
 spec:
   response: etcd-quorum-lost
   cluster: {mode: auto, loss_budget: {window: 30s}}
@@ -297,7 +297,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-quorum-lost-inhibits
-  description: No kubelet is restarted for what etcd is to blame.
+  description: No kubelet is restarted while etcd has no quorum.
 spec:
   response: etcd-quorum-lost
   cluster: {mode: propose, nodes: [n1, n2, n3, n4]}
@@ -312,7 +312,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-quorum-lost-gives-up
-  description: A rebuild that keeps failing is tried later each time, and then left to a person.
+  description: A rebuild that keeps failing is retried with backoff, then escalated.
 spec:
   response: etcd-quorum-lost
   cluster: {mode: auto, loss_budget: {window: 30s}}
@@ -328,7 +328,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-quorum-lost-waits
-  description: An alert that the probes contradict is waited out, and nothing is done.
+  description: An alert that the probes do not confirm starts no repair.
 spec:
   response: etcd-quorum-lost
   cluster: {mode: auto, loss_budget: {window: 30s}}
@@ -343,7 +343,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-quorum-lost-resolves-in-grace
-  description: It is over before the grace is, and nothing is done.
+  description: A fault that resolves within the grace period starts no repair.
 spec:
   response: etcd-quorum-lost
   cluster: {mode: auto, loss_budget: {window: 30s}}
@@ -361,7 +361,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-quorum-lost-storm
-  description: Five hundred alerts, and all of them again, are one incident and one run.
+  description: 500 alerts, each delivered twice, produce one incident and one run.
 spec:
   response: etcd-quorum-lost
   cluster: {mode: auto, loss_budget: {window: 30s}}
@@ -376,7 +376,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-quorum-lost-paused
-  description: Nothing is done while a person has paused the cluster.
+  description: No repair starts while the cluster is paused.
 spec:
   response: etcd-quorum-lost
   cluster: {mode: auto, loss_budget: {window: 30s}}
@@ -393,7 +393,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-quorum-lost-cooldown
-  description: The same fault soon after a repair is not repaired at once.
+  description: A fault that recurs soon after a repair waits for the cooldown.
 spec:
   response: etcd-quorum-lost
   cluster: {mode: auto, loss_budget: {window: 30s}}

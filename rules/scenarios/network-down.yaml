@@ -3,7 +3,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: network-down-acts
-  description: Three nodes of five are not ready at once; a restart of their network is proposed.
+  description: Three of five nodes are not ready, and a restart of the pod network is proposed.
 spec:
   response: network-down
   cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
@@ -20,7 +20,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: network-down-applies
-  description: Where that fails, its manifest is.
+  description: If the restart fails, applying the pinned manifest is proposed.
 spec:
   response: network-down
   cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2], labels: {network_manifest: /etc/quorate/network.yaml, network_sha256: abababababababababababababababababababababababababababababababab}}
@@ -38,7 +38,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: network-down-gives-up
-  description: A repair that keeps failing is proposed later each time, and then left to a person.
+  description: A repair that keeps failing is proposed again with backoff, then escalated.
 spec:
   response: network-down
   cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
@@ -56,7 +56,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: network-down-waits
-  description: An alert that the probes contradict is waited out, and nothing is done.
+  description: An alert that the probes do not confirm starts no repair.
 spec:
   response: network-down
   cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
@@ -71,7 +71,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: network-down-resolves-in-grace
-  description: It is over before the grace is, and nothing is done.
+  description: A fault that resolves within the grace period starts no repair.
 spec:
   response: network-down
   cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
@@ -89,7 +89,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: network-down-storm
-  description: Five hundred alerts, and all of them again, are one incident and one run.
+  description: 500 alerts, each delivered twice, produce one incident and one run.
 spec:
   response: network-down
   cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
@@ -104,7 +104,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: network-down-paused
-  description: Nothing is done while a person has paused the cluster.
+  description: No repair starts while the cluster is paused.
 spec:
   response: network-down
   cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
@@ -121,7 +121,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: network-down-cooldown
-  description: The same fault soon after a repair is not repaired at once.
+  description: A fault that recurs soon after a repair waits for the cooldown.
 spec:
   response: network-down
   cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}

@@ -3,7 +3,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: node-join-failed-acts
-  description: A node that never became ready is taken back when a person says so.
+  description: The join of a node that never became ready is reverted after approval.
 spec:
   response: node-join-failed
   cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
@@ -19,7 +19,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: node-join-failed-gives-up
-  description: What keeps failing is proposed later each time, and then left to a person.
+  description: A repair that keeps failing is proposed again with backoff, then escalated.
 spec:
   response: node-join-failed
   cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
@@ -35,7 +35,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: node-join-failed-waits
-  description: An alert that the probes contradict is waited out, and nothing is done.
+  description: An alert that the probes do not confirm starts no repair.
 spec:
   response: node-join-failed
   cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
@@ -50,7 +50,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: node-join-failed-resolves-in-grace
-  description: It is over before the grace is, and nothing is done.
+  description: A fault that resolves within the grace period starts no repair.
 spec:
   response: node-join-failed
   cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
@@ -68,7 +68,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: node-join-failed-storm
-  description: Five hundred alerts, and all of them again, are one incident and one run.
+  description: 500 alerts, each delivered twice, produce one incident and one run.
 spec:
   response: node-join-failed
   cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
@@ -83,7 +83,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: node-join-failed-paused
-  description: Nothing is done while a person has paused the cluster.
+  description: No repair starts while the cluster is paused.
 spec:
   response: node-join-failed
   cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}

@@ -18,7 +18,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: node-not-ready-drains
-  description: Where that does not help, a drain is proposed.
+  description: If restarting the kubelet fails, a drain is proposed.
 spec:
   response: node-not-ready
   cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
@@ -35,7 +35,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: node-not-ready-replaces
-  description: Or a new machine, where Cluster API makes them.
+  description: With Cluster API, replacing the machine is proposed instead of a drain.
 spec:
   response: node-not-ready
   cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2], labels: {machines: cluster-api}}
@@ -52,7 +52,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: node-not-ready-budget
-  description: Three of five are not the fault of any one of them.
+  description: No single node is repaired while three of five are not ready.
 spec:
   response: node-not-ready
   cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
@@ -66,7 +66,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: node-not-ready-gives-up
-  description: Where nothing helps it is tried later each time, and then left to a person.
+  description: Repairs that keep failing are retried with backoff, then escalated.
 spec:
   response: node-not-ready
   cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
@@ -86,7 +86,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: node-not-ready-waits
-  description: An alert that the probes contradict is waited out, and nothing is done.
+  description: An alert that the probes do not confirm starts no repair.
 spec:
   response: node-not-ready
   cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
@@ -101,7 +101,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: node-not-ready-resolves-in-grace
-  description: It is over before the grace is, and nothing is done.
+  description: A fault that resolves within the grace period starts no repair.
 spec:
   response: node-not-ready
   cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
@@ -119,7 +119,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: node-not-ready-storm
-  description: Five hundred alerts, and all of them again, are one incident and one run.
+  description: 500 alerts, each delivered twice, produce one incident and one run.
 spec:
   response: node-not-ready
   cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
@@ -134,7 +134,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: node-not-ready-paused
-  description: Nothing is done while a person has paused the cluster.
+  description: No repair starts while the cluster is paused.
 spec:
   response: node-not-ready
   cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
@@ -151,7 +151,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: node-not-ready-cooldown
-  description: The same fault soon after a repair is not repaired at once.
+  description: A fault that recurs soon after a repair waits for the cooldown.
 spec:
   response: node-not-ready
   cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}

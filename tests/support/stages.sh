@@ -101,7 +101,9 @@ stage_docs() {
 }
 
 # The demo runs the dashboards' queries against a Prometheus that has seen a repair.
-stage_dashboards() { dashboards/make --check && "$GRAFANA_PYTHON" dashboards/schema dashboards/*.json; }
+stage_dashboards() {
+    dashboards/make --check && "$GRAFANA_PYTHON" dashboards/schema dashboards/*.json && dashboards/check-first-row
+}
 
 stage_demo() {
     local program

@@ -3,7 +3,7 @@ rule_files: [../etcd.yaml]
 evaluation_interval: 30s
 
 tests:
-  - name: one of three pods down is not a lost quorum, although each carries its own pod label
+  - name: one of three pods down is not a quorum loss, although each has its own pod label
     interval: 30s
     input_series:
       - {series: 'up{job="kube-etcd", namespace="kube-system", endpoint="metrics", instance="10.0.0.1:2381", pod="etcd-a"}', values: '1x80'}
@@ -22,7 +22,7 @@ tests:
           - labels: 'ALERTS{alertname="etcdMembersDown", alertstate="firing", job="kube-etcd", namespace="kube-system", severity="warning"}'
             value: 1
 
-  - name: two of three pods down is a lost quorum, said once and without a pod
+  - name: two of three pods down fires etcdInsufficientMembers once, without a pod label
     interval: 30s
     input_series:
       - {series: 'up{job="kube-etcd", namespace="kube-system", endpoint="metrics", instance="10.0.0.1:2381", pod="etcd-a"}', values: '1x40'}
@@ -40,8 +40,8 @@ tests:
               runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#etcdinsufficientmembers
               summary: etcd has too few members for a quorum.
               description: >-
-                kube-etcd: only 1 member(s) answer. Try to bring the others back with their data
-                first; restart no member that still runs. `quorate incidents` shows what quorate knows and waits for.
+                kube-etcd: only 1 member(s) are up. Run `quorate incidents` to see whether a repair is in progress. If
+                not, try to bring the other members back with their data. Do not restart members that are still running.
 
   - name: on hosts, a majority is two of three and three of five
     interval: 30s
@@ -61,7 +61,7 @@ tests:
           - labels: 'ALERTS{alertname="etcdInsufficientMembers", alertstate="firing", job="etcd", cluster="five", severity="critical"}'
             value: 1
 
-  - name: no leader is said for each member that sees none
+  - name: etcdNoLeader fires for each member without a leader
     interval: 30s
     input_series:
       - {series: 'up{job="etcd", instance="a"}', values: '1x20'}
@@ -77,7 +77,7 @@ tests:
           - labels: 'ALERTS{alertname="etcdNoLeader", alertstate="firing", job="etcd", instance="c", severity="critical"}'
             value: 1
 
-  - name: a member that peers cannot reach is down, although its metrics answer
+  - name: etcdMembersDown fires for a member that is scraped but unreachable from its peers
     interval: 30s
     input_series:
       - {series: 'up{job="etcd", instance="a"}', values: '1x80'}
@@ -90,7 +90,7 @@ tests:
           - labels: 'ALERTS{alertname="etcdMembersDown", alertstate="firing", job="etcd", severity="warning"}'
             value: 1
 
-  - name: a cluster that changes its leader each other minute is told once
+  - name: etcdHighNumberOfLeaderChanges fires once per cluster
     interval: 30s
     input_series:
       - {series: 'etcd_server_leader_changes_seen_total{job="etcd", cluster="calm", instance="a"}', values: '3x60'}
@@ -103,7 +103,7 @@ tests:
           - labels: 'ALERTS{alertname="etcdHighNumberOfLeaderChanges", alertstate="firing", job="etcd", cluster="wild", severity="warning"}'
             value: 1
 
-  - name: a database that is nearly as large as its quota is told for each member
+  - name: etcdDatabaseQuotaLowSpace fires for each member near its quota
     interval: 30s
     input_series:
       - {series: 'etcd_mvcc_db_total_size_in_bytes{job="etcd", instance="a"}', values: '1.9e9x60'}
@@ -120,7 +120,7 @@ tests:
           - labels: 'ALERTS{alertname="etcdDatabaseQuotaLowSpace", alertstate="firing", job="etcd", instance="b", severity="critical"}'
             value: 1
 
-  - name: quorate asks for a person when a run is parked, waits for approval, or may have lost data
+  - name: a parked run, a pending approval and a possible data loss each fire an alert
     interval: 30s
     input_series:
       - {series: 'quorate_runs_waiting{instance="q", cluster="prod", state="parked"}', values: '0x4 1x16'}
@@ -142,7 +142,7 @@ tests:
           - labels: 'ALERTS{alertname="QuorateDataLossOpen", alertstate="firing", instance="q", cluster="prod", severity="warning"}'
             value: 1
 
-  - name: quorate asks for a person at once when a parked run keeps a lost quorum from being repaired
+  - name: QuorateRepairHeld fires immediately when a parked run blocks a quorum repair
     interval: 30s
     input_series:
       - {series: 'quorate_cluster_warnings{instance="q", cluster="prod", about="held"}', values: '0x4 1x8 0x8'}
@@ -160,7 +160,7 @@ tests:
         eval_time: 8m
         exp_samples: []
 
-  - name: quorate asks for a person when a follow-up after a rebuild found something, and while it lasts
+  - name: QuorateWatchFinding fires while a finding lasts
     interval: 30s
     input_series:
       - {series: 'quorate_watch_findings{instance="q", cluster="prod", kind="zombies"}', values: '0x4 1x8 0x8'}
@@ -183,7 +183,7 @@ tests:
           - labels: 'ALERTS{alertname="QuorateWatchFinding", alertstate="firing", instance="q", cluster="test", kind="proof", severity="critical"}'
             value: 1
 
-  - name: quorate is deaf when no heartbeat arrives, and when it is not there
+  - name: QuorateDeaf fires when no heartbeat arrives and when quorate is down
     interval: 30s
     input_series:
       - {series: 'quorate_last_alert_timestamp_seconds{instance="q"}', values: '0x70 _x60'}
@@ -207,7 +207,7 @@ tests:
           - labels: 'ALERTS{alertname="QuorateDeaf", alertstate="firing", severity="critical"}'
             value: 1
 
-  - name: a cluster that quorate does not work on any more is told at once
+  - name: QuorateClusterStopped fires immediately
     interval: 30s
     input_series:
       - {series: 'quorate_cluster_stopped{cluster="prod", instance="q"}', values: '0x4 1x20'}
@@ -221,7 +221,7 @@ tests:
           - labels: 'ALERTS{alertname="QuorateClusterStopped", alertstate="firing", cluster="prod", instance="q", severity="critical"}'
             value: 1
 
-  - name: files that are not in force are told after five minutes, until they are
+  - name: QuorateReloadRefused fires after 5m and resolves after a successful reload
     interval: 1m
     input_series:
       - {series: 'quorate_config_last_reload_successful{instance="q"}', values: '1 0x9 1x10'}
@@ -239,7 +239,7 @@ tests:
         eval_time: 15m
         exp_samples: []
 
-  - name: a journal that takes nothing is told after a minute, until it does
+  - name: QuorateStoreFails fires after 1m and resolves when the store recovers
     interval: 30s
     input_series:
       - {series: 'quorate_store_healthy{instance="q"}', values: '1x4 0x10 1x20'}
@@ -256,7 +256,7 @@ tests:
         eval_time: 10m
         exp_samples: []
 
-  - name: what a repair left that was given up is told until the cluster is whole
+  - name: QuorateRepairLeftovers fires until no task remains
     interval: 30s
     input_series:
       - {series: 'quorate_repair_leftovers{cluster="prod", instance="q"}', values: '0x4 2x20 1x20 0x20'}
@@ -273,7 +273,7 @@ tests:
         eval_time: 26m
         exp_samples: []
 
-  - name: what is wrong about a cluster that works is told before it bites, the flag at once
+  - name: cluster warnings fire their alerts, the critical ones immediately
     interval: 30s
     input_series:
       - {series: 'quorate_cluster_warnings{cluster="prod", instance="q", about="vantage"}', values: '0x4 2x40 0x20'}
@@ -320,7 +320,7 @@ tests:
           - labels: 'ALERTS{alertname="QuorateCannotRead", alertstate="firing", cluster="test", instance="q", about="refused", severity="warning"}'
             value: 1
 
-  - name: what a repair needs and has not is told on a working day, and not for one bad try
+  - name: QuorateNotCapable fires after 2h, and not for a single failed check
     interval: 1m
     input_series:
       - {series: 'quorate_capability_ok{cluster="prod", instance="q", what="tools"}', values: '1x4 0x200 1x60'}
@@ -338,7 +338,7 @@ tests:
         eval_time: 220m
         exp_samples: []
 
-  - name: a backup that has missed two turns is old, and a drill that failed is told with its step
+  - name: QuorateBackupOld fires after two intervals, and QuorateDrillFailed has the step
     interval: 1m
     input_series:
       - {series: 'quorate_schedule_interval_seconds{cluster="old", playbook="etcd-backup"}', values: '600x60'}
@@ -353,7 +353,7 @@ tests:
           - {labels: '{alertname="QuorateBackupOld", cluster="old"}', value: 1}
           - {labels: '{alertname="QuorateDrillFailed", cluster="new", step="room_enough"}', value: 1}
 
-  - name: a cluster whose heartbeat ends is told of, also across a restart of quorate, and one that was taken out is not
+  - name: QuorateClusterDeaf fires across a restart of quorate, but not for a removed cluster
     interval: 1m
     input_series:
       - {series: 'quorate_last_heartbeat_timestamp_seconds{cluster="heard"}', values: '0+60x40'}
@@ -370,7 +370,7 @@ tests:
           - {labels: 'ALERTS{alertname="QuorateClusterDeaf", alertstate="firing", cluster="deaf", severity="critical"}', value: 1}
           - {labels: 'ALERTS{alertname="QuorateEscalated", alertstate="firing", cluster="heard", response="a", severity="critical"}', value: 1}
 
-  - name: an incident that waits for a word and one that lacks a tool are told apart
+  - name: QuorateAsks and QuorateCannotRepair fire for different reasons
     interval: 30s
     input_series:
       - {series: 'quorate_incidents_blocked{cluster="prod", instance="q", response="etcd-quorum-lost", reason="permanence"}', values: '1x10 stale'}
@@ -394,7 +394,7 @@ tests:
         eval_time: 7m
         exp_samples: []
 
-  - name: a journal that fails is told once for each cluster of that quorate, and for no other
+  - name: QuorateStoreFails fires once for each cluster of the affected server
     interval: 30s
     input_series:
       - {series: 'quorate_store_healthy{instance="q"}', values: '0x10'}
@@ -410,7 +410,7 @@ tests:
           - {labels: '{cluster="prod"}', value: 1}
           - {labels: '{cluster="test"}', value: 1}
 
-  - name: a quorate that is deaf, and then gone for hours, is told for each of its clusters until it is back
+  - name: QuorateDeaf keeps firing for each cluster while quorate is down for hours
     interval: 30s
     input_series:
       - {series: 'quorate_last_alert_timestamp_seconds{instance="q"}', values: '0x70 stale _x300 11000+30x20'}
@@ -439,7 +439,7 @@ tests:
         eval_time: 3h10m
         exp_samples: []
 
-  - name: each cluster has a heartbeat, also while its members are down, and their alerts name it
+  - name: each cluster has a heartbeat while its members are down, and their alerts have its label
     interval: 30s
     input_series:
       - {series: 'up{job="etcd", cluster="prod", instance="a"}', values: '1x60'}
@@ -467,7 +467,7 @@ tests:
         exp_samples:
           - {labels: '{cluster="prod"}', value: 1}
 
-  - name: a mark that outlives its run is told after half an hour
+  - name: QuorateMarksLeft fires after 30m
     interval: 30s
     input_series:
       - {series: 'quorate_watch_findings{cluster="prod", instance="q", kind="marks"}', values: '1x70'}
@@ -480,7 +480,7 @@ tests:
         exp_samples:
           - {labels: '{cluster="prod"}', value: 1}
 
-  - name: a channel that goes on refusing is told, and one that refused twice is not
+  - name: QuorateNoticesFail fires for persistent failures, but not for two
     interval: 1m
     input_series:
       - {series: 'quorate_notices_failed_total{cluster="prod", channel="pagerduty"}', values: '1+1x20'}

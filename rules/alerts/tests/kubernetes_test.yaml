@@ -3,7 +3,7 @@ rule_files: [../kubernetes.yaml]
 evaluation_interval: 30s
 
 tests:
-  - name: one API server of two that is away is told by its instance, and both by their cluster
+  - name: KubeAPIInstanceUnreachable fires per instance, and KubeAPIDown when all are down
     interval: 30s
     input_series:
       - {series: 'up{job="apiserver", cluster="one", instance="a:6443"}', values: '1x4 0x36'}
@@ -25,7 +25,7 @@ tests:
           - {labels: '{cluster="both"}', value: 2}
           - {labels: '{cluster="one"}', value: 1}
 
-  - name: a node that is not ready is told by its name, and one that somebody cordoned is not
+  - name: KubeNodeNotReady fires per node, except for cordoned nodes
     interval: 30s
     input_series:
       - {series: 'kube_node_status_condition{job="kube-state-metrics", instance="ksm:8080", cluster="c", node="n1", condition="Ready", status="true"}', values: '1x2 0x38'}
@@ -38,7 +38,7 @@ tests:
         exp_samples:
           - {labels: '{cluster="c", node="n1"}', value: 1}
 
-  - name: a node that the autoscaler takes away is not lost
+  - name: KubeNodeUnreachable ignores a node that the autoscaler is removing
     interval: 30s
     input_series:
       - {series: 'kube_node_spec_taint{job="kube-state-metrics", cluster="c", node="n1", key="node.kubernetes.io/unreachable", effect="NoSchedule"}', values: '_x2 1x38'}
@@ -50,7 +50,7 @@ tests:
         exp_samples:
           - {labels: '{cluster="c", node="n1"}', value: 1}
 
-  - name: the join of a node has failed when it never was ready, and not when it broke later
+  - name: KubeNodeJoinFailed fires for a node that was never ready, but not for one that failed later
     interval: 1m
     input_series:
       - {series: 'kube_node_created{job="kube-state-metrics", cluster="c", node="n1"}', values: '0x40'}

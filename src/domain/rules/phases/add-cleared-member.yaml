@@ -13,7 +13,8 @@ steps:
     - name: still_up
       expect:
         that: '!has(etcd.has_quorum) || etcd.has_quorum || !(etcd.verdict in ["lost", "single"])'
-        message: "The cluster has lost its quorum meanwhile, and that goes first: ${params.member} was not added."
+        message: >-
+          ${params.member} was not added, because the cluster lost quorum during the run. Quorum must be restored first.
 
     # A failed join is cleaned up, and `joined` reports it.
     - name: join
@@ -33,7 +34,8 @@ steps:
     - name: joined
       expect:
         that: 'params.member in etcd.voters'
-        message: "${params.member} did not join: ${steps.join.why[params.member]}. The cluster works without it."
+        message: >-
+          ${params.member} did not join, and the cluster is running without it. Cause: ${steps.join.why[params.member]}
 
     # A new voter can be unresponsive for 7 seconds.
     - name: compare

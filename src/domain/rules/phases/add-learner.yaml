@@ -8,14 +8,16 @@ steps:
         until: 'etcd.verdict != "lost"'
         timeout: 30s
         poll: 1s
-        message: "The quorum did not come back. Run `quorate clusters ${cluster.name}` to see every member."
+        message: "The cluster did not regain quorum. Run `quorate clusters ${cluster.name}` to see every member."
       on_error: continue
 
     # Without a quorum, each later step would be retried for 15 minutes before anyone is notified.
     - name: has_quorum
       expect:
         that: '!has(etcd.verdict) || etcd.verdict != "lost"'
-        message: "${params.member} was not added, for the quorum is lost: ${etcd.reason}. Start the voters that are down and have their data, and no other; or give this run up."
+        message: >-
+          ${params.member} was not added, because quorum is lost: ${etcd.reason}. Start only the stopped voters that
+          still have their data, or abandon the run.
 
     # Otherwise it would join on the disk below the mount point, and the next mount would hide its data.
     - name: mounted
@@ -24,8 +26,9 @@ steps:
           params.unmounted || !has(etcd.members[params.member].unmounted)
           || (has(etcd.members[params.member].permanence) && etcd.members[params.member].permanence == "attested")
         message: >-
-          ${params.member} is not added where its data never lay: ${etcd.members[params.member].unmounted}. Mount that volume, or the one
-          that takes its place. If its data is to lie where the directory is now, say that the old one is gone: `quorate attest`
+          ${params.member} was not added, because its data volume is missing: ${etcd.members[params.member].unmounted}.
+          Mount the volume or its replacement. To use the directory as it is, attest that the old data is lost:
+          `quorate attest ${cluster.name} ${params.member} --gone --reason '…'`.
 
     # etcd refuses to add a member until all voters have been connected for 5 seconds, and a stopped cluster names its
     # leader for 2 more. The undo applies if the caller has no point of no return: it removes a new voter while that
@@ -122,15 +125,19 @@ steps:
     - name: source_lives
       expect:
         that: '!has(etcd.members[params.source].permanence)'
-        message: "${params.source}, from which ${params.member} gets its data, is gone for good, too: what the other voters hold is the cluster now. Give this run up; the next one starts from the best of them."
+        message: >-
+          ${params.source}, which was replicating to ${params.member}, is permanently lost too. Only the data on the
+          other voters remains. Abandon this run, and the next run will start from the best remaining voter.
     - name: source_runs
       expect:
         that: '(!has(etcd.members[params.source].closed) || !etcd.members[params.source].closed) && etcd.verdict != "lost"'
         message: >-
           ${etcd.members[params.source].closed
-          ? params.source + ", from which " + params.member + " gets its data, does not run any more. Start it."
-          : "The quorum was lost while " + params.member + " joined. Start the voters that are down and have their data, and no other; or give this run up."}
+          ? params.source + " stopped while it was replicating to " + params.member
+          + ". Start the stopped member again."
+          : "Quorum was lost while " + params.member
+          + " was joining. Start only the stopped voters that still have their data, or abandon the run."}
     - name: runs
       expect:
         that: '!etcd.members[params.member].closed'
-        message: "${params.member} ended before it had caught up: its own log says why"
+        message: "${params.member} exited before it caught up. Check its log."

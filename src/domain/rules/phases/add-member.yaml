@@ -26,7 +26,9 @@ steps:
     - name: joined
       expect:
         that: 'params.member in etcd.voters'
-        message: "${params.member} was taken out and did not join again: ${steps.join.why[params.member]}. The cluster works without it. Put that right and resume."
+        message: >-
+          ${params.member} was removed and did not rejoin, so the cluster is running without it. Fix the cause, then
+          resume the run. Cause: ${steps.join.why[params.member]}
     - name: joined_also
       foreach:
         in: 'params.also.filter(m, m in steps.away.output)'
@@ -35,7 +37,9 @@ steps:
           - name: joined_one
             expect:
               that: 'm in etcd.voters'
-              message: "${m} was taken out and did not join again: ${steps.join.why[m]}. The cluster works without it. Put that right and resume."
+              message: >-
+                ${m} was removed and did not rejoin, so the cluster is running without it. Fix the cause, then resume
+                the run. Cause: ${steps.join.why[m]}
     - name: left_out
       foreach:
         in: 'params.also.filter(m, m in steps.remove_also.output && !(m in steps.away.output) && !(m in etcd.voters))'
@@ -43,7 +47,9 @@ steps:
         do:
           - name: report
             record:
-              note: "${m} was taken out of the cluster, and its host does not answer. When it is back, its old member ends by itself, and etcd-rejoin-member brings a new one in."
+              note: >-
+                ${m} was removed from the cluster and not added back, because its host is unreachable. When the host
+                returns, the old process exits by itself, and the playbook etcd-rejoin-member can add the member again.
 
     # A new voter can be unresponsive for 7 seconds.
     - name: compare

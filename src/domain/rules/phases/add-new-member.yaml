@@ -25,7 +25,9 @@ steps:
     - name: joined
       expect:
         that: 'params.member in etcd.voters'
-        message: "${params.old} was taken out, and ${params.member} did not join: ${steps.join.why[params.member]}. The cluster works without it. Put that right and resume."
+        message: >-
+          ${params.old} was removed and ${params.member} did not join, so the cluster is running without either. Fix the
+          cause, then resume the run. Cause: ${steps.join.why[params.member]}
 
     # A new voter can be unresponsive for 7 seconds.
     - name: compare

@@ -6,7 +6,7 @@ steps:
     - name: still_needed
       expect:
         that: 'nodes.exists(n, nodes[n].verdict == "not_ready")'
-        message: The nodes came back meanwhile, or others work on them by now. Nothing was applied.
+        message: The nodes have recovered or are now under maintenance. Nothing was applied.
 
     # Health checks hold back while many nodes are unhealthy, and would then replace the last ones to recover.
     - name: checks
@@ -20,7 +20,7 @@ steps:
         as: node
         do:
           - name: not_waited_for
-            record: {note: "${node} is kept away by somebody else, and is not waited for."}
+            record: {note: "${node} is cordoned or under maintenance, so this run does not wait for it."}
 
     # Fails while Argo CD or Flux is rolling it out, or if that cannot be determined.
     - name: gitops
@@ -72,6 +72,7 @@ steps:
             && size(nodes.filter(n, !has(nodes[n].verdict) || nodes[n].verdict == "not_ready")) * 100 <= size(nodes) * 40
             && !nodes.exists(n, has(nodes[n].verdict) && nodes[n].verdict == "unreachable" && nodes[n].since > steps.apply.output.at))
         message: >-
-          The manifest was applied and stays so, and ${size(nodes.filter(n, !has(nodes[n].ready) || !nodes[n].ready))} nodes
-          are not ready: `quorate clusters ${cluster.name}` says what is known of each. Pods read a changed config map only
-          when they are made anew: `quorate run network-restart --cluster ${cluster.name} --reason '…'` does that.
+          The manifest was applied and is not rolled back, but
+          ${size(nodes.filter(n, !has(nodes[n].ready) || !nodes[n].ready))} node(s) are not ready. Run
+          `quorate clusters ${cluster.name}` to see each node. Pods read a changed ConfigMap only when they are
+          recreated, which `quorate run network-restart --cluster ${cluster.name} --reason '…'` does.

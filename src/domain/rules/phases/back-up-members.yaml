@@ -1,7 +1,7 @@
 title: Back up each voter
 steps:
     - name: on_hosts
-      expect: {that: 'cluster.etcd.layout != "statefulset"', message: The volumes of a stateful set are not reached by this playbook.}
+      expect: {that: 'cluster.etcd.layout != "statefulset"', message: "This playbook does not support StatefulSets."}
 
     # One full disk must not prevent the other backups.
     - name: each
@@ -20,7 +20,7 @@ steps:
           - name: sound
             expect:
               that: '!has(steps.snapshot.output.why_not)'
-              message: "${m} is not backed up: ${steps.snapshot.output.why_not}."
+              message: "${m} was not backed up: ${steps.snapshot.output.why_not}."
           - name: restorable
             etcd.verify_snapshot: {member: "${m}", snapshot: "${steps.snapshot.output}"}
           - name: keep
@@ -29,9 +29,9 @@ steps:
       expect:
         that: 'size(steps.each.output) > 0'
         message: >-
-          No backup was made. ${size(steps.each.failed) == 0 ? "No voter both follows a leader and has a host that answers"
-          : steps.each.failed.map(m, m + ": " + steps.each.why[m]).join("; ")}.
+          No backup was made. ${size(steps.each.failed) == 0 ? "No voter follows a leader and has a reachable host." :
+          steps.each.failed.map(m, m + ": " + steps.each.why[m]).join(" | ")}
     - name: missing
       when: 'size(steps.each.failed) > 0'
       record:
-        note: 'Without a new backup: ${steps.each.failed.map(m, m + ": " + steps.each.why[m]).join("; ")}.'
+        note: 'Some members were not backed up. ${steps.each.failed.map(m, m + ": " + steps.each.why[m]).join(" | ")}'

@@ -6,17 +6,18 @@ steps:
       expect:
         that: 'etcd.voters.all(m, has(etcd.members[m].follows) && etcd.members[m].follows)'
         message: >-
-          The only voter that was seen, ${etcd.voters.join(", ")}, has no quorum. Of two voters one alone is none: was another one
-          added, and not as a learner? Nothing was changed. Either start that one (--initial-cluster-state=existing) and run this
-          again; or see that it stays off, copy the data of ${etcd.voters.join(", ")}, start it once with --force-new-cluster, and then without.
+          The only known voter, ${etcd.voters.join(", ")}, has no quorum, perhaps because a second voter was added but
+          never started. Nothing was changed. Start the second voter with --initial-cluster-state=existing and run this
+          playbook again. Alternatively, keep the second voter off, copy the data of ${etcd.voters.join(", ")}, start
+          that member once with --force-new-cluster, then restart it without the flag.
     - name: quorum
       when: 'params.datastore == "etcd"'
       expect:
         that: 'etcd.has_quorum'
         message: >-
-          etcd has no quorum, and nobody can be taken out without one. Of two voters one alone is none. Nothing was changed.
-          Either start the one that was added (--initial-cluster-state=existing) and run this again, or give it up:
-          `quorate attest ${cluster.name} MEMBER --gone --reason '…'`, then
+          etcd has no quorum, so no member can be removed. Nothing was changed. A cluster of two voters needs both:
+          start the added member with --initial-cluster-state=existing and run this playbook again. To give that member
+          up instead, run `quorate attest ${cluster.name} MEMBER --gone --reason '…'`, then
           `quorate run etcd-rebuild-hosts --cluster ${cluster.name} --reason '…'`.
     - name: found
       kubernetes.node: {host: "${params.host}", name: "${params.node}"}
@@ -24,7 +25,9 @@ steps:
     - name: failed_join
       expect:
         that: '!was.there || (was.on_host && !was.ready && age(was.made_at) <= params.max_age)'
-        message: "The node ${params.node} is ready, is older than `max_age`, or is not on ${params.host}: its join did not fail. Nothing was changed."
+        message: >-
+          Node ${params.node} is not a failed join: it is ready, is older than `max_age`, or is not on ${params.host}.
+          Nothing was changed.
 
     # The name may be mistyped, and the host may be a working node.
     - name: no_other
@@ -37,7 +40,7 @@ steps:
       when: 'params.datastore != "etcd" && has(etcd.voters)'
       expect:
         that: '!etcd.voters.exists(m, etcd.members[m].host == params.host)'
-        message: "${params.host} has a voter of etcd, which only `datastore=etcd` takes out. Nothing was changed."
+        message: "${params.host} runs an etcd voter, which is removed only with `datastore=etcd`. Nothing was changed."
     - name: member
       foreach:
         in: >-
@@ -48,11 +51,13 @@ steps:
           - name: new_member
             expect:
               that: 'was.there || etcd.members[m].learner || !etcd.members[m].started'
-              message: "${m} is a voter that has taken part, and there is no node that shows it to be new. Nothing was changed."
+              message: >-
+                ${m} is a voter that has already started, and no Node object shows that it joined recently. Nothing was
+                changed.
           - name: arithmetic
             expect:
               that: >-
                 etcd.members[m].learner || (size(etcd.voters) > 1
                 && etcd.voters.filter(v, v != m && has(etcd.members[v].follows) && etcd.members[v].follows).size()
                   >= quorum(size(etcd.voters) - 1))
-              message: "Without ${m} too few voters would be left. Nothing was changed."
+              message: "Removing ${m} would leave too few voters for a quorum. Nothing was changed."

@@ -4,12 +4,15 @@ steps:
     - name: works
       expect:
         that: 'etcd.verdict in ["healthy", "single"] && etcd.voters.exists(v, has(etcd.members[v].leader) && etcd.members[v].leader)'
-        message: "Nobody can join while a voter is missing or nobody leads: ${etcd.reason}. Nothing was changed."
+        message: "No member can join while a voter is down or there is no leader: ${etcd.reason}. Nothing was changed."
     - name: set
       statefulset.look: {around: "${etcd.voters[0]}"}
       register: set
     - name: left_held
-      expect: {that: 'set.held', message: "No run has left ${set.name} held. Nothing was changed."}
+      expect:
+        that: 'set.held'
+        message: >-
+          StatefulSet ${set.name} is not held by an earlier run, so there is no rebuild to finish. Nothing was changed.
 
     # Keep a second quorate from repairing the same cluster. A parked run keeps its claim.
     - name: claim

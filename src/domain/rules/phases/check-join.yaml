@@ -10,17 +10,19 @@ steps:
     - name: new
       expect:
         that: '!steps.found.output.there'
-        message: "There is a node ${params.node} already. Nothing was changed. If its join has failed: node-join-revert."
+        message: >-
+          Node ${params.node} already exists. Nothing was changed. If its join failed, clean up with the playbook
+          node-join-revert.
     - name: no_other
       expect:
         that: '!nodes.exists(n, has(nodes[n].host) && nodes[n].host == params.host)'
-        message: "${params.host} is a node of this cluster already, under another name. Nothing was changed."
+        message: "${params.host} is already a node of this cluster under another name. Nothing was changed."
     - name: kubelet
       host.service.diagnose: {host: "${params.host}", service: kubelet}
     - name: at_rest
       expect:
         that: '!steps.kubelet.output.running'
-        message: "A kubelet runs on ${params.host} already, perhaps as another node. Nothing was changed."
+        message: "A kubelet is already running on ${params.host}, perhaps as another node. Nothing was changed."
     - name: member
       foreach:
         in: 'etcd.members.filter(m, etcd.members[m].host == params.host && !(m in etcd.voters))'
@@ -30,7 +32,9 @@ steps:
             expect:
               that: >-
                 etcd.verdict in ["healthy", "single"] && etcd.has_quorum && !etcd.members.exists(v, has(etcd.members[v].started) && !(v in etcd.voters))
-              message: "The cluster is unhealthy, or another member is joining: etcd takes one at a time. Nothing was changed."
+              message: >-
+                The cluster is unhealthy or another member is joining, and etcd adds one member at a time. Nothing was
+                changed.
           - name: unit
             host.service.look: {member: "${m}"}
           # A static pod counts as running while its manifest is in place, but has no process without a kubelet.
@@ -41,11 +45,13 @@ steps:
                 && steps.unit.output.data != "present" && !has(steps.unit.output.unwritable)
                 && !has(etcd.members[m].taken)
                 && (!has(steps.unit.output.masked) || !steps.unit.output.masked || has(steps.unit.output.left_by))
-              message: "${m} runs, has data, cannot write any, or was masked by somebody. Nothing was changed. etcd-rejoin-member puts old data aside."
+              message: >-
+                ${m} is running, has data, cannot write to its data directory, or was masked by an operator. Nothing was
+                changed. The playbook etcd-rejoin-member moves old data aside.
           - name: joinable
             expect:
               that: '!has(steps.unit.output.unjoinable)'
-              message: "${m} could not join: ${steps.unit.output.unjoinable}. Nothing was changed."
+              message: "${m} cannot join: ${steps.unit.output.unjoinable}. Nothing was changed."
           - name: database
             etcd.space: {}
             retry: {attempts: 20, delay: 500ms, on: [timeout, unavailable]}

@@ -28,16 +28,20 @@ steps:
           - name: blank
             when: 'steps.next.output.running && has(steps.next.output.data) && steps.next.output.data != "present"'
             record:
-              note: "${m} has no data and is started again and again: it could elect a member that lacks writes, so only members that have them all are started. To have the others started, too: stop the service of ${m}, then run this again."
+              note: >-
+                ${m} has no data and keeps restarting. It could vote for a member that is missing writes, so this run
+                starts only members that have every write. To start the others after this run, stop the service of ${m}
+                and run this playbook again.
     - name: same_places
       expect:
         that: >-
           !steps.units.output.exists(m, has(steps.units.output[m].next.repointed)
             && !(has(etcd.members[m].permanence) && etcd.members[m].permanence == "attested"))
         message: >-
-          Nobody was started, because of
-          ${steps.units.output.filter(m, has(steps.units.output[m].next.repointed)).map(m, m + ": " + steps.units.output[m].next.repointed).join("; ")}.
-          If people are restoring the cluster, they start it when all hosts are done.
+          No member was started, because a service's settings do not match the inventory
+          (${steps.units.output.filter(m, has(steps.units.output[m].next.repointed)).map(m,
+          m + ": " + steps.units.output[m].next.repointed).join("; ")}).
+          If a manual restore is in progress, finish it on every host, then start the members manually.
 
     # A forced member's WAL would look like the best one. An operator must decide which cluster is meant.
     - name: forced

@@ -9,17 +9,22 @@ steps:
         that: >-
           etcd.verdict == "degraded" && params.old in etcd.voters
           && params.also.all(v, v in etcd.voters && v != params.old)
-        message: "What is to be taken out is not a voter of a cluster that goes on without it. Nothing was changed."
+        message: >-
+          `old` and `also` must name different voters of a degraded cluster that still has quorum. Nothing was changed.
     - name: fit_new
       expect:
         that: >-
           has(hosts[hosts.of_member(params.member)].reachable) && hosts[hosts.of_member(params.member)].reachable
           && !has(etcd.members[params.member].started)
-        message: "${params.member} is not a member of the inventory whose host answers, or the cluster has it already. Nothing was changed."
+        message: >-
+          ${params.member} is not in the inventory, is on an unreachable host, or is already in the cluster. Nothing was
+          changed.
     - name: free
       expect:
         that: '!etcd.members[params.member].serving && !has(etcd.members[params.member].taken)'
-        message: "Where ${params.member} is to run, an etcd of another cluster serves, or one that does not let quorate in. Nothing was changed. Ask whose it is; once it is stopped, ${params.member} joins."
+        message: >-
+          The address of ${params.member} is in use by an etcd that belongs to another cluster or rejects quorate's
+          requests. Nothing was changed. Find out who owns that etcd: ${params.member} can join once it is stopped.
     - name: place
       call: {playbook: etcd-check-place, with: {member: "${params.member}", new: true}}
 
@@ -30,8 +35,9 @@ steps:
           etcd.voters.all(v, v == params.old || v in params.also
             || (has(etcd.members[v].alive) && etcd.members[v].alive))
         message: >-
-          Another voter is down, too, and until all are there etcd takes no new member. Nothing was changed. Bring that
-          one back first; if it is lost for good as well, say so by `quorate attest`: then all of them are taken out.
+          Another voter is down too, and etcd accepts no new member until every voter is up. Nothing was changed. Bring
+          that voter back first or, if it is permanently lost, attest it so that it is removed too:
+          `quorate attest ${cluster.name} MEMBER --gone --reason '…'`.
     - name: led
       wait:
         until: 'etcd.voters.exists(v, has(etcd.members[v].leader) && etcd.members[v].leader)'

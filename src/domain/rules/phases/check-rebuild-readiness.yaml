@@ -2,11 +2,11 @@ title: Check that each host could be rebuilt
 before: [rehearse-rebuild]
 steps:
     - name: on_hosts
-      expect: {that: 'cluster.etcd.layout != "statefulset"', message: The volumes of a stateful set are not reached by this playbook.}
+      expect: {that: 'cluster.etcd.layout != "statefulset"', message: "This playbook does not support StatefulSets."}
     - name: all_there
       expect:
         that: 'etcd.verdict in ["healthy", "single"] && etcd.has_quorum'
-        message: "The cluster is ${etcd.verdict}: nothing is rehearsed on its hosts now."
+        message: "The drill did not run, because it needs a healthy cluster and the verdict is ${etcd.verdict}."
     - name: hosts_fit
       foreach:
         in: 'etcd.voters'
@@ -17,11 +17,11 @@ steps:
           - name: startable
             expect:
               that: '!has(steps.service.output.unstartable)'
-              message: "${m} could not be started again: ${steps.service.output.unstartable}."
+              message: "A rebuild could not restart ${m}: ${steps.service.output.unstartable}."
           - name: writable
             expect:
               that: '!has(steps.service.output.unwritable)'
-              message: "${m} could not be restored: ${steps.service.output.unwritable}."
+              message: "A rebuild could not restore ${m}: ${steps.service.output.unwritable}."
           - name: no_flag
             expect:
               that: '!has(steps.service.output.forces)'
@@ -29,10 +29,14 @@ steps:
           - name: earned
             expect:
               that: 'etcd.members[m].earned'
-              message: "The host of ${m} does not show it, and would not be believed that it is gone: see `quorate doctor`."
+              message: >-
+                The host of ${m} does not report the member's process, so quorate would not trust its report that ${m}
+                is lost. Run `quorate doctor ${cluster.name}`.
           - name: room
             host.file.free_space: {member: "${m}"}
           - name: room_enough
             expect:
               that: 'steps.room.output.enough'
-              message: "${m} lacks room for a copy and a restored directory (etcd.backups.min_free), or the disk of its backups is read-only."
+              message: >-
+                ${m} has too little disk space for a copy and a restored data directory (`etcd.backups.min_free`), or
+                its backup disk is read-only.

@@ -15,19 +15,24 @@ steps:
           && !(has(etcd.members[params.member].started)
             && has(etcd.members[params.member].alive) && etcd.members[params.member].alive)
           && hosts[hosts.of_member(params.member)].reachable
-        message: "${params.member} takes part in the cluster or is about to, or its host does not answer, or the cluster has no quorum. Nothing was changed."
+        message: >-
+          ${params.member} is already in the cluster or joining it, its host is unreachable, or the cluster has no
+          quorum. Nothing was changed.
 
     # The host may have been reused without its inventory entry being removed.
     - name: free
       expect:
         that: '!has(etcd.members[params.member].taken)'
         message: >-
-          Where ${params.member} is to run, ${etcd.members[params.member].taken}. Nothing was changed. Ask whose it is.
-          If it is to stay, take ${params.member} out of `etcd.members`; else stop it, then ${params.member} joins.
+          The address of ${params.member} is in use: ${etcd.members[params.member].taken}. Nothing was changed. Find out
+          who owns that etcd, then either stop it so that ${params.member} can join, or remove ${params.member} from
+          `etcd.members`.
     - name: others
       expect:
         that: 'etcd.voters.all(v, v == params.member || (has(etcd.members[v].alive) && etcd.members[v].alive))'
-        message: "Until all voters are there etcd takes no new member. Nothing was changed. Bring back who is down, then ${params.member} joins."
+        message: >-
+          A voter is down, and etcd accepts no new member until every voter is up. Nothing was changed. Bring that voter
+          back so that ${params.member} can join.
     - name: place
       call: {playbook: etcd-check-place, with: {member: "${params.member}"}}
 

@@ -9,11 +9,13 @@ steps:
         that: >-
           etcd.verdict == "degraded" && params.member in etcd.voters
           && hosts[hosts.of_member(params.member)].reachable
-        message: "${params.member} is not a voter of a cluster that goes on without it, or its host does not answer. Nothing was changed."
+        message: >-
+          ${params.member} is not a voter of a degraded cluster that still has quorum, or its host is unreachable.
+          Nothing was changed.
     - name: fit_also
       expect:
         that: 'params.also.all(v, v != params.member && v in etcd.voters)'
-        message: "`also` names somebody who is not another voter of this cluster. Nothing was changed."
+        message: "`also` must name only other voters of this cluster. Nothing was changed."
     - name: units
       foreach:
         in: >-
@@ -31,8 +33,9 @@ steps:
           etcd.voters.all(v, v == params.member || v in params.also
             || (has(etcd.members[v].alive) && etcd.members[v].alive))
         message: >-
-          Another voter is down, too, and until all are there etcd takes no new member. Nothing was changed. Bring the
-          other one back first; if it is lost for good as well, say so by `quorate attest`: then all of them are replaced.
+          Another voter is down too, and etcd accepts no new member until every voter is up. Nothing was changed. Bring
+          that voter back first or, if it is permanently lost, attest it so that it is replaced too:
+          `quorate attest ${cluster.name} MEMBER --gone --reason '…'`.
     - name: led
       wait:
         until: 'etcd.voters.exists(v, has(etcd.members[v].leader) && etcd.members[v].leader)'

@@ -8,7 +8,9 @@ steps:
         that: >-
           !has(steps.state.output.owner) || !has(etcd.members[params.member].id)
           || steps.state.output.owner == etcd.members[params.member].id
-        message: "What runs on the host of ${params.member} is another member (${steps.state.output.owner}). Nothing was stopped. Look where its `address` leads."
+        message: >-
+          The etcd process on the host of ${params.member} is another member (${steps.state.output.owner}). Nothing was
+          stopped. Check the host's `address` in the inventory.
     - name: running
       expect:
         that: 'steps.state.output.running'

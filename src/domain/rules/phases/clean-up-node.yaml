@@ -41,16 +41,19 @@ steps:
     - name: not_mended
       expect:
         that: '!(has(nodes[params.node].ready) && nodes[params.node].ready)'
-        message: "${params.node} is ready by now: what was left of it is left alone. See above whether its member was taken out, then abandon this run."
+        message: >-
+          ${params.node} has become ready, so the rest of the cleanup was skipped. Check in the earlier steps whether
+          its etcd member was removed, then abandon this run.
     - name: left
       when: >-
         steps.out.output.exists(m, !has(steps.out.output[m].data)) || size(steps.clear.failed) > 0 || !has(steps.node.output)
         || steps.clear.output.exists(part, !has(steps.clear.output[part].leave))
       record:
         note: >-
-          Left to be done by hand: ${(steps.out.output.filter(m, !has(steps.out.output[m].data)).map(m, "stop " + m + " and move its data aside")
+          The cleanup is incomplete. Finish it manually after this run:
+          ${(steps.out.output.filter(m, !has(steps.out.output[m].data)).map(m, "stop " + m + " and move its data aside")
           + (has(steps.kubelet.output) ? [] : ["stop the kubelet, then remove its certificates"])
           + (has(steps.node.output) ? [] : ["kubectl delete node " + params.node])
-          + steps.clear.output.filter(part, has(steps.kubelet.output) && !has(steps.clear.output[part].leave))
-            .map(part, part + ": no API server told that the node is not ready")
-          + steps.clear.failed.map(part, part + ": " + steps.clear.why[part])).join("; ")}.
+          + steps.clear.output.filter(part, has(steps.kubelet.output) && !has(steps.clear.output[part].leave)).map(part,
+          part + ": skipped, because no API server confirmed that the node is not ready")
+          + steps.clear.failed.map(part, part + ": " + steps.clear.why[part])).join(" | ")}

@@ -6,7 +6,8 @@ steps:
     - name: still_free
       expect:
         that: '!has(etcd.members[params.member].taken)'
-        message: "Where ${params.member} is to run, ${etcd.members[params.member].taken} by now. Nothing was changed."
+        message: >-
+          The address of ${params.member} is now in use: ${etcd.members[params.member].taken}. Nothing was changed.
     - name: place_now
       call:
         playbook: etcd-check-place
@@ -56,4 +57,6 @@ steps:
     - name: kept
       when: 'has(steps.place_now.output.unit.data) && steps.place_now.output.unit.data == "present"'
       record:
-        note: "The old data of ${params.member} is kept in ${steps.old_data.output.path}. Where the cluster was rebuilt without this member, it was compared with nothing and may hold what counts as lost."
+        note: >-
+          The old data of ${params.member} is kept in ${steps.old_data.output.path}. If the cluster was rebuilt without
+          this member, that data was never compared and may contain writes that were reported as lost.

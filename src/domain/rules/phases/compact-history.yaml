@@ -6,13 +6,13 @@ steps:
       expect:
         that: '"NOSPACE" in etcd.alarms || (etcd.verdict in ["healthy", "single"] && etcd.has_quorum)'
         message: >-
-          The cluster has room, and not all its voters: a member that is defragmented does not answer, and may be the one
-          too many. Nothing was changed. Bring back who is down first.
+          A voter is down and there is no NOSPACE alarm. Defragmenting blocks a member and could cost the quorum, so
+          nothing was changed. Bring the voter back first.
     - name: compact
       etcd.compact: {keep: "${params.keep}"}
     - name: compacted
       record:
-        note: "History before the last ${params.keep} revisions is compacted. That stays so, however this run ends."
+        note: "The history before the last ${params.keep} revisions was compacted. Compaction cannot be rolled back."
     - name: kept
       etcd.space: {}
     - name: compact_all
@@ -21,13 +21,15 @@ steps:
     - name: all_compacted
       when: 'has(steps.compact_all.output)'
       record:
-        note: "The store was still nearly full, or had its alarm and no known quota: all history is compacted, also the last ${params.keep} revisions."
+        note: >-
+          All history was compacted, including the last ${params.keep} revisions. The database was still nearly full, or
+          had a NOSPACE alarm and an unknown quota.
     - name: live
       etcd.space: {}
     - name: fits
       expect:
         that: '!has(steps.live.output.quota) || steps.live.output.used < steps.live.output.quota / 10 * 9'
         message: >-
-          The keys themselves fill the quota: ${steps.live.output.used} of ${steps.live.output.quota} bytes are in use
-          without any history. Start every member, one after the other, with a larger --quota-backend-bytes (8 GiB at
-          most), or delete what is not needed; then run this again, or `etcdctl alarm disarm`. Find out who writes so much.
+          Live keys fill the quota: ${steps.live.output.used} of ${steps.live.output.quota} bytes are in use without any
+          history. Restart the members one at a time with a larger --quota-backend-bytes (at most 8 GiB), or delete
+          unneeded keys. Then run this playbook again or run `etcdctl alarm disarm`, and find the source of the growth.

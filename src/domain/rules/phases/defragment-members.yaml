@@ -13,9 +13,9 @@ steps:
             expect:
               that: 'steps.disk.output.data_free_bytes > steps.live.output.used / 10 * 11'
               message: >-
-                The disk of ${m} is full: ${steps.disk.output.data_free_bytes} bytes are free beside its data, and a
-                defragmented copy takes ${steps.live.output.used}. The history is compacted; nothing else was done. Make
-                room on that disk, but not in `member/`.
+                The disk of ${m} is too full to defragment: ${steps.disk.output.data_free_bytes} bytes are free, and the
+                defragmented copy needs ${steps.live.output.used} bytes. The history was compacted, but nothing else was
+                changed. Free space on that disk without deleting anything in `member/`.
 
     # A member that is being defragmented is slow. Alerts about members that are down stay active.
     - name: quiet
@@ -64,7 +64,12 @@ steps:
     - name: soon
       when: 'has(steps.live.output.quota) && steps.live.output.used > steps.live.output.quota / 2'
       record:
-        note: "There is room again, but not for long: ${has(steps.compact_all.output) ? 'the keys alone take' : 'the keys and their last revisions (`--set keep=0` gives those up) take'} ${steps.live.output.used} of ${steps.live.output.quota} bytes. Find out who writes so much and delete what is not needed, or start every member, one after the other, with a larger --quota-backend-bytes (8 GiB at most)."
+        note: >-
+          etcd accepts writes again, but may soon fill up: ${has(steps.compact_all.output)
+          ? "live keys use" : "live keys and recent history (which `--set keep=0` discards) use"}
+          ${steps.live.output.used} of ${steps.live.output.quota} bytes. After this run, find the source of the growth
+          and delete unneeded keys, or restart the members one at a time with a larger --quota-backend-bytes (at most
+          8 GiB).
     - name: left_out
       foreach:
         in: 'etcd.voters.filter(m, !(m in steps.followers.output) && !(m in steps.leader.output))'
@@ -72,4 +77,7 @@ steps:
         do:
           - name: report
             record:
-              note: "${m} did not take part and was not defragmented: when it is back, its file may raise the alarm again. Then this is done again; or `etcdctl defrag` it at once."
+              note: >-
+                ${m} was not following the leader and was not defragmented. When it returns, its database may raise the
+                NOSPACE alarm and trigger this repair again. To avoid that, run `etcdctl defrag` on ${m} as soon as it
+                is back.

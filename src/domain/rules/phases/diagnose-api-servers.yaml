@@ -14,8 +14,8 @@ steps:
       expect:
         that: 'etcd.has_quorum'
         message: >-
-          etcd has no quorum (${etcd.verdict}), and without it no API server works: nothing was restarted. Once etcd is back, they come
-          back by themselves, a static pod within five minutes.
+          etcd has no quorum (${etcd.verdict}), and API servers cannot work without it. Nothing was restarted. The API
+          servers recover by themselves once etcd is back, which can take 5m for a static pod.
     - name: any_down
       expect:
         that: 'size(steps.found.output) + size(steps.found.failed) > 0'
@@ -27,6 +27,6 @@ steps:
             in ["starts", "stopped", "crashes", "hangs", "kubelet", "runtime"]
             && !api.servers.exists(s, s.host == h && s.kept_away))
         message: >-
-          A restart does not help, and nothing was restarted. ${(steps.found.output.map(h, h + ": "
-          + (api.servers.exists(s, s.host == h && s.kept_away) ? "its node is cordoned or being worked on" : steps.found.output[h].look.why))
-          + steps.found.failed.map(h, h + ": " + steps.found.why[h])).join("; ")}.
+          A restart would not help, so nothing was restarted. ${(steps.found.output.map(h, h + ": " +
+          (api.servers.exists(s, s.host == h && s.kept_away) ? "its node is cordoned or under maintenance" :
+          steps.found.output[h].look.why)) + steps.found.failed.map(h, h + ": " + steps.found.why[h])).join(" | ")}

@@ -6,7 +6,7 @@ steps:
     - name: helps
       expect:
         that: '!(steps.look.output.trouble in ["off", "disk_full", "certificate"])'
-        message: "A restart does not help ${params.node}, and nothing was restarted: ${steps.look.output.why}."
+        message: "A restart would not help ${params.node}, so nothing was restarted: ${steps.look.output.why}."
 
     # A restarted kubelet ignores its static pods until it reaches an API server (kubernetes#105543).
     - name: no_dead_plane
@@ -15,7 +15,8 @@ steps:
           !nodes[params.node].control_plane || (has(api.servers)
             && api.servers.exists(s, s.host == hosts.of_node(params.node) && has(s.ready) && s.ready))
         message: >-
-          ${params.node} is a control plane, and its own API server is not ready, or is not known to be: its kubelet is not
-          restarted. Mend the API server first (playbook api-server-restart), and mark its host `control_plane: true`.
+          The kubelet was not restarted, because ${params.node} is a control plane node and its API server is not known
+          to be ready. Fix the API server first (playbook api-server-restart), and make sure that its host has
+          `control_plane: true`.
     - name: controllers
       kubernetes.check_healers: {node: "${params.node}", despite: "${params.despite}"}

@@ -77,7 +77,10 @@ steps:
               && !(size(steps.denied.failed) > 0 && has(steps.unread.output[m].lies.masked) && !steps.unread.output[m].lies.masked)
               && !has(steps.blank.output.each[m].blank_mask) && !steps.denied.output.exists(d, has(steps.denied.output[d].denied_blank.each[m].blank_mask))
             record:
-              note: "${m} was masked before this run: somebody wanted it off. It is unmasked and started when it joins again. If it is to stay off, remove it from the cluster then, stop it and mask it."
+              note: >-
+                ${m} was masked before this run, so an operator may want it off. This run unmasks and starts it when it
+                rejoins. To keep it off, wait until the run has finished, then remove it from the cluster, stop it and
+                mask it.
     - name: fenced
       require: others-fenced
     - name: still_apart

@@ -1,7 +1,7 @@
 title: Find the backups
 steps:
     - name: on_hosts
-      expect: {that: 'cluster.etcd.layout != "statefulset"', message: The volumes of a stateful set are not reached by this playbook.}
+      expect: {that: 'cluster.etcd.layout != "statefulset"', message: "This playbook does not support StatefulSets."}
     - name: evidence
       etcd.assess: {}
     - name: no_survivor
@@ -24,4 +24,4 @@ steps:
     - name: any
       expect:
         that: 'size(steps.find.output) > 0'
-        message: 'No host that answers has a backup. ${steps.find.failed.map(m, m + ": " + steps.find.why[m]).join("; ")}.'
+        message: 'No reachable host has a backup. ${steps.find.failed.map(m, m + ": " + steps.find.why[m]).join(" | ")}'

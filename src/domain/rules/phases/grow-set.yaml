@@ -22,7 +22,7 @@ steps:
           - name: outside
             expect:
               that: 'etcd.verdict in ["healthy", "single"] && etcd.has_quorum && !(set.outward[turn] in etcd.voters)'
-              message: "The voters have changed, or one of them is missing: ${etcd.reason}."
+              message: "The set of voters has changed, or a voter is down: ${etcd.reason}."
           - name: away
             when: '!(has(etcd.voters) && set.outward[turn] in etcd.voters)'
             statefulset.stop: {member: "${set.outward[turn]}"}
@@ -47,8 +47,8 @@ steps:
       expect:
         that: 'size(steps.rejoin.failed) == 0'
         message: >-
-          The cluster works, without all of its members. ${steps.rejoin.failed.map(turn, set.outward[turn] + ": "
-          + steps.rejoin.why[turn]).join("; ")}. Put that right and resume.
+          The cluster is running, but a pod failed to join. Fix the cause, then resume the run.
+          ${steps.rejoin.failed.map(turn, set.outward[turn] + ": " + steps.rejoin.why[turn]).join(" | ")}
 
     # A new voter can be unresponsive for 7 seconds.
     - name: compare

@@ -39,4 +39,6 @@ steps:
         do:
           - name: other_keys
             record:
-              note: "${m} held keys of another cluster (${steps.unread.output[m].lies.keys_of}). A fence puts them aside; they are compared with nothing, and are in no loss: ask whose they are."
+              note: >-
+                ${m} held keys of another cluster (${steps.unread.output[m].lies.keys_of}). Fencing moves that data
+                aside. It is not compared or included in the loss record, so find out who owns it.

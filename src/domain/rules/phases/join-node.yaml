@@ -9,7 +9,9 @@ steps:
         that: >-
           !steps.kubelet_now.output.running && !(params.node in nodes)
           && !nodes.exists(n, has(nodes[n].host) && nodes[n].host == params.host)
-        message: "Somebody else has started a kubelet on ${params.host} meanwhile, or registered ${params.node}. That is left alone."
+        message: >-
+          A kubelet was started on ${params.host}, or ${params.node} was registered, outside this run. quorate leaves it
+          as it is.
     - name: held
       foreach:
         in: 'steps.member.output.map(m, m)'
@@ -19,7 +21,7 @@ steps:
           - name: not_in
             expect:
               that: '!(m in etcd.voters) && !etcd.members[m].learner'
-              message: "Somebody else has added ${m} meanwhile. That is left alone."
+              message: "${m} was added to the cluster outside this run. quorate leaves it as it is."
           - name: hold
             when: '!(m in etcd.voters) && !etcd.members[m].learner'
             host.service.mask: {member: "${m}"}
@@ -31,7 +33,7 @@ steps:
           - name: still_not_in
             expect:
               that: '!(m in etcd.voters) && !etcd.members[m].learner'
-              message: "Somebody else has added ${m} meanwhile. That is left alone."
+              message: "${m} was added to the cluster outside this run. quorate leaves it as it is."
           # Takes a static pod's manifest out of use.
           - name: no_pod
             when: '!(m in etcd.voters) && !etcd.members[m].learner'
@@ -41,7 +43,9 @@ steps:
                 when: '!(has(etcd.voters) && m in etcd.voters)'
           - name: stays_held
             record:
-              note: "Where this run is taken back, ${m} stays masked, and what it had got lies in .quorate/${run.id}/failed."
+              note: >-
+                If this run is rolled back, ${m} stays masked, and any data that it received is kept in
+                .quorate/${run.id}/failed.
 
     # The kubelet starts a static pod, so it comes first. A rollback leaves it running for a remaining voter, and
     # otherwise deletes the node under whichever name it registered.
@@ -81,7 +85,9 @@ steps:
         that: >-
           !steps.kubelet_still.output.running && !(params.node in nodes)
           && !nodes.exists(n, has(nodes[n].host) && nodes[n].host == params.host)
-        message: "Somebody else has started a kubelet on ${params.host} meanwhile, or registered ${params.node}. That is left alone."
+        message: >-
+          A kubelet was started on ${params.host}, or ${params.node} was registered, outside this run. quorate leaves it
+          as it is.
     - name: kubelet_last
       when: 'cluster.etcd.layout != "static_pods"'
       host.service.restart: {host: "${params.host}", service: kubelet}
@@ -108,8 +114,8 @@ steps:
       expect:
         that: 'params.node in nodes'
         message: >-
-          The kubelet of ${params.host} calls its node ${nodes.filter(n, has(nodes[n].host) && nodes[n].host == params.host).join(", ")},
-          not ${params.node}.
+          The kubelet on ${params.host} registered its node as
+          ${nodes.filter(n, has(nodes[n].host) && nodes[n].host == params.host).join(", ")}, not ${params.node}.
     - name: ready
       wait:
         until: 'nodes[params.node].ready || etcd.verdict == "lost"'
@@ -120,4 +126,6 @@ steps:
     - name: quorum_stays
       expect:
         that: 'etcd.verdict != "lost" && nodes[params.node].ready'
-        message: "etcd has lost its quorum during the join, or ${params.node} did not stay ready. Start the member that is down, if one is: the way back needs a quorum."
+        message: >-
+          etcd lost quorum during the join, or ${params.node} did not stay ready. If a member is down, start it: the
+          rollback needs a quorum.

@@ -40,7 +40,9 @@ steps:
     - name: source_lives
       expect:
         that: '!has(steps.make_way.output)'
-        message: "${params.source}, from which ${params.member} gets its data, has been down for half a minute. ${params.member} is stopped, so that the set can make that pod again"
+        message: >-
+          ${params.source}, which was replicating to ${params.member}, has been down for 30s. quorate is stopping
+          ${params.member} so that the StatefulSet can recreate the failed pod.
     - name: promote
       etcd.member_promote: {id: "${steps.add.output.id}"}
       retry: {attempts: 60, delay: 500ms, on: [not_in_sync, timeout, unavailable]}

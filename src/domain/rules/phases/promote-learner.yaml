@@ -35,8 +35,9 @@ steps:
           !has(etcd.members[params.member].permanence)
           && !(has(etcd.members[params.source].permanence) && has(etcd.verdict) && etcd.verdict == "lost")
         message: >-
-          ${params.member} became a voter, and ${has(etcd.members[params.member].permanence) ? "is" : params.source + " is"} gone
-          for good. Give this run up; the next one starts from the voters that are left.
+          ${params.member} was promoted, but
+          ${has(etcd.members[params.member].permanence) ? "is" : params.source + " is"} now permanently lost. Abandon
+          this run, and the next run will start from the remaining voters.
     - name: ended
       when: 'etcd.members[params.member].closed'
       host.service.look: {member: "${params.member}"}
@@ -52,9 +53,10 @@ steps:
           has(etcd.voters)
           || (steps.promote.output.voters == 2 && has(steps.company.output.lists) && size(steps.company.output.lists) <= 2)
         message: >-
-          ${params.member} became a voter and has ended, and the others have no quorum without it. Started now, it could outvote
-          one that alone has a write. Start no member that has lost its data, or was forced or removed. Of the rest, start the other
-          voters first, and ${params.member} once those have a leader, or if ${params.source} is the only other voter. Then resume.
+          ${params.member} exited after its promotion, and the other voters have no quorum without it. Starting it now
+          could outvote the only member that has a write. Start the other voters first, but none that lost its data, was
+          removed or ran with --force-new-cluster. Start ${params.member} once they have a leader, or immediately if
+          ${params.source} is the only other voter, then resume the run.
 
     # Start it once, on the WAL that it was promoted with, unless an operator wants it off. `beside` refuses a member
     # that was forced meanwhile, which would make the source exit.
@@ -76,9 +78,11 @@ steps:
           !has(steps.ended.output) || steps.ended.output.running || has(steps.start_voter.output)
           || !etcd.members[params.member].closed
         message: >-
-          ${params.member} became a voter and has ended. Its start failed, or was not tried: somebody has masked, disabled, forced, repointed or
-          removed it, or its data is not what it was promoted with. Start it only if it has that data, was neither forced nor removed, and
-          nobody wants it off. Else give this run up, and say that it is lost: `quorate attest`.
+          ${params.member} exited after its promotion. It failed to restart, or was not restarted because it was masked,
+          disabled, removed, given --force-new-cluster or another data directory, or its data changed. Start it only if
+          it has the data that it was promoted with, was not removed or given --force-new-cluster, and is not off on
+          purpose. Otherwise abandon this run and attest the member as lost:
+          `quorate attest ${cluster.name} ${params.member} --gone --reason '…'`.
     - name: settled
       wait:
         until: 'params.member in etcd.voters && etcd.members[params.member].alive'

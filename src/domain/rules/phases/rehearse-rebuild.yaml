@@ -13,7 +13,8 @@ steps:
               that: >-
                 steps.hosts_fit.output[m].room.free_bytes
                 > (size(etcd.voters) + 2) * (steps.hosts_fit.output[m].room.data_bytes + 134217728)
-              message: "${m} lacks room for a copy of each voter and a snapshot."
+              message: >-
+                ${m} has too little disk space for the drill, which needs a snapshot and one copy of the data per voter.
           - name: snapshot
             etcd.snapshot: {member: "${m}"}
             timeout: 10m

@@ -31,7 +31,10 @@ steps:
           - name: kept
             when: 'has(steps.found.output.data) && steps.found.output.data == "present"'
             record:
-              note: "${m} had data again when it was to join again; it is kept in ${steps.empty_data.output.path}. Unless an earlier try to join left it, it came back after the fence, was compared with nothing, and may hold what counts as lost: look into it before the loss is acknowledged."
+              note: >-
+                ${m} had data again when it was about to rejoin. That data is kept in ${steps.empty_data.output.path}.
+                Unless a failed join left it, it reappeared after fencing, was never compared and may contain writes
+                that were reported as lost. Inspect it before you acknowledge the loss.
           - name: join
             call:
               playbook: etcd-join-member
@@ -48,4 +51,9 @@ steps:
         do:
           - name: report
             record:
-              note: "${m} is left out: its host ${hosts.of_member(m)} did not answer when the others were fenced, or does not now. When it is back: stop the member, keep its old data (where this run did not move it to .quorate it stands in the data directory still, was compared with nothing, and may hold what counts as lost), then add it as a learner with an empty directory and initial-cluster-state=existing, and promote it."
+              note: >-
+                ${m} is left out: its host ${hosts.of_member(m)} was unreachable during fencing or is unreachable now.
+                Keep its old data (in its data directory, or in .quorate if this run moved it), which was never compared
+                and may contain writes that were reported as lost. After this run, when the host is back, add the member
+                with the playbook etcd-rejoin-member. To do that manually, stop the member, add it as a learner with an
+                empty data directory and initial-cluster-state=existing, and promote it.

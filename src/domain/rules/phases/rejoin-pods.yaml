@@ -5,8 +5,9 @@ steps:
     - name: template
       record:
         note: >-
-          Once ${set.name} is whole again, and no sooner, see that its manifest starts no pod without data, as `quorate doctor`
-          says: else pods that lose their volumes together begin an empty cluster beside this one, or vote in it with nothing.
+          After every pod of ${set.name} has rejoined, and not before, run `quorate doctor ${cluster.name}` to check
+          that its manifest cannot start a pod without data. Otherwise, pods that lose their volumes together could form
+          a separate empty cluster, or vote in this cluster without its data.
 
     # The set cannot grow past a pod that fails to join.
     - name: rejoin
@@ -16,7 +17,7 @@ steps:
         as: turn
         until: 'size(steps.rejoin.failed) > 0'
         do:
-          # This journal may be an old copy that does not know who has joined since.
+          # This journal may be an old copy that lacks later joins.
           - name: still_out
             require: {check: not-a-voter, member: "${set.outward[turn]}"}
           - name: away
@@ -31,7 +32,10 @@ steps:
           - name: kept
             when: 'has(steps.empty.output) && steps.empty.output.had_data'
             record:
-              note: "${set.outward[turn]} had data when it was to join again; it is kept in ${steps.empty.output.path} of its volume. Unless an earlier try to join left it, it was compared with nothing, and may hold what counts as lost: look into it before the loss is acknowledged."
+              note: >-
+                ${set.outward[turn]} had data when it was about to rejoin. That data is kept in
+                ${steps.empty.output.path} on its volume. Unless a failed join left it, it was never compared and may
+                contain writes that were reported as lost. Inspect it before you acknowledge the loss.
           - name: join
             call:
               playbook: etcd-join-pod
@@ -44,5 +48,5 @@ steps:
       expect:
         that: 'size(steps.rejoin.failed) == 0'
         message: >-
-          The cluster works, without all of its members. ${steps.rejoin.failed.map(turn, set.outward[turn] + ": "
-          + steps.rejoin.why[turn]).join("; ")}. Put that right and resume.
+          The cluster is running, but a pod failed to join. Fix the cause, then resume the run.
+          ${steps.rejoin.failed.map(turn, set.outward[turn] + ": " + steps.rejoin.why[turn]).join(" | ")}

@@ -11,7 +11,7 @@ steps:
           !has(nodes[params.node].host) || !(hosts[nodes[params.node].host].reachable
             || etcd.members.exists(m, etcd.members[m].host == nodes[params.node].host && etcd.members[m].serving)
             || (has(api.servers) && api.servers.exists(s, s.host == nodes[params.node].host && has(s.ready) && s.ready)))
-        message: "The machine of ${params.node} answers quorate, so it is not off: no volume was taken from it."
+        message: "The machine of ${params.node} still responds, so it is not off. No volume was detached."
     - name: out_of_service
       when: 'size(steps.drain.output.stuck) > 0 && has(params.off)'
       kubernetes.taint:

@@ -10,13 +10,15 @@ steps:
     - name: still_failed
       expect:
         that: '!steps.again.output.ready && !(has(nodes[params.node].ready) && nodes[params.node].ready)'
-        message: "${params.node} is ready by now. Nothing was changed."
+        message: "${params.node} has become ready. Nothing was changed."
     - name: still_no_other
       expect:
         that: >-
           (!steps.again.output.there || steps.again.output.on_host)
           && !nodes.exists(n, n != params.node && has(nodes[n].host) && nodes[n].host == params.host)
-        message: "By now ${params.host} is another node of this cluster, or ${params.node} is on another host. Nothing was changed."
+        message: >-
+          ${params.host} is now another node of this cluster, or ${params.node} is now on another host. Nothing was
+          changed.
 
     # The point of no return.
     - name: claim
@@ -29,7 +31,8 @@ steps:
       when: 'size(steps.member.output) > 0'
       expect:
         that: 'etcd.has_quorum'
-        message: "etcd has no quorum any more, so nobody was taken out, and the host is as it was. Resume when it has one."
+        message: >-
+          etcd has lost quorum, so no member was removed and the host is unchanged. Resume the run when quorum is back.
 
     # A member that cannot be removed may still need its kubelet, its pod and its certificates.
     - name: out
@@ -41,7 +44,9 @@ steps:
             timeout: 2m
             expect:
               that: 'api.verdict in ["up", "degraded"] && !(has(nodes[params.node].ready) && nodes[params.node].ready)'
-              message: "${params.node} is ready by now, or no API server tells: ${m} is left alone. Abandon this run, or resume it when one does."
+              message: >-
+                ${m} was not removed, because ${params.node} has become ready or no API server is available to check.
+                Abandon this run, or resume it when an API server is available.
           # A voter is removed while it still votes.
           - name: voter_out
             when: 'm in etcd.voters'

@@ -54,13 +54,13 @@ steps:
           etcd.has_quorum && !api.servers.exists(s, has(s.ready) && !s.ready
             && !(s.host in steps.found.output) && !(s.host in steps.found.failed))
         message: >-
-          It got worse meanwhile: an API server that was ready is not any more, or etcd has lost its quorum. No other
-          control plane was touched.
+          An API server that was ready has failed during the run, or etcd has lost quorum. No further control plane host
+          was changed.
     - name: recovered
       expect:
         that: >-
           api.servers.exists(s, has(s.ready) && s.ready && (s.host in steps.found.output || s.host in steps.found.failed))
         message: >-
-          No API server is ready again. Before: ${(steps.found.output.map(h, h + ": " + steps.found.output[h].look.why)
-          + steps.found.failed.map(h, h + ": " + steps.found.why[h])).join("; ")}. Started anew:
-          ${steps.restart.failed.map(h, h + ": " + steps.restart.why[h]).join("; ")}.
+          No API server recovered. Diagnosis: [${(steps.found.output.map(h, h + ": " + steps.found.output[h].look.why) +
+          steps.found.failed.map(h, h + ": " + steps.found.why[h])).join(" | ")}]. Restart errors:
+          [${steps.restart.failed.map(h, h + ": " + steps.restart.why[h]).join(" | ")}].

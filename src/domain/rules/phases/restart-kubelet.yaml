@@ -6,7 +6,7 @@ steps:
     - name: still_needed
       expect:
         that: '!nodes[params.node].ready'
-        message: "${params.node} came back meanwhile, or nobody can tell. Nothing was restarted."
+        message: "${params.node} has recovered, or its state is unknown. Nothing was restarted."
 
     # Fails if another controller is repairing the node or cannot be paused.
     - name: healers

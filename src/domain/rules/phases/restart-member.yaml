@@ -14,13 +14,13 @@ steps:
     - name: has_quorum
       expect:
         that: 'etcd.has_quorum'
-        message: "The cluster has no quorum, so ${params.member} is not stopped. Bring another member back first."
+        message: "The cluster has no quorum, so ${params.member} was not stopped. Bring another member back first."
     - name: others
       require: {check: quorum-preserved, member: "${params.member}"}
     - name: needed
       expect:
         that: 'has(etcd.members[params.member].follows) && !etcd.members[params.member].follows'
-        message: "${params.member} follows the leader again by itself, or nobody can tell. Nothing was stopped."
+        message: "${params.member} is following the leader again, or its state is unknown. Nothing was stopped."
 
     # A mask left by a forgotten run would keep it from starting.
     - name: unblock
@@ -36,7 +36,7 @@ steps:
     - name: killed
       expect:
         that: '!has(steps.kill.output) || !steps.kill.output.spared'
-        message: "${params.member} runs and hangs no more: it is not stopped."
+        message: "${params.member} no longer hangs, so it was not stopped."
 
     # The condition is evaluated again after an interruption, because the quorum may depend on the member by then.
     - name: stop
@@ -50,7 +50,9 @@ steps:
     - name: stopped
       expect:
         that: 'has(steps.stop.output)'
-        message: "${params.member} follows the leader by now, or the others are no quorum without it any more: it is not restarted."
+        message: >-
+          ${params.member} was not restarted, because it now follows the leader or the other voters have no quorum
+          without it.
     - name: start
       host.service.start: {member: "${params.member}"}
       timeout: 2m

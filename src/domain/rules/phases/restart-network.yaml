@@ -6,7 +6,7 @@ steps:
     - name: still_needed
       expect:
         that: 'nodes.exists(n, nodes[n].verdict == "not_ready")'
-        message: The nodes came back meanwhile, or others work on them by now. Nothing was restarted.
+        message: The nodes have recovered or are now under maintenance. Nothing was restarted.
 
     # Health checks hold back while many nodes are unhealthy, and would then replace the last ones to recover.
     - name: checks
@@ -20,7 +20,7 @@ steps:
         as: node
         do:
           - name: not_waited_for
-            record: {note: "${node} is kept away by somebody else, and is not waited for."}
+            record: {note: "${node} is cordoned or under maintenance, so this run does not wait for it."}
 
     # Changes to nodes after this time are attributed to this run.
     - name: begun
@@ -76,7 +76,9 @@ steps:
     - name: not_worse
       expect:
         that: '!nodes.exists(n, has(nodes[n].verdict) && nodes[n].verdict == "unreachable" && nodes[n].since > steps.begun.output.at)'
-        message: Nodes are silent that were not known to be before, and nothing more was restarted. Look at their way to the API.
+        message: >-
+          At least one node became unreachable during the run, so nothing more was restarted. Check its connection to
+          the API server.
     - name: ready
       expect:
         that: >-
@@ -84,5 +86,5 @@ steps:
           || (nodes.exists(n, has(nodes[n].recovered_at) && nodes[n].recovered_at >= steps.begun.output.at && nodes[n].ready)
             && size(nodes.filter(n, !has(nodes[n].verdict) || nodes[n].verdict == "not_ready")) * 100 <= size(nodes) * 40)
         message: >-
-          The network was restarted, and ${size(nodes.filter(n, !has(nodes[n].ready) || !nodes[n].ready))} nodes are still
-          not ready: `quorate clusters ${cluster.name}` says what the kubelet of each reports.
+          The pod network was restarted, but ${size(nodes.filter(n, !has(nodes[n].ready) || !nodes[n].ready))} node(s)
+          are still not ready. Run `quorate clusters ${cluster.name}` to see what each kubelet reports.

@@ -56,4 +56,4 @@ steps:
           - name: kept
             when: 'has(steps.units_now.output[m].place_now.unit.data) && steps.units_now.output[m].place_now.unit.data == "present"'
             record:
-              note: "The old data of ${m} is kept in ${steps.old_data.output.path}; the cluster does not need it."
+              note: "The old data of ${m} is kept in ${steps.old_data.output.path}. The cluster does not need it."

@@ -6,7 +6,7 @@ steps:
     - name: still_free
       expect:
         that: '!etcd.members[params.member].serving && !has(etcd.members[params.member].taken)'
-        message: "Where ${params.member} is to run, another etcd answers by now. Nothing was changed."
+        message: "The address of ${params.member} is now in use by another etcd process. Nothing was changed."
     - name: place_now
       call:
         playbook: etcd-check-place
@@ -49,4 +49,4 @@ steps:
     - name: kept
       when: 'has(steps.place_now.output.unit.data) && steps.place_now.output.unit.data == "present"'
       record:
-        note: "What was in the data directory of ${params.member} is kept in ${steps.old_data.output.path}."
+        note: "The old data of ${params.member} is kept in ${steps.old_data.output.path}."

@@ -13,7 +13,7 @@ steps:
           - name: goes_on
             expect:
               that: '!steps.state.output.hangs'
-              message: "it hangs: ${steps.state.output.why}."
+              message: "${m} hangs: ${steps.state.output.why}."
           - name: room_enough
             require: {check: enough-space, member: "${m}"}
           - name: comes_back
@@ -91,14 +91,18 @@ steps:
           - name: blank_kept
             when: '!has(steps.blank_unmask.output)'
             record:
-              note: "${b} has no data, and no other member was shown to answer it: started, it could begin an empty cluster. It is masked until it joins or this run is taken back."
+              note: >-
+                ${b} has no data, and no other member is known to answer it, so starting it could create an empty
+                cluster. It stays masked until this run adds it back or is rolled back.
     - name: saved
       expect:
         that: 'has(steps.save.output)'
-        message: "Of some voter it is not known whether it lives: `quorate clusters ${cluster.name}` has every reading. Nobody was fenced."
+        message: >-
+          quorate cannot tell whether every voter is running, so no member was fenced. Run
+          `quorate clusters ${cluster.name}` to see every reading.
 
-    # With etcd authentication, nobody can log in without a quorum, and from 3.6 not even the status is readable. After
-    # a separate approval, such a member is stopped and copied. The copy accepts the password.
+    # With etcd authentication, no client can log in without a quorum, and from 3.6 not even the status is readable.
+    # After a separate approval, such a member is stopped and copied. The copy accepts the password.
     - name: denied
       foreach:
         in: >-
@@ -169,4 +173,6 @@ steps:
           - name: denied_blank_kept
             when: '!has(steps.denied_blank_unmask.output) && (!(m in steps.blank_free.output) || has(steps.blank_free.output[m].blank_unmask))'
             record:
-              note: "${m} has no data, and it is not known that another member answers it. It is kept down until it joins or this run is taken back."
+              note: >-
+                ${m} has no data, and no other member is known to answer it. It stays stopped until this run adds it
+                back or is rolled back.

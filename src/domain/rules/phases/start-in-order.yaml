@@ -21,19 +21,23 @@ steps:
           - name: not_masked
             expect:
               that: '!has(steps.unit.output.masked) || !steps.unit.output.masked || has(steps.unit.output.left_by)'
-              message: "${m} is masked: somebody wants it off. Ask who did it and why; unmasked, it is started."
+              message: >-
+                ${m} is masked, so an operator may want it off. Find out why. quorate can start it once it is unmasked.
           # Without a quorum, a rebuild may have left it out on purpose.
           - name: not_held
             expect:
               that: '!has(steps.unit.output.left_by) || etcd.verdict == "degraded"'
               message: >-
-                ${m} was blocked by ${steps.unit.output.left_by}, and that may have built the cluster anew without it: started,
-                the old one would come back beside that. `quorate runs` tells, or, of another quorate's run, who ran it;
-                `quorate doctor ${cluster.name}` gives the command that takes the block away.
+                ${m} was masked by an earlier run (${steps.unit.output.left_by}), which may have rebuilt the cluster
+                without it. Starting it could bring the old cluster back beside the new one. Check that run with
+                `quorate runs`, on the quorate server that ran it. `quorate doctor ${cluster.name}` shows the command
+                that removes the mask.
           - name: not_disabled
             expect:
               that: '!has(steps.unit.output.disabled) || !steps.unit.output.disabled'
-              message: "The unit of ${m} is disabled, so no boot starts it: somebody may want it off. If not, `systemctl enable` it; then it is started."
+              message: >-
+                The unit of ${m} is disabled, so an operator may want it off. If not, enable it with `systemctl enable`
+                so that quorate can start it.
           # A member whose WAL lags waits until it cannot outvote the best one. Each retry uses a new probe. `running`
           # includes members that were just started or that restart without data. `heeded` omits a host that is off,
           # unless a majority is alive or a member without data could vote.
@@ -67,7 +71,8 @@ steps:
           - name: still_wanted
             expect:
               that: '!has(etcd.members[m].permanence) && etcd.members[m].data == "present"'
-              message: "${m} is not started: it was given up meanwhile, or its data was replaced."
+              message: >-
+                ${m} was not started, because it was declared permanently lost or its data was replaced during the run.
           # Removes a mask left by a forgotten run.
           - name: unblock
             when: 'has(steps.unit.output.left_by)'
@@ -83,22 +88,25 @@ steps:
     - name: any_down
       expect:
         that: 'size(steps.start.output) + size(steps.start.failed) > 0'
-        message: No member is known to be down with its data in place, so there is nobody to start.
+        message: "There is no member to start: none is known to be down with its data intact."
     - name: not_outvoted
       expect:
         that: >-
           !steps.start.failed.exists(m, steps.start.kind[m] == "conflict")
           || etcd.voters.filter(v, etcd.members[v].may_run || v in steps.start.output).size() >= quorum(size(etcd.voters))
         message: >-
-          ${steps.start.failed.map(m, m + ": " + steps.start.why[m]).join("; ")}. Who is down for good is given up by
-          `quorate attest ${cluster.name} MEMBER --gone --despite-data --reason '…'`; give up nobody else. Then:
+          Too few members could be started safely
+          [${steps.start.failed.map(m, m + ": " + steps.start.why[m]).join(" | ")}]. Attest a member only if it is
+          permanently lost: `quorate attest ${cluster.name} MEMBER --gone --despite-data --reason '…'`. Then run
           `quorate run etcd-start-members --cluster ${cluster.name} --override backoff --reason '…'`.
     - name: any_started
       expect:
         that: 'steps.start.output.exists(m, has(steps.start.output[m].process))'
         message: >-
-          No member could be started. ${size(steps.start.failed) == 0 ? "Those that were down are no voters any more."
-          : steps.start.failed.map(m, m + ": " + steps.start.why[m]).join("; ") + ". Put that right and start them by hand."}
+          No member could be started [${size(steps.start.failed) == 0
+          ? "the members that were down are no longer voters]."
+          : steps.start.failed.map(m, m + ": " + steps.start.why[m]).join(" | ")
+          + "]. Fix the cause, then start the members manually."}
     - name: enough_started
       when: 'size(etcd.voters.filter(m, !has(etcd.members[m].permanence))) >= quorum(size(etcd.voters))'
       expect:
@@ -106,8 +114,8 @@ steps:
           size(etcd.voters.filter(m, !has(etcd.members[m].permanence)
             && !(m in steps.start.failed && steps.start.kind[m] == "tool" && !etcd.members[m].may_run))) >= quorum(size(etcd.voters))
         message: >-
-          There is no quorum without those that did not start.
-          ${steps.start.failed.map(m, m + ": " + steps.start.why[m]).join("; ")}. Put that right and start them by hand.
+          The cluster has no quorum without the members that failed to start. Fix the cause, then start them manually.
+          ${steps.start.failed.map(m, m + ": " + steps.start.why[m]).join(" | ")}
 
     # Also ends when too few members can come back for a quorum.
     - name: quorum
@@ -124,9 +132,9 @@ steps:
           etcd.verdict in ["healthy", "degraded"]
             || size(etcd.voters.filter(m, !has(etcd.members[m].permanence))) >= quorum(size(etcd.voters))
         message: >-
-          Those that could be started run, and they cannot be a quorum:
-          ${size(etcd.voters.filter(m, has(etcd.members[m].permanence)))} of ${size(etcd.voters)} voters will not
-          come back. What runs stays up, for a rebuild to choose from.
+          The started members cannot form a quorum: ${size(etcd.voters.filter(m, has(etcd.members[m].permanence)))} of
+          ${size(etcd.voters)} voters are permanently lost. The running members stay up so that a rebuild can use their
+          data.
     - name: joined
       when: 'params.all'
       wait:

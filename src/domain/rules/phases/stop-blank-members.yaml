@@ -71,6 +71,8 @@ steps:
           - name: blank_stopped
             when: 'has(steps.blank_stop.output) && steps.tries.output.running'
             record:
-              note: "${m} has no data and was started again and again: it was stopped (of a static pod: its manifest was taken out of use), and this run does not start it until it joins, also where it is taken back."
+              note: >-
+                ${m} has no data and kept restarting, so it was stopped (for a static pod, by moving its manifest
+                aside). This run starts it again only to rejoin the cluster. A rollback does not start it.
     - name: none_missed
       require: no-empty-bootstrap

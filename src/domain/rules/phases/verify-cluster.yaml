@@ -15,7 +15,9 @@ steps:
     - name: not_lost_again
       expect:
         that: 'size(steps.rejoin.failed) == 0 || etcd.verdict != "lost"'
-        message: "The new cluster has lost its quorum: ${etcd.reason}. Start the voters that are down and have their data, and no other, then resume; or give this run up."
+        message: >-
+          The new cluster has lost quorum: ${etcd.reason}. Start only the stopped voters that still have their data,
+          then resume the run. Otherwise abandon it.
 
     # A new voter can be unresponsive for 7 seconds.
     - name: compare
