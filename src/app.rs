@@ -298,7 +298,9 @@ async fn until_stopped(
             error = app.broken() => return Err(error),
         }
     }
-    tracing::info!("shutting down: no longer accepting alerts, waiting for runs to reach a resumable point");
+    tracing::info!(
+        "shutting down: no longer accepting alerts, waiting for runs to reach a resumable point"
+    );
     tokio::select! {
         result = app.stop() => result,
         _ = terminate.recv() => at_once(),
@@ -308,6 +310,8 @@ async fn until_stopped(
 
 #[expect(clippy::exit, reason = "the second signal ends at once, whatever still runs")]
 fn at_once() -> ! {
-    tracing::warn!("received a second signal, exiting immediately; runs resume from the journal at the next start");
+    tracing::warn!(
+        "received a second signal, exiting immediately; runs resume from the journal at the next start"
+    );
     std::process::exit(1)
 }

@@ -218,7 +218,9 @@ impl Reloader {
         let (origin, catalogue) = (self.origin.clone(), self.catalogue.clone());
         let (in_force, port) = (self.in_force.clone(), self.reach.port);
         let ready = spawn_blocking(move || read(&origin, &catalogue, &in_force, port)).await;
-        let ready = ready.map_err(|_| refused("loading the configuration panicked; this is a bug in quorate".into()))?;
+        let ready = ready.map_err(|_| {
+            refused("loading the configuration panicked; this is a bug in quorate".into())
+        })?;
         let Ready { config, settings, sources, api, lines, warnings, changed } = ready?;
         for warning in &warnings {
             tracing::warn!("reload: {warning}");
@@ -272,7 +274,9 @@ async fn looked_at<S: Send + 'static, T: Send + 'static>(
         (sources, done)
     });
     let Ok((looked_at, done)) = done.await else {
-        tracing::error!("checking the configuration files for changes panicked; this is a bug in quorate");
+        tracing::error!(
+            "checking the configuration files for changes panicked; this is a bug in quorate"
+        );
         return None;
     };
     *sources = Some(looked_at);
@@ -340,7 +344,10 @@ fn problems(checked: &Checked) -> Refused {
     let mut lines: Vec<String> = errors.take(PROBLEMS_MAX).map(ToString::to_string).collect();
     let all = checked.count(Severity::Error);
     if all > lines.len() {
-        lines.push(format!("and {} more; run `quorate check` to list all errors", all - lines.len()));
+        lines.push(format!(
+            "and {} more; run `quorate check` to list all errors",
+            all - lines.len()
+        ));
     }
     Refused { lines, paths: checked.paths() }
 }

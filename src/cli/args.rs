@@ -1,4 +1,4 @@
-//! The verbs and their arguments.
+//! The subcommands and their arguments.
 
 use std::{path::PathBuf, sync::LazyLock};
 
@@ -13,11 +13,11 @@ pub(super) fn version() -> &'static str {
     &TEXT
 }
 
-/// What quorate needs on a host that it reaches over ssh. All other verbs are in the package `quorate`.
+/// The host agent of quorate. The other commands are in the package `quorate`.
 #[derive(Debug, Parser)]
 #[command(name = "quorate", version = version(), max_term_width = 100)]
 pub(crate) enum HostVerb {
-    /// Answer a quorate on another machine, over standard input and output. It starts this by itself.
+    /// Run the host agent. The server starts it over SSH.
     Agent(Agent),
     /// Print the version.
     Version,
@@ -26,7 +26,7 @@ pub(crate) enum HostVerb {
     Child(Child),
 }
 
-/// Answers Prometheus alerts about quorum and node readiness with repairs it can prove safe.
+/// Confirms Prometheus alerts about etcd quorum and node readiness, and repairs the cause.
 #[derive(Debug, Parser)]
 #[command(name = "quorate", version = version(), max_term_width = 100)]
 pub(crate) struct Cli {
@@ -39,84 +39,92 @@ pub(crate) struct Cli {
 /// Which server is asked, and as whom.
 #[derive(Debug, Args)]
 pub(crate) struct Server {
-    /// The server to ask; else that of the current context, or `http://127.0.0.1:9912`.
+    /// The server's URL. Defaults to the current context, then `http://127.0.0.1:9912`.
     #[arg(long = "server", global = true, env = "QUORATE_SERVER", value_name = "URL")]
     pub(crate) url: Option<String>,
-    /// Ask the server that has this name in ~/.config/quorate/contexts.yaml.
+    /// Use this context from ~/.config/quorate/contexts.yaml.
     #[arg(long, global = true, value_name = "NAME")]
     pub(crate) context: Option<String>,
-    /// A file that holds your API token; else that of the context, or without one `$QUORATE_TOKEN_FILE`. An order to a server on this machine that has no tokens
-    /// configured finds the server's own, where you may read it.
+    /// A file with your API token. Defaults to the context's token or, without a context, `$QUORATE_TOKEN_FILE`.
+    /// A local server without configured tokens uses its own token file, if you can read it.
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) token_file: Option<PathBuf>,
-    /// The CA that signed the server's certificate (PEM), instead of the system's.
+    /// A CA certificate (PEM) to verify the server with, instead of the system's trust store.
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) ca_file: Option<PathBuf>,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
-    /// Run the responder.
+    /// Run the server.
     Serve(Serve),
-    /// Check responses, playbooks, scenarios and configurations: all problems at once.
+    /// Validate configuration and rule files.
     Check(Check),
-    /// Play scenarios on a modelled cluster, in virtual time.
+    /// Run scenarios against a simulated cluster.
     Test(Test),
-    /// Show what would have been decided about recorded alerts. Acts on nothing.
+    /// Show the decisions for recorded alerts, without acting.
     Simulate(Simulate),
-    /// Show the incidents of a journal that edited responses would have decided otherwise. Exits 1 if there are any.
+    /// Replay past incidents against edited responses.
+    ///
+    /// Lists the incidents whose decision would change, and exits with 1 if there are any.
     Backtest(Backtest),
-    /// Say what a diagnostic, a reason, an action, a key of rules or a name in expressions means; without one, all of them.
+    /// Explain a diagnostic, reason code, action, phase, rule key or variable.
     Explain {
-        /// As `Q217`, `permanence` or `etcd.restore`.
+        /// For example `Q217`, `permanence` or `etcd.restore`. Omit it to print the whole reference.
         name: Option<String>,
     },
-    /// Print what a kind of file may hold, as a JSON Schema for editors.
+    /// Print the JSON Schema of a kind of file.
     Schema(Schema),
-    /// Work with the built-in rules.
+    /// Export the built-in rules.
     #[command(subcommand)]
     Rules(RulesVerb),
-    /// Print the least role that quorate needs in a cluster's Kubernetes, for these rules.
+    /// Print the minimal Kubernetes role that the rules need.
     Rbac(Rbac),
-    /// Show the clusters and their verdicts, or one with every member's readings.
+    /// List clusters, or show one with every probe.
     Clusters(One),
-    /// Show the alerts that are known, or one by its fingerprint.
+    /// List received alerts, or show one by its fingerprint.
     Alerts(One),
-    /// Show the incidents, or one with its timeline.
+    /// List incidents, or show one with its timeline.
     Incidents(One),
-    /// Show the runs, or one with its steps and what it asks.
+    /// List runs, or show the progress of one.
     Runs {
         #[command(flatten)]
         one: One,
-        /// Of a run that asks, also all evidence, its steps so far and the checks between its commands.
+        /// Also show all evidence, steps and commands.
         #[arg(long)]
         full: bool,
-        /// Remove for good what this run keeps on the hosts: old data, copies and snapshots.
+        /// Permanently delete the old data, copies and snapshots that this run keeps on the hosts.
         #[arg(long, requires_all = ["id", "reason"], conflicts_with = "watch")]
         clean: bool,
-        /// Why; kept in the journal.
+        /// Your reason, which is recorded in the journal.
         #[arg(long, requires = "clean", value_name = "TEXT")]
         reason: Option<String>,
     },
-    /// Show what may have been lost.
+    /// List possible data losses, or show one.
     Losses(One),
-    /// Tell the whole story of an incident, run, loss, alert or cluster, and what to do next.
+    /// Show what is wrong, what quorate is doing and what to do next.
     Why {
-        /// An id (inc_…, run_…, loss_…) or how it begins, an alert's fingerprint, or a cluster.
+        /// A cluster name, an id (inc_…, run_…, loss_…) or an alert's fingerprint.
         id: String,
+        /// Also show every alert, probe, step and command.
+        #[arg(long)]
+        full: bool,
         #[command(flatten)]
         again: Again,
         #[command(flatten)]
         shown: Shown,
     },
-    /// Show what a playbook would do to a cluster now. Changes nothing.
+    /// Preview a playbook without changing anything.
     Plan(Plan),
-    /// Run a playbook manually. Safety checks still apply, and possible data loss needs approval.
+    /// Run a playbook manually.
+    ///
+    /// Safety checks still apply, and possible data loss needs approval.
     Run(Run),
-    /// Try now what a repair would need, and tell what to do about each thing that is not well. Exits 1 if
-    /// any is not.
+    /// Check that everything a repair needs is in place.
+    ///
+    /// Exits with 1 if a check fails.
     Doctor {
-        /// Only this cluster.
+        /// Check only this cluster.
         cluster: Option<String>,
         #[command(flatten)]
         shown: Shown,
@@ -127,44 +135,45 @@ pub(crate) enum Verb {
     Deny(OfRun),
     /// Resume a parked run.
     Resume(OfRun),
-    /// Abandon a parked run. Before the point of no return it is rolled back; after that, only its
-    /// finalizers run.
+    /// Abandon a parked run.
+    ///
+    /// Before the point of no return, the run is rolled back. After it, only its cleanup steps run.
     Abandon(OfRun),
     /// Acknowledge a possible data loss.
     Ack {
-        /// The loss.
+        /// The id of the loss record.
         loss: String,
         #[command(flatten)]
         because: Because,
     },
     /// Attest that a member is permanently lost.
     Attest(Attest),
-    /// Do nothing to a cluster for now.
+    /// Pause repairs of a cluster.
     Pause(Pause),
-    /// End a pause.
+    /// Allow repairs of a paused cluster again.
     Unpause {
         /// The cluster.
         cluster: String,
         #[command(flatten)]
         because: Because,
     },
-    /// Look into a store's folder, also one that no start accepts. Changes nothing.
+    /// Check, export or back up a store, even one that the server refuses to open.
     #[command(subcommand)]
     Store(StoreVerb),
-    /// Show the orders that a server was given, refused ones too.
+    /// Show the audit log of operator requests, including refused ones.
     Audit(Audit),
-    /// Answer a quorate on another machine, over standard input and output. It starts this by itself.
+    /// Run the host agent. The server starts it over SSH.
     Agent(Agent),
     /// Print the version.
     Version,
-    /// Print what makes a shell complete these verbs.
+    /// Print a shell completion script.
     Completions {
         /// The shell.
         shell: clap_complete::Shell,
     },
-    /// Write the man pages into a folder.
+    /// Write the man pages to a directory.
     Man {
-        /// The folder.
+        /// The directory.
         folder: PathBuf,
     },
     /// Started by the server itself, in place of a tool or a service's command.
@@ -195,8 +204,8 @@ pub(crate) struct Pod {
 
 #[derive(Debug, Args)]
 pub(crate) struct Agent {
-    /// What of this host may be touched. By default /etc/quorate/agent.yaml, and a host without that has no
-    /// limits.
+    /// The file that restricts what the agent may do. Defaults to /etc/quorate/agent.yaml. If that does not exist,
+    /// the agent is unrestricted.
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
 }
@@ -238,13 +247,13 @@ pub(crate) enum RulesVerb {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum StoreVerb {
-    /// Read everything and show what cannot be read, where, and the way out.
+    /// Read the whole store, and report any damage with its location and fix.
     Check(Folder),
-    /// Print everything that can be read as JSON, one line each.
+    /// Print every readable record as one line of JSON.
     Export(Folder),
-    /// Copy the store as it is at one moment, also beside a server that runs.
+    /// Make a consistent copy of the store, even while the server runs.
     Backup {
-        /// The folder of the copy, which is made. A server can start on it.
+        /// The directory to create for the copy. A server can start from it.
         #[arg(long, value_name = "FOLDER")]
         to: PathBuf,
         #[command(flatten)]
@@ -254,30 +263,31 @@ pub(crate) enum StoreVerb {
 
 #[derive(Debug, Args)]
 pub(crate) struct Audit {
-    /// The store's folder, or an audit log that was rotated.
+    /// The store directory, or a rotated audit log.
     #[arg(default_value = "./data")]
     pub(crate) path: PathBuf,
-    /// Only those given with the token of this name.
+    /// Show only requests made with the token of this name.
     #[arg(long, value_name = "NAME")]
     pub(crate) by: Option<String>,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Folder {
-    /// The store's folder.
+    /// The store directory.
     #[arg(default_value = "./data")]
     pub(crate) path: PathBuf,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Serve {
-    /// The configuration. Without it ./quorate.yaml; else loopback, ./rules or the built-in rules, the store in ./data.
+    /// The configuration file. Defaults to ./quorate.yaml. If that does not exist, the server listens on loopback,
+    /// keeps its store in ./data, and uses ./rules or the built-in rules.
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
-    /// What is logged, as `info` or `quorate=debug,info`.
+    /// The log filter, such as `info` or `quorate=debug,info`.
     #[arg(long, env = "QUORATE_LOG", default_value = "info", value_name = "FILTER")]
     pub(crate) log: String,
-    /// How a log line looks.
+    /// The log format.
     #[arg(long, env = "QUORATE_LOG_FORMAT", value_enum, default_value = "text")]
     pub(crate) log_format: LogFormat,
 }
@@ -290,16 +300,16 @@ pub(crate) enum LogFormat {
 
 #[derive(Debug, Args)]
 pub(crate) struct Check {
-    /// Files and folders, and - for standard input; without any ./rules and ./quorate.yaml.
+    /// Files and directories, or - for standard input. Defaults to ./rules and ./quorate.yaml.
     pub(crate) paths: Vec<PathBuf>,
-    /// Rule files of Prometheus, or folders of them, to hold the signals of responses against. Its
-    /// configuration may be among them, for its `external_labels`.
+    /// Prometheus rule files or directories to compare the responses' signals with. Include the Prometheus
+    /// configuration to take its `external_labels` into account.
     #[arg(long, value_name = "PATH", num_args = 1..)]
     pub(crate) alerts: Vec<PathBuf>,
-    /// How problems are printed.
+    /// The output format.
     #[arg(long, value_enum, default_value = "full")]
     pub(crate) format: CheckFormat,
-    /// Warnings fail too.
+    /// Treat warnings as errors.
     #[arg(long)]
     pub(crate) strict: bool,
 }
@@ -308,7 +318,7 @@ pub(crate) struct Check {
 pub(crate) struct Schema {
     /// The kind of file.
     pub(crate) kind: FileKind,
-    /// As a reference page for people.
+    /// Print a Markdown reference instead.
     #[arg(long)]
     pub(crate) markdown: bool,
 }
@@ -325,15 +335,15 @@ pub(crate) enum FileKind {
 
 #[derive(Debug, Args)]
 pub(crate) struct Rbac {
-    /// Files and folders of rules; without any ./rules and ./quorate.yaml.
+    /// Rule files and directories. Defaults to ./rules and ./quorate.yaml.
     pub(crate) paths: Vec<PathBuf>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum CheckFormat {
-    /// With the lines they are about.
+    /// With source excerpts.
     Full,
-    /// One line each.
+    /// One line per problem.
     Concise,
     /// A JSON array.
     Json,
@@ -343,31 +353,31 @@ pub(crate) enum CheckFormat {
 
 #[derive(Debug, Args)]
 pub(crate) struct Shown {
-    /// How the answer is printed.
+    /// The output format.
     #[arg(short, long, value_enum, default_value = "table")]
     pub(crate) output: Output,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct Again {
-    /// Go on asking, and print the answer again whenever it is another.
+    /// Keep polling, and print again whenever the output changes.
     #[arg(short, long)]
     pub(crate) watch: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Output {
-    /// For people.
+    /// Human-readable text.
     Table,
-    /// What the server said.
+    /// The server's response as JSON.
     Json,
-    /// The same as YAML.
+    /// The server's response as YAML.
     Yaml,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct One {
-    /// Only this one, with everything about it; of an id its beginning is enough.
+    /// Show the details of this item. An id can be full, short, or a unique prefix.
     pub(crate) id: Option<String>,
     #[command(flatten)]
     pub(crate) page: Paging,
@@ -379,16 +389,16 @@ pub(crate) struct One {
 
 #[derive(Debug, Args)]
 pub(crate) struct Paging {
-    /// At most so many (1 to 1000).
+    /// The most items to list (1 to 1000).
     #[arg(long, default_value_t = 100)]
     pub(crate) limit: usize,
-    /// Go on after this page's `next`.
+    /// Continue from the `next` value of the previous page.
     #[arg(long, value_name = "NEXT")]
     pub(crate) after: Option<String>,
-    /// Only those of one cluster.
+    /// List only the items of this cluster.
     #[arg(long, value_name = "NAME")]
     pub(crate) cluster: Option<String>,
-    /// Only those in one state, as the list prints it.
+    /// List only the items in this state, as printed in the list.
     #[arg(long, value_name = "WORD")]
     pub(crate) state: Option<String>,
 }
@@ -400,10 +410,13 @@ pub(crate) struct Plan {
     /// The cluster.
     #[arg(long, value_name = "NAME")]
     pub(crate) cluster: String,
-    /// A parameter.
+    /// Set a playbook parameter. Can be repeated.
     #[arg(long = "set", alias = "param", value_name = "KEY=VALUE")]
     pub(crate) params: Vec<String>,
-    /// In place of the commands: why each step would run or not, and what each guard says.
+    /// Also show every probe and command.
+    #[arg(long)]
+    pub(crate) full: bool,
+    /// Show why each step would run or be skipped, and the result of each guard.
     #[arg(long)]
     pub(crate) explain: bool,
     #[command(flatten)]
@@ -417,10 +430,10 @@ pub(crate) struct Run {
     /// The cluster.
     #[arg(long, value_name = "NAME")]
     pub(crate) cluster: String,
-    /// A parameter.
+    /// Set a playbook parameter. Can be repeated.
     #[arg(long = "set", alias = "param", value_name = "KEY=VALUE")]
     pub(crate) params: Vec<String>,
-    /// A guard to pass over, by its reason: paused, maintenance, cooldown, tolerance, approval, backoff or attempts.
+    /// A guard to override: paused, maintenance, cooldown, tolerance, approval, backoff or attempts.
     #[arg(long = "override", value_name = "GUARD")]
     pub(crate) overrides: Vec<String>,
     #[command(flatten)]
@@ -429,14 +442,14 @@ pub(crate) struct Run {
 
 #[derive(Debug, Args)]
 pub(crate) struct Because {
-    /// Why; kept in the journal.
+    /// Your reason, which is recorded in the journal.
     #[arg(long, value_name = "TEXT")]
     pub(crate) reason: String,
 }
 
 #[derive(Debug, Args)]
 pub(crate) struct OfRun {
-    /// The run.
+    /// The id of the run.
     pub(crate) run: String,
     #[command(flatten)]
     pub(crate) because: Because,
@@ -446,10 +459,10 @@ pub(crate) struct OfRun {
 pub(crate) struct Approve {
     #[command(flatten)]
     pub(crate) of: OfRun,
-    /// What you saw: refused if something changed since.
+    /// The digest of the request that you reviewed. The approval is refused if the request has changed.
     #[arg(long, value_name = "SHA256")]
     pub(crate) digest: Option<String>,
-    /// The most that may be lost, in revisions. Without it: the upper bound that was shown.
+    /// The most revisions that may be lost. Defaults to the upper bound in the request.
     #[arg(long, value_name = "REVISIONS")]
     pub(crate) max_loss: Option<u64>,
 }
@@ -461,13 +474,13 @@ pub(crate) struct Attest {
     pub(crate) cluster: String,
     /// The member.
     pub(crate) member: String,
-    /// It is gone for good: its data may be given up.
+    /// State that the member is permanently lost, and that its data may be given up.
     #[arg(long, required_unless_present = "revoke")]
     pub(crate) gone: bool,
-    /// Also where its data can still be read, and would be lost, or where nobody sees whether it runs.
+    /// Attest even if its data is still readable and would be lost, or quorate cannot see whether it runs.
     #[arg(long, requires = "gone")]
     pub(crate) despite_data: bool,
-    /// Another machine has replaced its own, which is off for good: what that one shows is believed.
+    /// State that its machine is permanently off and has been replaced. The new machine's readings are then trusted.
     #[arg(long, requires = "gone")]
     pub(crate) new_machine: bool,
     /// Revoke the attestation.
@@ -489,7 +502,7 @@ pub(crate) struct Pause {
     pub(crate) cluster: String,
     #[command(flatten)]
     pub(crate) because: Because,
-    /// How long; without it until unpaused.
+    /// How long to pause. Defaults to until `quorate unpause`.
     #[arg(long = "for", value_name = "DURATION")]
     pub(crate) lasts: Option<String>,
 }

@@ -17,13 +17,12 @@ use super::{
     output,
 };
 use quorate_domain::incident::reason::Reason;
-use quorate_http::views::{AlertView, DoctorView, Done, Page, PlanView, Question, WhyView};
+use quorate_http::views::{
+    AlertView, AskView, DoctorView, Done, Page, PlanView, Question, WhyView,
+};
 
 /// Between two questions of `--watch`.
 const WATCH_EVERY: Duration = Duration::from_secs(2);
-
-const NO_INCIDENT: &str = "\nQuorum is lost, but no alert has opened an incident, so no repair will start.\n\
-    Run `quorate alerts` to see which alerts have arrived.\n";
 
 /// Does one verb.
 pub(super) fn ask(verb: &Verb, server: &Server, out: &mut Out) -> Result<(), Failed> {
@@ -62,7 +61,7 @@ fn once(verb: &Verb, asker: &Asker, out: &mut Out) -> Result<(), Failed> {
         }
         Verb::Alerts(One { id: Some(id), shown, .. }) => {
             let alert = asker.get(&["alerts", id], &[])?;
-            why(asker, alert["fingerprint"].as_str().unwrap_or(id), shown, out)
+            why(asker, alert["fingerprint"].as_str().unwrap_or(id), shown, true, out)
         }
         Verb::Alerts(One { page, shown, .. }) => {
             list::<AlertView>(asker, "alerts", page, shown, out, lists::alerts)
@@ -77,7 +76,7 @@ fn once(verb: &Verb, asker: &Asker, out: &mut Out) -> Result<(), Failed> {
             show(asker, "runs", one, out, lists::runs, |run| output::run::text(run, *full))
         }
         Verb::Losses(one) => show(asker, "losses", one, out, lists::losses, output::loss::text),
-        Verb::Why { id, shown, .. } => why(asker, id, shown, out),
+        Verb::Why { id, shown, full, .. } => why(asker, id, shown, *full, out),
         Verb::Plan(plan) => self::plan(asker, plan, out),
         Verb::Doctor { cluster, shown } => doctor(asker, cluster.clone(), shown, out),
         Verb::Run(run) => self::run(asker, run, out),
@@ -120,7 +119,7 @@ fn kind_of(id: &str) -> Option<&'static str> {
     kinds.into_iter().find(|(begins, _)| id.starts_with(begins)).map(|(_, kind)| kind)
 }
 
-/// The one id that begins so. What is whole, or no id, stays as it is.
+/// Expands a short id, or the beginning of an id. Any other text is returned unchanged.
 fn whole(asker: &Asker, id: &str) -> Result<String, Failed> {
     let is_part = id
         .split_once('_')
@@ -129,16 +128,18 @@ fn whole(asker: &Asker, id: &str) -> Result<String, Failed> {
     let page = asker.get(&[kind], &[("prefix", id), ("limit", "5")])?;
     let found = page["items"].as_array().into_iter().flatten().filter_map(|one| one["id"].as_str());
     match found.collect::<Vec<_>>()[..] {
-        [] => Err(Failed::No(format!("no id begins with {id}"))),
+        [] => Err(Failed::No(format!(
+            "Nothing has the id {id}. List the known ids with `quorate {kind}`."
+        ))),
         [one] => Ok(one.into()),
         ref several => {
-            Err(Failed::Usage(format!("several ids begin with {id}: {}", several.join(", "))))
+            Err(Failed::Usage(format!("several ids match {id}: {}", several.join(", "))))
         }
     }
 }
 
 /// Of a cluster: the open incident that tells most, else its last one, else how it stands.
-fn why(asker: &Asker, id: &str, shown: &Shown, out: &mut Out) -> Result<(), Failed> {
+fn why(asker: &Asker, id: &str, shown: &Shown, full: bool, out: &mut Out) -> Result<(), Failed> {
     let mut id = whole(asker, id)?;
     if Question::parse(&id).is_none() {
         let cluster = match asker.get(&["clusters", &id], &[]) {
@@ -149,7 +150,7 @@ fn why(asker: &Asker, id: &str, shown: &Shown, out: &mut Out) -> Result<(), Fail
                 };
                 let print =
                     alert["fingerprint"].as_str().filter(|it| Question::parse(it).is_some());
-                return why(asker, print.ok_or(none)?, shown, out);
+                return why(asker, print.ok_or(none)?, shown, full, out);
             }
             cluster => cluster?,
         };
@@ -164,16 +165,19 @@ fn why(asker: &Asker, id: &str, shown: &Shown, out: &mut Out) -> Result<(), Fail
         let unsettled = [("cluster", id.as_str()), ("state", "possible"), ("limit", "1")];
         let losses = asker.get(&["losses"], &unsettled)?;
         let first = first.or(losses["items"].get(0)).or_else(|| all().next());
-        let Some(first) = first.and_then(|one| one["id"].as_str()) else {
-            let is_unattended = cluster["verdict"] == "lost" && cluster["run"].is_null();
-            let advice = if is_unattended { NO_INCIDENT } else { "" };
-            return print(cluster, shown, out, |view| output::cluster::text(&view) + advice)
-                .map(drop);
+        let first = first.and_then(|one| one["id"].as_str());
+        // A manual run has no incident, and may be the only thing that needs attention.
+        let is_quiet = all().all(|one| !one["outcome"].is_null());
+        let Some(first) = cluster["run"].as_str().filter(|_| is_quiet).or(first) else {
+            let text = |view| output::cluster::without_incident(&view, full);
+            return print(cluster, shown, out, text).map(drop);
         };
         first.clone_into(&mut id);
     }
-    print::<WhyView>(asker.get(&["why", &id], &[])?, shown, out, |view| output::why::text(&view))
-        .map(drop)
+    print::<WhyView>(asker.get(&["why", &id], &[])?, shown, out, |view| {
+        output::why::text(&view, full)
+    })
+    .map(drop)
 }
 
 /// One item with everything about it, or a list.
@@ -216,10 +220,10 @@ fn list<T: DeserializeOwned>(
     }
     let next = json.get("next").and_then(Json::as_str).map(str::to_owned);
     let is_new = print::<Page<T>>(json, shown, out, |page| {
-        if page.items.is_empty() { format!("no {kind}\n") } else { table(&page.items) }
+        if page.items.is_empty() { format!("No {kind} found.\n") } else { table(&page.items) }
     })?;
     if let Some(next) = next.filter(|_| is_new && shown.output == Output::Table) {
-        complain(format!("there are more: --after {next}"));
+        complain(format!("For the next page, add: --after {next}"));
     }
     Ok(())
 }
@@ -236,8 +240,9 @@ fn print<T: DeserializeOwned>(
         Output::Yaml => serde_yaml::to_string(&json).map_err(|error| error.to_string()),
         Output::Table => serde_json::from_value(json).map(text).map_err(|error| error.to_string()),
     };
-    Ok(out
-        .answer(text.map_err(|what| Failed::Unreachable(format!("an unexpected answer: {what}")))?))
+    Ok(out.answer(text.map_err(|what| {
+        Failed::Unreachable(format!("unexpected response from the server: {what}"))
+    })?))
 }
 
 fn body(because: &Because) -> Json {
@@ -246,8 +251,9 @@ fn body(because: &Because) -> Json {
 
 fn order(asker: &Asker, path: &[&str], body: &Json, out: &mut Out) -> Result<(), Failed> {
     let done = serde_json::from_value::<Done>(asker.post(path, body)?);
-    let done =
-        done.map_err(|error| Failed::Unreachable(format!("an unexpected answer: {error}")))?;
+    let done = done.map_err(|error| {
+        Failed::Unreachable(format!("unexpected response from the server: {error}"))
+    })?;
     out.line(clean(&done.message));
     Ok(())
 }
@@ -258,13 +264,20 @@ fn of_run(asker: &Asker, verb: &str, of: &OfRun, out: &mut Out) -> Result<(), Fa
 
 fn approve(asker: &Asker, approve: &Approve, out: &mut Out) -> Result<(), Failed> {
     let mut body = body(&approve.of.because);
+    let run = whole(asker, &approve.of.run)?;
     if let Some(digest) = &approve.digest {
-        body["digest"] = json!(digest);
+        body["digest"] = json!(whole_digest(asker, &run, digest)?);
     }
     if let Some(max_loss) = approve.max_loss {
         body["max_loss"] = json!(max_loss);
     }
-    order(asker, &["runs", &whole(asker, &approve.of.run)?, "approve"], &body, out)
+    order(asker, &["runs", &run, "approve"], &body, out)
+}
+
+/// Expands the short digest of the run's current request. Any other digest is sent as it is, for the server to judge.
+fn whole_digest(asker: &Asker, run: &str, given: &str) -> Result<String, Failed> {
+    let ask = serde_json::from_value::<AskView>(asker.get(&["runs", run], &[])?["ask"].take());
+    Ok(ask.ok().filter(|ask| ask.short_digest() == given).map_or(given.into(), |ask| ask.digest))
 }
 
 fn attest(asker: &Asker, attest: &Attest, out: &mut Out) -> Result<(), Failed> {
@@ -353,5 +366,5 @@ fn plan(asker: &Asker, plan: &Plan, out: &mut Out) -> Result<(), Failed> {
         body["explain"] = json!(true);
     }
     let json = asker.post(&["plans"], &body)?;
-    print::<PlanView>(json, &plan.shown, out, |view| output::plan::text(&view)).map(drop)
+    print::<PlanView>(json, &plan.shown, out, |view| output::plan::text(&view, plan.full)).map(drop)
 }

@@ -1,4 +1,4 @@
-//! `quorate audit`: the orders that a server was given, from the folder of its store.
+//! `quorate audit`: the operator requests that a server received, read from its store directory.
 
 use std::{
     fs::File,
@@ -8,9 +8,10 @@ use std::{
 use super::{
     Failed,
     args::Audit,
-    lists::{NONE, or_none, time},
+    lists::{NONE, or_none},
     out::{Out, complain, table},
 };
+use quorate_domain::base::text::time;
 use quorate_http::audit::{Entry, FILE};
 
 pub(super) fn audit(audit: &Audit, out: &mut Out) -> Result<(), Failed> {
@@ -19,7 +20,7 @@ pub(super) fn audit(audit: &Audit, out: &mut Out) -> Result<(), Failed> {
     let failed = |error| Failed::No(format!("{}: {error}", path.display()));
     let file = match File::open(&path) {
         Err(error) if is_folder && error.kind() == ErrorKind::NotFound => {
-            out.line(format!("no orders: there is no {}", path.display()));
+            out.line(format!("No requests have been recorded: {} does not exist.", path.display()));
             return Ok(());
         }
         file => file.map_err(failed)?,
@@ -32,10 +33,10 @@ pub(super) fn audit(audit: &Audit, out: &mut Out) -> Result<(), Failed> {
             Err(error) => complain(format!("{}:{number} cannot be read: {error}", path.display())),
         }
     }
-    out.text(table(&["AT", "BY", "FROM", "ORDER", "STATUS", "REASON", "ANSWER"], &rows));
+    out.text(table(&["TIME", "USER", "FROM", "REQUEST", "STATUS", "REASON", "RESPONSE"], &rows));
     let before = path.with_added_extension("1");
     if before.exists() {
-        complain(format!("earlier ones: quorate audit {}", before.display()));
+        complain(format!("For earlier requests: quorate audit {}", before.display()));
     }
     Ok(())
 }

@@ -30,7 +30,9 @@ pub(super) fn check(check: &Check, out: &mut Out) -> Result<(), Failed> {
         complain(format!("{file} is not checked: {why}"));
     }
     if checked.files.is_empty() && checked.found.is_empty() {
-        return Err(Failed::Usage("No configuration or rules found. Specify the files or folders to check.".into()));
+        return Err(Failed::Usage(
+            "No configuration or rules found. Specify the files or folders to check.".into(),
+        ));
     }
     if matches!(format, Format::Full | Format::Concise) {
         let skipped: BTreeSet<&String> = checked.skipped.iter().map(|(file, _)| file).collect();

@@ -6,6 +6,7 @@ use reqwest::{Certificate, Client, Method, RequestBuilder, StatusCode, Url, head
 use serde_json::Value as Json;
 
 use super::{Failed, contexts::Context};
+use quorate_domain::base::id::RunId;
 use quorate_http::{LOOK_WITHIN, auth::local_token, views::ErrorBody};
 
 /// A server answers within 9 s or not at all.
@@ -180,8 +181,8 @@ fn refusal(base: &Url, status: StatusCode, text: &str) -> Failed {
             "{base} is not a quorate server (it answered {status})"
         ));
     };
-    let message = match &body.error.run {
-        Some(run) if !body.error.message.contains(run) => {
+    let message = match body.error.run.as_deref().and_then(RunId::parse).map(RunId::short) {
+        Some(run) if !body.error.message.contains(&run) => {
             format!("{} ({run})", body.error.message)
         }
         _ => body.error.message,

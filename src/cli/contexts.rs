@@ -59,10 +59,8 @@ impl Context {
         let wrong = |why: String| Failed::Usage(format!("{}: {why}", file.display()));
         let mut all = read(&file).map_err(wrong)?;
         let Some(name) = name.or(all.current.as_deref()) else { return Ok(None) };
-        let found = all
-            .contexts
-            .remove(name)
-            .ok_or_else(|| wrong(format!("context {name} not found")))?;
+        let found =
+            all.contexts.remove(name).ok_or_else(|| wrong(format!("context {name} not found")))?;
         let within = |path: Option<PathBuf>| path.map(|path| folder.join(path));
         Ok(Some(Self {
             server: found.server,

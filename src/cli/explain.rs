@@ -90,8 +90,9 @@ pub(super) fn explain(wanted: Option<&str>, out: &mut Out) -> Result<(), Failed>
     found.dedup();
     if found.is_empty() {
         let help = near(wanted, entries().map(|(name, _)| name.as_str()));
-        let help = help
-            .map_or("run `quorate explain` to list all entries".into(), |name| format!("did you mean `{name}`?"));
+        let help = help.map_or("run `quorate explain` to list all entries".into(), |name| {
+            format!("did you mean `{name}`?")
+        });
         return Err(Failed::No(format!("no entry named {wanted}: {help}")));
     }
     for (name, text) in found {
@@ -124,6 +125,7 @@ fn action(spec: &ActionSpec) -> String {
     format!("{}\n  - {}", spec.help, lines.join("\n  - "))
 }
 
+#[expect(clippy::too_many_lines, reason = "a table with one entry for each reason")]
 fn reason(reason: Reason) -> &'static str {
     match reason {
         Reason::Observe => {
@@ -133,7 +135,9 @@ fn reason(reason: Reason) -> &'static str {
             "quorate has never seen the cluster with quorum, so it does not know the voters. \
              Run `quorate doctor` to see why the cluster cannot be read."
         }
-        Reason::Grace => "The verdict has not yet held for the response's whole `grace` period. No action is needed.",
+        Reason::Grace => {
+            "The verdict has not yet held for the response's whole `grace` period. No action is needed."
+        }
         Reason::NotConfirmed => {
             "An alert is firing, but quorate's probes do not confirm it. \
              Check the alerting rule and the network path from Prometheus to the members."
@@ -149,8 +153,10 @@ fn reason(reason: Reason) -> &'static str {
         Reason::Inhibited => {
             "A higher-priority response has an open incident, or is still in its quarantine period."
         }
-        Reason::Paused => "An operator has paused repairs for the cluster. \
-            To allow them again, run `quorate unpause CLUSTER --reason '…'`.",
+        Reason::Paused => {
+            "An operator has paused repairs for the cluster. \
+            To allow them again, run `quorate unpause CLUSTER --reason '…'`."
+        }
         Reason::Maintenance => {
             "The cluster is in one of its `maintenance` windows, or the repair target is being worked on or was taken \
              out of service on purpose."
@@ -166,7 +172,9 @@ fn reason(reason: Reason) -> &'static str {
             "The last repair succeeded less than `guards.cooldown` ago. \
              To skip the wait, run `quorate run PLAYBOOK --cluster CLUSTER --override cooldown --reason '…'`."
         }
-        Reason::Tolerance => "The target has not yet been unhealthy for as long as `guards.tolerance`.",
+        Reason::Tolerance => {
+            "The target has not yet been unhealthy for as long as `guards.tolerance`."
+        }
         Reason::Backoff => {
             "The last attempt failed, and the next one is delayed by `guards.backoff`. \
              Run `quorate runs RUN` to see why it failed."
@@ -175,13 +183,17 @@ fn reason(reason: Reason) -> &'static str {
             "The limit in `guards.attempts` has been reached. Fix the cause of the failures, then run `quorate run \
              PLAYBOOK --cluster CLUSTER --override attempts --reason '…'`."
         }
-        Reason::Budget => "More nodes are unhealthy than `guards.max_unhealthy_nodes` allows, which suggests a shared \
-            cause, or the node is needed for etcd quorum or for a working API server.",
+        Reason::Budget => {
+            "More nodes are unhealthy than `guards.max_unhealthy_nodes` allows, which suggests a shared \
+            cause, or the node is needed for etcd quorum or for a working API server."
+        }
         Reason::Version => {
             "The playbook does not support this version of etcd. \
              Run `quorate why CLUSTER` to see which version is required."
         }
-        Reason::Capability => "A required tool, host or permission is missing. Run `quorate doctor` for details.",
+        Reason::Capability => {
+            "A required tool, host or permission is missing. Run `quorate doctor` for details."
+        }
         Reason::Permanence => {
             "A member that is down might still return with its data. Bring it back, or attest that it is permanently \
              lost with `quorate attest CLUSTER MEMBER --gone --reason '…'`."
@@ -201,9 +213,15 @@ fn reason(reason: Reason) -> &'static str {
         Reason::DailyLimit => {
             "A destructive repair already ran without approval in the last 24h, so the next one needs approval."
         }
-        Reason::Approval => "The approval request was denied or timed out. quorate will request approval again later.",
-        Reason::OwnStore => "quorate's own journal is in a data directory of the cluster to be repaired. \
-            Set `store` to another location.",
-        Reason::NoPlaybook => "No playbook in the response's ladder applies. An operator must handle the incident.",
+        Reason::Approval => {
+            "The approval request was denied or timed out. quorate will request approval again later."
+        }
+        Reason::OwnStore => {
+            "quorate's own journal is in a data directory of the cluster to be repaired. \
+            Set `store` to another location."
+        }
+        Reason::NoPlaybook => {
+            "No playbook in the response's ladder applies. An operator must handle the incident."
+        }
     }
 }

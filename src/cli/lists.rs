@@ -1,7 +1,10 @@
 //! Lists as tables.
 
 use super::out::table;
-use quorate_domain::base::time::{Time, format_duration};
+use quorate_domain::base::{
+    id::RunId,
+    text::{duration, time},
+};
 use quorate_http::{
     HEARTBEAT,
     views::{AlertView, ClusterView, IncidentView, LossBounds, LossView, RunView},
@@ -9,15 +12,6 @@ use quorate_http::{
 
 /// What stands for nothing.
 pub(super) const NONE: &str = "-";
-
-/// A time to the second: a list is read by people.
-pub(super) fn time(at: Time) -> String {
-    let text = at.to_string();
-    match text.split_once('.') {
-        Some((seconds, _)) => format!("{seconds}Z"),
-        None => text,
-    }
-}
 
 pub(super) fn or_none<T: ToString>(value: Option<&T>) -> String {
     value.map_or(NONE.into(), ToString::to_string)
@@ -33,7 +27,7 @@ pub(super) fn clusters(items: &[ClusterView]) -> String {
         let note = match (&one.paused, &one.blind, &one.open_loss) {
             (Some(pause), ..) => format!("paused by {}: {}", pause.by, pause.reason),
             (None, Some(blind), _) => blind.clone(),
-            (None, None, Some(_)) => "a possible loss is not acknowledged".into(),
+            (None, None, Some(_)) => "a possible data loss is not acknowledged".into(),
             (None, None, None) => one.reason.clone(),
         };
         vec![
@@ -42,12 +36,12 @@ pub(super) fn clusters(items: &[ClusterView]) -> String {
             format!("{}/{}", one.alive, one.voters),
             or_none(one.leader.as_ref()),
             one.mode.clone(),
-            or_none(one.run.as_ref()),
+            one.run.map_or(NONE.into(), RunId::short),
             note,
         ]
     };
     let rows: Vec<_> = items.iter().map(row).collect();
-    table(&["CLUSTER", "VERDICT", "ALIVE", "LEADER", "MODE", "RUN", "WHY"], &rows)
+    table(&["CLUSTER", "VERDICT", "ALIVE", "LEADER", "MODE", "RUN", "REASON"], &rows)
 }
 
 pub(super) fn alerts(items: &[AlertView]) -> String {
@@ -59,12 +53,13 @@ pub(super) fn alerts(items: &[AlertView]) -> String {
         let several = !one.ambiguous.is_empty();
         let cluster = if several { "several".into() } else { or_none(one.cluster.as_ref()) };
         let changed = time(one.changed_at);
-        let unheard = if name == HEARTBEAT { "quorate" } else { "nobody" };
-        let heard = if one.responses.is_empty() { unheard.into() } else { one.responses.join(",") };
-        vec![one.fingerprint.clone(), state, cluster, changed, name, heard, rest.join(" ")]
+        let unmatched = if name == HEARTBEAT { "(heartbeat)" } else { NONE };
+        let responses =
+            if one.responses.is_empty() { unmatched.into() } else { one.responses.join(",") };
+        vec![one.fingerprint.clone(), state, cluster, changed, name, responses, rest.join(" ")]
     };
     let rows: Vec<_> = items.iter().map(row).collect();
-    table(&["FINGERPRINT", "STATE", "CLUSTER", "SINCE", "ALERT", "HEARD BY", "LABELS"], &rows)
+    table(&["FINGERPRINT", "STATE", "CLUSTER", "SINCE", "ALERT", "RESPONSES", "LABELS"], &rows)
 }
 
 pub(super) fn incidents(items: &[IncidentView]) -> String {
@@ -79,7 +74,7 @@ pub(super) fn incidents(items: &[IncidentView]) -> String {
         });
         let subject: Vec<_> = one.subject.iter().map(|(n, v)| format!("{n}={v}")).collect();
         vec![
-            one.id.to_string(),
+            one.id.short(),
             one.cluster.to_string(),
             if subject.is_empty() { NONE.into() } else { subject.join(" ") },
             one.response.to_string(),
@@ -96,7 +91,7 @@ pub(super) fn incidents(items: &[IncidentView]) -> String {
 pub(super) fn runs(items: &[RunView]) -> String {
     let row = |one: &RunView| {
         vec![
-            one.id.to_string(),
+            one.id.short(),
             one.cluster.to_string(),
             one.playbook.to_string(),
             one.word().into(),
@@ -113,7 +108,7 @@ pub(super) fn runs(items: &[RunView]) -> String {
 fn span(bounds: &LossBounds) -> String {
     match (bounds.from, bounds.until) {
         _ if bounds.upper == Some(0) => NONE.into(),
-        (Some(from), Some(until)) => format_duration(until.since(from)),
+        (Some(from), Some(until)) => duration(until.since(from)),
         (None, _) | (_, None) => "unknown".into(),
     }
 }
@@ -121,7 +116,7 @@ fn span(bounds: &LossBounds) -> String {
 pub(super) fn losses(items: &[LossView]) -> String {
     let row = |one: &LossView| {
         vec![
-            one.id.to_string(),
+            one.id.short(),
             one.cluster.to_string(),
             one.state.clone(),
             one.bounds.lower.to_string(),
@@ -133,7 +128,7 @@ pub(super) fn losses(items: &[LossView]) -> String {
     };
     let rows: Vec<_> = items.iter().map(row).collect();
     table(
-        &["LOSS", "CLUSTER", "STATE", "AT LEAST", "AT MOST", "WRITES OF", "SURVIVOR", "AT"],
+        &["LOSS", "CLUSTER", "STATE", "AT LEAST", "AT MOST", "WINDOW", "SURVIVOR", "RECORDED"],
         &rows,
     )
 }

@@ -72,7 +72,8 @@ pub(super) fn agent(agent: &Agent) -> Result<(), Failed> {
         let limits = limits.map_err(|found| nothing_allowed(&found))?;
         match &named {
             Some(file) if limits.is_none() => {
-                let message = format!("the agent denies all requests because {} is missing", file.display());
+                let message =
+                    format!("the agent denies all requests because {} is missing", file.display());
                 Err(Failure::new(ErrorKind::Denied, message))
             }
             Some(_) | None => Ok(limits),

@@ -18,6 +18,7 @@ mod check;
 mod client;
 mod contexts;
 mod explain;
+mod help;
 mod lists;
 mod local;
 mod out;
@@ -31,7 +32,7 @@ mod trial;
 
 use std::{env, process::ExitCode};
 
-use clap::{CommandFactory as _, Parser};
+use clap::{Command, CommandFactory as _, FromArgMatches};
 
 use self::{
     args::{Agent, Cli, HostVerb, RulesVerb, StoreVerb, Verb},
@@ -72,7 +73,7 @@ impl Failed {
 
 /// Reads the arguments, does what they say, and answers the exit code.
 pub fn main() -> ExitCode {
-    start(|cli: Cli| match &cli.verb {
+    start(help::command, |cli: Cli| match &cli.verb {
         Verb::Child(child) => local::child(child),
         _ => ended(run(cli, &mut Out::stdout())),
     })
@@ -80,7 +81,7 @@ pub fn main() -> ExitCode {
 
 /// The same with no verbs but those that a host needs. What only the others use is not linked: the server, the store.
 pub fn main_agent() -> ExitCode {
-    start(|verb| match verb {
+    start(HostVerb::command, |verb| match verb {
         HostVerb::Agent(agent) => ended(local::agent(&agent)),
         HostVerb::Version => {
             version(&mut Out::stdout());
@@ -90,14 +91,17 @@ pub fn main_agent() -> ExitCode {
     })
 }
 
-fn start<Args: Parser>(then: impl FnOnce(Args) -> ExitCode) -> ExitCode {
+fn start<Args: FromArgMatches>(
+    command: fn() -> Command,
+    then: impl FnOnce(Args) -> ExitCode,
+) -> ExitCode {
     let installed = rustls::crypto::ring::default_provider().install_default();
     installed.expect("nothing ran before that could have installed another one");
     // Each host starts it so, and has no use for the time and the memory that the whole command line takes.
     if env::args_os().skip(1).eq(["agent"]) {
         return ended(local::agent(&Agent { config: None }));
     }
-    match Args::try_parse() {
+    match command().try_get_matches().and_then(|matches| Args::from_arg_matches(&matches)) {
         Ok(args) => then(args),
         Err(error) => {
             // help and version are no mistakes; a closed pipe is none of ours
@@ -137,7 +141,7 @@ fn run(cli: Cli, out: &mut Out) -> Result<(), Failed> {
         }
         Verb::Audit(audit) => audit::audit(&audit, out),
         Verb::Man { folder } => std::fs::create_dir_all(&folder)
-            .and_then(|()| clap_mangen::generate_to(Cli::command(), &folder))
+            .and_then(|()| clap_mangen::generate_to(help::command(), &folder))
             .map_err(|error| Failed::No(format!("{}: {error}", folder.display()))),
         Verb::Store(StoreVerb::Backup { from, to }) => store::backup(&from.path, &to, out),
         Verb::Rules(RulesVerb::Export { dir, runbook_url, inline }) => {

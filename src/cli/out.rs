@@ -4,6 +4,7 @@
 //! messages are shown, never sent: a terminal would obey them.
 
 use std::{
+    env,
     fmt::Display,
     io::{self, IsTerminal, Write},
 };
@@ -21,11 +22,6 @@ pub(crate) struct Out {
 impl Out {
     pub(crate) fn stdout() -> Self {
         Self { to: io::stdout().lock(), closed: false, last: String::new() }
-    }
-
-    /// Whether people look at it.
-    pub(crate) fn is_terminal(&self) -> bool {
-        self.to.is_terminal()
     }
 
     /// Whether nobody reads it any more.
@@ -55,6 +51,13 @@ impl Out {
             self.closed = self.to.write_all(text).and_then(|()| self.to.flush()).is_err();
         }
     }
+}
+
+/// Whether a stream is a terminal on which the user has not turned colour off.
+pub(crate) fn has_colour(stream: &impl IsTerminal) -> bool {
+    stream.is_terminal()
+        && env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())
+        && env::var_os("TERM").is_none_or(|term| term != "dumb")
 }
 
 /// Prints a line to standard error; where that is closed nobody wants it.

@@ -27,7 +27,9 @@ pub(super) fn rbac(rbac: &Rbac, out: &mut Out) -> Result<(), Failed> {
         return Err(Failed::No("The rules have errors. Run `quorate check` to list them.".into()));
     }
     if checked.rules.playbooks.is_empty() {
-        return Err(Failed::Usage("No playbooks found. Specify the files or folders that contain them.".into()));
+        return Err(Failed::Usage(
+            "No playbooks found. Specify the files or folders that contain them.".into(),
+        ));
     }
     out.text(role(&checked.rules, &catalogue()));
     Ok(())

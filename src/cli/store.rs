@@ -110,9 +110,7 @@ pub(super) fn export(dir: &Path, out: &mut Out) -> Result<(), Failed> {
 
 pub(super) fn open(dir: &Path) -> Result<Inspection, Failed> {
     inspect(dir).map_err(|error| match &error {
-        StoreError::Corrupt { .. } => {
-            Failed::No(format!("{}\n  fix: {RESTORE}", chain(&error)))
-        }
+        StoreError::Corrupt { .. } => Failed::No(format!("{}\n  fix: {RESTORE}", chain(&error))),
         _ => Failed::No(chain(&error)),
     })
 }
@@ -207,7 +205,8 @@ impl<'s> Report<'s> {
         match heads.get(&entry.stream) {
             Some(head) if entry.n < head.n => {}
             Some(head) => {
-                let text = format!("{place}: the entry is past the end of its stream at {}", head.n);
+                let text =
+                    format!("{place}: the entry is past the end of its stream at {}", head.n);
                 self.wrong(out, &text, RESTORE);
             }
             None => self.wrong(out, &format!("{place}: the entry belongs to no stream"), RESTORE),
@@ -223,7 +222,9 @@ impl<'s> Report<'s> {
         let written_by = self.seen.written_by.as_deref().unwrap_or("unknown");
         match error {
             DecodeError::Unknown { .. } => {
-                format!("use the quorate version that wrote the store ({written_by}) or a later one")
+                format!(
+                    "use the quorate version that wrote the store ({written_by}) or a later one"
+                )
             }
             DecodeError::Body { .. } | DecodeError::OtherKind { .. }
                 if ORDERS.contains(&entry.kind.as_str()) =>
@@ -253,7 +254,8 @@ impl<'s> Report<'s> {
     }
 
     fn observed(&mut self, row: Result<ObservedRow, String>, out: &mut Out) {
-        let way_out = "none needed; the cluster's verdict is `forming` until quorate sees it healthy";
+        let way_out =
+            "none needed; the cluster's verdict is `forming` until quorate sees it healthy";
         match row {
             Err(hole) => self.wrong(out, &format!("last observed cluster state: {hole}"), way_out),
             Ok(row) => {

@@ -105,7 +105,9 @@ fn check_asking(paths: &[PathBuf], folder: &Path, catalogue: &Catalogue, asked: 
     }
     let mut checked = check_files(rules_files(&paths), catalogue, asked);
     let others = files::others(&paths).into_iter().map(|path| path.display().to_string());
-    checked.skipped.extend(others.map(|name| (name, "the file name does not end in .yaml or .yml")));
+    checked
+        .skipped
+        .extend(others.map(|name| (name, "the file name does not end in .yaml or .yml")));
     checked
 }
 
@@ -190,7 +192,9 @@ fn check_files(
         }
     }
     found.sort_by(|a, b| (&a.file, a.span.start, a.id).cmp(&(&b.file, b.span.start, b.id)));
-    checked.skipped.extend(alerts.iter().map(|(name, _)| (name.clone(), "the file is for Prometheus")));
+    checked
+        .skipped
+        .extend(alerts.iter().map(|(name, _)| (name.clone(), "the file is for Prometheus")));
     let configured = configs.into_iter().chain(clusters).filter(is_other);
     checked.files.extend(configured.chain(rules).chain(alerts));
     Checked { found, rules: all, ..checked }

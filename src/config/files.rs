@@ -100,7 +100,11 @@ pub(super) fn document(sink: &mut Sink<'_>, what: &str) -> Option<Node> {
         sink.push(code, &span, message, help);
     }
     if let Some(second) = documents.get(1).filter(|document| !document.root.is_null()) {
-        sink.add(&codes::WRONG_TYPE, &second.root.span, format!("{what} must be a single YAML document"));
+        sink.add(
+            &codes::WRONG_TYPE,
+            &second.root.span,
+            format!("{what} must be a single YAML document"),
+        );
     }
     let root = documents.into_iter().next().map(|first| first.root).filter(|root| !root.is_null());
     root.inspect(|root| super::lints::shell_syntax::check(root, sink))

@@ -135,10 +135,7 @@ fn read<'t>(
     let has_auth = fields.get("webhook").is_some_and(|node| webhook(node, folder, config, sink));
     if !config.listen.ip().is_loopback() && !has_auth {
         let span = listening.map_or(0..0, |node| node.span.clone());
-        let message = format!(
-            "the webhook has no authentication, so anyone who can reach {} could post alerts",
-            config.listen
-        );
+        let message = format!("anyone who can reach {} could post alerts", config.listen);
         let help =
             "add `webhook: {auth: {bearer_file: …}}`, or set `auth: none` if this is intended";
         sink.add_help(&codes::OPEN_WEBHOOK, &span, message, help);

@@ -14,8 +14,11 @@ use std::{
 };
 
 use super::{
-    Settings, alerts::table::AlertTable, clock::Clock, persistence::journal::Journal,
-    report::feed::Feed,
+    Settings,
+    alerts::table::AlertTable,
+    clock::Clock,
+    persistence::journal::Journal,
+    report::{feed::Feed, transfers::Transfers},
 };
 use quorate_domain::{
     base::{
@@ -41,6 +44,9 @@ pub struct State {
     pub started_at: Time,
     /// What is committed, for who follows along.
     pub feed: Arc<Feed>,
+    /// The snapshots and copies in progress.
+    #[doc(hidden)]
+    pub transfers: Transfers,
     pub(super) journal: Journal,
     settings: RwLock<Arc<Settings>>,
     cells: RwLock<BTreeMap<ClusterName, Arc<Cell>>>,
@@ -79,6 +85,7 @@ impl State {
             started_at,
             clock,
             feed: Arc::default(),
+            transfers: Transfers::default(),
             journal,
             settings: RwLock::new(settings),
             cells: RwLock::default(),

@@ -200,7 +200,9 @@ impl ApiState {
         match tokio::time::timeout(ANSWER_WITHIN, looked).await {
             Ok(Ok(seen)) => Ok(seen),
             Ok(Err(_)) => Err(Refusal::Unavailable("the query panicked: a bug in quorate".into())),
-            Err(_) => Err(Refusal::Unavailable("the query timed out: too many entries to search".into())),
+            Err(_) => {
+                Err(Refusal::Unavailable("the query timed out: too many entries to search".into()))
+            }
         }
     }
 }

@@ -45,7 +45,9 @@ pub(super) fn look(world: &World, at: Time) -> Evidence {
         hosts: hosts.collect(),
         certificates: Vec::new(),
         voters,
-        unread: rivals.first().map(|_| "the members form two clusters, each with its own leader".into()),
+        unread: rivals
+            .first()
+            .map(|_| "the members form two clusters, each with its own leader".into()),
         refused: false,
         rivals,
         claims: world.claim_at(at).into_iter().collect(),

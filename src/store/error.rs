@@ -25,7 +25,9 @@ pub enum StoreError {
         found: u64,
     },
     /// A former owner: a higher fence has appended since. Nothing of the batch was written.
-    #[error("stream {stream} has a newer owner (fencing token {found}); rejected a write with token {fence}")]
+    #[error(
+        "stream {stream} has a newer owner (fencing token {found}); rejected a write with token {fence}"
+    )]
     Fenced {
         /// The stream that was to grow.
         stream: StreamName,

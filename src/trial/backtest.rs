@@ -133,7 +133,10 @@ impl<'r> Backtest<'r> {
 fn differ(basis: &Basis, now: &Answer) -> Option<(String, String)> {
     let then = &basis.answer;
     if then.is_triggered && !now.is_triggered {
-        return Some((said(then), "`when` is false, so these alerts do not open an incident".into()));
+        return Some((
+            said(then),
+            "`when` is false, so these alerts do not open an incident".into(),
+        ));
     }
     let held = text::duration(basis.held.longest);
     if said(then) != said(now) || then.until != now.until {

@@ -101,8 +101,9 @@ async fn perform(
     }
     stage.cell()?;
     let unmet = faults.into_iter().filter(|(_, action, before)| calls(stage, action) == *before);
-    let unmet = unmet
-        .map(|(event, action, _)| Miss::refused(event, format!("{action} is never called after this event")));
+    let unmet = unmet.map(|(event, action, _)| {
+        Miss::refused(event, format!("{action} is never called after this event"))
+    });
     Ok(misses.into_iter().chain(unmet).collect())
 }
 
@@ -129,7 +130,9 @@ async fn happen(event: &Event, stage: &mut Stage) -> Result<Option<String>, Tria
             return stage.deliver(all.iter().cloned().map(incoming).collect()).await.map(|()| None);
         }
         Happens::Write(count) => {
-            return Ok((!stage.model.write(*count)).then(|| "the cluster does not accept writes".into()));
+            return Ok(
+                (!stage.model.write(*count)).then(|| "the cluster does not accept writes".into())
+            );
         }
         Happens::Fail { action, error, times } => {
             let before = u32::try_from(calls(stage, action)).unwrap_or(u32::MAX - 1);

@@ -355,3 +355,8 @@ pub(crate) fn write_paper(file: &Path) {
     fs::write(file, text).unwrap();
     fs::set_permissions(file, fs::Permissions::from_mode(0o600)).unwrap();
 }
+
+/// The short form of a run, incident or loss id, as people see it.
+pub(crate) fn short(id: &str) -> String {
+    format!("{}_{}", id.split_once('_').unwrap().0, &id[id.len() - 8..])
+}

@@ -8,6 +8,7 @@ use quorate_domain::{
     rules::playbook::model::Destroys,
     run::{event::Outcome, state::Run},
 };
+use quorate_http::views::{RunView, problem, status};
 use quorate_targets::monitoring::notify::{FINISHED, Notification};
 
 /// How long an outcome is offered to the channels. A failure stays active for longer while its incident waits.
@@ -39,20 +40,16 @@ pub(super) fn of(cell: &Cell, now: Time) -> impl Iterator<Item = Notification> {
 }
 
 fn announce(cell: &Cell, run: &Run) -> Option<Notification> {
-    let (outcome, failure, _) = run.finished.as_ref()?;
-    let (kind, result) = match outcome {
-        Outcome::Succeeded => (FINISHED, "succeeded"),
-        Outcome::Cancelled => (FINISHED, "was cancelled"),
-        Outcome::Undone => ("failed", "failed and was rolled back"),
-        Outcome::Failed => ("failed", "failed and could not be fully rolled back"),
-        Outcome::Parked => ("failed", "was abandoned"),
+    let kind = match run.finished.as_ref()?.0 {
+        Outcome::Succeeded | Outcome::Cancelled => FINISHED,
+        Outcome::Undone | Outcome::Failed | Outcome::Parked => "failed",
     };
     if kind == FINISHED && run.plan.is_routine() {
         return None;
     }
-    let cause =
-        failure.as_ref().map(|failure| format!(": {}", failure.message.trim_end_matches('.')));
-    let is_down = cell.look().is_some_and(|look| look.judgement.lacks_quorum());
+    let losses = cell.state.losses.values().filter(|loss| loss.run == run.id);
+    let losses = losses.map(|loss| format!("Data loss: {}.", loss.loss.in_words()));
+    let lines = [status::of_run(&RunView::line(run)), problem::of_run(cell, run)];
     Some(Notification {
         key: format!("quorate/{kind}/{}", run.id),
         kind,
@@ -60,12 +57,7 @@ fn announce(cell: &Cell, run: &Run) -> Option<Notification> {
         is_critical: kind != FINISHED && run.plan.destroys == Destroys::Data,
         cluster: cell.name().clone(),
         alertmanager: cell.inventory().alertmanager.clone(),
-        text: format!(
-            "{} {result}{}.{}",
-            run.plan.playbook,
-            cause.unwrap_or_default(),
-            if is_down && kind != FINISHED { " etcd has no quorum." } else { "" }
-        ),
-        command: format!("quorate runs {}", run.id),
+        text: lines.into_iter().chain(losses).collect::<Vec<_>>().join(" "),
+        command: format!("quorate why {}", run.id.short()),
     })
 }

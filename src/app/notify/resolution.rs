@@ -1,12 +1,16 @@
 //! The text of a resolved notification: what is true now, instead of the problem that it first reported.
 
 use quorate_domain::{
-    base::id::{IncidentId, LossId, RunId},
+    base::{
+        id::{IncidentId, LossId, RunId},
+        text::sentence,
+    },
     cell::Cell,
     etcd::recovery::loss::LossState,
     run::state::Run,
 };
 use quorate_engine::state::State;
+use quorate_http::views::{RunView, problem, status};
 use quorate_targets::monitoring::notify::Notification;
 
 /// Describes why a notification is no longer active. Events keep their text.
@@ -14,83 +18,93 @@ pub(super) fn describe(state: &State, told: &Notification) -> Option<String> {
     if told.is_event() {
         return None;
     }
-    let cell = state.cell(told.cluster.as_str()).filter(|cell| !cell.setup.is_retired);
-    let Some(cell) = cell else {
-        return Some("The cluster is no longer in the configuration.".into());
+    let cluster = &told.cluster;
+    let Some(cell) = state.cell(cluster.as_str()).filter(|cell| !cell.setup.is_retired) else {
+        return Some(format!("Closed: {cluster} is no longer in the configuration."));
     };
     // A key is `quorate/KIND/ID`, sometimes with further parts.
     let id = told.key.split('/').nth(2).unwrap_or_default();
     let run = RunId::parse(id).and_then(|id| cell.state.runs.get(&id));
     let incident = IncidentId::parse(id).and_then(|id| cell.state.incidents.get(&id));
     Some(match (told.kind, run, incident) {
-        ("ask", Some(run), _) => answer(run),
+        ("ask", Some(run), _) => answer(&cell, run),
+        ("park", Some(run), _) if run.parked.is_some() => {
+            format!("Update: {} in {cluster} was resumed, and has parked again.", run.id.short())
+        }
         ("park", Some(run), _) => {
-            format!("{} is no longer parked. Its state is `{}`.", run.plan.playbook, run.word())
+            let status = status::of_run(&RunView::line(run));
+            format!("{status} The run is no longer parked. {}", problem::of_run(&cell, run))
         }
         ("failed", Some(run), _) => after_failure(&cell, run),
-        (_, _, Some(incident)) => match (&incident.closed, &incident.standing) {
-            (None, Some(standing)) if !incident.is_repairing() => {
-                format!(
-                    "{} no longer needs an operator: {}",
-                    incident.subject.response, standing.text
-                )
+        (_, _, Some(incident)) => {
+            let problem = problem::of_subject(&cell, &incident.subject);
+            match (&incident.closed, &incident.standing) {
+                (None, Some(standing)) if !incident.is_repairing() => format!(
+                    "Update: {problem} quorate is no longer waiting for an operator. {}",
+                    sentence(&standing.text)
+                ),
+                (None, _) => format!("In progress: {problem} A repair has started."),
+                (Some(_), _) => format!("Closed: the incident has ended. {problem}"),
             }
-            (None, _) => format!("A repair by {} is in progress.", incident.subject.response),
-            (Some(_), _) => format!("The incident of {} is closed.", incident.subject.response),
-        },
+        }
         ("loss", ..) => {
             match LossId::parse(id).and_then(|id| Some(&cell.state.losses.get(&id)?.state)) {
-                Some(LossState::Acknowledged { by, reason, .. }) => {
-                    format!("{by} acknowledged the possible data loss: {reason}")
-                }
+                Some(LossState::Acknowledged { by, reason, .. }) => format!(
+                    "Acknowledged: {by} acknowledged the possible data loss in {cluster}. Reason: {}",
+                    sentence(reason)
+                ),
                 Some(LossState::Nothing | LossState::Possible) | None => {
-                    "The loss record is closed.".into()
+                    format!("Closed: the loss record of {cluster} is no longer open.")
                 }
             }
         }
         ("capability", ..) => {
-            format!("The `{}` check passes again.", told.key.rsplit('/').next().unwrap_or_default())
+            let check = told.key.rsplit('/').next().unwrap_or_default();
+            format!("Resolved: the `{check}` check of {cluster} passes again.")
         }
-        ("blind", ..) => "quorate reaches its control targets again.".into(),
-        ("deaf", ..) => "Heartbeat alerts arrive again.".into(),
-        ("split", ..) => format!("Only one cluster has a leader now. {}", etcd_status(&cell)),
-        _ => etcd_status(&cell),
+        ("blind", ..) => {
+            format!("Resolved: quorate reaches the control targets of {cluster} again.")
+        }
+        ("deaf", ..) => format!("Resolved: heartbeat alerts from {cluster} arrive again."),
+        ("split", ..) => {
+            format!("Resolved: only one cluster has a leader now. {}", problem::of_etcd(&cell))
+        }
+        _ if cell.look().is_some_and(|look| !look.judgement.may_be_down()) => {
+            format!("Resolved: etcd in {cluster} has quorum again.")
+        }
+        _ => format!(
+            "Closed, but etcd may still be down: {} Run `quorate why {cluster}`.",
+            problem::of_etcd(&cell)
+        ),
     })
 }
 
-fn answer(run: &Run) -> String {
-    let playbook = &run.plan.playbook;
-    match (&run.approval, &run.denied, run.refusal()) {
-        (Some(approval), ..) => format!("{} approved {playbook}: {}", approval.by, approval.reason),
-        (None, Some((by, reason)), _) => format!("{by} denied {playbook}: {reason}"),
-        (None, None, Some(_)) => format!("The approval request for {playbook} expired."),
-        (None, None, None) => format!("The approval request for {playbook} was withdrawn."),
+fn answer(cell: &Cell, run: &Run) -> String {
+    let (view, id) = (RunView::line(run), run.id.short());
+    let name = format!("{} in {} ({id})", view.playbook, view.cluster);
+    if let Some(approval) = &view.approval {
+        return format!(
+            "Approved: {} approved {name}. Reason: {} Follow the run with `quorate runs {id}`.",
+            approval.by,
+            sentence(&approval.reason)
+        );
     }
+    let status = if view.denied.is_some() || view.ask.as_ref().is_some_and(|ask| ask.expired) {
+        status::of_run(&view)
+    } else {
+        format!("Withdrawn: the approval request for {name} no longer applies.")
+    };
+    format!("{status} {} Run `quorate why {}`.", problem::of_run(cell, run), view.cluster)
 }
 
 fn after_failure(cell: &Cell, run: &Run) -> String {
     let playbook = &run.plan.playbook;
-    match run.incident.and_then(|id| cell.state.incidents.get(&id)) {
+    let what = match run.incident.and_then(|id| cell.state.incidents.get(&id)) {
         Some(incident) if incident.closed.is_some() => {
-            format!("The incident in which {playbook} failed is closed. {}", etcd_status(cell))
+            format!("the incident in which {playbook} failed has ended")
         }
-        Some(_) => {
-            format!("Another run has followed the failed run of {playbook}. {}", etcd_status(cell))
-        }
-        None => format!("The failed run of {playbook} has no open incident. {}", etcd_status(cell)),
-    }
-}
-
-fn etcd_status(cell: &Cell) -> String {
-    match cell.look().map(|look| &look.judgement) {
-        Some(judgement) if !judgement.may_be_down() => "etcd has quorum.".into(),
-        Some(judgement) => {
-            format!(
-                "etcd may still be down (verdict `{}`): run `quorate why {}`.",
-                judgement.quorum,
-                cell.name()
-            )
-        }
-        None => "etcd has not been probed yet.".into(),
-    }
+        Some(_) => format!("another run has followed the failed run of {playbook}"),
+        None => format!("the failed run of {playbook} has no open incident"),
+    };
+    format!("Closed: {what}. {}", problem::of_run(cell, run))
 }

@@ -1,10 +1,14 @@
-//! What a person has to see to right now, in words.
+//! The conditions that currently need an operator. Each message names the cluster, the problem and the next step.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use quorate_domain::{
     alert::Alert,
-    base::{id::ClusterName, time::Time},
+    base::{
+        id::ClusterName,
+        text::{self, sentence},
+        time::Time,
+    },
     cell::Cell,
     etcd::health::preflight::Capability,
     incident::{Incident, backoff::Subject, reason::Reason},
@@ -15,12 +19,11 @@ use quorate_domain::{
     },
     run::{
         event::List,
-        parking,
         state::{Run, Stage, StepRun},
     },
 };
 use quorate_engine::state::State;
-use quorate_http::views::{LossView, Question, RunView, WhyView, advice};
+use quorate_http::views::{AskView, Question, RunView, WhyView, problem, status};
 use quorate_targets::monitoring::notify::{NOTE, Notification};
 
 /// How long what may pass by itself has to stand.
@@ -91,35 +94,43 @@ fn one(cell: &Cell, kind: &'static str, id: &str, text: String, command: String)
 
 fn of_runs(cell: &Cell, now: Time) -> Option<Notification> {
     let run = cell.state.open_run()?;
-    let (id, playbook) = (run.id, &run.plan.playbook);
+    let (id, short) = (run.id, run.id.short());
     if let Some(parked) = &run.parked {
-        let text = format!("{playbook} has stopped half way. {}", parking::cause(parked));
-        return Some(one(
-            cell,
-            "park",
-            &format!("{id}/{}", parked.at.0),
-            text,
-            format!("quorate runs {id}"),
-        ));
+        let text = format!(
+            "{} {} No other repair starts until you resume or abandon this run.",
+            status::of_run(&RunView::line(run)),
+            problem::of_run(cell, run)
+        );
+        let key = format!("{id}/{}", parked.at.0);
+        return Some(one(cell, "park", &key, text, format!("quorate why {short}")));
     }
-    let ask = run.is_asking().then(|| RunView::whole(cell, run, now))?.ask?;
-    let survivor = ask.survivor.map(|member| format!("Survivor: {member}."));
-    let why = ask.why.map(|why| format!("{}.", why.trim_end_matches('.')));
-    // Without a survivor, the subject and the warnings are what the operator has to judge.
-    let gist =
-        run.ask.as_ref().and_then(|(_, ask)| ask.gist.as_ref()).filter(|_| survivor.is_none());
-    let details = gist.into_iter().flat_map(|gist| gist.subject.iter().chain(&gist.warnings));
-    let details = details.map(|line| format!("{}.", line.trim_end_matches('.')));
-    let said = why
-        .into_iter()
-        .chain(details)
-        .chain(survivor)
-        .chain(ask.loss.map(|loss| format!("Loss: {}.", loss.text.trim_end_matches('.'))));
-    let said =
-        said.chain([format!("Read `quorate runs {id}` first; it expires at {}.", ask.until)]);
-    let text = format!("{playbook} needs approval. {}", said.collect::<Vec<_>>().join(" "));
-    let command = format!("quorate approve {id} --digest {} --reason '…'", ask.digest);
-    Some(one(cell, "ask", &format!("{id}/{}", ask.until.0), text, command))
+    let view = run.is_asking().then(|| RunView::whole(cell, run, now))?;
+    let ask = view.ask.as_ref()?;
+    let key = format!("{id}/{}", ask.until.0);
+    Some(one(cell, "ask", &key, approval_request(&view, ask), ask.approve_command(id)))
+}
+
+/// The essentials come first, because a pager truncates long messages.
+fn approval_request(run: &RunView, ask: &AskView) -> String {
+    let id = run.id.short();
+    let action = match run.description.trim_end_matches('.') {
+        "" => run.playbook.to_string(),
+        description => format!("{description} ({})", run.playbook),
+    };
+    let mut lines =
+        vec![format!("Approval needed: {}", run.problem), format!("Proposed action: {action}.")];
+    lines.extend(ask.survivor.as_ref().map(|member| format!("Survivor: {member}.")));
+    lines.extend(ask.loss.as_ref().map(|loss| format!("Data loss: {}.", loss.text)));
+    lines.push(format!("The request expires at {}.", text::time(ask.until)));
+    lines.extend(ask.why.as_deref().map(|why| format!("Reason for asking: {}", sentence(why))));
+    if let Some(gist) = &ask.gist {
+        lines.extend(gist.instead.as_deref().map(sentence));
+        // Without a survivor, the subject and the warnings are what the operator has to judge.
+        let details = gist.subject.iter().chain(&gist.warnings).filter(|_| ask.survivor.is_none());
+        lines.extend(details.map(|line| format!("Note: {}", sentence(line))));
+    }
+    lines.push(format!("Review it with `quorate why {id}`, then approve or deny it."));
+    lines.join(" ")
 }
 
 /// Stands until the quorum is back, whatever is decided meanwhile: a question expires, and what is not known asks nobody.
@@ -141,22 +152,18 @@ fn down(state: &State, cell: &Cell, id: &str) -> Option<(Notification, Duration)
     let next = if let Some(telling) = incidents().min_by_key(rank) {
         let question = Question::Incident(telling.id);
         let why = WhyView::new(state, "", &question, &question.about(state));
-        why.and_then(|why| advice::next(&why).into_iter().next())
+        why.map(|why| why.summary).unwrap_or_default()
     } else {
-        Some(unreported(cell, state.now())?)
+        unreported(cell, state.now())?
     };
-    let next = next.map(|next| format!(". Next: {next}"));
     let text = format!(
-        "etcd is not repaired yet; its verdict is {}: {}{}",
-        judgement.quorum,
-        judgement.reason,
-        next.unwrap_or_default()
+        "Not repaired yet: {} Evidence: {} {next}",
+        problem::of_etcd(cell),
+        sentence(&judgement.reason)
     );
     let run = cell.state.open_run().filter(|run| !run.plan.is_routine());
-    let command = run.map_or_else(
-        || format!("quorate why {}", cell.name()),
-        |run| format!("quorate runs {}", run.id),
-    );
+    let subject = run.map_or_else(|| cell.name().to_string(), |run| run.id.short());
+    let command = format!("quorate why {subject}");
     let wait = if run.is_some_and(|run| rebuilds_soundly(cell, run)) { DOWN_AT_WORK } else { DOWN };
     Some((one(cell, "down", id, text, command), wait))
 }
@@ -187,9 +194,12 @@ fn unreported(cell: &Cell, now: Time) -> Option<String> {
             || cell.signals.subjects().any(|one| is_silenced(one) && is_about_this(one))
     };
     (is_lost && !is_kept_out()).then(|| {
+        if let Some(run) = cell.state.open_run().filter(|run| !run.plan.is_routine()) {
+            return status::of_run(&RunView::line(run));
+        }
         format!(
-            "no alert about it has come, and without one nothing is repaired: see Prometheus and the route here, or \
-             `quorate run` etcd-start-members or a rebuild `--cluster {} --reason '…'`",
+            "No alert has arrived, so quorate will not start a repair. Check Prometheus and the Alertmanager route, \
+             or start with `quorate run etcd-start-members --cluster {} --reason '…'`.",
             cell.name()
         )
     })
@@ -197,7 +207,8 @@ fn unreported(cell: &Cell, now: Time) -> Option<String> {
 
 /// At once, and whoever has said to keep out: each write to the wrong one of two clusters will be lost.
 fn split(cell: &Cell, id: &str) -> Option<Notification> {
-    let (name, text) = (cell.name(), cell.split()?.to_owned());
+    let name = cell.name();
+    let text = format!("Split cluster in {name}: {}", sentence(cell.split()?));
     Some(one(cell, "split", id, text, format!("quorate clusters {name}")))
 }
 
@@ -231,11 +242,13 @@ fn notes(cell: &Cell, now: Time) -> impl Iterator<Item = Notification> {
             let tells = cell.setup.catalogue.get(call.action.as_str())?.tells;
             let is_told = tells && row.output().is_some() && now.since(row.at) < NOTED;
             let text = format!(
-                "{}: {}",
+                "Message from {} in {}: {}",
                 run.plan.playbook,
+                cell.name(),
                 row.args["text"].as_str().filter(|_| is_told)?
             );
-            let (id, command) = (format!("{}/{place}", run.id), format!("quorate runs {}", run.id));
+            let (id, command) =
+                (format!("{}/{place}", run.id), format!("quorate runs {}", run.id.short()));
             let is_critical = row.args["severity"] == "critical";
             Some(Notification { is_critical, ..one(cell, NOTE, &id, text, command) })
         })
@@ -260,22 +273,29 @@ fn calls(run: &Run) -> impl Iterator<Item = (String, &ActionCall, &StepRun)> {
 
 fn of_the_rest(cell: &Cell) -> impl Iterator<Item = Notification> {
     let losses = cell.state.losses.values().filter(|loss| loss.is_open()).map(|loss| {
-        let LossView { id, survivor, bounds, .. } = LossView::new(loss);
-        let text = format!("etcd was rebuilt from {survivor}. Loss: {}", bounds.text);
-        one(cell, "loss", &id.to_string(), text, format!("quorate ack {id} --reason '…'"))
+        let (id, cluster) = (loss.id.short(), cell.name());
+        let cause = if loss.is_of_rebuild() {
+            format!(" etcd was rebuilt from {}.", loss.survivor)
+        } else {
+            String::new()
+        };
+        let text = format!(
+            "Possible data loss in {cluster}: {}.{cause} Restart the clients that cache etcd data. Review the loss \
+             with `quorate why {id}`, then acknowledge it.",
+            loss.loss.in_words()
+        );
+        one(cell, "loss", &loss.id.to_string(), text, format!("quorate ack {id} --reason '…'"))
     });
     let calls = cell.state.open_incidents().filter_map(|incident| {
         let (standing, id) = (incident.standing.as_ref()?, incident.id);
-        let (kind, what) = match standing.action.as_str() {
-            "escalate" => ("escalate", "is left to a person"),
-            "ask" => ("ask", "waits for a person's word"),
+        let (kind, label, effect) = match standing.action.as_str() {
+            "escalate" => ("escalate", "Escalated", "quorate cannot repair this by itself"),
+            "ask" => ("ask", "Operator needed", "The repair is waiting for you"),
             _ => return None,
         };
-        let text = format!(
-            "{} of {} {what}: {}",
-            incident.subject.response, incident.subject, standing.text
-        );
-        Some(one(cell, kind, &id.to_string(), text, format!("quorate why {id}")))
+        let problem = problem::of_subject(cell, &incident.subject);
+        let text = format!("{label}: {problem} {effect}. {}", sentence(&standing.text));
+        Some(one(cell, kind, &id.to_string(), text, format!("quorate why {}", id.short())))
     });
     losses.chain(calls)
 }
@@ -291,13 +311,27 @@ fn of_quorate(cell: &Cell, silent_since: Option<&Time>, id: &str) -> Vec<Notific
             cell,
             "capability",
             &format!("{id}/{what}"),
-            format!("{what} of {}: {}", first.of, first.text),
+            format!(
+                "Repairs of {name} may fail: the `{what}` check failed for {}. {}",
+                first.of,
+                sentence(&first.text)
+            ),
             command,
         )
     });
-    let blind = cell.look().and_then(|look| look.judgement.blind.clone());
-    let deaf = silent_since
-        .map(|at| format!("no QuorateHeartbeat has arrived since {at}: its alerts do not reach quorate, or that one is not routed here"));
+    let blind = cell.look().and_then(|look| look.judgement.blind.as_deref()).map(|cause| {
+        format!(
+            "Repairs of {name} are suspended, because quorate may be network-isolated: {}",
+            sentence(cause)
+        )
+    });
+    let deaf = silent_since.map(|at| {
+        format!(
+            "Heartbeat missing: no QuorateHeartbeat has arrived from {name} since {}. Either its alerts do not \
+             reach quorate, or the heartbeat is not routed to it.",
+            text::time(*at)
+        )
+    });
     let all = [("blind", blind, "clusters"), ("deaf", deaf, "doctor")];
     all.into_iter()
         .filter_map(|(kind, text, verb)| {

@@ -1,68 +1,103 @@
 //! A cluster with every member's readings.
 
-use super::{Page, at, health, nodes};
+use super::{Page, Tone, health, next_steps, nodes};
 use crate::cli::lists::or_none;
+use quorate_domain::base::{id::LossId, text::time};
 use quorate_http::views::{Attested, ClusterView, LastSeen, MemberView};
 
 pub(in crate::cli) fn text(view: &ClusterView) -> String {
-    let mut page = Page::default();
-    page.head(&format!("cluster {}", view.name));
-    page.field("verdict", format!("{}: {}", view.verdict, view.reason));
-    nodes::fields(view, &mut page);
-    fields(view, &mut page);
+    let mut page = Page::new();
+    page.head(&format!("Cluster {}", view.name));
+    facts(view, &mut page);
     members(view, &mut page);
     nodes::list(view, &mut page);
     health::list(view, &mut page);
     page.text
 }
 
-/// What is said of a cluster beside the verdict.
-fn fields(view: &ClusterView, page: &mut Page) {
-    page.maybe("stopped", view.stopped.as_ref());
-    page.field("looked at", view.looked_at.map_or("not yet".into(), at));
-    page.field("leader", or_none(view.leader.as_ref()));
-    page.field("mode", &view.mode);
-    page.maybe("blind", view.blind.as_ref());
+/// `why` for a cluster that has no incident.
+pub(in crate::cli) fn without_incident(view: &ClusterView, full: bool) -> String {
+    let mut page = Page::new();
+    let name = &view.name;
+    let (tone, status) = match view.verdict.as_str() {
+        "healthy" => (Tone::Good, format!("etcd in {name} is healthy, and there is no incident.")),
+        "lost" => (
+            Tone::Bad,
+            format!("etcd in {name} has lost quorum, but no alert has opened an incident."),
+        ),
+        verdict => (
+            Tone::Attention,
+            format!("etcd in {name} has the verdict `{verdict}`, and there is no incident."),
+        ),
+    };
+    page.status(tone, &status);
+    let next = match view.run {
+        Some(run) => format!("A run is open. See its status: quorate why {}", run.short()),
+        None if view.verdict == "healthy" && view.warnings.is_empty() => {
+            "No action is needed.".into()
+        }
+        None if view.verdict == "healthy" => "Deal with the warnings below.".into(),
+        None => "No repair starts without an alert. See which alerts have arrived: quorate alerts"
+            .into(),
+    };
+    next_steps(&[], &next, &[], full, &mut page);
+    page.head("Evidence");
+    facts(view, &mut page);
+    if full {
+        members(view, &mut page);
+        nodes::list(view, &mut page);
+        health::list(view, &mut page);
+    }
+    page.text
+}
+
+pub(super) fn facts(view: &ClusterView, page: &mut Page) {
+    page.field("Verdict", format!("{}: {}", view.verdict, view.reason));
+    nodes::fields(view, page);
+    page.maybe("Stopped", view.stopped.as_ref());
+    page.field("Probed", view.looked_at.map_or("not yet".into(), time));
+    page.field("Leader", or_none(view.leader.as_ref()));
+    page.field("Mode", &view.mode);
+    page.maybe("Isolated", view.blind.as_ref());
     let seen = view.last_seen.as_ref();
-    let never = || "never with a leader: nothing is ever done to it".to_owned();
-    let seen = seen.map(|seen| format!("at {}, revision {}", at(seen.at), seen.revision));
-    page.field("last seen", seen.unwrap_or_else(never));
-    page.maybe("writes", view.last_seen.as_ref().map(writes));
+    let seen = seen.map(|seen| format!("{}, at revision {}", time(seen.at), seen.revision));
+    let never = "never seen, so quorate does not repair this cluster";
+    page.field("Last quorum", seen.as_deref().unwrap_or(never));
+    page.maybe("Write rate", view.last_seen.as_ref().map(write_rate));
     page.maybe(
-        "paused",
+        "Paused",
         view.paused.as_ref().map(|pause| {
-            let until =
-                pause.until.map_or("until unpaused".into(), |until| format!("until {}", at(until)));
-            format!("{until} by {}: {}", pause.by, pause.reason)
+            let until = pause.until.map_or("unpaused".into(), time);
+            format!("until {until} by {}: {}", pause.by, pause.reason)
         }),
     );
-    page.maybe("maintenance", view.maintenance_until.map(|end| format!("until {}", at(end))));
+    page.maybe("Maintenance", view.maintenance_until.map(|end| format!("until {}", time(end))));
     for incident in &view.incidents {
-        page.field("incident", incident.to_string());
+        page.field("Incident", incident.short());
     }
-    page.maybe("run", view.run.map(|run| run.to_string()));
-    page.maybe("open loss", view.open_loss.map(|loss| loss.to_string()));
-    for said in &view.attested {
-        let until = at(said.until);
-        let Attested { member, by, reason, .. } = said;
-        page.field("attested", format!("{member} is gone, by {by} until {until}: {reason}"));
+    let caution = view.repairing.map(|_| ", in progress. Change nothing by hand until it ends.");
+    page.maybe("Run", view.run.map(|run| run.short() + caution.unwrap_or_default()));
+    page.maybe("Open loss", view.open_loss.map(LossId::short));
+    for Attested { member, by, reason, until, .. } in &view.attested {
+        let until = time(*until);
+        page.field("Attested", format!("{member} is lost, by {by} until {until}: {reason}"));
     }
     for finding in &view.findings {
-        page.field("found", format!("after {}: {}", finding.run, finding.text));
+        page.field("Finding", format!("after {}: {}", finding.run.short(), finding.text));
     }
     for run in &view.kept_by {
-        page.field("kept", format!("old data or copies of {run}"));
+        page.field("Old data", format!("kept by {}", run.short()));
     }
     for warning in &view.warnings {
-        page.field("warning", warning);
+        page.field("Warning", warning);
     }
     for target in &view.silent_controls {
-        page.field("silent", format!("control target {target}"));
+        page.field("Unreachable", format!("control target {target}"));
     }
 }
 
-/// How busy clients were: a help to choose `etcd.write_rate_max`.
-fn writes(seen: &LastSeen) -> String {
+/// The measured peak, which helps to choose `etcd.write_rate_max`.
+fn write_rate(seen: &LastSeen) -> String {
     let LastSeen { busiest_least: least, busiest_most: most, write_rate_max, .. } = seen;
     let set = match write_rate_max {
         Some(max) if max < least => format!("`etcd.write_rate_max` is {max}, which is too low"),
@@ -71,21 +106,27 @@ fn writes(seen: &LastSeen) -> String {
             "`etcd.write_rate_max` is not set, so a loss has no upper bound in revisions".into()
         }
     };
-    format!("at their busiest {least} to {most} revisions in a second; {set}")
+    format!("peak of {least} to {most} revisions per second; {set}")
 }
 
 /// Every member with its readings.
 pub(super) fn members(view: &ClusterView, page: &mut Page) {
     for member in &view.members {
-        page.head(&super::clean(&format!("member {}: {}", member.name, member.state)));
-        page.field("why", &member.why);
-        page.field("host", member.host.to_string());
-        page.field("role", role(member));
-        page.maybe("revision", member.revision.map(|revision| revision.to_string()));
-        page.maybe("data", member.data.as_ref());
-        page.maybe("permanence", member.permanence.as_ref());
+        page.head(&format!("Member {}: {}", member.name, member.state));
+        page.field("Reason", &member.why);
+        page.field("Host", member.host.to_string());
+        page.field("Role", role(member));
+        page.maybe("Revision", member.revision.map(|revision| revision.to_string()));
+        page.maybe("Data", member.data.as_ref());
+        page.maybe(
+            "Lost",
+            member.permanence.as_ref().map(|class| format!("permanently ({class})")),
+        );
         if member.quiesced {
-            page.field("held", "a run stopped or moved it: the readings are from before");
+            page.field(
+                "Held",
+                "a run stopped this member or moved its data; the readings are from before that",
+            );
         }
         let rows = member.readings.iter().map(|reading| {
             let answer = match (&reading.value, &reading.cause) {
@@ -100,13 +141,13 @@ pub(super) fn members(view: &ClusterView, page: &mut Page) {
         });
         let rows: Vec<_> = rows.collect();
         if !rows.is_empty() {
-            page.table(&["READING", "VANTAGE", "ANSWER"], &rows);
+            page.table(&["PROBE", "SOURCE", "RESULT"], &rows, |_| Tone::Plain);
         }
     }
 }
 
 fn role(member: &MemberView) -> String {
     let leader = if member.leader == Some(true) { ", leader" } else { "" };
-    let id = member.id.as_ref().map(|id| format!(", id {id}")).unwrap_or_default();
+    let id = member.id.as_ref().map(|id| format!(", ID {id}")).unwrap_or_default();
     format!("{}{leader}{id}", member.role)
 }

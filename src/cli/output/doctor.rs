@@ -1,17 +1,24 @@
-//! Whether clusters could be repaired, one line for each thing that was tried.
+//! `doctor`: one line for each prerequisite of a repair.
 
-use super::Page;
+use super::{Page, Tone};
+use quorate_domain::base::text::count;
 use quorate_http::views::{DoctorView, Tried};
 
 pub(in crate::cli) fn text(view: &DoctorView) -> String {
-    let mut page = Page::default();
-    let verdict = if view.ok { "ready to be repaired" } else { "not ready to be repaired" };
-    page.head(&format!("cluster {}: {verdict}", view.cluster));
+    let mut page = Page::new();
+    let failed = view.findings.iter().filter(|finding| !finding.ok).count();
+    let state = if view.ok {
+        "ready for repairs".into()
+    } else {
+        format!("not ready for repairs ({} failed)", count(failed, "check"))
+    };
+    page.head(&format!("Cluster {}: {state}", view.cluster));
     let row = |found: &Tried| {
-        let mark = if found.ok { "ok" } else { "BAD" };
-        [mark, &found.what, &found.of, &found.text].map(str::to_owned).to_vec()
+        let result = if found.ok { "ok" } else { "FAIL" };
+        [result, &found.what, &found.of, &found.text].map(str::to_owned).to_vec()
     };
     let rows: Vec<Vec<String>> = view.findings.iter().map(row).collect();
-    page.table(&["", "WHAT", "OF", "FOUND"], &rows);
+    let tone = |row: &[String]| if row[0] == "ok" { Tone::Plain } else { Tone::Bad };
+    page.table(&["", "CHECK", "TARGET", "RESULT"], &rows, tone);
     page.text
 }

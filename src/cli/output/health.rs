@@ -1,6 +1,7 @@
-//! What of a cluster is or was not well, and what was tried about it.
+//! The parts of a cluster that are unhealthy or have been repaired.
 
-use super::{Page, at};
+use super::{Page, Tone};
+use quorate_domain::base::text::time as at;
 use quorate_http::views::{ClusterView, HealthView};
 
 /// Parts that are listed: a zone may have hundreds of nodes, and `-o json` has all.
@@ -10,14 +11,14 @@ pub(super) fn list(view: &ClusterView, page: &mut Page) {
     if view.health.is_empty() {
         return;
     }
-    page.head("health");
+    page.head("Health");
     let rows = view.health.iter().take(LISTED_MAX).map(|row| {
         let HealthView { part, node, unhealthy_since, reason, attempts, .. } = row;
         let name = node.as_ref().map_or_else(|| part.clone(), |node| format!("{part} {node}"));
         let time = |time: Option<_>| time.map_or_else(|| "-".to_owned(), at);
         vec![
             name,
-            unhealthy_since.map_or_else(|| "well".to_owned(), at),
+            unhealthy_since.map_or_else(|| "-".to_owned(), at),
             attempts.to_string(),
             time(row.last_attempt),
             time(row.last_success),
@@ -25,9 +26,7 @@ pub(super) fn list(view: &ClusterView, page: &mut Page) {
         ]
     });
     let rows: Vec<_> = rows.collect();
-    page.table(&["PART", "NOT WELL SINCE", "REPAIRS", "LAST", "LAST SUCCESS", "WHY"], &rows);
-    let more = view.health.len().saturating_sub(LISTED_MAX);
-    if more > 0 {
-        page.line(format!("and {more} more; `-o json` lists all"));
-    }
+    let head = ["PART", "UNHEALTHY SINCE", "ATTEMPTS", "LAST ATTEMPT", "LAST SUCCESS", "REASON"];
+    page.table(&head, &rows, |_| Tone::Plain);
+    page.omitted(view.health.len(), LISTED_MAX, "-o json");
 }

@@ -1,68 +1,41 @@
-//! Formats one incident, run or cluster for the terminal: its state, the cause and the next action.
+//! Formats one incident, run, plan or cluster for the terminal.
 //!
-//! Every text of a server goes through [`clean`]: labels come from anywhere.
+//! The default pages show the status, the next step, the evidence and the progress, in that order. `--full` adds
+//! every probe, step and command.
 
+mod approval;
 pub(super) mod cluster;
 pub(super) mod doctor;
 mod health;
 pub(super) mod incident;
 pub(super) mod loss;
 mod nodes;
+mod page;
+mod phases;
 pub(super) mod plan;
-mod question;
 pub(super) mod run;
+mod steps;
 pub(super) mod why;
 
-use std::fmt::Write;
-
-use super::{
-    lists,
-    out::{clean, table},
-};
-
-/// Text that grows line by line.
-#[derive(Default)]
-struct Page {
-    text: String,
-}
-
-impl Page {
-    /// A heading, with an empty line before it unless it is the first.
-    fn head(&mut self, title: &str) {
-        let gap = if self.text.is_empty() { "" } else { "\n" };
-        writeln!(self.text, "{gap}{title}").expect("writing to a string cannot fail");
-    }
-
-    /// A line under the heading.
-    fn line(&mut self, text: impl AsRef<str>) {
-        writeln!(self.text, "  {}", clean(text.as_ref())).expect("writing to a string cannot fail");
-    }
-
-    /// `name: value` with names of one width.
-    fn field(&mut self, name: &str, value: impl AsRef<str>) {
-        self.line(format!("{name:<12}{}", value.as_ref()));
-    }
-
-    /// A field that may be empty, and then is left out.
-    fn maybe(&mut self, name: &str, value: Option<impl AsRef<str>>) {
-        if let Some(value) = value {
-            self.field(name, value);
-        }
-    }
-
-    /// A table under the heading.
-    fn table(&mut self, head: &[&str], rows: &[Vec<String>]) {
-        for line in table(head, rows).lines() {
-            writeln!(self.text, "  {line}").expect("writing to a string cannot fail");
-        }
-    }
-}
+use self::page::{Page, Tone};
 
 fn labels(labels: &std::collections::BTreeMap<String, String>) -> String {
     let pairs: Vec<_> = labels.iter().map(|(name, value)| format!("{name}={value:?}")).collect();
     format!("{{{}}}", pairs.join(", "))
 }
 
-fn at(time: quorate_domain::base::time::Time) -> String {
-    lists::time(time)
+/// Prints the operator's next steps, or `idle` if there are none, and then the playbook's notes.
+fn next_steps(steps: &[&str], idle: &str, notes: &[&str], full: bool, page: &mut Page) {
+    /// Leaves room for the rest of a default page.
+    const NOTES_MAX: usize = 8;
+    page.head("What to do");
+    for step in if steps.is_empty() { std::slice::from_ref(&idle) } else { steps } {
+        page.advice(step);
+    }
+    if !notes.is_empty() {
+        let shown = if full { notes.len() } else { NOTES_MAX };
+        page.head("Notes from the playbook");
+        notes.iter().take(shown).for_each(|note| page.line(note));
+        page.omitted(notes.len(), shown, "--full");
+    }
 }

@@ -1,7 +1,8 @@
-//! The API servers and nodes of a cluster: how many are well, and why the others are not.
+//! The API servers and nodes of a cluster: how many are ready, and why the others are not.
 
-use super::{Page, at};
+use super::{Page, Tone};
 use crate::cli::lists::or_none;
+use quorate_domain::base::text::time as at;
 use quorate_http::views::{ApiView, ClusterView};
 
 /// Nodes that are listed: a cluster may have thousands, and `-o json` has all.
@@ -12,7 +13,7 @@ const VERDICTS: [&str; 5] = ["ready", "not_ready", "unreachable", "excluded", "u
 /// The lines beside the verdict on etcd.
 pub(super) fn fields(view: &ClusterView, page: &mut Page) {
     let Some(ApiView { verdict, reason, servers }) = &view.api else { return };
-    page.field("api", format!("{verdict}: {reason}"));
+    page.field("API servers", format!("{verdict}: {reason}"));
     for server in servers.iter().filter(|server| server.ready != Some(true)) {
         page.field("", &server.why);
     }
@@ -21,7 +22,7 @@ pub(super) fn fields(view: &ClusterView, page: &mut Page) {
         Some(format!("{count} {}", verdict.replace('_', " ")))
     });
     let counts: Vec<String> = counts.collect();
-    page.field("nodes", if counts.is_empty() { "not read yet".into() } else { counts.join(", ") });
+    page.field("Nodes", if counts.is_empty() { "not read yet".into() } else { counts.join(", ") });
     page.maybe("", view.nodes_reason.as_ref());
 }
 
@@ -36,10 +37,7 @@ pub(super) fn list(view: &ClusterView, page: &mut Page) {
     if rows.is_empty() {
         return;
     }
-    page.head("nodes that are not ready");
-    page.table(&["NODE", "VERDICT", "SINCE", "HOST", "WHY"], &rows);
-    let more = all.count().saturating_sub(LISTED_MAX);
-    if more > 0 {
-        page.line(format!("and {more} more; `-o json` lists all"));
-    }
+    page.head("Nodes that are not ready");
+    page.table(&["NODE", "VERDICT", "SINCE", "HOST", "REASON"], &rows, |_| Tone::Plain);
+    page.omitted(all.count(), LISTED_MAX, "-o json");
 }

@@ -1,54 +1,68 @@
-//! A plan: what would be done, and what holds it back.
+//! `plan`: whether a playbook could run now, and what it would do.
 
 use std::collections::BTreeSet;
 
-use super::{Page, cluster, loss};
-use quorate_domain::cell::executor::approval::dry_run::{Condition, Foreseen};
+use super::{Page, Tone, cluster, loss, next_steps, phases};
+use quorate_domain::{
+    base::text::sentence,
+    cell::executor::approval::dry_run::{Condition, Foreseen},
+};
 use quorate_http::views::{Explanation, GuardView, PlanView};
 
-pub(in crate::cli) fn text(view: &PlanView) -> String {
-    let mut page = Page::default();
-    page.head(&format!("plan {} for cluster {}", view.playbook, view.cluster));
-    if !view.description.is_empty() {
-        page.field("what", &view.description);
-    }
-    page.field("destroys", &view.destroys);
-    for (name, value) in &view.params {
-        page.field("parameter", format!("{name} = {value}"));
-    }
-    page.field("survivor", view.survivor.as_deref().unwrap_or("not known yet"));
-    match &view.loss {
-        Some(expected) => loss::bounds("loss", expected, &mut page),
-        None => page.field("loss", "not known: nothing was seen before, or nobody survives"),
-    }
-    if let Some(evidence) = &view.evidence {
-        page.field("verdict", format!("{}: {}", evidence.verdict, evidence.reason));
+pub(in crate::cli) fn text(view: &PlanView, full: bool) -> String {
+    let mut page = Page::new();
+    let PlanView { playbook, cluster, decision, .. } = view;
+    let reason = decision.reason.as_deref().unwrap_or_default();
+    let (tone, verdict, next) = match decision.action.as_str() {
+        "run" => (Tone::Good, "can run now".into(), "To start it"),
+        _ => (Tone::Attention, format!("is blocked ({reason})"), "Once that is resolved, start it"),
+    };
+    page.status(tone, &format!("Plan: {playbook} in {cluster} {verdict}. Nothing was changed."));
+    page.status(Tone::Plain, &view.problem);
+    let (blocker, start) = (sentence(&decision.text), format!("{next}: {}", view.start));
+    let steps = [blocker.as_str(), start.as_str()];
+    next_steps(&steps[usize::from(decision.action == "run")..], "", &[], full, &mut page);
+    page.head("Evidence");
+    facts(view, full, &mut page);
+    page.head("Phases");
+    phases::list(&view.phases, None, &mut page);
+    if let Some(evidence) = view.evidence.as_ref().filter(|_| full) {
         cluster::members(evidence, &mut page);
     }
     if let Some(explanation) = &view.explanation {
         explain(explanation, &mut page);
-    } else {
-        page.head("commands, in this order");
+    } else if full {
+        page.head("Commands");
         for (number, command) in view.commands.iter().enumerate() {
             page.line(format!("{:>3}  {command}", number + 1));
         }
+    } else {
+        phases::few_commands(&view.commands, &mut page);
     }
-    page.head("decision");
-    let reason = view.decision.reason.as_ref().map(|reason| format!(" ({reason})"));
-    page.line(format!(
-        "{}{}: {}",
-        view.decision.action,
-        reason.unwrap_or_default(),
-        view.decision.text
-    ));
-    page.line("nothing was changed");
     page.text
 }
 
+fn facts(view: &PlanView, full: bool, page: &mut Page) {
+    page.maybe("Action", Some(&view.description).filter(|text| !text.is_empty()));
+    let params: Vec<_> =
+        view.params.iter().map(|(name, value)| format!("{name}={value}")).collect();
+    page.maybe("Parameters", (!params.is_empty()).then(|| params.join(", ")));
+    page.field("Destroys", &view.destroys);
+    page.maybe("etcd", view.evidence.as_ref().map(|it| format!("{}: {}", it.verdict, it.reason)));
+    if view.destroys == "data" {
+        page.field("Survivor", view.survivor.as_deref().unwrap_or("not known yet"));
+        match &view.loss {
+            Some(expected) if full => loss::bounds(expected, page),
+            Some(expected) => page.field("Data loss", &expected.text),
+            None => page.field("Data loss", "unknown until a survivor is chosen"),
+        }
+    }
+}
+
 fn explain(explanation: &Explanation, page: &mut Page) {
-    page.head("steps, by the last look and the survivor that it suggests");
+    page.head("Steps, as predicted from the last probe");
     page.line(
-        "`open`: only the run can tell. `for now`: an earlier step may change what it rests on",
+        "`open`: known only during the run. `for now`: an earlier step may change the result.",
     );
     let mut phase = None;
     for step in &explanation.steps {
@@ -59,10 +73,10 @@ fn explain(explanation: &Explanation, page: &mut Page) {
         }
         self::step(step, page);
     }
-    page.head("guards, in the order in which they are asked");
+    page.head("Guards, in order of evaluation");
     guards(&explanation.guards, page);
     if !explanation.beside.is_empty() {
-        page.head("guards that the decision below leaves out: the response's pace, and what an approver weighs");
+        page.head("Guards that apply only to automatic runs");
         guards(&explanation.beside, page);
     }
 }
@@ -77,7 +91,7 @@ fn step(step: &Foreseen, page: &mut Page) {
         below(format!("  {}", result(condition)));
     }
     if !step.holes.is_empty() {
-        below(format!("its arguments are {}", holes(&step.holes)));
+        below(format!("arguments are {}", holes(&step.holes)));
     }
 }
 
@@ -91,15 +105,16 @@ fn result(condition: &Condition) -> String {
     if condition.readings.is_empty() {
         return said;
     }
-    format!("{said}; read: {}", condition.readings.join(", "))
+    format!("{said}; values: {}", condition.readings.join(", "))
 }
 
 fn holes(holes: &BTreeSet<String>) -> String {
     let all: Vec<&str> = holes.iter().map(String::as_str).collect();
-    format!("open until the run has {}", all.join(", "))
+    format!("unknown until the run has {}", all.join(", "))
 }
 
 fn guards(guards: &[GuardView], page: &mut Page) {
     let row = |one: &GuardView| [&one.reason, &one.result, &one.text].map(String::clone).to_vec();
-    page.table(&["GUARD", "RESULT", "WHY"], &guards.iter().map(row).collect::<Vec<_>>());
+    let tone = |row: &[String]| if row[1] == "pass" { Tone::Plain } else { Tone::Attention };
+    page.table(&["GUARD", "RESULT", "DETAIL"], &guards.iter().map(row).collect::<Vec<_>>(), tone);
 }

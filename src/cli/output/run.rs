@@ -1,155 +1,109 @@
-//! A run: its steps as a tree, what it asks, why it is parked.
+//! `runs ID`: the status of a run, the next step and its progress.
 
-use super::{Page, at, question};
-use quorate_http::views::{EntryView, KeptView, RunView, StepView};
+use super::{Page, Tone, approval, loss, next_steps, phases, steps};
+use quorate_domain::base::{id::IncidentId, text};
+use quorate_http::views::{AskView, KeptView, RunView, advice, status};
 
-/// Most lines shown of what a script said before it failed: half a screen.
-const SAID_LINES: usize = 12;
-
-/// Of a run that asks only what its question needs, unless it is wanted in `full`.
 pub(in crate::cli) fn text(view: &RunView, full: bool) -> String {
-    let mut page = Page::default();
-    if let Some(ask) = view.ask.as_ref().filter(|ask| ask.open && !full) {
-        question::short(view, ask, &mut page);
-        return page.text;
+    let mut page = Page::new();
+    page.status(tone(view), &status::of_run(view));
+    page.status(Tone::Plain, &view.problem);
+    let mut next = advice::for_run(view);
+    next.extend(view.losses.iter().flat_map(advice::for_loss));
+    let next: Vec<&str> = next.iter().map(String::as_str).collect();
+    let notes: Vec<&str> = advice::notes(view).collect();
+    next_steps(&next, &advice::when_run_is_idle(view), &notes, full, &mut page);
+    if let Some(ask) = open_request(view) {
+        approval::request(view, ask, full, &mut page);
     }
-    page.head(&format!("run {}", view.id));
-    facts(view, &mut page);
-    if !view.steps.is_empty() {
-        page.head("steps");
-        for step in &view.steps {
-            self::step(step, &mut page);
+    if full || open_request(view).is_none() {
+        page.head(&format!("Run {}", if full { view.id.to_string() } else { view.id.short() }));
+        facts(view, &mut page);
+        for record in &view.losses {
+            loss::summary(record, &mut page);
         }
     }
-    if let Some(ask) = view.ask.as_ref().filter(|ask| ask.open) {
-        question::whole(view, ask, &mut page);
-    }
-    if let Some(parked) = &view.parked {
-        page.head("parked: a person must look");
-        page.line(&parked.why);
-        for armed in &parked.armed {
-            page.line(format!("still armed or changed: {armed}"));
-        }
-        page.line(format!("let it go on:  quorate resume {} --reason '…'", view.id));
-        page.line(format!("give it up:    quorate abandon {} --reason '…'", view.id));
-    }
-    leftovers(view, &mut page);
+    progress(view, full, &mut page);
     if let Some(kept) = &view.kept {
         self::kept(view, kept, &mut page);
     }
     page.text
 }
 
-fn kept(view: &RunView, kept: &KeptView, page: &mut Page) {
-    page.head(&format!("old data, copies and snapshots: {}", kept.state));
-    for aside in &kept.aside {
-        let gone = aside.removed_at.map(|time| format!(" (removed {})", at(time)));
-        let (member, host, gone) = (&aside.member, &aside.host, gone.unwrap_or_default());
-        for folder in &aside.folders {
-            page.line(format!("{member} on {host}: {}{gone}", folder.display()));
-        }
-    }
-    page.maybe("removal", kept.ordered.as_ref().map(|by| format!("by {by}")));
-    page.maybe("stopped", kept.stopped.as_ref());
-    page.maybe("stays", kept.why.as_ref());
-    if kept.state == "kept" && kept.why.is_none() {
-        page.line(format!("remove it for good:  quorate runs {} --clean --reason '…'", view.id));
+pub(super) fn open_request(view: &RunView) -> Option<&AskView> {
+    view.ask.as_ref().filter(|ask| ask.open)
+}
+
+pub(super) fn tone(view: &RunView) -> Tone {
+    match view.state.as_str() {
+        "succeeded" => Tone::Good,
+        "failed" | "parked" | "undoing" | "finalizing" => Tone::Bad,
+        _ => Tone::Attention,
     }
 }
 
-/// What is left to do by hand.
-pub(super) fn leftovers(view: &RunView, page: &mut Page) {
-    if view.leftovers.is_empty() {
-        return;
-    }
-    page.head("given up: this is left to do by hand");
-    for left in &view.leftovers {
-        page.line(&left.what);
-        for command in &left.commands {
-            page.line(format!("  {command}"));
-        }
-    }
+/// Whether the run's status line already contains a message.
+pub(super) fn mentions(view: &RunView, message: &str) -> bool {
+    status::of_run(view).contains(message.trim_end_matches('.'))
 }
 
-/// Where it stands.
 pub(super) fn facts(view: &RunView, page: &mut Page) {
-    page.field("playbook", view.playbook.to_string());
-    page.field("cluster", view.cluster.to_string());
-    page.maybe("incident", view.incident.map(|incident| incident.to_string()));
-    page.field("state", view.word());
-    page.field("mode", format!("{}, by {}", view.mode, view.by));
-    page.field("started", at(view.started_at));
-    page.maybe("ended", view.finished_at.map(at));
-    page.maybe("no return", view.past_return.as_ref().map(|step| format!("passed at {step}")));
-    page.maybe("waits", view.waits.as_ref());
-    page.maybe("error", view.failure.as_ref().map(|f| format!("{} ({})", f.message, f.kind)));
+    page.field("Playbook", view.playbook.to_string());
+    page.maybe("Action", Some(&view.description).filter(|text| !text.is_empty()));
+    page.maybe("Incident", view.incident.map(IncidentId::short));
+    let started = text::time(view.started_at);
+    page.field("Started", format!("{started} by {}, in mode {}", view.by, view.mode));
+    page.maybe("Approved", approver(view));
     page.maybe(
-        "approved",
-        view.approval.as_ref().map(|yes| {
-            let most = yes.max_loss.map(|most| format!(", up to {most} revisions may be lost"));
-            format!("by {}{}: {}", yes.by, most.unwrap_or_default(), yes.reason)
+        "Ended",
+        view.finished_at.map(|at| {
+            format!("{}, after {}", text::time(at), text::duration(at.since(view.started_at)))
         }),
     );
-    page.maybe("denied", view.denied.as_ref().map(|no| format!("by {}: {}", no.by, no.reason)));
 }
 
-/// A sign that can be read without colours.
-fn sign(state: &str) -> &'static str {
-    match state {
-        "done" => "+",
-        "running" => ">",
-        "failed" | "undo_failed" => "!",
-        "in_doubt" => "?",
-        "undone" => "<",
-        "skipped" => "-",
-        _ => " ",
-    }
+pub(super) fn approver(view: &RunView) -> Option<String> {
+    let approval = view.approval.as_ref()?;
+    let at = approval.at.map(|at| format!("{} ", text::time(at))).unwrap_or_default();
+    let limit = approval
+        .max_loss
+        .map(|most| format!(", accepting a loss of up to {}", text::count(most, "revision")));
+    Some(format!("{at}by {}{}: {}", approval.by, limit.unwrap_or_default(), approval.reason))
 }
 
-pub(super) fn step(view: &StepView, page: &mut Page) {
-    let indent = "  ".repeat(view.depth);
-    let name = view.path.rsplit('.').next().unwrap_or(&view.path);
-    let name = if view.depth > 0 { view.path.as_str() } else { name };
-    let mut notes = Vec::new();
-    if view.irreversible {
-        notes.push("point of no return".to_owned());
+/// The phases and, with `full`, every step and command.
+pub(super) fn progress(view: &RunView, full: bool, page: &mut Page) {
+    let left = view.remaining_seconds.map(|seconds| format!(" ({})", phases::remaining(seconds)));
+    page.head(&format!("Progress of {}{}", view.playbook, left.unwrap_or_default()));
+    phases::list(&view.phases, Some(view), page);
+    match open_request(view) {
+        Some(ask) if full => approval::commands(ask, page),
+        Some(ask) => phases::few_commands(&ask.commands, page),
+        None => {}
     }
-    if view.changed == Some(false) && view.state == "done" {
-        notes.push("nothing to do".into());
+    if let Some(parked) = view.parked.as_ref().filter(|parked| !parked.armed.is_empty()) {
+        page.head("Rollback and cleanup that have not run");
+        parked.armed.iter().for_each(|armed| page.line(armed));
     }
-    if view.attempts > 1 {
-        notes.push(format!("{} tries", view.attempts));
-    }
-    let notes = if notes.is_empty() { String::new() } else { format!(" ({})", notes.join(", ")) };
-    let time = view.at.map(|time| format!("  {}", at(time))).unwrap_or_default();
-    let (sign, does, state) = (sign(&view.state), &view.does, &view.state);
-    page.line(format!("{indent}{sign} {name}: {does}: {state}{notes}{time}"));
-    if let Some(failure) = &view.failure {
-        page.line(format!("{indent}    {} ({})", failure.message, failure.kind));
-        said(&format!("{indent}      "), &failure.output, page);
-    }
-    for line in view.note().into_iter().flat_map(str::lines) {
-        page.line(format!("{indent}    {line}"));
-    }
-    for entry in &view.entries {
-        self::entry(&indent, entry, page);
+    if full {
+        steps::list(view, page);
     }
 }
 
-/// The end of what a script said; all that is kept of it stands in the JSON.
-fn said(indent: &str, output: &str, page: &mut Page) {
-    let lines: Vec<&str> = output.lines().collect();
-    for line in &lines[lines.len().saturating_sub(SAID_LINES)..] {
-        page.line(format!("{indent}| {line}"));
+fn kept(view: &RunView, kept: &KeptView, page: &mut Page) {
+    page.head(&format!("Old data, copies and snapshots ({})", kept.state));
+    for aside in &kept.aside {
+        let removed = aside.removed_at.map(|time| format!(" (removed {})", text::time(time)));
+        let (member, host, removed) = (&aside.member, &aside.host, removed.unwrap_or_default());
+        for folder in &aside.folders {
+            page.line(format!("{member} on {host}: {}{removed}", folder.display()));
+        }
     }
-}
-
-fn entry(indent: &str, entry: &EntryView, page: &mut Page) {
-    let message = entry.failure.as_ref().map(|failure| format!(": {}", failure.message));
-    let message = message.unwrap_or_default();
-    let (list, does, state) = (&entry.list, &entry.does, &entry.state);
-    page.line(format!("{indent}    {} {list} {does}: {state}{message}", sign(state)));
-    if let Some(failure) = &entry.failure {
-        said(&format!("{indent}      "), &failure.output, page);
+    page.maybe("Removal", kept.ordered.as_ref().map(|by| format!("requested by {by}")));
+    page.maybe("Stopped", kept.stopped.as_ref());
+    page.maybe("Still needed", kept.why.as_ref());
+    if kept.state == "kept" && kept.why.is_none() {
+        let id = view.id.short();
+        page.advice(&format!("To delete them permanently: quorate runs {id} --clean --reason '…'"));
     }
 }

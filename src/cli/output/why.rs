@@ -1,120 +1,182 @@
-//! `why`: alert, matcher, window, evidence, decision, run, loss, and what to do next.
+//! `why`: the status of an incident, the next step, the evidence and the progress of its repair.
 
-use super::{Page, at, cluster, incident, labels, run};
-use quorate_http::views::{WhyView, Window};
+use super::{Page, Tone, approval, cluster, incident, labels, loss, next_steps, run};
+use quorate_domain::base::text::{self, sentence};
+use quorate_http::views::{AlertView, ClusterView, RunView, WhyView, Window, advice, status};
 
-pub(in crate::cli) fn text(view: &WhyView) -> String {
-    let mut page = Page::default();
-    page.head(&super::clean(&format!("{}: {}", view.id, view.summary)));
-    alerts(view, &mut page);
-    if let Some(response) = &view.response {
-        page.head(&format!("response {}", response.name));
-        if !response.description.is_empty() {
-            page.line(&response.description);
-        }
-        page.field("opens when", &response.when);
-        page.field("confirmed", format!("when {}", response.confirm));
-        let ladder: Vec<_> = response.ladder.iter().map(ToString::to_string).collect();
-        let none = "no playbook: it only blocks others and reports".to_owned();
-        page.field("then", if ladder.is_empty() { none } else { ladder.join(", then ") });
+/// The most alerts, and the most earlier runs, on a default page.
+const LISTED_MAX: usize = 3;
+
+pub(in crate::cli) fn text(view: &WhyView, full: bool) -> String {
+    let mut page = Page::new();
+    let current = view.runs.iter().rfind(|run| run.finished_at.is_none()).or(view.runs.last());
+    let request = current.and_then(run::open_request);
+    page.status(Tone::Plain, &view.problem);
+    page.status(current.map_or(Tone::Attention, run::tone), &view.summary);
+    let open = view.incident.as_ref().filter(|incident| incident.outcome.is_none());
+    // After a run has ended, the decision says why no other follows. The summary has it if there was no run.
+    if let Some(decision) = open.and_then(|incident| incident.decision.as_ref())
+        && current.is_some_and(|run| run.finished_at.is_some())
+        && decision.action != "run"
+    {
+        page.status(Tone::Attention, &status::of_decision(decision));
     }
-    if let Some(view) = &view.incident {
-        page.head(&format!("incident {}", view.id));
-        incident::facts(view, &mut page);
+    let notes: Vec<&str> = view.runs.iter().flat_map(advice::notes).collect();
+    let next = view.next.iter().map(String::as_str).filter(|line| !notes.contains(line));
+    next_steps(&next.collect::<Vec<_>>(), &advice::when_idle(view), &notes, full, &mut page);
+    if let Some((run, ask)) = current.zip(request) {
+        approval::request(run, ask, full, &mut page);
     }
-    if let Some(window) = &view.window {
-        self::window(window, &mut page);
+    page.head("Evidence");
+    evidence(view, request.is_some_and(|ask| ask.gist.is_some()), &mut page);
+    history(view, current, &mut page);
+    if let Some(run) = current {
+        run::progress(run, full, &mut page);
     }
-    if let Some(evidence) = &view.evidence {
-        page.head(&format!("evidence about {} now", evidence.name));
-        page.field("verdict", format!("{}: {}", evidence.verdict, evidence.reason));
-        page.field("looked at", evidence.looked_at.map_or("not yet".into(), at));
-        page.maybe("blind", evidence.blind.as_ref());
-        for warning in &evidence.warnings {
-            page.field("warning", warning);
-        }
-        page.maybe("survivor", view.survivor.as_ref());
-        page.maybe("loss", view.expected_loss.as_ref().map(|loss| &loss.text));
-        cluster::members(evidence, &mut page);
-    }
-    for run in &view.runs {
-        page.head(&format!("run {}", run.id));
-        run::facts(run, &mut page);
-        for step in &run.steps {
-            run::step(step, &mut page);
-        }
-        if let Some(parked) = &run.parked {
-            page.field("parked", &parked.why);
-        }
-    }
-    for loss in &view.losses {
-        super::loss::facts(loss, &mut page);
-    }
-    page.head("what to do next");
-    if view.next.is_empty() {
-        let is_open = view.incident.as_ref().is_some_and(|incident| incident.outcome.is_none());
-        let decision = view.incident.as_ref().and_then(|incident| incident.decision.as_ref());
-        let is_refuted = decision.is_some_and(|it| it.reason.as_deref() == Some("not_confirmed"));
-        match view.runs.last().filter(|run| is_open && run.state == "failed") {
-            Some(run) => page.line(format!(
-                "see why the last repair failed: another try may fail alike. `quorate clusters {}` has every reading",
-                run.cluster
-            )),
-            None if is_open && !is_refuted => {
-                page.line("nothing yet: quorate is at it, and says here when it needs a person");
-            }
-            None => page.line("nothing: no person is needed"),
-        }
-    }
-    for next in &view.next {
-        page.line(next);
+    if full {
+        details(view, current, &mut page);
     }
     page.text
+}
+
+/// `has_verdict`: the approval request above already shows the verdict and the members.
+fn evidence(view: &WhyView, has_verdict: bool, page: &mut Page) {
+    for alert in view.alerts.iter().take(LISTED_MAX) {
+        let name = alert.labels.get("alertname").map_or("(no name)", String::as_str);
+        let mut others = alert.labels.clone();
+        // The labels matter when they have not led to an incident, or distinguish several alerts.
+        others.retain(|label, _| {
+            label != "alertname"
+                && (view.incident.is_none() || ["instance", "node"].contains(&label.as_str()))
+        });
+        let others = if others.is_empty() { String::new() } else { labels(&others) };
+        page.field("Alert", format!("{name}{others}, {}", alert_state(alert)));
+    }
+    page.omitted(view.alerts_total, LISTED_MAX, "--full");
+    if let Some(incident) = &view.incident {
+        let confirmed = incident.confirmed_at.map(|at| format!(", confirmed {}", text::time(at)));
+        let closed = incident.closed_at.map(|at| format!(", closed {}", text::time(at)));
+        page.field(
+            "Incident",
+            format!(
+                "{} ({}), opened {}{}",
+                incident.id.short(),
+                incident.response,
+                text::time(incident.opened_at),
+                closed.or(confirmed).unwrap_or_default()
+            ),
+        );
+        let window = view.window.as_ref().filter(|_| incident.phase == "pending");
+        page.maybe("Grace period", window.map(grace));
+    }
+    if let Some(cluster) = view.evidence.as_ref().filter(|_| !has_verdict) {
+        probes(view, cluster, page);
+    }
+}
+
+fn alert_state(alert: &AlertView) -> String {
+    let since = if alert.state == "firing" { alert.starts_at } else { alert.changed_at };
+    let silenced = if alert.silenced { ", silenced" } else { "" };
+    format!("{} since {}{silenced}", alert.state, text::time(since))
+}
+
+fn grace(window: &Window) -> String {
+    let Window { r#for: length, samples, max_gap, .. } = window;
+    let state = match (window.confirmed_at, window.due) {
+        (Some(at), _) => format!("Confirmed at {}.", text::time(at)),
+        (None, Some(due)) => format!("Confirmed at {} if it lasts.", text::time(due)),
+        (None, None) => "It does not hold now.".into(),
+    };
+    format!(
+        "The failure must hold for {length} over at least {}, at most {max_gap} apart. {state}",
+        text::count(samples, "probe")
+    )
+}
+
+fn probes(view: &WhyView, cluster: &ClusterView, page: &mut Page) {
+    page.field("etcd now", format!("{}: {}", cluster.verdict, cluster.reason));
+    page.maybe("Isolated", cluster.blind.as_ref());
+    let api = cluster.api.as_ref().filter(|api| api.verdict != "up");
+    page.maybe("API servers", api.map(|api| format!("{}: {}", api.verdict, api.reason)));
+    page.maybe("Nodes", cluster.nodes_reason.as_ref());
+    if cluster.repairing.is_none()
+        && let Some((survivor, loss)) = view.survivor.as_ref().zip(view.expected_loss.as_ref())
+    {
+        page.field("If rebuilt", format!("from {survivor}: {}", loss.text));
+    }
+}
+
+/// The facts of a request that is no longer open, the recorded losses and the earlier runs.
+fn history(view: &WhyView, current: Option<&RunView>, page: &mut Page) {
+    let answered = current.and_then(|run| run.ask.as_ref()).filter(|ask| !ask.open);
+    let before = answered.and_then(|ask| ask.gist.as_ref());
+    let before = before.map(|gist| gist.subject.as_ref().unwrap_or(&gist.verdict));
+    let now = view.evidence.as_ref().map(|now| format!("{}: {}", now.verdict, now.reason));
+    page.maybe("Before", before.filter(|before| Some(*before) != now.as_ref()));
+    page.maybe("Approved", current.and_then(run::approver));
+    for record in &view.losses {
+        loss::summary(record, page);
+    }
+    let earlier = view.runs.iter().rev().filter(|run| current.is_none_or(|one| one.id != run.id));
+    for run in earlier.clone().take(LISTED_MAX) {
+        page.field("Earlier run", sentence(&status::of_run(run)));
+    }
+    page.omitted(earlier.count(), LISTED_MAX, "--full");
+}
+
+fn details(view: &WhyView, current: Option<&RunView>, page: &mut Page) {
+    alerts(view, page);
+    if let Some(response) = &view.response {
+        page.head(&format!("Response {}", response.name));
+        page.maybe("Description", Some(&response.description).filter(|text| !text.is_empty()));
+        page.field("Opens when", &response.when);
+        page.field("Confirms if", &response.confirm);
+        page.maybe("Grace period", view.window.as_ref().map(grace));
+        let ladder: Vec<_> = response.ladder.iter().map(ToString::to_string).collect();
+        let none = "none; the response only reports and blocks other repairs".to_owned();
+        page.field("Playbooks", if ladder.is_empty() { none } else { ladder.join(", then ") });
+    }
+    if let Some(view) = &view.incident {
+        page.head(&format!("Incident {}", view.id));
+        incident::facts(view, page);
+    }
+    if let Some(evidence) = &view.evidence {
+        page.head(&format!("Cluster {}", evidence.name));
+        cluster::facts(evidence, page);
+        cluster::members(evidence, page);
+    }
+    for run in &view.runs {
+        page.head(&format!("Run {}", run.id));
+        run::facts(run, page);
+        if current.is_none_or(|one| one.id != run.id) {
+            page.field("Status", status::of_run(run));
+            run::progress(run, true, page);
+        }
+    }
+    for record in &view.losses {
+        loss::facts(record, page);
+    }
 }
 
 fn alerts(view: &WhyView, page: &mut Page) {
     if view.alerts.is_empty() {
         return;
     }
-    page.head("alerts");
+    page.head("Alerts");
     for alert in &view.alerts {
-        let since = if alert.state == "firing" { alert.starts_at } else { alert.changed_at };
-        page.line(format!(
-            "{} {} since {}{} {}",
-            alert.fingerprint,
-            alert.state,
-            at(since),
-            if alert.silenced { ", silenced" } else { "" },
-            labels(&alert.labels)
-        ));
-        page.line(match (&alert.cluster, alert.ambiguous.is_empty()) {
-            (Some(cluster), _) => format!("  about cluster {cluster}"),
-            (None, true) => "  about no cluster of the inventory".into(),
-            (None, false) => "  about several clusters, and so about none".into(),
-        });
+        let cluster = match (&alert.cluster, alert.ambiguous.is_empty()) {
+            (Some(cluster), _) => format!("cluster {cluster}"),
+            (None, true) => "no cluster".into(),
+            (None, false) => "several clusters".into(),
+        };
+        page.line(format!("{} {}", alert.fingerprint, labels(&alert.labels)));
+        page.line(format!("  {}, matches {cluster}", alert_state(alert)));
     }
-    let hidden = view.alerts_total.saturating_sub(view.alerts.len());
-    if hidden > 0 {
-        page.line(format!("and {hidden} more"));
-    }
+    page.omitted(view.alerts_total, view.alerts.len(), "`quorate alerts`");
     for hit in &view.matched {
-        page.line(format!("taken by {} as signal {}: {}", hit.response, hit.signal, hit.matcher));
+        page.line(format!("Matched by signal {} of {}: {}", hit.signal, hit.response, hit.matcher));
     }
     if view.matched.is_empty() {
-        page.line("no response has a signal for them");
+        page.line("No response matches these alerts.");
     }
-}
-
-fn window(window: &Window, page: &mut Page) {
-    page.head("window");
-    let Window { r#for: length, samples, max_gap, .. } = window;
-    page.line(format!(
-        "must hold for {length} in {samples} looks or more, none {max_gap} after the last"
-    ));
-    let text = match (window.confirmed_at, window.due) {
-        (Some(confirmed), _) => format!("confirmed at {}", at(confirmed)),
-        (None, Some(due)) => format!("holds now; long enough at {} at the earliest", at(due)),
-        (None, None) => "does not hold now".into(),
-    };
-    page.line(text);
 }

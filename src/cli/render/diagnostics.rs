@@ -74,7 +74,9 @@ pub fn first<'t>(
     all.sort_by_key(|one| one.severity != Severity::Error);
     let frames = all.iter().take(max).map(|one| frame(one, text_of(&one.file), colour) + "\n\n");
     let left = found.len() - max;
-    frames.chain([format!("and {left} more; run `quorate check` to list all problems\n\n")]).collect()
+    frames
+        .chain([format!("and {left} more; run `quorate check` to list all problems\n\n")])
+        .collect()
 }
 
 /// The last line for people: `2 errors, 1 warning`; empty where there is nothing.

@@ -40,9 +40,9 @@ fn noun(form: &Form) -> String {
         Form::Condition => "a condition".into(),
         Form::Words(words) => format!("`{}`", words.join("`, `")),
         Form::Int(bounds) => match (*bounds.start(), *bounds.end()) {
-            (i64::MIN, i64::MAX) => "a whole number".into(),
-            (low, i64::MAX) => format!("a whole number, {low} or more"),
-            (low, high) => format!("a whole number, {low} to {high}"),
+            (i64::MIN, i64::MAX) => "an integer".into(),
+            (low, i64::MAX) => format!("an integer, {low} or more"),
+            (low, high) => format!("an integer, {low} to {high}"),
         },
         Form::Number(bounds) => format!("a number, {} to {}", bounds.start(), bounds.end()),
         Form::Duration(bounds) => {
@@ -53,7 +53,12 @@ fn noun(form: &Form) -> String {
             format!("a size, {} to {}", format_size(*bounds.start()), format_size(*bounds.end()))
         }
         Form::List(item, count) if *count.end() < usize::MAX => {
-            format!("a list of {} to {} items where each item is {}", count.start(), count.end(), noun(item))
+            format!(
+                "a list of {} to {} items where each item is {}",
+                count.start(),
+                count.end(),
+                noun(item)
+            )
         }
         Form::List(item, _) => format!("a list where each item is {}", noun(item)),
         Form::Map(_, value) => format!("a map where each value is {}", noun(value)),

@@ -38,10 +38,7 @@ pub(in crate::cli) fn backup(dir: &Path, to: &Path, out: &mut Out) -> Result<(),
         return Err(refused(problem.clone()));
     }
     if to.symlink_metadata().is_ok() {
-        return Err(refused(format!(
-            "{} already exists; specify a new folder",
-            to.display()
-        )));
+        return Err(refused(format!("{} already exists; specify a new folder", to.display())));
     }
     seen.copy_to(to, VERSION).map_err(|error| refused(chain(&error)))?;
     let parked = finish(dir, to).map_err(|why| {

@@ -31,9 +31,9 @@ pub(super) fn report(cases: &[Case<'_>]) -> String {
 }
 
 fn case(Case { scenario, took, failure }: &Case<'_>) -> String {
-    let failure = failure
-        .as_ref()
-        .map(|text| format!(r#"<failure message="expectations not met">{}</failure>"#, escaped(text)));
+    let failure = failure.as_ref().map(|text| {
+        format!(r#"<failure message="expectations not met">{}</failure>"#, escaped(text))
+    });
     format!(
         r#"    <testcase name="{}" classname="{}" file="{}" line="{}" time="{:.3}">{}</testcase>"#,
         scenario.name,

@@ -101,8 +101,7 @@ fn story(played: &Played) -> String {
         let at = format_duration(Duration::from_secs(at.as_secs()));
         format!("    {at:>8}  {}: {}", line.about, line.text)
     });
-    let head =
-        if played.story.is_empty() { "  no incident was opened" } else { "  timeline:" };
+    let head = if played.story.is_empty() { "  no incident was opened" } else { "  timeline:" };
     std::iter::once(head.to_owned()).chain(lines).map(|line| clean(&line) + "\n").collect()
 }
 

@@ -88,8 +88,10 @@ pub(in crate::config) fn read(
     // Not where a target was written and is wrong: one mistake is one problem.
     let is_told = shared.control_targets.is_some() && sink.errors() == errors;
     if is_told && !has_control_target(&cluster) {
-        let message =
-            format!("quorate cannot distinguish an outage of {} from its own network isolation", cluster.name);
+        let message = format!(
+            "quorate cannot distinguish an outage of {} from its own network isolation",
+            cluster.name
+        );
         let help = "configure a Prometheus or Alertmanager that does not run on the cluster's hosts, or set \
             `control_targets`";
         sink.add_help(&codes::NO_CONTROL_TARGET, &named.span, message, help);

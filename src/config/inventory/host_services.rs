@@ -91,8 +91,7 @@ pub(in crate::config) fn check(
                 "the service `{name}` of {} is {called}, which also runs etcd member {}",
                 member.host, member.name
             );
-            let help =
-                "use a different unit or manifest; restarting etcd as a host service would bypass its safety checks";
+            let help = "use a different unit or manifest; restarting etcd as a host service would bypass its safety checks";
             sink.add_help(&codes::NOT_UNIQUE, span, message, help);
         }
     }

@@ -148,7 +148,8 @@ fn host(name: &str, node: &Node, ways: &Ways<'_>, sink: &mut Sink<'_>) -> Option
     let span = fields.span.clone();
     fields.finish(sink);
     if let Some(node) = plane.filter(|_| control_plane && address.is_none()) {
-        let message = "a control plane host needs an `address`, where quorate probes its API server";
+        let message =
+            "a control plane host needs an `address`, where quorate probes its API server";
         sink.add(&codes::MISSING_KEY, &node.span, message);
     }
     let push = ways.push && path.is_none();

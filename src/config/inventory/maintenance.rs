@@ -111,8 +111,7 @@ fn interval(mut fields: Fields<'_>, sink: &mut Sink<'_>) -> Interval {
     let location = fields.get("location").and_then(|node| zone(node, sink));
     fields.finish(sink);
     if times.is_empty() && ranges.iter().all(Vec::is_empty) && sink.errors() == errors {
-        let help =
-            "set `from` and `to`, or `times` or `weekdays`; to disable repairs permanently, use `mode: observe`";
+        let help = "set `from` and `to`, or `times` or `weekdays`; to disable repairs permanently, use `mode: observe`";
         sink.add_help(&codes::MISSING_KEY, &span, "this window would never end", help);
     }
     let [weekdays, days_of_month, months, years] = ranges;
@@ -124,7 +123,12 @@ fn minutes(node: &Node, sink: &mut Sink<'_>) -> Option<Range<i16>> {
     let mut fields = Fields::of(node, sink)?;
     let [start, end] = ["start_time", "end_time"].map(|key| minute(fields.need(key, sink)?, sink));
     fields.finish(sink);
-    forward(start?..end?, node, "to cross midnight, use two ranges: until 24:00 and from 00:00", sink)
+    forward(
+        start?..end?,
+        node,
+        "to cross midnight, use two ranges: until 24:00 and from 00:00",
+        sink,
+    )
 }
 
 fn minute(node: &Node, sink: &mut Sink<'_>) -> Option<i16> {

@@ -43,7 +43,9 @@ pub(in crate::config) fn check(
                 Some(playbook) if !playbook.may_be_scheduled() => {
                     "changes the cluster, needs approval or requires parameters"
                 }
-                Some(_) if cluster.hosting.is_some() => "cannot access the volumes of a StatefulSet",
+                Some(_) if cluster.hosting.is_some() => {
+                    "cannot access the volumes of a StatefulSet"
+                }
                 Some(_) => continue,
             };
             if wrong.iter().all(|(known, ..)| *known != name) {

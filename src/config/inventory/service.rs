@@ -30,8 +30,7 @@ pub(in crate::config) fn service(
     };
     fields.finish(sink);
     if let Some(second) = [systemd, pod, set, command].into_iter().flatten().nth(1) {
-        let message =
-            "a member's service must be exactly one of `systemd`, `static_pod`, `statefulset` or `command`";
+        let message = "a member's service must be exactly one of `systemd`, `static_pod`, `statefulset` or `command`";
         sink.add(&codes::MISSING_KEY, &head(sink.text(), &second.span), message);
     }
     if let Some(args) = args.filter(|_| pod.or(set).is_some()) {
@@ -68,7 +67,8 @@ pub(in crate::config) fn unit(node: &Node, member: &str, sink: &mut Sink<'_>) ->
         // As written: what is shared by all members is one problem.
         let message =
             format!("{:?} is not the name of a service unit", node.as_str().unwrap_or_default());
-        let help = "include the `.service` suffix, as in `etcd.service` or `etcd@${member}.service`";
+        let help =
+            "include the `.service` suffix, as in `etcd.service` or `etcd@${member}.service`";
         sink.add_help(&codes::BAD_NAME, &node.span, message, help);
         return None;
     }

@@ -29,7 +29,12 @@ fn label(node: &Node, sink: &mut Sink<'_>) -> Option<String> {
     let is_fit = |c: char| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '-';
     if got.is_empty() || !got.chars().all(is_fit) || got.starts_with('-') || got.ends_with('-') {
         let message = format!("{got:?} is not a valid Kubernetes name");
-        sink.add_help(&codes::BAD_NAME, &node.span, message, "use lowercase letters, digits and `-`");
+        sink.add_help(
+            &codes::BAD_NAME,
+            &node.span,
+            message,
+            "use lowercase letters, digits and `-`",
+        );
         return None;
     }
     Some(got.to_owned())

@@ -51,8 +51,11 @@ impl Alerts {
             let is_whole = alerts
                 .search_text(text, &|node| format!("{file}:{}", lines.position(node.span.start).0));
             if before == (alerts.rules.len(), alerts.external.len()) {
-                let why =
-                    if is_whole { "the file has no alerting rules" } else { "the file is not valid YAML" };
+                let why = if is_whole {
+                    "the file has no alerting rules"
+                } else {
+                    "the file is not valid YAML"
+                };
                 alerts.skipped.push((file.clone(), why));
             } else if !is_whole {
                 let why = "the file has YAML tags, is too large or is not valid YAML; only the names of its readable \
@@ -157,7 +160,8 @@ impl Alerts {
                 }
             }
             if !is_named {
-                let help = "add a matching alerting rule, or add your rule's name to these matchers";
+                let help =
+                    "add a matching alerting rule, or add your rule's name to these matchers";
                 sink.add_help(
                     &codes::DEAD_SIGNAL,
                     &key.span,

@@ -39,7 +39,8 @@ pub(super) fn check(root: &Node, folder: &Path, sink: &mut Sink<'_>) {
         match secret(node, folder, sink).map(|path| Secret::open(&path)) {
             Some(Err(error)) => sink.add(&codes::UNUSABLE, &node.span, chain(&error)),
             Some(Ok(one)) if opened.iter().any(|other| other.is_shared_with(&one)) => {
-                let message = "an API token has the same secret, so either holder can act as the other";
+                let message =
+                    "an API token has the same secret, so either holder can act as the other";
                 sink.add_help(&codes::OPEN_SECRET, &node.span, message, "use separate secrets");
             }
             one => opened.extend(one.and_then(Result::ok)),
@@ -149,7 +150,12 @@ fn readable(node: &Node, folder: &Path, sink: &mut Sink<'_>) -> Option<PathBuf> 
     let path = Some(plain(&folder.join(node.as_str()?))).filter(|path| path.is_file())?;
     let Err(error) = File::open(&path) else { return Some(path) };
     let message = format!("{} was not checked: {error}", path.display());
-    sink.add_help(&codes::NOT_CHECKED, &node.span, message, "run `quorate check` as the server's user");
+    sink.add_help(
+        &codes::NOT_CHECKED,
+        &node.span,
+        message,
+        "run `quorate check` as the server's user",
+    );
     None
 }
 

@@ -110,12 +110,7 @@ fn params(playbook: &Playbook, spec: &Node, sink: &mut Sink<'_>) {
     for (key, _) in pairs(spec.get("params")) {
         if unused.contains(&key.name.as_str()) {
             let help = format!("reference it as `params.{}`, or remove it", key.name);
-            sink.add_help(
-                &codes::UNUSED_PARAM,
-                &key.span,
-                "this parameter is never used",
-                help,
-            );
+            sink.add_help(&codes::UNUSED_PARAM, &key.span, "this parameter is never used", help);
         }
     }
 }
@@ -167,9 +162,9 @@ fn unguarded(playbook: &Playbook) -> Vec<&str> {
 
 fn removals(playbook: &Playbook, spec: &Node, sink: &mut Sink<'_>) {
     for name in written(spec, &unguarded(playbook)).iter().filter_map(|step| step.get("name")) {
-        let message = "this step can remove a voter, and no guard checks that the voter is permanently lost";
-        let help =
-            "set `destroys: member`, or add a `when` if the step is only for a learner or a member that never started";
+        let message =
+            "this step can remove a voter, and no guard checks that the voter is permanently lost";
+        let help = "set `destroys: member`, or add a `when` if the step is only for a learner or a member that never started";
         sink.add_help(&codes::REMOVES_UNGUARDED, &name.span, message, help);
     }
 }
@@ -185,7 +180,8 @@ fn unarmed(playbook: &Playbook) -> Vec<&str> {
 fn never_armed(playbook: &Playbook, spec: &Node, sink: &mut Sink<'_>) {
     for (key, _) in written(spec, &unarmed(playbook)).into_iter().flat_map(|it| pairs(Some(it))) {
         if ["undo", "finally"].contains(&key.name.as_str()) {
-            let message = "this list does not run after the step succeeds, because the step changes nothing";
+            let message =
+                "this list does not run after the step succeeds, because the step changes nothing";
             let help =
                 "move the list to the step that makes the change, or declare this step's `changes`";
             sink.add_help(&codes::NEVER_ARMED, &key.span, message, help);
@@ -205,7 +201,12 @@ fn silences(playbook: &Playbook, spec: &Node, sink: &mut Sink<'_>) {
         let mut finalizers = steps.iter().flat_map(|step| items(step.get("finally")));
         if finalizers.all(|entry| entry.get(expire).is_none()) {
             let help = format!("add `finally: [{{{expire}: {{}}}}]`");
-            sink.add_help(&codes::NEVER_EXPIRED, &key.span, "this silence stays active after the run ends", help);
+            sink.add_help(
+                &codes::NEVER_EXPIRED,
+                &key.span,
+                "this silence stays active after the run ends",
+                help,
+            );
         }
     }
 }

@@ -68,7 +68,8 @@ fn commands(cluster: &Cluster, member: &Member, node: &Node, sink: &mut Sink<'_>
     if let Some((own, name)) = stop(member).zip(node.get("name"))
         && let Some(other) = before.find(|other| stop(other).as_ref() == Some(&own))
     {
-        let message = format!("this member has the same stop command as {} on the same machine", other.name);
+        let message =
+            format!("this member has the same stop command as {} on the same machine", other.name);
         sink.add_help(&codes::TWICE, &name.span, message, "use `${member}` in the commands");
     }
 }
@@ -82,6 +83,11 @@ fn backups(cluster: &Cluster, etcd: &Node, sink: &mut Sink<'_>) {
         && cluster.hosting.is_none()
     {
         let message = "the backups are inside a data directory and would be lost with it";
-        sink.add_help(&codes::BACKUPS_WITH_DATA, &node.span, message, "use a directory on another disk");
+        sink.add_help(
+            &codes::BACKUPS_WITH_DATA,
+            &node.span,
+            message,
+            "use a directory on another disk",
+        );
     }
 }

@@ -108,11 +108,7 @@ fn told(matchers: &str, rule: &str) -> Vec<String> {
 fn a_matcher_that_the_expression_rules_out_is_told_with_its_label_and_the_rule() {
     let node = r#"'{alertname="B", node!=""}'"#;
     for (matchers, rule, wanted) in [
-        (
-            node,
-            "expr: sum by (zone) (up)",
-            Some("matcher on `node`: B at alerts:4 has no label"),
-        ),
+        (node, "expr: sum by (zone) (up)", Some("matcher on `node`: B at alerts:4 has no label")),
         (node, "expr: sum by (node) (up)", None),
         (node, "expr: sum(up), labels: {node: n1}", None),
         (node, "expr: up, labels: {node: ''}", Some("has no label `node`")),

@@ -181,7 +181,12 @@ pub(in crate::config) fn size(
     match read {
         None => {
             let message = format!("`{got}` is not a size");
-            sink.add_help(&codes::BAD_UNIT, &node.span, message, "use KiB, MiB or GiB, such as 10MiB");
+            sink.add_help(
+                &codes::BAD_UNIT,
+                &node.span,
+                message,
+                "use KiB, MiB or GiB, such as 10MiB",
+            );
             None
         }
         Some(bytes) if !bounds.contains(&bytes) => {
@@ -215,7 +220,8 @@ pub(in crate::config) fn name(
     let fits = is_name(name);
     if !fits {
         let message = format!("{name:?} is not a valid name");
-        let help = "use at most 63 letters, digits, `.`, `_` and `-`, starting with a letter or digit";
+        let help =
+            "use at most 63 letters, digits, `.`, `_` and `-`, starting with a letter or digit";
         sink.add_help(&codes::BAD_NAME, span, message, help);
     }
     fits

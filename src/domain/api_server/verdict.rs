@@ -164,7 +164,10 @@ fn verdict(servers: &[ServerState]) -> (Verdict, String) {
         );
     }
     if !of(|standing| standing == Standing::Unreached).is_empty() {
-        return (Verdict::Unknown, format!("{others}; check the load balancer, routes and firewalls"));
+        return (
+            Verdict::Unknown,
+            format!("{others}; check the load balancer, routes and firewalls"),
+        );
     }
     if of(|standing| standing.is_ready() == Some(false)).is_empty() {
         let text = format!(
@@ -186,10 +189,7 @@ fn state(server: &Server, reachable: &BTreeSet<HostName>, hosts: &Hosts) -> Serv
         (Standing::Gone | Standing::Silent, _)
             if there.is_some_and(|said| said.failing.is_empty()) =>
         {
-            (
-                Standing::Unreached,
-                format!("ready on its host, but unreachable at {}", server.url),
-            )
+            (Standing::Unreached, format!("ready on its host, but unreachable at {}", server.url))
         }
         heard => heard,
     };

@@ -55,7 +55,11 @@ pub fn count(number: impl Display, noun: &str) -> String {
 /// Adds a full stop unless the text already ends a sentence.
 pub fn sentence(text: &str) -> String {
     let text = text.trim_end();
-    if text.is_empty() || text.ends_with(['.', '?', '!']) { text.into() } else { format!("{text}.") }
+    if text.is_empty() || text.ends_with(['.', '?', '!']) {
+        text.into()
+    } else {
+        format!("{text}.")
+    }
 }
 
 #[cfg(test)]

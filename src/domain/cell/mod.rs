@@ -326,6 +326,13 @@ impl Cell {
         self.state.open_run().map(|run| run.quiesced.clone()).unwrap_or_default()
     }
 
+    /// The open run, if it is a repair that is working on the cluster and not waiting for an operator.
+    #[doc(hidden)]
+    pub fn working_repair(&self) -> Option<&crate::run::state::Run> {
+        let run = self.state.open_run()?;
+        (run.is_active() && !run.is_asking() && !run.plan.is_routine()).then_some(run)
+    }
+
     /// Whether an incident or a run waits for its looks.
     pub fn is_urgent(&self) -> bool {
         self.state.open_incidents().next().is_some() || self.state.open_run().is_some()

@@ -177,9 +177,10 @@ fn nobody_is_told_to_stop_a_third_cluster_after_a_rebuild() {
     let (run, kind) = (RunId(uuid::Uuid::nil()), FollowUpKind::OldMembers);
     let cluster_id = voters(&ALL, 100).cluster_id;
     cell.state.follow_ups.push(FollowUp { run, kind, from: NOW, until: NOW, cluster_id });
-    for (of, said) in
-        [(old, "Stop them"), (EtcdId(0xfeed), "Not all of them belong to the cluster that it replaced")]
-    {
+    for (of, said) in [
+        (old, "Stop them"),
+        (EtcdId(0xfeed), "Not all of them belong to the cluster that it replaced"),
+    ] {
         let ours = evidence().members(&ALL[..2], &up(100).leader("m1")).reads(voters(&ALL, 100));
         let case = ours.member("m3", up(40).with_id(EtcdId(13)).of_cluster(of));
         let text = &look(&cell, &case, NOW).0.state.findings[&(run, kind)].text;

@@ -70,6 +70,14 @@ pub(super) fn add_nodes(values: &mut BTreeMap<String, Value>, cell: &Cell) {
     values.extend(seen.into_iter().flatten().map(|(name, value)| (name.clone(), value.clone())));
 }
 
+/// Why an evaluation has no value, as a clause.
+pub(super) fn without_value(error: &EvalError) -> String {
+    match error {
+        EvalError::Unknown { path, .. } => format!("{path} is not known"),
+        EvalError::Error { .. } | EvalError::Spent => missing(error),
+    }
+}
+
 /// What stopped an evaluation, for people.
 pub(super) fn missing(error: &EvalError) -> String {
     match error {

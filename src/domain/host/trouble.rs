@@ -174,8 +174,7 @@ fn itself(
     answer: Option<(Standing, String)>,
     now: Time,
 ) -> (Trouble, String) {
-    let words =
-        seen.said.last().map(|line| format!("; last log line: {line}")).unwrap_or_default();
+    let words = seen.said.last().map(|line| format!("; last log line: {line}")).unwrap_or_default();
     let again = format!("{service} has restarted {}{words}", text::count(seen.restarts, "time"));
     let Some(process) = seen.process else {
         return if seen.restarts >= CRASHES {

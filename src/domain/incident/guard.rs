@@ -63,9 +63,7 @@ impl Guard {
             }
             Self::ControlPlane(_) => (Reason::Budget, "an API server stays up without the node"),
             Self::Voter(_) => (Reason::Budget, "etcd keeps its quorum without the node"),
-            Self::Version(_) => {
-                (Reason::Version, "the etcd versions support this repair")
-            }
+            Self::Version(_) => (Reason::Version, "the etcd versions support this repair"),
             Self::Capability(_) => (Reason::Capability, "the required tools are available"),
             Self::Survivor { .. } => (Reason::NoSurvivor, "a voter may still have its data"),
             Self::Permanence { .. } => (Reason::Permanence, "lost members cannot come back"),

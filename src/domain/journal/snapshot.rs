@@ -64,7 +64,9 @@ pub enum SnapshotError {
     #[error("this version of quorate cannot read the snapshot")]
     Body(#[source] serde_json::Error),
     /// Another version wrote it.
-    #[error("the snapshot has format version {0}, but this version of quorate reads up to {SNAPSHOT}")]
+    #[error(
+        "the snapshot has format version {0}, but this version of quorate reads up to {SNAPSHOT}"
+    )]
     Version(u16),
     /// It would read back as something else.
     #[error("the snapshot changed when it was read back")]

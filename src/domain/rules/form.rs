@@ -29,8 +29,12 @@ impl Grammar {
     /// Of rules of a `kind`, with the head that all of them have.
     pub fn of_rules(kind: &'static str, spec: Vec<Key>, parts: Vec<(&'static str, Form)>) -> Self {
         let metadata = vec![
-            need("name", Form::name(Names::Kebab), "The name of the document. \
-                Must be unique among documents of the same kind."),
+            need(
+                "name",
+                Form::name(Names::Kebab),
+                "The name of the document. \
+                Must be unique among documents of the same kind.",
+            ),
             key("description", Form::TEXT, "A one-line description."),
         ];
         let root = Form::Keys(vec![

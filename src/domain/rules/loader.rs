@@ -266,8 +266,10 @@ impl<'d> Loader<'d> {
                 if let Some(mode) =
                     place.mode.as_ref().filter(|_| playbook.destroys != Destroys::Nothing)
                 {
-                    let message =
-                        format!("{} is destructive, so its rung cannot set `mode: auto`", playbook.name);
+                    let message = format!(
+                        "{} is destructive, so its rung cannot set `mode: auto`",
+                        playbook.name
+                    );
                     let help = "remove `mode` to use the cluster's mode";
                     sink.add_help(&codes::UNASKED_DESTROYS, mode, message, help);
                 }

@@ -61,7 +61,7 @@ impl Outcome {
 
     /// What people are told for a label: a run that has ended `parked` waits for nobody any more.
     pub fn word(label: &str) -> &str {
-        if label == Self::Parked.label() { "given up" } else { label }
+        if label == Self::Parked.label() { "abandoned" } else { label }
     }
 }
 

@@ -1,13 +1,15 @@
-//! How long a run will take after its yes, and what that is founded on.
+//! Estimates how long a run takes after its approval.
 //!
-//! It is for people alone: nothing is decided by it. What was measured on this cluster goes before what is reckoned,
-//! and where there is neither it says so.
+//! The estimate is only displayed. Measurements on the same cluster take precedence over a calculation from the data size.
 
 use std::time::Duration;
 
 use super::{event::Outcome, state::Run};
 use crate::{
-    base::time::{Time, format_duration},
+    base::{
+        text,
+        time::{Time, format_duration},
+    },
     journal::routine::Routine,
     rules::playbook::model::Destroys,
 };
@@ -26,7 +28,7 @@ const PER_MEMBER: Duration = Duration::from_secs(12);
 pub struct Forecast {
     /// How long; `None` where nothing founds a figure.
     pub takes: Option<Duration>,
-    /// The same in minutes, with what it rests on.
+    /// The same as text, with its basis.
     pub text: String,
 }
 
@@ -41,7 +43,7 @@ pub fn forecast<'a>(
     let rebuilds = run.plan.destroys == Destroys::Data;
     measured(run, runs).or_else(|| rebuilds.then(of_rebuilds)?).unwrap_or_else(|| {
         let limit = format_duration(run.plan.timeout);
-        let text = format!("not known: no run of it was timed here; its time limit is {limit}");
+        let text = format!("unknown (no earlier run on this cluster; the timeout is {limit})");
         Forecast { takes: None, text }
     })
 }
@@ -52,10 +54,10 @@ fn measured<'a>(run: &Run, runs: impl Iterator<Item = &'a Run>) -> Option<Foreca
     let last = &all[all.len().saturating_sub(RUNS_MAX)..];
     let longest = *last.iter().max()?;
     let which = match last.len() {
-        1 => "its last run".to_owned(),
-        count => format!("the longest of its last {count} runs"),
+        1 => "the last run".to_owned(),
+        count => format!("the longest of the last {count} runs"),
     };
-    Some(of("about", longest, &format!("{which} on this cluster took {}", seconds(longest))))
+    Some(about(longest, &format!("measured: {which} on this cluster")))
 }
 
 /// From its yes, or its start, to its good end. Not of one that was resumed since: it was parked for as long as
@@ -71,11 +73,9 @@ fn drilled<'a>(routines: impl Iterator<Item = &'a Routine>) -> Option<Forecast> 
     let drills = routines.filter_map(|one| one.succeeded_at.zip(one.figures.recovery_ms));
     let (at, millis): (Time, u64) = drills.max()?;
     let took = Duration::from_millis(millis);
-    let why = format!(
-        "the drill of {at} took {}; stopping and starting the members comes on top",
-        seconds(took)
-    );
-    Some(of("about", took, &why))
+    let basis =
+        format!("measured: the drill at {}, without stopping and starting members", text::time(at));
+    Some(about(took, &basis))
 }
 
 /// The survivor's data is copied and restored, and sent to each other member.
@@ -85,20 +85,16 @@ fn estimated(run: &Run) -> Option<Forecast> {
     let (bytes, members) = (sizes.max()?, u32::try_from(run.plan.members.len()).ok()?);
     let moving = bytes.saturating_mul(u64::from(members) + 1) / BYTES_PER_SECOND;
     let takes = Duration::from_secs(moving).saturating_add(PER_MEMBER * members);
-    let why = format!(
-        "an estimate, not measured here: {} MiB of data at {} MiB/s, and {} for each of {members} members",
-        bytes.div_ceil(1 << 20),
-        BYTES_PER_SECOND >> 20,
-        seconds(PER_MEMBER)
+    let basis = format!(
+        "estimated: {} of data at {}/s, plus {} for each of {members} members",
+        text::bytes(bytes),
+        text::bytes(BYTES_PER_SECOND),
+        format_duration(PER_MEMBER)
     );
-    Some(of("perhaps", takes, &why))
+    Some(about(takes, &basis))
 }
 
-fn of(word: &str, takes: Duration, why: &str) -> Forecast {
-    let minutes = takes.as_secs().div_ceil(60).max(1);
-    Forecast { takes: Some(takes), text: format!("{word} {minutes} min: {why}") }
-}
-
-fn seconds(span: Duration) -> String {
-    format_duration(Duration::from_secs(span.as_secs().max(1)))
+fn about(takes: Duration, basis: &str) -> Forecast {
+    let shown = text::duration(takes.max(Duration::from_secs(1)));
+    Forecast { takes: Some(takes), text: format!("about {shown} ({basis})") }
 }

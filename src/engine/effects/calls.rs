@@ -14,6 +14,7 @@ use super::Performer;
 use crate::{
     clock::Clock,
     effects::{call_cancel::CallCancel, cell_cancel::CellCancel},
+    report::transfers::Transfers,
     shell::event::Event,
 };
 use quorate_domain::{
@@ -42,7 +43,7 @@ impl Performer {
         let CallWanted { key, call, what, timeout, begin_by, stale_at } = wanted;
         let (events, name, metrics) =
             (self.events.clone(), cell.name().clone(), self.metrics.clone());
-        let cut = self.call_cancels.register(&key);
+        let (cut, transfers) = (self.call_cancels.register(&key), self.transfers.clone());
         let is_chore = cell
             .state
             .open_run()
@@ -75,9 +76,9 @@ impl Performer {
                     Ask::Before | Ask::Probe(_) => Vec::new(),
                 };
                 let clock = Instant::now();
+                let (limit, is_urgent) = ((timeout, &cut), begin_by.is_some());
                 let result =
-                    answered(target.as_ref(), &call, &what, (timeout, &cut), begin_by.is_some())
-                        .await;
+                    answered(target.as_ref(), &call, &what, limit, is_urgent, &transfers).await;
                 if let Some(outcome) = outcome(&result) {
                     metrics.step(&call.action, outcome, clock.elapsed());
                 }
@@ -106,7 +107,7 @@ fn outcome(answer: &Answered) -> Option<&'static str> {
 }
 
 /// Why nothing is begun while quorate stops.
-const STOPS: &str = "quorate stopped before it began";
+const STOPS: &str = "quorate stopped before the step started";
 
 /// How long an act that may not be late waits for the way to its host: then it is not begun.
 const REACH: Duration = Duration::from_secs(5);
@@ -138,7 +139,9 @@ impl Turn {
             held.push(permit.and_then(Result::ok).ok_or(STOPS)?);
         }
         if self.begin_by.is_some_and(|by| self.clock.now() > by) {
-            return Err("it did not begin: what allowed it was too old when its turn came");
+            return Err(
+                "the step was not started, because its evidence was too old after waiting for a free slot",
+            );
         }
         Ok(held)
     }
@@ -151,16 +154,16 @@ async fn answered(
     what: &Ask,
     (limit, cut): (Duration, &CallCancel),
     is_urgent: bool,
+    transfers: &Transfers,
 ) -> Answered {
     if let Ask::Act(before) = what {
         let deadline = Deadline::after(limit).or_when(cut.token.clone()).urgent(is_urgent);
-        let act = progress::told(target.act(call, before, &deadline), |bytes| {
-            let (action, member) = (call.action.as_str(), call.text("member"));
-            tracing::info!(run.id = %call.run, action, member, bytes, "a copy goes on");
-        });
+        let tracker = transfers.track(call);
+        let act =
+            progress::told(target.act(call, before, &deadline), |bytes| tracker.report(bytes));
         let act = AssertUnwindSafe(act).catch_unwind().await;
         // what it began may go on without it
-        let text = "it panicked: a bug in quorate; what it began may still run";
+        let text = "The action panicked, which is a bug in quorate. A command that it started may still be running.";
         let broken = Failure { still_running: true, ..Failure::new(ErrorKind::Other, text) };
         return Answered::Acted(act.unwrap_or(Err(broken)));
     }
@@ -168,7 +171,8 @@ async fn answered(
         let text = format!("no result within {}", format_duration(limit));
         Failure::new(ErrorKind::Timeout, text)
     };
-    let broken = || Failure::new(ErrorKind::Other, "it panicked: a bug in quorate");
+    let broken =
+        || Failure::new(ErrorKind::Other, "The action panicked, which is a bug in quorate.");
     let work = async {
         match what {
             Ask::Before => Answered::Before(target.before(call).await),

@@ -21,7 +21,9 @@ use self::{
     cell_cancel::CellCancel,
     probe_limits::{Last, ProbeLimits},
 };
-use super::{Settings, alerts::IntakeHandle, clock::Clock, shell::event::Event};
+use super::{
+    Settings, alerts::IntakeHandle, clock::Clock, report::transfers::Transfers, shell::event::Event,
+};
 use quorate_domain::{
     base::{
         id::{ClusterName, MemberName, RunId},
@@ -59,6 +61,7 @@ pub(super) struct Performer {
     events: mpsc::Sender<Event>,
     clock: Clock,
     metrics: Arc<Metrics>,
+    transfers: Transfers,
     /// Where all of it runs, save a crowd of looks without a hurry.
     pub(super) threads: runtime::Handle,
     /// Where those run.
@@ -92,6 +95,7 @@ impl Performer {
         settings: &Settings,
         clock: Clock,
         metrics: Arc<Metrics>,
+        transfers: Transfers,
     ) -> Self {
         let cancel = CancellationToken::new();
         let ((looking, acting), waiting) = (sizes(settings), settings.looks_waiting);
@@ -99,6 +103,7 @@ impl Performer {
             events,
             clock,
             metrics,
+            transfers,
             threads: runtime::Handle::current(),
             routine: runtime::Handle::current(),
             tasks: TaskTracker::new(),
@@ -248,10 +253,10 @@ impl Performer {
                 None => return,
                 Some(Ok(Ok(input))) => input,
                 Some(Ok(Err(_))) => {
-                    tracing::error!(cluster = %name, "a task panicked: a bug in quorate");
-                    failed("it panicked: a bug in quorate".to_owned())
+                    tracing::error!(cluster = %name, "a task panicked; this is a bug in quorate");
+                    failed("the task panicked; this is a bug in quorate".to_owned())
                 }
-                Some(Err(_)) => failed(format!("nothing within {}", format_duration(limit))),
+                Some(Err(_)) => failed(format!("no result within {}", format_duration(limit))),
             };
             if events.send(Event::Input(name, input)).await.is_err() {
                 tracing::debug!("the engine has stopped");
@@ -284,7 +289,10 @@ impl Performer {
             };
             match probe_limits.pass(last, &hurry, look).await {
                 Ok(looked) => Input::Looked(Box::new(looked)),
-                Err(_) => Input::LookFailed(format!("no look within {}", format_duration(limit))),
+                Err(_) => Input::LookFailed(format!(
+                    "the probe did not finish within {}",
+                    format_duration(limit)
+                )),
             }
         };
         let cancel = cell_cancel.looks.clone();
@@ -370,7 +378,7 @@ impl Performer {
                     intake.reconcile(cluster, asked, alerts);
                 }
                 Some(Err(error)) => {
-                    tracing::warn!(cluster = %cluster, error = %error, "alertmanager was not reconciled");
+                    tracing::warn!(cluster = %cluster, error = %error, "cannot read the alert list from Alertmanager");
                 }
                 None => {}
             }

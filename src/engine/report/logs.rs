@@ -4,15 +4,19 @@
 
 use std::{sync::Arc, time::Duration};
 
+use tracing::Level;
+
 use crate::shell::slot::UNWRITTEN;
 use quorate_domain::{
     api_server::{evidence::Evidence as Servers, verdict as servers},
     base::{
         id::{ClusterName, RunId},
+        text,
         time::Time,
     },
     cell::{Cell, effect::Note},
     etcd::{
+        health::warnings::Concern,
         probe::{
             evidence::Evidence,
             reading::{Cause, Reading, Vantage},
@@ -30,18 +34,40 @@ use quorate_domain::{
     },
     node::{evidence::Evidence as Nodes, verdict as node},
     run::{
-        event::{List, RunEvent, RunRecord},
+        event::{List, Outcome, RunEvent, RunRecord},
         state::Stage,
     },
 };
 use quorate_telemetry::metrics::Metrics;
 
-/// What a person does about a member of the cluster from before a rebuild.
-const OLD_IS_BACK: &str = "an old member is back with its old data; stop it, then move that data aside and \
-                           keep it, for it may hold what counts as lost; the cluster is not harmed";
-/// The same where nothing is known of that other cluster. It may be all that people work with.
-const OTHER_CLUSTER: &str = "either somebody restored the cluster, or this is a member of another one; find out \
-                             which before anything is stopped";
+/// Advice for a member that still belongs to the cluster from before a rebuild.
+const OLD_IS_BACK: &str = "It belongs to the cluster from before the rebuild, and does not harm the new one. Stop \
+                           it, move its data aside and keep that data: it may hold the lost writes.";
+/// Advice for a member of an unknown cluster, which clients may be using.
+const OTHER_CLUSTER: &str = "Either the cluster was restored outside quorate, or the member belongs to another \
+                             cluster. Find out which before you stop anything.";
+
+/// Logs at a level that is known only at run time. `tracing` needs a constant level for each call site.
+macro_rules! log_at {
+    ($level:expr, $($fields:tt)+) => {
+        match $level {
+            Level::ERROR => tracing::error!($($fields)+),
+            Level::WARN => tracing::warn!($($fields)+),
+            _ => tracing::info!($($fields)+),
+        }
+    };
+}
+
+/// Adds a caution to advice that is logged while a repair works on the cluster.
+fn with_caution(cell: &Cell, advice: &str) -> String {
+    match cell.working_repair() {
+        None => advice.into(),
+        Some(run) => format!(
+            "Repair {} is in progress, so change nothing until it ends. If this persists afterwards: {advice}",
+            run.id.short()
+        ),
+    }
+}
 
 /// On its way back a run writes the last failure of a step down once more, where there is nothing to ask about it.
 fn is_restated(before: &Cell, earlier: &[Record], record: &RunRecord) -> bool {
@@ -68,7 +94,7 @@ impl Narrator {
     pub(crate) fn resumed<'a>(&self, cells: impl Iterator<Item = &'a Cell>) {
         for cell in cells {
             if let Some(run) = cell.state.open_run().filter(|run| run.is_active()) {
-                tracing::warn!(run.id = %run.id, cluster = %cell.name(), "run goes on from the journal");
+                tracing::warn!(run.id = %run.id, cluster = %cell.name(), "resuming run from the journal");
             }
         }
     }
@@ -91,7 +117,7 @@ impl Narrator {
             }
         }
         for note in notes {
-            self.log_note(after.name(), note);
+            self.log_note(after, note);
         }
         log_verdict(before, after);
         log_nodes(before, after);
@@ -106,28 +132,33 @@ impl Narrator {
         match &record.event {
             IncidentEvent::IncidentOpened { subject, alert } => {
                 tracing::info!(incident.id = %id, cluster = %cluster, response = %subject.response,
-                    subject = %subject, alert = %alert, "incident opened; probing begins");
+                    subject = %subject, alert = %alert, "incident opened");
             }
             IncidentEvent::IncidentConfirmed { verdict, .. } => {
-                tracing::info!(incident.id = %id, cluster = %cluster, verdict,
-                    "verdict held for the whole grace");
+                tracing::warn!(incident.id = %id, cluster = %cluster, verdict,
+                    "incident confirmed: the verdict held for the whole grace period");
             }
             IncidentEvent::IncidentContradicted { verdict } => {
-                tracing::info!(incident.id = %id, cluster = %cluster, verdict, "no longer confirmed");
+                tracing::info!(incident.id = %id, cluster = %cluster, verdict, "incident is no longer confirmed");
             }
             IncidentEvent::QuarantineDue => {
-                tracing::info!(cluster = %cluster, incident.id = %id, "in question again");
+                tracing::info!(cluster = %cluster, incident.id = %id, "the problem has returned during quarantine");
             }
             IncidentEvent::QuarantineBegan => {
-                tracing::info!(cluster = %cluster, incident.id = %id, "in quarantine");
+                tracing::info!(cluster = %cluster, incident.id = %id, "incident is in quarantine");
             }
             IncidentEvent::QuarantineEnded { why } => {
-                tracing::info!(cluster = %cluster, incident.id = %id, "quarantine over: {why}");
+                tracing::info!(cluster = %cluster, incident.id = %id, "quarantine ended: {why}");
             }
             IncidentEvent::Decided { action, reason, text, .. } => {
                 let response =
                     cell.state.incidents.get(&id).map(|i| i.subject.response.to_string());
-                tracing::info!(incident.id = %id, cluster = %cluster,
+                let level = match action.as_str() {
+                    "escalate" => Level::ERROR,
+                    "ask" => Level::WARN,
+                    _ => Level::INFO,
+                };
+                log_at!(level, incident.id = %id, cluster = %cluster,
                     response = response.as_deref().unwrap_or_default(), decision = action,
                     reason = reason.as_deref().unwrap_or_default(), "{text}");
             }
@@ -170,24 +201,24 @@ impl Narrator {
                     kind = failure.kind.label(), "step failed: {}", failure.message);
             }
             RunEvent::EntryStarted { entry, .. } => {
-                tracing::info!(run.id = %id, cluster = %cluster, step = %entry.step, "entry started");
+                tracing::info!(run.id = %id, cluster = %cluster, step = %entry.step, "rollback or cleanup step started");
             }
             RunEvent::EntryDone { entry, .. } => self.undo(entry.list, "undone"),
             RunEvent::EntrySkipped { entry, why } => {
                 tracing::info!(run.id = %id, cluster = %cluster, step = %entry.step,
-                    "not needed to clean up: {why}");
+                    "rollback or cleanup step skipped: {why}");
                 self.undo(entry.list, "skipped");
             }
             RunEvent::EntryFailed { entry, failure, .. } => {
                 tracing::warn!(run.id = %id, cluster = %cluster, step = %entry.step,
-                    kind = failure.kind.label(), "cleaning up failed: {}", failure.message);
+                    kind = failure.kind.label(), "rollback or cleanup step failed: {}", failure.message);
                 self.undo(entry.list, "undo_failed");
             }
             RunEvent::ApprovalAsked { ask, .. } => {
                 let loss = ask.loss.as_ref().map_or_else(String::new, Loss::in_words);
                 tracing::warn!(run.id = %id, cluster = %cluster, loss, why = ask.why,
-                    "approval waits until {0}: `quorate runs {id}` shows it, `quorate approve {id} \
-                     --reason '…'` or `quorate deny {id} --reason '…'` answers it", ask.until);
+                    "approval needed by {}; review the request with `quorate runs {}`",
+                    text::time(ask.until), id.short());
             }
             RunEvent::Approved { by, reason, .. } => {
                 tracing::info!(run.id = %id, cluster = %cluster, by, reason, "run approved");
@@ -196,11 +227,11 @@ impl Narrator {
                 tracing::info!(run.id = %id, cluster = %cluster, by, reason, "run denied");
             }
             RunEvent::RunResumed { by, reason, .. } => {
-                tracing::info!(run.id = %id, cluster = %cluster, by, reason, "run goes on");
+                tracing::info!(run.id = %id, cluster = %cluster, by, reason, "run resumed");
             }
             RunEvent::UnwindStarted { outcome, failure, undo } => {
                 tracing::warn!(run.id = %id, cluster = %cluster, outcome = outcome.label(), undo,
-                    "taking back what was done: {}", failure.message);
+                    "{}: {}", if *undo { "rolling back" } else { "cleaning up" }, failure.message);
             }
             RunEvent::RunParked { why, armed } => {
                 tracing::error!(run.id = %id, cluster = %cluster, armed = armed.join("; "),
@@ -209,7 +240,12 @@ impl Narrator {
             RunEvent::RunFinished { outcome, failure } => {
                 let failure =
                     failure.as_ref().map_or(String::new(), |f| format!(": {}", f.message));
-                tracing::info!(run.id = %id, cluster = %cluster, outcome = outcome.label(),
+                let level = match outcome {
+                    Outcome::Succeeded | Outcome::Cancelled => Level::INFO,
+                    Outcome::Parked => Level::WARN,
+                    Outcome::Failed | Outcome::Undone => Level::ERROR,
+                };
+                log_at!(level, run.id = %id, cluster = %cluster, outcome = outcome.label(),
                     "run ended{failure}");
             }
             other => {
@@ -224,7 +260,8 @@ impl Narrator {
         }
     }
 
-    fn log_note(&self, cluster: &ClusterName, note: &Note) {
+    fn log_note(&self, cell: &Cell, note: &Note) {
+        let cluster = cell.name();
         match note {
             Note::Skipped { response, reason } => {
                 self.metrics.repair_skip(cluster, response, reason.label());
@@ -237,7 +274,7 @@ impl Narrator {
                 self.metrics.subject_refused(cluster, &subject.response);
                 if *is_first {
                     tracing::error!(cluster = %cluster, response = %subject.response, alert = %alert,
-                        max = SUBJECTS_MAX, "{}", too_many("subjects", "are not followed"));
+                        max = SUBJECTS_MAX, "{}", too_many("subjects", "are ignored"));
                 }
             }
             Note::IncidentRefused { subject, is_first } => {
@@ -245,31 +282,35 @@ impl Narrator {
                 if *is_first {
                     tracing::error!(cluster = %cluster, response = %subject.response,
                         subject = %subject, max = INCIDENTS_MAX,
-                        "{}", too_many("open incidents", "open none"));
+                        "{}", too_many("open incidents", "open no incident"));
                 }
             }
             Note::Room { response, incidents, held } => {
                 let what = if *incidents { "incidents" } else { "subjects" };
                 tracing::warn!(cluster = %cluster, response = %response, held,
-                    "there is room for {what} again; alerts that were refused are taken with their \
-                     next repeat");
+                    "the response is below its limit of {what} again; refused alerts are accepted on their next \
+                     repeat");
             }
             Note::Foreign { member, found, ours, is_old } => {
-                let what = if *is_old { OLD_IS_BACK } else { OTHER_CLUSTER };
+                let advice = with_caution(cell, if *is_old { OLD_IS_BACK } else { OTHER_CLUSTER });
                 tracing::warn!(cluster = %cluster, member = %member, foreign.cluster_id = %found,
-                    cluster.id = %ours, "a member answers under another cluster's id: {what}");
+                    cluster.id = %ours, "{member} reports another cluster ID. {advice}");
+            }
+            Note::Warned(warning) if warning.about == Concern::Split => {
+                tracing::error!(cluster = %cluster, about = warning.about.label(), "{}", warning.text);
             }
             Note::Warned(warning) => {
-                tracing::warn!(cluster = %cluster, about = warning.about.label(), "{}", warning.text);
+                let advice = with_caution(cell, &warning.text);
+                tracing::warn!(cluster = %cluster, about = warning.about.label(), "{advice}");
             }
             Note::Mended(warning) => {
                 tracing::info!(cluster = %cluster, about = warning.about.label(),
-                    "no longer so: {}", warning.text);
+                    "warning cleared: {}", warning.text);
             }
             // the shell has said so, for all clusters at once
             Note::LookFailed(why) if &**why == UNWRITTEN => {}
             Note::LookFailed(why) => {
-                tracing::error!(cluster = %cluster, "a look brought nothing: {why}");
+                tracing::error!(cluster = %cluster, "probe failed: {why}");
             }
         }
     }
@@ -279,16 +320,17 @@ fn log_other(cluster: &ClusterName, record: &Record) {
     match record {
         Record::LossRecorded(loss) => {
             let restart =
-                loss.to_restart().map(|restart| format!("; {restart}")).unwrap_or_default();
-            let next = if loss.is_open() {
-                format!("{restart}; `quorate ack {}` once it was looked at", loss.id)
+                loss.to_restart().map(|restart| format!(" {restart}")).unwrap_or_default();
+            let (level, label, next) = if loss.is_open() {
+                let next = format!(" Review it with `quorate why {}`.", loss.id.short());
+                (Level::WARN, "possible data loss", next)
             } else {
-                restart
+                (Level::INFO, "recovery recorded", String::new())
             };
-            tracing::warn!(run.id = %loss.run, loss.id = %loss.id, cluster = %cluster,
+            log_at!(level, run.id = %loss.run, loss.id = %loss.id, cluster = %cluster,
                 survivor = %loss.survivor, revision = loss.retained_revision,
                 lower = loss.loss.lower, upper = ?loss.loss.upper.most(),
-                "{}{next}", loss.loss.in_words());
+                "{label}: {}.{restart}{next}", loss.loss.in_words());
         }
         Record::LossAcknowledged(ack) => {
             tracing::info!(cluster = %cluster, loss.id = %ack.loss, by = ack.said.by,
@@ -297,14 +339,15 @@ fn log_other(cluster: &ClusterName, record: &Record) {
         Record::Attested(attested) => {
             let said = &attested.attestation;
             tracing::info!(cluster = %cluster, member = %attested.member, by = said.by,
-                reason = said.reason, "{} counts as gone for good until {}", attested.member, said.until);
+                reason = said.reason, "{} is attested permanently lost until {}", attested.member,
+                text::time(said.until));
         }
         Record::WordEnded(ended) => {
             tracing::info!(cluster = %cluster, member = %ended.member,
-                "{} does not count as gone any more: {}", ended.member, ended.why);
+                "the attestation of {} ended: {}", ended.member, ended.why);
         }
         Record::Paused(paused) => {
-            let until = paused.until.map_or("unpaused".into(), |until| until.to_string());
+            let until = paused.until.map_or("unpaused".into(), text::time);
             tracing::info!(cluster = %cluster, by = paused.said.by, reason = paused.said.reason,
                 "paused until {until}");
         }
@@ -328,16 +371,18 @@ fn log_kept(cluster: &ClusterName, run: RunId, event: &KeptEvent) {
     match event {
         KeptEvent::Noted { .. } => {} // the run's end has its line
         KeptEvent::Ordered { by, reason } => {
-            tracing::info!(%cluster, run.id = %run, by, reason, "what the run keeps is to be removed");
+            tracing::info!(%cluster, run.id = %run, by, reason, "removing the data that the run kept");
         }
         KeptEvent::Removed { member, bytes } => {
-            tracing::info!(%cluster, run.id = %run, %member, bytes, "what the run kept is removed");
+            tracing::info!(%cluster, run.id = %run, %member, bytes, "removed the data that the run kept");
         }
         KeptEvent::Stopped { why } => {
-            tracing::warn!(%cluster, run.id = %run, "what the run keeps is not removed: {why}");
+            tracing::warn!(%cluster, run.id = %run, "cannot remove the data that the run kept: {why}");
         }
     }
 }
+
+const NOT_PROBED: &str = "not probed";
 
 /// A verdict that changed is a line of its own: it is what people look for first.
 fn log_verdict(before: &Cell, after: &Cell) {
@@ -346,9 +391,20 @@ fn log_verdict(before: &Cell, after: &Cell) {
         && was != Some(is)
         && (was.is_some() || is != "healthy")
     {
-        let reason = after.look().map_or("", |look| look.judgement.reason.as_str());
-        tracing::info!(cluster = %after.name(), verdict = is, before = was.unwrap_or("not looked at"),
-            "verdict {is}: {reason}");
+        let Some(judgement) = after.look().map(|look| &look.judgement) else { return };
+        let level = match is {
+            _ if judgement.lacks_quorum() => Level::ERROR,
+            "healthy" => Level::INFO,
+            // A repair passes through these states by design.
+            "single" | "degraded" if after.working_repair().is_some() => Level::INFO,
+            _ => Level::WARN,
+        };
+        let change = match is {
+            "lost" => "etcd has lost quorum".into(),
+            _ => format!("etcd verdict is {is}"),
+        };
+        log_at!(level, cluster = %after.name(), verdict = is, before = was.unwrap_or(NOT_PROBED),
+            "{change}: {}", judgement.reason);
     }
 }
 
@@ -364,8 +420,13 @@ fn log_nodes(before: &Cell, after: &Cell) {
     let (name, verdict) = (after.name(), is.servers.verdict);
     let before = was.map(|was| was.servers.verdict);
     if before.map_or(verdict != servers::Verdict::Up, |before| before != verdict) {
-        tracing::info!(cluster = %name, verdict = verdict.label(),
-            before = before.map_or("not looked at", servers::Verdict::label),
+        let level = match verdict {
+            servers::Verdict::Up => Level::INFO,
+            servers::Verdict::Degraded | servers::Verdict::Unknown => Level::WARN,
+            servers::Verdict::Down => Level::ERROR,
+        };
+        log_at!(level, cluster = %name, verdict = verdict.label(),
+            before = before.map_or(NOT_PROBED, servers::Verdict::label),
             "API servers {}: {}", verdict.label(), is.servers.reason);
     }
     let Some(nodes) = is.nodes.as_ref().filter(|nodes| nodes.unread.is_none()) else { return };
@@ -375,21 +436,22 @@ fn log_nodes(before: &Cell, after: &Cell) {
         before.map_or(state.verdict != node::Verdict::Ready, |before| before != state.verdict)
     });
     for (node, state) in changed.clone().take(NODES_TOLD) {
-        tracing::info!(cluster = %name, node = %node, verdict = state.verdict.label(),
+        let is_expected = matches!(state.verdict, node::Verdict::Ready | node::Verdict::Excluded);
+        let level = if is_expected { Level::INFO } else { Level::WARN };
+        log_at!(level, cluster = %name, node = %node, verdict = state.verdict.label(),
             "node {}: {}", state.verdict.label(), state.why);
     }
     let more = changed.count().saturating_sub(NODES_TOLD);
     if more > 0 {
-        tracing::info!(cluster = %name, nodes.more = more, "as many more nodes have another verdict");
+        tracing::info!(cluster = %name, nodes.more = more, "the verdict of {more} more nodes changed");
     }
 }
 
 /// What is said once, when a bound is reached.
 fn too_many(what: &str, effect: &str) -> String {
     format!(
-        "the response has too many {what} in this cluster: further alerts {effect} until some \
-         resolve, only those about the cluster as a whole are; look for a label that takes ever new \
-         values in what this response's `signals` match"
+        "The response has too many {what} in this cluster. Until some resolve, further alerts {effect}, except \
+         those about the whole cluster. Check the response's `signals` for a label with unbounded values."
     )
 }
 

@@ -4,3 +4,5 @@ pub mod feed;
 pub(crate) mod logs;
 pub(crate) mod notices;
 mod scrape;
+#[doc(hidden)]
+pub mod transfers;

@@ -8,6 +8,7 @@ use crate::effects::{Performer, cell_cancel::CellCancel};
 use quorate_domain::{
     base::{
         id::{ClusterName, NodeName},
+        text,
         time::Time,
     },
     cell::{Cell, input::Input},
@@ -130,7 +131,8 @@ pub(crate) fn of(cell: &Cell, records: &[Record], at: Time) -> Vec<Notice> {
             Some(notice(on(node)?, ("RepairSkipped", false), words))
         }
         Record::LossRecorded(loss) if loss.is_open() => {
-            let note = format!("{} (`quorate ack {}`)", loss.loss.in_words(), loss.id);
+            let (writes, id) = (loss.loss.in_words(), loss.id.short());
+            let note = format!("Possible data loss: {writes}. Run `quorate why {id}`.");
             Some(notice(About::Cluster, ("PossibleDataLoss", true), note))
         }
         _ => None,
@@ -139,29 +141,23 @@ pub(crate) fn of(cell: &Cell, records: &[Record], at: Time) -> Vec<Notice> {
 }
 
 fn of_run(run: &Run, record: &RunRecord) -> Option<((&'static str, bool), String)> {
-    let (id, playbook) = (run.id, &run.plan.playbook);
-    match &record.event {
-        RunEvent::RunStarted { by, .. } => {
-            let note = format!("{playbook} begins, by {by}: `quorate runs {id}`");
-            Some((("RepairStarted", false), note))
-        }
+    let (reason, is_warning, what) = match &record.event {
+        RunEvent::RunStarted { by, .. } => ("RepairStarted", false, format!("was started by {by}")),
         RunEvent::RunFinished { outcome: Outcome::Succeeded, .. } => {
-            Some((("RepairSucceeded", false), format!("{playbook} is done: `quorate runs {id}`")))
+            ("RepairSucceeded", false, "succeeded".into())
         }
         RunEvent::RunFinished { outcome: Outcome::Cancelled, .. } => {
-            let note = format!("{playbook} is not needed, or not wanted: `quorate runs {id}`");
-            Some((("RepairCancelled", false), note))
+            ("RepairCancelled", false, "was cancelled".into())
         }
         RunEvent::RunFinished { outcome, failure } => {
             let why = failure.as_ref().map_or(outcome.label(), |failure| failure.message.as_str());
-            Some((("RepairFailed", true), format!("{playbook}: {why}: `quorate runs {id}`")))
+            ("RepairFailed", true, format!("failed: {why}"))
         }
-        RunEvent::RunParked { why, .. } => {
-            let note = format!("{playbook} waits for a person: {why}: `quorate runs {id}`");
-            Some((("RepairFailed", true), note))
-        }
-        _ => None,
-    }
+        RunEvent::RunParked { why, .. } => ("RepairFailed", true, format!("is parked: {why}")),
+        _ => return None,
+    };
+    let (playbook, what, id) = (&run.plan.playbook, text::sentence(&what), run.id.short());
+    Some(((reason, is_warning), format!("{playbook} {what} Run `quorate runs {id}` for details.")))
 }
 
 /// The node that a run is about: what its incident is about, or what it was given.
@@ -180,5 +176,5 @@ fn skipped(cell: &Cell, record: &IncidentRecord) -> Option<(Option<NodeName>, St
     let IncidentEvent::Decided { action, reason, text, .. } = &record.event else { return None };
     let subject = &cell.state.incidents.get(&record.incident)?.subject;
     let reason = reason.as_ref().filter(|_| action == "skip")?;
-    Some((node(&subject.labels), format!("{}: {reason}: {text}", subject.response)))
+    Some((node(&subject.labels), format!("{} was skipped ({reason}): {text}", subject.response)))
 }

@@ -56,7 +56,7 @@ const STEPS_AT_ONCE: usize = 8;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Why the process ends where the intake did: every alert would be refused for good.
-const INTAKE_ENDED: &str = "the intake ended by itself: a bug in quorate; start it again";
+const INTAKE_ENDED: &str = "alert intake stopped unexpectedly; this is a bug, restart quorate";
 
 /// Why the process must end: what is on disk can no longer be told.
 #[derive(Debug, thiserror::Error)]
@@ -124,7 +124,9 @@ impl Engine {
         let state =
             State::new(settings.clone(), intake.table().clone(), journal.clone(), clock.clone());
         let handle = Handle::new(sender.clone(), intake.clone(), state.clone(), store.clone());
-        let performer = Performer::new(sender, &settings, clock.clone(), metrics.clone());
+        let transfers = state.transfers.clone();
+        let performer =
+            Performer::new(sender, &settings, clock.clone(), metrics.clone(), transfers);
         let mut engine = Self {
             slots: BTreeMap::new(),
             state,
@@ -321,7 +323,7 @@ impl Engine {
             }
             Ok(step) => self.commit(name, Committing { step, inputs, at, target }),
             Err(_) => {
-                self.stop_cell(name, "its step panicked: a bug in quorate; restart quorate");
+                self.stop_cell(name, "the engine panicked; this is a bug, restart quorate");
             }
         }
         false
@@ -335,8 +337,10 @@ impl Engine {
         let entries: Vec<NewEntry> = match entries.collect::<Result<_, _>>() {
             Ok(entries) => entries,
             Err(error) => {
-                let why =
-                    format!("a record would not read back: {}; restart quorate", chain(&error));
+                let why = format!(
+                    "a journal record failed validation: {}; restart quorate",
+                    chain(&error)
+                );
                 self.stop_cell(name, &why);
                 return;
             }
@@ -379,13 +383,14 @@ impl Engine {
             Err(CommitError::NotDurable(error) | CommitError::Unknown(error)) => {
                 if let Some(hidden) = self.unwritten.due(self.clock.now()) {
                     tracing::error!(cluster = %name, error = %chain(error), steps.more = hidden,
-                        "the journal did not take a step; nothing was done");
+                        "cannot write to the journal; no action was taken");
                 }
                 None
             }
             Err(CommitError::Refused(error)) => {
                 self.refuse_orders(&committing.inputs, &result);
-                let why = format!("its journal refused it: {}; restart quorate", chain(error));
+                let why =
+                    format!("the journal rejected a write: {}; restart quorate", chain(error));
                 self.stop_cell(&name, &why);
                 return Ok(());
             }
@@ -465,7 +470,7 @@ impl Engine {
     /// A cell that cannot go on: it alone stops, visibly.
     fn stop_cell(&mut self, name: &ClusterName, why: &str) {
         let Some(slot) = self.slots.get_mut(name) else { return };
-        tracing::error!(cluster = %name, "this cluster is not worked on any more: {why}");
+        tracing::error!(cluster = %name, "stopped managing this cluster: {why}");
         slot.stopped = Some(why.to_owned());
         slot.cell_cancel.cancel();
         self.state.stopped(name, why);

@@ -91,7 +91,11 @@ impl RefusalLog {
         let kinds = std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner));
         for ((what, status), kind) in kinds.into_iter().filter(|(_, kind)| kind.suppressed > 0) {
             let suppressed = kind.suppressed;
-            tracing::warn!(http.status = status, suppressed, "{what} refused: similar messages were suppressed");
+            tracing::warn!(
+                http.status = status,
+                suppressed,
+                "{what} refused: similar messages were suppressed"
+            );
         }
     }
 }

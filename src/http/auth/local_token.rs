@@ -99,7 +99,8 @@ pub fn read(path: &Path) -> io::Result<String> {
     if hex.len() == 64 && hex.bytes().all(|byte| byte.is_ascii_hexdigit()) {
         return Ok(token.to_owned());
     }
-    let what = "not a token created by quorate; delete the file and restart quorate to create a new token";
+    let what =
+        "not a token created by quorate; delete the file and restart quorate to create a new token";
     Err(io::Error::new(io::ErrorKind::InvalidData, what))
 }
 

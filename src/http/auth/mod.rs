@@ -58,7 +58,9 @@ impl Caller {
             return Ok(());
         }
         let (name, role, least) = (&self.name, self.role.label(), least.label());
-        Err(Refusal::Forbidden(format!("{name} has the role {role}; this request needs the role {least}")))
+        Err(Refusal::Forbidden(format!(
+            "{name} has the role {role}; this request needs the role {least}"
+        )))
     }
 }
 

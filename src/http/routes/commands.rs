@@ -61,7 +61,9 @@ impl<T: DeserializeOwned> FromRequest<Arc<ApiState>> for Order<T> {
         }
         // serde takes a list for a struct, and the audit log would have nothing of it
         if body.trim_ascii_start().starts_with(b"[") {
-            return Err(Refusal::Usage("the request body must be a JSON object, not a list".into()));
+            return Err(Refusal::Usage(
+                "the request body must be a JSON object, not a list".into(),
+            ));
         }
         serde_json::from_slice(&body).map(Self).map_err(|error| Refusal::Usage(error.to_string()))
     }

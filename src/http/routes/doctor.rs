@@ -24,6 +24,7 @@ pub(crate) async fn doctor(
     };
     let found = move |state: &Engine| DoctorView::of(state, &cluster);
     let found = state.look(found).await?;
-    let found = found.ok_or_else(|| Refusal::NotFound("the cluster is no longer configured".into()))?;
+    let found =
+        found.ok_or_else(|| Refusal::NotFound("the cluster is no longer configured".into()))?;
     Ok(Json(found.beside_refusal(state.refusal())))
 }

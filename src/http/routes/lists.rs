@@ -44,7 +44,7 @@ pub(crate) struct Paging {
     after: Option<String>,
     cluster: Option<String>,
     state: Option<String>,
-    /// How ids begin.
+    /// The beginning of an id, or its short form.
     prefix: Option<String>,
 }
 
@@ -53,7 +53,7 @@ type Listed<T> = Result<Json<Page<T>>, Refusal>;
 
 fn no_such_state(word: &str, known: &[&str]) -> Refusal {
     Refusal::Usage(format!(
-        "{:?} is not a state of these; there are: {}",
+        "{:?} is not a valid state. Use one of: {}.",
         crate::error::shown(word),
         known.join(", ")
     ))
@@ -63,9 +63,9 @@ impl Paging {
     fn read(asked: Asked) -> Result<Self, Refusal> {
         let Query(paging) = asked.map_err(|error| Refusal::Usage(error.body_text()))?;
         match paging.limit {
-            Some(limit) if !(1..=LIMIT_MAX).contains(&limit) => {
-                Err(Refusal::Usage(format!("limit is {limit}; 1 to {LIMIT_MAX} are possible")))
-            }
+            Some(limit) if !(1..=LIMIT_MAX).contains(&limit) => Err(Refusal::Usage(format!(
+                "limit is {limit}, but must be between 1 and {LIMIT_MAX}."
+            ))),
             _ => Ok(paging),
         }
     }
@@ -86,8 +86,11 @@ impl Paging {
 
     /// The id to go on after.
     fn after<T>(&self, parse: impl Fn(&str) -> Option<T>) -> Result<Option<T>, Refusal> {
-        let wrong =
-            |after: &str| Refusal::Usage(format!("after={after:?} is not a `next` of a page"));
+        let wrong = |after: &str| {
+            Refusal::Usage(format!(
+                "after={after:?} is not valid. Use the `next` value of the previous page."
+            ))
+        };
         let after = self.after.as_deref();
         after.map(|after| parse(after).ok_or_else(|| wrong(after))).transpose()
     }
@@ -98,8 +101,9 @@ impl Paging {
             && self.state.as_deref().is_none_or(|wanted| states.contains(&wanted))
     }
 
-    fn begins(&self, id: &impl ToString) -> bool {
-        self.prefix.as_deref().is_none_or(|prefix| id.to_string().starts_with(prefix))
+    fn matches_id<Id: Copy + ToString>(&self, id: Id, short: fn(Id) -> String) -> bool {
+        let matches = |prefix| id.to_string().starts_with(prefix) || short(id) == prefix;
+        self.prefix.as_deref().is_none_or(matches)
     }
 
     /// A page of views; `key` is what names an item.
@@ -221,8 +225,8 @@ pub(crate) async fn incidents(
             let (phase, outcome) =
                 (one.phase(), one.closed.map_or("open", |(outcome, _)| outcome.label()));
             let states = [phase, outcome, &format!("{phase}: {outcome}")];
-            let wanted =
-                paging.wants(one.subject.cluster.as_str(), &states) && paging.begins(&one.id);
+            let wanted = paging.wants(one.subject.cluster.as_str(), &states)
+                && paging.matches_id(one.id, IncidentId::short);
             wanted.then(|| (one.id, IncidentView::line(cell, one)))
         };
         let cluster = paging.cluster.as_deref();
@@ -254,12 +258,15 @@ pub(crate) async fn runs(
     _: Caller,
     asked: Asked,
 ) -> Listed<RunView> {
-    let paging = Paging::read_of(asked, &[RUN_STATES, &["undone", "given up"]])?;
+    let paging = Paging::read_of(asked, &[RUN_STATES, &["undone", "abandoned", "given up"]])?;
     let after = paging.after(RunId::parse)?;
     let page = move |state: &Engine| {
         let take = |_: &Cell, one: &Run| {
-            let wanted = paging.wants(one.plan.cluster.as_str(), &[one.state(), one.word()])
-                && paging.begins(&one.id);
+            // Earlier versions printed "given up" for an abandoned run.
+            let alias = if one.word() == "abandoned" { "given up" } else { one.word() };
+            let states = [one.state(), one.word(), alias];
+            let wanted = paging.wants(one.plan.cluster.as_str(), &states)
+                && paging.matches_id(one.id, RunId::short);
             wanted.then(|| (one.id, RunView::line(one)))
         };
         let cluster = paging.cluster.as_deref();
@@ -280,8 +287,7 @@ pub(crate) async fn run(
         return Err(missing);
     };
     let cell = api.recall(cell, None, Some(id)).await?;
-    let view =
-        move |state: &Engine| Some(RunView::whole(&cell, cell.state.runs.get(&id)?, state.now()));
+    let view = move |state: &Engine| Some(RunView::live(state, &cell, cell.state.runs.get(&id)?));
     api.look(view).await?.map(Json).ok_or(missing)
 }
 
@@ -296,8 +302,8 @@ pub(crate) async fn losses(
         let take = |_: &Cell, one: &LossRecord| {
             let word = if one.is_open() { "possible" } else { "acknowledged" };
             let view = LossView::new(one);
-            let wanted =
-                paging.wants(one.cluster.as_str(), &[word, &view.state]) && paging.begins(&one.id);
+            let wanted = paging.wants(one.cluster.as_str(), &[word, &view.state])
+                && paging.matches_id(one.id, LossId::short);
             wanted.then_some((one.id, view))
         };
         let cluster = paging.cluster.as_deref();

@@ -57,8 +57,8 @@ pub(crate) struct Running {
 fn values(params: &BTreeMap<String, Json_>) -> Result<BTreeMap<String, Value>, Refusal> {
     let value = |(name, json): (&String, &Json_)| {
         let value = Value::from_json(json);
-        let value =
-            value.ok_or_else(|| Refusal::Usage(format!("params.{name} must not be or contain null")))?;
+        let value = value
+            .ok_or_else(|| Refusal::Usage(format!("params.{name} must not be or contain null")))?;
         Ok((name.clone(), value))
     };
     params.iter().map(value).collect()

@@ -29,7 +29,9 @@ pub(crate) async fn reload(
         mpsc::error::TrySendError::Closed(_) => Refusal::Unavailable("quorate is stopping".into()),
     })?;
     let outcome = tokio::time::timeout(ANSWER_WITHIN, outcome).await.map_err(|_| {
-        Refusal::Unavailable("The reload is still in progress. See the server log for the result.".into())
+        Refusal::Unavailable(
+            "The reload is still in progress. See the server log for the result.".into(),
+        )
     })?;
     let outcome = outcome.map_err(|_| Refusal::Unavailable("quorate is stopping".into()))?;
     let lines = outcome.map_err(Refusal::unusable)?;

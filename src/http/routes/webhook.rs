@@ -42,7 +42,8 @@ pub(crate) async fn receive(State(api): State<Arc<ApiState>>, request: Request) 
     let began = Instant::now();
     let mut measured = Measured::of(&request);
     let answer = tokio::time::timeout(ANSWER_WITHIN, take(&api, request, &mut measured)).await;
-    let late = || Err(Refusal::Unavailable("timed out reading the body or writing the journal".into()));
+    let late =
+        || Err(Refusal::Unavailable("timed out reading the body or writing the journal".into()));
     let response = match answer.unwrap_or_else(|_| late()) {
         Ok(receipt) => Json(receipt).into_response(),
         Err(refusal) => return refuse(&api, refusal, began, &measured),
@@ -110,7 +111,8 @@ async fn take(
     };
     let kept = to_its_end(&api.tasks, durable).await?;
     if kept.refused > 0 {
-        let text = format!("alert limit reached: {} of {accepted} alerts were not stored", kept.refused);
+        let text =
+            format!("alert limit reached: {} of {accepted} alerts were not stored", kept.refused);
         return Err(Refusal::Unavailable(text));
     }
     if let Some(signed) = signed {

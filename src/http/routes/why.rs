@@ -21,7 +21,9 @@ pub(crate) async fn why(
     Path(id): Path<String>,
 ) -> Result<Json<WhyView>, Refusal> {
     let question = Question::parse(&id).ok_or_else(|| {
-        Refusal::Usage("expected an id (inc_…, run_…, loss_…) or a fingerprint of 16 hex digits".into())
+        Refusal::Usage(
+            "expected an id (inc_…, run_…, loss_…) or a fingerprint of 16 hex digits".into(),
+        )
     })?;
     let missing = format!("there is no {id}");
     let asked = question.clone();

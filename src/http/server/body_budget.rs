@@ -71,8 +71,9 @@ impl BodyBudget {
         let (mut held, mut bytes) = (self.nothing(), Vec::new());
         let (mut came, mut chunks) = (0, body.into_data_stream());
         while let Some(chunk) = chunks.next().await {
-            let chunk =
-                chunk.map_err(|error| Refusal::Usage(format!("cannot read the request body: {error}")))?;
+            let chunk = chunk.map_err(|error| {
+                Refusal::Usage(format!("cannot read the request body: {error}"))
+            })?;
             came += chunk.len() as u64;
             if came.max(*size) <= most {
                 let room = held.make_room(came, announced.unwrap_or(most))?;

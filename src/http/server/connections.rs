@@ -161,7 +161,10 @@ impl Connections {
             let resting = resting.filter_map(|(at, connection)| Some((connection.resting()?, at)));
             let (_, longest) = resting.min()?;
             self.all.swap_remove(longest).cut();
-            tracing::debug!(connections = most, "connection limit reached; closed the longest-idle connection");
+            tracing::debug!(
+                connections = most,
+                "connection limit reached; closed the longest-idle connection"
+            );
         }
         let connection = Connection::taken(Instant::now());
         self.all.push(Arc::clone(&connection));

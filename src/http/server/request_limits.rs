@@ -99,7 +99,9 @@ impl RequestLimits {
         let request_limits = Arc::clone(&self.0[class as usize]);
         request_limits.try_acquire_owned().map_err(|_| {
             let (many, what) = (class.limit(), class.label());
-            Refusal::Unavailable(format!("Too many concurrent {what} (limit {many}). Try again later."))
+            Refusal::Unavailable(format!(
+                "Too many concurrent {what} (limit {many}). Try again later."
+            ))
         })
     }
 }

@@ -1,311 +1,296 @@
-//! What a chain comes down to, and what a person can do next. Pure: it reads views only.
+//! Tells an operator what to do next. It reads only views.
+//!
+//! A command stands at the end of its line, so that it can be pasted. While a repair is working on a cluster, advice
+//! that would have the operator change that cluster is withheld.
 
-use super::{ClusterView, DecisionView, MemberView, RunView, StepView, WhyView};
+pub use super::status::summary;
+use super::{ClusterView, DecisionView, LossView, MemberView, RunView, StepView, WhyView};
+use quorate_domain::base::text::{self, sentence};
 
-/// The chain in one sentence.
-pub fn summary(view: &WhyView) -> String {
-    let loss = view.losses.iter().find(|loss| loss.state == "possible");
-    let missing = loss.map(|loss| loss.bounds.text.clone());
-    let unfinished = view.runs.iter().rev().find(|run| run.finished_at.is_none());
-    if let Some(run) = unfinished.or(view.runs.last()) {
-        return match missing {
-            Some(missing) if run.state == "succeeded" => format!("recovered, and {missing}"),
-            Some(missing) => format!("{}; {missing}", of_run(run)),
-            None => of_run(run),
-        };
-    }
-    if let Some(missing) = missing {
-        return format!("recovered, and {missing}");
-    }
-    if let Some(incident) = &view.incident {
-        if let Some(outcome) = &incident.outcome {
-            return format!("the incident is closed: {outcome}; nothing was done");
-        }
-        return match &incident.decision {
-            Some(decision) => of_decision(decision),
-            None => "the incident is open and nothing is decided yet".into(),
-        };
-    }
-    let Some(alert) = view.alerts.first() else { return "nothing is known of it".into() };
-    if !alert.ambiguous.is_empty() {
-        let names: Vec<_> = alert.ambiguous.iter().map(ToString::to_string).collect();
-        return format!(
-            "the alert matches several clusters ({}): it is kept out",
-            names.join(", ")
-        );
-    }
-    if alert.cluster.is_none() {
-        return "no cluster's `match` fits the alert's labels".into();
-    }
-    if view.matched.is_empty() {
-        return "no response has a signal for this alert".into();
-    }
-    if alert.state == "resolved" {
-        return "the alert is resolved and no incident is open".into();
-    }
-    if alert.silenced {
-        return "the alert is suppressed (silenced, inhibited or muted): it opens no incident"
-            .into();
-    }
-    if alert.undelivered {
-        return "Alertmanager lists the alert but has not sent it to quorate's webhook (another \
-                receiver, or muted): it opens no incident"
-            .into();
-    }
-    "a response's signal takes the alert, but its `when` does not hold: no incident".into()
-}
+const REASON: &str = "--reason '…'";
 
-fn of_decision(decision: &DecisionView) -> String {
-    let DecisionView { action, reason, text, .. } = decision;
-    match reason {
-        Some(reason) => format!("{action} ({reason}): {text}"),
-        None => format!("{action}: {text}"),
-    }
-}
-
-fn of_run(run: &RunView) -> String {
-    let end = match (run.word(), &run.failure) {
-        ("awaiting_approval", _) => "waits for a person's answer".into(),
-        ("parked", _) => "is parked: a person must look".into(),
-        ("succeeded", _) => {
-            found(run).map_or("succeeded".into(), |found| format!("found: {found}"))
-        }
-        (state, Some(failure)) => format!("is {state}: {}", failure.message),
-        (state, None) => format!("is {state}"),
-    };
-    format!("{} ({}) {end}", run.id, run.playbook)
-}
-
-/// What a run came to that changed nothing and only found something out.
-fn found(run: &RunView) -> Option<&str> {
-    let is_reading = run.steps.iter().all(|step| step.changed.is_none());
-    let note = run.steps.iter().rev().find_map(StepView::note).filter(|_| is_reading);
-    note?.lines().next()
-}
-
-/// What a person can do next, most urgent first. Empty: nothing needs anybody.
+/// The operator's next steps, most urgent first. Empty if there are none.
 pub fn next(view: &WhyView) -> Vec<String> {
     let mut next = Vec::from_iter(view.evidence.as_ref().and_then(|cluster| cluster.split.clone()));
     if view.evidence.as_ref().is_some_and(|cluster| cluster.stopped.is_some()) {
-        next.push("restart quorate: this cluster is not worked on until then".into());
+        next.push("Restart quorate. It has stopped managing this cluster.".into());
     }
-    next.extend(of_rebuilt_member(view));
-    for run in &view.runs {
-        of_run_left(run, &mut next);
+    next.extend(for_rebuilt_member(view));
+    // An earlier run's advice is outdated, except for what that run left behind.
+    if let Some((last, earlier)) = view.runs.split_last() {
+        next.extend(for_run(last));
+        next.extend(earlier.iter().rev().flat_map(leftovers));
     }
-    for loss in view.losses.iter().filter(|loss| loss.state == "possible") {
-        next.extend(loss.restart.clone());
-        next.push(format!(
-            "find out what is missing (revisions after {} of {}), then: quorate ack {} --reason '…'",
-            loss.retained_revision, loss.cluster, loss.id
-        ));
-    }
+    next.extend(view.losses.iter().flat_map(for_loss));
     let open = view.incident.as_ref().filter(|incident| incident.outcome.is_none());
-    if let Some(decision) = open.and_then(|incident| incident.decision.as_ref()) {
-        next.extend(of_reason(view, decision));
-    }
+    let decision = open.and_then(|incident| incident.decision.as_ref());
     if let Some(cluster) = &view.evidence {
-        let told = next.join("\n");
-        next.extend(cluster.warnings.iter().filter(|warning| !told.contains(*warning)).cloned());
-    }
-    if view.incident.is_none()
-        && let Some(alert) = view.alerts.first()
-    {
-        if !alert.ambiguous.is_empty() {
-            next.push("make the clusters' `match` disjoint in quorate.yaml".into());
-        } else if alert.cluster.is_none() {
-            next.push("if it should: see `match` of the clusters in quorate.yaml".into());
-        } else if view.matched.is_empty() {
-            next.push("if it should: see `signals` of the responses in rules/responses".into());
+        if let Some(run) = cluster.repairing {
+            if view.runs.iter().all(|own| own.id != run) {
+                next.push(format!(
+                    "A repair is in progress. Follow it: quorate runs {}",
+                    run.short()
+                ));
+            }
+        } else {
+            next.extend(decision.map(|it| for_reason(view, cluster, it)).unwrap_or_default());
+            next.extend(for_missing_members(cluster));
+            let given = next.join("\n");
+            next.extend(cluster.warnings.iter().filter(|one| !given.contains(*one)).cloned());
         }
     }
+    next.extend(view.runs.iter().flat_map(notes).map(str::to_owned));
+    next.extend(for_unmatched_alert(view).map(str::to_owned));
     next
 }
 
-/// Where the member is down that a rebuild at work has built. Until a look has read its cluster it is judged by the
-/// old one, and its data is called another's.
-fn of_rebuilt_member(view: &WhyView) -> Option<String> {
+/// What to say when [`next`] has no step for the operator.
+#[doc(hidden)]
+pub fn when_idle(view: &WhyView) -> String {
+    let open = view.incident.as_ref().filter(|incident| incident.outcome.is_none());
+    let reason = open.and_then(|incident| incident.decision.as_ref()?.reason.as_deref());
+    match view.runs.last() {
+        Some(run) if run.finished_at.is_none() => when_run_is_idle(run),
+        Some(run) if open.is_some() && run.state == "failed" => format!(
+            "Fix the cause above, or the next attempt may fail too. See every step: quorate runs {} --full",
+            run.id.short()
+        ),
+        _ if open.is_some() && reason != Some("not_confirmed") => {
+            "No action is needed yet. quorate keeps probing and continues by itself.".into()
+        }
+        _ => "No action is needed.".into(),
+    }
+}
+
+/// What to say when [`for_run`] has no step for the operator.
+#[doc(hidden)]
+pub fn when_run_is_idle(run: &RunView) -> String {
+    match run.outcome.as_deref() {
+        None => format!(
+            "Wait, and do not change the cluster by hand. Follow the run: quorate runs {} --watch",
+            run.id.short()
+        ),
+        Some("succeeded") => "No action is needed.".into(),
+        Some(_) => {
+            format!("See the cluster's state and the next attempt: quorate why {}", run.cluster)
+        }
+    }
+}
+
+/// The steps for a run that needs approval, is parked, or has left changes behind.
+#[doc(hidden)]
+pub fn for_run(run: &RunView) -> Vec<String> {
+    let (id, mut next) = (run.id.short(), Vec::new());
+    if let Some(ask) = run.ask.as_ref().filter(|ask| ask.open) {
+        next.push(format!("To approve: {}", ask.approve_command(run.id)));
+        next.push(format!("To deny and roll back: quorate deny {id} {REASON}"));
+        next.push(format!(
+            "The request expires at {}. The run is then rolled back.",
+            text::time(ask.until)
+        ));
+    }
+    next.extend(run.waits.as_deref().map(sentence));
+    if run.parked.is_some() {
+        next.push(format!("Fix the cause, then continue the run: quorate resume {id} {REASON}"));
+        let effect = if run.past_return.is_none() {
+            "it is rolled back as far as possible"
+        } else {
+            "its changes stay, and only its cleanup runs"
+        };
+        next.push(format!("Or abandon the run ({effect}): quorate abandon {id} {REASON}"));
+    }
+    if run.outcome.as_deref() == Some("failed") && run.past_return.is_none() {
+        next.push(format!("Check which changes were not rolled back: quorate runs {id} --full"));
+    }
+    next.extend(leftovers(run));
+    next
+}
+
+fn leftovers(run: &RunView) -> impl Iterator<Item = String> {
+    run.leftovers.iter().flat_map(|left| {
+        let commands = left.commands.iter().map(|command| format!("  {command}"));
+        [format!("Finish manually: {}", left.what)].into_iter().chain(commands)
+    })
+}
+
+/// The lines that the playbook recorded for the operator.
+#[doc(hidden)]
+pub fn notes(run: &RunView) -> impl Iterator<Item = &str> {
+    run.steps.iter().filter_map(StepView::note).flat_map(str::lines)
+}
+
+/// The steps for a loss that has not been acknowledged.
+#[doc(hidden)]
+pub fn for_loss(loss: &LossView) -> Vec<String> {
+    if loss.state != "possible" {
+        return Vec::new();
+    }
+    let acknowledge = format!(
+        "Check with the applications' owners which writes after revision {} are missing. Then acknowledge the \
+         loss: quorate ack {} {REASON}",
+        loss.retained_revision,
+        loss.id.short()
+    );
+    loss.restart.iter().cloned().chain([acknowledge]).collect()
+}
+
+/// Covers a rebuilt member that went down during its run. Until a probe has read the new cluster, the member is judged
+/// by the old one, and its data is reported as foreign.
+fn for_rebuilt_member(view: &WhyView) -> Option<String> {
     let run = view.runs.iter().find(|run| run.finished_at.is_none())?;
     let name = &view.losses.iter().find(|loss| loss.run == run.id)?.survivor;
     let member = view.evidence.as_ref()?.members.iter().find(|member| member.name == *name)?;
-    if member.permanence.as_deref() == Some("attested") {
+    if is_attested(member) {
         return Some(format!(
-            "{name}, on which the cluster was rebuilt, is given up: abandon {} once it has parked. The next repair \
-             starts from the best of those that had joined",
-            run.id
+            "The cluster was rebuilt on {name}, which is now attested lost. Abandon {} once it has parked. The \
+             next repair starts from the best member that had joined.",
+            run.id.short()
         ));
     }
     ["gone", "down"].contains(&member.state.as_str()).then(|| {
         format!(
-            "start {name} on {}: its data is the rebuilt cluster's, even where a reading above takes it for another \
-             cluster's. Attest it only if that machine is gone for good; then the run waits for it no longer",
+            "Start {name} on {}. It holds the rebuilt cluster's data, even if a probe reports another cluster \
+             ID. If that machine is permanently lost, attest it, and the run stops waiting for it.",
             member.host
         )
     })
 }
 
-/// What a run asks, what it is parked for, and what it noted for people.
-fn of_run_left(run: &RunView, next: &mut Vec<String>) {
-    if let Some(ask) = run.ask.as_ref().filter(|ask| ask.open) {
-        next.push(format!("read what it asks: quorate runs {}", run.id));
-        let digest = &ask.digest;
-        next.push(format!("yes: quorate approve {} --digest {digest} --reason '…'", run.id));
-        next.push(format!("no, and take back what was done: quorate deny {} --reason '…'", run.id));
-        next.push(format!("without an answer it is taken back at {}", ask.until));
-    }
-    if run.state == "undoing" {
-        next.extend(run.waits.clone());
-    }
-    if run.parked.is_some() {
-        next.push(format!("see what is armed or uncertain, and check it: quorate runs {}", run.id));
-        next.push(format!("let it go on: quorate resume {} --reason '…'", run.id));
-        let back = if run.past_return.is_none() {
-            "what it did is taken back, as far as that can be done"
-        } else {
-            "its finalizers run"
-        };
-        next.push(format!("give it up ({back}): quorate abandon {} --reason '…'", run.id));
-    }
-    if run.outcome.as_deref() == Some("failed") && run.past_return.is_none() {
-        next.push(format!("see what it may have left changed: quorate runs {}", run.id));
-    }
-    for left in &run.leftovers {
-        next.push(format!("by hand: {}", left.what));
-        next.extend(left.commands.iter().map(|command| format!("  {command}")));
-    }
-    let notes = run.steps.iter().filter_map(StepView::note);
-    next.extend(notes.flat_map(str::lines).map(str::to_owned));
+fn is_attested(member: &MemberView) -> bool {
+    member.permanence.as_deref() == Some("attested")
 }
 
-fn of_reason(view: &WhyView, decision: &DecisionView) -> Option<String> {
-    let cluster = view.evidence.as_ref()?;
+/// Covers a cluster that is left with one voter, when no run is open.
+fn for_missing_members(cluster: &ClusterView) -> Vec<String> {
+    let applies = cluster.verdict == "single" && cluster.alive == 1 && cluster.run.is_none();
+    let missing = cluster
+        .members
+        .iter()
+        .filter(|member| applies && member.role == "none" && !member.host.as_str().is_empty());
+    let rejoin = |MemberView { name, .. }: &MemberView| {
+        format!(
+            "Add {name} back to the cluster: quorate run etcd-rejoin-member --cluster {} --set member={name} {REASON}",
+            cluster.name
+        )
+    };
+    missing.map(rejoin).collect()
+}
+
+fn for_unmatched_alert(view: &WhyView) -> Option<&'static str> {
+    let alert = view.alerts.first().filter(|_| view.incident.is_none())?;
+    if !alert.ambiguous.is_empty() {
+        Some("Change the clusters' `match` in quorate.yaml so that only one matches this alert.")
+    } else if alert.cluster.is_none() {
+        Some("If quorate should handle this alert, check the clusters' `match` in quorate.yaml.")
+    } else if view.matched.is_empty() {
+        Some("If quorate should handle this alert, add it to the `signals` of a response.")
+    } else {
+        None
+    }
+}
+
+fn for_reason(view: &WhyView, cluster: &ClusterView, decision: &DecisionView) -> Vec<String> {
     let name = &cluster.name;
-    let text = match decision.reason.as_deref()? {
+    let run = format!("quorate run {} --cluster {name}", playbook_to_run(view));
+    let line = match decision.reason.as_deref().unwrap_or_default() {
         "observe" => format!(
-            "to have it done, set `mode: propose` (it asks) or `mode: auto` in the entry of {name} in \
-             `clusters`; a changed file is in force within seconds"
+            "To allow repairs, set `mode: propose` (with approval) or `mode: auto` for {name} in the \
+             configuration. quorate reloads it within seconds."
         ),
-        "approval" => format!(
-            "to be asked now: quorate run {} --cluster {name} --override approval --reason '…'; to have nothing \
-             repaired, and be asked no more: quorate pause {name} --reason '…'",
-            again(view)
-        ),
+        "approval" => {
+            return vec![
+                format!("To get a new approval request now: {run} --override approval {REASON}"),
+                format!("To stop repairs and requests: quorate pause {name} {REASON}"),
+            ];
+        }
         "budget" => format!(
-            "nothing is done by itself: {}. To be asked all the same: quorate run PLAYBOOK --cluster {name} \
-             --set node=NODE --reason '…'",
-            decision.text
+            "Look for a common cause of the failures. To repair one node anyway: quorate run PLAYBOOK \
+             --cluster {name} --set node=NODE {REASON}"
         ),
-        "silenced" => format!(
-            "nothing is repaired while its alerts are silenced: expire the silence in Alertmanager, or: quorate run \
-             PLAYBOOK --cluster {name} --reason '…'"
-        ),
-        "paused" => format!("end the pause: quorate unpause {name} --reason '…'"),
-        "maintenance" => format!(
-            "wait until {}; or, where it cannot wait: quorate run {} --cluster {name} --override \
-             maintenance --reason '…'",
-            cluster.maintenance_until?,
-            again(view)
-        ),
-        "permanence" => {
-            let dead = cluster.members.iter().filter(|member| {
-                let is_given_up = member.permanence.as_deref() == Some("attested");
-                member.role == "voter" && member.state != "alive" && !is_given_up
-            });
-            let (gone, open): (Vec<_>, Vec<_>) = dead.partition(|one| one.permanence.is_some());
-            // data that is gone settles a member only where its host tells whether it runs
-            let dead = if open.is_empty() { gone } else { open }.into_iter();
-            let attest = |member: &MemberView| {
-                let is_there = member.data.as_deref() == Some("present");
-                let is_unasked = member.host.as_str().is_empty();
-                let despite = if is_there || is_unasked { " --despite-data" } else { "" };
-                format!("quorate attest {name} {} --gone{despite} --reason '…'", member.name)
-            };
-            let dead: Vec<_> = dead.map(attest).collect();
-            format!(
-                "bring the members back; or, for each that never will: {}",
-                if dead.is_empty() { "quorate attest".into() } else { dead.join(" ; ") }
-            )
+        "silenced" => {
+            format!("Expire the silence in Alertmanager, or start the repair manually: {run} {REASON}")
         }
-        "loss_open" => match &cluster.open_loss {
-            Some(loss) => format!("acknowledge the earlier loss: quorate ack {loss} --reason '…'"),
-            None => "acknowledge the earlier loss: quorate losses".into(),
+        "paused" => format!("To allow repairs again: quorate unpause {name} {REASON}"),
+        "maintenance" => {
+            let Some(until) = cluster.maintenance_until.map(text::time) else { return Vec::new() };
+            format!("Wait until {until}, or repair now: {run} --override maintenance {REASON}")
+        }
+        "permanence" => return for_permanence(cluster),
+        "loss_open" => match cluster.open_loss {
+            Some(loss) => {
+                format!("Acknowledge the earlier data loss: quorate ack {} {REASON}", loss.short())
+            }
+            None => "Find and acknowledge the earlier data loss: quorate losses".into(),
         },
-        "blind" => "make a control target reachable again from quorate's host".into(),
-        "forming" => format!("let quorate read the cluster: {}", cluster.reason),
-        "not_confirmed" if cluster.verdict == "healthy" => return None,
+        "blind" => "Check quorate's own network. It cannot reach any of its `control_targets`.".into(),
+        "forming" => format!("Check that quorate can read the cluster: quorate doctor {name}"),
         "not_confirmed" if cluster.verdict == "leaderless_alive" => format!(
-            "find out what keeps the members apart: quorate run etcd-leaderless --cluster {name} --reason '…'"
+            "Find out why there is no leader: quorate run etcd-leaderless --cluster {name} {REASON}"
         ),
-        "not_confirmed" => format!("verdict {}: {}", cluster.verdict, cluster.reason),
-        // the cluster's own reason is that of its etcd
-        "unknown" if cluster.verdict != "unknown" => {
-            format!("{}; every reading: quorate clusters {name}", decision.text)
+        "not_confirmed" if cluster.verdict != "healthy" => {
+            format!("This response does not cover the problem. See every probe: quorate clusters {name}")
         }
-        "unknown" => format!("{}; every reading: quorate clusters {name}", cluster.reason),
-        "no_survivor" => {
-            "look for data that a repair put aside (`.quorate/*/old` in the data directories, \
-                          and the backups); else restore from a snapshot by hand"
-                .into()
-        }
-        "no_playbook" => of_silent_host(cluster).unwrap_or_else(|| {
-            format!("no playbook is for this, so it is for a person; every reading: quorate clusters {name}")
+        "unknown" => format!("Find out which probes fail, and why: quorate clusters {name}"),
+        "no_survivor" => format!(
+            "Look for data that an earlier repair moved aside (`.quorate/*/old` in the data directories). \
+             Otherwise, restore a backup: quorate run etcd-restore-backup --cluster {name} {REASON}"
+        ),
+        "no_playbook" => for_lost_host(cluster).unwrap_or_else(|| {
+            format!("No playbook covers this, so repair it manually. See every probe: quorate clusters {name}")
         }),
-        "capability" | "version" => "put right what is missing; it is looked at again".into(),
-        "own_store" => "move quorate's store off this cluster's hosts".into(),
+        "capability" | "version" => {
+            format!("Fix the missing prerequisite, and quorate continues. Check it: quorate doctor {name}")
+        }
+        "own_store" => "Move quorate's store off this cluster's hosts.".into(),
         "conflict" => match cluster.run {
-            Some(run) => format!(
-                "wait for the run under way, or answer it where it asks: quorate runs {run}"
-            ),
-            None => "see what became of that run with the quorate that it belongs to".into(),
+            Some(run) if view.runs.iter().any(|own| own.id == run) => return Vec::new(),
+            Some(run) => format!("Deal with the open run first: quorate runs {}", run.short()),
+            None => "Check that run on the quorate server that started it.".into(),
         },
-        "attempts" => {
-            let response = view.response.as_ref().map_or("the response", |r| r.name.as_str());
-            of_attempts(response)
-        }
-        _ => return None,
+        "attempts" => format!(
+            "Fix the cause of the failed runs. Then wait until the oldest leaves the window, or raise \
+             `guards.attempts` of {} with an override. List the runs: quorate runs --cluster {name}",
+            view.response.as_ref().map_or("the response", |response| response.name.as_str())
+        ),
+        _ => return Vec::new(),
     };
-    Some(text)
+    vec![line]
 }
 
-/// What the incident has run last, as `quorate run` takes it.
-fn again(view: &WhyView) -> &str {
+fn for_permanence(cluster: &ClusterView) -> Vec<String> {
+    let down = cluster.members.iter();
+    let down = down.filter(|one| one.role == "voter" && one.state != "alive" && !is_attested(one));
+    let (without_data, others): (Vec<_>, Vec<_>) = down.partition(|one| one.permanence.is_some());
+    // Missing data settles a member only if its host also reports whether it runs.
+    let unsettled = if others.is_empty() { without_data } else { others };
+    let attest = |member: &MemberView| {
+        let may_have_data =
+            member.data.as_deref() == Some("present") || member.host.as_str().is_empty();
+        let despite = if may_have_data { " --despite-data" } else { "" };
+        format!("  quorate attest {} {} --gone{despite} {REASON}", cluster.name, member.name)
+    };
+    let advice = [
+        "Bring the members back if you can. That loses no data.",
+        "Otherwise, make sure that they are powered off, and attest each one that is permanently lost:",
+    ];
+    advice.into_iter().map(str::to_owned).chain(unsettled.into_iter().map(attest)).collect()
+}
+
+/// The incident's last playbook with its parameters, or else the first of the ladder.
+fn playbook_to_run(view: &WhyView) -> &str {
     let last = view.incident.as_ref().and_then(|incident| incident.runs.last());
-    last.map_or("PLAYBOOK", |run| &run.again)
+    let has_no_subject = view.incident.as_ref().is_some_and(|one| one.subject.is_empty());
+    let first = || view.response.as_ref()?.ladder.first().filter(|_| has_no_subject);
+    last.map_or_else(|| first().map_or("PLAYBOOK", |name| name.as_str()), |run| &run.again)
 }
 
-/// What replaces a member that was given up together with its machine.
-fn of_silent_host(cluster: &ClusterView) -> Option<String> {
-    let mut members = cluster.members.iter();
-    let is_given_up = |member: &&MemberView| {
-        let is_word = member.permanence.as_deref() == Some("attested");
-        member.role == "voter" && is_word && !member.host.as_str().is_empty()
-    };
-    let MemberView { name, host, .. } = members.find(is_given_up)?;
+/// Covers a member that was attested lost together with its machine.
+fn for_lost_host(cluster: &ClusterView) -> Option<String> {
+    let MemberView { name, host, .. } = cluster.members.iter().find(|member| {
+        member.role == "voter" && is_attested(member) && !member.host.as_str().is_empty()
+    })?;
     Some(format!(
-        "{name} is given up, and {host} does not answer: to have it on another machine, name that one in the \
-         entry of {name} in `etcd.members` (`host`, `client`, `peer`, `metrics`); a changed file is in force \
-         within seconds"
+        "{name} is attested lost, and {host} is unreachable. To move {name} to another machine, change its `host`, \
+         `client`, `peer` and `metrics` in `etcd.members`. quorate reloads the configuration within seconds."
     ))
-}
-
-/// Which key moves the limit that holds a repair back.
-fn of_attempts(response: &str) -> String {
-    format!(
-        "see why the earlier runs failed (quorate runs) and put that right; then wait until the oldest \
-         is out of the window, or raise `guards.attempts` of {response} in its rules file; a changed \
-         file is in force within seconds"
-    )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::of_attempts;
-
-    #[test]
-    fn the_limit_names_the_key_that_moves_it_and_what_takes_it_in() {
-        let text = of_attempts("etcd-quorum-lost");
-        for word in ["`guards.attempts` of etcd-quorum-lost", "a changed file is in force"] {
-            assert!(text.contains(word), "no {word} in: {text}");
-        }
-    }
 }

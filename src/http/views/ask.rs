@@ -4,7 +4,10 @@ use serde::{Deserialize, Serialize};
 
 use super::LossBounds;
 use quorate_domain::{
-    base::{id::MemberName, time::Time},
+    base::{
+        id::{MemberName, RunId},
+        time::Time,
+    },
     cell::{Cell, executor::approval::command_preview},
     etcd::recovery::loss::Loss,
     rules::playbook::model::Show,
@@ -15,11 +18,17 @@ use quorate_domain::{
     },
 };
 
+/// The digits of a digest that a command shows. `quorate approve` expands them.
+const SHORT_DIGEST: usize = 12;
+
 /// What a run asks.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct AskView {
     /// Whether it still waits for the answer.
     pub open: bool,
+    /// Whether it ended without an answer.
+    #[serde(default)]
+    pub expired: bool,
     /// Why a person is asked, where the run could have decided by itself otherwise.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
@@ -65,6 +74,7 @@ impl AskView {
     pub(super) fn new(run: &Run, ask: &Ask) -> Self {
         Self {
             open: run.is_asking(),
+            expired: run.denied.is_none() && run.refusal().is_some() && run.at >= ask.until,
             why: ask.why.clone(),
             digest: ask.digest.clone(),
             survivor: ask.survivor.clone(),
@@ -81,6 +91,18 @@ impl AskView {
             takes_seconds: None,
             until: ask.until,
         }
+    }
+
+    /// The beginning of the digest, as commands show it.
+    #[doc(hidden)]
+    pub fn short_digest(&self) -> &str {
+        self.digest.get(..SHORT_DIGEST).unwrap_or(&self.digest)
+    }
+
+    /// The command that approves exactly this request.
+    #[doc(hidden)]
+    pub fn approve_command(&self, run: RunId) -> String {
+        format!("quorate approve {} --digest {} --reason '…'", run.short(), self.short_digest())
     }
 
     pub(super) fn with_what_follows(self, cell: &Cell, run: &Run) -> Self {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{
-    AlertView, ClusterView, IncidentView, LossBounds, LossView, RunView, advice,
+    AlertView, ClusterView, IncidentView, LossBounds, LossView, RunView, advice, problem,
     why::{AskedAbout, Match, Question, ResponseView, WhyView, Window},
 };
 use quorate_domain::{
@@ -22,8 +22,8 @@ use quorate_engine::state::State;
 /// How many alerts of an incident are shown: one tells the story, thousands hide it.
 const ALERTS_MAX: usize = 20;
 
-const NO_JOURNAL: &str = "look at the disk of quorate's own store: it fails or hangs. Until it takes records again \
-    nothing is repaired, and what is shown here may be old";
+const NO_JOURNAL: &str = "Check the disk of quorate's store, which is failing or hanging. Until it accepts \
+    writes again, nothing is repaired and this status may be out of date.";
 
 impl WhyView {
     /// The chain; `None` where there is no such thing.
@@ -57,6 +57,7 @@ impl WhyView {
     fn empty(id: &str) -> Self {
         Self {
             id: id.into(),
+            problem: String::new(),
             summary: String::new(),
             alerts: Vec::new(),
             alerts_total: 0,
@@ -76,6 +77,7 @@ impl WhyView {
     fn of_cluster(state: &State, id: &str, cell: &Cell) -> Self {
         let look = cell.look();
         Self {
+            problem: problem::of_etcd(cell),
             evidence: Some(ClusterView::whole(state, cell)),
             survivor: look.and_then(|look| look.survivor.as_ref().map(ToString::to_string)),
             expected_loss: look.and_then(|look| look.loss.as_ref()).map(LossBounds::from),
@@ -85,6 +87,7 @@ impl WhyView {
 
     fn of_incident(state: &State, id: &str, cell: &Cell, incident: &Incident) -> Self {
         let mut view = Self::of_cluster(state, id, cell);
+        view.problem = problem::of_subject(cell, &incident.subject);
         let alerts = cell.signals.alerts_of(&incident.subject);
         let mut alerts: Vec<Arc<Alert>> = alerts.into_iter().cloned().collect();
         if alerts.is_empty() {
@@ -104,8 +107,7 @@ impl WhyView {
         view.alerts = alerts.iter().map(|alert| AlertView::new(state, alert)).collect();
         view.incident = Some(IncidentView::whole(state.now(), cell, incident));
         let runs = incident.runs.iter().filter_map(|(run, ..)| cell.state.runs.get(run));
-        let now = state.now();
-        view.runs = runs.map(|run| RunView::whole(cell, run, now)).collect();
+        view.runs = runs.map(|run| RunView::live(state, cell, run)).collect();
         let of_these = |run: RunId| incident.runs.iter().any(|(id, ..)| *id == run);
         let losses = cell.state.losses.values().filter(|loss| of_these(loss.run));
         view.losses = losses.map(LossView::new).collect();
@@ -121,7 +123,8 @@ impl WhyView {
             return view;
         }
         let mut view = Self::of_cluster(state, id, cell);
-        view.runs = vec![RunView::whole(cell, run, state.now())];
+        view.problem = problem::of_run(cell, run);
+        view.runs = vec![RunView::live(state, cell, run)];
         let losses = cell.state.losses.values().filter(|loss| loss.run == run.id);
         view.losses = losses.map(LossView::new).collect();
         view

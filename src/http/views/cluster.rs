@@ -61,6 +61,9 @@ pub struct ClusterView {
     pub incidents: Vec<IncidentId>,
     /// The run that has not ended.
     pub run: Option<RunId>,
+    /// That run, if it is a repair that is working on the cluster and not waiting for an operator.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub repairing: Option<RunId>,
     /// The runs that keep something on its hosts; only where one cluster is asked for.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub kept_by: Vec<RunId>,
@@ -217,12 +220,13 @@ impl ClusterView {
         let pause = cell.state.pause(state.now());
         let stopped = state.why_stopped(cell.name());
         let seen = || match judgement {
-            _ if cell.setup.is_retired => "it is not in the inventory any more".into(),
+            _ if cell.setup.is_retired => "the cluster is no longer in the configuration".into(),
             Some(judgement) => judgement.reason.clone(),
-            None => "not looked at yet".into(),
+            None => "not probed yet".into(),
         };
         let nodes = cell.nodes_seen().and_then(|seen| seen.nodes.as_ref());
-        let not_worked_on = |why: &String| format!("not worked on any more: {why}");
+        let not_worked_on =
+            |why: &String| format!("quorate has stopped managing this cluster: {why}");
         Self {
             name: cell.name().clone(),
             labels: cell.inventory().labels.clone(),
@@ -250,6 +254,7 @@ impl ClusterView {
             maintenance_until: cell.maintenance(None, state.now()),
             incidents: cell.state.open_incidents().map(|incident| incident.id).collect(),
             run: cell.state.open_run().map(|run| run.id),
+            repairing: cell.working_repair().map(|run| run.id),
             kept_by: Vec::new(),
             open_loss: cell.state.open_loss().map(|loss| loss.id),
             api: cell.nodes_seen().map(ApiView::new),
@@ -339,7 +344,7 @@ impl MemberView {
 
 fn readings(member: &MemberEvidence) -> Vec<ReadingView> {
     let client = reading("client port", Vantage::Network, &member.client, |status| {
-        let leader = if status.leader.is_some() { "a leader" } else { "no leader" };
+        let leader = if status.leader.is_some() { "has a leader" } else { "no leader" };
         format!("revision {}, {leader}, etcd {}", status.revision, status.version)
     });
     let peer = reading("peer port", Vantage::Network, &member.peer, |peer| {
@@ -348,7 +353,7 @@ fn readings(member: &MemberEvidence) -> Vec<ReadingView> {
     let metrics = reading("metrics", Vantage::Network, &member.metrics, |metrics| {
         let leader = metrics
             .has_leader
-            .map_or("leader unknown", |has| if has { "a leader" } else { "no leader" });
+            .map_or("leader unknown", |has| if has { "has a leader" } else { "no leader" });
         let revision = metrics.revision.map_or("unknown".to_owned(), |r| r.to_string());
         format!("revision {revision}, {leader}")
     });

@@ -38,7 +38,9 @@ impl DoctorView {
     /// With why the last reload was refused, if it was.
     pub(crate) fn beside_refusal(mut self, why: Option<String>) -> Self {
         if let Some(why) = why {
-            let text = format!("the files are not in force, for their reload is refused: {why}");
+            let text = format!(
+                "The last reload failed, so the previous configuration still applies: {why}"
+            );
             let (what, of) = (Capability::Rules.label().to_owned(), self.cluster.clone());
             self.findings.push(Tried { what, of, ok: false, text });
             self.ok = false;

@@ -12,6 +12,7 @@ use quorate_domain::{
     },
     cell::Cell,
     incident::{Incident, correlation::Signal},
+    run::plan::Plan,
 };
 
 /// An incident.
@@ -142,7 +143,11 @@ impl IncidentView {
                     id: *id,
                     playbook: playbook.clone(),
                     outcome: outcome.map(|outcome| outcome.label().into()),
-                    again: format!("{playbook}{}", set_for(cell, *id).unwrap_or_default()),
+                    again: {
+                        let run = cell.state.runs.get(id);
+                        let flags = run.and_then(|run| set_flags(cell, &run.plan));
+                        format!("{playbook}{}", flags.unwrap_or_default())
+                    },
                 })
                 .collect(),
             alert: BTreeMap::new(),
@@ -179,8 +184,7 @@ impl SignalView {
 }
 
 /// The parameters of a run that are not its playbook's defaults, as `quorate run` takes them.
-fn set_for(cell: &Cell, run: RunId) -> Option<String> {
-    let plan = &cell.state.runs.get(&run)?.plan;
+pub(super) fn set_flags(cell: &Cell, plan: &Plan) -> Option<String> {
     let declared = &cell.setup.rules.playbooks.get(&plan.playbook)?.params;
     let set = declared.iter().filter_map(|param| {
         let given = plan.params.get(&param.name).filter(|it| param.default.as_ref() != Some(it))?;

@@ -14,8 +14,14 @@ mod incident;
 mod kept;
 mod loss;
 mod nodes;
+mod phases;
 mod plan;
+#[doc(hidden)]
+pub mod problem;
+mod progress;
 mod run;
+#[doc(hidden)]
+pub mod status;
 mod why;
 
 use std::collections::BTreeMap;
@@ -31,7 +37,9 @@ pub use self::{
     kept::KeptView,
     loss::{Acknowledgement, LossBounds, LossView},
     nodes::{ApiView, NodeView, ServerView},
+    phases::PhaseView,
     plan::{Explanation, GuardView, PlanView},
+    progress::TransferView,
     run::{ApprovalView, EntryView, FailureView, LeftoverView, ParkedView, RunView, StepView},
     why::{Match, Question, ResponseView, WhyView, Window},
 };

@@ -5,7 +5,11 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-use super::{ClusterView, DecisionView, LossBounds};
+use super::{
+    ClusterView, DecisionView, LossBounds, PhaseView,
+    phases::{self, Item},
+    problem,
+};
 use quorate_domain::{
     base::id::{ClusterName, PlaybookName},
     cell::executor::approval::dry_run::{self, Foreseen},
@@ -37,6 +41,15 @@ pub struct PlanView {
     pub loss: Option<LossBounds>,
     /// Every command, in order.
     pub commands: Vec<String>,
+    /// The phases that would run.
+    #[serde(default)]
+    pub phases: Vec<PhaseView>,
+    /// The current condition of etcd, in one sentence.
+    #[serde(default)]
+    pub problem: String,
+    /// The command that starts this run.
+    #[serde(default)]
+    pub start: String,
     /// What the guards say.
     pub decision: DecisionView,
     /// Why, where that was asked for.
@@ -102,6 +115,8 @@ impl PlanView {
             Action::Run | Action::Skip | Action::Ask | Action::Escalate => None,
         };
         let params = preview.plan.params.iter();
+        let steps = dry_run::steps(&preview.plan, &preview.cell, state.now());
+        let items: Vec<_> = steps.iter().map(Item::of_prediction).collect();
         Self {
             playbook: preview.plan.playbook.clone(),
             description: preview.playbook.description.clone(),
@@ -113,6 +128,14 @@ impl PlanView {
             survivor: look.and_then(|look| look.survivor.as_ref().map(ToString::to_string)),
             loss: look.and_then(|look| look.loss.as_ref()).map(LossBounds::from),
             commands: preview.commands.clone(),
+            phases: phases::group(&items, false),
+            problem: problem::of_etcd(&preview.cell),
+            start: format!(
+                "quorate run {} --cluster {}{} --reason '…'",
+                preview.plan.playbook,
+                preview.plan.cluster,
+                super::incident::set_flags(&preview.cell, &preview.plan).unwrap_or_default()
+            ),
             decision: DecisionView {
                 action: preview.decision.action.label().into(),
                 reason: preview.decision.reason.map(|reason| reason.label().into()),

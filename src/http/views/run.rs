@@ -8,7 +8,11 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-use super::{AskView, KeptView};
+use super::{
+    AskView, KeptView, LossView, PhaseView, TransferView,
+    phases::{self, Item},
+    problem, progress,
+};
 use quorate_domain::{
     base::{
         id::{ClusterName, IncidentId, PlaybookName, RunId},
@@ -18,14 +22,18 @@ use quorate_domain::{
     inventory::Mode,
     rules::{
         action::{Changes, Failure},
+        bindings,
+        expr::Value,
         playbook::model::{ActionCall, Entry, Step, StepKind},
     },
     run::{
         event::{EntryKey, List, Outcome},
+        parking,
         path::Path,
         state::{Run, Stage, StepRun},
     },
 };
+use quorate_engine::state::State;
 
 /// A run.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -73,7 +81,25 @@ pub struct RunView {
     /// What it keeps on the hosts, once it has ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept: Option<KeptView>,
-    /// Its steps; only where one run is asked for.
+    /// The description of its playbook. This and the following fields are set only when one run is requested.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub description: String,
+    /// The current condition of the cluster or node that it repairs, in one sentence.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub problem: String,
+    /// The data loss that it recorded.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub losses: Vec<LossView>,
+    /// Its progress by phase.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub phases: Vec<PhaseView>,
+    /// Its snapshots and copies in progress.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub transfers: Vec<TransferView>,
+    /// Its estimated remaining time.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub remaining_seconds: Option<u64>,
+    /// Its steps.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub steps: Vec<StepView>,
     /// Its parameters.
@@ -120,6 +146,9 @@ pub struct ApprovalView {
 pub struct ParkedView {
     /// What happened, what is uncertain, what to check.
     pub why: String,
+    /// The same without the advice.
+    #[serde(default)]
+    pub cause: String,
     /// What is armed or left changed.
     pub armed: Vec<String>,
     /// Since when.
@@ -133,6 +162,9 @@ pub struct StepView {
     pub path: String,
     /// How deep it stands in loops.
     pub depth: usize,
+    /// The title of its phase or hook, if it is a top-level step of one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub phase: Option<String>,
     /// The action's name, or `foreach`, `call`, `wait`, `expect`, `record`, `approve`.
     pub does: String,
     /// A word of the closed list of step states.
@@ -222,12 +254,19 @@ impl RunView {
             }),
             parked: run.parked.as_ref().map(|parked| ParkedView {
                 why: parked.why.clone(),
+                cause: parking::cause(parked).into(),
                 armed: parked.armed.clone(),
                 at: parked.at,
             }),
             waits: None,
             leftovers: Vec::new(),
             kept: None,
+            description: String::new(),
+            problem: String::new(),
+            losses: Vec::new(),
+            phases: Vec::new(),
+            transfers: Vec::new(),
+            remaining_seconds: None,
             steps: Vec::new(),
             params: BTreeMap::new(),
         }
@@ -244,24 +283,52 @@ impl RunView {
             left.map(|Leftover { what, commands }| LeftoverView { what, commands }).collect();
         let params = run.plan.params.iter();
         view.params = params.map(|(name, value)| (name.clone(), value.to_json())).collect();
-        let mut walk = Walk { run, out: Vec::new() };
+        let playbook = cell.setup.rules.playbooks.get(&run.plan.playbook);
+        view.description = playbook.map(|one| one.description.clone()).unwrap_or_default();
+        view.problem = problem::of_run(cell, run);
+        let losses = cell.state.losses.values().filter(|loss| loss.run == run.id);
+        view.losses = losses.map(LossView::new).collect();
+        view.remaining_seconds = progress::remaining_seconds(cell, run, now);
+        let cluster = bindings::cluster_value(cell.inventory());
+        let mut walk = Walk { run, cluster, out: Vec::new(), ruled_out: Vec::new() };
         walk.steps(&run.plan.steps, &Path::root(), 0);
+        let items = walk.out.iter().zip(&walk.ruled_out);
+        let items: Vec<_> = items.map(|(step, is_out)| Item::of_step(step, *is_out)).collect();
+        view.phases = phases::group(&items, view.failure.is_some() || view.parked.is_some());
         view.steps = walk.out;
         view
+    }
+
+    /// Everything, including the copies in progress.
+    pub(crate) fn live(state: &State, cell: &Cell, run: &Run) -> Self {
+        let transfers = state.transfers.of(run.id).into_iter();
+        let transfers = transfers.map(|one| TransferView::new(one, progress::data_size(cell, run)));
+        Self { transfers: transfers.collect(), ..Self::whole(cell, run, state.now()) }
     }
 }
 
 struct Walk<'a> {
     run: &'a Run,
+    cluster: Value,
     out: Vec<StepView>,
+    /// For each of `out`, whether it is pending but certain to be skipped.
+    ruled_out: Vec<bool>,
 }
 
 impl Walk<'_> {
     fn steps(&mut self, steps: &[Step], scope: &Path, depth: usize) {
+        let run = self.run;
+        let params = if scope.is_root() { Some(&run.plan.params) } else { run.calls.get(scope) };
+        let params = params
+            .map(|all| Value::map(all.iter().map(|(name, value)| (name.as_str(), value.clone()))));
         for step in steps {
             let path = scope.step(step.name.as_str());
             let view = self.view(step, &path, depth);
             let place = self.out.len();
+            let condition = step.when.as_ref().zip(params.as_ref());
+            self.ruled_out.push(condition.is_some_and(|(when, params)| {
+                view.state == "pending" && bindings::rule_out(&self.cluster, params, when)
+            }));
             self.out.push(view);
             match &step.kind {
                 StepKind::Foreach { steps: inner, .. } => {
@@ -293,6 +360,7 @@ impl Walk<'_> {
         let run = self.run;
         let mut view = StepView::new(path, does(&step.kind), run, run.steps.get(path));
         view.depth = depth;
+        view.phase.clone_from(&step.phase);
         view.irreversible = step.irreversible;
         let writes = match &step.kind {
             StepKind::Action(call) => call.traits.changes != Changes::Nothing,
@@ -376,6 +444,7 @@ impl StepView {
         Self {
             path: path.to_string(),
             depth: 0,
+            phase: None,
             does: does.into(),
             state: word(run, row).into(),
             attempts: row.map_or(0, |row| row.attempts),

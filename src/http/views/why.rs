@@ -22,7 +22,10 @@ use quorate_engine::state::State;
 pub struct WhyView {
     /// What was asked for.
     pub id: String,
-    /// The whole answer in one sentence.
+    /// The current condition of the cluster or node, in one sentence. Empty if no cluster is involved.
+    #[serde(default)]
+    pub problem: String,
+    /// What quorate is doing or has done about it.
     pub summary: String,
     /// The alerts.
     pub alerts: Vec<AlertView>,

@@ -151,7 +151,10 @@ pub(super) fn restore(world: &mut World, call: &Call) -> Result<Done, Failure> {
     let was_swapped = machine.places.contains_key(&format!("{}/old", call.run))
         || machine.restored_by == Some(call.run);
     if machine.data.is_none() && machine.places.contains_key(&to) && was_swapped {
-        return Err(refused(ErrorKind::Conflict, "the destination holds the only copy of the data"));
+        return Err(refused(
+            ErrorKind::Conflict,
+            "the destination holds the only copy of the data",
+        ));
     }
     if call.text("by") == Some("force") {
         let own = machine.data.clone();

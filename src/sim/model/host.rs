@@ -91,7 +91,11 @@ pub(super) fn data_out(world: &mut World, call: &Call) -> Result<Done, Failure> 
     let was_used = machine.restored.is_some_and(|log| log != data.log);
     if machine.places.contains_key(&place) || (takes_back && was_used) {
         machine.data = Some(data);
-        let why = if was_used { "a member was started on this data" } else { "the destination already exists" };
+        let why = if was_used {
+            "a member was started on this data"
+        } else {
+            "the destination already exists"
+        };
         return Err(unlooked(refused(ErrorKind::Conflict, why)));
     }
     machine.places.insert(place, data);
@@ -103,7 +107,9 @@ pub(super) fn moved_out(world: &World, call: &Call, before: &Value) -> Probed {
         (true, false) => Probed::not_done("the data has not been moved"),
         (false, true) => Probed::Done(moved(call, was(before, "data"))),
         (false, false) if !was(before, "data") => Probed::Done(moved(call, false)),
-        _ => Probed::Unknown("the data is at both the source and the destination, or at neither".into()),
+        _ => Probed::Unknown(
+            "the data is at both the source and the destination, or at neither".into(),
+        ),
     }
 }
 
@@ -130,7 +136,8 @@ pub(super) fn data_in(world: &mut World, call: &Call) -> Result<Done, Failure> {
         return Err(refused(ErrorKind::Conflict, "the data directory is not empty"));
     }
     let data = machine.places.remove(&place);
-    let data = data.ok_or_else(|| refused(ErrorKind::NotFound, "the source directory has no data"))?;
+    let data =
+        data.ok_or_else(|| refused(ErrorKind::NotFound, "the source directory has no data"))?;
     machine.restored = (call.text("from") == Some("new")).then_some(data.log).or(machine.restored);
     machine.restored_by = (call.text("from") == Some("new")).then_some(call.run);
     machine.data = Some(data);
@@ -141,7 +148,9 @@ pub(super) fn moved_in(world: &World, call: &Call, before: &Value) -> Probed {
     match stands(world, call, before) {
         (true, false) => Probed::Done(done([("path", path(call))], !was(before, "data"))),
         (false, true) => Probed::not_done("the data has not been moved"),
-        _ => Probed::Unknown("the data is at both the source and the destination, or at neither".into()),
+        _ => Probed::Unknown(
+            "the data is at both the source and the destination, or at neither".into(),
+        ),
     }
 }
 
@@ -229,7 +238,10 @@ pub(super) fn kill(world: &mut World, call: &Call) -> Result<Done, Failure> {
 pub(super) fn stop(world: &mut World, call: &Call) -> Result<Done, Failure> {
     let machine = machine(world, call)?;
     if machine.process.as_ref().is_some_and(|process| process.hung) {
-        return Err(refused(ErrorKind::Conflict, "the process is hung, so no stop signal was sent"));
+        return Err(refused(
+            ErrorKind::Conflict,
+            "the process is hung, so no stop signal was sent",
+        ));
     }
     let process = machine.process.take();
     let ended_by = Value::str(if process.is_some() { "term" } else { "was_gone" });
@@ -253,7 +265,9 @@ pub(super) fn look(world: &mut World, call: &Call) -> Result<Done, Failure> {
         (None, false) => DataState::Missing,
     };
     let hangs = machine.process.as_ref().is_some_and(|process| process.hung);
-    let on = [("hangs_on", "signal"), ("why", "the process is stopped by a signal")].into_iter().filter(|_| hangs);
+    let on = [("hangs_on", "signal"), ("why", "the process is stopped by a signal")]
+        .into_iter()
+        .filter(|_| hangs);
     let fields = [
         ("running", Value::Bool(machine.process.is_some())),
         ("answers", Value::Bool(machine.process.is_some())),
@@ -276,7 +290,8 @@ pub(super) fn mask(world: &mut World, call: &Call, masked: bool) -> Result<Done,
         return Ok(done([], false));
     }
     if masked && machine.restored_by == Some(call.run) && machine.process.is_some() {
-        let failure = refused(ErrorKind::Conflict, "the member was already started on the restored data");
+        let failure =
+            refused(ErrorKind::Conflict, "the member was already started on the restored data");
         return Err(Failure { still_running: true, ..failure });
     }
     let changed = machine.masked != masked;

@@ -93,7 +93,8 @@ pub(super) fn remove(world: &mut World, call: &Call) -> Result<Done, Failure> {
     let Some((id, found)) = entry(world, call) else { return Ok(done([], false)) };
     let is_heard = world.machines.get(&found.name).is_some_and(|machine| machine.reachable);
     if call.text("live") == Some("refuse") && !found.learner && is_heard && runs(world, id, found) {
-        return Err(refused(ErrorKind::RefusedByGuard, "the member is following the leader").before_any_change());
+        return Err(refused(ErrorKind::RefusedByGuard, "the member is following the leader")
+            .before_any_change());
     }
     world.memberships.entry(cluster).or_default().remove(&id);
     Ok(done([], true))

@@ -165,7 +165,10 @@ pub(super) fn probe(world: &World, call: &Call, before: &Value) -> Probed {
     }
     match model(call).and_then(|model| model.probe) {
         Some(probe) => probe(world, call, before),
-        None => Probed::Unknown(format!("{} cannot check whether an earlier attempt took effect", call.action)),
+        None => Probed::Unknown(format!(
+            "{} cannot check whether an earlier attempt took effect",
+            call.action
+        )),
     }
 }
 

@@ -106,7 +106,8 @@ pub(super) fn diagnose(world: &World, call: &Call) -> Result<Done, Failure> {
     let (host, service) = named(call);
     let found = if service == API_SERVER {
         let plane = world.kubernetes.services.planes.get(host.as_str());
-        let plane = plane.ok_or_else(|| refused(ErrorKind::Unavailable, "the host is not responding"))?;
+        let plane =
+            plane.ok_or_else(|| refused(ErrorKind::Unavailable, "the host is not responding"))?;
         match plane.state {
             PlaneState::Up => Trouble::None,
             PlaneState::Stopped => Trouble::Stopped,

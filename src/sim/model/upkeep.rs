@@ -71,6 +71,9 @@ pub(super) fn try_write(world: &mut World, _call: &Call) -> Result<Done, Failure
     if world.takes_writes(cluster) {
         Ok(done([], false))
     } else {
-        Err(refused(ErrorKind::DiskFull, "etcd rejects all writes: the database is above its quota"))
+        Err(refused(
+            ErrorKind::DiskFull,
+            "etcd rejects all writes: the database is above its quota",
+        ))
     }
 }

@@ -203,7 +203,9 @@ impl Inspection {
         while from <= highest && hops < HOPS_MAX {
             let stopped = self.run(sql, &mut from, |at, row| {
                 if let Some((first, error)) = hole.take() {
-                    each(Err(format!("{what} {first} and any others before {at} cannot be read: {error}")));
+                    each(Err(format!(
+                        "{what} {first} and any others before {at} cannot be read: {error}"
+                    )));
                 }
                 each(read(row).map_err(|error| format!("{what} {at} cannot be read: {error}")));
             });

@@ -167,7 +167,8 @@ impl Journal {
         if found >= known {
             return Ok(());
         }
-        let source = Arc::new(corrupt(&format!("the database went back from state {known} to {found}")));
+        let source =
+            Arc::new(corrupt(&format!("the database went back from state {known} to {found}")));
         Err(self.broken.get_or_insert(StoreError::Broken { source }).clone())
     }
 

@@ -227,7 +227,8 @@ impl Queue {
         drop(state);
         self.gone.notify_all();
         if !writing.is_empty() {
-            let source: Cause = Arc::new(io::Error::other("the writer thread exited during a write"));
+            let source: Cause =
+                Arc::new(io::Error::other("the writer thread exited during a write"));
             refuse(writing, &StoreError::Unknown { source });
         }
         drop(in_line);

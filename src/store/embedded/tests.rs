@@ -172,7 +172,8 @@ async fn a_newer_schema_is_refused_with_the_version_that_wrote_it() {
     let raise = "UPDATE meta SET value = 7 WHERE key = 'schema'";
     Connection::open(dir.path().join(FILE)).unwrap().execute(raise, []).unwrap();
     let error = open_embedded(dir.path(), "1.0.0").unwrap_err();
-    let said = "the store has schema 7, written by quorate 1.0.0; this version supports up to schema 3";
+    let said =
+        "the store has schema 7, written by quorate 1.0.0; this version supports up to schema 3";
     assert_eq!(error.to_string(), said);
 }
 

@@ -52,7 +52,11 @@ impl Request {
                 optional("headers", texts(), "Request headers. Use `headers_from` for secrets."),
                 optional("headers_from", files, "Headers whose values are read from these files."),
                 optional("body", ArgType::Text, "The request body."),
-                optional("body_from", ArgType::Path, "A file to send as the request body, instead of `body`."),
+                optional(
+                    "body_from",
+                    ArgType::Path,
+                    "A file to send as the request body, instead of `body`.",
+                ),
                 arg("changes", ArgType::Word(Changes::SAID), changes),
                 optional(
                     "expect",
@@ -150,8 +154,7 @@ async fn filled(mut request: RequestBuilder, call: &Call) -> Result<RequestBuild
     };
     for (name, value) in texts(call, "headers") {
         let value = HeaderValue::from_str(value);
-        let value =
-            value.map_err(|_| invalid(format!("invalid value for the header {name}")))?;
+        let value = value.map_err(|_| invalid(format!("invalid value for the header {name}")))?;
         request = request.header(named(name)?, value);
     }
     for (name, file) in texts(call, "headers_from") {

@@ -39,8 +39,7 @@ pub(super) struct Silence(ActionSpec);
 
 impl Silence {
     pub(super) fn new() -> Self {
-        let names =
-            "Exact alert names. quorate's own alerts, and alerts that a response matches, are never silenced.";
+        let names = "Exact alert names. quorate's own alerts, and alerts that a response matches, are never silenced.";
         let lasts = "The duration of the silence in minutes, from 1 to 240. Defaults to 30.";
         Self(ActionSpec {
             args: vec![
@@ -76,8 +75,7 @@ impl Action for Silence {
                 return told("why_not", "the cluster has no Alertmanager configured".into(), false);
             };
             if !is_told_apart(on) {
-                let why =
-                    "the cluster has no `match`, so the silence would also cover other clusters' alerts";
+                let why = "the cluster has no `match`, so the silence would also cover other clusters' alerts";
                 return told("why_not", why.into(), false);
             }
             let Some(wanted) = wanted(on) else {
@@ -129,7 +127,9 @@ impl Action for Expire {
         Box::pin(async move {
             let Some(manager) = &on.cluster.alertmanager else { return Ok(done(false)) };
             let stays = |why| {
-                let message = format!("cannot expire the silence, so it stays active until its end time: {why}");
+                let message = format!(
+                    "cannot expire the silence, so it stays active until its end time: {why}"
+                );
                 Failure::new(ErrorKind::Unavailable, message)
             };
             in_time(on, expire(manager, on.call)).await.map(done).map_err(stays)
@@ -153,7 +153,7 @@ fn lasts(call: &Call) -> Duration {
     Duration::from_mins(call.int("minutes").unwrap_or(MINUTES).clamp(1, MINUTES_MAX).unsigned_abs())
 }
 
-/// How the comments of a run's silences begin.
+/// How the comments of a run's silences begin. A run finds its silences by this text, also after an upgrade.
 fn mark(call: &Call) -> String {
     format!("The noise of a repair: quorate runs {}", call.run)
 }

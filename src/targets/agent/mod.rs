@@ -119,7 +119,8 @@ impl Agent {
     fn begin(&mut self, ask: Ask) {
         let (id, say) = (ask.id, self.say.clone());
         let known = self.known.get(&ask.cluster).cloned().unwrap_or_else(|| {
-            let message = format!("the agent has received no configuration for cluster {}", ask.cluster);
+            let message =
+                format!("the agent has received no configuration for cluster {}", ask.cluster);
             Err(Failure::new(ErrorKind::Invalid, message))
         });
         let known = match known {

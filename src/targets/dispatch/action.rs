@@ -105,7 +105,9 @@ pub(crate) trait Action: Send + Sync + Debug {
     fn probe<'a>(&'a self, _on: On<'a>, _before: &'a Value) -> Doing<'a, Probed> {
         let name = self.spec().name;
         Box::pin(async move {
-            Ok(Probed::Unknown(format!("{name} cannot check whether an earlier attempt took effect")))
+            Ok(Probed::Unknown(format!(
+                "{name} cannot check whether an earlier attempt took effect"
+            )))
         })
     }
 
@@ -186,7 +188,11 @@ pub(crate) fn optional(name: &'static str, ty: ArgType, help: &'static str) -> A
 
 /// The argument that names the member.
 pub(crate) fn member() -> ArgSpec {
-    arg("member", ArgType::Member, "The member. Its host, paths and service come from the inventory.")
+    arg(
+        "member",
+        ArgType::Member,
+        "The member. Its host, paths and service come from the inventory.",
+    )
 }
 
 /// An etcd id as an output has it: 16 hex digits.

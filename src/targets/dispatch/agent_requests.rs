@@ -99,7 +99,10 @@ async fn reply<Q: Question>(
     cancelled: CancellationToken,
 ) -> Result<Json, Failure> {
     let garbled = |error: serde_json::Error| {
-        Failure::new(ErrorKind::Invalid, format!("malformed agent message for {}: {error}", Q::NAME))
+        Failure::new(
+            ErrorKind::Invalid,
+            format!("malformed agent message for {}: {error}", Q::NAME),
+        )
     };
     let question: Q = serde_json::from_value(with).map_err(garbled)?;
     let narrowed = limits.map(|limits| within(limits, &known.cluster, &question)).transpose()?;

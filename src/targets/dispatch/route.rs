@@ -371,14 +371,16 @@ async fn found_out(
                 return Err(Failure { was_lost: true, ..failure });
             }
             Ok(Probed::Unknown(finding)) => {
-                (why, was_lost) = (format!("{} Follow-up check: {finding}", text::sentence(&why)), true);
+                (why, was_lost) =
+                    (format!("{} Follow-up check: {finding}", text::sentence(&why)), true);
                 break;
             }
             Err(unanswered) => why = unanswered.into_failure().message,
         }
         sleep(AGAIN).await;
     }
-    let message = format!("{} It is unknown whether {name} took effect on {host}.", text::sentence(&why));
+    let message =
+        format!("{} It is unknown whether {name} took effect on {host}.", text::sentence(&why));
     Err(Failure { still_running: true, was_lost, ..Failure::new(ErrorKind::Unavailable, message) })
 }
 

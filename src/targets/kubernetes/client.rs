@@ -251,10 +251,10 @@ pub(super) fn silence(error: &kube::Error) -> Silence {
         429 | 500..=599 => Cause::Timeout,
         _ => Cause::Unsupported,
     };
-    Silence { cause, detail: format!(
-        "the API server returned {}: {}",
-        status.code, status.message
-    ) }
+    Silence {
+        cause,
+        detail: format!("the API server returned {}: {}", status.code, status.message),
+    }
 }
 
 /// The clock of who looks.

@@ -127,9 +127,9 @@ impl Port {
             }
         })?;
         let cause = if matches!(code, 401 | 403) { Cause::Auth } else { Cause::Unsupported };
-        (code == 200).then_some(body).ok_or(Silence { cause, detail: format!(
-            "the server returned {code}"
-        ) })
+        (code == 200)
+            .then_some(body)
+            .ok_or(Silence { cause, detail: format!("the server returned {code}") })
     }
 }
 

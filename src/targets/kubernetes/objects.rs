@@ -148,10 +148,8 @@ pub(super) fn name(text: &str) -> Result<&str, Failure> {
 /// Reads an object, from whichever API server answers first.
 pub(super) async fn find(cluster: &Cluster, path: &str) -> Result<(Server, Json), Refusal> {
     let Some(access) = Access::of(cluster) else {
-        let message = format!(
-            "cluster {} has no `kubernetes` section in the inventory",
-            cluster.name
-        );
+        let message =
+            format!("cluster {} has no `kubernetes` section in the inventory", cluster.name);
         return Err(Refusal::ours(Failure::new(ErrorKind::Invalid, message)));
     };
     find_by(&access, path).await
@@ -305,10 +303,9 @@ impl Server {
         let uid = object["metadata"]["uid"].clone();
         for _ in 1..TRIES {
             if object["metadata"]["uid"] != uid {
-                let message =
-                    format!(
-                        "{path} was replaced by a different object with the same name, which was left unchanged"
-                    );
+                let message = format!(
+                    "{path} was replaced by a different object with the same name, which was left unchanged"
+                );
                 return Err(Failure::new(ErrorKind::Conflict, message));
             }
             let Some(mut wanted) = change(&object)? else { return Ok(false) };
@@ -321,9 +318,8 @@ impl Server {
                 Err(refusal) => return Err(refusal.into()),
             }
         }
-        let message = format!(
-            "{path} could not be updated because another client keeps modifying it"
-        );
+        let message =
+            format!("{path} could not be updated because another client keeps modifying it");
         Err(Failure::new(ErrorKind::Conflict, message))
     }
 }

@@ -84,10 +84,9 @@ async fn start(access: &Access, namespace: &str, node: &str) -> Result<AttachedP
     let stays = |pod: &&Json| pod["metadata"]["deletionTimestamp"].is_null();
     let pod = pods["items"].as_array().into_iter().flatten().find(stays);
     let Some(pod) = pod.and_then(|pod| pod["metadata"]["name"].as_str()) else {
-        let message =
-            format!(
-                "no pod of {namespace}/{AGENT} is running on {node}. Apply deploy/kubernetes/agent"
-            );
+        let message = format!(
+            "no pod of {namespace}/{AGENT} is running on {node}. Apply deploy/kubernetes/agent"
+        );
         return Err(Failure::new(ErrorKind::NotFound, message));
     };
     exec(server, (namespace, pod), &[AGENT]).await

@@ -48,10 +48,9 @@ async fn probe_directly(way: &Way, access: &Access) -> Option<Finding> {
                  the host's `address` and firewall"
             .to_owned(),
     };
-    let text =
-        format!(
-            "The kubeconfig works, but a direct probe of {} fails: {cause}. {advice}.",
-            way.url
-        );
+    let text = format!(
+        "The kubeconfig works, but a direct probe of {} fails: {cause}. {advice}.",
+        way.url
+    );
     Some(Finding::new(Capability::Kubernetes, way.host.as_ref()?, Err(text)))
 }

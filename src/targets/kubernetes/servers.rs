@@ -58,9 +58,10 @@ async fn said(client: &Client, path: &str) -> Result<Readiness, Silence> {
     let response = client.send(request).await.map_err(|error| silence(&error))?;
     let status = response.status();
     if matches!(status.as_u16(), 401 | 403) {
-        return Err(Silence { cause: Cause::Auth, detail: format!(
-            "the API server returned {status}"
-        ) });
+        return Err(Silence {
+            cause: Cause::Auth,
+            detail: format!("the API server returned {status}"),
+        });
     }
     let body = response.into_body().collect_bytes().await.map_err(|error| silence(&error))?;
     let body = String::from_utf8_lossy(&body);

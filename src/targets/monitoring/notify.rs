@@ -37,16 +37,19 @@ pub const FINISHED: &str = "finished";
 
 /// Each kind of notification, and what it is sent for.
 pub const KINDS: [(&str, &str); 12] = [
-    ("ask", "A run waits for a yes or a no."),
-    ("park", "A run can neither go on nor back until a person has looked."),
-    ("loss", "Writes may be missing, and nobody has acknowledged that."),
-    ("escalate", "quorate has given an incident up."),
-    ("down", "No quorum for five minutes; for 30 beside a rebuild that goes well."),
-    ("split", "Members of two clusters have a leader each, and clients may write to both."),
-    ("capability", "Something is missing that a repair needs: `quorate doctor` says what."),
-    ("blind", "quorate reaches no control target, and judges nothing."),
-    ("deaf", "No heartbeat of a cluster has come for 15 minutes: its alerts may not get here."),
-    (NOTE, "A playbook says something by `notify`."),
+    ("ask", "A run needs approval, or an incident needs an attestation."),
+    ("park", "A run is parked and needs an operator."),
+    ("loss", "A possible data loss has not been acknowledged."),
+    ("escalate", "quorate has stopped trying to repair an incident."),
+    ("down", "Quorum has been lost for 5m, or for 30m while a rebuild proceeds without failures."),
+    ("split", "The members form two clusters, each with a leader. Clients may write to both."),
+    ("capability", "A prerequisite for repairs is missing. `quorate doctor` names it."),
+    ("blind", "quorate cannot reach any control target, and may be network-isolated."),
+    (
+        "deaf",
+        "No heartbeat alert has arrived for 15m, so the cluster's alerts may not reach quorate.",
+    ),
+    (NOTE, "A playbook ran a `notify` step."),
     ("failed", "A run failed, was rolled back or was abandoned."),
     (FINISHED, "A run succeeded or was cancelled."),
 ];
@@ -64,7 +67,7 @@ pub struct Notification {
     pub cluster: ClusterName,
     /// That cluster's Alertmanager.
     pub alertmanager: Option<Endpoint>,
-    /// What is the matter.
+    /// The message. It names the cluster and can be understood by itself.
     pub text: String,
     /// What to type.
     pub command: String,
@@ -193,7 +196,7 @@ async fn post_outward(url: &str, body: &Json, secret: &str) -> Result<(), Delive
 }
 
 fn parse(url: &str) -> Result<Url, String> {
-    Url::parse(url).map_err(|error| format!("that is not a URL: {error}"))
+    Url::parse(url).map_err(|error| format!("invalid URL: {error}"))
 }
 
 /// Classifies a response. An error quotes its body, without `secret`.
@@ -203,7 +206,9 @@ fn check(reply: &Reply, secret: &str) -> Result<(), DeliveryError> {
         body = body.replace(secret, "[redacted]");
     }
     body.truncate(body.floor_char_boundary(REPLY_BYTES_MAX));
-    let message = format!("it answers {} {}", reply.status, body.trim()).trim_end().to_owned();
+    let message = format!("the receiver responded with {} {}", reply.status, body.trim())
+        .trim_end()
+        .to_owned();
     match (reply.status, reply.retry_after) {
         (200..300, _) => Ok(()),
         (429, after) | (_, after @ Some(_)) => Err(DeliveryError::Throttled(message, after)),
@@ -231,7 +236,7 @@ impl Notification {
     fn has_nowhere_to_go(&self) -> String {
         let Self { cluster, text, command, .. } = self;
         format!(
-            "cluster {cluster} names no `alertmanager`: add one to its entry. Not told: {text} `{command}`"
+            "cluster {cluster} has no `alertmanager`; add one to its entry. Undelivered notification: {text} `{command}`"
         )
     }
 
@@ -250,18 +255,14 @@ impl Notification {
     }
 
     fn message(&self, stands: bool) -> Json {
-        let Self { cluster, kind, text, command, .. } = self;
-        let text = if stands {
-            format!("[{kind}] {cluster}: {text}\n`{command}`")
-        } else {
-            format!("[{kind}, resolved] {cluster}: {text}")
-        };
+        let Self { text, command, .. } = self;
+        let text = if stands { format!("{text}\n`{command}`") } else { text.clone() };
         // what a host has said calls nobody, and links nowhere
         json!({"text": text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")})
     }
 
     fn summary(&self) -> String {
-        let mut summary = format!("{}: {}", self.cluster, self.text);
+        let mut summary = self.text.clone();
         summary.truncate(summary.floor_char_boundary(SUMMARY_BYTES_MAX));
         summary
     }
@@ -303,7 +304,7 @@ mod tests {
             command: "quorate approve".into(),
         };
         let why = Channel::Alertmanager.send(&told, true, Time(0)).await.unwrap_err();
-        assert!(why.contains("c1 names no `alertmanager`") && why.contains("it asks"), "{why}");
+        assert!(why.contains("c1 has no `alertmanager`") && why.contains("it asks"), "{why}");
         assert_eq!(Channel::Alertmanager.send(&told, false, Time(0)).await, Ok(()));
     }
 

@@ -56,17 +56,24 @@ pub(crate) async fn or_refusal<T>(
 /// to answer it.
 async fn unasked(url: &str, silence: &Silence, limit: Duration) -> Option<String> {
     if silence.detail.contains("Network is unreachable") {
-        return Some("quorate's host has no route to this address; check that host's network".into());
+        return Some(
+            "quorate's host has no route to this address; check that host's network".into(),
+        );
     }
     if silence.detail.contains("Too many open files") {
-        return Some("quorate has too many open files; raise its hard limit (RLIMIT_NOFILE)".into());
+        return Some(
+            "quorate has too many open files; raise its hard limit (RLIMIT_NOFILE)".into(),
+        );
     }
     let url = reqwest::Url::parse(url).ok()?;
     let name = url.domain()?;
     let found = tokio::time::timeout(limit, dns::resolve((name, 0))).await;
     let is_known = found.is_ok_and(|found| found.is_ok_and(|mut found| found.next().is_some()));
-    let text =
-        || format!("the name {name} does not resolve on quorate's host; check DNS, or use an IP address");
+    let text = || {
+        format!(
+            "the name {name} does not resolve on quorate's host; check DNS, or use an IP address"
+        )
+    };
     (!is_known).then(text)
 }
 
@@ -154,7 +161,10 @@ fn refused(alert: AlertDescription, papers: Option<&TlsFiles>) -> String {
             format!("{whose} expired on {}; renew it", text::time(until))
         }
         (Some(Validity { from, .. }), _) if now < from => {
-            format!("{whose} is not valid before {}; correct the clock, or reissue the certificate", text::time(from))
+            format!(
+                "{whose} is not valid before {}; correct the clock, or reissue the certificate",
+                text::time(from)
+            )
         }
         (_, AlertDescription::CertificateExpired) => {
             format!(
@@ -174,7 +184,9 @@ fn refused(alert: AlertDescription, papers: Option<&TlsFiles>) -> String {
             "the member and quorate have no TLS version or cipher suite in common ({alert:?}); allow TLS 1.2 or 1.3 \
              with standard ciphers (--tls-min-version, --cipher-suites)"
         ),
-        _ => format!("the member rejects {whose} ({alert:?}); search its log for \"rejected connection\""),
+        _ => format!(
+            "the member rejects {whose} ({alert:?}); search its log for \"rejected connection\""
+        ),
     }
 }
 

@@ -136,7 +136,8 @@ pub fn config(
             let chain = chain.map_err(|error| format!("invalid client certificate: {error}"))?;
             let key = PrivateKeyDer::from_pem_slice(key);
             let key = key.map_err(|error| format!("invalid client certificate key: {error}"))?;
-            let unusable = |error| format!("cannot use the client certificate with its key: {error}");
+            let unusable =
+                |error| format!("cannot use the client certificate with its key: {error}");
             if chain.first().is_some_and(|own| is_v1(own)) {
                 // etcd accepts a v1 certificate. rustls can present one, but cannot compare it with its key.
                 let key = rustls::crypto::ring::sign::any_supported_type(&key).map_err(unusable)?;

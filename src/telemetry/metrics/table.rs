@@ -289,7 +289,7 @@ scraped! {
     incidents_blocked: gauge;
     /// 1 for each probe of a member that failed in the last round, labelled with the cause
     probe_failed: gauge;
-    /// Unix timestamp of the last QuorateHeartbeat alert received for the cluster
+    /// Unix timestamp of the last heartbeat alert received for the cluster
     last_heartbeat_timestamp_seconds: gauge;
     /// Time left in an incident's grace period, in seconds; 0 if there is none
     grace_remaining_seconds: gauge;

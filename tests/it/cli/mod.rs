@@ -13,7 +13,7 @@ use serde_json::json;
 
 use crate::{
     api::asking,
-    harness::{TestApp, alert, said},
+    harness::{TestApp, alert, said, short},
 };
 
 /// Longer than reading some files takes on a busy machine.
@@ -23,11 +23,14 @@ const A_WHILE: Duration = Duration::from_secs(30);
 pub(crate) fn settled(text: &str) -> String {
     let mut text = text.to_owned();
     for (pattern, with) in [
-        (r"(run|inc|loss)_[0-9a-f-]{36}", "${1}_ID"),
-        (r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?Z", "TIME"),
-        (r"\b[0-9a-f]{64}\b", "DIGEST"),
+        (r"(run|inc|loss)_[0-9a-f-]{36}", "${1}_FULL_ID"),
+        (r"(run|inc|loss)_[0-9a-f]{8}\b", "${1}_ID"),
+        (r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\dZ", "TIME"),
+        (r"--digest [0-9a-f]{12}\b", "--digest DIGEST"),
         (r"pid \d+", "pid N"),
-        (r"in the \d+ s before", "in the N s before"),
+        (r"may be lost \(\d+m?s, ", "may be lost (SPAN, "),
+        (r"after \d+m?s\n", "after SPAN\n"),
+        (r"(?m)^(  done {9}.*) \(\d+s\)", "$1"),
         (r" +\n", "\n"),
     ] {
         text = regex::Regex::new(pattern).unwrap().replace_all(&text, with).into_owned();
@@ -139,7 +142,7 @@ async fn the_story_of_a_question_tells_what_to_do() {
     let (app, run) = asking().await;
     insta::assert_snapshot!("question", settled(&app.cli(&["runs", &run[..12]]).await.stdout));
     insta::assert_snapshot!("run", settled(&app.cli(&["runs", &run, "--full"]).await.stdout));
-    assert!(app.cli(&["why", "c1"]).await.stdout.contains(&run));
+    assert!(app.cli(&["why", "c1"]).await.stdout.contains(&short(&run)));
     let waits = "quorate_runs_waiting{cluster=\"c1\",state=\"awaiting_approval\"} 1";
     let failed =
         "quorate_probe_failed{cluster=\"c1\",member=\"m2\",probe=\"client\",cause=\"refused\"} 1";
@@ -153,7 +156,7 @@ async fn the_story_of_a_question_tells_what_to_do() {
     // a later incident, which has nothing to repair, does not hide the question
     app.alerts(&json!([alert(&json!({"alertname": "etcdNoLeader", "cluster": "c1"}))])).await;
     app.eventually("/api/v1/incidents", |page| page.to_string().contains("not_confirmed")).await;
-    assert!(app.cli(&["why", "c1"]).await.stdout.contains(&run));
+    assert!(app.cli(&["why", "c1"]).await.stdout.contains(&short(&run)));
     let deny = app.cli(&["deny", &run[..12], "--reason", "not today"]).await;
     assert_eq!(deny.code, 0, "{}", deny.stderr);
     let path = format!("/api/v1/runs/{run}");

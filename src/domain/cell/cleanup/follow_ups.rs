@@ -89,8 +89,7 @@ impl Cleaner<'_> {
         let (is_well, text) = match equal {
             Some(true) => (true, "All members still have the same data."),
             Some(false) => {
-                let text =
-                    "The members no longer have the same data. Stop the clients, and compare the members with \
+                let text = "The members no longer have the same data. Stop the clients, and compare the members with \
                      `etcdctl endpoint hashkv`.";
                 (false, text)
             }

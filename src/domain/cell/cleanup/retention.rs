@@ -41,8 +41,7 @@ impl Cell {
     pub fn why_kept(&self, run: RunId, now: Time) -> Option<String> {
         let kept = self.state.kept.get(&run)?;
         if kept.worth == Worth::NotPutBack {
-            let why =
-                "The run was not fully rolled back, so this may be the only copy of a member's data. Check it, then \
+            let why = "The run was not fully rolled back, so this may be the only copy of a member's data. Check it, then \
                  remove it manually.";
             return Some(why.into());
         }
@@ -51,8 +50,7 @@ impl Cell {
             return Some(why.into());
         }
         if self.next_to_go(run, kept).is_none() {
-            let why =
-                "The hosts or paths in the inventory differ from those that the run used. Remove the remaining files \
+            let why = "The hosts or paths in the inventory differ from those that the run used. Remove the remaining files \
                  manually.";
             return Some(why.into());
         }

@@ -105,17 +105,12 @@ impl CommandHandler<'_> {
             ),
         };
         if is_there {
-            text.push_str(" Its data stays where it is. ");
-            text.push_str(&self.held_at_most(&member));
+            text = format!("{text} Its data stays where it is. {}", self.held_at_most(&member));
         }
         if let Some(machine) = new_machine {
             let machine = machine.as_simple();
-            write!(
-                text,
-                " Machine {machine} is now trusted as the host {}.",
-                state.host
-            )
-            .expect("writing to a string cannot fail");
+            write!(text, " Machine {machine} is now trusted as the host {}.", state.host)
+                .expect("writing to a string cannot fail");
         }
         write!(text, " Run `quorate why {cluster}` to see what happens next.")
             .expect("writing to a string cannot fail");
@@ -268,10 +263,8 @@ impl CommandHandler<'_> {
             let what = format!("attestation for member {member} in {}", self.draft.cell.name());
             return Err(OrderError::NotFound(what));
         }
-        let text = format!(
-            "The attestation for {member} of {} is revoked.",
-            self.draft.cell.name()
-        );
+        let text =
+            format!("The attestation for {member} of {} is revoked.", self.draft.cell.name());
         let why = format!("revoked by {}: {}", said.by, said.reason);
         self.draft.write(Record::WordEnded(WordEnded { member, why }));
         Ok(text)

@@ -55,36 +55,7 @@ impl CommandHandler<'_> {
             Order::Approve { run, said, digest, max_loss } => {
                 self.approve(run, said, digest.as_deref(), max_loss)
             }
-            Order::Deny(run, said) => {
-                let asked = self.run(run)?;
-                if !asked.is_asking() {
-                    let text = format!(
-                        "{} is not waiting for approval: it is {}.",
-                        run.short(),
-                        asked.state()
-                    );
-                    return Err(conflict(asked, text));
-                }
-                let event = RunEvent::Denied { by: said.by, reason: said.reason };
-                if asked.past_return.is_some() {
-                    let what = format!(
-                        "is denied. It is past its point of no return, so it parks. To have it request approval \
-                         again, run `quorate resume {} --reason '…'`.",
-                        run.short()
-                    );
-                    return Ok(self.append(run, event, &what));
-                }
-                let again = self.draft.incidents().asks_again(run).map_or(String::new(), |again| {
-                    let cluster = self.draft.cell.name();
-                    format!(
-                        " If the problem persists, quorate requests approval again, no earlier than {}. To prevent \
-                         that, run `quorate pause {cluster} --reason '…'`.",
-                        text::time(again)
-                    )
-                });
-                let what = format!("is denied and will be rolled back.{again}");
-                Ok(self.append(run, event, &what))
-            }
+            Order::Deny(run, said) => self.deny(run, said),
             Order::Resume(run, said) => {
                 let (parked, entry) = (self.parked(run)?, self.draft.cell.inventory());
                 let has_moved = !self.draft.cell.setup.is_retired && !parked.plan.fits(entry);
@@ -132,6 +103,34 @@ impl CommandHandler<'_> {
         }
     }
 
+    fn deny(&mut self, run: RunId, said: Attribution) -> Result<String, OrderError> {
+        let asked = self.run(run)?;
+        if !asked.is_asking() {
+            let text =
+                format!("{} is not waiting for approval: it is {}.", run.short(), asked.state());
+            return Err(conflict(asked, text));
+        }
+        let event = RunEvent::Denied { by: said.by, reason: said.reason };
+        if asked.past_return.is_some() {
+            let what = format!(
+                "is denied. It is past its point of no return, so it parks. To have it request approval \
+                         again, run `quorate resume {} --reason '…'`.",
+                run.short()
+            );
+            return Ok(self.append(run, event, &what));
+        }
+        let again = self.draft.incidents().asks_again(run).map_or(String::new(), |again| {
+                    let cluster = self.draft.cell.name();
+                    format!(
+                        " If the problem persists, quorate requests approval again, no earlier than {}. To prevent \
+                         that, run `quorate pause {cluster} --reason '…'`.",
+                        text::time(again)
+                    )
+                });
+        let what = format!("is denied and will be rolled back.{again}");
+        Ok(self.append(run, event, &what))
+    }
+
     fn approve(
         &mut self,
         run: RunId,
@@ -141,11 +140,8 @@ impl CommandHandler<'_> {
     ) -> Result<String, OrderError> {
         let found = self.run(run)?;
         let Some((_, ask)) = found.ask.as_ref().filter(|_| found.is_asking()) else {
-            let text = format!(
-                "{} is not waiting for approval: it is {}.",
-                run.short(),
-                found.word()
-            );
+            let text =
+                format!("{} is not waiting for approval: it is {}.", run.short(), found.word());
             return Err(conflict(found, text));
         };
         if ask.until <= self.draft.now {
@@ -192,8 +188,7 @@ impl CommandHandler<'_> {
             });
         let is_rebuild = parked.plan.destroys == Destroys::Data;
         if changes && is_rebuild && may_serve && !parked.plan.fits(self.draft.cell.inventory()) {
-            let message =
-                "The members, hosts or paths in the inventory have changed since the run acted. A cluster may be \
+            let message = "The members, hosts or paths in the inventory have changed since the run acted. A cluster may be \
                  accepting writes there, and a rollback would mask its members and move their data. Restore the \
                  previous inventory entry, then abandon the run.";
             return Err(OrderError::Conflict { message: message.into(), run: Some(run) });

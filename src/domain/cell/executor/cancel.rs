@@ -9,7 +9,7 @@ use crate::{
     cell::{
         Cell,
         effect::{CallKey, Effect, Place},
-        guards::pause_text,
+        guards::pause_message,
         incidents::{
             precedence::{Precedence, goes_first},
             preemption::touches_etcd,
@@ -53,8 +53,7 @@ pub(super) fn gives_back(run: &Run) -> bool {
 
 const MAJORITY: &str = "A majority of the voters is running again, so no rebuild is needed.";
 
-const OTHER: &str =
-    "These members run a cluster that accepts writes, perhaps after a manual repair, so quorate does not stop them.";
+const OTHER: &str = "These members run a cluster that accepts writes, perhaps after a manual repair, so quorate does not stop them.";
 
 impl Cell {
     /// Whether a run that takes a node away has asked somebody else to: what becomes of the node then is its work.
@@ -108,7 +107,8 @@ impl Executor<'_> {
         }
         if may_turn && run.plan.is_routine() {
             if self.draft.cell.is_needed_for_repairs(self.draft.now) {
-                let why = "A repair takes priority. If this playbook is scheduled, it runs again later.";
+                let why =
+                    "A repair takes priority. If this playbook is scheduled, it runs again later.";
                 self.cancel(id, why);
             }
             return;
@@ -227,8 +227,7 @@ impl Executor<'_> {
 
     pub(super) fn why_halted(&self, run: &Run) -> Option<String> {
         let passed_over = run.plan.ordered.as_ref().and_then(|ordered| ordered.pause.as_ref());
-        let pause =
-            pause_text(&self.draft.cell, self.draft.now).filter(|one| Some(one) != passed_over);
+        let pause = pause_message(&self.draft.cell, self.draft.now, passed_over);
         let is_observed = self.draft.cell.inventory().mode == Mode::Observe;
         pause.or_else(|| is_observed.then(|| "The cluster is now in `observe` mode.".to_owned()))
     }

@@ -3,7 +3,7 @@
 use super::{Executor, Moved, step::entry_of};
 use crate::{
     base::id::{EtcdId, LossId, RunId},
-    cell::{Cell, cleanup::follow_ups, variables::missing},
+    cell::{Cell, cleanup::follow_ups, variables::without_value},
     etcd::{
         probe::observation::Observation,
         recovery::loss::{Loss, LossRecord, LossState},
@@ -59,7 +59,7 @@ impl Executor<'_> {
         let known = survivor.and_then(|survivor| Ok((survivor, rebuilt?)));
         let loss = match known {
             Ok((survivor, rebuilt)) => self.loss(run, look.as_deref(), &survivor, &rebuilt),
-            Err(error) => Err(format!("{} is not known", missing(&error))),
+            Err(error) => Err(without_value(&error)),
         };
         let loss = match loss {
             Ok(loss) => loss,

@@ -8,7 +8,7 @@ use crate::{
     base::id::RunId,
     cell::{
         effect::{Ask, CallKey, CallWanted, Place},
-        variables::missing,
+        variables::without_value,
     },
     rules::{
         action::{Call, Done, ErrorKind, Failure, OnResume, Probed},
@@ -75,7 +75,7 @@ impl Executor<'_> {
         let args = match filled {
             Ok(args) => args,
             Err(error) => {
-                self.doubt(run, key, format!("{} is not known", missing(&error)));
+                self.doubt(run, key, without_value(&error));
                 return true;
             }
         };
@@ -114,8 +114,7 @@ impl Executor<'_> {
         match entry.call.traits.on_resume {
             OnResume::Rerun => return self.entry(run, key, at, entry),
             OnResume::Park => {
-                let why =
-                    "the step was interrupted, and quorate never repeats it automatically. Check the result yourself, \
+                let why = "the step was interrupted, and quorate never repeats it automatically. Check the result yourself, \
                      because resuming the run repeats the step";
                 self.doubt(run, key, why.to_owned());
                 return true;

@@ -12,7 +12,7 @@ use super::{
     Cell,
     fault::{FaultDomain, domain_of},
     incidents::{quarantine::inhibited, subject::RunSubject},
-    variables::{missing, response_bindings, signals},
+    variables::{missing, response_bindings, signals, without_value},
 };
 use crate::{
     base::{
@@ -84,7 +84,7 @@ pub(super) fn decision_beside(
         now,
         ever_healthy: domain_of(response.about).ever_healthy(cell),
         blind: cell.look().and_then(|look| look.judgement.blind.as_deref()),
-        paused: pause_text(cell, now),
+        paused: pause_message(cell, now, None),
         maintenance: cell.maintenance(None, now),
         silenced: signals.iter().any(|s| s.silenced > 0) && signals.iter().all(|s| s.firing == 0),
         inhibited: inhibited(cell, &subject.response, now),
@@ -137,7 +137,7 @@ fn observes(cell: &Cell, playbook: Option<&str>) -> Option<String> {
 pub(super) fn params(rung: &Rung, bindings: &Bindings) -> Result<BTreeMap<String, Value>, String> {
     let filled = rung.with.iter().map(|(name, arg)| {
         let value = arg.fill(bindings);
-        let value = value.map_err(|error| format!("`{name}`: {} is not known", missing(&error)));
+        let value = value.map_err(|error| format!("`{name}`: {}", without_value(&error)));
         Ok((name.clone(), value?))
     });
     filled.collect()
@@ -248,7 +248,8 @@ pub(super) fn declared(cell: &Cell, declares: &Declares, look: Option<&Observati
         guards.push(Guard::LossOpen(cell.state.open_loss().map(|loss| loss.id)));
         guards.push(Guard::DailyLimit(cell.state.last_automatic()));
     }
-    let own_store = "quorate's journal is in a data directory of this cluster, so a repair could destroy it.";
+    let own_store =
+        "quorate's journal is in a data directory of this cluster, so a repair could destroy it.";
     guards.push(Guard::OwnStore(cell.setup.store_on_target.then_some(own_store)));
     guards
 }
@@ -414,8 +415,7 @@ pub(super) fn facts<'a>(
         now,
         ever_healthy: domain.ever_healthy(cell),
         blind: look.and_then(|look| look.judgement.blind.as_deref()),
-        paused: pause_text(cell, now)
-            .filter(|pause| declares.despite_pause.as_ref() != Some(pause)),
+        paused: pause_message(cell, now, declares.despite_pause.as_ref()),
         maintenance: cell.maintenance(declares.despite_maintenance, now),
         silenced: false,
         inhibited: None,
@@ -450,6 +450,15 @@ pub(super) fn pause_text(cell: &Cell, now: Time) -> Option<String> {
         let until = pause.until.map_or(String::new(), |until| format!(" until {until}"));
         format!("paused by {}{until}: {}", pause.said.by, pause.said.reason)
     })
+}
+
+/// Describes the pause in force, unless it is the one that a manual run has overridden. `overridden` is the stored
+/// [`pause_text`], whose wording identifies a pause and so cannot change.
+pub(super) fn pause_message(cell: &Cell, now: Time, overridden: Option<&String>) -> Option<String> {
+    let pause = cell.state.pause(now).filter(|_| pause_text(cell, now).as_ref() != overridden)?;
+    let until = pause.until.map(|until| format!(" until {}", crate::base::text::time(until)));
+    let (by, reason) = (&pause.said.by, &pause.said.reason);
+    Some(format!("Repairs are paused by {by}{}: {reason}", until.unwrap_or_default()))
 }
 
 fn verdict_line(look: Option<&Observation>) -> String {

@@ -43,8 +43,7 @@ pub(in crate::cell) fn etcd(cell: &Cell) -> Guard {
         let judgement = &look.judgement;
         Err(format!(
             "etcd must recover first. Its verdict is {}: {}.",
-            judgement.quorum,
-            judgement.reason
+            judgement.quorum, judgement.reason
         ))
     }))
 }

@@ -25,12 +25,10 @@ use crate::{
 };
 
 /// What comes before data is put back, where the run that moved it is not in the journal.
-const UNKNOWN: &str =
-    "Find that run, which may belong to another quorate server. If it is still open or has started a rebuilt member, \
+const UNKNOWN: &str = "Find that run, which may belong to another quorate server. If it is still open or has started a rebuilt member, \
      move nothing, or there may be two clusters. Otherwise";
 /// The same where it has passed its point of no return.
-const BUILT: &str =
-    "That run started a rebuilt member, which may hold writes that exist nowhere else. Start that member and move \
+const BUILT: &str = "That run started a rebuilt member, which may hold writes that exist nowhere else. Start that member and move \
      nothing. Only if its data is lost";
 
 /// A member's data that a run has moved to one of its places.

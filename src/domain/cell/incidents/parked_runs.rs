@@ -142,8 +142,7 @@ impl IncidentHandler<'_> {
         else {
             return;
         };
-        let why =
-            "quorate abandoned the parked run, because it needs no operator and would block other repairs. It had \
+        let why = "quorate abandoned the parked run, because it needs no operator and would block other repairs. It had \
              parked";
         let cause = run.parked.as_ref().map_or("", parking::cause);
         let is_done = parking::is_at_its_end(run);

@@ -98,10 +98,8 @@ impl IncidentHandler<'_> {
         };
         let Some(parked) = &run.parked else { return };
         let Some(why) = self.draft.cell.preempts(run, self.draft.now) else { return };
-        let message = format!(
-            "{why} This run was abandoned. It had parked: {}",
-            parking::cause(parked)
-        );
+        let message =
+            format!("{why} This run was abandoned. It had parked: {}", parking::cause(parked));
         let failure = Failure::new(ErrorKind::RefusedByGuard, message);
         let undo = run.past_return.is_none() && !parking::is_at_its_end(run);
         let event = RunEvent::UnwindStarted { outcome: Outcome::Parked, failure, undo };

@@ -140,8 +140,7 @@ impl Observer<'_> {
         if !self.draft.cell.setup.is_retired {
             return;
         }
-        let message =
-            format!("Cluster {} is no longer in the inventory.", self.draft.cell.name());
+        let message = format!("Cluster {} is no longer in the inventory.", self.draft.cell.name());
         let examined = self.draft.cell.sight.examination.waiting();
         self.draft.cell.sight.waiting.extend(examined.into_iter().map(|(ticket, _)| ticket));
         self.refuse_waiting(&message);
@@ -249,8 +248,7 @@ impl Observer<'_> {
     fn too_late(&self, asked: Time, began: Time) -> Option<Warning> {
         let opened =
             self.draft.cell.state.open_incidents().map(|incident| incident.opened_at).min()?;
-        let text =
-            "Probes of this cluster are queued for so long that the grace period may never complete. Too many \
+        let text = "Probes of this cluster are queued for so long that the grace period may never complete. Too many \
              clusters with open incidents are unresponsive. Raise quorate's hard limit on open files, and \
              `watch.concurrent`.";
         (began.since(asked.max(opened)) > self.gap(false)? / 2)

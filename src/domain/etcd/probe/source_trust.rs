@@ -60,7 +60,9 @@ impl Vantages {
         });
         let data = readings.data.value().map(|data| match (data.state, data.owner) {
             (DataState::Present, Some(owner)) if owner != listed.id => wrong(
-                format!("the data directory of {name} on {host} belongs to another member ({owner})"),
+                format!(
+                    "the data directory of {name} on {host} belongs to another member ({owner})"
+                ),
                 at,
             ),
             (DataState::Present, _) => earned(data.volumes.clone(), at),

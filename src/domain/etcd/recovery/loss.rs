@@ -192,7 +192,7 @@ impl Loss {
             return Err(may);
         }
         match budget {
-            None => Err(format!("{may}; the cluster's entry names no `loss_budget`")),
+            None => Err(format!("{may}; the cluster has no `loss_budget`")),
             Some(LossBudget::Revisions(most)) => {
                 let is_within = self.upper.most().is_some_and(|upper| upper <= most);
                 let over = || format!("{may}; `loss_budget` allows {most} revisions");
@@ -201,7 +201,7 @@ impl Loss {
             Some(LossBudget::Window(longest)) => {
                 let is_within = self.window.span().is_some_and(|span| span <= longest);
                 let longest = format_duration(longest);
-                let over = || format!("{may}; `loss_budget` allows the writes of {longest}");
+                let over = || format!("{may}; `loss_budget` allows a window of {longest}");
                 if is_within { Ok(()) } else { Err(over()) }
             }
         }
@@ -331,8 +331,8 @@ impl LossRecord {
         Some(match behind {
             None => told,
             Some(now) => format!(
-                "{told}; the store went back to revision {now}: watches that were at {} hear nothing \
-                 until it has passed that, so restart everybody who watches",
+                "{told} The revision went back to {now}, so watches receive no events until it passes {} \
+                 again. Restart every client that has a watch.",
                 self.loss.last_seen
             ),
         })

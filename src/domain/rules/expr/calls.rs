@@ -184,7 +184,8 @@ impl Checker<'_> {
     fn matches(&mut self, target: &Ast, pattern: &Ast) -> Checks {
         let target = self.want(target, &[Type::Str]);
         let Kind::Literal(Value::Str(literal)) = &pattern.kind else {
-            return self.fail(Problem::new(pattern.span.clone(), "the pattern must be a string literal"));
+            return self
+                .fail(Problem::new(pattern.span.clone(), "the pattern must be a string literal"));
         };
         match Pattern::new(literal) {
             Ok(pattern) => Some((NodeKind::Matches(Box::new(target?.0), pattern), Type::Bool)),

@@ -169,7 +169,11 @@ impl Checker<'_> {
             | Type::Record(_) => {
                 let problem = Problem::new(ast.span.clone(), format!("{ty} cannot be indexed"));
                 let is_record = matches!(ty, Type::Record(_));
-                return self.fail(if is_record { problem.help("use .field instead") } else { problem });
+                return self.fail(if is_record {
+                    problem.help("use .field instead")
+                } else {
+                    problem
+                });
             }
         };
         Some((extend(of, ast.span.clone(), By::Index(index)), ty))
@@ -230,7 +234,8 @@ impl Checker<'_> {
         if let (Type::Word(a), Type::Word(b)) = (ty, other_ty)
             && !a.iter().any(|word| b.contains(word))
         {
-            let message = format!("never equal: {} and {} share no value", a.join("|"), b.join("|"));
+            let message =
+                format!("never equal: {} and {} share no value", a.join("|"), b.join("|"));
             return self.fail(Problem::new(at.clone(), message));
         }
         self.literal_words(ty, other)

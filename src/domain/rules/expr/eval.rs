@@ -151,7 +151,10 @@ impl Evaluation<'_, '_> {
         } else if let Value::Double(number) = value {
             Some(Value::Double(-number))
         } else {
-            return Err(EvalError::error(&node.span, format!("cannot negate {}", value.type_name())));
+            return Err(EvalError::error(
+                &node.span,
+                format!("cannot negate {}", value.type_name()),
+            ));
         };
         negated.ok_or_else(|| EvalError::error(&node.span, "overflow"))
     }

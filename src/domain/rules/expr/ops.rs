@@ -269,7 +269,9 @@ fn int(node: &Node, args: &[Value]) -> Result<Value, EvalError> {
         [Value::Str(text)] => text.parse().ok(),
         _ => return Err(misused(node, Function::Int, args)),
     };
-    whole.map(Value::Int).ok_or_else(|| EvalError::error(&node.span, "cannot convert the value to int"))
+    whole
+        .map(Value::Int)
+        .ok_or_else(|| EvalError::error(&node.span, "cannot convert the value to int"))
 }
 
 fn double(node: &Node, args: &[Value]) -> Result<Value, EvalError> {
@@ -280,7 +282,9 @@ fn double(node: &Node, args: &[Value]) -> Result<Value, EvalError> {
         [Value::Str(text)] => text.parse().ok(),
         _ => return Err(misused(node, Function::Double, args)),
     };
-    number.map(Value::Double).ok_or_else(|| EvalError::error(&node.span, "cannot convert the value to double"))
+    number
+        .map(Value::Double)
+        .ok_or_else(|| EvalError::error(&node.span, "cannot convert the value to double"))
 }
 
 fn senseless(node: &Node, op: Op, x: &Value, y: &Value) -> EvalError {
@@ -290,5 +294,8 @@ fn senseless(node: &Node, op: Op, x: &Value, y: &Value) -> EvalError {
 
 fn misused(node: &Node, function: Function, args: &[Value]) -> EvalError {
     let types: Vec<_> = args.iter().map(Value::type_name).collect();
-    EvalError::error(&node.span, format!("{}() cannot be applied to {}", function.name(), types.join(", ")))
+    EvalError::error(
+        &node.span,
+        format!("{}() cannot be applied to {}", function.name(), types.join(", ")),
+    )
 }

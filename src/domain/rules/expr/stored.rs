@@ -140,7 +140,8 @@ fn build(source: &str, slots: usize, flat: Vec<Flat>) -> Read<Node> {
 impl Builder<'_> {
     fn span(&self, from: usize, to: usize) -> Read<Range<usize>> {
         let fits = self.source.get(from..to).is_some();
-        fits.then_some(from..to).ok_or_else(|| format!("the span {from}..{to} is outside the expression's source"))
+        fits.then_some(from..to)
+            .ok_or_else(|| format!("the span {from}..{to} is outside the expression's source"))
     }
 
     fn slot(&self, slot: usize) -> Read<usize> {

@@ -111,7 +111,8 @@ impl Template {
                 Piece::Expr(at, expr) => {
                     let value = evaluate(expr, *at, bindings, fuel)?;
                     let text = value.to_text().ok_or_else(|| {
-                        let message = format!("cannot interpolate {} into a string", value.type_name());
+                        let message =
+                            format!("cannot interpolate {} into a string", value.type_name());
                         EvalError::error(&(*at..*at + expr.source().len()), message)
                     })?;
                     filled.push_str(&text);

@@ -49,7 +49,8 @@ pub fn read(
         let names: Vec<&str> = spec.args.iter().map(|arg| arg.name).collect();
         for (key, _) in fields.rest() {
             let message = format!("{} has no argument `{}`", spec.name, key.name);
-            let help = suggest(&key.name, &names).or_else(|| Some("this action takes no arguments".to_owned()));
+            let help = suggest(&key.name, &names)
+                .or_else(|| Some("this action takes no arguments".to_owned()));
             sink.push(&codes::BAD_ARGUMENT, &key.span, message, help);
         }
     }
@@ -57,7 +58,8 @@ pub fn read(
         && let Some(at) =
             node.get(name).filter(|_| args.get(name).is_some_and(|arg| arg.written().is_none()))
     {
-        let message = format!("`{name}` must be a literal, because it determines how the run resumes");
+        let message =
+            format!("`{name}` must be a literal, because it determines how the run resumes");
         sink.add(&codes::BAD_ARGUMENT, &at.span, message);
     }
     let given = |name: &str| node.get(name).is_some();
@@ -200,7 +202,9 @@ fn noun(ty: &Shape) -> String {
         Shape::Place => format!("one of {}", PLACES.join(", ")),
         Shape::Word(words) => format!("one of {}", words.join(", ")),
         Shape::Text => "a string".into(),
-        Shape::Argv => "a list of arguments that starts with the literal absolute path of a program".into(),
+        Shape::Argv => {
+            "a list of arguments that starts with the literal absolute path of a program".into()
+        }
         Shape::Path => "a path".into(),
         Shape::Int => "an integer".into(),
         Shape::List(_) => "a list".into(),

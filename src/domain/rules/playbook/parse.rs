@@ -245,7 +245,8 @@ impl Parser<'_, '_> {
     /// Notes a point of no return.
     fn irreversible(&mut self, span: &Range<usize>, around: Around) {
         if around.loops > 0 {
-            let message = "an irreversible step in a loop would be a point of no return for each item";
+            let message =
+                "an irreversible step in a loop would be a point of no return for each item";
             let help = "move the step out of the loop: nothing is rolled back after the first item";
             self.sink.add_help(&codes::SECOND_IRREVERSIBLE, span, message, help);
         }

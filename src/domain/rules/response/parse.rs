@@ -204,8 +204,7 @@ fn signals(node: &Node, sink: &mut Sink<'_>) -> BTreeMap<String, Vec<Matchers>> 
 /// Alertmanager matchers in a text; the problem is placed inside it.
 pub fn matchers(node: &Node, sink: &mut Sink<'_>) -> Option<Matchers> {
     if matches!(node.kind, Kind::Map(_)) {
-        let (message, at) =
-            ("matchers must be a string, not a map", head(sink.text(), &node.span));
+        let (message, at) = ("matchers must be a string, not a map", head(sink.text(), &node.span));
         let help = "put the matchers in quotes: '{cluster=\"prod\"}'";
         sink.add_help(&codes::WRONG_TYPE, &at, message, help);
         return None;
@@ -237,7 +236,8 @@ pub(in crate::rules) fn grace(
     let max_gap = gap.map_or(base.map(|base| base.max_gap), |node| duration(node, &GRACE, sink));
     let grace = Grace { r#for: r#for?, samples: samples?, max_gap: max_gap? };
     if grace.max_gap > grace.r#for {
-        let message = "`max_gap` is longer than `for`, so two probes would cover the whole grace period";
+        let message =
+            "`max_gap` is longer than `for`, so two probes would cover the whole grace period";
         let help = "set `max_gap` to less than `for`";
         sink.add_help(&codes::OUT_OF_RANGE, &gap.or(length)?.span, message, help);
     }

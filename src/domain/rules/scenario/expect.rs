@@ -48,7 +48,12 @@ pub(super) fn all(
     let Some(items) = list(node, sink) else { return Vec::new() };
     if items.is_empty() {
         let message = "`expect` is empty, so the scenario tests nothing";
-        sink.add_help(&codes::NOTHING_TO_PLAY, &node.span, message, "for example, add `{at: 5m, runs: 0}`");
+        sink.add_help(
+            &codes::NOTHING_TO_PLAY,
+            &node.span,
+            message,
+            "for example, add `{at: 5m, runs: 0}`",
+        );
     }
     items.iter().filter_map(|node| one(node, meant, loaded, sink)).collect()
 }
@@ -121,8 +126,7 @@ fn window(fields: &mut Fields<'_>, sink: &mut Sink<'_>) -> Option<(Duration, Dur
         }
         _ => {
             let message = "one of `at` and `by` was expected here";
-            let help =
-                "use `at` for an exact time, or `by` for any time between `from` and `by`";
+            let help = "use `at` for an exact time, or `by` for any time between `from` and `by`";
             sink.add_help(&codes::MISSING_KEY, &head(sink.text(), &fields.span), message, help);
             None
         }

@@ -45,7 +45,9 @@ pub(super) fn cure(text: &str, at: usize, info: &str) -> Option<&'static str> {
     let line = &text[text[..at].rfind('\n').map_or(0, |end| end + 1)..];
     let mut indentation = line.chars().take_while(|c| [' ', '\t'].contains(c));
     if info.contains("escape") {
-        Some("inside double quotes, a backslash starts an escape sequence: use single quotes or \\\\")
+        Some(
+            "inside double quotes, a backslash starts an escape sequence: use single quotes or \\\\",
+        )
     } else if indentation.any(|c| c == '\t') {
         Some("this line is indented with a tab, but YAML allows only spaces")
     } else if ["indent", "expected key", "expected '-'", "mapping values"]

@@ -387,7 +387,9 @@ impl Names {
                 Self::Kebab => "-",
             };
             let message = format!("`{name}` is not a valid name");
-            let help = format!("use up to 63 characters from a-z, 0-9 and `{joint}`, starting with a letter");
+            let help = format!(
+                "use up to 63 characters from a-z, 0-9 and `{joint}`, starting with a letter"
+            );
             sink.add_help(&codes::BAD_NAME, span, message, help);
         }
         fits

@@ -97,7 +97,10 @@ fn a_failure_that_is_a_sentence_keeps_one_full_stop() {
     let start = started(&run, "a");
     journal(&mut run, [start, RunEvent::StepFailed { step: at("a"), failure, last: true }]);
     let why = parking(&run, &["no".into()]).why;
-    assert!(why.starts_with("no. Before that, step a: Resume when it has one. Investigate"), "{why}");
+    assert!(
+        why.starts_with("no. Before that, step a: Resume when it has one. Investigate"),
+        "{why}"
+    );
 }
 
 /// A finalizer of one item is under way when the run turns back.

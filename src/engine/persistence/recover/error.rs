@@ -10,7 +10,9 @@ pub enum StartError {
     #[error("the store cannot be read")]
     Store(#[from] StoreError),
     /// A record cannot be read.
-    #[error("the journal of {stream} cannot be read at entry {n} (last written by quorate {written_by})")]
+    #[error(
+        "the journal of {stream} cannot be read at entry {n} (last written by quorate {written_by})"
+    )]
     Journal {
         /// The stream.
         stream: StreamName,
@@ -23,7 +25,9 @@ pub enum StartError {
         source: DecodeError,
     },
     /// A record says what cannot have happened.
-    #[error("the journal of {stream} is inconsistent at entry {n} (run `quorate store check` for details)")]
+    #[error(
+        "the journal of {stream} is inconsistent at entry {n} (run `quorate store check` for details)"
+    )]
     Illegal {
         /// The stream.
         stream: StreamName,

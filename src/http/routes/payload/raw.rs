@@ -321,7 +321,8 @@ impl<'de> Visitor<'de> for LabelsVisitor {
                 Scalar::Word(word) => word.into(),
                 Scalar::Null => continue,
                 Scalar::Other => {
-                    wrong = Some(format!("{:?} is a list or an object, not a string", shown(&name)));
+                    wrong =
+                        Some(format!("{:?} is a list or an object, not a string", shown(&name)));
                     continue;
                 }
             };
@@ -335,9 +336,12 @@ impl<'de> Visitor<'de> for LabelsVisitor {
         let labels = labels.finish();
         Ok(RawLabels(match wrong {
             Some(wrong) => Err(wrong),
-            None if count > LABELS_MAX => Err(format!("{count} labels exceed the limit of {LABELS_MAX}")),
+            None if count > LABELS_MAX => {
+                Err(format!("{count} labels exceed the limit of {LABELS_MAX}"))
+            }
             None if bytes > LABELS_BYTES_MAX => {
-                let (size, limit) = (text::bytes(bytes as u64), text::bytes(LABELS_BYTES_MAX as u64));
+                let (size, limit) =
+                    (text::bytes(bytes as u64), text::bytes(LABELS_BYTES_MAX as u64));
                 Err(format!("the labels are too large ({size}, limit {limit})"))
             }
             None if labels.is_empty() => Err("at least one label is needed".into()),

@@ -150,8 +150,10 @@ async fn take(on: On<'_>) -> Result<Done, Failure> {
     blocking(move |stop| {
         let (notes, mut spoilt) = (shelf.notes()?, 0);
         let torn = shelf.torn(&notes);
+        let is_wanted =
+            |run: RunId| ["", &run.to_string(), &run.short()].contains(&wanted.as_str());
         for note in notes {
-            if !wanted.is_empty() && note.run.to_string() != wanted {
+            if !is_wanted(note.run) {
                 continue;
             }
             if !shelf.is_whole(&note, stop)? {
@@ -180,9 +182,8 @@ async fn take(on: On<'_>) -> Result<Done, Failure> {
             });
         }
         let (dir, which) = (shelf.dir.display(), if wanted.is_empty() { "no" } else { "no such" });
-        spoilt += torn.iter().filter(|run| wanted.is_empty() || run.to_string() == wanted).count();
-        let message =
-            format!("there is {which} intact backup in {dir} ({spoilt} corrupt)");
+        spoilt += torn.iter().filter(|run| is_wanted(**run)).count();
+        let message = format!("there is {which} intact backup in {dir} ({spoilt} corrupt)");
         Err(Failure::new(ErrorKind::NotFound, message).before_any_change())
     })
     .await

@@ -208,12 +208,9 @@ async fn hash_at(
     if (one.revision, one.compact_revision) == (at, compacted) {
         return Ok(one.hash_kv);
     }
-    let member = cluster
-        .member(one.member.as_str())
-        .ok_or_else(|| Failure::new(ErrorKind::Invalid, format!(
-            "member {} is not in the inventory",
-            one.member
-        )))?;
+    let member = cluster.member(one.member.as_str()).ok_or_else(|| {
+        Failure::new(ErrorKind::Invalid, format!("member {} is not in the inventory", one.member))
+    })?;
     if !one.scratch
         && one.compact_revision == compacted
         && let Ok(mut api) = Api::connect(&cluster.etcd, &member.client, false, RAFT).await

@@ -47,7 +47,11 @@ impl Compare {
     pub(super) fn new() -> Self {
         Self(ActionSpec {
             args: vec![
-                optional("cluster_id", ArgType::Id, "The cluster ID that every member must report."),
+                optional(
+                    "cluster_id",
+                    ArgType::Id,
+                    "The cluster ID that every member must report.",
+                ),
                 optional(
                     "ids",
                     ArgType::List(Box::new(ArgType::Id)),

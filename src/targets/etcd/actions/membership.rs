@@ -158,8 +158,7 @@ impl Action for Promote {
 #[derive(Debug)]
 pub(super) struct Remove(ActionSpec);
 
-const LIVE: &str =
-    "How to treat a voter that follows the leader: `remove` (default) or `refuse`. Checked on every attempt.";
+const LIVE: &str = "How to treat a voter that follows the leader: `remove` (default) or `refuse`. Checked on every attempt.";
 
 impl Remove {
     pub(super) fn new() -> Self {
@@ -289,10 +288,9 @@ fn added_before(own: &Member, before: &Value, list: &List) -> Probed {
             Probed::Done(added(&list.names, found.id, &list.members, changed))
         }
         Some(found) => Probed::Unknown(format!("{} is now a voter with ID {}", own.name, found.id)),
-        None => Probed::not_done(format!(
-            "cluster {} lists no member at {}",
-            list.cluster_id, own.peer
-        )),
+        None => {
+            Probed::not_done(format!("cluster {} lists no member at {}", list.cluster_id, own.peer))
+        }
     }
 }
 

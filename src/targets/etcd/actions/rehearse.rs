@@ -195,7 +195,10 @@ pub(super) struct Drill(ActionSpec);
 impl Drill {
     pub(super) fn new() -> Self {
         Self(ActionSpec {
-            args: vec![member(), arg("voters", ArgType::Int, "The number of voters in the test cluster.")],
+            args: vec![
+                member(),
+                arg("voters", ArgType::Int, "The number of voters in the test cluster."),
+            ],
             output: Type::record([("recovery_ms", Type::Int), ("loss_revisions", Type::Int)]),
             measures: true,
             timeout: BULK,
@@ -218,8 +221,9 @@ impl Action for Drill {
     fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
         Box::pin(async move {
             let voters = on.call.int("voters").filter(|voters| (1..=9).contains(voters));
-            let voters = voters
-                .ok_or_else(|| Failure::new(ErrorKind::Invalid, "`voters` must be between 1 and 9"))?;
+            let voters = voters.ok_or_else(|| {
+                Failure::new(ErrorKind::Invalid, "`voters` must be between 1 and 9")
+            })?;
             let (behind, stage) = (behind(on.cluster).await, Stage::of(on).await?);
             let took = Box::pin(rebuild(on, &stage, voters)).await;
             stage.leave(voters).await?;

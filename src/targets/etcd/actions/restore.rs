@@ -108,8 +108,12 @@ pub(super) fn snapshot_arg() -> ArgSpec {
 }
 
 pub(super) fn bump_arg() -> ArgSpec {
-    arg("bump", ArgType::Int, "The amount to add to the revision, so that no client cache is ahead of the restored \
-        cluster.")
+    arg(
+        "bump",
+        ArgType::Int,
+        "The amount to add to the revision, so that no client cache is ahead of the restored \
+        cluster.",
+    )
 }
 
 /// Everything that determines the result of restoring a snapshot.
@@ -131,8 +135,9 @@ impl Source {
         let (member, call) = (on.member()?, on.call);
         let snapshot = PathBuf::from(call.text("snapshot").unwrap_or_default());
         let bump = call.int("bump").filter(|bump| *bump >= 0);
-        let bump = bump
-            .ok_or_else(|| Failure::new(ErrorKind::Invalid, "`bump` must be a non-negative number of revisions"))?;
+        let bump = bump.ok_or_else(|| {
+            Failure::new(ErrorKind::Invalid, "`bump` must be a non-negative number of revisions")
+        })?;
         own_snapshot(&on.places()?, &snapshot).await?;
         let peers = peers(on, member).into_iter().map(str::to_owned).collect();
         Ok(Self {

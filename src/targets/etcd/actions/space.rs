@@ -50,8 +50,7 @@ impl Action for Space {
         Box::pin(async move {
             let mut voice = voice(on.cluster, on.call).await?;
             let sizes = within(RAFT, voice.api.client().status()).await;
-            let sizes =
-                sizes.map_err(|trouble| trouble.failure("reading the database size"))?;
+            let sizes = sizes.map_err(|trouble| trouble.failure("reading the database size"))?;
             // etcd 3.6 and newer tell the quota here
             let quota = match sizes.db_size_quota() {
                 quota @ 1.. => Some(quota),

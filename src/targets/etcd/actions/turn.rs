@@ -27,9 +27,15 @@ impl MayStart {
                 names("serving", "The running voters that respond."),
                 ArgSpec {
                     required: false,
-                    ..names("hanging", "The running voters that are hung, according to their hosts.")
+                    ..names(
+                        "hanging",
+                        "The running voters that are hung, according to their hosts.",
+                    )
                 },
-                names("down", "The voters to start. The one with the most recent WAL starts first."),
+                names(
+                    "down",
+                    "The voters to start. The one with the most recent WAL starts first.",
+                ),
                 names("whole", "The voters that have every write known to be acknowledged."),
                 names("heeded", "The voters that may have additional writes."),
             ],
@@ -101,10 +107,9 @@ pub fn judge(call: &Call) -> Result<Done, Failure> {
          among themselves"
     );
     Err(if is_next {
-        let message =
-            format!(
-                "{why}. {name} will be started once the other members have a leader. If they do not elect one: {way}"
-            );
+        let message = format!(
+            "{why}. {name} will be started once the other members have a leader. If they do not elect one: {way}"
+        );
         Failure::new(ErrorKind::NotInSync, message)
     } else {
         Failure::new(ErrorKind::Conflict, format!("{why}. {way}"))

@@ -195,8 +195,9 @@ async fn must_have_caught_up(
     let began = Instant::now();
     loop {
         let status = api.status().await;
-        let status = status
-            .map_err(|trouble| trouble.failure(&format!("reading the applied index of {member}")))?;
+        let status = status.map_err(|trouble| {
+            trouble.failure(&format!("reading the applied index of {member}"))
+        })?;
         if status.applied_index >= agreed {
             return Ok(());
         }

@@ -230,8 +230,9 @@ impl User {
             Err(error) if says(&error, &["authentication is not enabled"]) => return Ok(()),
             answer => answer?,
         };
-        let mut header = HeaderValue::from_str(answer.token())
-            .map_err(|_| Error::InvalidArgs("etcd returned a token that is not a valid HTTP header value".into()))?;
+        let mut header = HeaderValue::from_str(answer.token()).map_err(|_| {
+            Error::InvalidArgs("etcd returned a token that is not a valid HTTP header value".into())
+        })?;
         header.set_sensitive(true);
         self.badge.show(Some(header.clone()));
         self.tokens.lock().insert(self.owner.clone(), Token { header, since: Instant::now() });

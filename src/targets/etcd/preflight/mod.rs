@@ -356,12 +356,11 @@ async fn raft(cluster: &Cluster) -> Vec<Finding> {
                 continue;
             }
         };
-        let may = api.may_administer().await.map(|()| "all required permissions granted".to_owned());
         let may =
-            may.map_err(|trouble| format!(
-                "{}. Grant the root role to quorate's etcd user.",
-                trouble.detail
-            ));
+            api.may_administer().await.map(|()| "all required permissions granted".to_owned());
+        let may = may.map_err(|trouble| {
+            format!("{}. Grant the root role to quorate's etcd user.", trouble.detail)
+        });
         let read = Ok(format!("linearizable read succeeded at revision {revision}"));
         return vec![
             Finding::new(Capability::Read, &cluster.name, read),
@@ -394,7 +393,11 @@ async fn scraped(cluster: &Cluster) -> Option<Finding> {
         let silent = up.iter().filter_map(|(member, up)| Some((member, up.as_ref().err()?)));
         let silent: Vec<String> =
             silent.map(|(member, silence)| format!("{member}: {}", silence.detail)).collect();
-        if silent.is_empty() { Ok("has a scrape target for every member".to_owned()) } else { Err(silent.join("; ")) }
+        if silent.is_empty() {
+            Ok("has a scrape target for every member".to_owned())
+        } else {
+            Err(silent.join("; "))
+        }
     });
     Some(Finding::new(Capability::Prometheus, &api.url, found))
 }
@@ -404,10 +407,8 @@ async fn alerted(cluster: &Cluster) -> Vec<Finding> {
     let each = api.urls().map(async |url| {
         let found =
             alertmanager::alerts_at(api, url, &cluster.matches, cluster.probe_timeout).await;
-        let found = found.map(|alerts| format!(
-            "responds; {} firing",
-            text::count(alerts.len(), "alert")
-        ));
+        let found =
+            found.map(|alerts| format!("responds; {} firing", text::count(alerts.len(), "alert")));
         Finding::new(Capability::Alertmanager, url, found.map_err(|failure| failure.message))
     });
     join_all(each).await

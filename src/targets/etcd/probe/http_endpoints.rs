@@ -42,10 +42,10 @@ impl<'c> Clients<'c> {
             let asked = Box::pin(async {
                 port.get(url, http::tls_of(self.cluster.etcd.tls.as_ref()).await?).await
             });
-            let late = |_| Silence { cause: Cause::Timeout, detail: format!(
-                "{LATE} {}",
-                format_duration(self.cluster.probe_timeout)
-            ) };
+            let late = |_| Silence {
+                cause: Cause::Timeout,
+                detail: format!("{LATE} {}", format_duration(self.cluster.probe_timeout)),
+            };
             return tokio::time::timeout(self.cluster.probe_timeout, asked).await.map_err(late)?;
         }
         let client = if url.starts_with("https://") { &self.peers } else { &self.plain };

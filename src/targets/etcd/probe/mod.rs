@@ -301,10 +301,10 @@ impl Host<'_> {
         if self.limit >= self.cluster.probe_timeout {
             return asked.await;
         }
-        let late = |_| Silence { cause: Cause::Timeout, detail: format!(
-            "{LATE} {}",
-            format_duration(self.limit)
-        ) };
+        let late = |_| Silence {
+            cause: Cause::Timeout,
+            detail: format!("{LATE} {}", format_duration(self.limit)),
+        };
         tokio::time::timeout(self.limit, asked).await.map_err(late)?
     }
 

@@ -336,11 +336,9 @@ fn refused(alert: AlertDescription) -> Way {
         AlertDescription::UnknownCA => Way::Refused(Doubt::Issuer),
         AlertDescription::ProtocolVersion
         | AlertDescription::HandshakeFailure
-        | AlertDescription::InsufficientSecurity => {
-            Way::Untold(format!(
-                "quorate and etcd have no TLS version or cipher suite in common ({alert:?})"
-            ))
-        }
+        | AlertDescription::InsufficientSecurity => Way::Untold(format!(
+            "quorate and etcd have no TLS version or cipher suite in common ({alert:?})"
+        )),
         _ => Way::Refused(Doubt::Unsaid),
     }
 }

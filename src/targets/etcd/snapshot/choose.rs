@@ -153,7 +153,8 @@ fn candidate(
 pub fn exclude(candidates: &mut [Candidate], seen: &Past) -> Result<(), Failure> {
     for one in candidates.iter_mut().filter(|one| one.why_not.is_none()) {
         if seen.voters.as_ref().is_some_and(|voters| !voters.contains(&one.member)) {
-            one.why_not = Some("the member was not a voter when the cluster last had a leader".into());
+            one.why_not =
+                Some("the member was not a voter when the cluster last had a leader".into());
         } else if seen.cluster_id.is_some_and(|id| id != one.cluster_id) && !one.named {
             let advice = one.backup_of.as_ref().map(|of| {
                 format!(
@@ -331,11 +332,9 @@ impl Found<'_> {
     /// What whoever approves the choice has to know of it.
     fn notes(&self, best: &Candidate) -> Vec<String> {
         let passed = self.passed_over();
-        let mut notes: Vec<String> =
-            passed.map(|(member, why)| format!(
-                "{member} was skipped: {}",
-                text::sentence(why)
-            )).collect();
+        let mut notes: Vec<String> = passed
+            .map(|(member, why)| format!("{member} was skipped: {}", text::sentence(why)))
+            .collect();
         if let Some(at) = &best.backup_of {
             notes.push(format!(
                 "{} is restored from its backup of {at}, at revision {}. All later writes will be lost.",

@@ -251,9 +251,10 @@ pub(crate) async fn restore(
     let said = format!("{}\n{}", ran.stderr, ran.stdout);
     let id = |field: &str| {
         id_in(&said, field).ok_or_else(|| {
-            Failure::new(ErrorKind::Tool, format!(
-                "the output of `etcdutl snapshot restore` has no `{field}`"
-            ))
+            Failure::new(
+                ErrorKind::Tool,
+                format!("the output of `etcdutl snapshot restore` has no `{field}`"),
+            )
         })
     };
     Ok((id("added-peer-id")?, id("cluster-id")?))

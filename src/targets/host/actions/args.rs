@@ -249,9 +249,7 @@ fn check_argument(name: &str, value: &str) -> Result<(), Failure> {
     if !plain || value.contains(['\n', '\r', '\0']) {
         return Err(Failure::new(
             ErrorKind::Invalid,
-            format!(
-                "{name:?} is not a valid etcd flag name, or its value has more than one line"
-            ),
+            format!("{name:?} is not a valid etcd flag name, or its value has more than one line"),
         ));
     }
     if name == FORCE {

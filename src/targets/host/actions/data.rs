@@ -117,7 +117,10 @@ pub(super) struct DataOut(ActionSpec);
 impl DataOut {
     pub(super) fn new() -> Self {
         Self(ActionSpec {
-            args: vec![member(), place_argument("to", "The run's directory for the data: old, new or failed.")],
+            args: vec![
+                member(),
+                place_argument("to", "The run's directory for the data: old, new or failed."),
+            ],
             output: Type::record([
                 ("path", Type::Str),
                 ("moved", Type::list(Type::Str)),
@@ -197,7 +200,10 @@ pub(super) struct DataIn(ActionSpec);
 impl DataIn {
     pub(super) fn new() -> Self {
         Self(ActionSpec {
-            args: vec![member(), place_argument("from", "The run's directory for the data: old, new or failed.")],
+            args: vec![
+                member(),
+                place_argument("from", "The run's directory for the data: old, new or failed."),
+            ],
             output: Type::record([("path", Type::Str)]),
             undo: Some("etcd.data_out"),
             quiesces: true,

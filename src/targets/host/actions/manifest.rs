@@ -39,7 +39,8 @@ impl Manifest {
     }
 
     fn new(name: &'static str, undo: &'static str, help: &'static str, is_out: bool) -> Self {
-        let service = "The inventory name of a service that is defined by a manifest, such as api_server.";
+        let service =
+            "The inventory name of a service that is defined by a manifest, such as api_server.";
         let spec = ActionSpec {
             args: vec![
                 arg("host", ArgType::Host, "The host."),
@@ -93,8 +94,12 @@ impl Action for Manifest {
                 (false, true) if self.is_out && pod::process(manifest).await?.is_none() => {
                     Probed::Done(done(true))
                 }
-                (false, true) => Probed::not_done("the manifest is outside the kubelet's manifest directory"),
-                (true, true) if !self.is_out => Probed::not_done("the old manifest is still set aside"),
+                (false, true) => {
+                    Probed::not_done("the manifest is outside the kubelet's manifest directory")
+                }
+                (true, true) if !self.is_out => {
+                    Probed::not_done("the old manifest is still set aside")
+                }
                 // it was out, and somebody has written a new one since
                 (true, true) if !(was_in_use && was_kept) => Probed::Done(done(true)),
                 (true, true) | (false, false) => Probed::Unknown(format!(
@@ -122,7 +127,9 @@ fn manifest(on: On<'_>) -> Result<&Path, Failure> {
     match node::service(on.cluster, on.host()?, on.call.text("service").unwrap_or_default())? {
         HostService::Pod(manifest) => Ok(manifest),
         HostService::Unit(unit) => {
-            let message = format!("{unit} is a systemd unit and has no manifest. Use host.service.restart instead");
+            let message = format!(
+                "{unit} is a systemd unit and has no manifest. Use host.service.restart instead"
+            );
             Err(Failure::new(ErrorKind::Invalid, message))
         }
     }

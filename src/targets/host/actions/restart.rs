@@ -98,7 +98,9 @@ impl Action for Restart {
                 None if shown.get("ActiveState") != "activating" => {
                     Probed::not_done(format!("{name} is not running"))
                 }
-                Some(_) | None => Probed::Unknown(format!("systemd is still starting or stopping {name}")),
+                Some(_) | None => {
+                    Probed::Unknown(format!("systemd is still starting or stopping {name}"))
+                }
             })
         })
     }

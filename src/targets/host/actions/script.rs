@@ -95,7 +95,9 @@ impl Action for Run {
     fn probe<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Probed> {
         let program = argv(on.call).into_iter().next().unwrap_or_default();
         Box::pin(async move {
-            Ok(Probed::Unknown(format!("{program} was interrupted, and quorate cannot tell how far it got")))
+            Ok(Probed::Unknown(format!(
+                "{program} was interrupted, and quorate cannot tell how far it got"
+            )))
         })
     }
 
@@ -135,7 +137,8 @@ async fn run(call: &Call, changed: bool) -> Result<Done, Failure> {
         let output = Value::map(output.map(|(name, text)| (name, Value::str(bounded(&text)))));
         return Ok(Done { output, changed });
     }
-    let how = code.map_or_else(|| "was killed by a signal".into(), |code| format!("exited with code {code}"));
+    let how = code
+        .map_or_else(|| "was killed by a signal".into(), |code| format!("exited with code {code}"));
     let message = format!("{program} {how} (expected exit code {expected})");
     let output = [stdout, stderr].map(|text| bounded(&text)).join("\n").trim().to_owned();
     Err(Failure { output, ..Failure::new(ErrorKind::Tool, message) })

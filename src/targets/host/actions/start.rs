@@ -202,12 +202,10 @@ async fn started_before(on: On<'_>, before: &Value) -> Result<Probed, Failure> {
     // Arguments in force stand where the data stands: with them there, an absent log is no absent volume.
     let args = args_of(&places).await?;
     Ok(match (was, now) {
-        (Some(was), Some(now)) if was == now => Probed::not_done(format!(
-            "the WAL of {name} is unchanged since before the start"
-        )),
-        (None, None) if args.is_some() => {
-            Probed::not_done(format!("{name} still has no WAL"))
+        (Some(was), Some(now)) if was == now => {
+            Probed::not_done(format!("the WAL of {name} is unchanged since before the start"))
         }
+        (None, None) if args.is_some() => Probed::not_done(format!("{name} still has no WAL")),
         (None, None) => Probed::Unknown(format!(
             "{name} is not running and no WAL was found. The WAL may be on a volume that is not mounted"
         )),

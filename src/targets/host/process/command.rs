@@ -45,7 +45,10 @@ impl Ran {
         if self.code == Some(0) {
             return Ok(self);
         }
-        let code = self.code.map_or_else(|| "was killed by a signal".into(), |code| format!("exited with code {code}"));
+        let code = self.code.map_or_else(
+            || "was killed by a signal".into(),
+            |code| format!("exited with code {code}"),
+        );
         let words = [&self.stderr, &self.stdout].into_iter().find_map(|text| last_line(text));
         let words = words.map(|words| format!(": {words}")).unwrap_or_default();
         Err(Failure::new(ErrorKind::Tool, format!("{} {code}{words}", program(argv))))
@@ -151,9 +154,10 @@ pub(crate) fn cannot_run(program: &str, error: &io::Error) -> Failure {
             ErrorKind::Tool,
             format!("{program} was not found. Install it, or correct its path in the inventory"),
         ),
-        io::ErrorKind::PermissionDenied => {
-            Failure::new(ErrorKind::Denied, format!("this user does not have permission to run {program}"))
-        }
+        io::ErrorKind::PermissionDenied => Failure::new(
+            ErrorKind::Denied,
+            format!("this user does not have permission to run {program}"),
+        ),
         _ => Failure::new(ErrorKind::Tool, format!("{program} cannot be run: {error}")),
     }
 }

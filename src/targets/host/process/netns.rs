@@ -16,7 +16,8 @@ const TRY: Duration = Duration::from_secs(10);
 /// Whether a child can be given a network of its own; the failure says why not.
 pub(crate) async fn can_be() -> Result<(), Failure> {
     let Some(program) = bound_by() else {
-        let message = "cannot create a network namespace: the path of the quorate executable is unknown";
+        let message =
+            "cannot create a network namespace: the path of the quorate executable is unknown";
         return Err(Failure::new(ErrorKind::Other, message));
     };
     let start = Start {

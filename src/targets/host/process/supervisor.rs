@@ -128,8 +128,9 @@ pub fn stay(limit: Duration, argv: &[String]) -> ExitCode {
     let cancelled = CancellationToken::new();
     let deadline = Deadline::after(limit + deadline::GRACE).or_when(cancelled.clone());
     let ran = runtime.block_on(async {
-        let mut told = signal(SignalKind::terminate())
-            .map_err(|error| Failure::new(ErrorKind::Other, format!("cannot install a signal handler: {error}")))?;
+        let mut told = signal(SignalKind::terminate()).map_err(|error| {
+            Failure::new(ErrorKind::Other, format!("cannot install a signal handler: {error}"))
+        })?;
         let watch = async {
             told.recv().await;
             cancelled.cancel();

@@ -95,8 +95,9 @@ impl Limits {
             return Ok(());
         }
         let file = self.file.display();
-        let message =
-            format!("the host has {file}, so only --initial-… flags may be set on a member, not {name:?}");
+        let message = format!(
+            "the host has {file}, so only --initial-… flags may be set on a member, not {name:?}"
+        );
         Err(Failure::new(ErrorKind::Denied, message))
     }
 

@@ -187,12 +187,17 @@ fn attempt(way: Transport) -> Attempt {
                 holds = again.unwrap_or(AGAIN);
                 failure
             }),
-            Transport::Local => Err(Failure::new(ErrorKind::Invalid, "the host is local and has no agent")),
+            Transport::Local => {
+                Err(Failure::new(ErrorKind::Invalid, "the host is local and has no agent"))
+            }
         };
         (Instant::now() + holds, connected)
     });
     let ended = |error: tokio::task::JoinError| {
-        let failure = Failure::new(ErrorKind::Unavailable, format!("the connection attempt was aborted: {error}"));
+        let failure = Failure::new(
+            ErrorKind::Unavailable,
+            format!("the connection attempt was aborted: {error}"),
+        );
         (Instant::now() + AGAIN, Err(failure))
     };
     connects.map(move |connected| connected.unwrap_or_else(ended)).boxed().shared()
@@ -217,7 +222,10 @@ mod tests {
         let asks = crate::net::connection_runtime::here(async { Some(attempt(Transport::Local)) });
         let routine = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let begun = std::thread::spawn(move || routine.block_on(asks)).join().unwrap();
-        assert_eq!(begun.unwrap().await.1.err().unwrap().message, "the host is local and has no agent");
+        assert_eq!(
+            begun.unwrap().await.1.err().unwrap().message,
+            "the host is local and has no agent"
+        );
     }
 
     async fn asked(script: &str, limit: Duration) -> Unanswered {

@@ -64,7 +64,8 @@ async fn digest() -> Result<&'static str, Failure> {
     };
     let own = OWN.get_or_try_init(read).await;
     own.map(String::as_str).map_err(|error| {
-        let message = format!("quorate cannot read its own executable to copy it to the host: {error}");
+        let message =
+            format!("quorate cannot read its own executable to copy it to the host: {error}");
         Failure::new(ErrorKind::Other, message)
     })
 }
@@ -125,7 +126,8 @@ async fn copy(way: &[String], digest: &str) -> Result<bool, Failure> {
         (child.wait().await, drains)
     };
     let Ok((status, (said, errors))) = timeout(COPIES, ends).await else {
-        let message = format!("quorate could not be copied to the host within {}", format_duration(COPIES));
+        let message =
+            format!("quorate could not be copied to the host within {}", format_duration(COPIES));
         return Err(Failure::new(ErrorKind::Timeout, message));
     };
     if said.windows(MAGIC.len() - 1).any(|words| words == &MAGIC[1..]) {
@@ -150,7 +152,10 @@ async fn copy(way: &[String], digest: &str) -> Result<bool, Failure> {
             ErrorKind::Unavailable,
             "the host has less than 200 MiB free in /var/lib, so the agent is not copied. Free up disk space",
         ),
-        Some(BROKEN) => (ErrorKind::Unavailable, "the copy of the agent failed its checksum and will be retried"),
+        Some(BROKEN) => (
+            ErrorKind::Unavailable,
+            "the copy of the agent failed its checksum and will be retried",
+        ),
         code => return Err(refusal::of(program, code, &String::from_utf8_lossy(&errors))),
     };
     Err(Failure::new(kind, message))

@@ -41,8 +41,16 @@ const KNOWN: &[(&str, ErrorKind, &str)] = &[
         "allow `quorate agent` in sudoers without a password (NOPASSWD)",
     ),
     ("not in the sudoers", ErrorKind::Denied, "allow `quorate agent` in sudoers"),
-    ("command not found", ErrorKind::Tool, "install quorate on the host, or set its path in the inventory"),
-    ("no such file", ErrorKind::Tool, "install quorate on the host, or set its path in the inventory"),
+    (
+        "command not found",
+        ErrorKind::Tool,
+        "install quorate on the host, or set its path in the inventory",
+    ),
+    (
+        "no such file",
+        ErrorKind::Tool,
+        "install quorate on the host, or set its path in the inventory",
+    ),
     ("unrecognized subcommand", ErrorKind::Tool, "install this version of quorate on the host"),
     (
         "glibc_",

@@ -22,8 +22,10 @@ pub(in crate::host) fn objection(
     }
     // a join names it as the inventory does, and an etcd ends that does not find itself named
     let name = name.filter(|name| name != member.name.as_str())?;
-    Some(format!("it is started with --name={name}, which differs from the inventory. Set `name: {name}` in \
-        `etcd.members`"))
+    Some(format!(
+        "it is started with --name={name}, which differs from the inventory. Set `name: {name}` in \
+        `etcd.members`"
+    ))
 }
 
 /// Why one that does not run as root could not make its data.

@@ -124,7 +124,11 @@ async fn settled(
         Says::Nothing => Ok(Found::Down),
         Says::Changes => Ok(Found::Changes),
         Says::Runs(process) => Ok(Found::Runs(process)),
-        Says::Unseen(pid) => Err(unseen(member, if pid == first { "on two checks" } else { "on a second check" }, pid)),
+        Says::Unseen(pid) => Err(unseen(
+            member,
+            if pid == first { "on two checks" } else { "on a second check" },
+            pid,
+        )),
     }
 }
 
@@ -137,7 +141,9 @@ pub(super) fn unseen(member: &Member, when: &str, pid: u32) -> Failure {
             " If the process has exited (a stale pid file), make the command print nothing in that case.",
         ),
         Service::Systemd(unit) => (format!("systemd unit {} of {name} reports", unit.name), ""),
-        Service::StaticPod(_) | Service::StatefulSet(_) => (format!("the pod of {name} reports"), ""),
+        Service::StaticPod(_) | Service::StatefulSet(_) => {
+            (format!("the pod of {name} reports"), "")
+        }
     };
     let message = format!(
         "{who} process {pid} {when}, but it is not in /proc, so the member's state is unknown.{stale} If the process \
@@ -148,7 +154,8 @@ pub(super) fn unseen(member: &Member, when: &str, pid: u32) -> Failure {
 
 /// Beside the volume of a pod only the lock on its database tells whether it runs, and nothing starts it.
 fn not_by_a_host(member: &Member) -> Failure {
-    let message = format!("{} is a StatefulSet pod, so host service actions do not apply to it", member.name);
+    let message =
+        format!("{} is a StatefulSet pod, so host service actions do not apply to it", member.name);
     Failure::new(ErrorKind::Invalid, message).before_any_change()
 }
 

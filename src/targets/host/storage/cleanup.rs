@@ -134,7 +134,10 @@ fn weigh(path: &Path, homes: &[Metadata], stop: &AtomicBool) -> Result<u64, Fail
         return Err(refused(path, "is a link. Check its target, then remove the link"));
     }
     if homes.iter().any(|home| (home.dev(), home.ino()) == (meta.dev(), meta.ino())) {
-        return Err(refused(path, "is a member's current data. Move it to that member's data directory"));
+        return Err(refused(
+            path,
+            "is a member's current data. Move it to that member's data directory",
+        ));
     }
     if mounts::may_be_mounted(path) {
         return Err(refused(path, "is a mount point. Unmount it"));

@@ -125,8 +125,7 @@ fn copy_file(from: &Path, to: &Path, stop: &AtomicBool) -> Result<(), Failure> {
     };
     read_all(&mut source, from, stop, &mut sink)?;
     target.set_len(length).map_err(|error| failure("writing", to, &error))?;
-    let mode =
-        source.metadata().map_err(|error| failure("stat of", from, &error))?.permissions();
+    let mode = source.metadata().map_err(|error| failure("stat of", from, &error))?.permissions();
     target.set_permissions(mode).map_err(|error| failure("writing", to, &error))?;
     target.sync_all().map_err(|error| failure("syncing", to, &error))
 }

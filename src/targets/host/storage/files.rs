@@ -248,7 +248,8 @@ pub(crate) fn sync_all(path: &Path, stop: &AtomicBool) -> Result<(), Failure> {
 pub(crate) fn rename(from: &Path, to: &Path) -> Result<(), Failure> {
     must_be_no_link(from)?;
     if exists(to)? {
-        let message = format!("{} already exists. Check its contents and move it away", to.display());
+        let message =
+            format!("{} already exists. Check its contents and move it away", to.display());
         return Err(Failure::new(ErrorKind::Conflict, message));
     }
     let parent = to.parent().unwrap_or(Path::new("/"));

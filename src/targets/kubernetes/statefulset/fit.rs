@@ -95,16 +95,19 @@ impl Set<'_> {
         let mut modes = items(&self.object["spec"]["volumeClaimTemplates"])
             .flat_map(|one| items(&one["spec"]["accessModes"]));
         if modes.any(|mode| mode == "ReadWriteOncePod") {
-            found.push("its PersistentVolumeClaims are ReadWriteOncePod, so a helper pod cannot read them".into());
+            found.push(
+                "its PersistentVolumeClaims are ReadWriteOncePod, so a helper pod cannot read them"
+                    .into(),
+            );
         }
         let container = held.as_ref().map_or(self.container(), |held| &held.container);
         if template::has(container, "force-new-cluster") {
             found.push(FORCES.into());
         }
         let unfit = Start::Barred.of(container).err();
-        found.extend(unfit.map(|why| format!(
-            "its pods cannot be configured to join a cluster: {why}"
-        )));
+        found.extend(
+            unfit.map(|why| format!("its pods cannot be configured to join a cluster: {why}")),
+        );
         // etcd-druid is paused for a repair, and with it the sidecar that manages membership.
         let api_version = owner(&self.object).and_then(|owner| owner["apiVersion"].as_str());
         if !api_version.is_some_and(|version| version.starts_with(DRUID)) {
@@ -131,8 +134,7 @@ fn unpausable(owner: &Json) -> Option<String> {
 /// Why a set cannot be rebuilt now, in one sentence.
 pub(super) async fn refusal(set: &Set<'_>, cluster: &Cluster) -> Result<Option<String>, Failure> {
     let found = set.obstacles(cluster).await?;
-    Ok((!found.is_empty())
-        .then(|| format!("StatefulSet {}: {}", set.named.name, found.join("; "))))
+    Ok((!found.is_empty()).then(|| format!("StatefulSet {}: {}", set.named.name, found.join("; "))))
 }
 
 /// The tools of a repair, where nothing is in its way.
@@ -157,7 +159,9 @@ pub(crate) async fn examine(cluster: &Cluster) -> Vec<Finding> {
             None if template::names_peers(set.container(), &cluster.etcd.members) => {
                 Err(format!("{VOTES_EMPTY}. {BAR}"))
             }
-            None => Ok("the StatefulSet can be scaled, and its pods can be configured to join".into()),
+            None => {
+                Ok("the StatefulSet can be scaled, and its pods can be configured to join".into())
+            }
             Some(held) => Err(format!(
                 "The StatefulSet is held by {}. Do not scale it or apply manifests to it. If that run has ended and \
                  the cluster has a leader, {GROW}.",
@@ -174,11 +178,12 @@ pub(crate) async fn examine(cluster: &Cluster) -> Vec<Finding> {
         set.server.create(&format!("{}?dryRun=All", set.all("pods")), &pod).await?;
         Ok(())
     };
-    let offered = offered.await.map(|()| "a helper pod can be created on a member's volume".into()).map_err(
-        |failure: Failure| {
+    let offered = offered
+        .await
+        .map(|()| "a helper pod can be created on a member's volume".into())
+        .map_err(|failure: Failure| {
             format!("{failure}. The required roles are in deploy/kubernetes/statefulset.")
-        },
-    );
+        });
     vec![
         Finding::new(Capability::Service, &cluster.name, fits),
         Finding::new(Capability::Kubernetes, &cluster.name, offered),

@@ -69,8 +69,7 @@ impl Held {
 }
 
 /// The way on for a set that is left held while its cluster works.
-pub(super) const GROW: &str =
-    "run `quorate run etcd-grow-statefulset --cluster CLUSTER --reason '…'` to bring back the other pods and release \
+pub(super) const GROW: &str = "run `quorate run etcd-grow-statefulset --cluster CLUSTER --reason '…'` to bring back the other pods and release \
      the StatefulSet";
 
 pub(super) const DELETES_CLAIMS: &str = "`persistentVolumeClaimRetentionPolicy.whenScaled` is Delete, so scaling down \
@@ -163,10 +162,9 @@ impl Set<'_> {
     pub(super) fn held(&self, object: &Json, run: RunId) -> Result<Held, Failure> {
         let own = &self.named.name;
         let held = self.noted(object).filter(|held| held.run == run);
-        let held =
-            held.ok_or_else(|| conflict(format!(
-                "the StatefulSet {own} is no longer held by this run"
-            )))?;
+        let held = held.ok_or_else(|| {
+            conflict(format!("the StatefulSet {own} is no longer held by this run"))
+        })?;
         if deletes_claims(object) {
             return Err(conflict(DELETES_CLAIMS.into()));
         }

@@ -80,8 +80,10 @@ pub(crate) async fn add(cluster: &Cluster, told: Told, members: &mut Members) {
         readings.data.answer = data;
         match process {
             Some(Answer::Known(shown)) if shown.is_none() && readings.client.value().is_some() => {
-                readings.process.answer =
-                    unknown(Cause::Unearned, "the kubelet has not yet reported the container as running");
+                readings.process.answer = unknown(
+                    Cause::Unearned,
+                    "the kubelet has not yet reported the container as running",
+                );
             }
             Some(process) => readings.process.answer = process,
             None => {}

@@ -160,7 +160,9 @@ impl<'c> Set<'c> {
             let now = self.server.get(&at).await?;
             let seen = now["status"]["observedGeneration"].as_i64();
             let is_behind = seen < now["metadata"]["generation"].as_i64();
-            Ok(is_behind.then(|| "the StatefulSet controller has not observed the latest change".to_owned()))
+            Ok(is_behind.then(|| {
+                "the StatefulSet controller has not observed the latest change".to_owned()
+            }))
         })
         .await?;
         Ok(self.server.get(&at).await?)

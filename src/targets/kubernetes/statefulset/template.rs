@@ -68,7 +68,8 @@ impl Start {
         };
         if has(own, "config-file") {
             return Err(
-                "etcd reads a configuration file, so it ignores flags and environment variables".into(),
+                "etcd reads a configuration file, so it ignores flags and environment variables"
+                    .into(),
             );
         }
         let mut container = own.clone();

@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 use super::command_preview::{foreseen, one_line};
 use crate::{
     base::time::Time,
-    cell::{Cell, variables::missing},
+    cell::{Cell, variables::without_value},
     rules::{
         bindings::Bindings,
-        expr::{EvalError, Expr, Trace, Value},
+        expr::{Expr, Trace, Value},
         playbook::{
             model::{Arg, Step, StepKind},
             params::Param,
@@ -273,15 +273,11 @@ impl Walk {
             Some(found) => format!("{path} = {}", shown(found)),
             None => format!("{path} is absent"),
         });
-        let lacks = |error: &EvalError| match error {
-            EvalError::Unknown { path, .. } => format!("{path} is not known"),
-            EvalError::Error { .. } | EvalError::Spent => missing(error),
-        };
         let condition = Condition {
             key: key.into(),
             source: one_line(expr.source()),
             value: value.as_ref().ok().map(shown),
-            missing: value.as_ref().err().filter(|_| holes.is_empty()).map(lacks),
+            missing: value.as_ref().err().filter(|_| holes.is_empty()).map(without_value),
             holes,
             may_change: self.has_changed && LIVE.iter().any(|live| roots.contains(*live)),
             readings: readings.chain(is_cut.then(|| "and more".to_owned())).collect(),

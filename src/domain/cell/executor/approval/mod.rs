@@ -48,8 +48,7 @@ use crate::{
 };
 
 /// What is said of an approval whose basis changed.
-const VOID: &str =
-    "The approval no longer applies, because the survivor, a member or the evidence that a member is lost has \
+const VOID: &str = "The approval no longer applies, because the survivor, a member or the evidence that a member is lost has \
      changed. The next attempt requests approval again.";
 
 /// How long a question stands where the response names no limit.
@@ -277,9 +276,10 @@ impl Executor<'_> {
                 if let Some(most) = approval.max_loss
                     && upper.is_none_or(|upper| upper > most)
                 {
-                    let upper = upper.map_or("An unknown number of revisions".to_owned(), |upper| {
-                        format!("Up to {}", text::count(upper, "revision"))
-                    });
+                    let upper = upper
+                        .map_or("An unknown number of revisions".to_owned(), |upper| {
+                            format!("Up to {}", text::count(upper, "revision"))
+                        });
                     return Err(refused(format!(
                         "{upper} could be lost, but the approval allows at most {most}."
                     )));

@@ -3,7 +3,7 @@
 //! The summary omits serving members, the survivor, which has its own line, and anything that the verdict already says.
 
 use crate::{
-    base::id::MemberName,
+    base::{id::MemberName, text},
     etcd::verdict::{Judgement, MemberState},
     rules::playbook::model::Destroys,
     run::event::Gist,
@@ -31,10 +31,10 @@ pub(in crate::cell::executor) fn of(
 
 fn away(name: &MemberName, member: &MemberState, verdict: &str) -> String {
     let how = match (member.permanence, member.alive) {
-        (Some(class), _) => format!("is gone for good ({})", class.label()),
-        (None, Some(true)) => "runs and does not answer".into(),
-        (None, Some(false)) => "is down, and may come back".into(),
-        (None, None) => "may or may not run".into(),
+        (Some(class), _) => format!("is permanently lost ({})", class.label()),
+        (None, Some(true)) => "is running but unresponsive".into(),
+        (None, Some(false)) => "is down and may come back".into(),
+        (None, None) => "may still be running".into(),
     };
     let why =
         if verdict.contains(&member.why) { String::new() } else { format!(": {}", member.why) };
@@ -50,9 +50,14 @@ fn instead(judgement: &Judgement) -> Option<String> {
     let (alive, dead): (Vec<_>, Vec<_>) = judgement.voters.iter().partition(lives);
     let lacking = (judgement.voters.len() / 2 + 1).checked_sub(alive.len());
     let lacking = lacking.filter(|lacking| *lacking > 0 && !dead.is_empty())?;
-    let dead: Vec<&str> = dead.into_iter().map(MemberName::as_str).collect();
+    let names: Vec<&str> = dead.into_iter().map(MemberName::as_str).collect();
+    let which = match lacking {
+        1 => names.join(" or "),
+        _ if lacking == names.len() => text::list(names),
+        _ => format!("{lacking} of {}", text::list(names)),
+    };
     Some(format!(
-        "if {lacking} of {} can come back with the data, say no: then there is a quorum, and nothing is lost",
-        dead.join(", ")
+        "If {which} can be brought back with the data intact, do that and deny this request. Quorum then returns \
+         without data loss."
     ))
 }

@@ -168,7 +168,10 @@ fn more_nodes_than_single_faults_explain_are_no_matter_of_one() {
     ward.ill(&["w1", "w3", "w5"]);
     ward.check("w1", &[]);
     ward.ill(&["n1"]);
-    ward.check("w1", &[("Unhealthy", "4 of 9 nodes in the cluster are unhealthy, more than the 3")]);
+    ward.check(
+        "w1",
+        &[("Unhealthy", "4 of 9 nodes in the cluster are unhealthy, more than the 3")],
+    );
     ward.most.cluster = Some(Most::Nodes(4));
     ward.check("w1", &[("Unhealthy", "2 of 3 nodes in zone a are unhealthy, more than the 1")]);
     ward.check("w3", &[]);

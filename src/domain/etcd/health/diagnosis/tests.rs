@@ -151,7 +151,10 @@ fn a_clock_matters_only_where_a_certificate_is_judged_by_it() {
     let told = told.way(&["m1>m3", "m2>m3"], &Way::Distrusts(Doubt::Expired(Some(at(9)))));
     told.check(false, &["The peer certificate of m3 expired"]);
     let page = told.page();
-    assert!(page.contains("of quorate's own machine is 10d behind. This does not prevent"), "{page}");
+    assert!(
+        page.contains("of quorate's own machine is 10d behind. This does not prevent"),
+        "{page}"
+    );
 }
 
 /// Rows: E10.

@@ -83,7 +83,9 @@ fn who_denied_a_member_that_served_is_not_believed_when_it_falls_silent() {
     let dead = silent(&gone(DataState::Missing).no_prometheus());
     let judgement = judged(dead.clone(), &denied);
     assert_eq!(judgement.quorum, Quorum::Unknown, "{}", judgement.reason);
-    assert!(judgement.reason.contains("h2 reports no process for it (ignored: also reported while"));
+    assert!(
+        judgement.reason.contains("h2 reports no process for it (ignored: also reported while")
+    );
 
     let never = Observed { vantages: SmallMap::default(), ..denied };
     let judgement = judged(dead, &never);

@@ -1,114 +1,101 @@
-//! A loss in words for somebody who was woken: what may be missing, and what each bound rests on.
+//! Describes a data loss: which writes may be missing, and the basis of each bound.
 
 use std::time::Duration;
 
 use super::{Loss, Unbound, Upper};
-use crate::base::{
-    id::MemberName,
-    time::{Time, format_duration},
-};
+use crate::base::{text, time::Time};
 
 impl Loss {
-    /// One sentence.
+    /// One clause with the time window and the number of revisions.
     pub fn in_words(&self) -> String {
-        if let Upper::Read { most: 0, .. } = self.upper {
-            return "nothing is lost: every acknowledged write is kept".into();
+        if self.is_nothing() {
+            return "no acknowledged write is lost".into();
         }
+        let revisions = |count: u64| text::count(count, "revision");
         if let Upper::Unknown(cause @ (Unbound::OldMajority | Unbound::LostHistory)) = self.upper {
-            let least = (self.lower > 0).then(|| format!(" (at least {} revisions)", self.lower));
+            let least = (self.lower > 0).then(|| format!(" (at least {})", revisions(self.lower)));
             return format!(
                 "writes may be lost{}, because {}",
                 least.unwrap_or_default(),
                 cause.in_words()
             );
         }
-        let revisions = match (self.lower, self.upper.most()) {
-            (0, Some(most)) => format!("up to {most} revisions may be lost"),
-            (0, None) => "revisions may be lost, how many is not known".into(),
-            (least, Some(most)) if least == most => format!("{least} revisions are lost"),
-            (least, Some(most)) => format!("{least} to {most} revisions are lost"),
-            (least, None) => {
-                format!("at least {least} revisions are lost, how many at most is not known")
-            }
+        let amount = match (self.lower, self.upper.most()) {
+            (0, Some(most)) => format!("up to {}", revisions(most)),
+            (0, None) => "number of revisions unknown".into(),
+            (least, Some(most)) if least == most => format!("exactly {}", revisions(least)),
+            (least, Some(most)) => format!("{least} to {most} revisions"),
+            (least, None) => format!("at least {}, no upper bound", revisions(least)),
         };
-        format!("{revisions}: {}{}", self.time_in_words(), self.ahead_in_words())
+        let span = self.window.span().filter(|_| !matches!(self.upper, Upper::Estimated { .. }));
+        let span = span.map(|span| format!("{}, ", text::duration(span))).unwrap_or_default();
+        format!("{} ({span}{amount}){}", self.time_in_words(), self.ahead_in_words())
     }
 
-    /// Who has what is about to be lost.
+    /// Names the learners that still hold the writes.
     fn ahead_in_words(&self) -> String {
         let all = self.ahead.iter().map(|(name, revision)| {
             format!(
-                "; {name}, a learner, holds revision {revision}: `etcdctl snapshot save` from it before \
-                 anything else, and restore the cluster from that by hand"
+                "; learner {name} holds revision {revision}: to keep those writes, run `etcdctl snapshot save` \
+                 against it first and restore the cluster from that snapshot manually"
             )
         });
         all.collect()
     }
 
-    /// The time whose writes may be missing.
+    /// The time window whose writes may be missing.
     pub fn time_in_words(&self) -> String {
         if matches!(self.upper, Upper::Estimated { .. }) {
-            return "the time of those writes was not recorded".into();
+            return "writes from an unrecorded period may be lost".into();
         }
-        let (from, until) = (self.window.from, self.window.until);
-        match (from, until) {
-            (Some(from), Some(until)) => format!(
-                "what clients wrote in the {} before {until} may be missing",
-                short(until.since(from))
-            ),
-            (Some(from), None) => format!(
-                "what clients wrote since {from} may be missing, and nothing shows when the last write \
-                 was made"
-            ),
-            (None, until) => {
-                let end = until.map_or_else(String::new, |until| format!(" until {until}"));
-                format!(
-                    "all that clients wrote since quorate first saw the cluster{end} may be missing"
-                )
-            }
+        match (self.window.from.map(text::time), self.window.until.map(window_end)) {
+            (Some(from), Some(until)) => format!("writes between {from} and {until} may be lost"),
+            (Some(from), None) => format!("writes since {from} may be lost"),
+            (None, Some(until)) => format!("any write before {until} may be lost"),
+            (None, None) => "any write may be lost".into(),
         }
     }
 
-    /// Who has to be restarted after a recovery, and why; nobody where nothing is lost.
+    /// Which clients need a restart after the recovery. `None` if nothing is lost.
     pub fn to_restart(&self) -> Option<String> {
         if self.is_nothing() {
             return None;
         }
-        let who = if self.clients.is_empty() {
-            "who was connected was not seen".to_owned()
+        let connected = if self.clients.is_empty() {
+            String::new()
         } else {
-            format!("connected were {}", self.clients.join(", "))
+            format!(" Clients connected before the outage: {}.", self.clients.join(", "))
         };
         Some(format!(
-            "restart every client that keeps what it read (Kubernetes API servers first, then \
-             controllers and kubelets): it may know of writes that are lost, and go on with them; {who}"
+            "Restart the clients that cache etcd data, because they may still hold lost writes. For Kubernetes, \
+             restart the API servers first, then the controllers and kubelets.{connected}"
         ))
     }
 
-    /// What each bound rests on, a line each.
+    /// The basis of each bound, one line each.
     pub fn rests_on(&self) -> Vec<String> {
         if self.is_nothing() {
-            return vec![self.most_rests_on()];
+            return vec![self.upper_basis()];
         }
         if matches!(self.upper, Upper::Unknown(Unbound::OldMajority | Unbound::LostHistory)) {
-            return [self.most_rests_on()].into_iter().chain(self.unread_data()).collect();
+            return [self.upper_basis()].into_iter().chain(self.unread_data()).collect();
         }
-        let mut lines = vec![self.least_rests_on(), self.most_rests_on()];
+        let mut lines = vec![self.lower_basis(), self.upper_basis()];
         lines.extend(self.window.from.map(|from| {
-            format!("from {from}: a majority answered a read then, and all that it found is kept")
+            format!("All writes before the quorum read at {} are kept.", text::time(from))
         }));
-        lines.push(self.end_rests_on(self.window.until));
-        lines.extend(self.not_read());
+        lines.push(self.end_basis());
+        lines.extend(self.unread_members());
         lines.extend(self.unread_data());
         lines
     }
 
-    /// Of these, what [`Loss::in_words`] does not tell: why it may be more than that sounds.
+    /// The lines of [`Loss::rests_on`] that show why the loss may be larger than [`Loss::in_words`] suggests.
     pub fn caveats(&self) -> Vec<String> {
-        let mut lines = vec![self.most_rests_on()];
+        let mut lines = vec![self.upper_basis()];
         if !self.is_nothing() {
-            lines.extend(self.window.until.is_none().then(|| self.end_rests_on(None)));
-            lines.extend(self.not_read());
+            lines.extend(self.window.until.is_none().then(|| self.end_basis()));
+            lines.extend(self.unread_members());
         }
         lines
     }
@@ -116,56 +103,60 @@ impl Loss {
     fn unread_data(&self) -> impl Iterator<Item = String> {
         self.locations
             .iter()
-            .map(|location| format!("unread data that may hold these writes: {location}"))
+            .map(|location| format!("Unread data that may hold these writes: {location}"))
     }
 
-    fn not_read(&self) -> Option<String> {
-        let said = || format!("not read: {}; what only they held is not kept", names(&self.unread));
-        (!self.unread.is_empty()).then(said)
+    fn unread_members(&self) -> Option<String> {
+        (!self.unread.is_empty()).then(|| {
+            format!(
+                "{} could not be read. Writes that were not replicated to the survivor are lost.",
+                text::list(&self.unread)
+            )
+        })
     }
 
-    fn least_rests_on(&self) -> String {
+    fn lower_basis(&self) -> String {
         let (least, seen) = (self.lower, self.last_seen);
         let kept = seen.saturating_sub(i64::try_from(least).unwrap_or(i64::MAX));
         match least {
-            0 => format!("at least 0: the highest revision that was ever seen, {seen}, is kept"),
-            _ => format!("at least {least}: revision {seen} was seen, and {kept} is kept"),
+            0 => format!("At least 0: the highest revision seen, {seen}, is kept."),
+            _ => {
+                format!("At least {least}: revision {seen} was seen, and revision {kept} is kept.")
+            }
         }
     }
 
-    fn most_rests_on(&self) -> String {
+    fn upper_basis(&self) -> String {
         match &self.upper {
             Upper::Read { most, logs } => format!(
-                "at most {most}: the logs of {} were read to their end, and whatever was acknowledged \
-                 is in one of them",
-                names(logs)
+                "At most {most}: the WALs of {} were read in full, and together hold every acknowledged write.",
+                text::list(logs)
             ),
             Upper::Capped { most, per_s } => format!(
-                "at most {most}: `etcd.write_rate_max` says that clients write no more than {per_s} \
-                 revisions per second"
+                "At most {most}: `etcd.write_rate_max` is {} per second.",
+                text::count(per_s, "revision")
             ),
-            Upper::Unknown(why) => format!("at most: not known, as {}", why.in_words()),
-            Upper::Estimated { most: None } => "at most: not recorded".into(),
+            Upper::Unknown(why) => format!("There is no upper bound, because {}.", why.in_words()),
+            Upper::Estimated { most: None } => "No upper bound was recorded.".into(),
             Upper::Estimated { most: Some(most) } => {
-                format!("at most {most}: an earlier version estimated this from the write rate")
+                format!("At most {most}: an earlier version estimated this from the write rate.")
             }
         }
     }
 
-    fn end_rests_on(&self, until: Option<Time>) -> String {
-        match until {
+    fn end_basis(&self) -> String {
+        match self.window.until {
             Some(until) => format!(
-                "until {until}: no majority could write any more (dead, or without a leader: {})",
-                names(&self.closed)
+                "No write was possible after {}, because {} had stopped or had no leader.",
+                window_end(until),
+                text::list(&self.closed)
             ),
             None if self.upper == Upper::Unknown(Unbound::ClockSet) => {
-                "no end: clients may have written for all the time that quorate was away".into()
+                "Clients may have kept writing while quorate was not running.".into()
             }
-            None => {
-                "no end: nothing shows that no majority writes; if you know since when the lost \
-                     members are gone: `quorate attest … --since`"
-                    .into()
-            }
+            None => "The lost members may have kept accepting writes. If you know when they stopped, pass that \
+                     time to `quorate attest` with `--since`."
+                .into(),
         }
     }
 }
@@ -174,33 +165,21 @@ impl Unbound {
     fn in_words(self) -> &'static str {
         match self {
             Self::NoRate => "`etcd.write_rate_max` is not set",
-            Self::NoEnd => "nothing shows when the last write was made",
-            Self::ClockSet => "the clock was set, and so does not tell how long quorate was away",
+            Self::NoEnd => "the time of the last write is unknown",
+            Self::ClockSet => "the clock was changed, so quorate's downtime is unknown",
             Self::UnreadData => "data that an earlier run moved aside was not read",
             Self::OldMajority => {
                 "the replaced members formed a cluster again after the rebuild, and could accept writes"
             }
             Self::LostHistory => "most voters lost their data and then elected a leader",
-            Self::RateRefuted => "more was written than `etcd.write_rate_max` allows: raise it",
+            Self::RateRefuted => {
+                "clients wrote faster than `etcd.write_rate_max`, which needs to be raised"
+            }
         }
     }
 }
 
-/// A span as people say it: whole seconds, never less than it is.
-fn short(span: Duration) -> String {
-    let seconds = u64::try_from(span.as_millis()).unwrap_or(u64::MAX).div_ceil(1000);
-    if seconds < 120 {
-        format!("{seconds} s")
-    } else {
-        format_duration(Duration::from_secs(seconds))
-    }
-}
-
-fn names(members: &[MemberName]) -> String {
-    let all: Vec<&str> = members.iter().map(MemberName::as_str).collect();
-    match all.as_slice() {
-        [] => "nobody".into(),
-        [one] => (*one).into(),
-        [first @ .., last] => format!("{} and {last}", first.join(", ")),
-    }
+/// Rounds up to the second, so that the window shown is never shorter than the real one.
+fn window_end(until: Time) -> String {
+    text::time(until.after(Duration::from_millis(999)))
 }

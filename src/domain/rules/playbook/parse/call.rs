@@ -172,7 +172,8 @@ impl Parser<'_, '_> {
                 callee.name,
                 callee.destroys.label()
             );
-            let help = format!("write `destroys: {}` in the caller's spec", callee.destroys.label());
+            let help =
+                format!("write `destroys: {}` in the caller's spec", callee.destroys.label());
             self.laws.refuse(&codes::DESTROYS_LESS, span, (&message, &help), self.sink);
         }
         if let Some(why) = &outline.refusal {
@@ -210,7 +211,8 @@ impl Parser<'_, '_> {
             (steps, STEPS_TOTAL_MAX, "steps"),
         ] {
             if count > most {
-                let message = format!("more than {most} {what}, including those of called playbooks");
+                let message =
+                    format!("more than {most} {what}, including those of called playbooks");
                 self.sink.add(&codes::OUT_OF_RANGE, span, message);
             }
         }

@@ -64,7 +64,8 @@ impl Laws {
         sink: &mut Sink<'_>,
     ) {
         for second in self.irreversible.iter().skip(1) {
-            let help = "split the playbook: nothing is rolled back after the first point of no return";
+            let help =
+                "split the playbook: nothing is rolled back after the first point of no return";
             let message = "the playbook already has an earlier point of no return";
             sink.add_help(&codes::SECOND_IRREVERSIBLE, second, message, help);
         }
@@ -131,7 +132,8 @@ impl Laws {
 fn member(params: &[Param], span: &Range<usize>, sink: &mut Sink<'_>) {
     if !params.iter().any(|param| param.ty.may_be_destroyed()) {
         let message = "no parameter of type `member` or `voter` names the member that is destroyed";
-        let help = "add such a parameter, so that quorate can check that the member is permanently lost";
+        let help =
+            "add such a parameter, so that quorate can check that the member is permanently lost";
         sink.add_help(&codes::NO_MEMBER_PARAM, span, message, help);
     }
 }

@@ -134,7 +134,12 @@ impl Parser<'_, '_> {
         }
         for (key, _) in kinds.iter().skip(1) {
             let message = format!("`{}` is a second action or control key in this step", key.name);
-            self.sink.add_help(&codes::ONE_ACTION, &key.span, message, "move it to a separate step");
+            self.sink.add_help(
+                &codes::ONE_ACTION,
+                &key.span,
+                message,
+                "move it to a separate step",
+            );
         }
         if kinds.is_empty() && others.is_empty() {
             let at = head(self.sink.text(), &fields.span);

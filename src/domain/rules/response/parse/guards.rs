@@ -100,7 +100,12 @@ fn most(node: &Node, sink: &mut Sink<'_>) -> Option<Most> {
     let percent = percent.filter(|percent| *percent <= 100).map(Most::Percent);
     if percent.is_none() {
         let message = format!("`{got}` is neither a number nor a percentage");
-        sink.add_help(&codes::BAD_UNIT, &node.span, message, "use a number such as 3, or 0% to 100%");
+        sink.add_help(
+            &codes::BAD_UNIT,
+            &node.span,
+            message,
+            "use a number such as 3, or 0% to 100%",
+        );
     }
     percent
 }

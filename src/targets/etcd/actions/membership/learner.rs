@@ -130,7 +130,9 @@ async fn must_lack_nothing(
         Ok(Ok(true)) => None,
         Ok(Ok(false)) => return Ok(()),
         Ok(Err(trouble)) => Some(trouble.detail),
-        Err(_) => Some("the learner is unresponsive, which is normal after it receives a snapshot".to_owned()),
+        Err(_) => Some(
+            "the learner is unresponsive, which is normal after it receives a snapshot".to_owned(),
+        ),
     };
     if let Some(why) = why {
         let run = on.call.run;

@@ -158,7 +158,8 @@ impl Child {
             state.reaped = true;
             state.under_way = None;
         })?;
-        let started = starts.await.unwrap_or_else(|_| Err(io::Error::other("the child process has no pid")));
+        let started =
+            starts.await.unwrap_or_else(|_| Err(io::Error::other("the child process has no pid")));
         let (process, (stdout, stderr)) = started?;
         Ok(Self { process, ended, stdout, stderr, owned: true })
     }
@@ -170,7 +171,9 @@ impl Child {
 
     /// Waits for its end.
     pub(crate) async fn wait(&mut self) -> io::Result<ExitStatus> {
-        (&mut self.ended).await.unwrap_or_else(|_| Err(io::Error::other("the child process has no exit status")))
+        (&mut self.ended)
+            .await
+            .unwrap_or_else(|_| Err(io::Error::other("the child process has no exit status")))
     }
 
     /// Whether it has ended.

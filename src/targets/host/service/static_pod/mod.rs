@@ -143,7 +143,8 @@ pub(super) async fn start(
     args: &BTreeMap<String, String>,
 ) -> Result<(), Failure> {
     if let Some(run) = looked(home, STATUS, Folder::masked_by).await? {
-        let message = format!("{} was not started: it is masked by {}", member.name, short_run(run));
+        let message =
+            format!("{} was not started: it is masked by {}", member.name, short_run(run));
         return Err(Failure::new(ErrorKind::Conflict, message));
     }
     let own = looked(home, STATUS, Folder::only).await?;
@@ -252,7 +253,10 @@ pub(super) async fn fits(home: &Path, limit: Duration) -> Result<(), Failure> {
     let stands = |folder: &Folder| Ok((folder.only()?, folder.in_use()?));
     let (own, in_use) = looked(home, limit, stands).await?;
     if let Some(why) = unstartable().await {
-        return Err(Failure::new(ErrorKind::Invalid, format!("a repair could not start the member: {why}")));
+        return Err(Failure::new(
+            ErrorKind::Invalid,
+            format!("a repair could not start the member: {why}"),
+        ));
     }
     let back = format!("mv -n {} {}", kept(home).display(), home.display());
     let message = match in_use {
@@ -310,7 +314,9 @@ pub(super) fn typed(home: &Path, verb: Verb) -> String {
         Verb::Stop => format!("mv -n {home} {kept}; kill -TERM <its process>"),
         Verb::Mask => format!("write {mask}"),
         Verb::Unmask => format!("rm {mask}"),
-        Verb::SetArgs => format!("record the arguments for the copy of {kept} that starts the member"),
+        Verb::SetArgs => {
+            format!("record the arguments for the copy of {kept} that starts the member")
+        }
         Verb::ResetArgs => format!("test -e {kept} && rm {home} && sleep 25 && mv {kept} {home}"),
     }
 }

@@ -141,7 +141,8 @@ async fn command(shown: &Shown) -> Result<String, Failure> {
     }
     let mut commands = own_command(shown).await?;
     let Some(command) = commands.pop().filter(|_| commands.is_empty()) else {
-        let message = format!("{id} does not have exactly one ExecStart, so arguments cannot be added to it");
+        let message =
+            format!("{id} does not have exactly one ExecStart, so arguments cannot be added to it");
         return Err(Failure::new(ErrorKind::Invalid, message));
     };
     let program = program(&command);

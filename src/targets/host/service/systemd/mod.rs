@@ -316,9 +316,7 @@ pub(super) async fn sweep(unit: &Unit) -> Result<Option<String>, Failure> {
     Ok(match (was_blocked, had_args) {
         (false, false) => None,
         (true, _) => Some(format!("removed a start block left by {run}")),
-        (false, true) => {
-            Some("removed argument overrides left by a run".into())
-        }
+        (false, true) => Some("removed argument overrides left by a run".into()),
     })
 }
 

@@ -140,7 +140,9 @@ impl Shown {
         if self.was_restarted() && result == "success" {
             return format!(". systemd keeps restarting the unit. See `journalctl -u {id}`");
         }
-        format!(". systemd reports result `{result}` with status {status}. See `journalctl -u {id}`")
+        format!(
+            ". systemd reports result `{result}` with status {status}. See `journalctl -u {id}`"
+        )
     }
 
     /// What is to be said where its program last ended with an error of its own: not by a signal, nor with its host.

@@ -183,6 +183,7 @@ fn is_remediated(machine: &Json, checks: &[Subject]) -> Option<&'static str> {
         let spec = &check.object["spec"];
         spec["remediation"]["templateRef"].is_object() || spec["remediationTemplate"].is_object()
     };
-    (says(machine, "HealthCheckSucceeded", "False") && checks.iter().any(hands_on))
-        .then_some("the Machine has failed a health check that delegates remediation to another controller")
+    (says(machine, "HealthCheckSucceeded", "False") && checks.iter().any(hands_on)).then_some(
+        "the Machine has failed a health check that delegates remediation to another controller",
+    )
 }

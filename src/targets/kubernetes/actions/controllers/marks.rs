@@ -52,10 +52,9 @@ pub(in crate::kubernetes) async fn mark(
     let object = server.get(path).await?;
     for (key, wanted) in marks {
         if !value(&object, key).is_some_and(|is| *key == PAUSED || is == *wanted) {
-            let message =
-                format!(
-                    "{path} cannot be paused: another client prevents {key} from being set to {wanted:?}"
-                );
+            let message = format!(
+                "{path} cannot be paused: another client prevents {key} from being set to {wanted:?}"
+            );
             return Err(Failure::new(ErrorKind::Conflict, message));
         }
     }

@@ -50,11 +50,8 @@ pub(super) async fn ask(node: &Subject, kept: KeptBy<'_>) -> Result<Vec<Check>, 
         repaired(&check.object).contains(&node.name()) && !has_given_up(&check.object, node.name())
     };
     if let Some(check) = all.iter().find(repairs) {
-        let message = format!(
-            "NodeHealthCheck {} is already remediating {}",
-            check.name(),
-            node.name()
-        );
+        let message =
+            format!("NodeHealthCheck {} is already remediating {}", check.name(), node.name());
         return Err(Failure::new(ErrorKind::Conflict, message));
     }
     let mut checks = Vec::new();

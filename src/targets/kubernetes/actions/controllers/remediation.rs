@@ -193,9 +193,9 @@ fn must_be_idle(subject: &Subject) -> Result<(), Failure> {
     let unreadable = |error| Failure::new(ErrorKind::Other, format!("{}: {error}", subject.path));
     let object: Object = serde_json::from_value(subject.object.clone()).map_err(unreadable)?;
     let (name, node) = object.into_node();
-    at_work(&node).map_or(Ok(()), |who| Err(refused(format!(
-        "another controller is working on {name}: {who}"
-    ))))
+    at_work(&node).map_or(Ok(()), |who| {
+        Err(refused(format!("another controller is working on {name}: {who}")))
+    })
 }
 
 /// Fails on every obstacle that can be seen without changing anything. Returns the node's Cluster API Machine.

@@ -246,8 +246,7 @@ impl Drained {
         loop {
             let node = Subject::of(on).await?;
             if self.was_cordoned && !is_cordoned(&node.object) {
-                let message =
-                    format!("someone uncordoned {}, so the drain was stopped", self.node);
+                let message = format!("someone uncordoned {}, so the drain was stopped", self.node);
                 return Err(Failure::new(ErrorKind::Conflict, message));
             }
             self.evict().await?;
@@ -355,7 +354,8 @@ pub(super) async fn evict(server: &Server, pod: &Pod, kind: Eviction) -> Result<
     let refusal = match server.create(&path, &eviction).await {
         // two budgets for one pod are refused with the code of a success
         Ok(said) if said["status"] == "Failure" => {
-            let message = said["message"].as_str().unwrap_or("the API server gave no reason").to_owned();
+            let message =
+                said["message"].as_str().unwrap_or("the API server gave no reason").to_owned();
             let message = format!("{namespace}/{own} cannot be evicted: {message}");
             return Err(Failure::new(ErrorKind::RefusedByGuard, message));
         }

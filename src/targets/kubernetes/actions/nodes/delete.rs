@@ -129,7 +129,12 @@ fn deleted(before: &Value, changed: bool) -> Done {
 
 fn target(before: &Value) -> Result<(&str, &str), Failure> {
     let text = |name| before.get(name).and_then(Value::as_str).filter(|text| !text.is_empty());
-    let unread = || Failure::new(ErrorKind::Other, "the object to delete was not identified before the step began");
+    let unread = || {
+        Failure::new(
+            ErrorKind::Other,
+            "the object to delete was not identified before the step began",
+        )
+    };
     text("path").zip(text("uid")).ok_or_else(unread)
 }
 

@@ -152,10 +152,8 @@ impl Action for Forget {
         Box::pin(async move {
             let Some((server, path, node)) = read(on).await? else { return Ok(done(false)) };
             if !is_on_host(on, &node).await? {
-                let message = format!(
-                    "{path} does not belong to host {}, so it was not deleted",
-                    on.host()?
-                );
+                let message =
+                    format!("{path} does not belong to host {}, so it was not deleted", on.host()?);
                 return Err(Failure::new(ErrorKind::RefusedByGuard, message).before_any_change());
             }
             if on.call.text("only").is_some() && is_older(&node, on.call.run) {

@@ -59,10 +59,9 @@ impl Subject {
         let subject = Self { server, path, object };
         match on.call.text("uid") {
             Some(uid) if uid != subject.uid() => {
-                let message =
-                    format!(
-                        "node {node} was replaced by a different node with the same name, which was left unchanged"
-                    );
+                let message = format!(
+                    "node {node} was replaced by a different node with the same name, which was left unchanged"
+                );
                 Err(Failure::new(ErrorKind::Conflict, message))
             }
             Some(_) | None => Ok(Ok(subject)),
@@ -144,7 +143,10 @@ pub(in crate::kubernetes::actions) fn word<'c>(
 /// A failure after some of the work was done for good. Of a call that was denied it would be thought that none was.
 pub(in crate::kubernetes::actions) fn partly(done: &str, failure: Failure) -> Failure {
     let kind = if failure.kind == ErrorKind::Denied { ErrorKind::Other } else { failure.kind };
-    Failure { kind, message: format!(
-        "{done}, then the step failed: {failure}"
-    ), did_nothing: false, ..failure }
+    Failure {
+        kind,
+        message: format!("{done}, then the step failed: {failure}"),
+        did_nothing: false,
+        ..failure
+    }
 }

@@ -40,7 +40,11 @@ fn args() -> Vec<ArgSpec> {
         node(),
         arg("key", ArgType::Text, "The taint's key."),
         optional("value", ArgType::Text, "The taint's value. Empty by default."),
-        arg("effect", ArgType::Word(EFFECTS), "The taint's effect on pods that do not tolerate it."),
+        arg(
+            "effect",
+            ArgType::Word(EFFECTS),
+            "The taint's effect on pods that do not tolerate it.",
+        ),
     ]
 }
 
@@ -145,10 +149,8 @@ fn put(node: &Json, taint: &Taint<'_>, run: &str) -> Result<Option<Json>, Failur
             return Ok(None);
         }
         let value = there["value"].as_str().unwrap_or_default();
-        let message = format!(
-            "the node already has the taint {} with the value {value:?}",
-            taint.name()
-        );
+        let message =
+            format!("the node already has the taint {} with the value {value:?}", taint.name());
         return Err(Failure::new(ErrorKind::Conflict, message));
     }
     let mut new = json!({"key": taint.key, "effect": taint.effect});
@@ -164,10 +166,9 @@ fn put(node: &Json, taint: &Taint<'_>, run: &str) -> Result<Option<Json>, Failur
 /// nothing; that its kubelet speaks proves the opposite, and so does any sign of life at its address.
 async fn must_be_off(subject: &Subject, off: Option<&str>) -> Result<(), Failure> {
     let refused = |why: &str| {
-        let message =
-            format!(
-                "the taint {OUT_OF_SERVICE} is only for a machine that is powered off, but {why}"
-            );
+        let message = format!(
+            "the taint {OUT_OF_SERVICE} is only for a machine that is powered off, but {why}"
+        );
         Err(Failure::new(ErrorKind::RefusedByGuard, message))
     };
     if subject.ready() != "Unknown" {

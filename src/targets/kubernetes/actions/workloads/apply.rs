@@ -37,7 +37,11 @@ fn args() -> Vec<ArgSpec> {
     let conflicts = "How to handle fields that another field manager has set differently: `refuse` (default) or \
         `overwrite`.";
     vec![
-        arg("file", ArgType::Text, "The path of a manifest of DaemonSets and ConfigMaps on the quorate server."),
+        arg(
+            "file",
+            ArgType::Text,
+            "The path of a manifest of DaemonSets and ConfigMaps on the quorate server.",
+        ),
         arg("sha256", ArgType::Text, "The file's SHA-256 digest, as printed by `sha256sum`."),
         optional("conflicts", ArgType::Word(&["refuse", "overwrite"]), conflicts),
     ]
@@ -105,7 +109,8 @@ pub(in crate::kubernetes::actions) struct Apply(ActionSpec);
 
 impl Apply {
     pub(in crate::kubernetes::actions) fn new() -> Self {
-        let diff = arg("diff", ArgType::Text, "The permitted changes, as returned by `kubernetes.diff`.");
+        let diff =
+            arg("diff", ArgType::Text, "The permitted changes, as returned by `kubernetes.diff`.");
         Self(ActionSpec {
             args: args().into_iter().chain([diff]).collect(),
             output: Type::record([("at", Type::Time)]),
@@ -164,10 +169,13 @@ fn after(applied: &[Wanted], failure: Failure) -> Failure {
         return failure;
     }
     let applied: Vec<&str> = applied.iter().map(|one| one.path.as_str()).collect();
-    partly(&format!(
-        "part of the manifest was applied and is not rolled back ({})",
-        applied.join(", ")
-    ), failure)
+    partly(
+        &format!(
+            "part of the manifest was applied and is not rolled back ({})",
+            applied.join(", ")
+        ),
+        failure,
+    )
 }
 
 /// What a dry run said of one object.
@@ -184,11 +192,10 @@ async fn again<T, F: Future<Output = Result<T, Refusal>>>(
     for _ in 1..TRIES {
         match work().await {
             Err(refusal) if refusal.has_cause("FieldManagerConflict") => {
-                let message =
-                    format!(
-                        "{}. Set `conflicts: overwrite` to take over these fields",
-                        refusal.failure
-                    );
+                let message = format!(
+                    "{}. Set `conflicts: overwrite` to take over these fields",
+                    refusal.failure
+                );
                 return Err(Failure::new(ErrorKind::Conflict, message));
             }
             Err(refusal) if refusal.code() == 409 => {}
@@ -212,9 +219,8 @@ async fn as_shown(server: &Server, call: &Call, wanted: &Wanted) -> Result<Tried
     let tried = dry_run(server, call, wanted).await?;
     let shown: Vec<&str> = word(call, "diff", "").lines().collect();
     if let Some(line) = tried.lines.iter().find(|line| !shown.contains(&line.as_str())) {
-        let message = format!(
-            "the manifest would now make a change that was not in the diff: {line}"
-        );
+        let message =
+            format!("the manifest would now make a change that was not in the diff: {line}");
         return Err(Refusal::ours(Failure::new(ErrorKind::Conflict, message)));
     }
     Ok(tried)

@@ -147,7 +147,8 @@ pub(in crate::kubernetes::actions) struct Network(ActionSpec);
 
 impl Network {
     pub(in crate::kubernetes::actions) fn new() -> Self {
-        let also = "The names of additional DaemonSets that belong to the pod network, in any namespace.";
+        let also =
+            "The names of additional DaemonSets that belong to the pod network, in any namespace.";
         Self(ActionSpec {
             args: vec![optional("also", ArgType::List(Box::new(ArgType::Text)), also)],
             output: Type::record([

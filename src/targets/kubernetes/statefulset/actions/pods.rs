@@ -53,8 +53,7 @@ pub(super) fn all() -> Vec<Verb> {
              waits until its pod is gone.",
         )
     };
-    let help =
-        "A member whose peer port must respond first. If set, the step does not wait for the new pod.";
+    let help = "A member whose peer port must respond first. If set, the step does not wait for the new pod.";
     let start = ActionSpec {
         args: vec![member(), optional("beside", ArgType::Member, help)],
         undo: Some("statefulset.stop"),
@@ -120,10 +119,9 @@ fn with(all: Range<u64>, ordinal: u64) -> Option<Range<u64>> {
 
 async fn stop(on: On<'_>) -> Result<Done, Failure> {
     let (set, member) = (Set::of(on.cluster).await?, on.member()?);
-    let between = || format!(
-        "{} cannot be stopped because its ordinal is between two running pods",
-        member.name
-    );
+    let between = || {
+        format!("{} cannot be stopped because its ordinal is between two running pods", member.name)
+    };
     let to = |all| without(all, set.ordinal(member)).ok_or_else(between);
     let changed = set.scale(on.call.run, to).await?;
     let set = Set::of(on.cluster).await?;
@@ -143,10 +141,12 @@ async fn start(on: On<'_>) -> Result<Done, Failure> {
         answers(on, &set, other).await.map_err(Failure::before_any_change)?;
     }
     set.close(member, None).await?; // it may hold the volume on another node
-    let apart = || format!(
-        "{} cannot be started because its ordinal is not adjacent to the running pods",
-        member.name
-    );
+    let apart = || {
+        format!(
+            "{} cannot be started because its ordinal is not adjacent to the running pods",
+            member.name
+        )
+    };
     let to = |all| with(all, set.ordinal(member)).ok_or_else(apart);
     let scale = async |set: &Set<'_>| set.scale(on.call.run, to).await;
     let changed = if set.is_joining() { scale(&set).await? } else { as_its_own(on, scale).await? };

@@ -50,7 +50,11 @@ pub(super) fn all() -> Vec<Verb> {
         "Restores the settings that `statefulset.hold` saved. Fails while the StatefulSet is still scaled down.",
     );
     let set_args = ActionSpec {
-        args: vec![arg("initial_cluster", ArgType::Text, "The `initial_cluster` output of `etcd.member_add_learner`.")],
+        args: vec![arg(
+            "initial_cluster",
+            ArgType::Text,
+            "The `initial_cluster` output of `etcd.member_add_learner`.",
+        )],
         undo: Some("statefulset.reset_args"),
         ..row(
             "statefulset.set_args",
@@ -63,14 +67,19 @@ pub(super) fn all() -> Vec<Verb> {
         Changes::Service,
         "Configures new pods not to join any cluster, so that a pod without data does not start.",
     );
-    let close =
-        row("statefulset.close", Changes::OwnFiles, "Removes the helper pods that `statefulset.open` started.");
+    let close = row(
+        "statefulset.close",
+        Changes::OwnFiles,
+        "Removes the helper pods that `statefulset.open` started.",
+    );
     vec![
         Verb { spec: look_row(), act: |on| Box::pin(look(on)), typed: &[] },
         Verb {
             spec: hold,
             act: |on| Box::pin(self::hold(on)),
-            typed: &["patch SET [updateStrategy: OnDelete; original settings saved in an annotation]"],
+            typed: &[
+                "patch SET [updateStrategy: OnDelete; original settings saved in an annotation]",
+            ],
         },
         Verb {
             spec: release,

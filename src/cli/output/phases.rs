@@ -1,0 +1,147 @@
+//! The phases of a run or a plan, and their commands if those are few.
+
+use std::time::Duration;
+
+use super::{Page, Tone};
+use quorate_domain::base::text;
+use quorate_http::views::{PhaseView, RunView, TransferView};
+
+/// The longest list that is shown whole. A playbook without phases can have dozens of top-level steps.
+const PHASES_MAX: usize = 14;
+/// The most commands that a default page lists.
+const COMMANDS_MAX: usize = 10;
+
+/// Lists the phases. In a long list, those far from the current one are only counted.
+pub(super) fn list(phases: &[PhaseView], run: Option<&RunView>, page: &mut Page) {
+    let current = phases.iter().rposition(|phase| phase.state != "pending").unwrap_or(0);
+    let first = current.saturating_sub(PHASES_MAX / 2).min(phases.len().saturating_sub(PHASES_MAX));
+    let is_shown = |(index, phase): &(usize, &PhaseView)| {
+        (first..first + PHASES_MAX).contains(index)
+            || phase.point_of_no_return
+            || phase.state == "failed"
+    };
+    let mut next = 0;
+    for (index, phase) in phases.iter().enumerate().filter(is_shown) {
+        page.omitted(index, next, "--full");
+        line(phase, run, page);
+        next = index + 1;
+    }
+    page.omitted(phases.len(), next, "--full");
+}
+
+fn line(phase: &PhaseView, run: Option<&RunView>, page: &mut Page) {
+    let mark = if phase.point_of_no_return { "  <-- point of no return" } else { "" };
+    let Some(run) = run else { return page.line(format!("- {}{mark}", phase.title)) };
+    let is_answer = run
+        .steps
+        .iter()
+        .any(|step| step.does == "approve" && Some(&step.path) == phase.step.as_ref());
+    let (state, tone) = match phase.state.as_str() {
+        "done" => ("done", Tone::Good),
+        "done_with_errors" => ("partly done", Tone::Attention),
+        "running" if is_answer => ("waiting", Tone::Attention),
+        "running" => ("running", Tone::Attention),
+        "failed" if is_answer && run.denied.is_some() => ("denied", Tone::Bad),
+        "failed" if is_answer && run.ask.as_ref().is_some_and(|ask| ask.expired) => {
+            ("expired", Tone::Bad)
+        }
+        "failed" if phase.step.is_none() || run.state == "cancelled" => ("stopped", Tone::Bad),
+        "failed" => ("failed", Tone::Bad),
+        "rolled_back" => ("rolled back", Tone::Plain),
+        "pending" if run.finished_at.is_some() => ("not run", Tone::Faint),
+        other => (other, Tone::Plain),
+    };
+    let took = phase.started_at.zip(phase.updated_at).map(|(from, until)| until.since(from));
+    let took = took.filter(|took| state == "done" && took.as_secs() > 0);
+    let took = took.map(|took| format!(" ({})", text::duration(took))).unwrap_or_default();
+    page.toned(tone, format!("{state:<12} {}{took}{mark}", phase.title));
+    let step = run.steps.iter().find(|step| Some(&step.path) == phase.step.as_ref());
+    let Some(step) = step.filter(|_| !is_answer) else { return };
+    let since = step.started_at.filter(|_| step.state == "running").map(text::time);
+    let detail = match (&step.failure, since) {
+        // The status at the top of the page has the run's own error.
+        (Some(failure), _) if !super::run::mentions(run, &failure.message) => {
+            format!(": {}", failure.message)
+        }
+        (_, Some(since)) => format!(", since {since}"),
+        (_, None) => String::new(),
+    };
+    page.field("", format!("  step {} ({}){detail}", step.path, step.does));
+    if let Some(failure) = &step.failure {
+        super::steps::script_output(&" ".repeat(15), &failure.output, page);
+    }
+    for transfer in run.transfers.iter().filter(|_| phase.state == "running") {
+        page.field("", format!("  {}", transfer_line(transfer)));
+    }
+}
+
+fn transfer_line(transfer: &TransferView) -> String {
+    let member = transfer.member.as_ref().map(|member| format!("{member}: ")).unwrap_or_default();
+    let total = transfer.total_bytes.map(|total| format!(" of about {}", text::bytes(total)));
+    let left = transfer.remaining_seconds.map(|seconds| format!(", {}", remaining(seconds)));
+    let (total, left) = (total.unwrap_or_default(), left.unwrap_or_default());
+    format!("{member}{}{total} copied{left}", text::bytes(transfer.bytes))
+}
+
+pub(super) fn remaining(seconds: u64) -> String {
+    format!("about {} remaining", text::duration(Duration::from_secs(seconds)))
+}
+
+/// Lists the commands without the checks between them, if they are few enough for a default page.
+pub(super) fn few_commands(commands: &[String], page: &mut Page) {
+    let (mut lines, mut is_conditional) = (Vec::new(), false);
+    for line in commands.iter().filter(|line| !line.starts_with("## ")) {
+        // A comment that begins with two spaces is a line of a diff. Any other names the next step.
+        if line.starts_with("#  ") {
+            lines.push(line.clone());
+        } else if line.starts_with("# ") {
+            is_conditional = line.contains(" (when ");
+        } else {
+            lines.push(if is_conditional { format!("{line}  # if needed") } else { line.clone() });
+        }
+    }
+    if (1..=COMMANDS_MAX).contains(&lines.len()) {
+        page.head("Commands");
+        for line in &lines {
+            page.line(line);
+        }
+    } else if !lines.is_empty() {
+        page.toned(Tone::Faint, "Use --full to see the commands.");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn transfer_shows_bytes_and_remaining_time() {
+        let transfer = TransferView {
+            action: String::new(),
+            member: Some("m1".into()),
+            bytes: 512 << 20,
+            total_bytes: Some(3 << 29),
+            remaining_seconds: Some(75),
+        };
+        assert_eq!(
+            transfer_line(&transfer),
+            "m1: 512 MiB of about 1.5 GiB copied, about 1m15s remaining"
+        );
+    }
+
+    #[test]
+    fn long_list_keeps_the_point_of_no_return() {
+        let phase = |index: usize| PhaseView {
+            title: format!("Step {index}"),
+            state: "pending".into(),
+            point_of_no_return: index == 40,
+            started_at: None,
+            updated_at: None,
+            step: None,
+        };
+        let mut page = Page::new();
+        list(&(0..60).map(phase).collect::<Vec<_>>(), None, &mut page);
+        assert_eq!(page.text.lines().count(), PHASES_MAX + 3, "{}", page.text);
+        assert!(page.text.contains("Step 40  <-- point of no return"), "{}", page.text);
+    }
+}

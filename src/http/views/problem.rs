@@ -1,0 +1,87 @@
+//! States the condition of a cluster, its API servers or a node in one sentence.
+
+use quorate_domain::{
+    base::id::NodeName, cell::Cell, incident::backoff::Subject, rules::response::About,
+    run::state::Run,
+};
+
+/// The condition of the part that an incident is about.
+pub fn of_subject(cell: &Cell, subject: &Subject) -> String {
+    let about = cell.response(subject.response.as_str()).map(|response| response.about);
+    of_part(cell, about, subject.node())
+}
+
+/// The condition of the part that a run repairs.
+pub fn of_run(cell: &Cell, run: &Run) -> String {
+    if let Some(incident) = run.incident.and_then(|id| cell.state.incidents.get(&id)) {
+        return of_subject(cell, &incident.subject);
+    }
+    let node = run.plan.nodes.keys().next().map(NodeName::as_str);
+    let response = run.plan.ordered.as_ref().and_then(|order| order.response.as_ref());
+    let about = response.and_then(|name| Some(cell.response(name.as_str())?.about));
+    of_part(cell, about.or(node.map(|_| About::Node)), node)
+}
+
+fn of_part(cell: &Cell, about: Option<About>, node: Option<&str>) -> String {
+    let cluster = cell.name();
+    let seen = cell.nodes_seen();
+    let nodes = seen.and_then(|seen| seen.nodes.as_ref());
+    match (about, node) {
+        (Some(About::Node), Some(node)) => {
+            let state = nodes.and_then(|nodes| nodes.nodes.get(node));
+            match state.map(|state| (state.verdict.label(), &state.why)) {
+                Some(("ready", _)) => format!("Node {node} in {cluster} is ready."),
+                Some((verdict @ ("not_ready" | "unreachable"), why)) => {
+                    format!("Node {node} in {cluster} is {} ({why}).", verdict.replace('_', " "))
+                }
+                Some(("excluded", why)) => {
+                    format!("Node {node} in {cluster} is excluded from repairs ({why}).")
+                }
+                Some(_) | None => format!("The state of node {node} in {cluster} is unknown."),
+            }
+        }
+        (Some(About::Api), _) => match seen.map(|seen| seen.servers.verdict.label()) {
+            None | Some("unknown") => {
+                format!("The state of the Kubernetes API of {cluster} is unknown.")
+            }
+            Some(verdict) => format!("The Kubernetes API of {cluster} is {verdict}."),
+        },
+        (Some(About::Network | About::Node), _) => {
+            let Some(nodes) = nodes else {
+                return format!("The state of the nodes in {cluster} is unknown.");
+            };
+            let ready = nodes.nodes.values().filter(|node| node.verdict.label() == "ready");
+            format!("{} of {} nodes in {cluster} are ready.", ready.count(), nodes.nodes.len())
+        }
+        (Some(About::Etcd) | None, _) => of_etcd(cell),
+    }
+}
+
+/// The condition of a cluster's etcd.
+pub fn of_etcd(cell: &Cell) -> String {
+    let cluster = cell.name();
+    let Some(judgement) = cell.look().map(|look| &look.judgement) else {
+        return format!("etcd in {cluster} has not been probed yet.");
+    };
+    if cell.split().is_some() {
+        return format!("etcd in {cluster} has split into two clusters, each with a leader.");
+    }
+    let voters = judgement.voters.iter().filter_map(|name| judgement.members.get(name));
+    let down = voters.filter(|member| member.alive == Some(false)).count();
+    let alarms = judgement.alarms.iter().flatten().map(|alarm| format!("alarm {alarm}"));
+    let down = (down > 0).then(|| format!("{down} of {} members down", judgement.voters.len()));
+    let details: Vec<String> = down.into_iter().chain(alarms).collect();
+    let details =
+        if details.is_empty() { String::new() } else { format!(" ({})", details.join(", ")) };
+    let condition = match judgement.quorum.label() {
+        "healthy" => "is healthy",
+        "degraded" => "has quorum but is degraded",
+        "lost" => "has lost quorum",
+        "leaderless_alive" => "has no leader, although most members are running",
+        "single" if judgement.is_only_voter_down() => "is down",
+        "single" => "has a single voter",
+        "forming" => "has never been seen with quorum",
+        _ => return format!("The state of etcd in {cluster} is unknown{details}."),
+    };
+    format!("etcd in {cluster} {condition}{details}.")
+}

@@ -1,0 +1,121 @@
+//! States what quorate is doing or has done, for `why`, `runs` and notifications. It reads only views.
+
+use super::{AlertView, DecisionView, IncidentView, RunView, StepView, WhyView};
+use quorate_domain::base::text::{self, sentence};
+
+/// The status of the last run, or else of the incident or alert.
+pub fn summary(view: &WhyView) -> String {
+    let loss = view.losses.iter().find(|loss| loss.state == "possible");
+    let loss = loss.map(|loss| format!("Possible data loss: {}.", loss.bounds.text));
+    let unfinished = view.runs.iter().rev().find(|run| run.finished_at.is_none());
+    match (unfinished.or(view.runs.last()).map(of_run), loss) {
+        (Some(run), Some(loss)) => format!("{run} {loss}"),
+        (Some(one), None) | (None, Some(one)) => one,
+        (None, None) => match (&view.incident, view.alerts.first()) {
+            (Some(incident), _) => of_incident(incident),
+            (None, Some(alert)) => of_alert(alert, !view.matched.is_empty()),
+            (None, None) => "There is no incident.".into(),
+        },
+    }
+}
+
+fn of_incident(incident: &IncidentView) -> String {
+    let cause = match (incident.outcome.as_deref(), &incident.decision) {
+        (None, Some(decision)) => return of_decision(decision),
+        (None, None) => return "The incident is open, and quorate is probing the cluster.".into(),
+        (Some("recovered" | "recovered_by_itself"), _) => "the problem went away",
+        (Some("not_confirmed"), _) => "probes did not confirm the alert",
+        (Some("escalated"), _) => "it was left to an operator",
+        (Some(other), _) => other,
+    };
+    format!("Closed: the incident ended without a repair ({cause}).")
+}
+
+/// A decision with its reason code.
+pub fn of_decision(decision: &DecisionView) -> String {
+    let label = match decision.action.as_str() {
+        "run" => "Ready to repair",
+        "wait" => "Waiting",
+        "skip" => "Not repairing",
+        "ask" | "escalate" => "Operator needed",
+        other => other,
+    };
+    let reason = decision.reason.as_ref().map(|reason| format!(" ({reason})"));
+    format!("{label}{}: {}", reason.unwrap_or_default(), sentence(&decision.text))
+}
+
+fn of_alert(alert: &AlertView, is_matched: bool) -> String {
+    let cause = if !alert.ambiguous.is_empty() {
+        &format!("matches several clusters ({})", text::list(&alert.ambiguous))
+    } else if alert.cluster.is_none() {
+        "matches no cluster"
+    } else if !is_matched {
+        "matches no response"
+    } else if alert.state == "resolved" {
+        "is resolved"
+    } else if alert.silenced {
+        "is suppressed (silenced, inhibited or muted)"
+    } else if alert.undelivered {
+        "is listed by Alertmanager, but was not sent to quorate's webhook (it is muted, or routed elsewhere)"
+    } else {
+        "matches a response, but the response's `when` condition does not hold"
+    };
+    format!("No incident: alert {} {cause}.", alert.fingerprint)
+}
+
+/// The status of a run. Each state and outcome begins with a label of its own.
+pub fn of_run(run: &RunView) -> String {
+    let name = format!("{} in {} ({})", run.playbook, run.cluster, run.id.short());
+    let cause =
+        run.failure.as_ref().map(|failure| format!(" Cause: {}", sentence(&failure.message)));
+    let cause = cause.unwrap_or_default();
+    if let Some(parked) = &run.parked {
+        let side = if run.past_return.is_some() { "after" } else { "before" };
+        return format!(
+            "Parked: {name} stopped {side} its point of no return and needs an operator. Cause: {}",
+            sentence(if parked.cause.is_empty() { &parked.why } else { &parked.cause })
+        );
+    }
+    let rollback = match run.outcome.as_deref() {
+        None => "is being rolled back",
+        Some("undone" | "cancelled") => "was rolled back",
+        Some(_) => "could not be fully rolled back",
+    };
+    if let Some(denial) = &run.denied {
+        return format!(
+            "Denied: {} denied {name}. Reason: {} The run {rollback}.",
+            denial.by,
+            sentence(&denial.reason)
+        );
+    }
+    if let Some(ask) = run.ask.as_ref().filter(|ask| ask.expired) {
+        let until = text::time(ask.until);
+        return format!("Expired: nobody approved {name} by {until}. The run {rollback}.");
+    }
+    match (run.outcome.as_deref(), run.state.as_str()) {
+        (None, "awaiting_approval") => {
+            format!("Approval needed: {name} is waiting for a decision.")
+        }
+        (None, "undoing") => format!("Rolling back: {name} has stopped.{cause}"),
+        (None, "finalizing") => format!("Cleaning up: {name} has stopped.{cause}"),
+        (None, _) => format!("In progress: {name} is running."),
+        (Some("succeeded"), _) => {
+            let at = text::time(run.finished_at.unwrap_or(run.updated_at));
+            let finding = finding(run).map(|finding| format!(" Finding: {}", sentence(finding)));
+            format!("Succeeded: {name} finished at {at}.{}", finding.unwrap_or_default())
+        }
+        (Some("cancelled"), _) => format!("Cancelled: {name} {rollback}.{cause}"),
+        (Some("parked"), _) => format!("Abandoned: {name} was not completed.{cause}"),
+        (Some(_), _) if run.past_return.is_some() => {
+            format!("Failed: {name} failed after its point of no return.{cause}")
+        }
+        (Some(_), _) => format!("Failed: {name} failed and {rollback}.{cause}"),
+    }
+}
+
+/// The first line of the result of a run that only diagnoses.
+fn finding(run: &RunView) -> Option<&str> {
+    let only_reads = run.steps.iter().all(|step| step.changed.is_none());
+    let note = run.steps.iter().rev().find_map(StepView::note).filter(|_| only_reads);
+    note?.lines().next()
+}
