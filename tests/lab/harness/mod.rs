@@ -112,3 +112,8 @@ pub(crate) fn use_ring() {
         rustls::crypto::ring::default_provider().install_default().expect("installed only here");
     });
 }
+
+/// The short form of a run, incident or loss id, as people see it.
+pub(crate) fn short(id: &str) -> String {
+    format!("{}_{}", id.split_once('_').unwrap().0, &id[id.len() - 8..])
+}
