@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::{
     harness::{
         By, Etcd, GENEROUS, Hosts, Kubernetes, Layout, Machines, Planes, Quorate, Setup, Unit,
-        Webhook, eventually,
+        Webhook, eventually, short,
     },
     kubernetes::{
         nodes::{self, prompt},
@@ -94,7 +94,7 @@ fn repair_api_server_recovers_on_second_control_plane_node() {
         eventually(GENEROUS, "the nodes are read by the second one", || {
             let node = &cluster(&quorate)["nodes"]["n1"];
             node["verdict"] == "ready"
-                || node["why"].to_string().contains("came back a short while ago")
+                || node["why"].to_string().contains("the API server recovered recently")
         });
     });
 }
@@ -145,14 +145,14 @@ fn a_server_out_of_reach_is_judged_by_its_host_and_takes_no_member_along() {
         etcd.stop("m2");
         eventually(GENEROUS, "its API server has ended with it", || {
             planes.pids(2).is_empty()
-                && cluster(&quorate)["api"].to_string().contains("no API server does")
+                && cluster(&quorate)["api"].to_string().contains("but the API server does not")
         });
         await_verdict(&quorate, "degraded");
         let order =
             ["--cluster", CLUSTER, "--override", "cooldown", "--reason", "it is down again"];
         cli(&quorate, &[&["run", "api-server-restart"], &order[..]].concat());
         let run = await_run(&quorate, &["failed"]);
-        assert!(run.to_string().contains("would start or restart etcd.service"), "{run:#}");
+        assert!(run.to_string().contains("would also start or restart etcd.service"), "{run:#}");
         assert_eq!(etcd.pid("m2"), None);
     });
 }
@@ -169,12 +169,13 @@ fn repair_api_server_fails_after_exhausting_all_control_plane_nodes() {
         planes.misguide(2);
         break_down(&quorate, planes);
         let run = await_run(&quorate, &["failed", "cancelled"]);
-        let told = quorate.cli(&["runs", run["id"].as_str().unwrap()]).stdout;
+        let id = run["id"].as_str().unwrap();
+        let told = quorate.cli(&["runs", id, "--full"]).stdout;
         for found in ["h1: api_server does not run", "h2: api_server does not run", "secure-door"] {
             assert!(told.contains(found), "{found}: {told}");
         }
-        let why = cli(&quorate, &["why", run["id"].as_str().unwrap()]);
-        assert!(why.contains("`quorate clusters lab` has every reading"), "{why}");
+        let why = cli(&quorate, &["why", id]);
+        assert!(why.contains(&format!("quorate runs {} --full", short(id))), "{why}");
         assert!(!planes.is_ready(1) && !planes.is_ready(2));
     });
 }
@@ -255,7 +256,8 @@ fn a_server_that_stays_down_holds_up_neither_a_node_nor_the_last_one() {
         cordon(Value::Null);
         eventually(GENEROUS, "its attempts are used up", || reason() == "attempts");
         let run = await_run(&quorate, &["failed"]);
-        assert!(run["failure"].to_string().contains("no member of etcd that it asks"), "{run:#}");
+        let failure = run["failure"].to_string();
+        assert!(failure.contains("none of the API server's etcd endpoints"), "{run:#}");
 
         let succeeds = |playbook: &str| {
             eventually(GENEROUS, playbook, || {

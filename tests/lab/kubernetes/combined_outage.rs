@@ -116,9 +116,9 @@ fn assert_order(quorate: &Quorate) {
 fn assert_panels_have_data(prometheus: &Prometheus) {
     let ready = r#"and on (verdict) quorate_nodes{verdict="ready"}"#;
     for (dashboard, title, series, value) in [
-        ("cluster", "Are the API servers up?", "", 0.0),
-        ("cluster", "How are the nodes?", ready, 4.0),
-        ("fleet", "How are the nodes?", ready, 4.0),
+        ("cluster", "API server status", "", 0.0),
+        ("cluster", "Nodes by verdict", ready, 4.0),
+        ("fleet", "Nodes by verdict", ready, 4.0),
     ] {
         let file = fs::read(repository(&format!("dashboards/{dashboard}.json"))).unwrap();
         let all: Value = serde_json::from_slice(&file).unwrap();

@@ -85,7 +85,7 @@ fn machines_are_paused_and_deleted_where_they_are(kubernetes: &Kubernetes, above
 
     let delete = [n2[0], ("what", "machine")];
     claim(kubernetes, "n2", "n1");
-    assert_refused(&ours, "kubernetes.delete", &delete, "whose providerID or nodeRef is another");
+    assert_refused(&ours, "kubernetes.delete", &delete, "providerID or nodeRef does not match");
     claim(kubernetes, "n2", "n2");
     a_machine_that_somebody_paused_is_left_alone(&ours, above, &second);
     let asked = json!({
@@ -93,7 +93,7 @@ fn machines_are_paused_and_deleted_where_they_are(kubernetes: &Kubernetes, above
         "lastTransitionTime": "2026-01-02T03:04:05Z",
     });
     above.patch(&format!("{second}/status"), &json!({"status": {"conditions": [asked]}}));
-    assert_refused(&ours, pause, &n2, "its health check has asked");
+    assert_refused(&ours, pause, &n2, "a health check has requested a replacement");
     assert!(notes(above, &check).is_null());
     above.delete(&check);
     let may_go = json!({"cluster-autoscaler.kubernetes.io/scale-down-disabled": "false"});
@@ -113,7 +113,7 @@ fn a_person_s_pause_of_a_check_stays(ours: &Hands, above: &Kubernetes, check: &s
     assert!(ours.changes("kubernetes.resume_healers", &n1));
     assert_eq!(notes(above, check), json!({key: ""}), "it was made theirs meanwhile");
     let paused = ours.try_("kubernetes.pause_healers", &n1).unwrap().output.to_json();
-    assert!(paused.to_string().contains("default/all (by somebody else"), "{paused}");
+    assert!(paused.to_string().contains("default/all (paused by someone else"), "{paused}");
     note(Value::Null);
     assert!(ours.changes("kubernetes.pause_healers", &n1) && !notes(above, check).is_null());
 }
@@ -124,7 +124,7 @@ fn a_machine_that_somebody_paused_is_left_alone(ours: &Hands, above: &Kubernetes
     let note =
         |value: Value| json!({"metadata": {"annotations": {"cluster.x-k8s.io/paused": value}}});
     above.patch(machine, &note(json!("")));
-    assert_refused(ours, pause, &n2, "somebody has paused it");
+    assert_refused(ours, pause, &n2, "someone has paused the Machine");
     assert_eq!(notes(above, machine), json!({"cluster.x-k8s.io/paused": ""}));
     above.patch(machine, &note(Value::Null));
     let paused = json!({
@@ -132,7 +132,7 @@ fn a_machine_that_somebody_paused_is_left_alone(ours: &Hands, above: &Kubernetes
         "lastTransitionTime": "2026-01-02T03:04:05Z",
     });
     above.patch(&format!("{machine}/status"), &json!({"status": {"conditions": [paused]}}));
-    assert_refused(ours, pause, &n2, "somebody has paused it");
+    assert_refused(ours, pause, &n2, "someone has paused the Machine");
 }
 
 /// Who was paused for a node, where a person answers for these.
@@ -210,7 +210,7 @@ fn what_deploys_a_workload_is_paused(kubernetes: &Kubernetes, above: &Kubernetes
         "annotations": {"argocd.argoproj.io/tracking-id": "net:apps/DaemonSet:kube-system/cilium"},
         "labels": {"kustomize.toolkit.fluxcd.io/name": "net", "kustomize.toolkit.fluxcd.io/namespace": "default"},
     }}));
-    assert_refused(&Hands::on(kubernetes), pause, &args, "which is not here");
+    assert_refused(&Hands::on(kubernetes), pause, &args, "which was not found");
     let paused = || {
         [
             notes(above, &application)["argocd.argoproj.io/skip-reconcile"] == "true",
@@ -229,7 +229,7 @@ fn what_deploys_a_workload_is_paused(kubernetes: &Kubernetes, above: &Kubernetes
     assert_eq!(paused(), [false, true, false], "a person's pause stays");
     let sync = json!({"phase": "Running", "operation": {}, "startedAt": "2026-01-02T03:04:05Z"});
     above.patch(&application, &json!({"status": {"operationState": sync}}));
-    assert_refused(&ours, pause, &args, "at work");
+    assert_refused(&ours, pause, &args, "is currently reconciling");
 }
 
 /// Rows: E26.
@@ -251,6 +251,6 @@ fn those_that_manage_a_cluster_from_another_one_are_paused_there_and_resumed() {
         &ours,
         "kubernetes.pause_health_checks",
         &[],
-        "the management cluster cannot be asked",
+        "the management cluster cannot be queried",
     );
 }

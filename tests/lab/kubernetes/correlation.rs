@@ -301,7 +301,7 @@ fn without_them_one_node_is_told_from_many_and_from_the_api() {
             grace: Some("{for: 5m, samples: 2, max_gap: 9s}"),
             verdicts: ["healthy", "up"],
             decided: &[("node-not-ready", "grace")],
-            reasons: &[("n4", "look at the controller-manager"), ("n3", "its kubelet says so")],
+            reasons: &[("n4", "check the controller-manager"), ("n3", "the kubelet reports Ready")],
             ..Situation::default()
         },
     ]);

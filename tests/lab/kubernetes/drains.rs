@@ -224,9 +224,9 @@ fn another_try_is_the_same_drain(ours: &Hands, drain: &Call) {
     let before = wait_for(ours.cluster.before(drain)).unwrap();
     let began = before.get("began_ms").and_then(Value::as_int).unwrap();
     let late = again(&Value::map([("began_ms", Value::Int(began - 30 * 60_000))]));
-    assert!(late.contains("2 pods are still on n2"), "{late}");
+    assert!(late.contains("2 pods still on n2"), "{late}");
     assert!(ours.changes("kubernetes.uncordon", &[("node", "n2")]));
-    assert!(again(&before).contains("somebody has uncordoned"));
+    assert!(again(&before).contains("someone uncordoned"));
 }
 
 /// Rows: A22, E23. Pods of a kubelet that is gone never end; nobody takes their volumes away on a guess.
@@ -240,7 +240,7 @@ fn what_a_dead_kubelet_keeps_is_told_and_not_forced(kubernetes: &Kubernetes) {
     ];
     let off = [out.as_slice(), &[("off", "looked at by a person")]].concat();
     let refused = ours.try_("kubernetes.taint", &off).unwrap_err();
-    assert!(refused.message.contains("its kubelet answers"), "{refused}");
+    assert!(refused.message.contains("kubelet is responding"), "{refused}");
     deploy(kubernetes, "db", "n3");
     let uids = || {
         let pods = pods_of(kubernetes, "n3").into_iter();
@@ -260,7 +260,7 @@ fn what_a_dead_kubelet_keeps_is_told_and_not_forced(kubernetes: &Kubernetes) {
     };
     stands_at(json!([{"type": "InternalIP", "address": "127.0.0.1"}]));
     let refused = ours.try_("kubernetes.taint", &off).unwrap_err();
-    assert!(refused.message.contains("something answers at its address 127.0.0.1"), "{refused}");
+    assert!(refused.message.contains("responds at the node's address 127.0.0.1"), "{refused}");
     stands_at(Json::Null);
     assert!(ours.changes("kubernetes.taint", &off));
     eventually(GENEROUS, "its pods are gone", || !uids().iter().any(|uid| old.contains(uid)));

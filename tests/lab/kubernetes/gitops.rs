@@ -95,7 +95,7 @@ fn nobody_stays_paused_however_a_repair_of_the_network_ends() {
     apply(&kubernetes, &quorate, "cancelled");
     cli(&quorate, &["pause", CLUSTER, "--reason", "not that one"]);
     let run = await_run(&quorate, &["cancelled"]);
-    assert!(run["failure"].to_string().contains("what step apply has done"), "{run:#}");
+    assert!(run["failure"].to_string().contains("step apply cannot be rolled back"), "{run:#}");
     assert_eq!(paused(&kubernetes), [false; 2]);
 
     cli(&quorate, &["unpause", CLUSTER, "--reason", "another one"]);

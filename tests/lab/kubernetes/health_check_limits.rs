@@ -115,5 +115,5 @@ fn a_health_check_that_holds_back_condemns_no_machine_for_what_a_run_does() {
     kubernetes.set_network("n3", false);
     eventually(GENEROUS, "n3 is condemned", || bed.condemned() == [&bed.machines[2]]);
     let refused = ours.try_("kubernetes.pause_healers", &[("node", "n3")]).unwrap_err();
-    assert!(refused.message.contains("has asked for another one"), "{refused}");
+    assert!(refused.message.contains("has requested a replacement"), "{refused}");
 }

@@ -105,9 +105,9 @@ impl<'k> Covered<'k> {
         let new = node_check(kubernetes, "new", &json!({}));
         let refused = ours.try_(PAUSE, &N4).unwrap_err().message;
         for told in [
-            "NodeHealthCheck workers is in the phase \"Enabled\" (`despite: [medik8s]`)",
-            "NodeHealthCheck new tells no phase",
-            "MachineHealthCheck default/workers has not seen its pause (`despite: [cluster-api]`)",
+            "NodeHealthCheck workers is in phase \"Enabled\" (`despite: [medik8s]`)",
+            "NodeHealthCheck new reports no phase",
+            "MachineHealthCheck default/workers has not confirmed the pause (`despite: [cluster-api]`)",
         ] {
             assert!(refused.contains(told), "{told} is not told: {refused}");
         }
@@ -130,7 +130,7 @@ impl<'k> Covered<'k> {
             set_paused(above, of_machines, "True");
             let refused = pause.join().unwrap().unwrap_err().message;
             assert!(
-                refused.contains("another one (MachineHealthCheck default/workers)"),
+                refused.contains("a replacement (MachineHealthCheck default/workers)"),
                 "{refused}"
             );
         });
@@ -140,7 +140,7 @@ impl<'k> Covered<'k> {
             json!({"apiVersion": "lab.example/v1", "kind": "RebootTemplate", "name": "t"});
         let remediation = |with: Value| json!({"spec": {"remediation": with}});
         above.patch(of_machines, &remediation(json!({"templateRef": template})));
-        assert_refused(ours, PAUSE, &N4, "has another controller repair it");
+        assert_refused(ours, PAUSE, &N4, "delegates remediation to another controller");
         above.patch(of_machines, &remediation(Value::Null));
         set_paused(above, of_machines, "False");
     }
@@ -205,7 +205,7 @@ impl<'k> Covered<'k> {
         cannot["conditions"][0]["message"] = json!("etcd would lose its quorum");
         set_status(above, machine, &cannot);
         let refused = ours.try_(PAUSE, &N4).unwrap_err().message;
-        for told in ["has tried the node in vain", "etcd would lose its quorum"] {
+        for told in ["timed out remediating the node", "etcd would lose its quorum"] {
             assert!(refused.contains(told), "{told} is not told: {refused}");
         }
         paused_despite(ours, "n4", "medik8s,cluster-api");
@@ -252,7 +252,8 @@ impl<'k> Covered<'k> {
             json!({"phase": "Paused", "inFlightRemediations": null, "unhealthyNodes": [repairs("n4")]}),
         ] {
             set_status(kubernetes, of_nodes, &status);
-            assert_refused(ours, PAUSE, &despite, "NodeHealthCheck workers repairs n4 already");
+            let told = "NodeHealthCheck workers is already remediating n4";
+            assert_refused(ours, PAUSE, &despite, told);
             self.assert_nothing_is_left();
         }
         let unhealthy = json!([repairs("n9"), {"name": "n4"}]);
@@ -264,7 +265,7 @@ impl<'k> Covered<'k> {
         let paused = ours.try_(PAUSE, &N4).unwrap().output.to_json()["paused"].clone();
         assert_eq!([&paused[0], &paused[3]], ["medik8s", "NodeHealthCheck workers"]);
         assert_eq!(requests(kubernetes, of_nodes), Value::Null);
-        assert_refused(&Hands::on(kubernetes), PAUSE, &despite, "by its lease node-n4");
+        assert_refused(&Hands::on(kubernetes), PAUSE, &despite, "holds the Lease node-n4");
     }
 }
 

@@ -65,7 +65,7 @@ fn a_silent_node_is_told_from_a_silent_api_server() {
     alert(&quorate, "n3");
     await_nodes(&quorate, "up", ["ready", "ready", "unreachable"]);
     let told = quorate.cli(&["clusters", CLUSTER]).stdout;
-    for line in ["2 ready, 1 unreachable", "nodes that are not ready"] {
+    for line in ["2 ready, 1 unreachable", "Nodes that are not ready"] {
         assert!(told.contains(line), "{told}");
     }
     let count = |verdict: &str| {
@@ -172,7 +172,9 @@ fn what_one_kubelet_writes_blinds_nobody_and_reaches_no_terminal() {
     });
     let mut told = cli(&quorate, &["clusters", CLUSTER]);
     for incident in incidents(&quorate, "node-not-ready") {
-        told += &cli(&quorate, &["why", incident["id"].as_str().unwrap()]);
+        let id = incident["id"].as_str().unwrap();
+        told += &cli(&quorate, &["why", id]);
+        told += &cli(&quorate, &["why", id, "--full"]);
     }
     assert!(told.contains(name) && told.contains("$(touch"), "{told}");
     for text in [told, quorate.log(), cluster(&quorate).to_string()] {

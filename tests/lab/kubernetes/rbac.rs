@@ -132,7 +132,7 @@ fn half_a_manifest_is_told(kubernetes: &Kubernetes) {
     let apply = [&args[..], &[("diff", shown["diff"].as_str().unwrap())]].concat();
     let refused = hands.try_("kubernetes.apply", &apply).unwrap_err();
     assert!(
-        refused.message.contains("stays so (/api/v1/namespaces/default/configmaps/a)")
+        refused.message.contains("not rolled back (/api/v1/namespaces/default/configmaps/a)")
             && !refused.did_nothing,
         "{refused}"
     );
@@ -160,7 +160,7 @@ fn what_was_shown_is_applied(kubernetes: &Kubernetes, quorate: &Quorate, plugin:
     let apply = [&args[..], &[("diff", shown["diff"].as_str().unwrap())]].concat();
     kubernetes.patch(plugin, &json!({"spec": pods("theirs")}));
     let refused = hands.try_("kubernetes.apply", &apply).unwrap_err();
-    assert!(refused.message.contains("was not shown") && refused.did_nothing, "{refused}");
+    assert!(refused.message.contains("not in the diff") && refused.did_nothing, "{refused}");
 
     kubernetes.set_network("n2", false);
     await_node(quorate, "n2", "not_ready");
@@ -169,7 +169,7 @@ fn what_was_shown_is_applied(kubernetes: &Kubernetes, quorate: &Quorate, plugin:
         ["network-apply", &set[0], &set[1], &set[2], "--override=cooldown", "--override=attempts"];
     assert_lacks(kubernetes, quorate, &playbook, ["patch", "configmaps", "n2"]);
     let run = propose(quorate, &playbook);
-    let told = quorate.cli(&["runs", run["id"].as_str().unwrap()]).stdout;
+    let told = quorate.cli(&["runs", run["id"].as_str().unwrap(), "--full"]).stdout;
     for line in [r#"containers.c.image: "theirs" -> "good""#, r#".data.mtu: null -> "1400""#] {
         assert!(told.contains(line), "{told}");
     }
@@ -332,7 +332,10 @@ fn no_healer_stays_paused_for_a_missing_verb_or_a_kill() {
     kubernetes.make(pods, &json!({"metadata": {"name": "bare"}, "spec": bare}));
     approve(&quorate, &run);
     let run = await_run(&quorate, &["failed"]);
-    assert!(run["outcome"] == "undone" && !run.to_string().contains("Nothing takes"), "{run:#}");
+    assert!(
+        run["outcome"] == "undone" && !run.to_string().contains("The changes of step"),
+        "{run:#}"
+    );
     kubernetes.delete(&format!("{pods}/bare?gracePeriodSeconds=0"));
 
     let budget = keep_all(&kubernetes, "web");
@@ -379,7 +382,7 @@ fn a_drain_makes_way_for_a_lost_quorum_and_is_taken_back_once_that_is_mended() {
     });
     kubernetes.patch("/api/v1/nodes/n1", &json!({"spec": {"unschedulable": null}}));
     let run = await_run(&quorate, &["failed"]);
-    assert!(run["failure"].to_string().contains("somebody has uncordoned"), "{run:#}");
+    assert!(run["failure"].to_string().contains("someone uncordoned"), "{run:#}");
     order(&quorate, &["node-drain", "--set=node=n1"]);
     eventually(GENEROUS, "it drains again", || step(&runs(&quorate)[1], "cordon") == "done");
     etcd.kill9("m2");

@@ -105,7 +105,7 @@ fn only_a_machine_of_which_nothing_answers_loses_its_volumes() {
             bed.machines.shell().write_file(4, later, "[Service]\nRestart=always\nRestartSec=1h\n");
             bed.machines.shell().run(4, "systemctl daemon-reload");
             bed.lose(4);
-            bed.assert_not_off("n4", "answers quorate");
+            bed.assert_not_off("n4", "still responds, so it is not off");
 
             // nothing of it answers but its kernel
             let addresses =
@@ -115,14 +115,14 @@ fn only_a_machine_of_which_nothing_answers_loses_its_volumes() {
             let no_sshd = "systemd-run -q sh -c 'sleep 1; systemctl stop ssh; pkill sshd'";
             bed.machines.shell().run(4, no_sshd);
             eventually(GENEROUS, "its agent is missed", || {
-                bed.quorate.cli(&["doctor", CLUSTER]).stdout.contains("start sshd there")
+                bed.quorate.cli(&["doctor", CLUSTER]).stdout.contains("start sshd on the host")
             });
-            bed.assert_not_off("n4", "something answers at its address");
+            bed.assert_not_off("n4", "something responds at the node's address");
 
             // nobody gets in, and its voter and its API server answer
             bed.lose(3);
             bed.machines.hosts().refuse_port(3, "22");
-            bed.assert_not_off("n3", "answers quorate");
+            bed.assert_not_off("n3", "still responds, so it is not off");
             assert!(bed.hook.seen().is_empty());
 
             bed.machines.power_cut(4);
@@ -142,7 +142,7 @@ fn whoever_replaces_what_the_control_plane_needs_is_told() {
     with_bed(
         "kubernetes::replaced_machines::whoever_replaces_what_the_control_plane_needs_is_told",
         |bed| {
-            let (shell, quorum) = (bed.machines.shell(), "etcd has no quorum without");
+            let (shell, quorum) = (bed.machines.shell(), "which etcd needs for quorum");
             bed.lose(2);
             assert_eq!(bed.replace("n2")["state"], "succeeded");
             bed.lose(3);

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::{
     harness::{
-        Alertmanager, GENEROUS, Layout, Prometheus, Setup, eventually, eventually_some,
+        Alertmanager, GENEROUS, Layout, Prometheus, Setup, eventually, eventually_some, short,
         traffic::http,
     },
     steps::{CLUSTER, GRACE, await_run, await_seen, cli, output},
@@ -34,7 +34,8 @@ fn what_prometheus_posts_leads_to_a_question_and_a_loss_that_alertmanager_hears_
     };
     for kind in ["ask", "loss"] {
         let command = eventually_some(GENEROUS, kind, || command_of(kind));
-        assert!(kind == "loss" || command.contains(run["id"].as_str().unwrap()), "{command}");
+        let id = short(run["id"].as_str().unwrap());
+        assert!(kind == "loss" || command.contains(&id), "{command}");
         cli(&quorate, &command.split(' ').skip(1).collect::<Vec<_>>());
         eventually(GENEROUS, "it is over", || command_of(kind).is_none());
     }
@@ -88,7 +89,7 @@ fn a_run_silences_its_noise_alone_until_it_ends_and_goes_on_without_an_alertmana
         let is_it = |one: &Value| one["annotations"]["summary"] == text;
         eventually_some(GENEROUS, text, || alerts(&is_it).pop())["severity"].clone()
     };
-    assert_eq!(await_note("noisy: 1 votes"), "warning");
+    assert_eq!(await_note("Message from noisy in lab: 1 votes"), "warning");
     let suppressed = alerts(&|one| one["status"]["state"] == "suppressed");
     assert_eq!(suppressed, [json!({"alertname": "Slow", "cluster": CLUSTER})]);
     let silences = || -> Vec<Value> {
@@ -112,7 +113,7 @@ fn a_run_silences_its_noise_alone_until_it_ends_and_goes_on_without_an_alertmana
     assert!(silences().is_empty());
     let others = http::get(&format!("{}/api/v2/silence/{theirs}", manager.url())).json();
     assert_eq!(others["status"]["state"], "active");
-    assert_eq!(await_note("noisy: it has ended"), "critical");
+    assert_eq!(await_note("Message from noisy in lab: it has ended"), "critical");
 
     manager.stop();
     cli(&quorate, &order);

@@ -63,10 +63,13 @@ fn failed_and_successful_rebuilds_are_announced() {
         with_slack(setup, &slack).set("/clusters/0/etcd/service/command/mask", argv).start();
     lose_quorum(&etcd, &quorate, etcd.put_many("m1", "k", 10));
     let first = await_run(&quorate, &["awaiting_approval"]);
-    await_message(&slack, &["[ask]"]);
+    await_message(&slack, &["Approval needed: ", "Proposed action: "]);
     approve(&quorate, &first);
-    await_message(&slack, &["[ask, resolved]", "approved etcd-rebuild-hosts"]);
-    await_message(&slack, &["[failed]", "the unit is stuck", "etcd has no quorum"]);
+    await_message(&slack, &["Approved: ", "approved etcd-rebuild-hosts"]);
+    await_message(
+        &slack,
+        &["Failed: etcd-rebuild-hosts", "the unit is stuck", "etcd in lab has lost quorum"],
+    );
 
     fs::remove_file(&broken).unwrap();
     let is_asking = |run: &Value| run["state"] == "awaiting_approval";
@@ -77,14 +80,15 @@ fn failed_and_successful_rebuilds_are_announced() {
         }),
     );
     await_run(&quorate, &["succeeded"]);
-    await_message(&slack, &["[finished]", "etcd-rebuild-hosts succeeded"]);
-    await_message(&slack, &["[failed, resolved]"]);
+    await_message(&slack, &["Succeeded: etcd-rebuild-hosts"]);
+    await_message(&slack, &["Closed: ", "etcd-rebuild-hosts", "failed"]);
+    // Only a message that is not resolved ends with a command on a line of its own.
     let resolved = slack
         .seen()
         .into_iter()
-        .map(|one| one.body["text"].to_string())
-        .filter(|text| text.contains("resolved]"));
-    assert_eq!(resolved.filter(|text| text.contains("not repaired")).count(), 0);
+        .map(|one| one.body["text"].as_str().unwrap().to_owned())
+        .filter(|text| !text.contains("\n`"));
+    assert_eq!(resolved.filter(|text| text.contains("Not repaired")).count(), 0);
 }
 
 #[test]
@@ -104,8 +108,8 @@ fn throttling_and_rejecting_channels_are_not_hammered() {
     eventually(GENEROUS, "Slack is tried again after 30 s", || slack.seen().len() > 1);
 
     assert_eq!(slack.seen().len(), 2);
-    let notes =
-        pager.seen().iter().filter(|one| one.body.to_string().contains("notes: the")).count();
+    let note = "Message from notes in lab: the";
+    let notes = pager.seen().iter().filter(|one| one.body.to_string().contains(note)).count();
     assert_eq!(notes, 3, "each note is offered once");
     assert!(quorate.log().contains("the relay says 400"), "{}", quorate.log());
 }
