@@ -226,7 +226,7 @@ fn a_copy_of_corrupt_data_says_what_etcd_says_and_the_tools_tell_their_versions(
     std::os::unix::fs::FileExt::write_all_at(&file, &[0; 8192], 0).unwrap();
     bench.act("etcd.data_copy", "m2", &[("to", Value::str("scratch"))]);
     let said = bench.try_member("etcd.scratch_start", "m2", &[]).unwrap_err();
-    for told in ["the copy of m2 ended at once: ", "invalid database", "scratch.log"] {
+    for told in ["the copy of m2 exited immediately: ", "invalid database", "scratch.log"] {
         assert!(said.message.contains(told), "{told}: {said}");
     }
 }
@@ -335,7 +335,7 @@ fn a_change_of_membership_is_made_once_however_often_it_is_asked_for() {
     crate::steps::await_member_at(&bench.etcd, "m3", bench.etcd.put_many("m1", "more", 200));
     bench.etcd.kill9("m3");
     let down = by_id("etcd.member_promote", added.get("id").unwrap()).unwrap_err();
-    assert!(down.message.contains("m3 does not answer"), "{down}");
+    assert!(down.message.contains("m3 does not respond"), "{down}");
     bench.act("host.service.start", "m3", &[]);
     assert_eq!(again("etcd.member_promote", added.get("id").unwrap()), (true, false));
     assert_eq!(bench.look().voters.unwrap().voters().count(), 3);
@@ -355,7 +355,7 @@ fn a_member_that_lags_is_not_defragmented_until_it_has_caught_up() {
         eventually(GENEROUS, "the others go on", || bench.etcd.put("m1", "more", "v").is_ok());
         let refused = bench.try_member("etcd.defragment", "m3", &[]).unwrap_err();
         assert_eq!(refused.kind, ErrorKind::NotInSync, "{refused}");
-        assert!(refused.message.contains("Wait until it has caught up"), "{refused}");
+        assert!(refused.message.contains("Wait for it to catch up"), "{refused}");
         hosts.heal();
         eventually(GENEROUS, "it has caught up", || {
             bench.try_member("etcd.defragment", "m3", &[]).is_ok()

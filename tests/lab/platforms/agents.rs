@@ -114,6 +114,6 @@ fn a_host_without_an_agent_says_nothing_about_its_member_and_is_told_with_what_t
     await_verdict(&quorate, "degraded");
     eventually(GENEROUS, "it is told", || {
         let page = cli(&quorate, &["clusters", CLUSTER]);
-        page.contains("no-such-quorate") && page.contains("install quorate there")
+        page.contains("no-such-quorate") && page.contains("install quorate on the host")
     });
 }

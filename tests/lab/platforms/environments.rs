@@ -100,7 +100,7 @@ fn doctor_says_that_rebuilds_need_etcd_3_5() {
     let etcd = Layout::of(1).program(&old).start();
     let tools = json!({"etcd": old, "etcdutl": old.with_file_name("etcdutl")});
     let quorate = Setup::of(&etcd, CLUSTER).set("/clusters/0/etcd/tools", tools).start();
-    await_bad(&quorate, &["tools", "rebuilds need etcd 3.5 or later"]);
+    await_bad(&quorate, &["tools", "Rebuilds need etcd 3.5 or later"]);
 }
 
 #[test]

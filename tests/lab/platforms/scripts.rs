@@ -5,7 +5,7 @@ use std::{fs, os::unix::fs::MetadataExt as _, process::Command};
 use serde_json::{Value, json};
 
 use crate::{
-    harness::{GENEROUS, Hosts, Layout, Machines, Quorate, Shell, Unit, eventually},
+    harness::{GENEROUS, Hosts, Layout, Machines, Quorate, Shell, Unit, eventually, short},
     steps::{CLUSTER, automatic, await_run, await_verdict, cli, output},
 };
 
@@ -49,7 +49,7 @@ fn run(quorate: &Quorate, playbook: &str, word: &str, state: &str) -> Value {
     let order = ["run", playbook, "--cluster", CLUSTER, "--set", &word, "--reason", "a test"];
     let id = cli(quorate, &order);
     let run = await_run(quorate, &[state]);
-    assert!(id.contains(run["id"].as_str().unwrap()), "{id}: {run:#}");
+    assert!(id.contains(&short(run["id"].as_str().unwrap())), "{id}: {run:#}");
     run
 }
 
@@ -85,7 +85,7 @@ fn people_s_own_scripts_do_what_their_step_says_and_no_more_over_ssh() {
         assert_eq!(failed["steps"][0]["failure"]["output"], "the password\nno room");
         let shown = cli(&quorate, &["runs", failed["id"].as_str().unwrap()]);
         assert!(
-            shown.contains("/srv/fails ended with 3") && shown.contains("| no room"),
+            shown.contains("/srv/fails exited with code 3") && shown.contains("| no room"),
             "{shown}"
         );
         assert!(!quorate.log().contains("no room"), "{}", quorate.log());
@@ -111,7 +111,10 @@ fn people_s_own_scripts_do_what_their_step_says_and_no_more_over_ssh() {
         shell.write_file(1, "/etc/quorate/agent.yaml", limits);
         let denied = run(&quorate, "own-tell", "x", "failed");
         let why = denied["steps"][0]["failure"]["message"].to_string();
-        assert!(why.contains("does not allow /srv/tell: add it to `programs`"), "{why}");
+        assert!(
+            why.contains("does not allow /srv/tell. To allow it, add it to `programs`"),
+            "{why}"
+        );
         let labels = [("action", "host.run"), ("outcome", "denied")];
         assert_eq!(quorate.metric("quorate_step_duration_seconds_count", &labels), Some(1.0));
     });
@@ -143,7 +146,7 @@ fn a_script_ends_with_its_agent_where_the_line_is_cut_and_is_not_repeated() {
         hosts.cut(1);
         eventually(GENEROUS, "it has ended while the line is cut", || !sleeps());
         let told = quorate.cli(&["doctor", CLUSTER]).stdout;
-        assert!(told.lines().any(|line| line.contains("BAD") && line.contains("h1")), "{told}");
+        assert!(told.lines().any(|line| line.contains("FAIL") && line.contains("h1")), "{told}");
         hosts.plug(1);
         let parked = await_run(&quorate, &["parked"]);
         assert_eq!(parked["steps"][0]["state"], "in_doubt", "{parked:#}");

@@ -36,7 +36,7 @@ fn a_machine_whose_key_is_not_known_is_refused(etcd: &Etcd, machines: &Machines<
     let quorate = automatic(etcd).on_machines(etcd, machines).start();
     eventually(GENEROUS, "h1 is refused", || {
         let told = quorate.cli(&["doctor", CLUSTER]).stdout;
-        told.lines().any(|line| line.contains("h1") && line.contains("its host key is not the one"))
+        told.lines().any(|line| line.contains("h1") && line.contains("host key does not match"))
     });
     drop(quorate);
     assert_eq!(fs::read_to_string(&known).unwrap(), others, "no key is learned");
@@ -49,7 +49,7 @@ fn an_agent_that_is_not_root_is_told(etcd: &Etcd, machines: &Machines<'_>) {
     let quorate = setup.unset("/clusters/0/hosts/h1/become").start();
     eventually(GENEROUS, "h1 lacks root", || {
         let told = quorate.cli(&["doctor", CLUSTER]).stdout;
-        told.lines().any(|line| ["BAD", "m1", "`become: "].iter().all(|part| line.contains(part)))
+        told.lines().any(|line| ["FAIL", "m1", "`become: "].iter().all(|part| line.contains(part)))
     });
 }
 
@@ -79,7 +79,8 @@ fn a_machine_lets_quorate_touch_what_its_keeper_named_and_run_nothing_else() {
         try_route(&quorate);
         eventually(GENEROUS, "h2 denies its data, and says where that is written", || {
             let said = doctor().stdout;
-            said.contains("/etc/quorate/agent.yaml there does not allow") && said.contains(&data)
+            said.contains("/etc/quorate/agent.yaml on the host does not allow")
+                && said.contains(&data)
         });
         eventually(GENEROUS, "that is counted", || {
             quorate
@@ -88,7 +89,7 @@ fn a_machine_lets_quorate_touch_what_its_keeper_named_and_run_nothing_else() {
         });
         narrow(shell, 2, &all);
         eventually(GENEROUS, "all is well", || doctor().code == 0);
-        assert!(quorate.log().contains("the block was taken away"), "{}", quorate.log());
+        assert!(quorate.log().contains("removed a start block"), "{}", quorate.log());
         let revision = etcd.put_many("m1", "k", 100);
         await_seen(&quorate, revision);
         for member in ["m2", "m3"] {
@@ -103,7 +104,7 @@ fn a_machine_lets_quorate_touch_what_its_keeper_named_and_run_nothing_else() {
         let other = format!("rm {key}* && ssh-keygen -q -t ed25519 -N '' -f {key}");
         shell.run(3, &format!("{other} && systemctl restart ssh && pkill -KILL -x quorate"));
         eventually(GENEROUS, "h3 is refused", || {
-            doctor().stdout.contains("its host key is not the one")
+            doctor().stdout.contains("host key does not match")
         });
     });
 }
@@ -136,10 +137,10 @@ fn machines_without_quorate_get_the_server_s_own_over_ssh_where_nobody_narrowed_
             let told = doctor();
             told.lines().any(|line| line.contains(of) && line.contains(what))
         };
-        eventually(GENEROUS, "h3 gets no program", || says("h3", "no program is copied"));
+        eventually(GENEROUS, "h3 gets no program", || says("h3", "restricts quorate on the host"));
         shell.run(3, "test ! -e /var/lib/quorate-agent && rm /etc/quorate/agent.yaml");
-        eventually(GENEROUS, "h3 is reached", || says("h3", "can be reached"));
-        eventually(GENEROUS, "h2 is a clone", || says("h2", "has the machine id of h1"));
+        eventually(GENEROUS, "h3 is reached", || says("h3", "  reachable"));
+        eventually(GENEROUS, "h2 is a clone", || says("h2", "has the same machine ID as h1"));
         for n in 1..=3 {
             let left = shell.run(n, &format!("cd {copies} && stat -c '%U %a %s' . ???*"));
             assert!(left.starts_with("root 755 ") && left.lines().count() == 2, "h{n}: {left}");
@@ -158,7 +159,7 @@ fn machines_without_quorate_get_the_server_s_own_over_ssh_where_nobody_narrowed_
         // its keeper changes his mind
         shell.write_file(3, "/etc/quorate/agent.yaml", "units: [etcd.service]\n");
         shell.run(3, "pkill -KILL -f 'quorate-agent/.* agent$'");
-        eventually(GENEROUS, "h3 is left alone", || says("h3", "no program is copied"));
+        eventually(GENEROUS, "h3 is left alone", || says("h3", "restricts quorate on the host"));
     });
 }
 
@@ -178,7 +179,7 @@ fn rebuilt(test: &str, unit: Unit, with_tls: bool) {
         let told = quorate.cli(&["doctor", CLUSTER]);
         assert_eq!(told.code, 0, "{}{}", told.stdout, told.stderr);
         assert!(
-            told.stdout.contains("copies are read in a network of their own"),
+            told.stdout.contains("are read in an isolated network namespace"),
             "{}",
             told.stdout
         );

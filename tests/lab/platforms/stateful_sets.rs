@@ -97,7 +97,7 @@ fn a_set_whose_majority_lost_its_volumes_is_rebuilt_around_its_survivor() {
         assert_new_cluster(&pods.etcd, &ids);
         assert_put_back(&pods, &before);
         assert_told(&pods, &quorate, ids["etcd-1"].0);
-        assert!(quorate.cli(&["doctor", CLUSTER]).stdout.contains("begin an empty cluster"));
+        assert!(quorate.cli(&["doctor", CLUSTER]).stdout.contains("form an empty cluster"));
     });
 }
 
@@ -142,7 +142,7 @@ fn an_ordered_set_is_refused_until_nothing_is_in_the_way_and_rebuilt_through_kil
         pods.give_owner("operator.etcd.io/v1alpha1", "EtcdCluster");
         eventually(GENEROUS, "the doctor names both", || {
             let told = quorate.cli(&["doctor", CLUSTER]).stdout;
-            told.contains("whenScaled") && told.contains("etcd-operator has no pause")
+            told.contains("whenScaled") && told.contains("etcd-operator cannot be paused")
         });
         for volume in &retained {
             pods.delete_volume(volume);
@@ -323,7 +323,7 @@ fn a_set_that_is_left_held_keeps_gitops_paused_until_it_is_grown() {
         let page = cli(&quorate, &["runs", &id]);
         assert!(page.contains("quorate run etcd-grow-statefulset --cluster lab"), "{page}");
         assert!(
-            !page.contains("resume Argo") && !page.contains("its own updateStrategy"),
+            !page.contains("resume Argo") && !page.contains("original updateStrategy"),
             "{page}"
         );
         assert_eq!(paused(&pods.kubernetes), [true; 2]);
@@ -361,7 +361,7 @@ fn a_set_that_is_left_held_keeps_gitops_paused_until_it_is_grown() {
         assert_eq!(paused(&pods.kubernetes), [false; 2]);
         eventually(GENEROUS, "the set says that it is whole", || phase(&pods) == "Completed");
         cli(&quorate, &[&grow[..], &["--override=cooldown"]].concat());
-        assert!(await_run(&quorate, &["failed"]).to_string().contains("No run has left"));
+        assert!(await_run(&quorate, &["failed"]).to_string().contains("is not held by an"));
     });
 }
 
@@ -390,7 +390,7 @@ fn data_that_does_not_last_an_autoscaler_and_a_silent_node_are_told() {
         &json!({"metadata": {"name": "etcd-0"}, "spec": placed}),
     );
     for (dir, told) in
-        [("/data/etcd", "in an emptyDir"), ("/var/etcd", "the container's own layer")]
+        [("/data/etcd", "on an emptyDir"), ("/var/etcd", "the container's writable layer")]
     {
         let section = json!({
             "layout": "statefulset", "data_dir": dir,
@@ -403,7 +403,7 @@ fn data_that_does_not_last_an_autoscaler_and_a_silent_node_are_told() {
             setup.set("/clusters/0/etcd", section).set("/clusters/0/kubernetes", way).start();
         eventually(GENEROUS, told, || {
             let page = quorate.cli(&["doctor", CLUSTER]).stdout;
-            [told, "the autoscaler", "whose kubelet is not heard"]
+            [told, "the HorizontalPodAutoscaler", "the kubelet on n1 is unresponsive"]
                 .iter()
                 .all(|it| page.contains(it))
         });

@@ -96,7 +96,8 @@ fn a_cluster_of_kubeadm_is_rebuilt_and_has_its_own_manifests_again() {
         let mut run = await_run(&quorate, &["succeeded", "cancelled"]);
         if run["state"] == "cancelled" {
             // a kubelet started its member in the moment of the fence: that is another hand, and all is given back
-            assert!(run["failure"].to_string().contains("up again"), "{}", run["failure"]);
+            let failure = run["failure"].to_string();
+            assert!(failure.contains("majority of the voters is running again"), "{failure}");
             run = await_next(&quorate, 1);
         }
         assert_eq!(run["playbook"], "etcd-rebuild-hosts");
@@ -181,7 +182,7 @@ fn a_pod_is_started_restarted_replaced_or_left_as_its_fault_calls_for() {
         eventually(REPAIR, "one more run begins", || runs(&quorate).len() > 3);
         let run = await_run(&quorate, &["failed"]);
         let told = cli(&quorate, &["runs", run["id"].as_str().unwrap()]);
-        assert!(told.contains("m2 is masked: somebody wants it off"), "{told}");
+        assert!(told.contains("m2 is masked, so an operator may want it off"), "{told}");
         assert_eq!(etcd.pid("m2"), None);
     });
 }
@@ -237,7 +238,7 @@ fn pods_as_rke2_has_them_are_judged_and_planned_for_and_left_alone() {
         alert(&quorate);
         await_reason(&quorate, "observe");
         let plan = quorate.cli(&["plan", "etcd-rebuild-hosts", "--cluster", CLUSTER]).stdout;
-        assert!(["lost", "survivor", "m1"].iter().all(|told| plan.contains(told)), "{plan}");
+        assert!(["lost", "Survivor", "m1"].iter().all(|told| plan.contains(told)), "{plan}");
         assert_eq!((files(shell), etcd.pid("m1"), runs(&quorate).len()), (manifests, survivor, 0));
     });
 }

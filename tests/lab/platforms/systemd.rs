@@ -200,7 +200,7 @@ fn is_led_through_a_repair(test: &str, unit: Unit) {
         bench.run("systemctl restart etcd");
         assert_eq!(bench.argv(), own);
         bench.run("systemctl disable etcd");
-        assert!(bench.examined().unwrap().contains("`systemctl enable` it"));
+        assert!(bench.examined().unwrap().contains("`systemctl enable etcd.service`"));
     });
 }
 
@@ -275,11 +275,11 @@ fn a_member_that_does_not_end_is_left_running_and_told() {
         let started = bench.act("host.service.start");
         let told = bench.try_by(ArgsBy::DropIn, "host.service.stop", &[]).unwrap_err();
         assert_eq!(told.kind, ErrorKind::Timeout);
-        assert!(told.message.contains("still runs after its stop"), "{told}");
+        assert!(told.message.contains("is still running after its stop"), "{told}");
         assert_eq!((&*bench.shown("MainPID"), &*bench.shown("ActiveState")), ("0", "failed"));
         assert!(bench.look().0, "and it is seen all the same");
         let second = bench.try_by(ArgsBy::DropIn, "host.service.start", &[]).unwrap_err();
-        assert!(second.message.contains("was told to end and still runs"), "{second}");
+        assert!(second.message.contains("was asked to stop but is still running"), "{second}");
         let script = started.get("pid").unwrap().to_text().unwrap();
         bench.run(&format!("! kill -0 {script} && pgrep --full {etcd}"));
     });
@@ -309,7 +309,7 @@ fn a_member_with_a_configuration_file_gets_its_arguments_by_a_copy_of_it() {
             "[Service]\nType=notify\nExecStart=/usr/bin/etcd --config-file {file}\n"
         ));
         let refused = bench.set_args(ArgsBy::DropIn).unwrap_err();
-        let key = "write `args: {config_file: /etc/etcd.yaml}`";
+        let key = "Set `args: {config_file: /etc/etcd.yaml}`";
         assert!(refused.message.contains(key), "{refused}");
         for wrong in [ArgsBy::EnvFile, ArgsBy::ConfigFile] {
             let refused = bench.set_args(wrong("/etc/passwd".into())).unwrap_err();
@@ -348,7 +348,7 @@ fn a_block_that_systemd_did_not_load_is_taken_back() {
         assert_eq!((refused.kind, &*bench.left()), (ErrorKind::Timeout, ""), "{refused}");
         let refused = bench.try_by(ArgsBy::DropIn, "host.service.stop", &[]).unwrap_err();
         assert_eq!(refused.kind, ErrorKind::Tool, "a timeout would mean that it may be ending");
-        assert!(refused.message.contains("was not told to end"), "{refused}");
+        assert!(refused.message.contains("was not stopped"), "{refused}");
         assert_eq!((&*bench.left(), bench.look()), ("", (true, false)));
         bench.run(&format!("rm {first}"));
 
@@ -423,7 +423,7 @@ fn what_requires_a_member_goes_on_while_that_is_stopped() {
         }
         bench.run("systemctl daemon-reload; systemctl start api part bound");
         let found = bench.found();
-        assert!(found.ok && found.text.contains("systemd stops bound.service, too"), "{found:?}");
+        assert!(found.ok && found.text.contains("also stops bound.service,"), "{found:?}");
         bench.act("host.service.stop");
         assert_eq!(bench.run("systemctl is-active api part"), "active\nactive");
         bench.act("host.service.start");
@@ -455,7 +455,7 @@ fn a_member_that_a_shell_starts_gets_its_arguments_by_a_file_of_variables() {
         bench.shell.write_file(1, &format!("{ETC}.d/shell.conf"), shell);
         bench.run("systemctl daemon-reload; systemctl restart etcd");
         let refused = bench.set_args(ArgsBy::DropIn).unwrap_err();
-        assert!(refused.message.contains("write `args: {env_file: F}`"), "{refused}");
+        assert!(refused.message.contains("Set `args: {env_file: FILE}`"), "{refused}");
 
         let file = "/etc/default/etcd";
         let own = bench.run(&format!("cat {file}"));

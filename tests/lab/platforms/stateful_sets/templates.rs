@@ -68,10 +68,10 @@ fn a_set_with_the_template_that_the_doctor_asks_for_waits_for_its_rebuild() {
         let doctor = || quorate.cli(&["doctor", CLUSTER]).stdout;
         roll_out(&pods, |word| word.replace("state=new", "state=existing"));
         let told = doctor();
-        assert!(told.contains("vote under their old ids"), "{told}");
+        assert!(told.contains("vote under their old member IDs"), "{told}");
         lose(&pods, &["etcd-1", "etcd-2"]);
         eventually(GENEROUS, "they are not believed", || {
-            cluster(&quorate)["reason"].to_string().contains("vote under their old ids")
+            cluster(&quorate)["reason"].to_string().contains("vote under their old IDs")
         });
         crate::rebuild::losses::await_unbounded_loss(&quorate, 1);
         cli(
@@ -84,7 +84,7 @@ fn a_set_with_the_template_that_the_doctor_asks_for_waits_for_its_rebuild() {
         roll_out(&pods, |word| {
             if word.starts_with("--initial-cluster=") { format!("--{nobody}") } else { word.into() }
         });
-        assert!(doctor().contains("can be scaled and told to join"), "{}", doctor());
+        assert!(doctor().contains("its pods can be configured to join"), "{}", doctor());
         await_seen(&quorate, pods.etcd.put_many("etcd-0", "more", 1));
         let (before, ids) = (pods.kubernetes.get(SET), identities(&pods.etcd));
         lose(&pods, &["etcd-1", "etcd-2"]);

@@ -58,7 +58,7 @@ fn a_member_that_keeps_ending_is_not_found_started() {
             eventually(GENEROUS, "it has ended", || bench.shown("NRestarts") != "0");
             let probed = wait_for(target.probe(&start, &before));
             assert!(
-                matches!(&probed, Probed::Unknown(why) if why.contains("ended right after")),
+                matches!(&probed, Probed::Unknown(why) if why.contains("exited right after")),
                 "{probed:?}"
             );
             assert_eq!(bench.act("host.service.look").get("crashing"), Some(&Value::Bool(true)));
