@@ -122,7 +122,7 @@ fn quorate_sees_a_cluster_with_the_account_that_is_installed_there() {
     };
     await_told("nodes and their leases can be read");
     kubernetes.allow(&json!({"rules": []}));
-    await_told("`quorate rbac` prints the role");
+    await_told("`quorate rbac` to print the required role");
 }
 
 /// Gives it the account of a kubeconfig as a kubelet would: by variables, and by files that it alone sees.
@@ -169,7 +169,7 @@ fn a_node_without_ssh_is_reached_by_its_pod_and_doctor_tells_what_that_is_worth(
     let await_told = |told: &str| {
         eventually(GENEROUS, told, || quorate.cli(&["doctor", CLUSTER]).stdout.contains(told));
     };
-    await_told("no pod of quorate-agent/quorate-agent runs on n1");
+    await_told("no pod of quorate-agent/quorate-agent is running on n1");
     let pods = "/api/v1/namespaces/quorate-agent/pods";
     let pod = || kubernetes.get(pods)["items"][0]["metadata"]["name"].as_str().map(str::to_owned);
     let pod = eventually_some(GENEROUS, "its pod is made", pod);
@@ -178,9 +178,9 @@ fn a_node_without_ssh_is_reached_by_its_pod_and_doctor_tells_what_that_is_worth(
         &format!("{pods}/{pod}/binding"),
         &json!({"metadata": {"name": pod}, "target": {"name": "n1"}}),
     );
-    await_told("a kubelet that is dead cannot be started that way");
-    await_told("neither a lost quorum nor the last API server can be repaired that way");
-    await_told(&format!("runs as process {}", etcd.pid("m1").unwrap()));
+    await_told("a dead kubelet cannot be restarted this way");
+    await_told("Lost quorum or a failure of the last API server cannot be repaired this way");
+    await_told(&format!("running as process {}", etcd.pid("m1").unwrap()));
 }
 
 /// With mounts of its own, as a container has them.

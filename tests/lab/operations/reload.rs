@@ -48,7 +48,7 @@ fn a_cluster_that_is_taken_out_while_it_is_repaired_is_let_alone_until_it_is_bac
     quorate.hang_up(&format!("cluster {CLUSTER} removed"));
     let run = await_run(&quorate, &["parked"]);
     let why = run["parked"]["why"].as_str().unwrap();
-    assert!(why.contains("is not in the inventory any more"), "{why}");
+    assert!(why.contains("is no longer in the inventory"), "{why}");
     // the command that was under way comes to its end, and nothing follows
     fs::remove_file(&hold).unwrap();
     eventually(GENEROUS, "the survivor is stopped", || etcd.pid("m1").is_none());
@@ -68,9 +68,9 @@ fn a_cluster_that_is_taken_out_while_it_is_repaired_is_let_alone_until_it_is_bac
     let reloads = quorate.log().matches("the configuration was reloaded").count();
     assert_eq!(reloads, 3, "{}", quorate.log());
     quorate.edit(|config| config["clusters"][0]["mode"] = json!("observes"));
-    quorate.hang_up("the reload is refused");
+    quorate.hang_up("reload failed; the previous configuration stays in effect");
     let told = quorate.cli(&["doctor", CLUSTER]).stdout;
-    assert!(told.contains("their reload is refused"), "{told}");
+    assert!(told.contains("The last reload failed"), "{told}");
 }
 
 /// No effect began between the parking and the word of the person who let it go on.

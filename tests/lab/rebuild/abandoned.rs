@@ -40,7 +40,8 @@ fn what_a_given_up_repair_left_is_an_alert_until_the_cluster_is_whole() {
     await_run(&quorate, &["failed"]);
     eventually(GENEROUS, "the alert fires", fires);
     let why = cli(&quorate, &["why", id]);
-    for told in ["by hand: m3", "etcdctl member add m3 --learner", "etcdctl member promote"] {
+    for told in ["Finish manually: m3", "etcdctl member add m3 --learner", "etcdctl member promote"]
+    {
         assert!(why.contains(told), "{told} is not told:\n{why}");
     }
     quorate.kill9();
@@ -50,7 +51,7 @@ fn what_a_given_up_repair_left_is_an_alert_until_the_cluster_is_whole() {
     add_by_hand(&etcd, "m3");
     eventually(GENEROUS, "nothing is left", || left(&quorate) == Some(0.0));
     eventually(GENEROUS, "the alert ends", || !fires());
-    assert!(!cli(&quorate, &["why", id]).contains("by hand"));
+    assert!(!cli(&quorate, &["why", id]).contains("Finish manually"));
     assert_rebuilt(&etcd, &quorate, 100);
     assert_eq!(runs(&quorate).len(), 1);
 }

@@ -69,7 +69,7 @@ fn a_cluster_whose_keys_fill_it_is_parked_with_what_to_do() {
     alert(&quorate);
     let run = await_run(&quorate, &["parked"]);
     let page = cli(&quorate, &["runs", run["id"].as_str().unwrap()]);
-    assert!(page.contains("Start every member with a larger --quota-backend-bytes"), "{page}");
+    assert!(page.contains("Restart every member with a larger --quota-backend-bytes"), "{page}");
     assert_eq!(etcd.member_list("m1").unwrap().len(), 1, "nobody joins what cannot be written to");
     assert_eq!(etcd.count_keys("m1", "k"), Some(100));
     assert_losses_are_true(&etcd, &quorate);
@@ -142,7 +142,7 @@ fn a_cluster_that_is_full_of_history_takes_writes_again_without_a_restart() {
     assert_room(&etcd, &quorate);
     let run = await_run(&quorate, &["succeeded"]);
     let told = cli(&quorate, &["why", run["id"].as_str().unwrap()]);
-    assert!(told.contains("not for long: the keys alone take"), "{told}");
+    assert!(told.contains("may soon fill up: live keys use"), "{told}");
 }
 
 /// Rows: E15.
@@ -171,7 +171,7 @@ fn nobody_is_defragmented_where_a_disk_has_no_room_for_a_copy() {
     while filler.write_all(&[7; 16 << 10]).is_ok() {}
     let run = await_run(&quorate, &["failed"]);
     let page = cli(&quorate, &["runs", run["id"].as_str().unwrap()]);
-    assert!(page.contains("The disk of m3 is full"), "{page}");
+    assert!(page.contains("The disk of m3 is too full"), "{page}");
     let defragmented = |step: &(String, String)| step.0.ends_with("defragment") && step.1 == "done";
     assert!(!steps(&run).iter().any(defragmented), "{run:#}");
     assert_eq!(etcd.count_keys("m3", "k"), Some(100));

@@ -41,10 +41,11 @@ fn a_proposed_repair_waits_while_the_survivor_serves_and_goes_on_when_approved()
     let page = cli(&quorate, &["runs", id]);
     let digest = run["ask"]["digest"].as_str().unwrap();
     let stop = format!("{} stop m1", etcd.dir().display());
-    for shown in ["survivor", "m1", "loss", "snapshot restore", digest, &stop, "m2", "quorate deny"]
-    {
+    for shown in ["Survivor     m1", "Data loss", &digest[..12], "m2", "quorate deny"] {
         assert!(page.contains(shown), "{shown} is not shown:\n{page}");
     }
+    let full = cli(&quorate, &["runs", id, "--full"]);
+    assert!(full.contains("snapshot restore") && full.contains(&stop), "{full}");
     let said = quorate.cli(&["approve", id, "--digest", &"0".repeat(64), "--reason", "stale"]);
     assert_eq!(said.code, 1, "another digest was taken: {}", said.stdout);
     assert_eq!(pids(&etcd), before);
@@ -67,7 +68,7 @@ fn a_denied_repair_changes_nothing_on_the_patient() {
     let before = pids(&etcd);
     alert(&quorate);
     let run = await_run(&quorate, &["awaiting_approval"]);
-    let plan = quorate.cli(&["plan", "etcd-rebuild-hosts", "--cluster", CLUSTER]).stdout;
+    let plan = quorate.cli(&["plan", "etcd-rebuild-hosts", "--cluster", CLUSTER, "--full"]).stdout;
     let stop = format!("{} stop m1", etcd.dir().display());
     assert!(plan.contains("snapshot restore") && plan.contains(&stop), "{plan}");
     assert_eq!(pids(&etcd), before, "a plan changes nothing");
@@ -203,7 +204,7 @@ fn an_approval_of_what_is_not_there_any_more_touches_no_member() {
     let run = await_run(&quorate, &["failed"]);
     assert_eq!((&run["outcome"], &run["past_return"]), (&json!("undone"), &json!(null)), "{run:#}");
     let message = run["failure"]["message"].as_str().unwrap();
-    assert!(message.contains("approve again"), "{message}");
+    assert!(message.contains("The approval no longer applies"), "{message}");
     assert_eq!(run["failure"]["kind"], "refused_by_guard");
     assert_eq!(step(&run, "fence"), "pending", "{run:#}");
     assert_eq!(etcd.pid("m1"), pid, "the survivor was stopped");
@@ -246,7 +247,7 @@ fn an_approval_is_void_at_the_last_moment_too_and_everything_is_put_back() {
     assert_eq!((&run["outcome"], &run["past_return"]), (&json!("undone"), &json!(null)), "{run:#}");
     assert_eq!(run["failure"]["kind"], "refused_by_guard");
     let message = run["failure"]["message"].as_str().unwrap();
-    assert!(message.contains("approve again"), "{message}");
+    assert!(message.contains("The approval no longer applies"), "{message}");
     assert_ne!(output(&run, "restore"), Value::Null, "refused before the last moment");
     for name in ["m1", "m2", "m3"] {
         assert!(!etcd.dir().join(name).join("masked").exists(), "{name} is left masked");

@@ -166,7 +166,7 @@ fn a_drill_whose_first_copy_is_killed_fails_at_once() {
     let first = eventually_some(GENEROUS, "the second copy joins", || copy(2).and(copy(1)));
     assert!(Command::new("kill").args(["-KILL", &first]).status().unwrap().success());
     let run = await_run(&quorate, &["failed"]);
-    assert!(run["failure"].to_string().contains("ended"), "{}", run["failure"]);
+    assert!(run["failure"].to_string().contains("exited"), "{}", run["failure"]);
 }
 
 /// The member is compacted to its newest revision before the snapshot, and written to before that is hashed.
@@ -238,12 +238,12 @@ fn without_a_survivor_a_person_is_told_what_is_lost_and_gets_the_last_whole_back
 
     etcd.destroy("m3");
     await_gone(&quorate, 3);
-    assert_refused(&quorate, &["--set", &format!("backup={rotten}")], "1 are spoilt");
+    assert_refused(&quorate, &["--set", &format!("backup={rotten}")], "(1 corrupt)");
 
     cli(&quorate, &order(RESTORE, &[]));
     let run = await_run(&quorate, &["awaiting_approval"]);
     let page = cli(&quorate, &["runs", &id(&run)]);
-    for told in [&whole, "1 newer are spoilt", "all that was written since is lost"] {
+    for told in [&whole, "skipped 1 newer corrupt backup", "All later writes will be lost"] {
         assert!(page.contains(told), "{told}: {page}");
     }
     assert_eq!(run["ask"]["loss"]["lower"], 30, "{page}");
@@ -360,7 +360,7 @@ fn a_backup_that_holds_more_than_the_survivor_is_told_and_outlasts_the_backups_a
     eventually(GENEROUS, "a run follows the backup", || runs(&quorate).len() > 1);
     let run = await_run(&quorate, &["awaiting_approval"]);
     let asked = cli(&quorate, &["runs", &id(&run)]);
-    assert!(asked.contains(&before) && asked.contains("a backup holds more"), "{asked}");
+    assert!(asked.contains(&before) && asked.contains("A backup has newer data"), "{asked}");
     cli(&quorate, &["approve", &id(&run), "--reason", "I will fetch them"]);
     await_succeeded(&quorate, 2);
     back_up(3);

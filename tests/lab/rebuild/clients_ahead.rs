@@ -48,7 +48,7 @@ fn clients_that_may_know_of_lost_writes_are_named_after_a_rebuild_and_hear_of_it
     let losses = cli(&quorate, &["losses", loss.as_str().unwrap()]);
     for (page, text) in [("why", why), ("losses", losses), ("log", quorate.log())] {
         let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
-        for told in named.iter().map(String::as_str).chain(["restart every client"]) {
+        for told in named.iter().map(String::as_str).chain(["Restart the clients"]) {
             assert!(text.contains(told), "{page} does not say {told}:\n{text}");
         }
     }

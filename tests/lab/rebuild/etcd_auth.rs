@@ -102,7 +102,7 @@ fn a_survivor_that_lets_nobody_in_is_read_by_copy_once_it_was_restarted() {
     let before = etcd.pid("m1");
     let run = await_run(&quorate, &["awaiting_approval"]);
     let shown = run["ask"]["evidence"].to_string();
-    assert!(shown.contains("m1 is stopped for it, once you say yes"), "{shown}");
+    assert!(shown.contains("m1 will be stopped and copied after approval"), "{shown}");
     assert_eq!(etcd.pid("m1"), before, "it was stopped before the yes");
     cli(&quorate, &["deny", run["id"].as_str().unwrap(), "--reason", "I do it myself"]);
     etcd.stop("m1");

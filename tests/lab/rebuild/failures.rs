@@ -68,7 +68,7 @@ fn data_that_is_a_mount_point_is_noticed_before_anything_is_touched() {
     await_reason(&quorate, "capability");
     let incident = incidents(&quorate, "etcd-quorum-lost").pop().unwrap();
     let text = incident["decision"]["text"].as_str().unwrap();
-    let path = format!("m1: {} is a mount point of its own", home.display());
+    let path = format!("m1: {} is a mount point, so", home.display());
     assert!(text.contains(&path) && text.contains("instead"), "{text}");
     assert_left_alone(&etcd, &quorate);
     assert_eq!(etcd.count_keys("m1", "k"), Some(20));
@@ -159,7 +159,7 @@ fn a_disk_that_fills_up_before_the_copy_takes_the_repair_back() {
     small.fill();
     fs::remove_file(&hold).unwrap();
     let run = await_run(&quorate, &["failed"]);
-    assert_undone(&run, "disk_full", "make room");
+    assert_undone(&run, "disk_full", "Free up disk space");
     assert_eq!(step(&run, "copy"), "failed");
     assert_put_back(&etcd, &run);
     drop(quorate);
@@ -211,7 +211,7 @@ fn members_that_are_not_told_to_join_are_stopped_and_the_start_command_is_named(
     let run = await_run(&quorate, &["parked"]);
     let id = run["id"].as_str().unwrap();
     let page = cli(&quorate, &["runs", id]);
-    assert!(page.contains("has no data and was not told to join"), "{page}");
+    assert!(page.contains("has no data and started without the arguments for joining"), "{page}");
     assert_eq!((etcd.pid("m2"), etcd.pid("m3")), (None, None));
     assert_eq!(etcd.member_list("m1").map(|list| list.len()), Some(1));
     fs::remove_file(&broken).unwrap();
@@ -237,7 +237,7 @@ fn a_rebuilt_member_that_is_lost_during_the_rejoin_parks_the_run_at_once() {
     let run = await_run(&quorate, &["parked"]);
     let page = cli(&quorate, &["runs", run["id"].as_str().unwrap()]);
     assert!(
-        page.contains("is gone for good, too: what the other voters hold is the cluster now"),
+        page.contains("is permanently lost too. Only the data on the other voters remains"),
         "{page}"
     );
     assert_eq!(etcd.count_keys("m2", "k"), Some(50));
@@ -338,14 +338,16 @@ fn a_joiner_that_loses_its_data_as_it_is_promoted_is_not_started() {
     assert!(["skipped", "pending"].contains(&start.as_str()), "{run:#}");
     assert!(etcd.dir().join("m2/masked").exists(), "empty, it could begin a cluster: {run:#}");
     let why = run.to_string();
-    assert!(why.contains("became a voter") && !why.contains("learner is not known"), "{run:#}");
+    let is_promoted =
+        why.contains("m2 was promoted, but") || why.contains("m2 exited after its promotion");
+    assert!(is_promoted && !why.contains("learner is not known"), "{run:#}");
     assert_eq!((etcd.pid("m2"), &run["state"]), (None, &json!("parked")));
     let id = run["id"].as_str().unwrap();
     cli(&quorate, &["abandon", id, "--reason", "its data is lost"]);
     eventually(GENEROUS, "the way on is told", || {
-        cli(&quorate, &["runs", id]).contains(&format!("attest {CLUSTER} m2 --gone"))
+        cli(&quorate, &["runs", id]).contains(&format!("attest {CLUSTER} m2 --gone --despite-data"))
     });
-    assert!(!cli(&quorate, &["runs", id]).contains("start it, and move nothing"));
+    assert!(!cli(&quorate, &["runs", id]).contains("Start it, and do not move its data"));
 }
 
 /// Rows: E19, E22.

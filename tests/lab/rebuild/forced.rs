@@ -239,11 +239,11 @@ fn api_servers_are_restarted_above_a_cluster_whose_revision_was_not_raised() {
         let id = asks["id"].as_str().unwrap();
         cli(&quorate, &["approve", id, "--reason", "its disk is gone"]);
         await_run(&quorate, &["succeeded"]);
-        let page = cli(&quorate, &["runs", id]);
+        let page = cli(&quorate, &["runs", id, "--full"]);
         for (n, before) in (1..).zip(before) {
             assert!(planes.pids(n) != before && planes.is_ready(n), "h{n}: {page}");
         }
-        assert!(!page.contains("by hand, it may still believe"), "{page}");
+        assert!(!page.contains("may still cache lost data"), "{page}");
         assert_eq!(etcd.count_keys("m2", "k"), Some(KEYS.into()));
     });
 }
@@ -281,7 +281,7 @@ fn the_static_pods_of_a_control_plane_are_restarted_the_api_server_first() {
             &["run", "control-plane-restart", "--cluster", CLUSTER, "--reason", "restored"],
         );
         let run = await_run(&quorate, &["succeeded"]);
-        assert!(!run.to_string().contains("by hand, it may still believe"), "{run:#}");
+        assert!(!run.to_string().contains("may still cache lost data"), "{run:#}");
         eventually(GENEROUS, "all run again", || starts().iter().all(Option::is_some));
         let after = starts();
         let is_first = after[0] > before.into_iter().max().flatten();

@@ -189,7 +189,7 @@ fn writes_that_only_a_learner_holds_are_not_given_up_unasked() {
     alert(&quorate);
     let run = await_run(&quorate, &["awaiting_approval"]);
     let page = cli(&quorate, &["runs", run["id"].as_str().unwrap()]);
-    let told = format!("m4, a learner, holds revision {revision}");
+    let told = format!("learner m4 holds revision {revision}");
     assert!(page.contains(&told), "{told} is not told:\n{page}");
     assert!(page.contains("m4 is a learner: this run neither"), "{page}");
     assert_eq!(etcd.count_keys("m4", "late"), Some(50));

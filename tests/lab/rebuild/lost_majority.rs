@@ -63,7 +63,7 @@ fn what_it_keeps_goes_after_its_watches(etcd: &Etcd, quorate: &mut Quorate, run:
     let clean = ["runs", run, "--clean", "--reason", "nobody needs it"];
     assert!(quorate.cli(&clean).stderr.contains("is not acknowledged"));
     cli(quorate, &["ack", only_loss(quorate)["id"].as_str().unwrap(), "--reason", "looked"]);
-    assert!(quorate.cli(&clean).stderr.contains("is watched until"));
+    assert!(quorate.cli(&clean).stderr.contains("continue until at least"));
 
     quorate.kill9();
     let (clock, limits) = (quorate.path("offset"), quorate.path("agent.yaml"));
@@ -224,7 +224,7 @@ fn a_restore_without_a_bump_is_believed_although_its_revision_goes_back() {
 fn approve_unseen(quorate: &Quorate) {
     let run = await_run(quorate, &["awaiting_approval"]);
     let why = run["ask"]["why"].as_str().unwrap();
-    assert!(why.contains("two clusters that take writes"), "{why}");
+    assert!(why.contains("two clusters will accept writes"), "{why}");
     cli(quorate, &["approve", run["id"].as_str().unwrap(), "--reason", "they are unplugged"]);
 }
 
@@ -278,7 +278,7 @@ fn one_voter_that_is_left_alone_ends_the_incident_which_says_who_is_missing() {
     assert_eq!(await_closed(&quorate, "etcd-quorum-lost"), "recovered");
     let incident = incidents(&quorate, "etcd-quorum-lost").pop().unwrap();
     let page = cli(&quorate, &["incidents", incident["id"].as_str().unwrap()]);
-    assert!(page.contains("m2, m3 of the inventory do not vote"), "{page}");
+    assert!(page.contains("in the inventory but do not vote: m2, m3"), "{page}");
     assert_eq!(runs(&quorate).len(), 1);
 }
 

@@ -180,7 +180,7 @@ fn a_member_whose_disk_stalls_gets_no_signal_and_vetoes_no_question() {
         }
         eventually(GENEROUS, "it is told why m2 still names a leader", || {
             let reason = cluster(&quorate)["reason"].to_string();
-            reason.contains("only m2 says") && reason.contains("whose disk stalls")
+            reason.contains("only m2 reports a leader") && reason.contains("disk may be stalled")
         });
         drop(frozen);
         await_verdict(&quorate, "lost");
@@ -191,7 +191,7 @@ fn a_member_whose_disk_stalls_gets_no_signal_and_vetoes_no_question() {
         alert(&quorate);
         let (run, shown) = asked(&quorate);
         assert_eq!(output(&run, "choose")["member"], "m1", "{shown}");
-        assert!(shown.contains("has waited for a disk"), "{shown}");
+        assert!(shown.contains("blocked on disk I/O"), "{shown}");
         assert_eq!((etcd.pid("m2"), pending(hung)), (Some(hung), 0), "{shown}");
         drop(frozen);
         approve(&quorate, &run);
@@ -311,7 +311,7 @@ fn a_silent_survivor_without_metrics_is_not_waited_for_at_each_look() {
     etcd.destroy("m3");
     etcd.start("m1");
     eventually(GENEROUS, "it is given up early", || {
-        cli(&quorate, &["clusters", CLUSTER]).contains("other ports answered")
+        cli(&quorate, &["clusters", CLUSTER]).contains("other ports responded")
     });
 }
 
@@ -350,7 +350,7 @@ fn data_that_an_abandoned_run_has_left_aside_is_not_taken_for_lost_unasked() {
     eventually(GENEROUS, "a second attempt begins", || runs(&quorate).len() == 2);
     let next = await_run(&quorate, &["awaiting_approval", "succeeded"]);
     let page = cli(&quorate, &["runs", next["id"].as_str().unwrap()]);
-    assert!(page.contains("the data of m4 may not be lost"), "{page}");
+    assert!(page.contains("The data of m4 may still exist"), "{page}");
     assert_eq!(next["state"], "awaiting_approval");
 
     // as the question says
@@ -397,8 +397,8 @@ fn data_that_an_unknown_run_has_left_aside_is_not_taken_for_lost_unasked() {
     alert(&quorate);
     let tells = |run: &Value| {
         let page = cli(&quorate, &["runs", run["id"].as_str().unwrap()]);
-        assert!(page.contains(old) && page.contains("if it is still open"), "{page}");
-        ["m2", "m3"].map(|name| page.contains(&format!("the data of {name} may not be lost")))
+        assert!(page.contains(old) && page.contains("If it is still open"), "{page}");
+        ["m2", "m3"].map(|name| page.contains(&format!("The data of {name} may still exist")))
     };
     let first = await_run(&quorate, &["awaiting_approval"]);
     assert_eq!(tells(&first), [true, false]);
@@ -408,7 +408,7 @@ fn data_that_an_unknown_run_has_left_aside_is_not_taken_for_lost_unasked() {
     cli(&quorate, &["approve", first["id"].as_str().unwrap(), "--reason", "m2 lags"]);
     eventually(crate::steps::REPAIR, "a second attempt begins", || runs(&quorate).len() == 2);
     let first = runs(&quorate).remove(0);
-    assert!(first["failure"].to_string().contains("m3 may not be lost"), "{first:#}");
+    assert!(first["failure"].to_string().contains("m3 may still exist"), "{first:#}");
     let second = await_run(&quorate, &["awaiting_approval"]);
     assert_eq!(tells(&second), [true, true]);
     approve(&quorate, &second);
