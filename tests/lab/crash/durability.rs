@@ -206,7 +206,7 @@ fn a_second_server_on_the_same_store_is_refused_with_the_holders_pid() {
     second.daemon().start();
     assert_eq!(second.daemon().wait().code(), Some(1));
     let said = second.log();
-    assert!(said.contains("held by") && said.contains(&pid.to_string()), "{pid}: {said}");
+    assert!(said.contains("locked by") && said.contains(&pid.to_string()), "{pid}: {said}");
     assert_eq!(first.receive(&fires("StillHeld")).code, 200, "the first one is not disturbed");
     // Told to stop while idle, it lets go; the next one has everything.
     let began = Instant::now();

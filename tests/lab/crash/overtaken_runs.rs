@@ -139,7 +139,7 @@ fn a_boot_that_starts_the_restored_member_finds_the_point_of_no_return_passed() 
     await_reached(&hold);
     etcd.stop("m1");
     eventually(GENEROUS, "a person is told what to do first", || {
-        cli(&quorate, &["why", CLUSTER]).contains("what to do next\n  start m1 on h1")
+        cli(&quorate, &["why", CLUSTER]).contains("What to do\n  Start m1 on h1")
     });
     etcd.start("m1");
     fs::remove_file(&hold).unwrap();
@@ -166,7 +166,7 @@ fn the_only_voter_is_started_again_with_its_data_and_left_to_a_person_without() 
     etcd.destroy("m1");
     eventually(GENEROUS, "a person is wanted", || {
         let why = cli(&quorate, &["why", CLUSTER]);
-        why.contains("single voter, and that is down") && why.contains("it is for a person")
+        why.contains("single voter is down") && why.contains("No playbook covers this")
     });
     assert_eq!((etcd.pid("m1"), runs(&quorate).len()), (None, 1));
 }

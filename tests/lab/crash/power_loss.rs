@@ -197,7 +197,7 @@ fn an_old_majority_that_boots_after_a_rebuild_is_ended_and_joins() {
             etcd.status("m2").is_some_and(|status| status.leader.is_some())
         });
         eventually(GENEROUS, "they are reported", || {
-            cluster(&quorate)["findings"].to_string().contains("old members are back")
+            cluster(&quorate)["findings"].to_string().contains("Old members are back")
         });
         replacement::alert(&quorate);
         await_members(&etcd, &quorate, 3);

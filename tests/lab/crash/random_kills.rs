@@ -112,7 +112,7 @@ impl Life<'_> {
     /// What is left while the run is parked is what `why` says is left.
     fn assert_told(&self, run: &str) {
         let why = cli(&self.quorate, &["why", run]);
-        let page = cli(&self.quorate, &["runs", run]);
+        let page = cli(&self.quorate, &["runs", run, "--full"]);
         assert!(why.contains("quorate resume"), "{why}");
         for member in self.etcd.members() {
             let args = member.data.join(".quorate/args").exists();

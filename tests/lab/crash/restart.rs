@@ -75,8 +75,13 @@ fn told_to_stop_during_a_run_it_ends_the_step_and_goes_on_after_the_restart() {
         incidents(&quorate, "etcd-quorum-lost")[0]["phase"] == "closed"
     });
     let kept = |quorate: &Quorate| -> Value {
+        let mut runs = runs(quorate);
+        for run in &mut runs {
+            // `problem` describes the latest probe, and is not stored.
+            run.as_object_mut().unwrap().remove("problem");
+        }
         json!({
-            "runs": runs(quorate), "losses": quorate.get("losses").json(),
+            "runs": runs, "losses": quorate.get("losses").json(),
             "incidents": incidents(quorate, "etcd-quorum-lost"),
             "attempts": attempts(quorate, "succeeded"),
             "open": quorate.metric("quorate_data_loss_possible", &[("cluster", CLUSTER)]),

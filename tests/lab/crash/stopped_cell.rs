@@ -56,7 +56,7 @@ fn a_cluster_whose_journal_is_refused_is_left_alone_in_plain_sight_until_the_res
     assert_ne!(refused.code, 0, "{}", refused.stdout);
     assert!(refused.stderr.contains("restart quorate"), "{}", refused.stderr);
     let page = quorate.cli(&["clusters", CLUSTER]).stdout;
-    assert!(page.contains("not worked on any more"), "{page}");
+    assert!(page.contains("stopped managing this cluster"), "{page}");
     let journal = store::kinds(&quorate.path("data"));
 
     // the other one is looked at; of this one nothing is written and nothing is done

@@ -225,7 +225,7 @@ fn heard(machines: &Machines<'_>, on: &[u8], change: &str) -> (Value, bool) {
     silence_survivor(machines, &quorate);
     alert(&quorate);
     let run = await_run(&quorate, &["awaiting_approval"]);
-    assert!(!run["ask"].to_string().contains("masked by somebody, or"), "{run:#}");
+    assert!(!run["ask"].to_string().contains("Masked by an operator or"), "{run:#}");
     let is_blocked = machines.shell().run(2, "systemctl cat etcd").contains("AssertPathExists=!/");
     cli(&quorate, &["deny", run["id"].as_str().unwrap(), "--reason", "not now"]);
     eventually(GENEROUS, "it is taken back", || runs(&quorate)[0]["outcome"].is_string());
@@ -428,6 +428,7 @@ fn one_that_could_not_be_told_to_join_is_named_before_the_question() {
         alert(&quorate);
         let run = await_run(&quorate, &["awaiting_approval"]);
         let told = cli(&quorate, &["runs", run["id"].as_str().unwrap()]);
-        assert!(told.contains("m3 could not be told") && !told.contains("m2 could not"), "{told}");
+        let is_named = |name: &str| told.contains(&format!("{name} could not be configured"));
+        assert!(is_named("m3") && !is_named("m2"), "{told}");
     });
 }

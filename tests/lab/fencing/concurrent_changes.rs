@@ -223,7 +223,7 @@ fn a_parked_rebuild_starts_nothing_beside_a_cluster_that_people_have_built() {
         let bed = Bed::on(&machines);
         let id = bed.park_beside_theirs();
         let run = bed.resume(&id, "parked");
-        assert!(run["parked"].to_string().contains("no second one is started"), "{run:#}");
+        assert!(run["parked"].to_string().contains("does not start a second one"), "{run:#}");
         machines.shell().run(1, "! systemctl start etcd");
         await_verdict(&bed.quorate, "single");
         bed.etcd.stop("m2");
@@ -236,7 +236,7 @@ fn a_parked_rebuild_starts_nothing_beside_a_cluster_that_people_have_built() {
                 .split_whitespace()
                 .collect::<Vec<_>>()
                 .join(" ")
-                .contains("for on what was restored it would be a second one")
+                .contains("m1 would form a second cluster from its restored data")
         });
     });
 }
@@ -260,7 +260,7 @@ fn nobody_joins_below_a_volume_that_is_unmounted_meanwhile_unless_that_is_given_
         let id = bed.park(3, &REPLACE);
         shell.run(3, &unmount);
         let run = bed.resume(&id, "parked");
-        assert!(run["parked"].to_string().contains("where its data never lay"), "{run:#}");
+        assert!(run["parked"].to_string().contains("its data volume is missing"), "{run:#}");
         cli(&bed.quorate, &["attest", CLUSTER, "m3", "--gone", "--reason", "its disk is scrapped"]);
         bed.resume(&id, "succeeded");
     });
@@ -286,9 +286,9 @@ fn nobody_joins_under_another_name_or_beside_a_voter_that_would_throw_it_out() {
             &REPLACE,
             &[3],
             [&bare, "sed -i '$d' /etc/fstab"],
-            "/etc/fstab has a volume",
+            "its volume in /etc/fstab is not mounted",
         );
-        bed.assert_refused(&REPLACE, &[3], SMALL, "m3 allows 4096");
+        bed.assert_refused(&REPLACE, &[3], SMALL, "m3 has a quota of 4 KiB");
         bed.lose("m2");
         let rejoin_after = |line: &str| {
             shell.run(1, &format!("{line} && systemctl restart etcd"));
@@ -376,15 +376,15 @@ fn a_rebuild_gives_no_company_to_a_member_that_has_the_flag() {
         shell.run(3, FORCED[0]);
         shell.run(2, SMALL[0]);
         let asked = propose(&bed.quorate, &["etcd-rebuild-hosts"]);
-        assert!(asked.to_string().contains("m2 allowed 4096"), "{asked:#}");
+        assert!(asked.to_string().contains("quota-backend-bytes of m2 (4096 bytes)"), "{asked:#}");
         approve(&bed.quorate, &asked);
         let run = await_run(&bed.quorate, &["parked"]);
         assert!(run["parked"].to_string().contains("m1 has --force-new-cluster"), "{run:#}");
         let id = run["id"].as_str().unwrap();
         shell.run(1, &format!("{} && systemctl restart etcd", FORCED[1]));
         let run = bed.resume(id, "parked");
-        assert!(run["parked"].to_string().contains("m3 does not join: it has --force"), "{run:#}");
-        assert!(run["parked"].to_string().contains("m2 allows 4096 bytes"), "{run:#}");
+        assert!(run["parked"].to_string().contains("m3 cannot join: it has --force"), "{run:#}");
+        assert!(run["parked"].to_string().contains("m2 has a quota of 4 KiB"), "{run:#}");
         bed.etcd.put("m1", "still", "writable").unwrap();
         shell.run(2, SMALL[1]);
         shell.run(3, FORCED[1]);
@@ -414,6 +414,6 @@ fn a_cluster_that_people_have_built_is_not_taken_for_the_one_that_was_given_up()
             cluster(&bed.quorate)["last_seen"]["revision"].as_i64() >= revision
         });
         let run = propose(&bed.quorate, &["etcd-rejoin-member", "--set", "member=m2"]);
-        assert!(run["failure"].to_string().contains("another cluster serves"), "{run:#}");
+        assert!(run["failure"].to_string().contains("another cluster is running"), "{run:#}");
     });
 }

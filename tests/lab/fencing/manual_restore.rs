@@ -51,10 +51,10 @@ fn check(token: &str) {
     alert(&quorate);
     eventually(GENEROUS, "quorate says that it is another history", || {
         let reason = cluster(&quorate)["reason"].to_string();
-        reason.contains("takes writes at revision") && reason.contains("not to be stopped")
+        reason.contains("accepts writes at revision") && reason.contains("before stopping it")
     });
     assert_left_alone(&etcd, &quorate);
-    assert!(!quorate.log().contains("an old member is back"), "{}", quorate.log());
+    assert!(!quorate.log().contains("cluster from before the rebuild"), "{}", quorate.log());
     attest(&quorate, &["m1", "m2", "m3"]);
     await_verdict(&quorate, "healthy");
     assert_eq!(pids(&etcd), before);
@@ -91,7 +91,7 @@ fn a_person_has_a_member_started_that_ended() {
     let said = cli(&quorate, &order);
     assert!(said.starts_with("run_"), "{said}");
     let run = await_run(&quorate, &["succeeded"]);
-    assert!(run["by"].as_str().unwrap().ends_with("by hand: m3 is down"), "{run:#}");
+    assert!(run["by"].as_str().unwrap().ends_with("(manual run): m3 is down"), "{run:#}");
     await_verdict(&quorate, "healthy");
 }
 
@@ -113,7 +113,7 @@ fn a_member_that_began_anew_alone_is_not_believed_however_much_it_is_written_to(
             GENEROUS,
             &format!("another history is told of, at revision {revision}"),
             || {
-                let told = format!("takes writes at revision {revision},");
+                let told = format!("accepts writes at revision {revision} (");
                 cluster(&quorate)["reason"].to_string().contains(&told)
             },
         );
@@ -214,7 +214,7 @@ fn a_member_that_began_anew_is_neither_started_again_nor_rebuilt_from() {
             runs(&quorate).iter().any(|run| run["failure"].to_string().contains(words))
         });
     };
-    await_refusal("m1 must not vote: its data is not what it ran on");
+    await_refusal("m1 must not vote: its data was replaced");
     attest(&quorate, &["m1"]);
     await_refusal("cannot be compared with that of m3");
     assert_eq!((etcd.pid("m1"), etcd.count_keys("m3", "k")), (None, Some(20)));

@@ -62,7 +62,7 @@ fn an_old_majority_that_comes_back_is_rejected_reported_and_harms_nothing() {
         texts.any(|text| text.contains("m3") && text.contains(&finding))
     });
     eventually(GENEROUS, "the log tells it", || {
-        quorate.log().contains("an old member is back with its old data")
+        quorate.log().contains("It belongs to the cluster from before the rebuild")
     });
 
     let loss = crate::rebuild::losses::await_unbounded_loss(&quorate, 2);
@@ -142,8 +142,7 @@ fn an_old_majority_that_leads_again_during_the_rejoin_parks_the_run_and_is_named
     }
     eventually(GENEROUS, "people are called, and told that before all else", || {
         manager.alerts().to_string().contains(r#""kind":"split""#)
-            && cli(&quorate, &["why", CLUSTER])
-                .contains("what to do next\n  members of two clusters")
+            && cli(&quorate, &["why", CLUSTER]).contains("What to do\n  members of two clusters")
     });
     assert_losses_are_true(&etcd, &quorate);
 }

@@ -5,7 +5,7 @@ use std::{fs, path::PathBuf, process::Command};
 use serde_json::{Value, json};
 
 use crate::{
-    harness::{Etcd, GENEROUS, Layout, Quorate, Setup, eventually, free_port},
+    harness::{Etcd, GENEROUS, Layout, Quorate, Setup, eventually, free_port, short},
     membership::replacement,
     rebuild::{abandoned::etcdctl, losses::assert_losses_are_true},
     steps::{
@@ -104,7 +104,8 @@ fn a_second_quorate_leaves_a_cluster_to_the_one_that_is_at_work_and_says_which()
     let (id, own) = (incident["id"].as_str().unwrap(), runs(&first).pop().unwrap());
     let why = cli(&second, &["why", id]);
     let process = format!("process {}", first.daemon().pid().unwrap());
-    for told in [own["id"].as_str().unwrap(), "quorate on ", &process] {
+    let run = short(own["id"].as_str().unwrap());
+    for told in [run.as_str(), "quorate on ", &process] {
         assert!(why.contains(told), "{told} is not told:\n{why}");
     }
     assert_eq!((runs(&second), pids(&etcd)), (Vec::<Value>::new(), stopped));
@@ -198,7 +199,7 @@ fn a_voter_that_a_person_adds_during_a_rejoin_is_named_with_what_to_do() {
     fs::remove_file(&hold).unwrap();
     let run = await_run(&quorate, &["parked"]);
     let why = cli(&quorate, &["why", run["id"].as_str().unwrap()]);
-    let told = format!("Somebody else added {stranger}");
+    let told = format!("Someone else added {stranger}");
     assert!(why.contains(&told) && why.contains("etcdctl member remove"), "{why}");
 }
 
@@ -224,7 +225,7 @@ fn a_person_who_changes_the_members_during_a_rejoin_parks_the_run_and_is_told() 
     fs::remove_file(&hold).unwrap();
     let run = await_run(&quorate, &["parked"]);
     let why = cli(&quorate, &["why", run["id"].as_str().unwrap()]);
-    for told in ["Somebody else is changing the members", &stranger] {
+    for told in ["Someone else is changing the membership", &stranger] {
         assert!(why.contains(told), "{told} is not told:\n{why}");
     }
     let listed = etcd.member_list("m1").unwrap();

@@ -123,7 +123,7 @@ fn a_host_that_could_not_be_checked_and_falls_silent_stops_the_rebuild() {
             run["failure"].to_string().contains("m3 is not fenced, and its host h3 answered"),
             "{run:#}"
         );
-        assert!(told.contains("could not be read whether m3 can join"), "{told}");
+        assert!(told.contains("could not check whether m3 can join"), "{told}");
         assert_eq!(step(&run, "fence[m2].fence_mask"), "undone");
         assert_eq!(etcd.count_keys("m1", "k"), Some(100), "the survivor still serves");
     });

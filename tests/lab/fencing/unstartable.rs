@@ -33,7 +33,7 @@ fn nobody_is_started_while_a_unit_names_another_data_directory() {
         alert(&quorate);
         let said = await_run(&quorate, &["failed"])["failure"].to_string();
         assert!(
-            said.contains("m1: etcd.service would start it on /var/lib/etcd/restored"),
+            said.contains("m1: etcd.service would start etcd on /var/lib/etcd/restored"),
             "{said}"
         );
         assert!(etcd.names().all(|name| etcd.pid(name).is_none()));
@@ -68,7 +68,7 @@ fn no_cluster_is_rebuilt_on_a_member_that_has_just_failed_to_start() {
         let is_refused = || {
             quorate
                 .log()
-                .contains("m1 could not be started again: etcd.service last ended with status 1")
+                .contains("m1 could not be started again: etcd.service last exited with status 1")
         };
         eventually(GENEROUS, "it is refused", is_refused);
         assert!(runs(&quorate).iter().all(|run| run["past_return"].is_null()));
@@ -258,7 +258,7 @@ fn a_link_that_leads_nowhere_is_not_taken_for_lost_data() {
     }
     alert(&quorate);
     let run = await_run(&quorate, &["failed"]);
-    assert!(run["failure"].to_string().contains("a link that leads nowhere"), "{run}");
+    assert!(run["failure"].to_string().contains("is a broken symlink"), "{run}");
 }
 
 /// Its unit was given a configuration file, with which etcd would not hear that it is to join.
@@ -279,7 +279,7 @@ fn a_member_that_could_not_be_told_to_join_is_not_removed() {
             crate::membership::replacement::alert(&quorate);
             let said = await_run(&quorate, &["failed"])["failure"].to_string();
             assert!(
-                said.contains("m3 could not join: etcd.service has a configuration file"),
+                said.contains("m3 cannot join: etcd.service has a configuration file"),
                 "{said}"
             );
             assert_eq!(etcd.member_list("m1").map(|listed| listed.len()), Some(3));
