@@ -109,7 +109,7 @@ async fn a_call_that_breaks_off_or_hangs_before_the_point_of_no_return_is_taken_
         let why = failure.unwrap().message;
         assert_eq!(outcome, Outcome::Undone, "{ask:?} {wrong:?}: {why}");
         let told = match wrong {
-            Wrong::Panics(_) => "fence[m2].fence_mask: it panicked: a bug in quorate",
+            Wrong::Panics(_) => "fence[m2].fence_mask: The action panicked",
             _ => "fence[m2].fence_mask: no result within 1m",
         };
         assert!(why.contains(told), "{why}");
@@ -128,7 +128,7 @@ async fn a_call_that_panics_or_hangs_after_the_point_of_no_return_ends_in_a_whol
             let (bed, run) = with_a_broken_call(Ask::Act, action, wrong).await;
             if let Wrong::Panics(_) = wrong {
                 let why = run.parked.expect("nobody repeats a bug by itself").why;
-                assert!(why.contains("it panicked: a bug in quorate"), "{why}");
+                assert!(why.contains("panicked, which is a bug in quorate"), "{why}");
                 bed.command(Order::Resume(run.id, said())).await.unwrap();
                 bed.pass(1).await;
             }
@@ -187,7 +187,7 @@ async fn a_step_that_breaks_off_stops_its_cell_alone_and_everybody_can_see_it() 
         bed.handle.state(),
         &bed.handle.state().cell("c1").unwrap(),
     );
-    assert!(view.stopped.is_some() && view.reason.contains("not worked on any more"));
+    assert!(view.stopped.is_some() && view.reason.contains("has stopped managing"));
     // the other one is worked on
     lose_second(&bed, &other).await;
     let ends = async |bed: &TestBed| outcome_of_second(bed).await == Some(Outcome::Succeeded);
@@ -429,7 +429,7 @@ async fn what_was_decided_before_a_reload_is_not_done_to_the_new_members() {
         assert!(other.calls().is_empty(), "after {commits}: {:?}", other.calls());
         if commits == 4 {
             let refused = bed.command(Order::Abandon(bed.runs().await[0].id, said())).await;
-            assert!(refused.unwrap_err().to_string().contains("Put the entry back"));
+            assert!(refused.unwrap_err().to_string().contains("Restore the previous inventory"));
         }
     }
 }

@@ -43,7 +43,7 @@ async fn an_ordered_stop_ends_on_a_disk_that_hangs() {
     send(&bed).await;
     bed.cancel.cancel();
     let ended = bed.ended().await;
-    assert!(ended.is_err_and(|error| error.to_string().contains("cannot tell")));
+    assert!(ended.is_err_and(|error| error.to_string().contains("cannot confirm")));
 }
 
 /// Rows: E22.
@@ -72,7 +72,7 @@ async fn a_sync_that_fails_during_an_ordered_stop_ends_it() {
     bed.store.fail_sync_next(false);
     send(&bed).await;
     let ended = bed.ended().await;
-    assert!(ended.is_err_and(|error| error.to_string().contains("broken")));
+    assert!(ended.is_err_and(|error| error.to_string().contains("store is unusable")));
 }
 
 /// The commit was answered that nobody knows, and then nothing can be read.
@@ -84,7 +84,7 @@ async fn a_cell_whose_sync_failed_ends_the_process() {
     bed.lose_majority().await;
     bed.store.fail_sync_next(true);
     let ended = bed.ended().await;
-    assert!(ended.is_err_and(|error| error.to_string().contains("broken")));
+    assert!(ended.is_err_and(|error| error.to_string().contains("store is unusable")));
 }
 
 /// Rows: E9, E22.
@@ -224,5 +224,5 @@ async fn an_order_whose_sync_failed_is_not_said_to_be_refused() {
     bed.store.fail_sync_next(true);
     let pause = Order::Pause { cluster: "c1".into(), said: said(), lasts: None };
     let told = bed.command(pause).await.unwrap_err().to_string();
-    assert!(told.contains("may be in force"), "{told}");
+    assert!(told.contains("may have been applied"), "{told}");
 }

@@ -305,7 +305,7 @@ async fn a_restart_that_leaves_its_stop_out_says_so_and_waits_for_nothing() {
         .await;
     bed.target.set("m2", State::Stopped);
     let (_, failure, _) = bed.until_rest(120).await.finished.unwrap();
-    assert!(failure.unwrap().message.contains("it is not restarted"));
+    assert!(failure.unwrap().message.contains("m3 was not restarted"));
     assert!(bed.target.runs("m3"), "who was killed is started again");
 }
 
@@ -378,7 +378,7 @@ async fn a_fenced_host_that_fell_silent_is_not_taken_for_empty_on_anybody_s_word
         }
         let run = bed.until_rest(7200).await;
         assert!(run.past_return.is_none() && run.parked.is_some(), "{}", run.state());
-        assert!(run.unwind.unwrap().failure.message.contains("since m3 was fenced"));
+        assert!(run.unwind.unwrap().failure.message.contains("m3 was fenced there"));
         // as that says
         bed.command(Order::Abandon(run.id, said())).await.unwrap();
         bed.attest("m3", 7200).await.unwrap();

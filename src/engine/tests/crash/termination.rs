@@ -307,7 +307,7 @@ async fn a_step_that_failed_keeps_its_reason_on_the_way_back() {
     let run = bed.until_rest(300).await;
     assert_eq!(run.finished.as_ref().map(|end| end.0), Some(Outcome::Undone));
     let Stage::Failed { failure, .. } = &run.step("restore").unwrap().stage else { panic!() };
-    assert!(failure.message.contains("etcd.restore fails for the test"), "{}", failure.message);
+    assert!(failure.message.contains("injected failure of etcd.restore"), "{}", failure.message);
 }
 
 #[tokio::test(start_paused = true)]

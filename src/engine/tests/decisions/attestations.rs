@@ -3,7 +3,9 @@
 use std::time::Duration;
 
 use crate::harness::{QUORUM, TestBed, said, three};
-use quorate_domain::{cell::commands::types::Terms, inventory::Mode, run::event::Outcome};
+use quorate_domain::{
+    base::text, cell::commands::types::Terms, inventory::Mode, run::event::Outcome,
+};
 use quorate_engine::commands::{CommandError, Order, OrderError, Reply};
 use quorate_sim::State;
 
@@ -77,9 +79,9 @@ async fn who_approves_reads_whose_word_it_rests_on_and_until_when() {
     bed.stop_majority(36_000).await;
     bed.alert(QUORUM, &[], true).await;
     let run = bed.until_asked().await;
-    let until = bed.known(|state| state.attested["m2"].until).await.to_string();
+    let until = text::time(bed.known(|state| state.attested["m2"].until).await);
     let evidence = run.ask.unwrap().1.evidence.join("\n");
-    for word in ["m2 is gone for good", "the word of ann", "looked at it", until.as_str()] {
+    for word in ["m2 is permanently lost", "ann attested at", "looked at it", until.as_str()] {
         assert!(evidence.contains(word), "no {word} in\n{evidence}");
     }
 }

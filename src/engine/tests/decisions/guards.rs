@@ -272,7 +272,7 @@ async fn a_playbook_of_which_no_plan_can_be_made_is_told_and_counted() {
     assert!(bed.metrics.render().contains(counted));
     let standing = bed.incidents().await[0].standing.clone().unwrap();
     assert!(
-        standing.text.contains("bump") && standing.text.contains("ladder"),
+        standing.text.contains("bump") && standing.text.contains("rung's `with`"),
         "{}",
         standing.text
     );

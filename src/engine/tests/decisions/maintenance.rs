@@ -7,7 +7,7 @@ use crate::{
     playbooks::manual_runs::run_with,
 };
 use quorate_domain::{
-    base::time::Time,
+    base::{text, time::Time},
     incident::{backoff::Ledger, decision::Reason},
     inventory::{Cluster, Mode},
     maintenance::Window,
@@ -40,10 +40,10 @@ async fn a_repair_waits_for_the_end_of_the_window_also_where_a_reload_moves_that
     bed.lose_majority().await;
     bed.pass(300).await;
     assert_eq!(bed.reason("etcd-quorum-lost").await, "maintenance");
-    assert!(told(&bed).await.contains(&end.to_string()));
+    assert!(told(&bed).await.contains(&text::time(end)));
     let end = windows(&bed, &[(0, 301)]).await;
     bed.pass(300).await;
-    assert!(told(&bed).await.contains(&end.to_string()));
+    assert!(told(&bed).await.contains(&text::time(end)));
     assert!(bed.runs().await.is_empty());
     let run = bed.until_rest(900).await;
     assert_eq!((run.state(), run.started_at), ("succeeded", end));
@@ -57,7 +57,7 @@ async fn a_question_is_taken_back_when_a_window_begins_and_comes_again_after_it(
     let asking = bed.until_asked().await;
     let_pass(end.before(Duration::from_mins(10)).since(bed.now())).await;
     let late = bed.approve(&asking, None).await.unwrap_err().to_string();
-    assert!(late.contains(&end.to_string()), "{late}");
+    assert!(late.contains(&text::time(end)), "{late}");
     let (outcome, why, _) = bed.until_rest(60).await.finished.unwrap();
     assert_eq!(outcome, Outcome::Cancelled);
     assert!(why.unwrap().message.contains("maintenance"));

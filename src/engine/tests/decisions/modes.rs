@@ -93,7 +93,7 @@ async fn a_no_to_a_question_in_a_loop_leaves_everything_as_it_is_and_it_comes_ag
     bed.end_majority().await;
     let run = bed.until_asked().await;
     let said = bed.command(Order::Deny(run.id, said())).await.unwrap().text;
-    assert!(said.contains("comes again") && said.contains("quorate pause c1"), "{said}");
+    assert!(said.contains("approval again") && said.contains("quorate pause c1"), "{said}");
     assert_eq!(outcome(&bed.until_rest(60).await), Some(Outcome::Cancelled));
     bed.until_reason(30, "approval").await;
     assert!(bed.known(|state| state.ledgers.values().all(|l| l.failures == 0)).await);
@@ -134,7 +134,8 @@ async fn a_no_holds_when_the_mode_becomes_auto_and_a_question_that_expired_does_
         let rests = |run: &Run| run.is_asking() || run.finished.is_some();
         bed.until(900, "another", async |bed| bed.runs().await.get(1).is_some_and(rests)).await;
         let why = bed.runs().await.remove(1).ask.and_then(|(_, ask)| ask.why);
-        assert_eq!(why.as_deref(), is_denied.then_some("ann said no before: looked at it"));
+        let denial = "ann denied an earlier request: looked at it";
+        assert_eq!(why.as_deref(), is_denied.then_some(denial));
         assert_eq!(bed.target.effects_of("etcd.restore"), usize::from(!is_denied));
     }
 }
@@ -220,7 +221,8 @@ async fn who_is_asked_for_a_rebuild_is_told_whom_it_unmasks() {
     let run = bed.until_asked().await;
     let evidence = run.ask.as_ref().map(|(_, ask)| ask.evidence.clone()).unwrap();
     for told in [
-        "masked by somebody, or blocked by an earlier run: m2. Say yes only if that is over",
+        "Masked by an operator or blocked by an earlier run: m2. This run unmasks and starts",
+        "approve only if the masks are no longer needed",
         "and it is masked",
     ] {
         assert!(evidence.iter().any(|line| line.contains(told)), "{told}: {evidence:#?}");

@@ -112,7 +112,7 @@ async fn a_server_whose_node_is_worked_on_is_left_down_while_another_one_serves(
     bed.pass(600).await;
     assert!(bed.runs().await.is_empty());
     let told = format!("{:?}", bed.incidents().await);
-    assert!(told.contains("the node of h-m1 is cordoned"), "{told}");
+    assert!(told.contains("the node on h-m1 is cordoned"), "{told}");
     bed.target.set_plane("h-m2", Stopped);
     assert_eq!(ended(&until_over(&bed).await), (Outcome::Succeeded, String::new()));
     assert!(bed.target.serves("h-m2") && !bed.target.serves("h-m1"));
@@ -165,7 +165,7 @@ async fn no_api_server_is_restarted_for_a_certificate_that_ended_or_a_full_disk(
     let bed = down(target(), Stopped, Stopped).await;
     bed.target.set_trouble("h-m1", Trouble::Certificate);
     bed.target.set_trouble("h-m2", Trouble::DiskFull);
-    let said = ["does not help", "h-m1: api_server: certificate", "h-m2: api_server: disk_full"];
+    let said = ["would not help", "h-m1: api_server: certificate", "h-m2: api_server: disk_full"];
     assert_refused(&bed, &said).await;
 }
 
@@ -177,7 +177,7 @@ async fn no_api_server_is_restarted_once_its_etcd_has_lost_its_quorum() {
     let bed = down(target().fault(slow), Stopped, Stopped).await;
     bed.until(600, "a host is asked", async |bed| !bed.target.calls().is_empty()).await;
     stop_majority(&bed.target);
-    assert_refused(&bed, &["without it no API server works"]).await;
+    assert_refused(&bed, &["API servers cannot work without it"]).await;
 }
 
 /// A restart would have helped the second.
@@ -185,7 +185,8 @@ async fn no_api_server_is_restarted_once_its_etcd_has_lost_its_quorum() {
 #[tokio::test(start_paused = true)]
 async fn where_it_gets_worse_no_other_control_plane_is_touched() {
     let another_goes_down: fn(&FakeTarget) = |target| target.set_plane("h-m3", Stopped);
-    let ways = [(another_goes_down, "It got worse"), (stop_majority, "a more urgent incident")];
+    let ways =
+        [(another_goes_down, "was ready has failed"), (stop_majority, "more urgent incident")];
     for (worsen, said) in ways {
         let bed = down(target().planes(["h-m3"]), Broken, Stopped).await;
         let is_tried = async |bed: &TestBed| bed.target.effects_of("host.static_pod.move_in") > 0;
@@ -212,7 +213,7 @@ async fn dead_kubelet(server: PlaneState) -> TestBed {
 #[tokio::test(start_paused = true)]
 async fn the_kubelet_of_a_control_plane_is_restarted_only_while_its_own_api_server_is_ready() {
     let bed = dead_kubelet(Stopped).await;
-    assert_refused(&bed, &["n1 is a control plane, and its own API server is not ready"]).await;
+    assert_refused(&bed, &["n1 is a control plane node and its API server is not known"]).await;
     let bed = dead_kubelet(Up).await;
     assert_eq!(ended(&until_over(&bed).await), (Outcome::Succeeded, String::new()));
     assert_eq!(bed.target.effects_of("host.service.restart"), 1);
@@ -224,6 +225,6 @@ async fn no_kubelet_is_restarted_for_what_a_restart_does_not_cure() {
     for trouble in [Trouble::Certificate, Trouble::DiskFull, Trouble::Off] {
         let bed = dead_kubelet(Up).await;
         bed.target.set_trouble("h-m1", trouble);
-        assert_refused(&bed, &["A restart does not help n1", trouble.label()]).await;
+        assert_refused(&bed, &["A restart would not help n1", trouble.label()]).await;
     }
 }

@@ -71,7 +71,7 @@ async fn neither_a_question_about_a_node_nor_a_drain_keeps_a_member_of_etcd_wait
         bed.target.set("m3", State::Stopped);
         bed.alert("etcdMembersDown", &[], true).await;
         bed.until(600, "m3 is started", async |bed| bed.target.runs("m3")).await;
-        assert!(end(&bed, 1).await.1.contains("etcd-member-down of this cluster goes first"));
+        assert!(end(&bed, 1).await.1.contains("etcd-member-down takes priority"));
     }
 }
 
@@ -91,7 +91,7 @@ async fn a_yes_settles_nothing_that_the_question_did_not_show() {
     bed.approve(&run, None).await.unwrap();
     bed.target.halted().await;
     bed.target.set("m2", State::Stopped);
-    assert!(end(&bed, 0).await.1.contains("etcd has no quorum without"));
+    assert!(end(&bed, 0).await.1.contains("which etcd needs for quorum"));
     assert_eq!(bed.target.effects_of("kubernetes.delete"), 0);
 }
 
@@ -108,7 +108,7 @@ async fn nodes_that_fall_silent_are_no_success_of_a_restart_of_their_network() {
     bed.target.set_node("n3", NodeState::Dead);
     bed.pass(35).await; // it takes longer than this to be seen
     bed.approve(&run, None).await.unwrap();
-    assert!(end(&bed, 0).await.1.contains("Nodes are silent"));
+    assert!(end(&bed, 0).await.1.contains("node became unreachable during the run"));
 }
 
 /// Rows: E26.
@@ -120,7 +120,7 @@ async fn a_pause_that_cannot_be_ended_holds_no_cluster_and_is_ended_later() {
             .await;
     run_with(&bed, "node-drain", &[("node", "n4")], &[]).await.unwrap();
     bed.approve(&bed.until_asked().await, None).await.unwrap();
-    assert!(end(&bed, 0).await.1.contains("all its steps are done"));
+    assert!(end(&bed, 0).await.1.contains("All steps completed"));
     bed.target.heal(resume);
     bed.pass(60).await;
     assert_eq!(bed.target.restraints(), ["n4 is cordoned"], "somebody works on it");
@@ -204,7 +204,7 @@ async fn a_question_about_one_member_keeps_no_outage_of_the_api_servers_waiting(
     let is_about_them =
         |run: &Run| run.is_asking() && run.plan.playbook.as_str() == "api-server-restart";
     bed.until(400, "it asks anew", async |bed| bed.runs().await.iter().any(is_about_them)).await;
-    assert!(end(&bed, 0).await.1.contains("api-server-down of this cluster goes first"));
+    assert!(end(&bed, 0).await.1.contains("api-server-down takes priority"));
 }
 
 #[tokio::test(start_paused = true)]
@@ -237,7 +237,7 @@ async fn a_restart_of_which_nobody_knows_what_came_holds_no_cluster() {
             bed.alert("KubeAPIDown", &[], true).await;
         }
         assert!(bed.until_rest(900).await.parked.is_some());
-        assert!(end(&bed, 0).await.1.contains("nobody knows whether it took effect"));
+        assert!(end(&bed, 0).await.1.contains("was started, but its result is unknown"));
         assert_eq!(bed.target.restraints(), [""; 0]);
     }
 }

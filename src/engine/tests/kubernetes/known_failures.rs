@@ -67,7 +67,7 @@ async fn repair_with_custom_timeout() {
     lost(&bed).await;
     until_restarted(&bed).await;
     let (ended, why) = outcome(&bed, 0).await;
-    assert!(why.contains("lasted for longer than 1m"), "{why}");
+    assert!(why.contains("exceeded its timeout of 1m"), "{why}");
     // its wait had three minutes, and is read every five seconds
     let took = bed.now().since(bed.runs().await[0].started_at).as_secs();
     assert!((60..=66).contains(&took), "{took} s");
@@ -168,7 +168,7 @@ async fn of_two_orders_in_the_same_moment_one_is_told_that_a_repair_is_in_progre
     let runs = bed.runs().await;
     assert_eq!((runs.len(), one), (1, Ok(())));
     let Err(OrderError::Conflict { message, run }) = other else { panic!("{other:?}") };
-    assert!(message.contains("repair already in progress"), "{message}");
+    assert!(message.contains("repair is already in progress"), "{message}");
     assert_eq!(run, Some(runs[0].id));
 }
 

@@ -111,7 +111,7 @@ async fn only_a_node_that_was_seen_is_the_node_of_a_run() {
     let bed = seen().await;
     for name in ["n9", "", "-n1", "n1 n2", "$(reboot)", "n1;reboot", "N1"] {
         let refused = by_hand(&bed, name).await.unwrap_err().to_string();
-        assert!(refused.contains("was not seen to have a node"), "{refused}");
+        assert!(refused.contains("has not seen a node"), "{refused}");
     }
     bed.alert("KubeNodeNotReady", &[("node", "n1;reboot")], true).await;
     bed.pass(600).await;
@@ -121,7 +121,7 @@ async fn only_a_node_that_was_seen_is_the_node_of_a_run() {
 /// Rows: E23.
 #[tokio::test(start_paused = true)]
 async fn another_node_under_the_same_name_is_not_the_one_to_repair() {
-    for (is_deleted, said) in [(false, "another node came under the name n4"), (true, "deleted")] {
+    for (is_deleted, said) in [(false, "n4 was replaced by another"), (true, "deleted")] {
         let bed = seen().await;
         bed.target.set_node("n4", NodeState::NotReady);
         bed.pass(150).await;

@@ -175,7 +175,7 @@ async fn a_learner_that_ended_is_not_waited_for() {
     bed.until(900, "m3 is started", async |bed| bed.target.runs("m3")).await;
     bed.target.set("m3", State::Stopped);
     let why = bed.until_rest(240).await.parked.unwrap().why;
-    assert!(why.contains("ended before it had caught up"), "{why}");
+    assert!(why.contains("exited before it caught up"), "{why}");
 }
 
 /// Rows: E9, E10.

@@ -123,7 +123,8 @@ async fn what_is_over_is_shown_whole_from_the_journal() {
         let cell = state.cell("c1").unwrap();
         let (incident, id) = (run.incident, Some(run.id));
         let cell = bed.handle.recall(cell, incident, id).await.unwrap();
-        let run = RunView::whole(&cell, cell.state.runs.get(&run.id).unwrap(), Time::default());
+        let mut run = RunView::whole(&cell, cell.state.runs.get(&run.id).unwrap(), Time::default());
+        run.problem.clear(); // It comes from the latest probe, not from the journal.
         let incident = cell.state.incidents.get(&incident.unwrap()).unwrap();
         let incident = IncidentView::whole(Time::default(), &cell, incident);
         let question = Question::Incident(incident.id);

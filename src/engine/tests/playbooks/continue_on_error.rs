@@ -134,7 +134,7 @@ async fn a_run_that_turns_back_names_a_change_that_has_no_undo() {
     {
         let bed = begun(three().fail(ROOM, 1, ErrorKind::Tool), Mode::Auto, &[change, LAST]).await;
         let unwind = bed.until_rest(900).await.unwind.clone().unwrap();
-        assert_eq!(unwind.failure.message.contains("step w has done"), stays);
+        assert_eq!(unwind.failure.message.contains("step w cannot be rolled back"), stays);
     }
 }
 
@@ -147,7 +147,7 @@ async fn a_run_that_is_given_up_on_its_way_back_still_tells_why_it_turned() {
     let bed = begun(three().fail_from("host.run", 2, ErrorKind::Tool), Mode::Auto, &steps).await;
     bed.command(Order::Abandon(bed.until_rest(900).await.id, said())).await.unwrap();
     let told = format!("{:?}", bed.until_rest(900).await.finished);
-    assert!(told.contains("given up by") && told.contains("too hot"), "{told}");
+    assert!(told.contains("abandoned by") && told.contains("too hot"), "{told}");
 }
 
 #[tokio::test(start_paused = true)]

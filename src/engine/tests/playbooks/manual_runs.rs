@@ -68,7 +68,7 @@ async fn a_person_is_bound_by_the_same_guards_and_passes_over_what_is_only_about
 
     run(&bed, "etcd-rebuild-hosts", &[Reason::Paused]).await.unwrap();
     let said = refused(&bed, &[Reason::Paused]).await;
-    assert!(said.contains("repair already in progress"), "one run a cluster: {said}");
+    assert!(said.contains("repair is already in progress"), "one run a cluster: {said}");
     let asking = bed.until_asked().await;
     assert_eq!(
         asking.mode,
@@ -78,7 +78,7 @@ async fn a_person_is_bound_by_the_same_guards_and_passes_over_what_is_only_about
     bed.approve(&asking, None).await.unwrap();
     let ended = bed.until_rest(900).await;
     assert_eq!(ended.finished.as_ref().map(|(outcome, ..)| *outcome), Some(Outcome::Succeeded));
-    assert!(ended.by.contains("ann by hand, despite paused: looked at it"), "{}", ended.by);
+    assert!(ended.by.contains("ann (manual run, overriding paused): looked at it"), "{}", ended.by);
     let tried = bed.known(|state| state.ledgers.values().map(Ledger::attempts).sum::<u64>()).await;
     assert_eq!(tried, 1);
     // it counts for what the response does next
@@ -209,7 +209,7 @@ async fn an_old_member_of_a_cluster_that_kept_its_id_is_reported() {
     bed.target.set("m3", State::Old);
     bed.until(60, "it is told", async |bed| found(bed).await.is_some()).await;
     let text = found(&bed).await.unwrap();
-    assert!(text.contains("old members are back") && text.contains("m3 (member "), "{text}");
+    assert!(text.contains("Old members are back") && text.contains("m3 (member "), "{text}");
 }
 
 /// Whoever only looks harms nobody.
@@ -231,9 +231,9 @@ async fn what_changes_nothing_is_run_as_often_as_somebody_wants_also_where_nothi
 async fn a_playbook_that_does_not_fit_changes_nothing_and_says_why() {
     let join = [("member", "m3"), ("source", "m1")];
     for (playbook, params, m3, told) in [
-        ("etcd-free-space", &[][..], State::Stopped, "the one too many"),
+        ("etcd-free-space", &[][..], State::Stopped, "could cost the quorum"),
         ("etcd-join-member", &join, State::LeftOut, "m3 has data"),
-        ("etcd-start-members", &[], State::Up, "nobody to start"),
+        ("etcd-start-members", &[], State::Up, "no member to start"),
     ] {
         let bed = TestBed::seen(three(), Setup::new(Mode::Auto)).await;
         bed.target.set("m3", m3);

@@ -91,7 +91,7 @@ async fn what_a_run_left_that_was_given_up_is_told_until_the_cluster_is_whole() 
     }
     let (state, question) = (bed.handle.state(), Question::Run(run.id));
     let why = WhyView::new(state, &run.id.to_string(), &question, &question.about(state)).unwrap();
-    assert!(why.next.iter().any(|next| next.starts_with("by hand: m2")), "{:?}", why.next);
+    assert!(why.next.iter().any(|next| next.starts_with("Finish manually: m2")), "{:?}", why.next);
     let bed = bed.crash_for(3600).await;
     assert_eq!(left(&bed), [("c1".into(), 1)], "who was not looked at yet may be well");
     bed.pass(30).await;
@@ -123,7 +123,10 @@ async fn a_finalizer_that_was_given_up_is_told_until_the_cluster_is_whole() {
     bed.command(Order::Abandon(run.id, said())).await.unwrap();
     bed.until(300, "it ends", async |bed| bed.runs().await[0].finished.is_some()).await;
     let shown = view(&bed, &run).leftovers;
-    assert_eq!(shown[0].what, "step rejoin[m2].join.args left host.service.reset_args undone");
+    assert_eq!(
+        shown[0].what,
+        "The cleanup of step rejoin[m2].join.args did not finish host.service.reset_args."
+    );
     assert_eq!(shown[0].commands, ["host.service.reset_args m2"]);
     assert_eq!((shown.len(), left(&bed)), (2, vec![("c1".into(), 2)]), "{shown:?}");
     bed.target.heal("host.service.reset_args");
@@ -170,7 +173,7 @@ async fn the_data_of_the_survivor_is_never_to_be_moved_away() {
     assert_eq!(left.keys().collect::<Vec<_>>(), ["m1", "m2", "m3"]);
     let (what, commands) = &left["m1"];
     assert_eq!(commands, "host.service.start m1");
-    assert!(what.contains("move nothing"), "{what}");
+    assert!(what.contains("do not move its data"), "{what}");
     assert!(left["m2"].1.contains("etcd.data_out m2"), "{left:?}");
     bed.target.set("m1", State::Gone);
     bed.pass(70).await;

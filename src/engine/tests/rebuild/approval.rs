@@ -132,7 +132,7 @@ async fn more_loss_than_was_accepted_is_refused_at_the_point_of_no_return() {
     bed.approve(&run, Some(3)).await.unwrap();
     let run = bed.until_rest(300).await;
     assert_eq!(outcome(&run), Some(Outcome::Undone));
-    assert!(run.finished.unwrap().1.unwrap().message.contains("3 were accepted"));
+    assert!(run.finished.unwrap().1.unwrap().message.contains("allows at most 3."));
     assert!(bed.target.runs("m1"));
 }
 
@@ -262,7 +262,7 @@ async fn a_member_that_was_not_fenced_keeps_its_data_and_is_left_out() {
     assert_eq!(bed.target.voters(), ["m1".into(), "m3".into()]);
     let note = run.step("left_out[m2].report").and_then(|row| row.output()?.get("note").cloned());
     let note = note.unwrap().to_string();
-    assert!(note.contains("old data") && note.contains("compared with nothing"), "{note}");
+    assert!(note.contains("old data") && note.contains("was never compared"), "{note}");
 }
 
 /// It turns back right before the point of no return, and somebody has taken the survivor's mask away.
@@ -294,7 +294,7 @@ async fn a_survivor_that_was_released_is_masked_before_its_swap_is_taken_back() 
         let after: Vec<&str> = m1.skip_while(|action| *action != "host.service.unmask").collect();
         assert_eq!(after[1], "host.service.mask", "{after:?}");
         if started {
-            assert!(run.parked.unwrap().why.contains("started on it"));
+            assert!(run.parked.unwrap().why.contains("started on this data"));
             assert_eq!(bed.target.data("m1"), served, "what clients wrote stays where it is");
             assert_eq!(after.len(), 2, "nothing else is taken back: {after:?}");
         } else {
@@ -384,7 +384,7 @@ async fn who_gives_up_before_the_point_of_no_return_has_it_taken_back() {
     let bed = on_small(target, steps).await;
     let run = bed.until_rest(300).await;
     let parked = run.parked.clone().unwrap();
-    assert!(parked.why.contains("taken back"), "{}", parked.why);
+    assert!(parked.why.contains("to roll back"), "{}", parked.why);
     assert!(parked.armed.iter().any(|line| line.contains("unmask")), "{:?}", parked.armed);
     bed.command(Order::Abandon(run.id, said())).await.unwrap();
     bed.until(300, "ends", async |bed| bed.runs().await[0].finished.is_some()).await;
@@ -467,5 +467,5 @@ async fn one_member_is_rebuilt_alone_where_no_other_host_answers() {
     bed.until(300, "it closes", async |bed| bed.closed().await.is_some()).await;
     assert_eq!(bed.closed().await, Some(Closed::Recovered));
     let end = bed.incidents().await[0].timeline.last().unwrap().1.clone();
-    assert!(end.contains("m2, m3 of the inventory do not vote"), "{end}");
+    assert!(end.contains("in the inventory but do not vote: m2, m3"), "{end}");
 }

@@ -50,7 +50,7 @@ async fn no_survivor_is_stopped_for_a_yes_that_has_become_void() {
     bed.attest("m3", 3600).await.unwrap();
     bed.target.set("m3", State::Gone);
     let end = format!("{:?}", bed.until_rest(900).await.finished);
-    assert!(end.contains("step hold: what was approved is not what is there"), "{end}");
+    assert!(end.contains("step hold: The approval no longer applies"), "{end}");
     assert!(!was_called(&bed, "host.service.stop", "m1"));
 }
 
@@ -70,7 +70,7 @@ async fn silent_at_the_hold() -> TestBed {
 async fn no_survivor_is_stopped_where_a_fenced_host_stays_silent() {
     let bed = silent_at_the_hold().await;
     let unwind = format!("{:?}", bed.until_rest(3600).await.unwind);
-    assert!(unwind.contains("step hold: h-m3 does not answer any more"), "{unwind}");
+    assert!(unwind.contains("step hold: h-m3 stopped answering"), "{unwind}");
     assert!(!was_called(&bed, "host.service.stop", "m1"));
 }
 
@@ -93,7 +93,7 @@ async fn a_survivor_that_was_masked_before_a_restart_is_not_stopped_for_nothing(
     bed.target.set("m3", State::Unreachable);
     let bed = bed.crash().await;
     let unwind = format!("{:?}", bed.until_rest(3600).await.unwind);
-    assert!(unwind.contains("step stop: h-m3 does not answer any more"), "{unwind}");
+    assert!(unwind.contains("step stop: h-m3 stopped answering"), "{unwind}");
     assert!(!was_called(&bed, "host.service.stop", "m1"));
 }
 
@@ -198,12 +198,13 @@ async fn a_start_is_not_resumed_while_a_fenced_host_is_silent_unless_that_is_giv
     let bed = TestBed::seen(target, Setup::new(Mode::Auto)).await;
     bed.lose_majority().await;
     let run = bed.until_rest(900).await;
-    assert!(format!("{:?}", run.parked).contains("build no other until m1"), "{:?}", run.parked);
+    let parked = format!("{:?}", run.parked);
+    assert!(parked.contains("Do not build another until m1"), "{parked}");
     bed.target.set("m3", State::Unreachable);
     bed.command(Order::Resume(run.id, said())).await.unwrap();
     bed.pass(30).await;
     let parked = format!("{:?}", bed.until_rest(900).await.parked);
-    assert!(parked.contains("h-m3 does not answer") && !bed.target.runs("m1"), "{parked}");
+    assert!(parked.contains("h-m3 has been unreachable") && !bed.target.runs("m1"), "{parked}");
     bed.attest("m3", 3600).await.unwrap();
     bed.command(Order::Resume(run.id, said())).await.unwrap();
     bed.until(60, "m1 is started", async |bed| bed.target.runs("m1")).await;

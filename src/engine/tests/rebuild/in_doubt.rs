@@ -81,8 +81,8 @@ async fn a_start_that_took_effect_is_not_undone_although_nothing_runs_now() {
     let (bed, run) = resumed(bed).await;
     assert_eq!(bed.target.data("m1"), data, "what was acknowledged is there");
     let parked = run.parked.expect("a person must look");
-    assert!(parked.why.contains("log"), "{}", parked.why);
-    assert!(parked.why.contains("starts it again"), "{}", parked.why);
+    assert!(parked.why.contains("WAL may have changed"), "{}", parked.why);
+    assert!(parked.why.contains("the step is repeated"), "{}", parked.why);
     assert!(run.past_return.is_some());
     bed.command(Order::Resume(run.id, said())).await.unwrap();
     bed.until(900, "it ends", async |bed| bed.runs().await[0].finished.is_some()).await;
@@ -186,7 +186,7 @@ async fn a_step_that_is_still_at_work_parks_the_run_and_nothing_is_touched() {
     bed.lose_majority().await;
     let run = bed.until_rest(1200).await;
     let parked = run.parked.expect("a person must look");
-    assert!(parked.why.contains("still runs"), "{}", parked.why);
+    assert!(parked.why.contains("Still running: etcd.restore"), "{}", parked.why);
     assert!(run.unwind.is_none());
     assert_eq!(bed.target.effects_of("host.service.start"), 0);
     bed.pass(3600).await;

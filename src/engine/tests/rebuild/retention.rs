@@ -64,7 +64,7 @@ async fn what_a_rebuild_keeps_goes_only_when_nobody_can_need_it_also_after_the_r
     let loss = bed.known(|state| state.open_loss().unwrap().id).await;
     bed.command(Order::Ack(loss, said())).await.unwrap();
     bed.pass(700).await;
-    assert_refused(&bed, run, "is watched until").await;
+    assert_refused(&bed, run, "continue until at least").await;
 
     let bed = bed.crash_for(WEEK).await;
     bed.until(4000, "the run is forgotten", async |bed| bed.runs().await.is_empty()).await;
@@ -74,9 +74,9 @@ async fn what_a_rebuild_keeps_goes_only_when_nobody_can_need_it_also_after_the_r
     assert_refused(&bed, run, "healthy voter").await;
     bed.target.set("m3", State::Up);
     reload(&bed, |cluster| cluster.mode = Mode::Observe).await;
-    assert_refused(&bed, run, "only observed").await;
+    assert_refused(&bed, run, "`observe` mode").await;
     reload(&bed, |cluster| cluster.etcd.backups.dir = "/elsewhere".into()).await;
-    assert_refused(&bed, run, "other hosts or places").await;
+    assert_refused(&bed, run, "hosts or paths in the inventory differ").await;
     reload(&bed, |_| {}).await;
     bed.command(Order::Pause { cluster: "c1".into(), said: said(), lasts: None }).await.unwrap();
     assert_refused(&bed, run, "paused").await;
@@ -87,7 +87,7 @@ async fn what_a_rebuild_keeps_goes_only_when_nobody_can_need_it_also_after_the_r
     bed.command(Order::Clean(run, said())).await.unwrap();
     bed.pass(15).await;
     assert_eq!((bed.target.effects_of("clean"), kept(&bed, run).await.is_there()), (1, false));
-    assert_refused(&bed, run, "not known to keep").await;
+    assert_refused(&bed, run, "no record of files kept").await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -162,7 +162,7 @@ async fn data_that_a_run_did_not_put_back_never_goes() {
         bed.pass(120).await;
     }
     assert_eq!(kept(&bed, run.id).await.worth, Worth::NotPutBack);
-    assert_refused(&bed, run.id, "only data").await;
+    assert_refused(&bed, run.id, "only copy of a member's data").await;
 }
 
 /// A disk that is back may hold the only copy of what the rebuild lost.
@@ -177,5 +177,5 @@ async fn while_a_rebuild_is_watched_nothing_goes_that_a_later_run_put_aside() {
     }
     bed.pass(700).await;
     let later = rejoin(&bed).await;
-    assert_refused(&bed, later, "is watched until").await;
+    assert_refused(&bed, later, "continue until at least").await;
 }

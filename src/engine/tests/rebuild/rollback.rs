@@ -71,7 +71,7 @@ async fn who_is_held_is_given_back_at_once_where_a_majority_would_live() {
     let run = bed.until_rest(120).await;
     assert_eq!(run.state(), "cancelled", "{run:?}");
     let (_, failure, _) = run.finished.unwrap();
-    assert!(failure.is_some_and(|failure| failure.message.contains("given back")));
+    assert!(failure.is_some_and(|failure| failure.message.contains("voters is running again")));
     assert!(bed.target.runs("m1"));
 }
 

@@ -102,7 +102,7 @@ async fn a_learner_is_not_waited_for_once_the_only_voter_has_ended() {
     bed.target.set("m2", State::Hung);
     bed.target.set("m1", State::Stopped);
     let steps = format!("{:?}", bed.until_rest(300).await.steps);
-    assert!(steps.contains("does not run any more. Start it"), "{steps}");
+    assert!(steps.contains("Start the stopped member again"), "{steps}");
 }
 
 /// Rows: E7, E19.
@@ -124,7 +124,7 @@ async fn a_learner_is_not_waited_for_once_the_quorum_has_gone_beside_its_source(
     bed.target.set("m3", State::Hung);
     bed.target.set("m2", State::Stopped);
     let steps = format!("{:?}", bed.until_rest(300).await.steps);
-    assert!(steps.contains("The quorum was lost while m3 joined"), "{steps}");
+    assert!(steps.contains("Quorum was lost while m3 was joining"), "{steps}");
 }
 
 /// Rows: E7, E19.
@@ -270,7 +270,7 @@ async fn nobody_is_taken_down_on_readings_that_would_void_the_yes() {
     bed.target.set("m3", State::Unreachable);
     bed.target.heal_looks();
     let end = format!("{:?}", bed.until_rest(900).await.finished);
-    assert!(end.contains("too little is seen of it: 2 of 3 voters are down"), "{end}");
+    assert!(end.contains("could not observe it: 2 of 3 voters are down"), "{end}");
 }
 
 /// Rows: E7.

@@ -61,7 +61,7 @@ async fn a_host_that_is_away_for_minutes_is_waited_for_and_that_is_told() {
     let runs = bed.runs().await;
     assert!(!is_parked(&runs[0]), "{:?}", runs[0].parked);
     let told = awaited(&bed).await.unwrap();
-    assert!(told.contains("m3") && told.contains("then a person is asked"), "{told}");
+    assert!(told.contains("m3") && told.contains("an operator is needed"), "{told}");
     bed.target.set("m3", BACK);
     let run = bed.until_rest(300).await;
     assert_eq!(outcome(&run), Some(Outcome::Succeeded), "{:?}", run.parked);
@@ -155,7 +155,8 @@ async fn a_learner_whose_machine_burns_as_it_is_promoted_counts_as_a_voter() {
     bed.attest("m2", 3600).await.unwrap();
     let run = bed.until_rest(90).await;
     let why = format!("{:?}", run.parked);
-    assert!(why.contains("became a voter") && !why.contains("is not known"), "{why}");
+    assert!(why.contains("was promoted, but is now permanently lost"), "{why}");
+    assert!(!why.contains("is not known"), "{why}");
     bed.command(Order::Abandon(run.id, said())).await.unwrap();
     bed.pass(30).await;
     assert!(bed.runs().await[0].finished.is_some(), "nothing waits to learn whether it votes");
@@ -201,13 +202,13 @@ async fn a_rebuild_parks_soon_whose_source_burns_at_the_first_promotion() {
     bed.attest("m1", 3600).await.unwrap();
     let run = bed.until_rest(30).await;
     let why = format!("{:?}", run.parked);
-    assert!(why.contains("m1 is gone for good"), "{why}");
+    assert!(why.contains("m1 is now permanently lost"), "{why}");
     bed.command(Order::Abandon(run.id, said())).await.unwrap();
     bed.until(60, "it has ended", async |bed| bed.runs().await[0].finished.is_some()).await;
     let (run, now) = (bed.runs().await.remove(0), bed.now());
     let left = bed.handle.read(move |all| all.cell("c1").unwrap().leftovers(&run, now));
     let left = format!("{:?}", left.await.unwrap());
-    assert!(left.contains("it is given up: keep it off"), "{left}");
+    assert!(left.contains("attested as permanently lost. Keep it off"), "{left}");
 }
 
 /// Nobody can stop a member whose machine has burnt.
@@ -222,7 +223,7 @@ async fn who_gives_up_a_survivor_that_a_run_holds_is_told_the_way() {
     bed.target.set("m1", State::Unreachable);
     bed.pass(30).await;
     let told = bed.attest("m1", 3600).await.unwrap_err().to_string();
-    assert!(told.contains("holds m1") && told.contains("`quorate abandon`"), "{told}");
+    assert!(told.contains("m1 out of service") && told.contains("`quorate abandon "), "{told}");
 }
 
 /// The way back would wait for its host, and keep the others down meanwhile.
@@ -242,7 +243,7 @@ async fn a_word_on_a_held_survivor_ends_the_wait_of_the_way_back_and_ends_with_i
     let told = awaited(&bed).await.unwrap();
     assert!(told.contains("quorate attest c1 m1 --gone --despite-data"), "{told}");
     let told = bed.attest("m1", 3600).await.unwrap().text;
-    assert!(told.contains("the best that the open run has read"), "{told}");
+    assert!(told.contains("the best survivor that the current run has read"), "{told}");
     let run = bed.until_rest(300).await;
     let tries = run.entries.values().map(StepRun::next_try).max();
     assert!(is_parked(&run) && tries < Some(10), "{tries:?}: {:?}", run.parked);

@@ -84,7 +84,7 @@ async fn a_run_goes_on_when_its_response_and_playbook_are_removed() {
     bed.reload_rules(&files).await;
     assert_eq!(bed.closed().await, Some(Closed::Abandoned));
     let told = bed.incidents().await.swap_remove(0).timeline;
-    assert!(told.iter().any(|(_, line)| line.contains("is not loaded any more")), "{told:?}");
+    assert!(told.iter().any(|(_, line)| line.contains("is no longer loaded")), "{told:?}");
     bed.approve(&before, None).await.unwrap();
     let run = bed.until_rest(1200).await;
     assert!(matches!(run.finished, Some((Outcome::Succeeded, ..))), "{:?}", run.finished);
@@ -127,7 +127,7 @@ async fn a_cluster_that_goes_parks_its_run_and_one_that_comes_back_goes_on() {
     bed.reload_clusters(Vec::new()).await;
     let run = bed.runs().await.swap_remove(0);
     let why = run.parked.as_ref().map(|parked| parked.why.clone()).unwrap();
-    assert!(why.contains("is not in the inventory any more"), "{why}");
+    assert!(why.contains("is no longer in the inventory"), "{why}");
     assert_eq!(bed.closed().await, Some(Closed::Abandoned));
     bed.pass(300).await;
     let back = bed
@@ -165,7 +165,7 @@ async fn a_run_parks_also_where_its_entry_was_changed_while_quorate_was_down() {
     let bed = bed.crash().await;
     bed.pass(1).await;
     let why = bed.runs().await.swap_remove(0).parked.unwrap().why;
-    assert!(why.contains("other members, hosts or places"), "{why}");
+    assert!(why.contains("has changed since the run acted"), "{why}");
     bed.command(Order::Resume(bed.runs().await[0].id, said())).await.unwrap();
     let bed = bed.crash().await;
     bed.pass(1).await;

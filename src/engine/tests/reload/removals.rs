@@ -35,7 +35,7 @@ async fn a_response_that_is_removed_closes_its_incidents_and_its_run_can_be_ende
     let bed = again(bed, Setup { rules: Some(files), ..setup.clone() }).await;
     assert_eq!(bed.closed().await, Some(Closed::Abandoned));
     let line = last_line(&bed).await;
-    assert!(line.contains("response etcd-quorum-lost is not loaded any more"), "{line}");
+    assert!(line.contains("response etcd-quorum-lost is no longer loaded"), "{line}");
     assert!(bed.runs().await[0].is_asking(), "the run keeps its plan");
     // the response is back: what is open from then on is not touched by the old run's end
     let bed = again(bed, setup).await;
@@ -56,9 +56,9 @@ async fn a_cluster_that_is_removed_closes_its_incidents_and_its_run_is_parked_un
     let bed = again(bed, setup.clone()).await;
     assert_eq!(bed.closed().await, Some(Closed::Abandoned));
     let line = last_line(&bed).await;
-    assert!(line.contains("cluster c1 is not in the inventory any more"), "{line}");
+    assert!(line.contains("Cluster c1 is no longer in the inventory"), "{line}");
     let parked = bed.until_rest(60).await.parked.expect("nothing can be done to it");
-    assert!(parked.why.contains("not in the inventory any more"), "{}", parked.why);
+    assert!(parked.why.contains("no longer in the inventory"), "{}", parked.why);
     let looks = bed.target.calls().len();
     bed.command(Order::Abandon(run.id, said())).await.unwrap();
     let ended = async |bed: &TestBed| bed.runs().await[0].finished.is_some();
