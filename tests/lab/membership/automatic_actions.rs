@@ -116,7 +116,7 @@ fn too_few_to_be_a_quorum_are_started_and_not_waited_for() {
     let first = runs(&quorate).remove(0);
     assert_eq!(first["playbook"], "etcd-start-members", "{first:#}");
     let why = cli(&quorate, &["why", first["id"].as_str().unwrap()]);
-    assert!(why.contains("cannot be a quorum"), "{why}");
+    assert!(why.contains("cannot form a quorum"), "{why}");
     eventually(GENEROUS, "the rebuild begins", || runs(&quorate).len() == 2);
     let run = await_run(&quorate, &["succeeded"]);
     assert_eq!(run["playbook"], "etcd-rebuild-hosts", "{run:#}");
@@ -177,7 +177,7 @@ fn a_word_on_members_that_came_back_does_not_outlive_their_return() {
     assert_eq!(refused.code, 1, "its data can be read: {}", refused.stdout);
     assert!(refused.stderr.contains("--despite-data"), "{}", refused.stderr);
     let log = quorate.log();
-    assert!(log.contains("order refused") && log.contains("burnt down"), "{log}");
+    assert!(log.contains("command refused") && log.contains("burnt down"), "{log}");
     attest(&quorate, &["m2", "m3"]);
     assert_eq!(cluster(&quorate)["attested"].as_array().map(Vec::len), Some(2));
     etcd.start("m2");
@@ -212,7 +212,7 @@ fn a_word_that_is_taken_back_gives_nothing_up() {
             &quorate,
             &["attest", CLUSTER, name, "--revoke", "--reason", "it was the other rack"],
         );
-        assert!(said.contains("may come back"), "{said}");
+        assert!(said.contains("is revoked"), "{said}");
     }
     assert!(cluster(&quorate)["attested"].is_null(), "{:#}", cluster(&quorate));
     assert!(quorate.log().contains("it was the other rack"));
@@ -275,7 +275,9 @@ fn who_only_observes_is_told_what_would_be_done() {
     quorate.set_token("a-token-that-nobody-was-given");
     assert_eq!(quorate.cli(&order).code, 4);
     let log = quorate.log();
-    for told in ["verdict lost", "guest is viewer", "I want it quiet", "unknown token"] {
+    for told in
+        ["etcd has lost quorum", "guest has the role viewer", "I want it quiet", "unknown token"]
+    {
         assert!(log.contains(told), "no {told} in\n{log}");
     }
 }
@@ -301,7 +303,7 @@ fn a_question_comes_before_the_first_change_and_again_after_a_no() {
     let run = await_run(&quorate, &["awaiting_approval"]);
     assert_eq!(pids(&etcd), before, "something was started before the yes");
     let no = cli(&quorate, &["deny", run["id"].as_str().unwrap(), "--reason", "I look first"]);
-    assert!(no.contains("comes again") && no.contains("quorate pause"), "{no}");
+    assert!(no.contains("requests approval again") && no.contains("quorate pause"), "{no}");
     eventually(GENEROUS, "the question comes again", || {
         let runs = runs(&quorate);
         runs.len() == 2 && runs[1]["state"] == "awaiting_approval"

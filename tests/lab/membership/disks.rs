@@ -64,11 +64,11 @@ fn a_member_is_stopped_without_backups_and_replaced_only_on_a_disk_that_takes_wr
             shell.ask(3, "ls /var/backups/etcd/.locks/lab/m3").is_ok()
         });
         shell.run(2, "mount -t tmpfs -o size=1m small /var/backups/etcd");
-        await_bad(&quorate, &["m2", "make room"]);
+        await_bad(&quorate, &["m2", "Free up disk space"]);
         let units = "/etc/systemd/system/etcd.service.d";
         let fill = format!("mount -t tmpfs -o size=4k full {units} && echo >{units}/all");
         shell.run(2, &format!("mkdir -p {units} && {fill}"));
-        await_bad(&quorate, &["m2", "No space left", "could not be kept from being started"]);
+        await_bad(&quorate, &["m2", "No space left", "a repair could not block"]);
         shell.run(2, &format!("umount -l /var/backups/etcd {units}"));
         shell.run(3, "mount --bind -o ro /var/backups/etcd /var/backups/etcd");
         cli(&quorate, &["run", "stop", "--cluster", CLUSTER, "--reason", "its disk is changed"]);
@@ -89,7 +89,7 @@ fn a_member_is_stopped_without_backups_and_replaced_only_on_a_disk_that_takes_wr
         assert_eq!((&run["past_return"], etcd.member_list("m1")), (&Value::Null, listed));
         shell.run(3, &format!("mount -o remount,rw,size=8m {data}"));
         eventually(GENEROUS, "it is too small", || {
-            runs(&quorate).iter().any(|run| run["failure"].to_string().contains("8 MB free"))
+            runs(&quorate).iter().any(|run| run["failure"].to_string().contains("8 MiB free"))
         });
         for n in 0..20 {
             etcd.put("m1", &format!("large{n}"), &"x".repeat(1_000_000)).unwrap();
@@ -98,7 +98,7 @@ fn a_member_is_stopped_without_backups_and_replaced_only_on_a_disk_that_takes_wr
         eventually(REPAIR, "it is too small for this database", || {
             runs(&quorate)
                 .iter()
-                .any(|run| run["failure"].to_string().contains("MB free, and it needs"))
+                .any(|run| run["failure"].to_string().contains("MiB free, but it needs"))
         });
         shell.run(3, &format!("mount -o remount,size=400m {data}"));
         await_joined(&etcd, &quorate);
@@ -201,7 +201,7 @@ fn who_is_asked_for_a_restore_is_told_of_disks_that_are_too_small() {
     let run = await_run(&quorate, &["awaiting_approval"]);
     assert!(output(&run, "choose")["bytes"].as_i64() > Some(0), "{run:#}");
     let id = run["id"].as_str().unwrap();
-    assert!(cli(&quorate, &["runs", id]).contains("had no room to join: its disk has"));
+    assert!(cli(&quorate, &["runs", id]).contains("too little disk space to join: its disk has"));
     cli(&quorate, &["approve", id, "--reason", "one is better than none"]);
     // The engine measures the real database before each join, and that fits.
     await_run(&quorate, &["succeeded"]);

@@ -83,12 +83,12 @@ fn join(bed: &Bed<'_>) {
 #[track_caller]
 fn revert_by_alert(bed: &Bed<'_>) {
     let refused = bed.await_end(&bed.order(REVERT, &[]), "failed");
-    assert!(refused["failure"].to_string().contains("its join did not fail"), "{refused:#}");
+    assert!(refused["failure"].to_string().contains("is not a failed join"), "{refused:#}");
     bed.assert_joined();
     bed.set_network(false);
     bed.await_not_ready();
     let refused = bed.await_end(&bed.order(REVERT, &["datastore=external"]), "failed");
-    assert!(refused["failure"].to_string().contains("has a voter of etcd"), "{refused:#}");
+    assert!(refused["failure"].to_string().contains("runs an etcd voter"), "{refused:#}");
     let alert = Webhook::firing("KubeNodeJoinFailed", "2026-11-21T03:33:52.24Z");
     assert_eq!(bed.quorate.receive(&alert.label("cluster", CLUSTER).label("node", "m2")).code, 200);
     let asks = eventually_some(GENEROUS, "a person is asked", || {
@@ -99,7 +99,7 @@ fn revert_by_alert(bed: &Bed<'_>) {
     assert!(run["playbook"] == REVERT && run["incident"].is_string(), "{run:#}");
     bed.assert_member_is_out(id);
     bed.assert_node_is_out(id);
-    assert!(!bed.page(id).contains("Left to be done"), "{}", bed.page(id));
+    assert!(!bed.page(id).contains("The cleanup is incomplete"), "{}", bed.page(id));
     let data = bed.etcd.member("m2").data.display();
     let aside = format!("ls {KUBECONFIG}.left-{id} {data}/.quorate/{id}/failed/member/wal");
     assert!(bed.holds(&format!("{aside} && ! ls {KUBECONFIG}")), "{}", bed.page(id));
@@ -120,12 +120,12 @@ fn refuses_a_host_that_could_not_join(bed: &Bed<'_>) {
     check(
         &small,
         &format!("umount -l {data}"),
-        "m2 cannot hold the database: its disk has 128 MB free",
+        "m2 cannot hold the database: its disk has 122.1 MiB free",
     );
     check(
         "echo 'name: m2' >/etc/etcd.yaml; echo ETCD_CONFIG_FILE=/etc/etcd.yaml >>/etc/default/etcd",
         "sed -i /ETCD_CONFIG_FILE/d /etc/default/etcd",
-        "m2 could not join: etcd.service has a configuration file",
+        "m2 cannot join: etcd.service has a configuration file",
     );
 }
 
@@ -140,7 +140,7 @@ fn a_join_that_fails_is_taken_back_and_one_that_succeeded_stays_until_it_is_reve
         assert_in_order(&fail_after(bed, "caught_up"), &["service.stop", "member_remove"]);
         let last_first = ["halt", "forget_node", "member_remove", "service.stop", "data_out"];
         let misnamed = bed.await_end(&bed.order(JOIN, &["node=m9"]), "failed");
-        assert!(misnamed["failure"].to_string().contains("calls its node m2"), "{misnamed:#}");
+        assert!(misnamed["failure"].to_string().contains("its node as m2"), "{misnamed:#}");
         assert_in_order(&misnamed, &last_first);
         bed.assert_member_is_out(misnamed["id"].as_str().unwrap());
         bed.assert_node_is_out(misnamed["id"].as_str().unwrap());
@@ -160,7 +160,7 @@ fn leaves_what_is_not_its_own(bed: &Bed<'_>) {
     await_run(&bed.quorate, &["awaiting_approval"]);
     bed.shell.run(2, "systemctl start kubelet");
     eventually(GENEROUS, "its node is ready", || bed.kubernetes.ready("m2") == "True");
-    assert!(bed.await_end(&id, "failed").to_string().contains("Somebody else has started"));
+    assert!(bed.await_end(&id, "failed").to_string().contains("A kubelet was started on"));
     assert!(bed.holds("pgrep -x kubelet && systemctl stop kubelet"));
 
     let elsewhere =
@@ -173,7 +173,7 @@ fn leaves_what_is_not_its_own(bed: &Bed<'_>) {
             && made.duration_until(jiff::Timestamp::now()).as_secs() > 7
     });
     let id = bed.order(JOIN, &["node=m9"]);
-    assert!(bed.await_end(&id, "parked").to_string().contains("was there before this run"));
+    assert!(bed.await_end(&id, "parked").to_string().contains("existed before this run"));
     cli(&bed.quorate, &["abandon", &id, "--reason", "it is another's"]);
     eventually(GENEROUS, "it has ended", || !bed.follow(&id)["finished_at"].is_null());
     assert!(bed.follow(&id)["leftovers"].to_string().contains("forget_node"), "{}", bed.page(&id));
@@ -303,7 +303,7 @@ fn what_a_join_of_somebody_else_has_left_is_cleared_as_its_datastore_calls_for()
         bed.shell.run(2, "systemctl stop containerd");
         let (page, id) = revert(bed, "dqlite");
         bed.assert_node_is_out(&id);
-        assert!(page.contains("Left to be done by hand: 1-pods"), "{page}");
+        assert!(page.contains("Finish it manually after this run: 1-pods"), "{page}");
         assert!(!bed.holds(&certified) && !bed.holds(&has_dqlite), "{page}");
         assert!(bed.holds(&format!("ls {DQLITE}.left-{id} && systemctl start containerd")));
         assert_eq!(bed.learners(), [false, true]);
@@ -319,14 +319,17 @@ fn what_a_join_of_somebody_else_has_left_is_cleared_as_its_datastore_calls_for()
 /// The second one was added as a voter, and does not run; later it has run, and lost its data.
 #[track_caller]
 fn do_as_told_of_two_voters(bed: &Bed<'_>) {
-    let assert_told = |commands: &[&str]| {
+    let assert_told = |cause: &str, commands: &[&str]| {
         let refused = bed.await_end(&bed.order(REVERT, &[]), "failed")["failure"].to_string();
-        assert!(refused.contains("Of two voters one alone is none"), "{refused}");
+        assert!(refused.contains(cause), "{refused}");
         assert!(commands.iter().all(|command| refused.contains(command)), "{refused}");
     };
     bed.etcd.wait_leaderless("m1");
     bed.await_look(|_| true);
-    assert_told(&["--initial-cluster-state=existing", "--force-new-cluster"]);
+    assert_told(
+        "a second voter was added but never started",
+        &["--initial-cluster-state=existing", "--force-new-cluster"],
+    );
     let joins = "echo ETCD_INITIAL_CLUSTER_STATE=existing >>/etc/default/etcd";
     let unmask = "rm /etc/systemd/system/etcd.service.d/*-block.conf && systemctl daemon-reload";
     bed.shell.run(2, &format!("{joins} && {unmask}"));
@@ -336,11 +339,14 @@ fn do_as_told_of_two_voters(bed: &Bed<'_>) {
     bed.etcd.stop("m2");
     bed.etcd.wipe("m2");
     await_verdict(&bed.quorate, "lost");
-    assert_told(&["quorate attest lab", "quorate run etcd-rebuild-hosts --cluster lab"]);
+    assert_told(
+        "A cluster of two voters needs both",
+        &["quorate attest lab", "quorate run etcd-rebuild-hosts --cluster lab"],
+    );
     attest(&bed.quorate, &["m2"]);
     let rebuild = ["run", "etcd-rebuild-hosts", "--cluster", CLUSTER, "--reason", "as told"];
     let said = cli(&bed.quorate, &rebuild);
-    bed.await_end(said.split(' ').next().unwrap(), "succeeded");
+    bed.await_end(&bed.started_run(&said), "succeeded");
     assert_eq!(bed.etcd.count_keys("m1", "k"), Some(100));
     assert!(bed.etcd.put("m1", "writable", "again").is_ok());
 }

@@ -88,7 +88,7 @@ fn a_rebuild_adds_a_member_on_the_machine_that_its_entry_has_named_since_the_out
     etcd.destroy("m3");
     await_verdict(&quorate, "lost");
     name_another(&mut quorate, &there);
-    let word = format!("is off for good: quorate attest {CLUSTER} m3 --gone");
+    let word = format!("is permanently off, run `quorate attest {CLUSTER} m3 --gone");
     eventually(GENEROUS, "it asks", || cli(&quorate, &["why", CLUSTER]).contains(&word));
     attest(&quorate, &["m3"]);
     await_verdict(&quorate, "lost");
@@ -117,7 +117,7 @@ fn the_best_data_is_read_although_it_has_moved_to_another_machine() {
     });
     name_another(&mut quorate, &there);
     eventually(GENEROUS, "it asks", || {
-        cli(&quorate, &["why", CLUSTER]).contains("a rebuild reads it")
+        cli(&quorate, &["why", CLUSTER]).contains("let a rebuild read the data there")
     });
     attest(&quorate, &["m3"]);
     await_verdict(&quorate, "lost");
@@ -197,7 +197,7 @@ fn an_etcd_that_does_not_let_quorate_in_is_not_put_aside_for_a_member_that_moves
     let theirs = pids(&there);
     give_up_for(&etcd, &mut quorate, &there);
     let run = await_run(&quorate, &["failed"]);
-    assert!(run["failure"]["message"].to_string().contains("does not let quorate in"), "{run:#}");
+    assert!(run["failure"]["message"].to_string().contains("rejects quorate's"), "{run:#}");
     assert_eq!((pids(&there), etcd.member_list("m1").unwrap().len()), (theirs, 3));
 }
 
@@ -339,7 +339,7 @@ fn the_word_on_an_old_member_ends_where_its_removal_finds_it_alive() {
     eventually(GENEROUS, "it is back", || etcd.put("m3", "is", "back").is_ok());
     crate::kubernetes::rbac::approve(&quorate, &asked);
     let run = await_run(&quorate, &["failed", "cancelled"]);
-    assert!(run["failure"].to_string().contains("takes part again"), "{run:#}");
+    assert!(run["failure"].to_string().contains("is following the leader again"), "{run:#}");
     let revoked = quorate.cli(&["attest", CLUSTER, url, "--revoke", "--reason", "it is back"]);
-    assert!(revoked.stderr.contains("word on member"), "{}", revoked.stderr);
+    assert!(revoked.stderr.contains("attestation for member"), "{}", revoked.stderr);
 }

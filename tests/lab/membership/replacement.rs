@@ -308,7 +308,7 @@ fn a_member_that_was_removed_joins_nowhere_but_on_the_volume_that_it_had() {
         alert(&quorate);
         let run = await_run(&quorate, &["failed"]);
         let told = cli(&quorate, &["why", run["id"].as_str().unwrap()]);
-        assert!(told.contains("is not mounted") && told.contains("Mount that volume"), "{told}");
+        assert!(told.contains("is not mounted") && told.contains("Mount the volume"), "{told}");
         assert!(etcd.pid("m3").is_none() && !etcd.member("m3").data.join("member").exists());
         volume.mount();
         await_joined(&etcd, &quorate);
@@ -347,7 +347,7 @@ fn another_cluster_that_serves_where_a_member_stood_is_left_alone() {
     alert(&quorate);
     let run = await_run(&quorate, &["failed"]);
     let told = cli(&quorate, &["why", run["id"].as_str().unwrap()]);
-    assert!(told.contains("a member of another cluster serves"), "{told}");
+    assert!(told.contains("a member of another cluster is running"), "{told}");
     assert_eq!(pids(&etcd), running);
     assert_eq!(etcd.get_serializable("m3", "theirs").as_deref(), Some("kept"));
 }
@@ -419,19 +419,14 @@ fn a_machine_that_took_the_place_of_another_is_believed_on_a_person_s_word_over_
             quorate.cli(&[&order[..], more].concat())
         };
         eventually(GENEROUS, "another machine answers", || {
-            cluster(&quorate).to_string().contains("is not known to be the one")
+            cluster(&quorate).to_string().contains("may not be the machine that the member ran on")
         });
         let said = attest(&[]);
-        assert!(
-            said.stderr.contains("say so with --new-machine"),
-            "{}{}",
-            said.stdout,
-            said.stderr
-        );
+        assert!(said.stderr.contains("add --new-machine"), "{}{}", said.stdout, said.stderr);
         alert(&quorate);
         assert_eq!(runs(&quorate), Vec::<Value>::new());
         let said = attest(&["--new-machine"]);
-        assert!(said.stdout.contains("is believed from now on"), "{}{}", said.stdout, said.stderr);
+        assert!(said.stdout.contains("is now trusted as"), "{}{}", said.stdout, said.stderr);
         await_back(&etcd, &quorate, "etcd-replace-member");
         let other =
             quorate.cli(&["attest", CLUSTER, "m3", "--gone", "--new-machine", "--reason", "x"]);

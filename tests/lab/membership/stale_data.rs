@@ -38,7 +38,7 @@ fn assert_kept(etcd: &Etcd, quorate: &Quorate, lacking: [&str; 2], late: i64) {
     for name in etcd.names() {
         eventually(GENEROUS, "it has all", || etcd.count_keys(name, "late") == Some(late));
     }
-    let waited = |name: &&str| quorate.log().contains(&format!("{name} is not started: with it"));
+    let waited = |name: &&str| quorate.log().contains(&format!("{name} was not started because"));
     assert!(lacking.iter().any(waited), "{run:#}");
 }
 
@@ -90,7 +90,7 @@ fn nobody_is_started_in_the_middle_of_a_restore_by_hand() {
     assert!(restore.output().unwrap().status.success());
     fs::remove_dir_all(m1.data.join("member")).unwrap();
     fs::rename(restored.join("member"), m1.data.join("member")).unwrap();
-    assert_refused(&etcd, &quorate, "its data is not what it ran on");
+    assert_refused(&etcd, &quorate, "its data was replaced");
 }
 
 /// Its machine was rolled back to a snapshot: the directory is the same one.
@@ -169,7 +169,7 @@ fn a_member_that_lags_is_not_started_while_the_only_one_that_has_it_all_hangs() 
     etcd.start("m2");
     quorate.start();
     no_leader(&quorate);
-    eventually(GENEROUS, "it is refused", || quorate.log().contains("what m1 may alone have"));
+    eventually(GENEROUS, "it is refused", || quorate.log().contains("may exist only on m1"));
     assert_eq!(etcd.pid("m3"), None);
     etcd.resume("m1");
 }
@@ -242,7 +242,9 @@ fn one_that_hangs_counts_as_a_vote_against_what_is_known_to_be_acknowledged() {
     etcd.pause("m2");
     etcd.resume("m1");
     no_leader(&quorate);
-    eventually(GENEROUS, "it is refused", || quorate.log().contains("have what was acknowledged"));
+    eventually(GENEROUS, "it is refused", || {
+        quorate.log().contains("because acknowledged writes could be lost")
+    });
     assert_eq!(etcd.pid("m3"), None);
     etcd.resume("m2");
 }
@@ -292,7 +294,7 @@ fn a_member_that_is_given_up_while_it_waits_for_its_turn_is_not_started() {
     let waits = eventually_some(GENEROUS, "one waits", || {
         ["m2", "m3"]
             .into_iter()
-            .find(|name| quorate.log().contains(&format!("{name} is not started")))
+            .find(|name| quorate.log().contains(&format!("{name} was not started")))
     });
     cli(&quorate, &["attest", CLUSTER, waits, "--gone", "--despite-data", "--reason", "no more"]);
     await_run(&quorate, &["succeeded"]);
@@ -354,7 +356,7 @@ fn a_member_that_lags_is_not_started_while_one_without_data_is_between_two_start
         lose_and_keep_starting(&etcd, shell);
         alert(&quorate);
         eventually(GENEROUS, "it is refused", || {
-            quorate.log().contains("m3 is not started: with it")
+            quorate.log().contains("m3 was not started because")
         });
         let run = await_run(&quorate, &["failed"]);
         assert_eq!(etcd.pid("m3"), None, "{run:#}");
@@ -384,7 +386,7 @@ fn a_machine_that_is_off_is_waited_for_while_a_member_without_data_could_vote() 
         let order = ["run", "etcd-start-members", "--cluster", CLUSTER, "--reason", "a test"];
         eventually(GENEROUS, "it is taken", || quorate.cli(&order).code == 0);
         let run = await_run(&quorate, &["failed"]);
-        assert!(run.to_string().contains("what m2 may alone have"), "{run:#}");
+        assert!(run.to_string().contains("may exist only on m2"), "{run:#}");
         assert_eq!(etcd.pid("m3"), None);
     });
 }

@@ -25,13 +25,13 @@ fn what_a_repair_would_miss_is_told_with_what_to_do_until_it_is_there() {
     await_verdict(&quorate, "healthy");
     let told = quorate.cli(&["doctor", CLUSTER]);
     assert_eq!(told.code, 1, "{}", told.stdout);
-    let lines: Vec<&str> = told.stdout.lines().filter(|line| line.contains("BAD")).collect();
+    let lines: Vec<&str> = told.stdout.lines().filter(|line| line.contains("FAIL")).collect();
     let says = |what: &str, of: &str, text: &str| {
         let fits = |line: &&&str| [what, of, text].iter().all(|part| line.contains(part));
         assert!(lines.iter().find(fits).is_some(), "{what} {of} {text}: {}", told.stdout);
     };
-    says("tools", "h1", "install it");
-    says("host", "h2", "install quorate there");
+    says("tools", "h1", "Install it");
+    says("host", "h2", "install quorate on the host");
     says("alerts", CLUSTER, "amtool alert add etcdRouteTest cluster=lab");
     let ok = |what: &str| {
         quorate.metric("quorate_capability_ok", &[("cluster", CLUSTER), ("what", what)])
@@ -58,7 +58,7 @@ pub(crate) fn await_bad(quorate: &Quorate, words: &[&str]) {
     eventually(GENEROUS, &format!("the doctor says {words:?}"), || {
         let told = quorate.cli(&["doctor", CLUSTER]).stdout;
         eprintln!("{told}");
-        told.lines().any(|line| ["BAD"].iter().chain(words).all(|word| line.contains(word)))
+        told.lines().any(|line| ["FAIL"].iter().chain(words).all(|word| line.contains(word)))
     });
 }
 
@@ -70,7 +70,7 @@ pub(crate) fn await_ok(quorate: &Quorate, check: &str) {
         eprintln!("{report}");
         let is_check = |line: &&str| line.split_whitespace().take(2).any(|word| word == check);
         let lines: Vec<&str> = report.lines().filter(is_check).collect();
-        !lines.is_empty() && !lines.iter().any(|line| line.contains("BAD"))
+        !lines.is_empty() && !lines.iter().any(|line| line.contains("FAIL"))
     });
 }
 
@@ -86,7 +86,7 @@ fn certificates_that_end_a_backup_folder_and_monitoring_out_of_reach_are_told() 
         .set("/clusters/0/alertmanager", nobody)
         .set("/clusters/0/etcd/backups/dir", json!("/proc/backups"))
         .start();
-    await_bad(&quorate, &["certificates", "renew it"]);
+    await_bad(&quorate, &["certificates", "Renew it"]);
     await_bad(&quorate, &["m1", "/proc/backups"]);
     await_bad(&quorate, &["prometheus", "127.0.0.1:1"]);
     await_bad(&quorate, &["alertmanager", "127.0.0.1:1"]);
@@ -105,7 +105,7 @@ fn a_user_who_may_only_read_is_told() {
     etcd.demand_users(PASSWORD, "client");
     let setup = with_password(automatic(&etcd));
     let quorate = setup.set("/clusters/0/etcd/auth/username", json!("reader")).start();
-    await_bad(&quorate, &["rights", "give quorate's user the role root"]);
+    await_bad(&quorate, &["rights", "Grant the root role to quorate's etcd user"]);
 }
 
 /// Rows: E10.
@@ -131,8 +131,8 @@ fn clocks_that_differ_and_an_agent_of_another_version_are_told() {
         .set("/clusters/0/hosts/h2/transport", off_by("+2"))
         .set("/clusters/0/hosts/h3/transport", json!({"command": ["/bin/cat", said, "-"]}))
         .start();
-    await_bad(&quorate, &["clock", "h1", "one time server"]);
-    await_bad(&quorate, &["clock", "h2", "one time server"]);
+    await_bad(&quorate, &["clock", "h1", "same time server"]);
+    await_bad(&quorate, &["clock", "h2", "same time server"]);
     await_bad(&quorate, &["h3", "uses protocol 1", "Install quorate"]);
 }
 
@@ -149,16 +149,16 @@ fn why_a_machine_is_not_reached_is_told_apart_and_so_is_one_under_two_names() {
         let sshd = "/etc/ssh/sshd_config.d/closed.conf";
         let reload = "systemctl reload ssh";
         machines.shell().run(2, &format!("echo DenyUsers quorate >{sshd} && {reload}"));
-        await_bad(&quorate, &["h2", "takes no new one"]);
+        await_bad(&quorate, &["h2", "new connections fail"]);
         let hangs = "printf 'Match User quorate\\nForceCommand sleep 600\\n'";
         machines.shell().run(2, &format!("{hangs} >{sshd} && {reload}"));
-        await_bad(&quorate, &["h2", "takes no new one: no answer within"]);
+        await_bad(&quorate, &["h2", "new connections fail: no answer within"]);
         machines.shell().run(2, &format!("rm {sshd} && {reload}"));
         quorate.sigterm();
         hosts.cut(2);
         machines.shell().run(1, "kill -STOP $(systemctl show -P MainPID ssh)");
         quorate.start();
-        await_bad(&quorate, &["h1", "its sshd says nothing"]);
+        await_bad(&quorate, &["h1", "sshd does not respond"]);
         await_bad(&quorate, &["h2", "the machine or its network is down"]);
         hosts.plug(2);
         let astray =
@@ -166,6 +166,6 @@ fn why_a_machine_is_not_reached_is_told_apart_and_so_is_one_under_two_names() {
         quorate.edit(|config| {
             config["clusters"][0]["hosts"]["h1"] = json!({"transport": {"command": astray}});
         });
-        await_bad(&quorate, &["h2", "is the machine of h1"]);
+        await_bad(&quorate, &["h2", "is the same machine as h1"]);
     });
 }

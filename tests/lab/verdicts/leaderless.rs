@@ -51,7 +51,7 @@ fn found(quorate: &Quorate, but: usize) -> String {
     let note = note.unwrap_or_else(|| panic!("{run:#}")).to_owned();
     let first = note.lines().next().unwrap();
     let why = cli(quorate, &["why", run["id"].as_str().unwrap()]);
-    assert!(why.lines().next().unwrap().contains(first), "the first line says it: {why}");
+    assert!(why.lines().take(2).any(|line| line.contains(first)), "the status says it: {why}");
     assert!(note.lines().all(|line| why.contains(line)), "{why}");
     note
 }
@@ -86,15 +86,15 @@ fn a_firewall_between_the_peer_ports_is_named_and_one_open_direction_is_enough()
         await_verdict(&quorate, "leaderless_alive");
         no_leader(&quorate);
         let said = found(&quorate, 0);
-        assert_says(&said, &["no leader can be elected: no member gets through", "timed out"]);
+        assert_says(&said, &["No leader can be elected. No member can reach", "timed out"]);
         let incident = incidents(&quorate, "etcd-leaderless").pop().unwrap();
         let why = cli(&quorate, &["why", incident["id"].as_str().unwrap()]);
-        assert_says(&why, &["no member gets through to the peer port of any other"]);
+        assert_says(&why, &["No member can reach the peer port of any other member"]);
         hosts.heal();
         await_closed(&quorate, "etcd-leaderless");
         assert_eq!((pids(&etcd), runs(&quorate).len()), (before, 1), "nothing else was done");
         let said = asked(&quorate);
-        assert_says(&said, &["no cause was found; fine, as m1, m2 and m3 see it", "a write takes"]);
+        assert_says(&said, &["No cause was found", "checked on m1, m2 and m3", "Disk writes take"]);
 
         for (from, to) in [(1, 2), (1, 3), (2, 3)] {
             hosts.cut_calls(from, to);
@@ -103,8 +103,8 @@ fn a_firewall_between_the_peer_ports_is_named_and_one_open_direction_is_enough()
         etcd.start_all();
         etcd.wait_leader(); // by connections that were made in the other direction
         let said = asked(&quorate);
-        assert_says(&said, &["enough members hear each other", "though the other way is open"]);
-        assert_says(&said, &["m1 does not get through to the peer port of m2 (10.99.0.2:2380)"]);
+        assert_says(&said, &["Enough members can reach each other", "the reverse direction works"]);
+        assert_says(&said, &["m1 does not reach the peer port of m2 (10.99.0.2:2380)"]);
     });
 }
 
@@ -132,22 +132,22 @@ fn peer_certificates_that_nobody_takes_are_told_with_their_reason() {
     restart_with(&etcd, "expired-server");
     let before = pids(&etcd);
     let said = asked(&quorate);
-    let first = "no leader can be elected: the peer certificate of m2 and m3 expired 2020-12-31";
+    let first = "No leader can be elected. The peer certificate of m2 and m3 expired at 2020-12-31";
     assert_says(&said, &[first, "expired-server.crt on h2"]);
     assert_eq!(pids(&etcd), before);
 
     restart_with(&etcd, "stranger-server");
     let said = asked(&quorate);
-    let pair = "m2 and m3 do not take each other's peer certificates: no authority";
+    let pair = "m2 does not trust the peer certificate of m3, and vice versa: the issuer is not in";
     assert_says(
         &said,
-        &["no leader can be elected: ", "m1 does not take the peer certificate of m2 and m3", pair],
+        &["No leader can be elected.", "m1 does not trust the peer certificate of m2 and m3", pair],
     );
 
     restart_with_own(&etcd);
     await_verdict(&quorate, "healthy");
     let said = asked(&quorate);
-    assert_says(&said, &["no cause was found; fine"]);
+    assert_says(&said, &["No cause was found. Processes"]);
 }
 
 fn restart_with_own(etcd: &Etcd) {
@@ -181,8 +181,8 @@ fn a_clock_by_which_good_certificates_are_bad_is_what_is_named() {
     await_seen(&quorate, revision);
     let said = asked(&quorate);
     let clock =
-        "the clock of h3 is 40d ahead: by it the peer certificate of m1 and m2 is not valid";
-    assert_says(&said, &["enough members hear each other for a leader", clock]);
+        "clock of h3 is 40d ahead, so that host rejects the valid peer certificate of m1 and m2";
+    assert_says(&said, &["Enough members can reach each other to elect a leader", clock]);
 }
 
 /// Rows: E10.
@@ -218,7 +218,7 @@ fn names_that_lead_nowhere_are_told() {
         }
         etcd.wait_leaderless("m1");
         let said = asked(&quorate);
-        let first = "no leader can be elected: the name in the peer URL of m1 (h1.lab:2380)";
+        let first = "No leader can be elected. The hostname in the peer URL of m1 (h1.lab:2380)";
         assert_says(&said, &[first, "does not resolve on h1, h2 and h3", "/etc/hosts"]);
     });
 }
@@ -251,7 +251,7 @@ fn disks_that_stall_are_told_and_not_waited_for() {
         await_seen(&quorate, revision);
         let frozen = disks.each_ref().map(Disk::freeze);
         let said = asked(&quorate);
-        assert_says(&said, &["no leader can be elected: the disk of m2 takes 3", "the disk of m3"]);
+        assert_says(&said, &["No leader can be elected. The disk of m2 takes 3", "The disk of m3"]);
         drop(frozen);
         await_verdict(&quorate, "healthy");
     });
@@ -279,7 +279,7 @@ fn peer_certificates_that_expired_are_named_over_ssh_and_nothing_is_touched() {
         no_leader(&quorate);
         let said = found(&quorate, 0);
         let first =
-            "no leader can be elected: the peer certificate of m2 and m3 expired 2020-12-31";
+            "No leader can be elected. The peer certificate of m2 and m3 expired at 2020-12-31";
         assert_says(&said, &[first, "/etc/etcd/tls/peer.crt on h2"]);
         assert_eq!((pids(&etcd), all()), (before.clone(), files));
         // what it said to do is enough

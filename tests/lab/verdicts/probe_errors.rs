@@ -23,7 +23,9 @@ use crate::{
 fn assert_never_called(quorate: &Quorate, verdicts: &[&str]) {
     let log = quorate.log();
     for verdict in verdicts {
-        assert!(!log.contains(&format!("verdict {verdict}")), "{verdict} was said:\n{log}");
+        let is_logged = log.contains(&format!("verdict is {verdict}"))
+            || (*verdict == "lost" && log.contains("etcd has lost quorum"));
+        assert!(!is_logged, "{verdict} was said:\n{log}");
     }
 }
 
@@ -32,7 +34,7 @@ fn assert_never_called(quorate: &Quorate, verdicts: &[&str]) {
 fn why(quorate: &Quorate) -> String {
     let incident = incidents(quorate, "etcd-quorum-lost").pop().unwrap();
     let told = cli(quorate, &["why", incident["id"].as_str().unwrap()]);
-    assert!(!told.contains("no person is needed"), "{told}");
+    assert!(!told.contains("No action is needed."), "{told}");
     told
 }
 
@@ -67,7 +69,7 @@ fn a_healthy_cluster_that_refuses_our_certificate_is_left_alone_and_the_certific
     let before = pids(&etcd);
     fs::copy(certs.file("client", "crt"), etcd.dir().join("good.crt")).unwrap();
     fs::copy(certs.file("client", "key"), etcd.dir().join("good.key")).unwrap();
-    for (given, says) in [("expired", "expired on 2020-12-31"), ("stranger", "who signed")] {
+    for (given, says) in [("expired", "expired on 2020-12-31"), ("stranger", "trust the issuer")] {
         certs.swap_client(given);
         alert(&quorate);
         let reason = || cluster(&quorate)["reason"].as_str().unwrap_or_default().to_owned();
@@ -112,7 +114,7 @@ fn client_ports_that_only_we_cannot_reach_are_never_called_leaderless() {
         await_reason(&quorate, "unknown");
         assert_left_alone(&etcd, &quorate);
         let view = cluster(&quorate);
-        assert!(view["reason"].as_str().unwrap().contains("no voter could be asked"), "{view:#}");
+        assert!(view["reason"].as_str().unwrap().contains("no voter could be queried"), "{view:#}");
         assert_never_called(&quorate, &["lost", "leaderless_alive"]);
         hosts.heal();
         await_verdict(&quorate, "healthy");
@@ -147,7 +149,7 @@ fn assert_rebuilt_with_peers(written: impl Fn(&str) -> String) {
     });
     let quorate = setup.start();
     await_seen(&quorate, revision);
-    let advice = format!("write `peer: {}`", etcd.member("m2").peer);
+    let advice = format!("Set `peer: {}`", etcd.member("m2").peer);
     assert!(cli(&quorate, &["clusters", CLUSTER]).contains(&advice));
     assert_eq!(quorate.log().matches(&advice).count(), 1, "{}", quorate.log());
     assert_eq!(cluster(&quorate)["members"].as_array().unwrap().len(), 3);
@@ -200,12 +202,12 @@ fn a_voter_that_is_known_by_its_url_alone_is_given_up_by_that_and_the_others_are
     assert!(cli(&quorate, &["clusters", CLUSTER]).contains(url));
     let word = ["attest", CLUSTER, url, "--gone", "--reason", "its host burnt down"];
     let refused = quorate.cli(&word);
-    assert!(refused.stderr.contains("nobody sees whether"), "{}", refused.stderr);
+    assert!(refused.stderr.contains("cannot tell whether"), "{}", refused.stderr);
     assert_left_alone(&etcd, &quorate);
     attest(&quorate, &[url]);
     let run = await_run(&quorate, &["awaiting_approval"]);
     let why = run["ask"]["why"].as_str().unwrap();
-    assert!(why.contains(url) && why.contains("two clusters that take writes"), "{why}");
+    assert!(why.contains(url) && why.contains("two clusters will accept writes"), "{why}");
     cli(&quorate, &["approve", run["id"].as_str().unwrap(), "--reason", "I pulled its plug"]);
     await_run(&quorate, &["succeeded"]);
     assert_eq!(etcd.member_list("m1").map(|listed| listed.len()), Some(3));
@@ -247,8 +249,8 @@ fn a_voter_that_was_added_and_never_started_is_named_as_that_with_what_to_do() {
         format!("{:016x}", listed.find(|one| one.peers == [peer]).unwrap().id)
     };
     let told = |peer: &str, name: &str| {
-        let said = format!("{name}: it was added as a voter and has never started");
-        let advice = format!("or take it out: etcdctl member remove {}", id(peer));
+        let said = format!("{name} was added as voter {} and has never started", id(peer));
+        let advice = format!("or remove it with `etcdctl member remove {}`", id(peer));
         eventually(GENEROUS, &format!("{said}, {advice}"), || {
             let page = cli(&quorate, &["clusters", CLUSTER]);
             page.contains(&said) && page.contains(&advice)
@@ -291,12 +293,9 @@ fn a_cluster_that_could_never_be_read_says_why() {
     let other = json!(etcd.certs().unwrap().file("stranger", "crt"));
     let ca = json!({"ca_file": etcd.certs().unwrap().ca()});
     for (setup, says) in [
-        (with(automatic(&etcd), &plain), "write https://"),
+        (with(automatic(&etcd), &plain), "use https://"),
         (automatic(&etcd).set("/clusters/0/etcd/tls", ca), "set `etcd.tls.cert_file`"),
-        (
-            automatic(&etcd).set("/clusters/0/etcd/tls/ca_file", other),
-            "is not signed by the authority",
-        ),
+        (automatic(&etcd).set("/clusters/0/etcd/tls/ca_file", other), "is not signed by the CA"),
         (with(automatic(&etcd), &closed), "refused"),
     ] {
         assert_never_read(&etcd, setup, says);
@@ -330,5 +329,7 @@ fn assert_never_read(etcd: &Etcd, setup: Setup, says: &str) {
     assert_left_alone(etcd, &quorate);
     let warned = quorate.log();
     let warned = warned.lines().filter(|line| line.contains("WARN") && line.contains(says));
+    // The change of verdict has a line of its own, with the same reason.
+    let warned = warned.filter(|line| !line.contains("etcd verdict is forming"));
     assert_eq!(warned.count(), 1, "once, however often it looks:\n{}", quorate.log());
 }

@@ -164,7 +164,7 @@ fn members_that_came_back_on_empty_directories_count_as_gone() {
     attest(&quorate, &["m1"]);
     let run = await_run(&quorate, &["awaiting_approval"]);
     let why = run["ask"]["why"].as_str().unwrap_or_default();
-    assert!(why.contains("how many is not known"), "{run:#}");
+    assert!(why.contains("number of revisions unknown"), "{run:#}");
     cli(&quorate, &["approve", run["id"].as_str().unwrap(), "--reason", "they were blank"]);
     await_run(&quorate, &["succeeded"]);
     assert_rebuilt(&etcd, &quorate, 100);

@@ -159,7 +159,7 @@ fn data_that_is_back_after_the_point_of_no_return_is_kept_and_told() {
     fs::remove_file(&hold).unwrap();
     let run = await_run(&quorate, &["succeeded"]);
     let told = cli(&quorate, &["why", run["id"].as_str().unwrap()]);
-    assert!(told.contains("had data again when it was to join again"), "{told}");
+    assert!(told.contains("had data again when it was about to rejoin"), "{told}");
     let kept = data.join(".quorate").join(run["id"].as_str().unwrap()).join("failed");
     assert!(kept.join("member/wal").exists() && told.contains(kept.to_str().unwrap()), "{told}");
     assert_rebuilt(&etcd, &quorate, 50);
@@ -222,7 +222,7 @@ fn members_behind_a_firewall_are_neither_called_empty_nor_given_up_lightly() {
         let refused = quorate.cli(&word);
         assert_eq!(refused.code, 1, "{}", refused.stdout);
         assert!(
-            refused.stderr.contains("a second cluster that takes writes"),
+            refused.stderr.contains("a second cluster that accepts writes"),
             "{}",
             refused.stderr
         );
@@ -261,7 +261,7 @@ fn a_pid_file_that_is_out_of_date_is_neither_a_member_that_lives_nor_kept_to_its
     for name in ["m2", "m3"] {
         etcd.wipe(name);
     }
-    await_told(&quorate, "and /proc does not show it");
+    await_told(&quorate, "but it is not in /proc");
     assert_left_alone(&etcd, &quorate);
     for pid in &pids {
         fs::write(pid, "").unwrap();

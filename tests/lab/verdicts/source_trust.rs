@@ -40,12 +40,12 @@ fn members_that_stand_elsewhere_are_not_gone_because_nothing_is_here() {
     let revision = etcd.put_many("m1", "k", 50);
     let quorate = elsewhere(&etcd).start();
     await_seen(&quorate, revision);
-    let told = "h2 shows no process of m2, although m2 serves";
+    let told = "m2 is serving, but h2 reports no process for m2";
     await_warning(&quorate, told);
     let labels = [("cluster", CLUSTER), ("about", "vantage")];
     assert_eq!(quorate.metric("quorate_cluster_warnings", &labels), Some(4.0));
     let doctor = quorate.cli(&["doctor", CLUSTER]);
-    assert!(doctor.code == 1 && doctor.stdout.contains("counts for nothing"), "{}", doctor.stdout);
+    assert!(doctor.code == 1 && doctor.stdout.contains("ignores this source"), "{}", doctor.stdout);
     for name in ["m2", "m3"] {
         etcd.pause(name);
     }
@@ -55,7 +55,7 @@ fn members_that_stand_elsewhere_are_not_gone_because_nothing_is_here() {
     let view = cluster(&quorate);
     assert_eq!(view["members"][1]["permanence"], json!(null), "{view:#}");
     let said = view["reason"].as_str().unwrap();
-    assert!(said.contains("h2 shows no process of it, as it was said while"), "{said}");
+    assert!(said.contains("h2 reports no process for it (ignored: also reported while"), "{said}");
     let incident = &incidents(&quorate, "etcd-quorum-lost")[0];
     let why = cli(&quorate, &["why", incident["id"].as_str().unwrap()]);
     assert!(why.contains(told), "{why}");
@@ -92,7 +92,7 @@ fn members_that_hang_elsewhere_are_not_fenced_whatever_a_person_said() {
     for told in ["m2 (client port: timeout", "m3 (client port: timeout", "two clusters", &last] {
         assert!(why.contains(told), "{told} is not told: {why}");
     }
-    assert!(why.contains("refuses a connection is on"), "{why}");
+    assert!(why.contains("refuses connections is still on"), "{why}");
     cli(&quorate, &["approve", run["id"].as_str().unwrap(), "--reason", "I am sure"]);
     let run = await_run(&quorate, &["failed"]);
     assert_eq!((&run["outcome"], &run["past_return"]), (&json!("undone"), &json!(null)), "{run:#}");
@@ -290,11 +290,11 @@ fn what_will_bite_later_is_told_while_the_cluster_works() {
     etcd.wait_leader();
     let quorate = automatic(&etcd).start();
     await_warning(&quorate, "m1 runs with --force-new-cluster (in its arguments)");
-    await_warning(&quorate, "the certificate of the client port of m1 expires");
-    await_warning(&quorate, "the certificate of the peer port of m1 expires");
+    await_warning(&quorate, "The certificate of the client port of m1 expires");
+    await_warning(&quorate, "The certificate of the peer port of m1 expires");
     await_warning(&quorate, "client.crt (quorate's file) expires");
     let page = cli(&quorate, &["clusters", CLUSTER]);
-    assert!(page.contains("warning     m1 runs with --force-new-cluster"), "{page}");
+    assert!(page.contains("Warning      m1 runs with --force-new-cluster"), "{page}");
     let doctor = quorate.cli(&["doctor", CLUSTER]).stdout;
     assert!(doctor.contains("runs with --force-new-cluster (in its arguments)"), "{doctor}");
     let checked = quorate.cli(&["check", quorate.path("quorate.yaml").to_str().unwrap()]);
@@ -302,7 +302,7 @@ fn what_will_bite_later_is_told_while_the_cluster_works() {
     etcd.stop("m1");
     etcd.start("m1");
     eventually(GENEROUS, "the flag is gone, and that is told", || {
-        quorate.log().contains("no longer so: m1 runs with --force-new-cluster")
+        quorate.log().contains("warning cleared: m1 runs with --force-new-cluster")
     });
 }
 

@@ -113,7 +113,7 @@ fn a_join_does_not_stop_the_member_that_people_have_added_since_its_question() {
         put_gate(bed, JOIN, "held");
         let id = bed.order(JOIN, &[]);
         overtake(bed, &id, "after_at_rest_now", add_by_hand);
-        assert!(bed.await_end(&id, "failed").to_string().contains("Somebody else has added m2"));
+        assert!(bed.await_end(&id, "failed").to_string().contains("m2 was added to the cluster"));
         assert_votes(bed, &id);
     });
 }
@@ -145,7 +145,7 @@ fn a_worker_joins_or_is_taken_back_and_etcd_is_not_touched() {
         await_run(&bed.quorate, &["awaiting_approval"]);
         bed.shell.run(2, &format!("cp /opt/kubelet.conf {KUBECONFIG} && systemctl start kubelet"));
         bed.await_not_ready();
-        assert!(bed.await_end(&id, "failed").to_string().contains("is another node"));
+        assert!(bed.await_end(&id, "failed").to_string().contains("another node of this cluster"));
         assert!(bed.holds("pgrep -x kubelet"));
     });
 }
