@@ -17,6 +17,7 @@ if_verbose() { [ "${verbose-}" = no ] || "$@"; }
 
 service() { "$root/deploy/demo/etcd-service" "$work/etcd" "$@"; }
 cli() { "$quorate" --server "$quorate_url" "$@"; }
+short_id() { printf '%s_%s' "${1%%_*}" "${1: -8}"; }
 api() { curl --silent --fail --max-time 5 "$quorate_url$1"; }
 
 # The demo's rules: the shipped files through sed, which changes `for` of the etcd alerts and the response's `grace`.

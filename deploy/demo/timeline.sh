@@ -136,7 +136,7 @@ waits_for() {
         api "/api/v1/runs/$run" | jq -r '
             [.steps[] | select(.at and .does != "foreach")] | max_by(.at) | "what follows \(.path)"'
     elif [ -n "$incident" ]; then
-        api "/api/v1/incidents/$incident" | jq -r '.decision.text // "the first look"' | cut -c 1-120
+        api "/api/v1/incidents/$incident" | jq -r '.decision.text // "the first probe"' | cut -c 1-120
     else
         say "Prometheus to fire (for: $alert_for)"
     fi
@@ -166,7 +166,7 @@ follow() {
         sleep 0.5
     done
     look && tell_new
-    [ "$state" = recovered ] || die "the incident ended as '$state', not as 'recovered'; see: quorate why $incident"
+    [ "$state" = recovered ] || die "the incident ended as '$state', not as 'recovered'; see: quorate why $(short_id "$incident")"
     healed_at=$(api "/api/v1/runs/$run" | jq -r "$jq_time .finished_at | t")
     api /api/v1/clusters/demo | jq -e '.verdict == "healthy"' >/dev/null || die "the cluster is not healthy"
 }
