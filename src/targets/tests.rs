@@ -142,7 +142,7 @@ fn every_change_tells_the_commands_that_do_the_same() {
     let beside = format!("/x/m1/data/.quorate/{run}");
     let rows = [
         ("host.file.free_space", vec![m1], String::new()),
-        ("host.service.start", vec![m1], "sh /x/start m1 [arguments in force]".into()),
+        ("host.service.start", vec![m1], "sh /x/start m1 [with any argument overrides]".into()),
         ("host.service.stop", vec![m1], "sh /x/stop m1".into()),
         ("host.service.mask", vec![m1], "mask m1".into()),
         ("host.service.reset_args", vec![m1], "rm /x/m1/data/.quorate/args".into()),

@@ -20,6 +20,9 @@ use tokio::{net::TcpListener, sync::mpsc};
 
 use crate::harness::{TestApp, alert, quorum_alert};
 
+/// The label of a `down` notification.
+const DOWN: &str = "Not repaired yet: ";
+
 /// The URL of one that refuses the first request, and the bodies of those after it.
 async fn receiver() -> (String, mpsc::UnboundedReceiver<Value>) {
     let ((to, from), works) = (mpsc::unbounded_channel(), Arc::new(AtomicBool::new(false)));
@@ -60,10 +63,8 @@ async fn a_question_is_told_with_its_command_until_it_is_taken_and_so_is_its_end
 
     let (message, event) = (next(&mut messages).await["text"].to_string(), next(&mut events).await);
     let command = event["payload"]["custom_details"]["command"].as_str().unwrap();
-    assert!(
-        ["[ask] c1", "Survivor: m1", "Loss: ", command].iter().all(|part| message.contains(part)),
-        "{message}"
-    );
+    let parts = ["Approval needed: etcd in c1", "Survivor: m1", "Data loss: ", command];
+    assert!(parts.iter().all(|part| message.contains(part)), "{message}");
     assert_eq!(
         (&event["routing_key"], &event["event_action"]),
         (&json!("r0ut1ng"), &json!("trigger"))
@@ -72,7 +73,7 @@ async fn a_question_is_told_with_its_command_until_it_is_taken_and_so_is_its_end
     assert_eq!(typed.code, 0, "{typed:?}");
 
     // the loss may be told first
-    while !next(&mut messages).await["text"].to_string().contains("[ask, resolved]") {}
+    while !next(&mut messages).await["text"].to_string().contains("Approved: local approved") {}
     let mut end = next(&mut events).await;
     while end["dedup_key"] != event["dedup_key"] {
         end = next(&mut events).await;
@@ -102,8 +103,8 @@ async fn a_cluster_whose_heartbeat_has_not_come_since_the_start_is_told_as_deaf(
         }
     }
     let (minute, text) = told.expect("nobody is told within an hour");
-    assert!(minute > 15 && text.contains("[deaf] c1"), "after {minute} minutes: {text}");
-    assert!(text.contains("QuorateHeartbeat"), "{text}");
+    assert!(minute > 15 && text.contains("Heartbeat missing"), "after {minute} minutes: {text}");
+    assert!(text.contains("no QuorateHeartbeat has arrived from c1"), "{text}");
     app.stop().await;
 }
 
@@ -132,11 +133,11 @@ async fn a_cluster_that_stays_without_quorum_is_told_whatever_is_decided_and_a_r
         tokio::time::resume();
         let message = tokio::time::timeout(Duration::from_millis(300), messages.recv()).await;
         told.extend(message.ok().flatten().map(|message| message["text"].to_string()));
-        if told.contains("[down] c1") {
+        if told.contains(DOWN) {
             break;
         }
     }
-    assert!(told.contains("[down] c1") && told.contains("`quorate why c1`"), "{told}");
+    assert!(told.contains(DOWN) && told.contains("`quorate why c1`"), "{told}");
     let failed = r#"quorate_notices_failed_total{cluster="c1",channel="webhook"} 1"#;
     assert!(app.get("/metrics").await.text.contains(failed));
     app.stop().await;
@@ -156,13 +157,14 @@ async fn machines_that_may_come_back_are_told_as_a_question() {
     app.patient.set("m3", State::Unmounted);
     app.alerts(&json!([quorum_alert()])).await;
     let told = next(&mut messages).await["text"].to_string();
-    assert!(told.contains("[ask] c1") && told.contains("quorate attest"), "{told}");
+    assert!(told.contains("Operator needed: etcd in c1"), "{told}");
+    assert!(told.contains("quorate attest"), "{told}");
     app.stop().await;
 }
 
 /// Lets minutes pass until a chat is told of `down`: how many, and what.
 async fn told_down(messages: &mut mpsc::UnboundedReceiver<Value>) -> (u32, String) {
-    let (minute, told) = heard(messages, |it| it["text"].to_string().contains("[down] c1")).await;
+    let (minute, told) = heard(messages, |it| it["text"].to_string().contains(DOWN)).await;
     (minute, told["text"].to_string())
 }
 
@@ -223,7 +225,7 @@ async fn the_end_of_the_only_voter_is_told() {
     app.patient.set("m1", State::Stopped);
     app.alerts(&json!([quorum_alert()])).await;
     let (_, text) = told_down(&mut messages).await;
-    assert!(text.contains("its verdict is single"), "{text}");
+    assert!(text.contains("etcd in c1 is down"), "{text}");
     app.stop().await;
 }
 
@@ -272,17 +274,14 @@ async fn a_lost_quorum_is_told_with_its_next_step_beside_an_incident_that_is_sil
     app.alerts(&json!([quorum_alert()])).await;
     app.eventually("/api/v1/runs", |runs| runs["items"][0]["ask"]["open"] == true).await;
     let (_, text) = told_down(&mut messages).await;
-    assert!(
-        text.contains("Next: read what it asks") && text.contains("`quorate runs run_"),
-        "{text}"
-    );
+    assert!(text.contains("Approval needed: ") && text.contains("`quorate why run_"), "{text}");
     assert!(has("silenced")(&app.get("/api/v1/incidents").await.json));
     // one page for the outage, whichever of its incidents come and go
     while !next(&mut events).await["dedup_key"].to_string().contains("quorate/down/c1/") {}
     tokio::time::pause();
     tokio::time::advance(Duration::from_mins(15)).await;
     tokio::time::resume();
-    let way = "to be asked now: quorate run etcd-rebuild-hosts --cluster c1 --override approval";
+    let way = "request now: quorate run etcd-rebuild-hosts --cluster c1 --override approval";
     let incident = app.get("/api/v1/runs").await.json["items"][0]["incident"].take();
     let why = format!("/api/v1/why/{}", incident.as_str().unwrap());
     app.eventually(&why, |why| why["next"].to_string().contains(way)).await;
@@ -335,7 +334,7 @@ async fn a_lost_quorum_of_which_no_alert_comes_is_told_all_the_same() {
     app.patient.set("m2", State::Gone);
     app.patient.set("m3", State::Gone);
     let (_, text) = told_down(&mut messages).await;
-    assert!(text.contains("no alert about it has come"), "{text}");
+    assert!(text.contains("No alert has arrived"), "{text}");
     app.stop().await;
 }
 
@@ -385,6 +384,6 @@ async fn a_channel_that_is_put_right_during_an_outage_is_told_at_once() {
     told_down(&mut messages).await;
     app.edit("quorate.yaml", "url_file: chat", "url_file: other");
     assert_eq!(app.reload().await.code, 200);
-    while !next(&mut later).await["text"].to_string().contains("[down] c1") {}
+    while !next(&mut later).await["text"].to_string().contains(DOWN) {}
     app.stop().await;
 }

@@ -50,7 +50,7 @@ async fn a_second_server_on_the_same_store_is_refused_and_sigterm_stops_the_firs
     let dir = tempfile::tempdir().unwrap();
     let config = config(dir.path());
     let (mut child, url, _log) = start(&config).await;
-    assert_eq!(said(&["clusters", "--server", &url], &[]).await.stdout, "no clusters\n");
+    assert_eq!(said(&["clusters", "--server", &url], &[]).await.stdout, "No clusters found.\n");
     let holder = child.id().unwrap().to_string();
     let second = said(&["serve", "--config", &config], &[]).await;
     assert_eq!(second.code, 1, "{}", second.stderr);
@@ -76,7 +76,7 @@ async fn a_server_whose_store_is_deleted_ends_and_says_so() {
     while let Some(line) = log.next_line().await.unwrap() {
         last = line;
     }
-    assert!(last.contains("was deleted or moved away while the server worked with it"), "{last}");
+    assert!(last.contains("was deleted or moved while the server was using it"), "{last}");
 }
 
 /// Waits for a line of the log that holds a text.
@@ -120,12 +120,12 @@ async fn a_hangup_reloads_what_is_right_and_keeps_what_was_loaded_where_it_is_no
     let text = fs::read_to_string(&config).unwrap();
     fs::write(&config, format!("{text}watch: {{every: 20s}}\n")).unwrap();
     kill_process(pid(&child), Signal::HUP).unwrap();
-    logged(&mut log, "watch.every: 10s becomes 20s").await;
+    logged(&mut log, "watch.every: changed from 10s to 20s").await;
     fs::write(&config, format!("{text}wacht: {{every: 20s}}\n")).unwrap();
     kill_process(pid(&child), Signal::HUP).unwrap();
     logged(&mut log, "quorate.yaml:4:1: error").await;
-    logged(&mut log, "stays in force").await;
-    assert_eq!(said(&["clusters", "--server", &url], &[]).await.stdout, "no clusters\n");
+    logged(&mut log, "stays in effect").await;
+    assert_eq!(said(&["clusters", "--server", &url], &[]).await.stdout, "No clusters found.\n");
     child.kill().await.unwrap();
 }
 
@@ -168,7 +168,7 @@ async fn orders_on_loopback_find_the_token_that_the_server_made_and_told() {
         let refused: serde_json::Value = serde_json::from_str(&refused).unwrap();
         assert_eq!(refused["http.client"], "127.0.0.1", "{refused}");
         assert_eq!(refused["http.path"], "/api/v1/clusters/nowhere/pause", "{refused}");
-        assert_eq!(refused["message"], "order refused: unknown token");
+        assert_eq!(refused["message"], "command refused: unknown token");
         assert_eq!(refused["reason"], "x", "{refused}");
         let alerts = reqwest::Client::new().post(format!("{url}/api/v1/webhook")).body("x");
         assert_eq!(alerts.send().await.unwrap().status(), 400);
@@ -192,7 +192,7 @@ async fn a_token_file_that_everybody_can_read_is_warned_of() {
         fs::set_permissions(dir.path().join(name), fs::Permissions::from_mode(mode)).unwrap();
     }
     let (mut child, _, _, heard) = start_heard(&config).await;
-    assert!(heard.contains("can read this secret") && heard.contains("/open\""), "{heard}");
+    assert!(heard.contains("is world-readable") && heard.contains("/open\""), "{heard}");
     assert!(!heard.contains("/shut\""), "{heard}");
     child.kill().await.unwrap();
 }
@@ -207,7 +207,7 @@ async fn a_token_that_would_travel_in_the_clear_is_warned_of() {
     for (address, is_warned) in [("127.0.0.1", false), ("0.0.0.0", true)] {
         fs::write(&config, text.replace("127.0.0.1", address)).unwrap();
         let (mut child, _, _, heard) = start_heard(&config).await;
-        assert_eq!(heard.contains("in the clear"), is_warned, "{heard}");
+        assert_eq!(heard.contains("in plain text"), is_warned, "{heard}");
         child.kill().await.unwrap();
     }
 }

@@ -87,7 +87,7 @@ async fn of_two_deliveries_at_once_with_one_signature_one_is_taken() {
     app.store.hold();
     let mut both: JoinSet<_> = (0..2).map(|_| send(signed(&app, "first", now))).collect();
     let refused = both.join_next().await.unwrap().unwrap();
-    assert!(refused.code == 503 && refused.message().contains("being taken"), "{refused:?}");
+    assert!(refused.code == 503 && refused.message().contains("is in progress"), "{refused:?}");
     app.store.release();
     assert_eq!(both.join_next().await.unwrap().unwrap().code, 200);
     assert_eq!(send(signed(&app, "first", now)).await.code, 401);
@@ -119,7 +119,7 @@ async fn a_signature_is_good_for_its_body_once_and_for_five_minutes() {
     let signed = |secret: &str, at: i64| signed(&app, secret, at);
     assert_eq!(send(signed("first", now).body(body().to_string() + " ")).await.code, 401);
     assert_eq!(send(signed("first", now)).await.code, 200);
-    assert!(send(signed("first", now)).await.message().contains("taken already"));
+    assert!(send(signed("first", now)).await.message().contains("already used"));
     for at in [now - 400, now + 3000] {
         assert!(send(signed("first", at)).await.message().contains("clocks"));
     }

@@ -11,7 +11,7 @@ use quorate::{domain::rules::action::ErrorKind, http::auth::local_token, sim::St
 use reqwest::Method;
 use serde_json::{Value, json};
 
-use crate::harness::{TestApp, alert, quorum_alert, send};
+use crate::harness::{TestApp, alert, quorum_alert, send, short};
 
 /// A lost majority, up to the question.
 pub(crate) async fn asking() -> (TestApp, String) {
@@ -174,7 +174,7 @@ async fn an_order_given_while_the_disk_hangs_is_answered_in_time() {
     let refused =
         app.post("/api/v1/clusters/c1/pause", &json!({"reason": "new disks", "for": "1h"})).await;
     assert_eq!((refused.code, refused.error()), (503, "unavailable"), "{}", refused.text);
-    assert!(refused.message().contains("see whether it was done"), "{}", refused.text);
+    assert!(refused.message().contains("may still be applied"), "{}", refused.text);
     app.store.release();
     app.eventually("/api/v1/clusters/c1", |c| c["paused"]["reason"] == "new disks").await;
     app.stop().await;
@@ -211,7 +211,7 @@ async fn who_orders_a_second_repair_is_told_of_the_one_in_progress() {
     let line = app.cli(&order).await;
     assert_eq!((line.code, line.stdout.as_str()), (1, ""), "{}", line.stderr);
     for said in [answer.message(), &line.stderr] {
-        assert!(said.contains("repair already in progress") && said.contains(&run), "{said}");
+        assert!(said.contains("already in progress") && said.contains(&short(&run)), "{said}");
     }
     assert_eq!(app.get("/api/v1/runs").await.json["items"].as_array().unwrap().len(), 1);
     app.stop().await;
@@ -220,7 +220,7 @@ async fn who_orders_a_second_repair_is_told_of_the_one_in_progress() {
 /// The words of the first row under `health` in `quorate clusters c1`.
 async fn health_row(app: &TestApp) -> Vec<String> {
     let page = app.cli(&["clusters", "c1"]).await.stdout;
-    let row = page.lines().skip_while(|line| !line.contains("NOT WELL SINCE")).nth(1);
+    let row = page.lines().skip_while(|line| !line.contains("UNHEALTHY SINCE")).nth(1);
     row.unwrap_or_else(|| panic!("{page}")).split_whitespace().map(str::to_owned).collect()
 }
 
@@ -233,10 +233,7 @@ async fn the_health_record_tells_since_when_and_why_and_what_was_tried() {
     assert!(ill["unhealthy_since"].is_string() && ill["last_attempt"].is_null(), "{ill:#}");
     assert!(ill["reason"].as_str().unwrap().starts_with("lost: "), "{ill:#}");
     let row = health_row(&app).await;
-    assert!(
-        row[0] == "etcd" && row[1] != "well" && row.join(" ").contains("0 - - lost:"),
-        "{row:?}"
-    );
+    assert!(row[0] == "etcd" && row[1] != "-" && row.join(" ").contains("0 - - lost:"), "{row:?}");
     let yes = app.post(&format!("/api/v1/runs/{run}/approve"), &json!({"reason": "go on"})).await;
     assert_eq!(yes.code, 200, "{}", yes.text);
     let is_mended = |cluster: &Value| {
@@ -245,7 +242,7 @@ async fn the_health_record_tells_since_when_and_why_and_what_was_tried() {
     };
     let well = app.eventually("/api/v1/clusters/c1", is_mended).await["health"][0].clone();
     assert_eq!((&well["attempts"], &well["last_attempt"]), (&json!(1), &well["last_success"]));
-    assert_eq!(health_row(&app).await[..3], ["etcd", "well", "1"]);
+    assert_eq!(health_row(&app).await[..3], ["etcd", "-", "1"]);
     app.stop().await;
 }
 
@@ -272,7 +269,7 @@ async fn an_approved_run_rebuilds_the_cluster_and_the_chain_tells_all_of_it() {
     assert_eq!(why["runs"][0]["id"], run.as_str());
     let loss = why["losses"][0]["id"].as_str().unwrap().to_owned();
     // clients may go on with what is lost: they come first
-    assert!(why["next"][0].as_str().unwrap().contains("restart every client"), "{why:#}");
+    assert!(why["next"][0].as_str().unwrap().contains("Restart the clients"), "{why:#}");
     assert!(why["next"][1].as_str().unwrap().contains("quorate ack"), "{why:#}");
     for id in [
         loss.as_str(),
@@ -303,8 +300,8 @@ async fn why_speaks_of_a_parked_run_before_the_loss_it_may_have_made() {
     let why = app.get(&format!("/api/v1/why/{run}")).await.json;
     assert_eq!(why["losses"][0]["state"], "possible", "{why:#}");
     let summary = why["summary"].as_str().unwrap();
-    assert!(summary.contains("is parked: a person must look; up to "), "{summary}");
-    assert!(!summary.contains("recovered"), "{summary}");
+    assert!(summary.starts_with("Parked: ") && summary.contains("Possible data loss"), "{summary}");
+    assert!(!summary.contains("Succeeded"), "{summary}");
     app.stop().await;
 }
 
@@ -321,10 +318,10 @@ async fn why_says_where_an_alert_was_left() {
         let print = item["fingerprint"].as_str().unwrap();
         let why = app.get(&format!("/api/v1/why/{print}")).await.json;
         let expected = match item["labels"]["alertname"].as_str().unwrap() {
-            "Watchdog" => "no response has a signal for this alert",
-            _ => "no cluster's `match` fits the alert's labels",
+            "Watchdog" => "matches no response",
+            _ => "matches no cluster",
         };
-        assert_eq!(why["summary"], expected);
+        assert_eq!(why["summary"], format!("No incident: alert {print} {expected}."));
     }
     app.stop().await;
 }
@@ -349,7 +346,7 @@ async fn why_names_a_store_that_hangs_before_all_else() {
     app.store.hang();
     app.post("/api/v1/clusters/c1/pause", &json!({"reason": "new disks", "for": "1h"})).await;
     let why = format!("/api/v1/why/{run}");
-    app.eventually(&why, |why| why["next"][0].to_string().contains("quorate's own store")).await;
+    app.eventually(&why, |why| why["next"][0].to_string().contains("quorate's store")).await;
     app.store.release();
     app.stop().await;
 }

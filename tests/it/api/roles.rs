@@ -142,7 +142,7 @@ async fn the_command_line_sends_the_token_to_nobody_who_does_not_know_it() {
     let file = LocalToken::open(dir.path(), 1).unwrap().path().to_owned();
     let token = local_token::read(&file).unwrap();
     for (named, said_on_stderr) in [
-        (file.as_path(), "does not know the token"),
+        (file.as_path(), "belongs to a server other than"),
         (Path::new("/etc/hostname"), "cannot be used"),
         (dir.path(), "cannot be used"),
     ] {

@@ -8,16 +8,11 @@ use crate::{
     harness::{TestApp, quorum_alert},
 };
 
-/// What stands before the commands.
-fn head(page: &str) -> Vec<&str> {
-    page.lines().take_while(|line| !line.is_empty()).collect()
-}
-
 #[tokio::test]
-async fn a_question_has_ten_lines_and_the_next_one_knows_how_long_the_first_repair_took() {
+async fn a_request_fits_40_lines_and_the_next_one_knows_how_long_the_first_repair_took() {
     let (app, run) = asking().await;
     let page = app.cli(&["runs", &run]).await.stdout;
-    assert!(head(&page).len() == 10 && page.contains("min: an estimate"), "{page}");
+    assert!(page.lines().count() <= 40 && page.contains("(estimated: "), "{page}");
     assert_eq!(app.cli(&["approve", &run, "--reason", "they are gone"]).await.code, 0);
     let path = format!("/api/v1/runs/{run}");
     app.eventually(&path, |run| run["state"] == "succeeded").await;
@@ -29,7 +24,7 @@ async fn a_question_has_ten_lines_and_the_next_one_knows_how_long_the_first_repa
     assert_eq!(begun.code, 0, "{begun:?}");
     let runs = app.eventually("/api/v1/runs", |runs| runs["items"][0]["ask"]["open"] == true).await;
     let page = app.cli(&["runs", runs["items"][0]["id"].as_str().unwrap()]).await.stdout;
-    assert!(page.contains("min: its last run on this cluster took"), "{page}");
+    assert!(page.contains("(measured: the last run on this cluster)"), "{page}");
     app.stop().await;
 }
 
@@ -47,17 +42,19 @@ async fn all_evidence_but_the_readings_of_who_serves_is_on_the_short_page() {
     let runs = app.eventually("/api/v1/runs", |runs| runs["items"][0]["ask"]["open"] == true).await;
     let run = &runs["items"][0];
     let page = app.cli(&["runs", run["id"].as_str().unwrap()]).await.stdout;
-    let short = head(&page).join("\n");
     // the verdict, and a line for each member
     let rest = &run["ask"]["evidence"].as_array().unwrap()[4..];
     assert!(rest.len() > 1, "{run}");
     for line in rest.iter().map(|line| line.as_str().unwrap()) {
-        assert!(short.contains(line.trim_start_matches("m1: ")), "no {line} in\n{short}");
+        assert!(page.contains(line.trim_start_matches("m1: ")), "no {line} in\n{page}");
     }
-    for told in
-        ["it burnt", "m3 is gone for good (attested)", "not read: m2 and m3", "if 1 of m2, m3"]
-    {
-        assert!(short.contains(told), "no {told} in\n{short}");
+    for told in [
+        "it burnt",
+        "m3 is permanently lost (attested)",
+        "m2 and m3 could not be read",
+        "If m2 or m3 can be brought back",
+    ] {
+        assert!(page.contains(told), "no {told} in\n{page}");
     }
     app.stop().await;
 }
@@ -73,7 +70,7 @@ async fn a_survivor_that_is_silent_is_not_listed_as_away() {
     let runs = app.eventually("/api/v1/runs", |runs| runs["items"][0]["ask"]["open"] == true).await;
     let page = app.cli(&["runs", runs["items"][0]["id"].as_str().unwrap()]).await.stdout;
     let line = |field| page.lines().find(|line| line.trim_start().starts_with(field)).unwrap();
-    assert!(line("survivor").contains("m1") && line("away").contains("m2"), "{page}");
-    assert!(!line("away").contains("m1"), "{page}");
+    assert!(line("Survivor").contains("m1") && line("Not serving").contains("m2"), "{page}");
+    assert!(!line("Not serving").contains("m1"), "{page}");
     app.stop().await;
 }

@@ -1,6 +1,7 @@
 //! The output and exit codes of the command line.
 
 mod approval_page;
+mod incidents;
 mod plan_explain;
 mod store;
 mod supervisor;
@@ -65,7 +66,7 @@ async fn a_server_that_is_not_there_is_3() {
     let answer = said(&["clusters", "--server", &url], &[]).await;
     assert_eq!((answer.code, answer.stdout.as_str()), (3, ""));
     assert!(
-        answer.stderr.contains("cannot be reached") && answer.stderr.contains("Start it"),
+        answer.stderr.contains("cannot be reached") && answer.stderr.contains("Start the server"),
         "{answer:?}"
     );
 }
@@ -83,7 +84,7 @@ async fn what_is_not_allowed_is_4() {
     let pause = ["pause", "c1", "--reason", "x", "--token-file", file];
     let answer = app.cli(&pause).await;
     assert_eq!(answer.code, 4);
-    assert_eq!(answer.stderr, "eve is viewer; this needs the role operator\n");
+    assert_eq!(answer.stderr, "eve has the role viewer; this request needs the role operator\n");
     app.stop().await;
 }
 
@@ -95,7 +96,7 @@ async fn a_refused_order_is_1() {
     let answer = app.cli(&attest).await;
     assert_eq!(
         (answer.code, answer.stderr.as_str()),
-        (1, "m1 is alive: it cannot be attested gone. If it is to be given up, stop it first\n")
+        (1, "m1 is alive, so it cannot be attested as lost. To give it up, stop it first.\n")
     );
     assert_eq!(app.cli(&["runs", "run_x"]).await.code, 1);
     assert_eq!(app.cli(&["pause", "c1", "--for", "soon", "--reason", "x"]).await.code, 2);
@@ -106,14 +107,16 @@ async fn a_refused_order_is_1() {
 async fn orders_are_confirmed_in_one_sentence() {
     let app = TestApp::start().await;
     let pause = app.cli(&["pause", "c1", "--for", "1h", "--reason", "maintenance"]).await;
-    assert_eq!((pause.code, settled(&pause.stdout).as_str()), (0, "c1 is paused until TIME\n"));
+    let reply =
+        "c1 is paused until TIME. To end the pause, run `quorate unpause c1 --reason '…'`.\n";
+    assert_eq!((pause.code, settled(&pause.stdout).as_str()), (0, reply));
     let shown = app.cli(&["clusters", "-o", "json"]).await;
     let shown: serde_json::Value = serde_json::from_str(&shown.stdout).unwrap();
     assert_eq!(shown["items"][0]["paused"]["by"], "local");
     let yaml = app.cli(&["clusters", "c1", "-o", "yaml"]).await.stdout;
     assert!(yaml.contains("paused:\n  by: local\n  reason: maintenance\n"), "{yaml}");
     let unpause = app.cli(&["unpause", "c1", "--reason", "done"]).await;
-    assert_eq!(unpause.stdout, "c1 is no longer paused\n");
+    assert_eq!(unpause.stdout, "c1 is no longer paused.\n");
     app.stop().await;
 }
 
@@ -122,7 +125,7 @@ async fn lists_are_aligned_tables_that_no_label_can_break() {
     let app = TestApp::start().await;
     app.eventually("/api/v1/clusters/c1", |c| c["verdict"] == "healthy").await;
     for list in ["alerts", "incidents", "runs", "losses"] {
-        assert_eq!(app.cli(&[list]).await.stdout, format!("no {list}\n"));
+        assert_eq!(app.cli(&[list]).await.stdout, format!("No {list} found.\n"));
     }
     insta::assert_snapshot!("clusters", settled(&app.cli(&["clusters"]).await.stdout));
     let evil = json!({"alertname": "a\u{1b}[2Jb", "x": "one\ntwo"});
@@ -130,9 +133,10 @@ async fn lists_are_aligned_tables_that_no_label_can_break() {
         .await;
     insta::assert_snapshot!("alerts", settled(&app.cli(&["alerts"]).await.stdout));
     let first = app.cli(&["alerts", "--limit", "1"]).await;
-    assert!(first.stderr.starts_with("there are more: --after "), "{}", first.stderr);
+    assert!(first.stderr.starts_with("For the next page, add: --after "), "{}", first.stderr);
     let print = &first.stdout.lines().nth(1).unwrap()[..16];
-    assert!(app.cli(&["why", &print[..6]]).await.stdout.starts_with(print), "{print}");
+    let why = app.cli(&["why", &print[..6]]).await.stdout;
+    assert!(why.contains(&format!("No incident: alert {print} ")), "{print}: {why}");
     app.stop().await;
 }
 
@@ -239,7 +243,7 @@ async fn what_is_no_regular_file_is_a_problem_and_no_hang() {
         for path in [path, folder] {
             let checked = check(&path).await;
             assert_eq!(checked.code, 1, "{}", checked.stderr);
-            assert!(checked.stdout.contains("it is a FIFO, not a regular file"), "{name}");
+            assert!(checked.stdout.contains("is a FIFO, not a regular file"), "{name}");
         }
     }
     mkfifo("whole/clusters.d/a.yaml");
@@ -316,7 +320,7 @@ async fn who_goes_on_asking_reads_what_changes() {
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
     let mut next =
         async || tokio::time::timeout(A_WHILE, lines.next_line()).await.unwrap().unwrap().unwrap();
-    assert_eq!(next().await, "no alerts");
+    assert_eq!(next().await, "No alerts found.");
     app.alerts(&json!([alert(&json!({"alertname": "x"}))])).await;
     assert!(next().await.starts_with("FINGERPRINT"));
     app.stop().await;

@@ -118,7 +118,7 @@ async fn each_step_is_told_with_its_readings_and_nothing_is_claimed_that_only_a_
     ];
     assert_eq!(pairs(&plan["explanation"]["steps"], ["path", "outcome"]), wanted);
     let page = app.cli(&["plan", "outer", "--cluster", "c1", "--explain"]).await.stdout;
-    insta::assert_snapshot!("explained", settled(&page[page.find("\nsteps").unwrap() + 1..]));
+    insta::assert_snapshot!("explained", settled(&page[page.find("\nSteps").unwrap() + 1..]));
     assert!(app.patient.effects().is_empty());
     app.stop().await;
 }

@@ -16,7 +16,7 @@ use quorate::{
 };
 use rusqlite::Connection;
 
-use crate::harness::said;
+use crate::harness::{said, short};
 
 const AT: Time = Time(1_795_000_000_000);
 
@@ -72,10 +72,10 @@ async fn in_a_backup_a_run_that_was_at_work_is_parked_and_the_audit_log_is_there
     let made =
         said(&["store", "backup", dir.path().to_str().unwrap(), "--to", to.to_str().unwrap()], &[])
             .await;
-    assert!(made.stdout.contains(&format!("{run} is at work now")), "{made:?}");
+    assert!(made.stdout.contains(&format!("{} is in progress", short(&run))), "{made:?}");
     let copied = verb("export", &to).await.stdout;
     let last = copied.lines().rfind(|line| line.contains(&run)).unwrap();
-    assert!(last.contains("run_parked") && last.contains("is a backup"), "{last}");
+    assert!(last.contains("run_parked") && last.contains("restored from a backup"), "{last}");
     assert!(!verb("export", dir.path()).await.stdout.contains("run_parked"));
     assert_eq!(verb("check", &to).await.code, 0);
     assert!(said(&["audit", to.to_str().unwrap()], &[]).await.stdout.contains("approve"));
@@ -114,7 +114,7 @@ async fn a_sound_store_is_checked_with_0_also_beside_its_server() {
     let store = open_embedded(dir.path(), "1.0.0").unwrap();
     let checked = verb("check", dir.path()).await;
     assert_eq!((checked.code, checked.stderr.as_str()), (0, ""), "{}", checked.stdout);
-    let text = "journal.db: 3 entries in 1 streams, 0 alerts, last written by quorate 1.0.0: no";
+    let text = "journal.db: 3 entries in 1 stream, 0 alerts, last written by quorate 1.0.0: no";
     assert!(checked.stdout.contains(text), "{}", checked.stdout);
     let exported = verb("export", dir.path()).await;
     assert_eq!(exported.code, 0, "{}", exported.stderr);
@@ -147,8 +147,8 @@ async fn a_store_with_snapshots_is_checked_and_exported_whole() {
     let checked = verb("check", dir.path()).await;
     assert_eq!(checked.code, 1);
     let lines: Vec<&str> = checked.stdout.lines().collect();
-    assert!(lines[0].starts_with("cluster/c1: its snapshot: it is not a snapshot"), "{}", lines[0]);
-    assert!(lines[1].contains("none is needed: the next start reads the entries"), "{}", lines[1]);
+    assert!(lines[0].starts_with("cluster/c1: unreadable snapshot: "), "{}", lines[0]);
+    assert!(lines[1].contains("none needed; the next start replays the journal"), "{}", lines[1]);
     assert_eq!(verb("export", dir.path()).await.stdout.lines().count(), 4);
 }
 
@@ -167,7 +167,7 @@ async fn a_record_that_no_start_reads_is_named_with_its_way_out() {
     assert!(lines[0].contains("is not an RFC 3339 time"), "{}", lines[0]);
     assert!(lines[1].contains("DELETE FROM journal WHERE seq = 2"), "{}", lines[1]);
     assert!(lines[2].starts_with("cluster/c1 at 2 (entry 3, teleported, "), "{}", lines[2]);
-    assert!(lines[3].contains("start quorate 1.0.0, or a later one"), "{}", lines[3]);
+    assert!(lines[3].contains("wrote the store (1.0.0) or a later one"), "{}", lines[3]);
     assert!(lines[4].ends_with("2 problems"), "{}", lines[4]);
     // as it stands it can be exported all the same
     let exported = verb("export", dir.path()).await;
@@ -214,7 +214,7 @@ async fn commits_that_are_missing_are_told_as_a_start_tells_them() {
     );
     let checked = verb("check", dir.path()).await;
     assert_eq!(checked.code, 1);
-    assert!(checked.stdout.contains("has lost commits that were durable"), "{}", checked.stdout);
+    assert!(checked.stdout.contains("has lost commits"), "{}", checked.stdout);
     let refused = open_embedded(dir.path(), "1.0.0").unwrap_err();
     assert!(matches!(refused, StoreError::Shorter { .. }), "{refused}");
 }
@@ -229,6 +229,6 @@ async fn what_is_no_store_is_1() {
     fs::write(dir.path().join("journal.db"), "no database, ".repeat(1000)).unwrap();
     let none = verb("check", dir.path()).await;
     assert_eq!(none.code, 1);
-    assert!(none.stderr.contains("way out: restore a backup"), "{}", none.stderr);
+    assert!(none.stderr.contains("fix: restore a backup"), "{}", none.stderr);
     assert_eq!(said(&["store"], &[]).await.code, 2);
 }

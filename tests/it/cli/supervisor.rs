@@ -145,6 +145,6 @@ fn what_cannot_be_started_is_told_and_not_mistaken_for_a_tool_that_failed() {
         let output = child.output().unwrap();
         let told = String::from_utf8_lossy(&output.stderr).into_owned();
         assert_eq!(output.status.code(), Some(125), "{told}");
-        assert!(told.contains("/nowhere/etcdutl is not there: install it"), "{told}");
+        assert!(told.contains("/nowhere/etcdutl was not found. Install it"), "{told}");
     }
 }

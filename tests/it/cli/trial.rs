@@ -72,11 +72,11 @@ async fn each_kind_of_expectation_fails_where_it_is_not_met_and_says_what_there_
             "quorate_data_loss_possible{cluster=\"c1\"}: 1",
         ),
         ("at: 5m, metric: quorate_nothing, value: 0", "quorate_nothing{}: no such series"),
-        ("by: 5m, state: {etcd.verdict: healthy}", "this is so before anything"),
-        ("from: 1s, by: 5m, runs: 0", "runs: 0, this is so before anything"),
+        ("by: 5m, state: {etcd.verdict: healthy}", "the expectation was true from the start"),
+        ("from: 1s, by: 5m, runs: 0", "runs: 0, the expectation was true from the start"),
         (
             "from: 1s, by: 5m, metric: 'quorate_data_loss_possible{cluster=\"c1\"}', value: 0",
-            "this is so before anything",
+            "the expectation was true from the start",
         ),
     ];
     let expect: Vec<_> =
@@ -89,7 +89,10 @@ async fn each_kind_of_expectation_fails_where_it_is_not_met_and_says_what_there_
     let got: Vec<_> =
         ended.stdout.lines().filter_map(|line| line.strip_prefix("    got: ")).collect();
     assert_eq!((ended.code, got.len()), (1, cases.len() + 2), "{ended:?}");
-    assert_eq!(got[..2], ["no run is under way", "no call of etcd.restore follows"]);
+    assert_eq!(
+        got[..2],
+        ["no run is in progress", "etcd.restore is never called after this event"]
+    );
     for ((expected, there), got) in cases.iter().zip(&got[2..]) {
         assert!(got.starts_with(there), "{expected}: {got}");
     }
@@ -148,7 +151,7 @@ async fn a_recording_of_a_real_alertmanager_is_decided_by_what_is_assumed() {
     let ended = said(&["simulate", "--alerts", fired, "--assume", "majority-gone"], &[]).await;
     assert!(ended.stdout.contains("started: etcd-rebuild-hosts"), "{ended:?}");
     let ended = said(&["simulate", "--alerts", "Cargo.toml"], &[]).await;
-    assert!(ended.code == 2 && ended.stderr.contains("Cargo.toml: this is not JSON"), "{ended:?}");
+    assert!(ended.code == 2 && ended.stderr.contains("Cargo.toml: invalid JSON"), "{ended:?}");
 }
 
 #[tokio::test]
@@ -160,8 +163,8 @@ async fn a_configuration_is_simulated_without_its_secrets_and_not_without_its_ru
     let file = folder.path().join("quorate.yaml");
     for (config, code, said_of_it) in [
         (own.clone(), 0, ": 1 incident"),
-        (own.replace("playbooks]", "playbooks, more]"), 1, "more is not there"),
-        (own + "  - more.d\n", 1, "no clusters can be read"),
+        (own.replace("playbooks]", "playbooks, more]"), 1, "more does not exist"),
+        (own + "  - more.d\n", 1, "cannot read clusters from"),
     ] {
         fs::write(&file, config).unwrap();
         let args = ["simulate", "--config", text(&file), "--alerts", "deploy/examples/alerts.json"];
@@ -245,7 +248,7 @@ async fn a_backtest_tells_the_edits_that_would_have_decided_otherwise_and_no_oth
             Some("skip (not_confirmed)"),
         ),
         (r#"["hosts", "static_pods"]"#, r#"["static_pods"]"#, Some("skip (no_playbook)")),
-        ("quorum.firing > 0", "quorum.firing > 1", Some("`when` does not hold")),
+        ("quorum.firing > 0", "quorum.firing > 1", Some("`when` is false")),
         (
             r#"="etcdInsufficientMembers", pod"#,
             r#"="Other", pod"#,
@@ -255,7 +258,7 @@ async fn a_backtest_tells_the_edits_that_would_have_decided_otherwise_and_no_oth
         (
             "    quorum:  ",
             "    quorum: '{alertname=\"Other\"}'\n    moved:  ",
-            Some("`when` does not hold"),
+            Some("`when` is false"),
         ),
     ] {
         let rules = edited(as_served.0, as_served.1);

@@ -67,8 +67,10 @@ async fn hook_is_shown_for_approval_and_rolled_back() {
     let app = in_outage("propose", &(hook(DRAIN) + &overriding(params))).await;
     let run = await_run(&app, "awaiting_approval").await;
     let id = run["id"].as_str().unwrap();
-    let plan = ["plan", "etcd-rebuild-hosts", "--cluster", "c1"];
-    for page in [app.cli(&["runs", id]).await.stdout, app.cli(&plan).await.stdout] {
+    for args in [vec!["runs", id], vec!["plan", "etcd-rebuild-hosts", "--cluster", "c1"]] {
+        let page = app.cli(&args).await.stdout;
+        assert!(page.contains(" Hook my-hook\n"), "{page}");
+        let page = app.cli(&[args, vec!["--full"]].concat()).await.stdout;
         assert!(page.contains("## Hook my-hook\n") && page.contains("host.run"), "{page}");
     }
     assert_eq!(run["params"]["bump"], 2_000_000_000, "{run:#}");

@@ -100,9 +100,7 @@ impl Place<'_> {
         };
         match found.id {
             // what is missing, at the head of the map that lacks it; a member is told what `etcd` does not give it
-            "Q102" if found.message.contains("names none for all") => {
-                self.names().iter().any(is_named)
-            }
+            "Q102" if found.message.contains(", and `etcd.") => self.names().iter().any(is_named),
             "Q102" | "Q103" | "Q107" | "Q202" | "Q204" | "Q502" => is_at_head,
             "Q101" => self.key.name == "metric" && is_at_head,
             // It is inferred, with a warning at the response's name.

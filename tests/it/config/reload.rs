@@ -66,7 +66,7 @@ async fn a_cluster_that_is_removed_closes_its_incident_and_says_why_and_works_ag
     let incident = opened(&app, "c2").await;
     fs::remove_file(app.path("clusters.d/c2.yaml")).unwrap();
     taken(&app.reload().await, &["cluster c2 removed"]);
-    let gone = "cluster c2 is not in the inventory any more";
+    let gone = "Cluster c2 is no longer in the inventory";
     let why = format!("/api/v1/why/{incident}");
     app.eventually(&why, |why| why.to_string().contains(gone)).await;
     let closed = format!("/api/v1/incidents/{incident}");
@@ -128,7 +128,7 @@ async fn a_response_that_is_removed_closes_its_incident() {
     fs::remove_file(app.path("rules/responses/etcd-quorum-lost.yaml")).unwrap();
     taken(&app.reload().await, &["response etcd-quorum-lost removed"]);
     let why = format!("/api/v1/why/{incident}");
-    let gone = "response etcd-quorum-lost is not loaded any more";
+    let gone = "response etcd-quorum-lost is no longer loaded";
     app.eventually(&why, |why| why.to_string().contains(gone)).await;
     app.stop().await;
 }
@@ -137,7 +137,7 @@ async fn a_response_that_is_removed_closes_its_incident() {
 async fn settings_of_the_api_change_and_what_needs_a_restart_stays_and_is_told() {
     let app = TestApp::from_files().await;
     app.edit("quorate.yaml", "watch:", "webhook: {max_body: 1KiB}\nwatch:");
-    let lines = ["webhook.max_body: 10485760 bytes becomes 1024 bytes"];
+    let lines = ["webhook.max_body: changed from 10MiB to 1KiB"];
     taken(&app.reload().await, &lines);
     let large = alert(&json!({"alertname": "x".repeat(2000)}));
     assert_eq!(app.alerts(&json!([large])).await.code, 413);
@@ -149,8 +149,8 @@ async fn settings_of_the_api_change_and_what_needs_a_restart_stays_and_is_told()
         "api: {tokens: [{name: a, role: viewer, file: token}]}\nwatch:",
     );
     let told = app.reload().await;
-    assert!(told.text.contains("becomes 127.0.0.1:1; it needs a restart"), "{}", told.text);
-    assert!(told.text.contains("stay as they are until the restart"), "{}", told.text);
+    assert!(told.text.contains("to 127.0.0.1:1; requires a restart"), "{}", told.text);
+    assert!(told.text.contains("take effect at the next restart"), "{}", told.text);
     app.edit("quorate.yaml", "listen: 127.0.0.1:1", "listen: 127.0.0.1:0");
     assert_eq!(app.reload().await.code, 200, "the local token still counts: nothing else did");
     assert_eq!(app.reload().await.code, 401, "and now the tokens of the file do");

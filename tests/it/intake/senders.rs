@@ -36,7 +36,8 @@ async fn spare_slashes_are_taken_and_a_wrong_path_is_counted_and_names_the_right
     }
     for path in ["/", "/webhook", "/api/v1/alerts", "/api/v1/webhook/api/v2/alerts"] {
         let answer = app.post(path, &body).await;
-        assert!(answer.code == 404 && answer.message().contains("go to /api/v1/webhook"), "{path}");
+        let advice = "send webhooks to /api/v1/webhook";
+        assert!(answer.code == 404 && answer.message().contains(advice), "{path}");
     }
     let series = "quorate_webhook_requests_total{source=\"alertmanager\",code=\"404\"}";
     assert_eq!(metric(&app, series).await.to_string(), "4");

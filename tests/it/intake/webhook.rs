@@ -256,7 +256,7 @@ async fn a_sync_that_fails_is_503_and_ends_the_server() {
     let answer = app.alerts(&json!([alert(&json!({"alertname": "Lost"}))])).await;
     assert_eq!(answer.code, 503, "{}", answer.text);
     let error = app.broken().await;
-    assert!(error.starts_with("the store is broken, and this process has to end: "), "{error}");
+    assert!(error.starts_with("the store is unusable, so quorate must exit: "), "{error}");
 }
 
 #[tokio::test]
@@ -318,7 +318,7 @@ async fn a_server_whose_disk_hangs_stops_all_the_same() {
     let request = app.request(Method::POST, PATH).json(&body).timeout(Duration::from_secs(3));
     assert!(request.send().await.is_err_and(|error| error.is_timeout()));
     let error = app.stopped().await.unwrap_err();
-    assert!(error.contains("cannot tell"), "{error}");
+    assert!(error.contains("cannot confirm that the write reached the disk"), "{error}");
 }
 
 /// What was sent is repeated to be known again, not to be sent back whole.

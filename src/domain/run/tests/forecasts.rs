@@ -77,17 +77,19 @@ fn check(destroys: Destroys, runs: &[Run], routines: &[Routine], seconds: Option
 
 #[test]
 fn earlier_runs_go_before_a_drill_and_a_drill_before_an_estimate() {
-    let last = "about 2 min: its last run on this cluster took 1m30s";
+    let last = "about 1m30s (measured: the last run on this cluster)";
     check(Destroys::Data, &[over(90, false)], &[drill()], Some(90), last);
-    check(Destroys::Data, &[], &[drill()], Some(200), "about 4 min: the drill of 1970-01-01T");
-    let guess = "perhaps 2 min: an estimate, not measured here: 1024 MiB of data";
+    let drilled = "about 3m21s (measured: the drill at 1970-01-01T";
+    check(Destroys::Data, &[], &[drill()], Some(200), drilled);
+    let guess = "about 1m57s (estimated: 1 GiB of data";
     check(Destroys::Data, &[], &[Routine::default()], Some(81 + 36), guess);
 }
 
 #[test]
 fn the_longest_of_the_last_runs_counts() {
     let runs = [900, 10, 70, 10, 10, 10].map(|seconds| over(seconds, false));
-    check(Destroys::Data, &runs, &[], Some(70), "about 2 min: the longest of its last 5 runs");
+    let longest = "about 1m10s (measured: the longest of the last 5 runs";
+    check(Destroys::Data, &runs, &[], Some(70), longest);
 }
 
 #[test]
@@ -95,5 +97,5 @@ fn what_was_parked_or_is_another_repair_founds_no_figure() {
     let mut other = over(10, false);
     Arc::make_mut(&mut other.plan).playbook = "other".into();
     let runs = [over(9000, true), other, asking(Destroys::Member)];
-    check(Destroys::Member, &runs, &[drill()], None, "not known: no run of it was timed here");
+    check(Destroys::Member, &runs, &[drill()], None, "unknown (no earlier run on this cluster");
 }

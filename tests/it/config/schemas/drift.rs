@@ -12,7 +12,7 @@ use quorate::{
         rules::{
             self,
             diagnostic::Diagnostic,
-            form::{Form, Grammar, Key, Need},
+            form::{Form, Grammar, Key, Need, format_size},
             playbook, response, scenario,
         },
     },
@@ -155,8 +155,7 @@ impl<'w> Walk<'w> {
                 self.bounds(&own, at, json!("9999w"), low, high);
             }
             Form::Size(bounds) => {
-                let [low, high] =
-                    [bounds.start(), bounds.end()].map(|it| format!("{}KiB", it >> 10));
+                let [low, high] = [*bounds.start(), *bounds.end()].map(format_size);
                 self.bounds(&own, at, json!("0KiB"), low, high);
             }
             _ => {}
@@ -172,7 +171,7 @@ impl<'w> Walk<'w> {
         let text = document.to_string();
         let found = (self.read)(&text);
         let told = found.iter().find(|one| text[one.span.clone()].trim_matches('"') == STRAY)?;
-        let listed = told.help.as_ref()?.strip_prefix("known here: ");
+        let listed = told.help.as_ref()?.strip_prefix("expected one of: ");
         Some(listed.iter().flat_map(|all| all.split(", ")).map(str::to_owned).collect())
     }
 
@@ -215,7 +214,9 @@ impl<'w> Walk<'w> {
         let is_empty = map.is_empty();
         let missed = |document: &Value| {
             let is_missed = |one: &&Diagnostic| {
-                let is_named = one.message.contains(&format!("`{}`", key.name));
+                // "the `pod` transport needs …" reports another missing key
+                let is_named = one.message.contains(&format!("`{}`", key.name))
+                    && !one.message.contains(&format!("`{}` transport needs", key.name));
                 // a map that is told by its only key is none of its kind without it
                 (is_named && ["Q102", "Q204"].contains(&one.id)) || (is_empty && one.id == "Q103")
             };
@@ -247,7 +248,7 @@ impl<'w> Walk<'w> {
         low: T,
         high: T,
     ) {
-        let told = format!(" is not within {low} and {high}");
+        let told = format!(" is not between {low} and {high}");
         let count = |document: &Value| {
             self.problems(document).iter().filter(|one| one.message.ends_with(&told)).count()
         };

@@ -102,9 +102,7 @@ fn whoever_was_connected_while_there_was_a_quorum_is_named_unless_nothing_is_los
     let row = Observed::sighted(Some(row), voters(&THREE, 102), Remembered::default(), at(10), 0);
     let loss = Loss::expected(&row, Writes::default(), &kept(101));
     assert_eq!(loss.clients, ["a proxy", "a script", "an API server"]);
-    assert!(
-        loss.to_restart().unwrap().ends_with("connected were a proxy, a script, an API server")
-    );
+    assert!(loss.to_restart().unwrap().ends_with("the outage: a proxy, a script, an API server."));
     let all = Loss::expected(&row, Writes::default(), &logs(102, &[("m1", 102), ("m2", 102)]));
     assert_eq!(all.to_restart(), None);
 }
@@ -150,7 +148,7 @@ fn a_budget_is_in_revisions_or_in_time_and_none_asks() {
     assert!(!is_within(&unbound, LossBudget::Revisions(u64::MAX)));
     assert!(is_within(&unbound, LossBudget::Window(Duration::from_secs(4))));
     let why = unbound.within(None).unwrap_err();
-    assert!(why.contains("names no `loss_budget`") && why.contains("4 s before"), "{why}");
+    assert!(why.contains("has no `loss_budget`") && why.contains("may be lost (4s, "), "{why}");
     let unended = Observed { ended: None, ..row() };
     let unended = Loss::expected(&unended, capped(50), &kept(160));
     assert!(!is_within(&unended, LossBudget::Window(Duration::MAX)));
@@ -166,7 +164,7 @@ fn what_a_learner_holds_is_never_given_up_unasked() {
     assert_eq!((behind.within(all), behind.lower), (Ok(()), 0));
     let ahead = Loss::expected(&with(170), capped(50), &kept(160));
     let why = ahead.within(all).unwrap_err();
-    assert!(why.contains("m4, a learner, holds revision 170"), "{why}");
+    assert!(why.contains("learner m4 holds revision 170"), "{why}");
     assert_eq!(ahead.lower, 10);
 }
 
@@ -177,19 +175,18 @@ fn what_may_be_missing_is_told_in_words() {
         let told: Vec<String> = std::iter::once(loss.in_words()).chain(loss.rests_on()).collect();
         assert_eq!(told, expected);
     }
-    let until = "until 1970-01-12T13:47:04.000Z: no majority could write any more (dead, or without a \
-                 leader: m2 and m3)";
-    let unread = "not read: m2 and m3; what only they held is not kept";
+    let until = "No write was possible after 1970-01-12T13:47:04Z, because m2 and m3 had stopped \
+                 or had no leader.";
+    let unread =
+        "m2 and m3 could not be read. Writes that were not replicated to the survivor are lost.";
     check(
         &expected(capped(50), &kept(155)),
         &[
-            "5 to 255 revisions are lost: what clients wrote in the 14 s before \
-             1970-01-12T13:47:04.000Z may be missing",
-            "at least 5: revision 160 was seen, and 155 is kept",
-            "at most 255: `etcd.write_rate_max` says that clients write no more than 50 revisions per \
-             second",
-            "from 1970-01-12T13:46:50.000Z: a majority answered a read then, and all that it found is \
-             kept",
+            "writes between 1970-01-12T13:46:50Z and 1970-01-12T13:47:04Z may be lost \
+             (14s, 5 to 255 revisions)",
+            "At least 5: revision 160 was seen, and revision 155 is kept.",
+            "At most 255: `etcd.write_rate_max` is 50 revisions per second.",
+            "All writes before the quorum read at 1970-01-12T13:46:50Z are kept.",
             until,
             unread,
         ],
@@ -197,12 +194,11 @@ fn what_may_be_missing_is_told_in_words() {
     check(
         &expected(Writes::default(), &kept(160)),
         &[
-            "revisions may be lost, how many is not known: what clients wrote in the 4 s before \
-             1970-01-12T13:47:04.000Z may be missing",
-            "at least 0: the highest revision that was ever seen, 160, is kept",
-            "at most: not known, as `etcd.write_rate_max` is not set",
-            "from 1970-01-12T13:47:00.000Z: a majority answered a read then, and all that it found is \
-             kept",
+            "writes between 1970-01-12T13:47:00Z and 1970-01-12T13:47:04Z may be lost \
+             (4s, number of revisions unknown)",
+            "At least 0: the highest revision seen, 160, is kept.",
+            "There is no upper bound, because `etcd.write_rate_max` is not set.",
+            "All writes before the quorum read at 1970-01-12T13:47:00Z are kept.",
             until,
             unread,
         ],
@@ -210,9 +206,9 @@ fn what_may_be_missing_is_told_in_words() {
     check(
         &expected(Writes::default(), &logs(200, &[("m1", 180), ("m3", 200)])),
         &[
-            "nothing is lost: every acknowledged write is kept",
-            "at most 0: the logs of m1 and m3 were read to their end, and whatever was acknowledged is \
-             in one of them",
+            "no acknowledged write is lost",
+            "At most 0: the WALs of m1 and m3 were read in full, and together hold every \
+             acknowledged write.",
         ],
     );
 }
