@@ -133,7 +133,7 @@ fn whole(asker: &Asker, id: &str) -> Result<String, Failed> {
         ))),
         [one] => Ok(one.into()),
         ref several => {
-            Err(Failed::Usage(format!("several ids match {id}: {}", several.join(", "))))
+            Err(Failed::Usage(format!("Several ids match {id}: {}", several.join(", "))))
         }
     }
 }

@@ -72,7 +72,7 @@ impl FakeTarget {
         let wrongs = self.world().faults.met(ask, action);
         self.held_up(&wrongs, Moment::Before).await;
         let answer = match fails(&wrongs) {
-            Some(kind) => Err(failure(kind, action.unwrap_or("a look"))),
+            Some(kind) => Err(failure(kind, action.unwrap_or("a probe"))),
             None => Ok(answer()),
         };
         self.held_up(&wrongs, Moment::After).await;

@@ -58,7 +58,8 @@ pub enum LogError {
 
 /// Sets up the process's logs; `filter` as in `RUST_LOG` (`info`, `quorate=debug,info`).
 pub fn init(format: Format, filter: &str) -> Result<(), LogError> {
-    let ansi = io::stderr().is_terminal();
+    let wants_colour = std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
+    let ansi = wants_colour && io::stderr().is_terminal();
     let gap: fn(u64) -> String = match format {
         Format::Text => |count| format!("WARN {GAP} lines={count}\n"),
         Format::Json => {

@@ -152,15 +152,19 @@ fn down(state: &State, cell: &Cell, id: &str) -> Option<(Notification, Duration)
     let next = if let Some(telling) = incidents().min_by_key(rank) {
         let question = Question::Incident(telling.id);
         let why = WhyView::new(state, "", &question, &question.about(state));
-        why.map(|why| why.summary).unwrap_or_default()
+        why.map_or_else(String::new, |why| match why.next.first() {
+            Some(step) => format!("{} {step}", why.summary),
+            None => why.summary,
+        })
     } else {
         unreported(cell, state.now())?
     };
-    let text = format!(
-        "Not repaired yet: {} Evidence: {} {next}",
-        problem::of_etcd(cell),
-        sentence(&judgement.reason)
-    );
+    let evidence = if next.contains(&judgement.reason) {
+        String::new()
+    } else {
+        format!(" Evidence: {}", sentence(&judgement.reason))
+    };
+    let text = format!("Not repaired yet: {}{evidence} {next}", problem::of_etcd(cell));
     let run = cell.state.open_run().filter(|run| !run.plan.is_routine());
     let subject = run.map_or_else(|| cell.name().to_string(), |run| run.id.short());
     let command = format!("quorate why {subject}");

@@ -10,6 +10,8 @@ use quorate_http::views::{PhaseView, RunView, TransferView};
 const PHASES_MAX: usize = 14;
 /// The most commands that a default page lists.
 const COMMANDS_MAX: usize = 10;
+/// The most lines if the commands include a diff.
+const DIFF_MAX: usize = 20;
 
 /// Lists the phases. In a long list, those far from the current one are only counted.
 pub(super) fn list(phases: &[PhaseView], run: Option<&RunView>, page: &mut Page) {
@@ -87,7 +89,8 @@ pub(super) fn remaining(seconds: u64) -> String {
     format!("about {} remaining", text::duration(Duration::from_secs(seconds)))
 }
 
-/// Lists the commands without the checks between them, if they are few enough for a default page.
+/// Lists the commands without the checks between them, if they are few enough for a default page. A diff is the
+/// subject of an approval, so at least its beginning is always shown.
 pub(super) fn few_commands(commands: &[String], page: &mut Page) {
     let (mut lines, mut is_conditional) = (Vec::new(), false);
     for line in commands.iter().filter(|line| !line.starts_with("## ")) {
@@ -100,11 +103,11 @@ pub(super) fn few_commands(commands: &[String], page: &mut Page) {
             lines.push(if is_conditional { format!("{line}  # if needed") } else { line.clone() });
         }
     }
-    if (1..=COMMANDS_MAX).contains(&lines.len()) {
+    let has_diff = lines.iter().any(|line| line.starts_with("#  "));
+    if has_diff || (1..=COMMANDS_MAX).contains(&lines.len()) {
         page.head("Commands");
-        for line in &lines {
-            page.line(line);
-        }
+        lines.iter().take(DIFF_MAX).for_each(|line| page.line(line));
+        page.omitted(lines.len(), DIFF_MAX, "--full");
     } else if !lines.is_empty() {
         page.toned(Tone::Faint, "Use --full to see the commands.");
     }

@@ -100,8 +100,8 @@ fn kept(view: &RunView, kept: &KeptView, page: &mut Page) {
         }
     }
     page.maybe("Removal", kept.ordered.as_ref().map(|by| format!("requested by {by}")));
-    page.maybe("Stopped", kept.stopped.as_ref());
-    page.maybe("Still needed", kept.why.as_ref());
+    page.maybe("Not removed", kept.stopped.as_ref());
+    page.maybe("Why kept", kept.why.as_ref());
     if kept.state == "kept" && kept.why.is_none() {
         let id = view.id.short();
         page.advice(&format!("To delete them permanently: quorate runs {id} --clean --reason '…'"));

@@ -148,13 +148,13 @@ fn below(
     };
     let needs_runtime = seen.is_pod || service == KUBELET;
     if needs_runtime && is_down(RUNTIME) {
-        return Some((Trouble::Runtime, "the container runtime does not run".into()));
+        return Some((Trouble::Runtime, "the container runtime is not running".into()));
     }
     if needs_runtime && host.services.get(RUNTIME).is_some_and(|runtime| runtime.hangs) {
         return Some((Trouble::Runtime, "the container runtime hangs".into()));
     }
     let is_dead = seen.is_pod && is_down(KUBELET);
-    is_dead.then(|| (Trouble::Kubelet, "the kubelet that starts it does not run".into()))
+    is_dead.then(|| (Trouble::Kubelet, "the kubelet that starts it is not running".into()))
 }
 
 /// The check is `kms-providers`, and `kms-provider-0` of old. After what it stands on: the plugin is often a pod, too.
@@ -180,11 +180,11 @@ fn itself(
         return if seen.restarts >= CRASHES {
             (Trouble::Crashes, again)
         } else {
-            (Trouble::Stopped, format!("{service} does not run{words}"))
+            (Trouble::Stopped, format!("{service} is not running{words}"))
         };
     };
     if service != API_SERVER {
-        return (Trouble::None, format!("{service} runs (process {})", process.pid));
+        return (Trouble::None, format!("{service} is running (process {})", process.pid));
     }
     if matches!(answer, Some((Standing::Stopping, _))) {
         return (Trouble::Starts, format!("{service} is shutting down and will restart by itself"));

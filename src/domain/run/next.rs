@@ -79,6 +79,7 @@ fn doubt(run: &Run, (path, why): &(Path, String)) -> String {
     } else {
         ""
     };
+    let why = why.trim_end_matches('.');
     format!("step {path} was started, but its result is unknown: {why}{again}")
 }
 

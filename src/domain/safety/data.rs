@@ -95,7 +95,7 @@ fn is_really_gone(facts: &Facts<'_>, member: &str, service: Service<'_>) -> Outc
     } else if service.text("owner").is_some() {
         "its WAL is there"
     } else if service.is("concealed") {
-        "somebody has masked its unit"
+        "someone has masked its unit"
     } else {
         return Ok(());
     };

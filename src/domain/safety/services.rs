@@ -36,7 +36,7 @@ fn restart_obstacle(service: Service<'_>) -> Option<String> {
                 .into(),
         )
     } else if service.is("masked") && service.text("left_by").is_none() {
-        Some("somebody has masked it".into())
+        Some("someone has masked it".into())
     } else {
         service.text("unstartable").map(str::to_owned)
     }
@@ -48,7 +48,7 @@ fn copy_obstacle(service: Service<'_>) -> Option<String> {
     if service.is_empty() {
         None
     } else if is_running && service.is("concealed") {
-        Some("somebody has masked its unit".into())
+        Some("someone has masked its unit".into())
     } else {
         let counts = is_running || service.text("repointed").is_none();
         service.text("unstartable").filter(|_| counts).map(str::to_owned)
@@ -64,7 +64,7 @@ fn survivor_obstacle(facts: &Facts<'_>, now: Service<'_>) -> Option<String> {
     } else if first.is("crashing") {
         "it keeps crashing (see its log)"
     } else if now.is("concealed") && !first.is("concealed") {
-        "somebody has masked it since it was read"
+        "someone has masked it since it was read"
     } else {
         return None;
     };

@@ -394,7 +394,8 @@ fn log_verdict(before: &Cell, after: &Cell) {
         let Some(judgement) = after.look().map(|look| &look.judgement) else { return };
         let level = match is {
             _ if judgement.lacks_quorum() => Level::ERROR,
-            "healthy" => Level::INFO,
+            // A cluster that cannot be read has a warning of its own.
+            "healthy" | "forming" => Level::INFO,
             // A repair passes through these states by design.
             "single" | "degraded" if after.working_repair().is_some() => Level::INFO,
             _ => Level::WARN,

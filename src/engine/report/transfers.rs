@@ -90,7 +90,7 @@ mod tests {
         let [run, other] = [1, 2].map(|n| RunId::parse(&format!("run_{n:032}")).unwrap());
         let transfers = Transfers::default();
         let tracker = transfers.track(&Call::new("copy", BTreeMap::new(), run, Time(0)));
-        tokio::time::sleep(Duration::from_secs(3)).await;
+        tokio::time::advance(Duration::from_secs(3)).await;
         tracker.report(500);
         let (action, elapsed) = ("copy".to_owned(), Duration::from_secs(3));
         assert_eq!(transfers.of(run), [Transfer { action, member: None, bytes: 500, elapsed }]);

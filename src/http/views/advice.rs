@@ -11,7 +11,8 @@ const REASON: &str = "--reason '…'";
 
 /// The operator's next steps, most urgent first. Empty if there are none.
 pub fn next(view: &WhyView) -> Vec<String> {
-    let mut next = Vec::from_iter(view.evidence.as_ref().and_then(|cluster| cluster.split.clone()));
+    let split = view.evidence.as_ref().and_then(|cluster| cluster.split.as_deref());
+    let mut next = Vec::from_iter(split.map(|split| format!("Urgent: {}", sentence(split))));
     if view.evidence.as_ref().is_some_and(|cluster| cluster.stopped.is_some()) {
         next.push("Restart quorate. It has stopped managing this cluster.".into());
     }
@@ -169,7 +170,7 @@ fn for_missing_members(cluster: &ClusterView) -> Vec<String> {
         .filter(|member| applies && member.role == "none" && !member.host.as_str().is_empty());
     let rejoin = |MemberView { name, .. }: &MemberView| {
         format!(
-            "Add {name} back to the cluster: quorate run etcd-rejoin-member --cluster {} --set member={name} {REASON}",
+            "Add {name} back to the cluster (its old data is moved aside and kept): quorate run etcd-rejoin-member --cluster {} --set member={name} {REASON}",
             cluster.name
         )
     };

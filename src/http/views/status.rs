@@ -26,6 +26,7 @@ fn of_incident(incident: &IncidentView) -> String {
         (Some("recovered" | "recovered_by_itself"), _) => "the problem went away",
         (Some("not_confirmed"), _) => "probes did not confirm the alert",
         (Some("escalated"), _) => "it was left to an operator",
+        (Some("abandoned"), _) => "its cluster or response is no longer configured",
         (Some(other), _) => other,
     };
     format!("Closed: the incident ended without a repair ({cause}).")

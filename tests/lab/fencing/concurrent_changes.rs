@@ -132,7 +132,7 @@ fn a_member_that_is_masked_during_the_question_is_left_alone() {
         let id = identities(&bed.etcd)["m3"].0;
         bed.etcd.pause("m3");
         await_verdict(&bed.quorate, "degraded");
-        refused("etcd-restart-member", "m3 could not be started again: somebody has masked it");
+        refused("etcd-restart-member", "m3 could not be started again: someone has masked it");
         bed.etcd.resume("m3");
         bed.lose("m3");
         refused("etcd-replace-member", "m3 is masked or disabled");
@@ -161,7 +161,7 @@ fn no_cluster_is_built_on_a_unit_that_is_repointed_during_the_question() {
             REPOINTED,
             "The survivor m1 could not be started again",
         );
-        bed.assert_refused(&["etcd-rebuild-hosts"], &[1], MASKED, "somebody has masked it since");
+        bed.assert_refused(&["etcd-rebuild-hosts"], &[1], MASKED, "someone has masked it since");
         bed.assert_refused(&["etcd-rebuild-hosts"], &[3], REPOINTED, "m3 may only have been moved");
         bed.assert_refused(&["etcd-rebuild-hosts"], &[3], MASKED, "m3 may only have been moved");
         bed.lose("m1");

@@ -227,7 +227,7 @@ fn a_masked_survivor_is_not_stopped_and_neither_owners_nor_discovery_keep_a_rebu
         let running = etcd.pid("m1");
         alert(&quorate);
         let run = await_run(&quorate, &["failed"]);
-        assert!(run.to_string().contains("somebody has masked its unit"), "{run:#}");
+        assert!(run.to_string().contains("someone has masked its unit"), "{run:#}");
         assert_eq!(etcd.pid("m1"), running);
         shell.run(1, "systemctl unmask etcd");
         eventually(REPAIR, "it is rebuilt", || {

@@ -171,7 +171,9 @@ fn repair_api_server_fails_after_exhausting_all_control_plane_nodes() {
         let run = await_run(&quorate, &["failed", "cancelled"]);
         let id = run["id"].as_str().unwrap();
         let told = quorate.cli(&["runs", id, "--full"]).stdout;
-        for found in ["h1: api_server does not run", "h2: api_server does not run", "secure-door"] {
+        for found in
+            ["h1: api_server is not running", "h2: api_server is not running", "secure-door"]
+        {
             assert!(told.contains(found), "{found}: {told}");
         }
         let why = cli(&quorate, &["why", id]);

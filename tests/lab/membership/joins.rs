@@ -346,7 +346,7 @@ fn do_as_told_of_two_voters(bed: &Bed<'_>) {
     attest(&bed.quorate, &["m2"]);
     let rebuild = ["run", "etcd-rebuild-hosts", "--cluster", CLUSTER, "--reason", "as told"];
     let said = cli(&bed.quorate, &rebuild);
-    bed.await_end(&bed.started_run(&said), "succeeded");
+    bed.await_end(said.split(' ').next().unwrap(), "succeeded");
     assert_eq!(bed.etcd.count_keys("m1", "k"), Some(100));
     assert!(bed.etcd.put("m1", "writable", "again").is_ok());
 }

@@ -245,7 +245,7 @@ fn a_member_that_was_masked_joins_again_over_ssh_and_the_run_says_so() {
         machines.shell().run(3, "systemctl mask etcd");
         alert(&quorate);
         let run = await_run(&quorate, &["failed"]);
-        assert!(run["failure"].to_string().contains("somebody has masked its unit"), "{run}");
+        assert!(run["failure"].to_string().contains("someone has masked its unit"), "{run}");
         attest(&quorate, &["m3"]);
         eventually(GENEROUS, "it is rebuilt", || etcd.count_keys("m2", "k") == Some(50));
         let run = await_run(&quorate, &["succeeded"]);

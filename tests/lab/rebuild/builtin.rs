@@ -20,4 +20,8 @@ fn rebuilds_without_rule_files() {
     cli(&quorate, &["approve", run["id"].as_str().unwrap(), "--reason", "both disks failed"]);
     await_run(&quorate, &["succeeded"]);
     assert_rebuilt(&etcd, &quorate, 20);
+    let log = quorate.log();
+    let lost = log.lines().find(|line| line.contains("etcd has lost quorum")).expect(&log);
+    assert!(lost.contains("ERROR"), "{lost}");
+    assert!(!log.contains("etcdctl member add"), "manual advice during a rebuild:\n{log}");
 }

@@ -92,8 +92,9 @@ impl CommandHandler<'_> {
             by: format!("{} (manual run{despite}): {}", said.by, said.reason),
         };
         self.draft.write(Record::Run(RunRecord { run, event }));
+        // The full id comes first, because API clients have no other way to learn it.
         Ok(format!(
-            "{id} has started. Run `quorate runs {id} --watch` to see its progress and any approval request.",
+            "{run} has started. Run `quorate runs {id} --watch` to see its progress and any approval request.",
             id = run.short()
         ))
     }

@@ -103,10 +103,10 @@ steps:
       expect:
         that: 'steps.start.output.exists(m, has(steps.start.output[m].process))'
         message: >-
-          No member could be started [${size(steps.start.failed) == 0
-          ? "the members that were down are no longer voters]."
-          : steps.start.failed.map(m, m + ": " + steps.start.why[m]).join(" | ")
-          + "]. Fix the cause, then start the members manually."}
+          No member could be started. ${size(steps.start.failed) == 0
+          ? "The members that were down are no longer voters."
+          : "Fix the cause, then start the members manually. "
+          + steps.start.failed.map(m, m + ": " + steps.start.why[m]).join("; ")}
     - name: enough_started
       when: 'size(etcd.voters.filter(m, !has(etcd.members[m].permanence))) >= quorum(size(etcd.voters))'
       expect:

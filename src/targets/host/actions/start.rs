@@ -381,7 +381,7 @@ async fn start(on: On<'_>) -> Result<Done, Failure> {
     if let Some(process) = process {
         if joins && is_by_another_hand(&process, on.call.started_at).await? {
             let message = format!(
-                "{} (process {}) was started by somebody else while this run was adding it. It was not configured to \
+                "{} (process {}) was started by someone else while this run was adding it. It was not configured to \
                  join, so it may have formed a separate cluster. Stop it and move its data aside",
                 member.name, process.pid
             );

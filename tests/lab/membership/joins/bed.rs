@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use crate::{
     harness::{
         By, Etcd, GENEROUS, Hosts, Kubernetes, Layout, Machines, Planes, Quorate, Setup, Shell,
-        Tools, Unit, eventually, eventually_some, repository, short,
+        Tools, Unit, eventually, eventually_some, repository,
     },
     steps::{CLUSTER, REPAIR, cli, cluster},
 };
@@ -98,16 +98,7 @@ impl Bed<'_> {
         let node = params.iter().all(|one| !one.starts_with("node=")).then_some(&"node=m2");
         words.extend(["host=h2"].iter().chain(node).chain(params).flat_map(|one| ["--set", one]));
         words.extend(["cooldown", "backoff", "attempts"].iter().flat_map(|it| ["--override", it]));
-        self.started_run(&cli(&self.quorate, &words))
-    }
-
-    /// The full id of the run whose short id begins this reply of `quorate run`.
-    #[track_caller]
-    pub(super) fn started_run(&self, reply: &str) -> String {
-        let wanted = reply.split(' ').next().unwrap();
-        let page = self.quorate.get("runs").json();
-        let mut ids = page["items"].as_array().unwrap().iter().filter_map(|run| run["id"].as_str());
-        ids.find(|id| short(id) == wanted).expect(reply).to_owned()
+        cli(&self.quorate, &words).split(' ').next().unwrap().to_owned()
     }
 
     /// The run as it is now; what it asks gets a yes.

@@ -1,0 +1,206 @@
+//! The notification and `quorate why` explain each kind of incident, and the commands that they show work.
+
+use std::{fs, time::Duration};
+
+use axum::{Json, Router, routing::post};
+use quorate::{
+    domain::rules::action::ErrorKind,
+    sim::{Ask, Fault, State, Wrong},
+    targets::notify::Channel,
+};
+use serde_json::{Value, json};
+use tokio::{net::TcpListener, process::Command, sync::mpsc, time::timeout};
+
+use super::A_WHILE;
+use crate::harness::{TestApp, quorum_alert};
+
+/// A server whose cluster has lost quorum, and the chat messages that it sends.
+struct Outage {
+    app: TestApp,
+    messages: mpsc::UnboundedReceiver<String>,
+}
+
+impl Outage {
+    /// m2 and m3 enter `state`, and every call of `failing` fails.
+    async fn begin(state: State, failing: Option<&str>) -> Self {
+        let (sender, messages) = mpsc::unbounded_channel();
+        let receive = move |Json(body): Json<Value>| async move {
+            drop(sender.send(body["text"].as_str().unwrap().to_owned()));
+        };
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}/", listener.local_addr().unwrap());
+        tokio::spawn(axum::serve(listener, Router::new().fallback(post(receive))).into_future());
+        let app = TestApp::with(|config| {
+            fs::write(config.store.join("chat"), url).unwrap();
+            config.notify = vec![Channel::Webhook(config.store.join("chat"))];
+        })
+        .await;
+        if let Some(action) = failing {
+            app.patient
+                .add_fault(Fault::new(Ask::Act, action, Wrong::Fails(ErrorKind::Invalid)).from(1));
+        }
+        app.eventually("/api/v1/clusters/c1", |c| c["verdict"] == "healthy").await;
+        app.patient.set("m2", state);
+        app.patient.set("m3", state);
+        app.alerts(&json!([quorum_alert()])).await;
+        Self { app, messages }
+    }
+
+    /// Waits for the notification that begins with `label`.
+    async fn notification(&mut self, label: &str) -> String {
+        let mut seen = Vec::new();
+        while let Ok(message) = timeout(2 * A_WHILE, self.messages.recv()).await {
+            let message = message.unwrap();
+            assert!(message.contains("c1"), "the cluster is not named: {message}");
+            if message.starts_with(label) {
+                eprintln!("NOTIFICATION\n{message}");
+                return message;
+            }
+            seen.push(message);
+        }
+        panic!("no {label} in {seen:#?}");
+    }
+
+    /// The default page, which must be short and have the next step near the top.
+    async fn why(&self) -> String {
+        let page = self.app.cli(&["why", "c1"]).await.stdout;
+        eprintln!("$ quorate why c1\n{page}");
+        assert!(page.lines().count() <= 40, "{page}");
+        assert!(page.lines().take(5).any(|line| line == "What to do"), "{page}");
+        page
+    }
+
+    /// Runs the first command in `text` that begins with `quorate SUBCOMMAND`.
+    async fn paste(&self, text: &str, subcommand: &str) {
+        let start =
+            text.find(&format!("quorate {subcommand} ")).unwrap_or_else(|| panic!("{text}"));
+        let command = text[start..].split(['\n', '`']).next().unwrap().replace("'…'", "test");
+        let ended = self.app.cli(&command.split(' ').skip(1).collect::<Vec<_>>()).await;
+        assert_eq!(ended.code, 0, "{command}: {ended:?}");
+    }
+
+    async fn approve(&mut self) {
+        let request = self.notification("Approval needed: ").await;
+        self.paste(&request, "approve").await;
+    }
+}
+
+fn assert_mentions(text: &str, parts: &[&str]) {
+    for part in parts {
+        assert!(text.contains(part), "no {part:?} in:\n{text}");
+    }
+}
+
+#[tokio::test]
+async fn approved_rebuild_ends_with_a_loss_to_acknowledge() {
+    let mut outage = Outage::begin(State::Gone, None).await;
+    let request = outage.notification("Approval needed: ").await;
+    let problem = "etcd in c1 has lost quorum (2 of 3 members down).";
+    let parts = [problem, "Proposed action: Rebuild", "Survivor: m1", "Data loss: ", "expires at"];
+    assert_mentions(&request, &parts);
+    assert_mentions(&outage.why().await, &[problem, "<-- point of no return"]);
+    outage.paste(&request, "approve").await;
+    outage.notification("Approved: ").await;
+    outage.app.eventually("/api/v1/runs", |runs| runs["items"][0]["state"] == "succeeded").await;
+    assert_mentions(&outage.notification("Succeeded: ").await, &["Data loss: "]);
+    let page = outage.why().await;
+    assert_mentions(&page, &["Possible data loss", "Restart the clients"]);
+    outage.paste(&page, "ack").await;
+    outage.notification("Acknowledged: ").await;
+    outage.app.stop().await;
+}
+
+#[tokio::test]
+async fn short_digest_of_another_request_is_refused() {
+    let mut outage = Outage::begin(State::Gone, None).await;
+    let request = outage.notification("Approval needed: ").await;
+    let words: Vec<&str> = request.lines().last().unwrap().split(' ').collect();
+    for digest in ["000000000000", &words[4][..1], ""] {
+        let ended =
+            outage.app.cli(&["approve", words[2], "--digest", digest, "--reason", "x"]).await;
+        assert_ne!(ended.code, 0, "{digest}: {ended:?}");
+    }
+    assert_eq!(outage.app.get("/api/v1/runs").await.json["items"][0]["state"], "awaiting_approval");
+    outage.app.stop().await;
+}
+
+#[tokio::test]
+async fn denied_request_says_that_quorum_is_still_lost() {
+    let mut outage = Outage::begin(State::Gone, None).await;
+    outage.notification("Approval needed: ").await;
+    outage.paste(&outage.why().await, "deny").await;
+    assert_mentions(&outage.notification("Denied: ").await, &["has lost quorum", "quorate why"]);
+    let is_waiting = |page: &Value| page["items"][0]["decision"]["reason"] == "approval";
+    outage.app.eventually("/api/v1/incidents", is_waiting).await;
+    let page = outage.why().await;
+    assert_mentions(&page, &["Denied: ", "has lost quorum"]);
+    outage.paste(&page, "run").await;
+    outage.notification("Approval needed: ").await;
+    outage.app.stop().await;
+}
+
+#[tokio::test]
+async fn expired_request_is_not_reported_as_denied() {
+    let mut outage = Outage::begin(State::Gone, None).await;
+    outage.notification("Approval needed: ").await;
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_mins(15)).await;
+    tokio::time::resume();
+    assert_mentions(&outage.notification("Expired: ").await, &["nobody approved", "quorate why"]);
+    assert_mentions(&outage.why().await, &["Expired: ", "expired      Request approval"]);
+    outage.app.stop().await;
+}
+
+#[tokio::test]
+async fn failed_rebuild_shows_its_cause_and_rollback() {
+    let mut outage = Outage::begin(State::Gone, Some("etcd.restore")).await;
+    outage.approve().await;
+    let parts = ["was rolled back", "Cause: ", "etcd.restore", "has lost quorum"];
+    assert_mentions(&outage.notification("Failed: ").await, &parts);
+    let page = outage.why().await;
+    assert_mentions(&page, &parts);
+    assert_mentions(&page, &["rolled back  Fence", "failed       Restore", "not run      Start"]);
+    outage.app.stop().await;
+}
+
+#[tokio::test]
+async fn parked_rebuild_can_be_resumed() {
+    let mut outage = Outage::begin(State::Gone, Some("etcd.compare")).await;
+    outage.approve().await;
+    assert_mentions(&outage.notification("Parked: ").await, &["after its point of no return"]);
+    let page = outage.why().await;
+    assert_mentions(&page, &["failed       Verify the cluster", "quorate abandon"]);
+    outage.app.patient.heal("etcd.compare");
+    outage.paste(&page, "resume").await;
+    outage.notification("Succeeded: ").await;
+    outage.app.stop().await;
+}
+
+#[tokio::test]
+async fn members_that_may_return_need_an_attestation() {
+    let mut outage = Outage::begin(State::Unreachable, None).await;
+    assert_mentions(&outage.notification("Operator needed: ").await, &["has lost quorum"]);
+    let page = outage.why().await;
+    assert_mentions(&page, &["Bring the members back", "quorate attest c1 m3 --gone"]);
+    outage.paste(&page, "attest c1 m2").await;
+    outage.app.stop().await;
+}
+
+#[tokio::test]
+async fn colour_needs_a_terminal_without_no_color() {
+    let mut outage = Outage::begin(State::Gone, None).await;
+    outage.notification("Approval needed: ").await;
+    assert!(!outage.why().await.contains('\u{1b}'));
+    for (no_color, has_colour) in [("", true), ("1", false)] {
+        // `script` gives the command a terminal.
+        let mut script = Command::new("script");
+        script.args(["-qec", "\"$PROGRAM\" why c1", "/dev/null"]);
+        script.env("PROGRAM", env!("CARGO_BIN_EXE_quorate")).env("QUORATE_SERVER", &outage.app.url);
+        script.envs([("SHELL", "/bin/sh"), ("TERM", "xterm"), ("NO_COLOR", no_color)]);
+        let output = script.stdin(std::process::Stdio::null()).output().await.unwrap();
+        let page = String::from_utf8(output.stdout).unwrap();
+        assert!(page.contains("What to do"), "{page}");
+        assert_eq!(page.contains('\u{1b}'), has_colour, "{page}");
+    }
+    outage.app.stop().await;
+}
