@@ -66,7 +66,7 @@ fn a_stored_plan_is_read_back_as_it_was() {
 
     let wrong =
         |name: &str, value| Plan::new(&playbook, given(name, value), &cluster, None).unwrap_err();
-    assert_eq!(wrong("bump", Value::Int(5)), ["`bump` is 5, the smallest allowed is 1000000"]);
+    assert_eq!(wrong("bump", Value::Int(5)), ["`bump` is 5, but the minimum is 1000000"]);
     assert_eq!(wrong("bump", Value::str("x")), ["`bump` must be of type int"]);
     assert_eq!(wrong("bmp", Value::Int(5)), ["etcd-rebuild-hosts has no parameter `bmp`"]);
 }

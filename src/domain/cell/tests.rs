@@ -206,7 +206,7 @@ fn restored_by_hand(restored: &Case, answered: &str, is_foreign: bool) {
     assert_eq!(foreign.collect::<Vec<_>>(), if is_foreign { vec![false; 3] } else { vec![] });
     let judgement = cell.look().unwrap().judgement.clone();
     assert!(!judgement.voters_current);
-    for words in ["takes writes at revision 40", "not to be stopped", "quorate attest"] {
+    for words in ["accepts writes at revision 40", "before stopping it", "quorate attest"] {
         assert!(judgement.reason.contains(words), "{}", judgement.reason);
     }
     for member in ALL {

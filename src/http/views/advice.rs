@@ -265,14 +265,16 @@ fn for_permanence(cluster: &ClusterView) -> Vec<String> {
     // Missing data settles a member only if its host also reports whether it runs.
     let unsettled = if others.is_empty() { without_data } else { others };
     let attest = |member: &MemberView| {
-        let may_have_data =
-            member.data.as_deref() == Some("present") || member.host.as_str().is_empty();
-        let despite = if may_have_data { " --despite-data" } else { "" };
+        // Without the flag, an attestation is refused unless the host shows that the member and its data are gone.
+        let is_proven = member.state == "gone" && member.data.as_deref() != Some("present");
+        let despite =
+            if !is_proven || member.host.as_str().is_empty() { " --despite-data" } else { "" };
         format!("  quorate attest {} {} --gone{despite} {REASON}", cluster.name, member.name)
     };
     let advice = [
         "Bring the members back if you can. That loses no data.",
-        "Otherwise, make sure that they are powered off, and attest each one that is permanently lost:",
+        "Otherwise, power their machines off first: members that are only unreachable could form a second cluster.",
+        "Then attest each member that is permanently lost. This gives up its data:",
     ];
     advice.into_iter().map(str::to_owned).chain(unsettled.into_iter().map(attest)).collect()
 }

@@ -18,6 +18,8 @@ use crate::harness::{TestApp, quorum_alert};
 struct Outage {
     app: TestApp,
     messages: mpsc::UnboundedReceiver<String>,
+    /// Received, but not yet asked for. Notifications of the same moment arrive in any order.
+    unread: Vec<String>,
 }
 
 impl Outage {
@@ -43,22 +45,23 @@ impl Outage {
         app.patient.set("m2", state);
         app.patient.set("m3", state);
         app.alerts(&json!([quorum_alert()])).await;
-        Self { app, messages }
+        Self { app, messages, unread: Vec::new() }
     }
 
     /// Waits for the notification that begins with `label`.
     async fn notification(&mut self, label: &str) -> String {
-        let mut seen = Vec::new();
-        while let Ok(message) = timeout(2 * A_WHILE, self.messages.recv()).await {
-            let message = message.unwrap();
-            assert!(message.contains("c1"), "the cluster is not named: {message}");
-            if message.starts_with(label) {
+        loop {
+            if let Some(place) = self.unread.iter().position(|one| one.starts_with(label)) {
+                let message = self.unread.remove(place);
                 eprintln!("NOTIFICATION\n{message}");
                 return message;
             }
-            seen.push(message);
+            let Ok(Some(message)) = timeout(2 * A_WHILE, self.messages.recv()).await else {
+                panic!("no {label} in {:#?}", self.unread);
+            };
+            assert!(message.contains("c1"), "the cluster is not named: {message}");
+            self.unread.push(message);
         }
-        panic!("no {label} in {seen:#?}");
     }
 
     /// The default page, which must be short and have the next step near the top.
@@ -103,6 +106,7 @@ async fn approved_rebuild_ends_with_a_loss_to_acknowledge() {
     outage.notification("Approved: ").await;
     outage.app.eventually("/api/v1/runs", |runs| runs["items"][0]["state"] == "succeeded").await;
     assert_mentions(&outage.notification("Succeeded: ").await, &["Data loss: "]);
+    assert_mentions(&outage.notification("Possible data loss").await, &["quorate ack loss_"]);
     let page = outage.why().await;
     assert_mentions(&page, &["Possible data loss", "Restart the clients"]);
     outage.paste(&page, "ack").await;

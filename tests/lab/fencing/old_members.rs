@@ -142,7 +142,8 @@ fn an_old_majority_that_leads_again_during_the_rejoin_parks_the_run_and_is_named
     }
     eventually(GENEROUS, "people are called, and told that before all else", || {
         manager.alerts().to_string().contains(r#""kind":"split""#)
-            && cli(&quorate, &["why", CLUSTER]).contains("What to do\n  members of two clusters")
+            && cli(&quorate, &["why", CLUSTER])
+                .contains("What to do\n  Urgent: members of two clusters")
     });
     assert_losses_are_true(&etcd, &quorate);
 }

@@ -59,8 +59,7 @@ fn a_step_of_which_nobody_can_tell_parks_and_is_asked_again() {
     journal(&mut run, [start]);
     assert_eq!(frontier(&run), ["? a"]);
     journal(&mut run, [doubted("a")]);
-    let parks = "park: step a was started and nobody knows whether it took effect: it does not \
-                 answer";
+    let parks = "park: step a was started, but its result is unknown: it does not answer";
     assert_eq!(frontier(&run), [parks]);
     journal(&mut run, [parked()]);
     let again = resumed(&run);

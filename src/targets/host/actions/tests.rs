@@ -257,7 +257,7 @@ async fn a_member_that_somebody_else_started_on_its_own_is_not_taken_for_one_tha
     let later = running.started_at.unwrap().after(Duration::from_mins(1));
     let refused = act(&bench.cluster, &Call { started_at: later, ..call }).await.unwrap_err();
     assert_eq!(refused.kind, ErrorKind::Conflict);
-    assert!(refused.message.contains("by somebody else"), "{refused}");
+    assert!(refused.message.contains("by someone else"), "{refused}");
     assert!(!bench.act("host.service.start").await.unwrap().changed, "an earlier try of ours");
 }
 

@@ -218,7 +218,7 @@ impl Executor<'_> {
             "{host} stopped answering after {name} was fenced there, and someone may have built a cluster on it. \
              Bring the host back or restore quorate's access (see `quorate doctor`). If it stays unreachable, this \
              run parks: power the host off, then run `quorate abandon {} --reason '…'` and `quorate attest {} {name} \
-             --gone --reason '…'` so that the next run proceeds without {name}.",
+             --gone --despite-data --reason '…'` so that the next run proceeds without {name}.",
             run.id.short(),
             self.draft.cell.name()
         ))

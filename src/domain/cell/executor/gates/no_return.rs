@@ -89,7 +89,7 @@ impl Executor<'_> {
         (!look.evidence.hosts.get(host)?.reachable && !is_given_up).then(|| {
             format!(
                 "{host} has been unreachable since {name} was fenced there. Bring the host back, or power it off and \
-                 run `quorate attest {} {name} --gone --reason '…'`",
+                 run `quorate attest {} {name} --gone --despite-data --reason '…'`",
                 self.draft.cell.name()
             )
         })

@@ -132,9 +132,9 @@ fn one_node_that_is_not_ready_is_repaired() {
 fn a_node_that_somebody_keeps_away_is_left_alone() {
     type Kept = (fn(&mut Node), &'static str);
     let change: [Kept; 4] = [
-        (|node| node.cordoned = true, "it is cordoned"),
-        (|node| node.deleting = true, "it is being deleted"),
-        (|node| node.created = NOW, "it is new"),
+        (|node| node.cordoned = true, "is cordoned"),
+        (|node| node.deleting = true, "is being deleted"),
+        (|node| node.created = NOW, "is new"),
         (
             |node| node.marks = vec![("weave.works/kured-reboot-in-progress".into(), "x".into())],
             "kured",
