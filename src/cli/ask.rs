@@ -12,11 +12,10 @@ use super::{
     },
     client::Asker,
     contexts::Context,
-    lists,
+    focus, lists,
     out::{Out, clean, complain},
     output,
 };
-use quorate_domain::incident::reason::Reason;
 use quorate_http::views::{
     AlertView, AskView, DoctorView, Done, Page, PlanView, Question, WhyView,
 };
@@ -138,7 +137,19 @@ fn whole(asker: &Asker, id: &str) -> Result<String, Failed> {
     }
 }
 
-/// Of a cluster: the open incident that tells most, else its last one, else how it stands.
+/// The newest items of one cluster.
+fn items<T: DeserializeOwned>(
+    asker: &Asker,
+    kind: &str,
+    query: &[(&str, &str)],
+) -> Result<Vec<T>, Failed> {
+    let page = serde_json::from_value::<Page<T>>(asker.get(&[kind], query)?);
+    let unexpected =
+        |error| Failed::Unreachable(format!("unexpected response from the server: {error}"));
+    page.map(|page| page.items).map_err(unexpected)
+}
+
+/// Explains an id, an alert, or the most urgent item of a cluster.
 fn why(asker: &Asker, id: &str, shown: &Shown, full: bool, out: &mut Out) -> Result<(), Failed> {
     let mut id = whole(asker, id)?;
     if Question::parse(&id).is_none() {
@@ -154,25 +165,15 @@ fn why(asker: &Asker, id: &str, shown: &Shown, full: bool, out: &mut Out) -> Res
             }
             cluster => cluster?,
         };
-        let page = asker.get(&["incidents"], &[("cluster", &id), ("limit", "1000")])?;
-        let all = || page["items"].as_array().into_iter().flatten();
-        let open = all().filter(|one| one["outcome"].is_null());
-        let first = open.min_by_key(|one| {
-            let reason = one["decision"]["reason"].as_str().and_then(Reason::parse);
-            (one["quorum_lost"] != true, Reason::rank(reason, one["phase"] == "repairing"))
-        });
-        // a loss that nobody has settled goes before a later incident that is over
-        let unsettled = [("cluster", id.as_str()), ("state", "possible"), ("limit", "1")];
-        let losses = asker.get(&["losses"], &unsettled)?;
-        let first = first.or(losses["items"].get(0)).or_else(|| all().next());
-        let first = first.and_then(|one| one["id"].as_str());
-        // A manual run has no incident, and may be the only thing that needs attention.
-        let is_quiet = all().all(|one| !one["outcome"].is_null());
-        let Some(first) = cluster["run"].as_str().filter(|_| is_quiet).or(first) else {
+        let of_cluster = ("cluster", id.as_str());
+        let incidents = items(asker, "incidents", &[of_cluster, ("limit", "1000")])?;
+        let runs = items(asker, "runs", &[of_cluster, ("limit", "100")])?;
+        let losses = items(asker, "losses", &[of_cluster, ("state", "possible"), ("limit", "1")])?;
+        let Some(chosen) = focus::choose(&incidents, &runs, losses.first()) else {
             let text = |view| output::cluster::without_incident(&view, full);
             return print(cluster, shown, out, text).map(drop);
         };
-        first.clone_into(&mut id);
+        id = chosen;
     }
     print::<WhyView>(asker.get(&["why", &id], &[])?, shown, out, |view| {
         output::why::text(&view, full)

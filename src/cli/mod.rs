@@ -18,6 +18,7 @@ mod check;
 mod client;
 mod contexts;
 mod explain;
+mod focus;
 mod help;
 mod lists;
 mod local;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{Page, Tone};
 use quorate_domain::base::text;
-use quorate_http::views::{PhaseView, RunView, TransferView};
+use quorate_http::views::{PhaseView, RunView, StepView, TransferView};
 
 /// The longest list that is shown whole. A playbook without phases can have dozens of top-level steps.
 const PHASES_MAX: usize = 14;
@@ -41,7 +41,7 @@ fn line(phase: &PhaseView, run: Option<&RunView>, page: &mut Page) {
     let (state, tone) = match phase.state.as_str() {
         "done" => ("done", Tone::Good),
         "done_with_errors" => ("partly done", Tone::Attention),
-        "running" if is_answer => ("waiting", Tone::Attention),
+        "running" if run.state == "awaiting_approval" => ("waiting", Tone::Attention),
         "running" => ("running", Tone::Attention),
         "failed" if is_answer && run.denied.is_some() => ("denied", Tone::Bad),
         "failed" if is_answer && run.ask.as_ref().is_some_and(|ask| ask.expired) => {
@@ -58,7 +58,11 @@ fn line(phase: &PhaseView, run: Option<&RunView>, page: &mut Page) {
     let took = took.map(|took| format!(" ({})", text::duration(took))).unwrap_or_default();
     page.toned(tone, format!("{state:<12} {}{took}{mark}", phase.title));
     let step = run.steps.iter().find(|step| Some(&step.path) == phase.step.as_ref());
-    let Some(step) = step.filter(|_| !is_answer) else { return };
+    // A loop or a call without an error of its own adds nothing to the title.
+    let is_informative = |step: &&StepView| {
+        step.failure.is_some() || !["foreach", "call"].contains(&step.does.as_str())
+    };
+    let Some(step) = step.filter(|_| !is_answer).filter(is_informative) else { return };
     let since = step.started_at.filter(|_| step.state == "running").map(text::time);
     let detail = match (&step.failure, since) {
         // The status at the top of the page has the run's own error.
@@ -82,7 +86,7 @@ fn transfer_line(transfer: &TransferView) -> String {
     let total = transfer.total_bytes.map(|total| format!(" of about {}", text::bytes(total)));
     let left = transfer.remaining_seconds.map(|seconds| format!(", {}", remaining(seconds)));
     let (total, left) = (total.unwrap_or_default(), left.unwrap_or_default());
-    format!("{member}{}{total} copied{left}", text::bytes(transfer.bytes))
+    format!("{member}{}{total}{left}", text::bytes(transfer.bytes))
 }
 
 pub(super) fn remaining(seconds: u64) -> String {
@@ -126,10 +130,7 @@ mod tests {
             total_bytes: Some(3 << 29),
             remaining_seconds: Some(75),
         };
-        assert_eq!(
-            transfer_line(&transfer),
-            "m1: 512 MiB of about 1.5 GiB copied, about 1m15s remaining"
-        );
+        assert_eq!(transfer_line(&transfer), "m1: 512 MiB of about 1.5 GiB, about 1m15s remaining");
     }
 
     #[test]

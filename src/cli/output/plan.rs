@@ -14,14 +14,12 @@ pub(in crate::cli) fn text(view: &PlanView, full: bool) -> String {
     let PlanView { playbook, cluster, decision, .. } = view;
     let reason = decision.reason.as_deref().unwrap_or_default();
     let (tone, verdict, next) = match decision.action.as_str() {
-        "run" => (Tone::Good, "can run now".into(), "To start it"),
-        _ => (Tone::Attention, format!("is blocked ({reason})"), "Once that is resolved, start it"),
+        "run" => (Tone::Good, "can run now".into(), format!("To start it: {}", view.start)),
+        _ => (Tone::Attention, format!("is blocked ({reason})"), sentence(&decision.text)),
     };
     page.status(tone, &format!("Plan: {playbook} in {cluster} {verdict}. Nothing was changed."));
     page.status(Tone::Plain, &view.problem);
-    let (blocker, start) = (sentence(&decision.text), format!("{next}: {}", view.start));
-    let steps = [blocker.as_str(), start.as_str()];
-    next_steps(&steps[usize::from(decision.action == "run")..], "", &[], full, &mut page);
+    next_steps(&[], &next, &[], full, &mut page);
     page.head("Evidence");
     facts(view, full, &mut page);
     page.head("Phases");

@@ -52,7 +52,7 @@ pub(super) fn facts(view: &RunView, page: &mut Page) {
     page.maybe("Action", Some(&view.description).filter(|text| !text.is_empty()));
     page.maybe("Incident", view.incident.map(IncidentId::short));
     let started = text::time(view.started_at);
-    page.field("Started", format!("{started} by {}, in mode {}", view.by, view.mode));
+    page.field("Started", format!("{started} in mode {}, by {}", view.mode, view.by));
     page.maybe("Approved", approver(view));
     page.maybe(
         "Ended",

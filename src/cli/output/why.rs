@@ -77,7 +77,8 @@ fn evidence(view: &WhyView, has_verdict: bool, page: &mut Page) {
 fn alert_state(alert: &AlertView) -> String {
     let since = if alert.state == "firing" { alert.starts_at } else { alert.changed_at };
     let silenced = if alert.silenced { ", silenced" } else { "" };
-    format!("{} since {}{silenced}", alert.state, text::time(since))
+    let word = if alert.state == "firing" { "since" } else { "at" };
+    format!("{} {word} {}{silenced}", alert.state, text::time(since))
 }
 
 fn grace(window: &Window) -> String {

@@ -30,7 +30,7 @@ pub(super) fn parking(run: &Run, causes: &[String]) -> Parking {
             && !said.iter().any(|cause| cause.contains(&path.to_string()))
         {
             let message = failure.message.trim_end_matches('.');
-            said.push(format!("Before that, step {path}: {message}"));
+            said.push(format!("Earlier failure in step {path}: {message}"));
         }
     }
     let back = match (&run.past_return, &run.unwind) {

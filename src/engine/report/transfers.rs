@@ -69,7 +69,7 @@ impl Tracker {
     pub(crate) fn report(&self, bytes: u64) {
         self.all.lock().insert(self.key.clone(), (bytes, self.started.elapsed()));
         let (run, action, member) = &self.key;
-        tracing::info!(run.id = %run, action, member, bytes, "copied {} so far", text::bytes(bytes));
+        tracing::info!(run.id = %run, action, member, bytes, "processed {} so far", text::bytes(bytes));
     }
 }
 

@@ -5,7 +5,10 @@
 
 pub use super::status::summary;
 use super::{ClusterView, DecisionView, LossView, MemberView, RunView, StepView, WhyView};
-use quorate_domain::base::text::{self, sentence};
+use quorate_domain::base::{
+    id::LossId,
+    text::{self, sentence},
+};
 
 const REASON: &str = "--reason '…'";
 
@@ -40,6 +43,12 @@ pub fn next(view: &WhyView) -> Vec<String> {
             next.extend(cluster.warnings.iter().filter(|one| !given.contains(*one)).cloned());
         }
     }
+    let open_loss = view.evidence.as_ref().and_then(|cluster| cluster.open_loss).map(LossId::short);
+    if let Some(loss) = open_loss.filter(|loss| !next.iter().any(|line| line.contains(loss))) {
+        next.push(format!(
+            "A possible data loss has not been acknowledged. Review it: quorate why {loss}"
+        ));
+    }
     next.extend(view.runs.iter().flat_map(notes).map(str::to_owned));
     next.extend(for_unmatched_alert(view).map(str::to_owned));
     next
@@ -52,15 +61,19 @@ pub fn when_idle(view: &WhyView) -> String {
     let reason = open.and_then(|incident| incident.decision.as_ref()?.reason.as_deref());
     match view.runs.last() {
         Some(run) if run.finished_at.is_none() => when_run_is_idle(run),
-        Some(run) if open.is_some() && run.state == "failed" => format!(
-            "Fix the cause above, or the next attempt may fail too. See every step: quorate runs {} --full",
-            run.id.short()
-        ),
+        Some(run) if open.is_some() && run.state == "failed" => fix_the_cause(run),
         _ if open.is_some() && reason != Some("not_confirmed") => {
             "No action is needed yet. quorate keeps probing and continues by itself.".into()
         }
         _ => "No action is needed.".into(),
     }
+}
+
+fn fix_the_cause(failed: &RunView) -> String {
+    format!(
+        "Fix the cause above, or the next attempt may fail too. See every step: quorate runs {} --full",
+        failed.id.short()
+    )
 }
 
 /// What to say when [`for_run`] has no step for the operator.
@@ -200,9 +213,13 @@ fn for_reason(view: &WhyView, cluster: &ClusterView, decision: &DecisionView) ->
         ),
         "approval" => {
             return vec![
-                format!("To get a new approval request now: {run} --override approval {REASON}"),
+                format!("To skip the wait and get a new approval request now: {run} --override approval {REASON}"),
                 format!("To stop repairs and requests: quorate pause {name} {REASON}"),
             ];
+        }
+        "backoff" => {
+            let retry = format!("To retry without waiting: {run} --override backoff {REASON}");
+            return view.runs.last().map(fix_the_cause).into_iter().chain([retry]).collect();
         }
         "budget" => format!(
             "Look for a common cause of the failures. To repair one node anyway: quorate run PLAYBOOK \

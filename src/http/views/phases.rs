@@ -50,6 +50,11 @@ impl<'a> Item<'a> {
         }
     }
 
+    /// The playbook's final `verify`, which is not among a run's steps.
+    pub(super) fn of_verification(state: &'a str) -> Self {
+        Self { path: "verify", does: "wait", state, ..Self::default() }
+    }
+
     pub(super) fn of_prediction(step: &'a Foreseen) -> Self {
         Self {
             path: &step.path,

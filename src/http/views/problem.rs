@@ -1,7 +1,10 @@
 //! States the condition of a cluster, its API servers or a node in one sentence.
 
 use quorate_domain::{
-    base::id::NodeName, cell::Cell, incident::backoff::Subject, rules::response::About,
+    base::{id::NodeName, text},
+    cell::Cell,
+    incident::backoff::Subject,
+    rules::response::About,
     run::state::Run,
 };
 
@@ -73,6 +76,15 @@ pub fn of_etcd(cell: &Cell) -> String {
     let details: Vec<String> = down.into_iter().chain(alarms).collect();
     let details =
         if details.is_empty() { String::new() } else { format!(" ({})", details.join(", ")) };
+    let outside = cell.not_voting();
+    if judgement.is_healthy() && !outside.is_empty() {
+        let (voters, verb) =
+            (judgement.voters.len(), if outside.len() == 1 { "is" } else { "are" });
+        return format!(
+            "etcd in {cluster} has quorum with {voters} voters, but {} {verb} not among them.",
+            text::list(outside)
+        );
+    }
     let condition = match judgement.quorum.label() {
         "healthy" => "is healthy",
         "degraded" => "has quorum but is degraded",

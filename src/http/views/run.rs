@@ -52,6 +52,9 @@ pub struct RunView {
     pub mode: String,
     /// Who or what dispatched it.
     pub by: String,
+    /// Whether it is scheduled work, such as a backup, and not a repair.
+    #[serde(default)]
+    pub routine: bool,
     /// When it began.
     pub started_at: Time,
     /// When its last record was made.
@@ -233,6 +236,7 @@ impl RunView {
             state: run.state().into(),
             mode: Mode::from(run.mode).label().into(),
             by: run.by.clone(),
+            routine: run.plan.is_routine(),
             started_at: run.started_at,
             updated_at: run.at,
             finished_at: finished.map(|(.., at)| *at),
@@ -293,7 +297,10 @@ impl RunView {
         let mut walk = Walk { run, cluster, out: Vec::new(), ruled_out: Vec::new() };
         walk.steps(&run.plan.steps, &Path::root(), 0);
         let items = walk.out.iter().zip(&walk.ruled_out);
-        let items: Vec<_> = items.map(|(step, is_out)| Item::of_step(step, *is_out)).collect();
+        let items = items.map(|(step, is_out)| Item::of_step(step, *is_out));
+        let verify = run.plan.verify.as_ref().map(|_| verification_state(run, &walk.out));
+        view.remaining_seconds = view.remaining_seconds.filter(|_| verify != Some("running"));
+        let items: Vec<_> = items.chain(verify.map(Item::of_verification)).collect();
         view.phases = phases::group(&items, view.failure.is_some() || view.parked.is_some());
         view.steps = walk.out;
         view
@@ -304,6 +311,18 @@ impl RunView {
         let transfers = state.transfers.of(run.id).into_iter();
         let transfers = transfers.map(|one| TransferView::new(one, progress::data_size(cell, run)));
         Self { transfers: transfers.collect(), ..Self::whole(cell, run, state.now()) }
+    }
+}
+
+fn verification_state(run: &Run, steps: &[StepView]) -> &'static str {
+    let is_open =
+        |step: &StepView| ["pending", "running", "in_doubt"].contains(&step.state.as_str());
+    let is_reached = !steps.iter().filter(|step| step.depth == 0).any(is_open);
+    match (run.verified, &run.unverified) {
+        (true, _) => "done",
+        (false, Some(_)) => "failed",
+        (false, None) if is_reached && run.state() == "running" => "running",
+        (false, None) => "pending",
     }
 }
 

@@ -20,7 +20,10 @@ tokio::task_local! {
 
 /// The count of one call.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Progress(Arc<AtomicU64>);
+pub(crate) struct Progress {
+    bytes: Arc<AtomicU64>,
+    passes: Arc<AtomicU64>,
+}
 
 impl Progress {
     /// That of the call which is at work here; outside of one nobody hears of it.
@@ -29,12 +32,17 @@ impl Progress {
     }
 
     pub(crate) fn add(&self, bytes: u64) {
-        self.0.fetch_add(bytes, Ordering::Relaxed);
+        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+    }
+
+    /// Declares that the call reads its data several times. The count is scaled so that it ends at the data's size.
+    pub(crate) fn set_passes(&self, passes: u64) {
+        self.passes.store(passes, Ordering::Relaxed);
     }
 
     /// As an agent has counted.
     pub(crate) fn set(&self, bytes: u64) {
-        self.0.store(bytes, Ordering::Relaxed);
+        self.bytes.store(bytes, Ordering::Relaxed);
     }
 
     /// Counts what another thread does for the call.
@@ -46,7 +54,8 @@ impl Progress {
         let mut told = 0;
         loop {
             tokio::time::sleep(EVERY).await;
-            let bytes = self.0.load(Ordering::Relaxed);
+            let passes = self.passes.load(Ordering::Relaxed).max(1);
+            let bytes = self.bytes.load(Ordering::Relaxed) / passes;
             if std::mem::replace(&mut told, bytes) != bytes {
                 report(bytes);
             }

@@ -53,7 +53,6 @@ impl Outage {
         loop {
             if let Some(place) = self.unread.iter().position(|one| one.starts_with(label)) {
                 let message = self.unread.remove(place);
-                eprintln!("NOTIFICATION\n{message}");
                 return message;
             }
             let Ok(Some(message)) = timeout(2 * A_WHILE, self.messages.recv()).await else {
@@ -67,7 +66,6 @@ impl Outage {
     /// The default page, which must be short and have the next step near the top.
     async fn why(&self) -> String {
         let page = self.app.cli(&["why", "c1"]).await.stdout;
-        eprintln!("$ quorate why c1\n{page}");
         assert!(page.lines().count() <= 40, "{page}");
         assert!(page.lines().take(5).any(|line| line == "What to do"), "{page}");
         page
@@ -140,6 +138,10 @@ async fn denied_request_says_that_quorum_is_still_lost() {
     assert_mentions(&page, &["Denied: ", "has lost quorum"]);
     outage.paste(&page, "run").await;
     outage.notification("Approval needed: ").await;
+    // The manual run has no incident, but it is what needs attention from now on.
+    outage.paste(&outage.why().await, "approve").await;
+    outage.notification("Succeeded: ").await;
+    assert_mentions(&outage.why().await, &["Succeeded: etcd-rebuild-hosts", "quorate ack loss_"]);
     outage.app.stop().await;
 }
 
@@ -177,6 +179,22 @@ async fn parked_rebuild_can_be_resumed() {
     outage.app.patient.heal("etcd.compare");
     outage.paste(&page, "resume").await;
     outage.notification("Succeeded: ").await;
+    outage.app.stop().await;
+}
+
+#[tokio::test]
+async fn manual_rebuild_is_not_a_recovery_by_itself() {
+    let mut outage = Outage::begin(State::Gone, Some("etcd.member_add_learner")).await;
+    outage.notification("Approval needed: ").await;
+    outage.paste(&outage.why().await, "deny").await;
+    let is_waiting = |page: &Value| page["items"][0]["decision"]["reason"] == "approval";
+    let page = outage.app.eventually("/api/v1/incidents", is_waiting).await;
+    let path = format!("/api/v1/incidents/{}", page["items"][0]["id"].as_str().unwrap());
+    outage.paste(&outage.why().await, "run").await;
+    outage.approve().await;
+    let incident = outage.app.eventually(&path, |one| one["phase"] == "closed").await;
+    assert_eq!(incident["outcome"], "recovered", "{incident:#}");
+    assert!(!incident.to_string().contains("as a learner"), "{incident:#}");
     outage.app.stop().await;
 }
 

@@ -94,7 +94,7 @@ impl CommandHandler<'_> {
         self.draft.write(Record::Run(RunRecord { run, event }));
         // The full id comes first, because API clients have no other way to learn it.
         Ok(format!(
-            "{run} has started. Run `quorate runs {id} --watch` to see its progress and any approval request.",
+            "{run} has started. Its short id is {id}. Run `quorate runs {id} --watch` to see its progress and any approval request.",
             id = run.short()
         ))
     }

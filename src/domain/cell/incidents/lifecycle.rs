@@ -12,7 +12,7 @@ use crate::{
     },
     incident::{Closed, IncidentEvent, IncidentRecord, backoff::Subject, decision::Reason},
     journal::record::Record,
-    rules::response::Response,
+    rules::response::{About, Response},
 };
 
 impl IncidentHandler<'_> {
@@ -106,6 +106,11 @@ impl IncidentHandler<'_> {
             return false;
         }
         let outcome = if is_well { incident.outcome() } else { Closed::NotConfirmed };
+        let open = self.draft.cell.state.open_run();
+        let is_rebuilt_manually = response.about == About::Etcd
+            && open.is_some_and(|run| run.incident.is_none() && run.built.is_some());
+        let is_recovered = is_rebuilt_manually && outcome == Closed::RecoveredByItself;
+        let outcome = if is_recovered { Closed::Recovered } else { outcome };
         if !incident.was_confirmed {
             // The end of the grace is the end of the incident: why nothing was done is told before.
             let (_, decision) = self.decision_for(id, response);
@@ -113,7 +118,10 @@ impl IncidentHandler<'_> {
                 self.append_decision(id, &decision, None);
             }
         }
-        let why = self.what_is_missing().filter(|_| is_well);
+        // An open run is still adding the members, and manual advice would interfere with it.
+        let is_unattended =
+            self.draft.cell.state.open_run().is_none_or(|run| run.plan.is_routine());
+        let why = self.what_is_missing().filter(|_| is_well && is_unattended);
         self.close(id, outcome, why);
         true
     }

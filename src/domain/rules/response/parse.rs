@@ -236,8 +236,11 @@ pub(in crate::rules) fn grace(
     let max_gap = gap.map_or(base.map(|base| base.max_gap), |node| duration(node, &GRACE, sink));
     let grace = Grace { r#for: r#for?, samples: samples?, max_gap: max_gap? };
     if grace.max_gap > grace.r#for {
-        let message =
-            "`max_gap` is longer than `for`, so two probes would cover the whole grace period";
+        let inherited = if gap.is_none() { ", inherited" } else { "" };
+        let message = format!(
+            "`max_gap` is longer than `for`, so two probes would cover the whole grace period (`max_gap` is {}{inherited})",
+            crate::base::time::format_duration(grace.max_gap)
+        );
         let help = "set `max_gap` to less than `for`";
         sink.add_help(&codes::OUT_OF_RANGE, &gap.or(length)?.span, message, help);
     }

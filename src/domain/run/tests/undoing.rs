@@ -97,7 +97,7 @@ fn a_failure_that_is_a_sentence_keeps_one_full_stop() {
     journal(&mut run, [start, RunEvent::StepFailed { step: at("a"), failure, last: true }]);
     let why = parking(&run, &["no".into()]).why;
     assert!(
-        why.starts_with("no. Before that, step a: Resume when it has one. Investigate"),
+        why.starts_with("no. Earlier failure in step a: Resume when it has one. Investigate"),
         "{why}"
     );
 }

@@ -46,8 +46,11 @@ pub(crate) fn copy(
     let partial = to.with_extension("partial");
     remove_own(&partial)?;
     if exists(to)? {
+        Progress::current().set_passes(2);
         return check(parts, to, stop).map(|copied| (copied, false));
     }
+    // One pass copies. The check then reads both the source and the copy.
+    Progress::current().set_passes(3);
     let made = make(parts, &partial, stop).and_then(|()| check(parts, &partial, stop));
     match made {
         Ok(copied) => rename(&partial, to).map(|()| (copied, true)),
@@ -285,6 +288,19 @@ mod tests {
             copy(&[(dir.path().join("data"), "data")], &to, &AtomicBool::new(true)).unwrap_err();
         assert_eq!(failure.kind, ErrorKind::Timeout);
         assert!(!to.exists() && !to.with_extension("partial").exists());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn progress_of_a_checked_copy_ends_at_its_size() {
+        let (dir, reports) = (mk_tree(), RefCell::new(Vec::new()));
+        let call = async {
+            let (parts, to) = ([(dir.path().join("data"), "data")], dir.path().join("backup"));
+            let (copied, _) = blocking(move |stop| copy(&parts, &to, stop)).await.unwrap();
+            tokio::time::sleep(progress::EVERY * 2).await;
+            copied.bytes.unsigned_abs()
+        };
+        let size = progress::told(call, |bytes| reports.borrow_mut().push(bytes)).await;
+        assert_eq!(reports.into_inner(), [size]);
     }
 
     #[tokio::test(start_paused = true)]
