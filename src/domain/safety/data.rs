@@ -8,6 +8,18 @@ use crate::{
     run::state::Stage,
 };
 
+/// Without data, the survivor would start an empty cluster. A playbook's own script may have restored it on a host.
+pub(super) fn data_in_place(facts: &Facts<'_>) -> Outcome {
+    let Some(survivor) = facts.history.survivor() else { return Ok(()) };
+    if facts.is_on_hosts() && facts.service(survivor)?.has_data() {
+        return Ok(());
+    }
+    refuse(format!(
+        "{survivor} has no data, so it would start an empty cluster. The playbook must put the restored data in \
+         place first, with `etcd.data_in`"
+    ))
+}
+
 /// A WAL that has grown since it was read shows that there was a quorum, whose writes no snapshot has.
 pub(super) fn logs_unchanged(facts: &Facts<'_>) -> Outcome {
     let history = facts.history;

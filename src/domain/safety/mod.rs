@@ -63,6 +63,8 @@ checks! {
         "Before a rebuild that keeps the cluster ID: the members that could return with old data are not a quorum, and the survivor has its old peer URL and no `--force-new-cluster` flag.";
     LogsUnchanged "logs-unchanged" data::logs_unchanged,
         "Before restored data is put in place or started: no member's WAL has changed since its data was read.";
+    DataInPlace "data-in-place" data::data_in_place,
+        "Before a rebuild starts a survivor whose data it has moved aside: other data has been put in its place.";
     DataAccountedFor "data-accounted-for" data::data_accounted_for,
         "Before a rebuild moves a member's data aside: the run has tried to read that data, and data that seems lost was not just moved.";
     OwnData "own-data" data::own_data,
@@ -119,6 +121,7 @@ impl Check {
             | Self::StartIsFinal
             | Self::ForceIsSafe
             | Self::LogsUnchanged
+            | Self::DataInPlace
             | Self::DataAccountedFor
             | Self::MembersAgree
             | Self::NoEmptyBootstrap

@@ -38,6 +38,9 @@ pub(crate) fn before_action(
     if step.activates() {
         checks.extend(step.for_activation());
     }
+    if step.starts_emptied_survivor() {
+        checks.push(Check::DataInPlace);
+    }
     if action.traits.builds {
         subject.database = history.chosen("bytes").and_then(serde_json::Value::as_i64);
     }
@@ -93,6 +96,17 @@ impl Pending<'_> {
             !self.history.is_activated()
                 && (self.step.irreversible || (starts && restored == self.member()))
         })
+    }
+
+    /// Whether the step starts the survivor after the run has moved its data aside, and has moved nothing in since.
+    fn starts_emptied_survivor(&self) -> bool {
+        let member = self.member();
+        let mut moves = self.history.of_member(member).filter(|one| one.row.output().is_some());
+        let last = moves.rfind(|one| matches!(one.role, Some(Role::MoveOut | Role::MoveIn)));
+        self.action.traits.releases
+            && self.is_rebuilding()
+            && self.history.survivor() == Some(member)
+            && last.is_some_and(|one| one.role == Some(Role::MoveOut))
     }
 
     fn for_activation(&self) -> Vec<Check> {

@@ -61,6 +61,11 @@ async fn deleted_fence_is_refused() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn start_without_restored_data_is_refused() {
+    assert_eq!(refused_without(|name| name == "swap_in").await, ["swap_in"]);
+}
+
+#[tokio::test(start_paused = true)]
 #[ignore = "tier: full"]
 async fn no_deleted_step_causes_harm() {
     assert!(!refused_without(|_| true).await.is_empty());
