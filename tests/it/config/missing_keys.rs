@@ -111,6 +111,8 @@ impl Place<'_> {
                 self.key.name == "about"
                     && found.message.contains(&format!("`{}`", inferred.unwrap()))
             }
+            // A later step reads an output of the deleted phase.
+            "Q111" if self.key.name == "use" => found.line > line(self.key),
             // where it is used, by its name
             "Q111" | "Q401" => self.names().iter().any(is_named),
             "Q501" => ["cluster", "nodes", "control_planes"].contains(&self.key.name.as_str()),
@@ -131,11 +133,14 @@ const LAWS: &[(&str, &[&str])] = &[
     ("Q207", &["irreversible"]),
     ("Q208", &["destroys"]),
     ("Q209", &["when"]),
+    ("Q213", &["use"]),
     ("Q214", &["params", "member", "old", "voters"]),
     ("Q216", &["destroys"]),
     ("Q217", &["undo", "irreversible"]),
-    ("Q218", &["irreversible"]),
+    ("Q218", &["irreversible", "use"]),
     ("Q219", &["verify"]),
+    ("Q228", &["in", "member", "to"]),
+    ("Q230", &["use", "approve"]),
     ("Q405", &["webhook", "auth"]),
     ("Q410", &["api"]),
 ];
@@ -185,10 +190,14 @@ fn read_rules(text: &str, callees: &Callees) -> Vec<Diagnostic> {
 #[ignore = "tier: full"]
 fn a_key_that_rules_lose_is_missed_at_its_place_or_not_at_all() {
     let folders = ["rules/responses", "rules/playbooks"].map(repository);
-    let (files, _) = config::rules_files(&folders);
+    let (mut files, _) = config::rules_files(&folders);
     assert_eq!(files.len(), folders.iter().map(|folder| files_in(folder).len()).sum::<usize>());
     let read = rules::load(&files, &catalogue()).0.playbooks;
     let callees = Callees { read, ..Callees::default() };
+    // Most steps are in phases, which a user can paste into a playbook and edit.
+    let (_, rebuild) =
+        files.iter().find(|(name, _)| name.ends_with("etcd-rebuild-hosts.yaml")).unwrap();
+    files.push(("inlined.yaml".into(), playbook::phases::inline(rebuild)));
     let each: Vec<_> = thread::scope(|scope| {
         let one = |(name, text): &(String, String)| {
             deletions(name, text, &|text| read_rules(text, &callees))

@@ -111,7 +111,13 @@ async fn a_start_that_is_seen_a_moment_later_is_in_doubt_no_more() {
 async fn a_start_that_never_took_effect_is_taken_back() {
     let bed = cut_off_after(commits_until_the_start().await, true).await;
     let (bed, run) = resumed(bed).await;
-    assert_eq!(outcome(&run), Some(Outcome::Cancelled), "what it had read is too old by now");
+    let Some((Outcome::Undone, Some(failure), _)) = &run.finished else {
+        panic!("{:?}", run.finished)
+    };
+    assert!(
+        failure.message.contains("approval no longer applies"),
+        "the attestations have expired: {failure}"
+    );
     assert_eq!(bed.target.data("m1").map(|(_, revision)| revision), Some(100));
     assert!(bed.target.runs("m1"));
 }
