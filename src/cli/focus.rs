@@ -21,7 +21,10 @@ pub(super) fn choose(
     {
         return Some(run.id.to_string());
     }
-    if let Some(incident) = worst.filter(|one| reason(one) != Some(Reason::NotConfirmed)) {
+    let is_contradicted = |one: &IncidentView| {
+        !one.quorum_lost && (reason(one) == Some(Reason::NotConfirmed) || one.awaits_evidence())
+    };
+    if let Some(incident) = worst.filter(|one| !is_contradicted(one)) {
         return Some(incident.id.to_string());
     }
     if let Some(loss) = open_loss {
@@ -33,5 +36,37 @@ pub(super) fn choose(
     match last_repair.filter(is_later) {
         Some(run) => Some(run.incident.map_or_else(|| run.id.to_string(), |id| id.to_string())),
         None => incident.map(|one| one.id.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    fn id(prefix: &str, number: u8) -> String {
+        format!("{prefix}_00000000-0000-0000-0000-{number:012}")
+    }
+
+    #[test]
+    fn finished_repair_outranks_an_alert_that_no_longer_holds() {
+        let (opened, ended) = ("2030-01-01T00:00:00Z", "2030-01-01T00:01:00Z");
+        let run = json!({
+            "id": id("run", 1), "cluster": "c", "playbook": "p", "incident": id("inc", 1), "state": "succeeded",
+            "mode": "auto", "by": "", "started_at": opened, "updated_at": ended, "finished_at": ended,
+        });
+        let runs = [serde_json::from_value(run).unwrap()];
+        for (grace_until, expected) in [(Value::Null, id("inc", 1)), (json!(ended), id("inc", 2))] {
+            let waiting = json!({
+                "id": id("inc", 2), "cluster": "c", "response": "r", "subject": {}, "phase": "pending", "runs": [],
+                "opened_at": opened, "grace_until": grace_until,
+                "decision": {"action": "wait", "reason": "grace", "text": ""},
+            });
+            assert_eq!(
+                choose(&[serde_json::from_value(waiting).unwrap()], &runs, None),
+                Some(expected)
+            );
+        }
     }
 }

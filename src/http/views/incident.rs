@@ -156,6 +156,13 @@ impl IncidentView {
         }
     }
 
+    /// Whether it is in its grace period although the last probe did not show the failure.
+    #[doc(hidden)]
+    pub fn awaits_evidence(&self) -> bool {
+        let reason = self.decision.as_ref().and_then(|decision| decision.reason.as_deref());
+        self.phase == "pending" && reason == Some("grace") && self.grace_until.is_none()
+    }
+
     /// Everything.
     pub fn whole(now: Time, cell: &Cell, incident: &Incident) -> Self {
         let mut view = Self::line(cell, incident);

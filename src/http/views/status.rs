@@ -8,10 +8,15 @@ pub fn summary(view: &WhyView) -> String {
     let loss = view.losses.iter().find(|loss| loss.state == "possible");
     let loss = loss.map(|loss| format!("Possible data loss: {}.", loss.bounds.text));
     let unfinished = view.runs.iter().rev().find(|run| run.finished_at.is_none());
+    let is_healthy = view.evidence.as_ref().is_some_and(|cluster| cluster.verdict == "healthy");
     match (unfinished.or(view.runs.last()).map(of_run), loss) {
         (Some(run), Some(loss)) => format!("{run} {loss}"),
         (Some(one), None) | (None, Some(one)) => one,
         (None, None) => match (&view.incident, view.alerts.first()) {
+            // The decision quotes the verdict of the time when it was made.
+            (Some(incident), _) if incident.awaits_evidence() && is_healthy => {
+                "Waiting (grace): probes do not confirm the alert at present.".into()
+            }
             (Some(incident), _) => of_incident(incident),
             (None, Some(alert)) => of_alert(alert, !view.matched.is_empty()),
             (None, None) => "There is no incident.".into(),
