@@ -1,10 +1,10 @@
 #!/bin/bash
 # Installs what the demo needs, and with --tests what the tests need too. Says what and how long.
 #
-#   deploy/lib/install.sh [--tests | --hosts | --image | --control-plane]
+#   deploy/lib/install.sh [--tests | --hosts | --image | --control-plane | --javascript | --integrations]
 #
 # Made for Debian 12 and newer; as root in a container without systemd is enough. Works a second time at once.
-# Never touches /etc/apt, starts no service, and fetches only through apt, cargo, Go and micromamba, from where they
+# Never touches /etc/apt, starts no service, and fetches only through apt, cargo, Go, npm and micromamba, from where they
 # are set up to fetch. What Debian's own release lacks is unpacked into $QUORATE_CACHE, beside the system.
 # The result is $QUORATE_CACHE/env: ETCD, ETCDUTL, ETCDCTL, PROMETHEUS, PROMTOOL, ALERTMANAGER,
 # ALERTMANAGER_NEW, each an absolute path. The options add to it:
@@ -12,11 +12,14 @@
 #   --hosts          the same, namespace tools, and HOST_ROOT, the image of the systemd test hosts
 #   --image          the same, and buildah
 #   --control-plane  only KUBERNETES, CRDS (folders) and KWOK; needs Go
+#   --javascript     only NODE and BROWSER_MODULES, the node_modules folder for tests/browser
+#   --integrations   the same, HELM, WEED, OAUTH2_PROXY, CHROMIUM and MONITORING_CRDS; needs Go
 set -uo pipefail
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 . "$root/deploy/lib/common.sh"
 . "$root/deploy/lib/host-root.sh"
+. "$root/deploy/lib/integrations.sh"
 . "$root/deploy/lib/kubernetes.sh"
 
 # The first etcd whose etcdutl can restore with a bumped revision and which has the fixes quorate's gate asks for.
@@ -32,8 +35,8 @@ case "${1-}" in
     --tests) tests=yes ;;
     --hosts) tests=yes hosts=yes ;;
     --image) tests=yes hosts=yes image=yes ;;
-    --control-plane | '') ;;
-    *) die "usage: deploy/lib/install.sh [--tests | --hosts | --image | --control-plane]" ;;
+    --control-plane | --javascript | --integrations | '') ;;
+    *) die "usage: deploy/lib/install.sh [--tests | --hosts | --image | --control-plane | --javascript | --integrations]" ;;
 esac
 
 did_something=no
@@ -264,8 +267,13 @@ find_python_linters() {
     done_step
 }
 
+# Merges KEY=PATH lines from standard input into the env file and keeps its other keys. The caller holds the lock.
+update_env() {
+    touch "$QUORATE_ENV"
+    awk -F= '!seen[$1]++' - "$QUORATE_ENV" >"$QUORATE_ENV.new" && mv "$QUORATE_ENV.new" "$QUORATE_ENV"
+}
+
 write_env() {
-    local new="$QUORATE_ENV.new"
     {
         say "ETCD=$etcd_bin/etcd"
         say "ETCDCTL=$etcd_bin/etcdctl"
@@ -276,13 +284,7 @@ write_env() {
         say "ALERTMANAGER_NEW=$alertmanager_new"
         [ "$tests" = no ] || printf '%s\n' "CARGO_DENY=$cargo_deny" "GRAFANA_PYTHON=$grafana_python"
         [ -z "$host_root" ] || say "HOST_ROOT=$host_root"
-    } >"$new"
-    # What an earlier run found that looked for more stays known.
-    local later=KUBERNETES\|KWOK\|CRDS
-    [ "$tests" = no ] && later+=\|CARGO_DENY\|GRAFANA_PYTHON
-    [ -z "$host_root" ] && later+=\|HOST_ROOT
-    [ -r "$QUORATE_ENV" ] && grep -E "^($later)=" "$QUORATE_ENV" >>"$new"
-    mv "$new" "$QUORATE_ENV"
+    } | update_env
 }
 
 # lock NAME: one installation of a kind at a time, until the descriptor is closed.
@@ -301,11 +303,7 @@ control_plane() {
     find_kwok
     find_definitions
     lock lock
-    {
-        [ ! -r "$QUORATE_ENV" ] || grep -vE '^(KUBERNETES|KWOK|CRDS)=' "$QUORATE_ENV"
-        printf '%s\n' "KUBERNETES=$kubernetes_bin" "KWOK=$kwok" "CRDS=$crds"
-    } >"$QUORATE_ENV.new"
-    mv "$QUORATE_ENV.new" "$QUORATE_ENV"
+    printf '%s\n' "KUBERNETES=$kubernetes_bin" "KWOK=$kwok" "CRDS=$crds" | update_env
     exec 9>&-
     say "control plane: $("$kubernetes_bin/kube-apiserver" --version), kwok ($(since "$began"))"
 }
@@ -320,6 +318,15 @@ if [ "${1-}" = --control-plane ]; then
     exit
 fi
 lock lock
+case "${1-}" in
+    --javascript) find_browser_modules ;;
+    --integrations) find_integrations ;;
+esac
+if [ "${#found_tools[@]}" -gt 0 ]; then
+    say "tools found: ${found_tools[*]%%=*} ($(since "$began"))"
+    printf '%s\n' "${found_tools[@]}" | update_env
+    exit
+fi
 [ -n "${QUORATE_PROGRAM-}" ] || check_rust
 system_packages
 find_etcd

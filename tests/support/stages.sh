@@ -21,6 +21,8 @@ stage_scripts() {
     return "$status"
 }
 
+stage_javascript() { deploy/lib/install.sh --javascript && tests/support/lint-javascript; }
+
 stage_deny() {
     "$CARGO_DENY" --locked check bans licenses sources || return 1
     # A second TLS provider makes the first connection panic, so check every platform and dependency kind.
@@ -51,7 +53,7 @@ stage_laws() {
 
 install_lab() {
     [ "$(id -u)" = 0 ] || { fail "these tests create network namespaces; run them as root" && return 1; }
-    deploy/lib/install.sh --hosts && deploy/lib/install.sh --control-plane && load_env
+    deploy/lib/install.sh --hosts && deploy/lib/install.sh --control-plane && deploy/lib/install.sh --integrations && load_env
 }
 
 # run_lab TAG…

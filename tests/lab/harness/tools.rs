@@ -68,6 +68,11 @@ impl Tools {
         known("CRDS")
     }
 
+    /// A path by its key in the installer's file, such as `HELM`, `WEED` or `CHROMIUM`.
+    pub(crate) fn path(key: &str) -> PathBuf {
+        known(key)
+    }
+
     fn read() -> Self {
         let find = |name| {
             let path = known(name);
