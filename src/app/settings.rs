@@ -8,7 +8,7 @@ use crate::config::{self, Config, Token as TokenFile, WebhookAuth};
 use quorate_domain::{
     base::id::ClusterName,
     inventory::{Cluster, Member},
-    rules::{Rules, action::Catalogue},
+    rules::{Rules, action::Catalogue, response::About},
 };
 use quorate_engine::Settings;
 use quorate_http::{
@@ -16,7 +16,7 @@ use quorate_http::{
     server::tls::Tls,
 };
 use quorate_targets::Target;
-use quorate_telemetry::metrics::Metrics;
+use quorate_telemetry::metrics::{Metrics, WithoutEtcd};
 
 /// Makes the systems of a cluster.
 #[derive(Clone)]
@@ -42,8 +42,14 @@ pub(super) fn declare(
     clusters: &[(Arc<Cluster>, Arc<dyn Target>)],
     rules: &Rules,
 ) {
+    let without_etcd = clusters.iter().filter(|(cluster, _)| !cluster.has_etcd());
+    let about_etcd = rules.responses.values().filter(|response| response.about == About::Etcd);
+    let omitted = WithoutEtcd {
+        clusters: without_etcd.map(|(cluster, _)| cluster.name.clone()).collect(),
+        responses: about_etcd.map(|response| response.name.clone()).collect(),
+    };
     let clusters: Vec<ClusterName> = clusters.iter().map(|(c, _)| c.name.clone()).collect();
-    metrics.declare(&clusters, &rules.ladders());
+    metrics.declare_except(&clusters, &rules.ladders(), &omitted);
 }
 
 pub(super) fn engine_settings(

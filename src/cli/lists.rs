@@ -32,8 +32,8 @@ pub(super) fn clusters(items: &[ClusterView]) -> String {
         };
         vec![
             one.name.to_string(),
-            one.verdict.clone(),
-            format!("{}/{}", one.alive, one.voters),
+            if one.has_etcd() { one.verdict.clone() } else { NONE.into() },
+            if one.has_etcd() { format!("{}/{}", one.alive, one.voters) } else { NONE.into() },
             or_none(one.leader.as_ref()),
             one.mode.clone(),
             one.run.map_or(NONE.into(), RunId::short),

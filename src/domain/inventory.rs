@@ -69,7 +69,7 @@ pub struct Cluster {
     pub matches: Matchers,
     /// Free labels for expressions and dashboards.
     pub labels: BTreeMap<String, String>,
-    /// Its etcd.
+    /// Its etcd. It has no members if the entry has no `etcd` section.
     pub etcd: Etcd,
     /// The hosts its members stand on.
     pub hosts: SmallMap<HostName, Host>,
@@ -81,6 +81,8 @@ pub struct Cluster {
     pub management: Option<Kubernetes>,
     /// The port on which the API server of each control plane listens, if it is configured.
     pub api_port: Option<u16>,
+    /// How to reach the nodes that `hosts` does not list.
+    pub node_template: Option<Box<Host>>,
     /// Its Prometheus.
     pub prometheus: Option<Endpoint>,
     /// Its Alertmanager.
@@ -172,6 +174,20 @@ pub struct Etcd {
 }
 
 impl Etcd {
+    /// The settings of a cluster without an `etcd` section. Hosts report the free space of the backup directory.
+    #[doc(hidden)]
+    pub fn none() -> Self {
+        Self {
+            members: Vec::new(),
+            tls: None,
+            auth: None,
+            tools: Tools { etcdutl: PathBuf::new(), etcd: PathBuf::new() },
+            write_rate_max: None,
+            backups: Backups::at("/var/lib/quorate"),
+            allow: Vec::new(),
+        }
+    }
+
     /// The word for it in YAML and expressions.
     pub fn layout(&self) -> &'static str {
         self.members.first().map_or("hosts", |member| member.service.layout())
@@ -427,19 +443,12 @@ impl Cluster {
             matches: Matchers::none(),
             labels: BTreeMap::new(),
             hosts: SmallMap::new(),
-            etcd: Etcd {
-                members: Vec::new(),
-                tls: None,
-                auth: None,
-                tools: Tools { etcdutl: PathBuf::new(), etcd: PathBuf::new() },
-                write_rate_max: None,
-                backups: Backups::at(""),
-                allow: Vec::new(),
-            },
+            etcd: Etcd::none(),
             kubernetes: None,
             hosting: None,
             management: None,
             api_port: None,
+            node_template: None,
             prometheus: None,
             alertmanager: None,
             control_targets: Vec::new(),
@@ -449,6 +458,11 @@ impl Cluster {
             maintenance: Vec::new(),
             probe_timeout: Duration::from_secs(1),
         }
+    }
+
+    /// Whether quorate watches this cluster's etcd.
+    pub fn has_etcd(&self) -> bool {
+        !self.etcd.members.is_empty()
     }
 
     /// A member by name.

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use futures::future::{BoxFuture, join};
+use futures::future::{BoxFuture, join, join_all};
 
 use super::{
     AlertState, Deadline, Depth, Target, Toolsets,
@@ -90,6 +90,19 @@ impl HostsTarget {
         self.forward.with(self.tokens.with(work))
     }
 
+    /// The inventory entry that contains a host. A discovered node has an entry of its own.
+    async fn entry_with(&self, host: Option<&str>) -> Result<Arc<Cluster>, Failure> {
+        match self.discovered(host) {
+            Some((api, node)) => Box::pin(api.connect(&self.cluster, node)).await.map(Arc::new),
+            None => Ok(self.cluster.clone()),
+        }
+    }
+
+    fn discovered<'h>(&self, host: Option<&'h str>) -> Option<(&Kubernetes, &'h str)> {
+        self.cluster.node_template.as_ref()?;
+        self.kubernetes.as_ref().zip(host.filter(|host| !self.cluster.hosts.contains_key(*host)))
+    }
+
     async fn run(&self, call: &Call, before: &Value, deadline: &Deadline) -> Result<Done, Failure> {
         let spec = route::action(call)?.spec();
         // where nothing may delay it, the claims were read with what allows it
@@ -97,13 +110,19 @@ impl HostsTarget {
         if changes.is_of_cluster() && !deadline.is_urgent() {
             claims::must_not_be_anothers(&self.cluster, call).await?;
         }
-        let done = route::act(&self.cluster, call, before, deadline).await?;
+        let entry = self.entry_with(host_of(call)).await?;
+        let done = route::act(&entry, call, before, deadline).await?;
         if spec.releases && done.changed {
             let on = On { cluster: &self.cluster, call };
             self.tokens.forget(&on.member()?.client); // it was started anew
         }
         Ok(done)
     }
+}
+
+/// The host on which a call runs, if the call names one.
+fn host_of(call: &Call) -> Option<&str> {
+    call.text("host").filter(|_| route::action(call).is_ok_and(Action::is_on_host))
 }
 
 /// Fails the `host` check of each reachable host whose agent lacks a feature of this version.
@@ -163,7 +182,9 @@ impl Target for HostsTarget {
         hosts: &'a [HostName],
         now: &'a (dyn Fn() -> Time + Send + Sync),
     ) -> BoxFuture<'a, Hosts> {
-        Box::pin(look_at(&self.cluster, hosts, now))
+        let probe = |host: &'a HostName| look_at(self.entry_with(Some(host.as_str())), host, now);
+        let probes = join_all(hosts.iter().map(probe));
+        Box::pin(async { probes.await.into_iter().collect() })
     }
 
     fn announce<'a>(&'a self, notice: &'a Notice) -> BoxFuture<'a, ()> {
@@ -181,7 +202,9 @@ impl Target for HostsTarget {
     }
 
     fn before<'a>(&'a self, call: &'a Call) -> BoxFuture<'a, Result<Value, Failure>> {
-        Box::pin(self.with(route::before(&self.cluster, call)))
+        Box::pin(self.with(async move {
+            route::before(&*self.entry_with(host_of(call)).await?, call).await
+        }))
     }
 
     fn reach<'a>(&'a self, call: &'a Call) -> BoxFuture<'a, ()> {
@@ -203,7 +226,10 @@ impl Target for HostsTarget {
 
     fn probe<'a>(&'a self, call: &'a Call, before: &'a Value) -> BoxFuture<'a, Probed> {
         Box::pin(self.with(async move {
-            let probed = route::probe(&self.cluster, call, before).await;
+            let probed = match self.entry_with(host_of(call)).await {
+                Ok(entry) => route::probe(&entry, call, before).await,
+                Err(failure) => Err(failure),
+            };
             probed.unwrap_or_else(|failure| Probed::Unknown(failure.message))
         }))
     }
@@ -233,7 +259,10 @@ impl Target for HostsTarget {
 
     fn commands(&self, call: &Call) -> Vec<String> {
         let Ok(action) = route::action(call) else { return Vec::new() };
-        let (spec, on) = (action.spec(), On { cluster: &self.cluster, call });
+        let discovered = self.discovered(host_of(call));
+        let entry = discovered.and_then(|(api, node)| api.entry_of(&self.cluster, node));
+        let cluster = entry.as_ref().unwrap_or(&self.cluster);
+        let (spec, on) = (action.spec(), On { cluster, call });
         let names_member = spec.args.iter().any(|arg| arg.required && arg.ty == ArgType::Member);
         if names_member && on.member().is_err() && spec.changes != Changes::Nothing {
             // Which member it will be is for an earlier step to say.
@@ -264,6 +293,9 @@ impl Target for HostsTarget {
                 Box::pin(etcd::preflight::examine(&self.cluster, &certificates, &at_rest));
             let (mut all, api) = join(of_etcd, Box::pin(kubernetes::examine(&self.cluster))).await;
             all.extend(api);
+            if let Some(api) = &self.kubernetes {
+                all.extend(Box::pin(api.examine_nodes(&self.cluster)).await);
+            }
             if self.cluster.hosting.is_none() {
                 report_outdated_agents(&self.cluster, &mut all).await;
             }

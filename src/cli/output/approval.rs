@@ -35,7 +35,7 @@ pub(super) fn request(run: &RunView, ask: &AskView, full: bool, page: &mut Page)
 
 fn gist(ask: &AskView, gist: &Gist, page: &mut Page) {
     page.maybe("Subject", gist.subject.as_ref());
-    page.field("etcd", &gist.verdict);
+    page.maybe("etcd", Some(&gist.verdict).filter(|verdict| !verdict.is_empty()));
     page.maybe("Not serving", (!gist.away.is_empty()).then(|| gist.away.join("; ")));
     let mut warnings: Vec<&str> = gist.warnings.iter().map(String::as_str).collect();
     if let Some(survivor) = &ask.survivor {

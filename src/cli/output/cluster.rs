@@ -19,7 +19,14 @@ pub(in crate::cli) fn text(view: &ClusterView) -> String {
 pub(in crate::cli) fn without_incident(view: &ClusterView, full: bool) -> String {
     let mut page = Page::new();
     let name = &view.name;
+    let are_nodes_ready = view.api.as_ref().is_none_or(|api| api.verdict == "up")
+        && view.node_counts.keys().all(|verdict| ["ready", "excluded"].contains(&verdict.as_str()));
+    let is_healthy = if view.has_etcd() { view.verdict == "healthy" } else { are_nodes_ready };
     let (tone, status) = match view.verdict.as_str() {
+        _ if !view.has_etcd() => (
+            if is_healthy { Tone::Good } else { Tone::Attention },
+            format!("{} There is no incident.", view.reason),
+        ),
         "healthy" => (Tone::Good, format!("etcd in {name} is healthy, and there is no incident.")),
         "lost" => (
             Tone::Bad,
@@ -33,10 +40,8 @@ pub(in crate::cli) fn without_incident(view: &ClusterView, full: bool) -> String
     page.status(tone, &status);
     let next = match view.run {
         Some(run) => format!("A run is open. See its status: quorate why {}", run.short()),
-        None if view.verdict == "healthy" && view.warnings.is_empty() => {
-            "No action is needed.".into()
-        }
-        None if view.verdict == "healthy" => "Deal with the warnings below.".into(),
+        None if is_healthy && view.warnings.is_empty() => "No action is needed.".into(),
+        None if is_healthy => "Deal with the warnings below.".into(),
         None => "No repair starts without an alert. See which alerts have arrived: quorate alerts"
             .into(),
     };
@@ -52,17 +57,17 @@ pub(in crate::cli) fn without_incident(view: &ClusterView, full: bool) -> String
 }
 
 pub(super) fn facts(view: &ClusterView, page: &mut Page) {
-    page.field("Verdict", format!("{}: {}", view.verdict, view.reason));
+    page.maybe("Verdict", view.has_etcd().then(|| format!("{}: {}", view.verdict, view.reason)));
     nodes::fields(view, page);
     page.maybe("Stopped", view.stopped.as_ref());
     page.field("Probed", view.looked_at.map_or("not yet".into(), time));
-    page.field("Leader", or_none(view.leader.as_ref()));
+    page.maybe("Leader", view.has_etcd().then(|| or_none(view.leader.as_ref())));
     page.field("Mode", &view.mode);
     page.maybe("Isolated", view.blind.as_ref());
     let seen = view.last_seen.as_ref();
     let seen = seen.map(|seen| format!("{}, at revision {}", time(seen.at), seen.revision));
     let never = "never seen, so quorate does not repair this cluster";
-    page.field("Last quorum", seen.as_deref().unwrap_or(never));
+    page.maybe("Last quorum", view.has_etcd().then(|| seen.as_deref().unwrap_or(never)));
     page.maybe("Write rate", view.last_seen.as_ref().map(write_rate));
     page.maybe(
         "Paused",

@@ -95,7 +95,9 @@ fn grace(window: &Window) -> String {
 }
 
 fn probes(view: &WhyView, cluster: &ClusterView, page: &mut Page) {
-    page.field("etcd now", format!("{}: {}", cluster.verdict, cluster.reason));
+    if cluster.has_etcd() {
+        page.field("etcd now", format!("{}: {}", cluster.verdict, cluster.reason));
+    }
     page.maybe("Isolated", cluster.blind.as_ref());
     let api = cluster.api.as_ref().filter(|api| api.verdict != "up");
     page.maybe("API servers", api.map(|api| format!("{}: {}", api.verdict, api.reason)));
@@ -113,7 +115,10 @@ fn history(view: &WhyView, current: Option<&RunView>, page: &mut Page) {
     let before = answered.and_then(|ask| ask.gist.as_ref());
     let before = before.map(|gist| gist.subject.as_ref().unwrap_or(&gist.verdict));
     let now = view.evidence.as_ref().map(|now| format!("{}: {}", now.verdict, now.reason));
-    page.maybe("Before", before.filter(|before| Some(*before) != now.as_ref()));
+    page.maybe(
+        "Before",
+        before.filter(|before| !before.is_empty() && Some(*before) != now.as_ref()),
+    );
     page.maybe("Approved", current.and_then(run::approver));
     for record in &view.losses {
         loss::summary(record, page);

@@ -36,6 +36,7 @@ fn entry() -> Vec<Key> {
     let mut kubernetes = way();
     kubernetes.extend([
         key("api_port", Form::count(crate::config::inventory::kubernetes::PORTS), "The port on which each control plane's API server listens. Default: the kubeconfig's port if it points at a control plane, otherwise 6443."),
+        key("nodes", Form::Keys(node_template()), "How to reach the worker nodes that `hosts` does not list. If omitted, they are repaired through the API only."),
         key("management", Form::Keys(way()), "The management cluster, if Cluster API or Argo CD manages this cluster from another one."),
         key("services", services(), "The systemd units and static pod manifests for all hosts. Set this if `kubelet`, `runtime`, `api_server`, `controller_manager` or `scheduler` differs from the kubeadm default."),
     ]);
@@ -45,8 +46,8 @@ fn entry() -> Vec<Key> {
         key("labels", Form::map(Form::TEXT), "Custom labels, available as `cluster.labels` in expressions."),
         key("mode", Form::words(&Mode::ALL.map(Mode::label)), "`observe` only reports decisions. `propose` prepares a repair and requests approval. `auto` repairs without approval, within `loss_budget`.").or(Mode::Propose.label()),
         key("loss_budget", loss_budget_form(), "The data loss that `auto` mode accepts without approval. If omitted, a repair that may lose data needs approval."),
-        need("etcd", Form::Part("etcd"), "The etcd members and their settings."),
-        key("hosts", Form::Map(Some(NAMES), Box::new(Form::Part("host"))), "The cluster's hosts, by name. Required, except with layout `statefulset`, which has no hosts."),
+        key("etcd", Form::Part("etcd"), "The etcd members and their settings. Omit it if you have no access to etcd, as on managed Kubernetes."),
+        key("hosts", Form::Map(Some(NAMES), Box::new(Form::Part("host"))), "The cluster's hosts, by name. Required with `etcd`, except with layout `statefulset`, which has no hosts."),
         key("ssh", Form::Keys(ssh), "How hosts with `transport: ssh` are reached."),
         key("agent", Form::words(&["installed", "push"]), "Whether quorate is already installed on SSH hosts (`installed`) or copies itself to them (`push`).").or("installed"),
         key("kubernetes", Form::Keys(kubernetes), "Access to the Kubernetes API, through `kubeconfig` or `in_cluster`. Required with layout `statefulset`, where it is the cluster that runs the etcd pods."),
@@ -96,6 +97,21 @@ fn services() -> Form {
 /// The absolute path of a program, and its words.
 fn command() -> Form {
     Form::some(Form::TEXT)
+}
+
+#[rustfmt::skip]
+fn node_template() -> Vec<Key> {
+    let pod = vec![key("namespace", Form::TEXT, "The namespace of the agent pods.").or(hosts::AGENTS)];
+    let transport = Form::Either(vec![
+        Form::words(&["ssh"]),
+        Form::Keys(vec![need("command", command(), "A local command that starts `quorate agent` on the node. `${node}` and `${address}` stand for the node's name and IP address.")]),
+        Form::Keys(vec![need("pod", Form::Keys(pod), "Connects through the API server to the node's agent pod.")]),
+    ]);
+    vec![
+        need("transport", transport, "How quorate reaches a node. `ssh` connects to its internal IP address, with the cluster's `ssh` settings."),
+        key("become", Form::list(WORD), "For SSH, a prefix for the agent's command, such as `[sudo, -n]`."),
+        key("path", WORD, "For SSH, the path of the quorate binary on the nodes.").or(hosts::PROGRAM),
+    ]
 }
 
 #[rustfmt::skip]

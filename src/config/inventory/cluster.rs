@@ -39,7 +39,7 @@ pub(in crate::config) fn read(
         None => Matchers::parse("{}").ok(),
     };
     let labels = fields.get("labels").map(|node| labels(node, sink)).unwrap_or_default();
-    let Systems { etcd, hosts, kubernetes, hosting, management, api_port } =
+    let Systems { etcd, hosts, kubernetes, hosting, management, api_port, node_template } =
         systems(node, &mut fields, shared, sink);
     let schedule = fields.get("schedule").map(|node| schedule::read(node, sink));
     let prometheus =
@@ -76,6 +76,7 @@ pub(in crate::config) fn read(
         hosting,
         management,
         api_port,
+        node_template: node_template.map(Box::new),
         prometheus,
         alertmanager: manager,
         control_targets: shared.control_targets.unwrap_or_default().to_vec(),
@@ -87,7 +88,7 @@ pub(in crate::config) fn read(
     };
     // Not where a target was written and is wrong: one mistake is one problem.
     let is_told = shared.control_targets.is_some() && sink.errors() == errors;
-    if is_told && !has_control_target(&cluster) {
+    if is_told && cluster.has_etcd() && !has_control_target(&cluster) {
         let message = format!(
             "quorate cannot distinguish an outage of {} from its own network isolation",
             cluster.name
@@ -107,6 +108,7 @@ struct Systems {
     hosting: Option<Kubernetes>,
     management: Option<Kubernetes>,
     api_port: Option<u16>,
+    node_template: Option<Host>,
 }
 
 fn systems(
@@ -125,15 +127,36 @@ fn systems(
         section.unwrap_or_default();
     let (ssh, push) = (ssh.unwrap_or_default(), agent == Some("push"));
     let ways = hosts::Ways { ssh, push, kubernetes: way.as_ref() };
-    let hosts_at = if has_pods { None } else { fields.need("hosts", sink) };
+    let etcd_at = fields.get("etcd");
+    let hosts_at = match etcd_at {
+        Some(_) if has_pods => None,
+        Some(_) => fields.need("hosts", sink),
+        None => fields.get("hosts"),
+    };
+    if ["etcd", "kubernetes", "hosts", "prometheus"].iter().all(|key| node.get(key).is_none()) {
+        let help = "add at least one of `etcd`, `kubernetes`, `hosts` and `prometheus`; `quorate init` writes an entry";
+        let span = head(sink.text(), &node.span);
+        sink.add_help(&codes::MISSING_KEY, &span, "the cluster has nothing to watch", help);
+    }
+    let template_at = node.get("kubernetes").and_then(|section| section.get("nodes"));
+    if let Some(node) = template_at.filter(|_| has_pods) {
+        let message = "`nodes` does not apply to layout `statefulset`";
+        let help = "to repair these nodes, add another cluster entry without `etcd`";
+        sink.add_help(&codes::WRONG_TYPE, &head(sink.text(), &node.span), message, help);
+    }
+    let template_at = template_at.filter(|_| way.is_some());
+    let mut node_template = template_at.and_then(|node| hosts::template(node, &ways, sink));
     let errors = sink.errors();
     let mut hosts = hosts_at.map(|node| hosts::read(node, &ways, sink)).unwrap_or_default();
     if let Some(node) = hosts_at.filter(|_| sink.errors() > errors) {
         hosts::forgive(node, &mut hosts);
     }
-    let etcd = fields.need("etcd", sink).and_then(|node| etcd::read(node, &hosts, shared, sink));
+    let etcd = match etcd_at {
+        Some(node) => etcd::read(node, &hosts, shared, sink),
+        None => Some(Etcd::none()),
+    };
     if let Some(common) = &common {
-        host_services::spread(&mut hosts, common);
+        host_services::spread(hosts.values_mut().chain(&mut node_template), common);
     }
     if let (Some(node), Some(etcd)) = (hosts_at, &etcd) {
         host_services::check(&hosts, &etcd.members, &head(sink.text(), &node.span), sink);
@@ -144,7 +167,7 @@ fn systems(
         hosts = hosts::of_pods(etcd, set, way);
     }
     let (kubernetes, hosting) = if has_pods { (None, way) } else { (way, None) };
-    Systems { etcd, hosts, kubernetes, hosting, management, api_port }
+    Systems { etcd, hosts, kubernetes, hosting, management, api_port, node_template }
 }
 
 /// Whether a target exists that does not run on the cluster's hosts.

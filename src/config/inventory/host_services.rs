@@ -56,8 +56,8 @@ fn usual(host: &Host) -> Services {
 
 /// Gives every host of a Kubernetes its services: what the host itself names, then what is common, then what is
 /// usual.
-pub(super) fn spread(hosts: &mut BTreeMap<HostName, Host>, common: &Services) {
-    for host in hosts.values_mut() {
+pub(super) fn spread<'h>(hosts: impl Iterator<Item = &'h mut Host>, common: &Services) {
+    for host in hosts {
         let mut all = usual(host);
         let own = std::mem::take(&mut host.services);
         let is_here =

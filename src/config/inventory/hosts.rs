@@ -10,6 +10,7 @@ use crate::config::values::field::{Folder, name};
 use quorate_domain::{
     base::id::HostName,
     inventory::{Etcd, Host, Kubernetes, Member, StatefulSet, Transport},
+    node::discovered::{ADDRESS, NAME},
     rules::{
         codes,
         yaml::{
@@ -138,9 +139,7 @@ fn host(name: &str, node: &Node, ways: &Ways<'_>, sink: &mut Sink<'_>) -> Option
     let address = fields.get("address").map(|node| address(node, sink));
     let zone = fields.get("zone").and_then(|node| text(node, sink));
     let provider_id = fields.get("provider_id").and_then(|node| text(node, sink));
-    let transport = fields.need("transport", sink);
-    let path = fields.get("path").map(|node| plain_word(node, sink));
-    let before = fields.get("become").map(|node| words(node, sink));
+    let access = Access::of(&mut fields, sink);
     let plane = fields.get("control_plane");
     let control_plane = plane.and_then(|node| boolean(node, sink)).unwrap_or_default();
     let services = fields.get("services").map(|node| host_services::read(node, sink));
@@ -152,37 +151,74 @@ fn host(name: &str, node: &Node, ways: &Ways<'_>, sink: &mut Sink<'_>) -> Option
             "a control plane host needs an `address`, where quorate probes its API server";
         sink.add(&codes::MISSING_KEY, &node.span, message);
     }
-    let push = ways.push && path.is_none();
-    let path = path.unwrap_or(Some(PROGRAM))?;
-    let mut agent = before.unwrap_or_else(|| Some(Vec::new()))?;
-    if !push {
-        agent.extend([path.to_owned(), "agent".to_owned()]);
+    if address.is_none() && access.transport.and_then(Node::as_str) == Some("ssh") {
+        sink.add(&codes::MISSING_KEY, &span, "`transport: ssh` needs an `address`");
     }
-    let (transport, is_missing) = (transport?, address.is_none());
-    let address = address.unwrap_or(None);
-    let transport = if transport.get("command").is_some() {
-        let mut fields = Fields::of(transport, sink)?;
-        let command = fields.need("command", sink);
-        fields.finish(sink);
-        Transport::Agent(command.and_then(|node| argv(node, sink))?)
-    } else if transport.get("pod").is_some() {
-        Transport::Pod(pod(name, transport, ways.kubernetes, sink)?)
-    } else if word(transport, &["local", "ssh"], sink)? == "local" {
-        Transport::Local
-    } else if let Some(address) = address {
-        let command = ways.ssh.command(address, agent);
-        if push { Transport::Push(command) } else { Transport::Agent(command) }
-    } else {
-        if is_missing {
-            let message = "`transport: ssh` needs an `address`";
-            sink.add(&codes::MISSING_KEY, &span, message);
-        }
-        return None;
-    };
+    let address = address.flatten();
+    let transport = access.transport(name, address, ways, sink)?;
     let [address, provider_id, zone] =
         [address, provider_id, zone].map(|text| text.map(str::to_owned));
     let services = services.unwrap_or_default();
     Some(Host { address, provider_id, zone, control_plane, transport, services })
+}
+
+/// Reads `kubernetes.nodes`: a host whose command has placeholders for a node's name and address.
+pub(super) fn template(node: &Node, ways: &Ways<'_>, sink: &mut Sink<'_>) -> Option<Host> {
+    let mut fields = Fields::of(node, sink)?;
+    let access = Access::of(&mut fields, sink);
+    fields.finish(sink);
+    let transport = access.transport(NAME, Some(ADDRESS), ways, sink)?;
+    if let Transport::Agent(argv) | Transport::Push(argv) | Transport::Pod(argv) = &transport
+        && argv.iter().any(|argument| argument.contains(NAME) || argument.contains(ADDRESS))
+    {
+        return Some(Host::by(transport));
+    }
+    let message = "this transport would reach the same machine for every node";
+    let help =
+        format!("use `ssh`, `{{pod: {{}}}}`, or a `command` that contains `{NAME}` or `{ADDRESS}`");
+    sink.add_help(&codes::WRONG_TYPE, &access.transport?.span, message, help);
+    None
+}
+
+/// The keys that say how a host is reached.
+struct Access<'n> {
+    transport: Option<&'n Node>,
+    path: Option<&'n Node>,
+    prefix: Option<&'n Node>,
+}
+
+impl<'n> Access<'n> {
+    fn of(fields: &mut Fields<'n>, sink: &mut Sink<'_>) -> Self {
+        let transport = fields.need("transport", sink);
+        Self { transport, path: fields.get("path"), prefix: fields.get("become") }
+    }
+
+    fn transport(
+        &self,
+        name: &str,
+        address: Option<&str>,
+        ways: &Ways<'_>,
+        sink: &mut Sink<'_>,
+    ) -> Option<Transport> {
+        let path = self.path.map_or(Some(PROGRAM), |node| plain_word(node, sink));
+        let agent = self.prefix.map_or(Some(Vec::new()), |node| words(node, sink));
+        let (path, mut agent, transport) = (path?, agent?, self.transport?);
+        Some(if transport.get("command").is_some() {
+            let mut fields = Fields::of(transport, sink)?;
+            let command = fields.need("command", sink);
+            fields.finish(sink);
+            Transport::Agent(argv(command?, sink)?)
+        } else if transport.get("pod").is_some() {
+            Transport::Pod(pod(name, transport, ways.kubernetes, sink)?)
+        } else if word(transport, &["local", "ssh"], sink)? == "local" {
+            Transport::Local
+        } else if ways.push && self.path.is_none() {
+            Transport::Push(ways.ssh.command(address?, agent))
+        } else {
+            agent.extend([path.to_owned(), "agent".to_owned()]);
+            Transport::Agent(ways.ssh.command(address?, agent))
+        })
+    }
 }
 
 /// `{pod: {namespace: N, node: NAME}}` as a command: quorate itself, which stands where ssh would.

@@ -30,6 +30,7 @@ pub(in crate::config) struct Section {
 pub(in crate::config) fn read(node: &Node, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Section {
     let Some(mut fields) = Fields::of(node, sink) else { return Section::default() };
     let services = fields.get("services").map(|node| host_services::read(node, sink));
+    fields.get("nodes"); // `hosts::template` reads it.
     let management = fields.get("management").and_then(|node| Fields::of(node, sink));
     let management = management.and_then(|fields| way(fields, folder, sink));
     let api_port = fields.get("api_port").and_then(|node| count(node, &PORTS, sink));

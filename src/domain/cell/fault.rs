@@ -145,7 +145,7 @@ impl FaultDomain for Etcd {
     }
 
     fn ever_healthy(&self, cell: &Cell) -> Option<bool> {
-        Some(cell.sight.observed.is_some())
+        cell.inventory().has_etcd().then_some(cell.sight.observed.is_some())
     }
 
     fn is_in_question(&self, cell: &Cell) -> bool {

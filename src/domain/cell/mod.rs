@@ -290,6 +290,14 @@ impl Cell {
         playbook: &Playbook,
         given: BTreeMap<String, Value>,
     ) -> Result<Plan, Vec<String>> {
+        if !self.inventory().has_etcd()
+            && playbook.calls().iter().any(|call| call.action.starts_with("etcd."))
+        {
+            let (playbook, cluster) = (&playbook.name, self.name());
+            return Err(vec![format!(
+                "{playbook} needs etcd, but {cluster} has no `etcd` section"
+            )]);
+        }
         let nodes = self.nodes_seen().and_then(|seen| seen.nodes.as_ref());
         Plan::new(playbook, given, self.inventory(), nodes)
     }

@@ -72,6 +72,7 @@ const EAGER: u32 = 6;
 fn has_moved(old: &Cluster, new: &Cluster) -> bool {
     old.etcd.members != new.etcd.members
         || old.etcd.backups.dir != new.etcd.backups.dir
+        || (old.node_template.is_some() && old.node_template != new.node_template)
         || old.hosts.iter().any(|(name, host)| new.hosts.get(name) != Some(host))
 }
 

@@ -39,6 +39,7 @@ pub fn cluster_of(name: &str, members: Vec<Member>) -> Cluster {
         hosting: None,
         management: None,
         api_port: None,
+        node_template: None,
         prometheus: None,
         alertmanager: None,
         control_targets: vec!["http://prometheus:9090".into()],

@@ -32,7 +32,7 @@ pub struct Node {
     pub machine: Option<Uuid>,
     /// What its cloud calls it.
     pub provider_id: Option<Arc<str>>,
-    /// Its addresses and host names, of every family.
+    /// Its addresses and host names, internal IP addresses first.
     pub addresses: Vec<Arc<str>>,
     /// Annotations by which others say that they are at work on it ([`others`](super::others)).
     pub marks: Vec<(Arc<str>, Arc<str>)>,

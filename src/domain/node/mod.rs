@@ -11,6 +11,8 @@
 //! | [`place`] | which host of the inventory a node stands on |
 //! | [`verdict`] | `ready`, `not_ready`, `unreachable`, `excluded` or `unknown`, and why |
 
+#[doc(hidden)]
+pub mod discovered;
 pub mod evidence;
 pub mod heartbeat;
 pub mod others;

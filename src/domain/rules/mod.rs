@@ -76,6 +76,19 @@ impl Rules {
         })
     }
 
+    /// The rules that apply to a cluster: with its overrides, and without responses about an etcd that it lacks.
+    #[doc(hidden)]
+    pub fn applicable(self: &Arc<Self>, cluster: &crate::inventory::Cluster) -> Arc<Self> {
+        let rules = self.for_cluster(&cluster.name);
+        if cluster.has_etcd() {
+            return rules;
+        }
+        let mut responses = rules.responses.clone();
+        responses.retain(|_, one| one.about != response::About::Etcd);
+        let (playbooks, overridden) = (rules.playbooks.clone(), rules.overridden.clone());
+        Arc::new(Self { responses, playbooks, scenarios: Vec::new(), overridden })
+    }
+
     /// Each response with the playbooks that it may lead to.
     pub fn ladders(&self) -> Vec<(ResponseName, Vec<PlaybookName>)> {
         let playbooks =

@@ -8,8 +8,16 @@ use std::sync::Arc;
 use super::expr::{Schema, Type};
 
 /// Verdicts on quorum.
-pub const QUORUM_VERDICTS: &[&str] =
-    &["forming", "single", "healthy", "degraded", "leaderless_alive", "lost", "unknown"];
+pub const QUORUM_VERDICTS: &[&str] = &[
+    "forming",
+    "single",
+    "healthy",
+    "degraded",
+    "leaderless_alive",
+    "lost",
+    "unknown",
+    "not_configured",
+];
 /// Verdicts on the API servers.
 pub const API_VERDICTS: &[&str] = &["up", "degraded", "down", "unknown"];
 /// Verdicts on a node.

@@ -123,7 +123,7 @@ impl Plan {
             timeout: playbook.timeout,
             params: BTreeMap::new(),
             members: inventory.etcd.members.iter().map(|member| member.name.clone()).collect(),
-            hosts: inventory.hosts.keys().cloned().collect(),
+            hosts: hosts(&playbook.params, &given, inventory, nodes),
             nodes: named(&playbook.params, &given, nodes),
             places: None,
             ordered: None,
@@ -244,6 +244,22 @@ impl Plan {
         let fits = last.item.is_none() || matches!(step.kind, StepKind::Foreach { .. });
         fits.then_some(step)
     }
+}
+
+/// The listed hosts, and the discovered hosts that parameters name.
+fn hosts(
+    params: &[Param],
+    given: &BTreeMap<String, Value>,
+    inventory: &Cluster,
+    nodes: Option<&Nodes>,
+) -> Vec<HostName> {
+    let named = params.iter().filter(|param| matches!(param.ty, ParamType::Node | ParamType::Host));
+    let named = named.filter_map(|param| given.get(&param.name).or(param.default.as_ref()));
+    let of_nodes = named.filter_map(|name| nodes?.nodes.get(name.as_str()?)?.host.as_ref());
+    let mut hosts: Vec<HostName> = inventory.hosts.keys().chain(of_nodes).cloned().collect();
+    hosts.sort();
+    hosts.dedup();
+    hosts
 }
 
 /// The uids of the nodes that parameters name.

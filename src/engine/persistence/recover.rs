@@ -228,7 +228,7 @@ async fn claim_all(
 /// What a cell of this cluster works by.
 pub(crate) fn setup(settings: &Settings, cluster: Arc<Cluster>, target: &Arc<dyn Target>) -> Setup {
     Setup {
-        rules: settings.rules.for_cluster(&cluster.name),
+        rules: settings.rules.applicable(&cluster),
         cluster,
         catalogue: settings.catalogue.clone(),
         commands: Arc::new(Described(target.clone())),

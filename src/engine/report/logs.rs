@@ -388,6 +388,7 @@ const NOT_PROBED: &str = "not probed";
 fn log_verdict(before: &Cell, after: &Cell) {
     let verdict = |cell: &Cell| cell.look().map(|look| look.judgement.quorum.label());
     if let (was, Some(is)) = (verdict(before), verdict(after))
+        && after.inventory().has_etcd()
         && was != Some(is)
         && (was.is_some() || is != "healthy")
     {

@@ -208,6 +208,11 @@ pub struct ReadingView {
 }
 
 impl ClusterView {
+    /// Whether quorate watches this cluster's etcd.
+    pub fn has_etcd(&self) -> bool {
+        self.verdict != "not_configured"
+    }
+
     /// The line of a list.
     pub fn line(state: &State, cell: &Cell) -> Self {
         let look = cell.look();
@@ -221,6 +226,7 @@ impl ClusterView {
         let stopped = state.why_stopped(cell.name());
         let seen = || match judgement {
             _ if cell.setup.is_retired => "the cluster is no longer in the configuration".into(),
+            _ if !cell.inventory().has_etcd() => super::problem::of_etcd(cell),
             Some(judgement) => judgement.reason.clone(),
             None => "not probed yet".into(),
         };

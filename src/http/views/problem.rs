@@ -60,9 +60,18 @@ fn of_part(cell: &Cell, about: Option<About>, node: Option<&str>) -> String {
     }
 }
 
-/// The condition of a cluster's etcd.
+/// The condition of a cluster's etcd, or of its nodes if it has no etcd.
 pub fn of_etcd(cell: &Cell) -> String {
     let cluster = cell.name();
+    if !cell.inventory().has_etcd() && !cell.setup.is_retired {
+        return match cell.nodes_seen() {
+            _ if cell.inventory().kubernetes.is_none() => {
+                format!("{cluster} has no etcd or Kubernetes to probe.")
+            }
+            Some(seen) if seen.servers.is_answering() => of_part(cell, Some(About::Network), None),
+            Some(_) | None => of_part(cell, Some(About::Api), None),
+        };
+    }
     let Some(judgement) = cell.look().map(|look| &look.judgement) else {
         return format!("etcd in {cluster} has not been probed yet.");
     };

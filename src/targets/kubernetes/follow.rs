@@ -82,6 +82,11 @@ impl Following {
         known.ok().and_then(Result::ok).map_or(Err(late), |followed| followed.said())
     }
 
+    /// The nodes as they were last read, however long ago.
+    pub(super) fn last_known(&self) -> Nodes {
+        self.followed.borrow().nodes.clone()
+    }
+
     /// The server that is followed may have fallen behind: another one is to list them anew. Why they are not known.
     pub(super) fn doubt(&self) -> Silence {
         self.doubt.notify_waiters();

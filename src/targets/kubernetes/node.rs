@@ -81,6 +81,8 @@ struct RawCondition {
 
 #[derive(Clone, Debug, Deserialize)]
 struct Address {
+    #[serde(default)]
+    r#type: String,
     address: String,
 }
 
@@ -102,7 +104,8 @@ impl Object {
         let taints = spec.taints.into_iter().flatten();
         let taints =
             taints.map(|taint| Taint { key: taint.key.into(), effect: taint.effect.into() });
-        let addresses = status.addresses.into_iter().flatten();
+        let mut addresses = status.addresses.unwrap_or_default();
+        addresses.sort_by_key(|one| one.r#type != "InternalIP");
         let node = Node {
             uid: metadata.uid.into(),
             created: Time(metadata.creation_timestamp.map_or(0, Timestamp::as_millisecond)),
@@ -114,7 +117,7 @@ impl Object {
             zone: label(ZONE).map(|zone| zone.as_str().into()),
             machine: status.node_info.and_then(|info| Uuid::parse_str(&info.machine_id).ok()),
             provider_id: spec.provider_id.filter(|id| !id.is_empty()).map(|id| kept(&id)),
-            addresses: addresses.take(ADDRESSES_MAX).map(|one| kept(&one.address)).collect(),
+            addresses: addresses.iter().take(ADDRESSES_MAX).map(|one| kept(&one.address)).collect(),
             marks: marks.map(|(key, value)| (key.into(), kept(&value))).collect(),
         };
         (metadata.name.into(), Arc::new(node))

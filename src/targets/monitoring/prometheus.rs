@@ -61,6 +61,9 @@ pub(crate) async fn up(
     endpoint: &Endpoint,
     cluster: &Cluster,
 ) -> Result<BTreeMap<MemberName, Result<bool, Silence>>, Silence> {
+    if !cluster.has_etcd() {
+        return clock(client, endpoint).await.map(|_| BTreeMap::new());
+    }
     let query = [("query", format!("up{}[5m]", selector(endpoint, cluster)))];
     let (series, now) = try_join(ask(client, endpoint, &query), clock(client, endpoint)).await?;
     let of = |member: &Member| {

@@ -19,6 +19,8 @@ use std::{
 
 use prometheus_client::{encoding::text, registry::Registry};
 
+#[doc(hidden)]
+pub use self::scrape::WithoutEtcd;
 use self::{
     labels::labels,
     lists::{BACKOFFS, CODES, INCIDENT_OUTCOMES, SOURCES, STATUSES, UNDO_OUTCOMES},
@@ -87,8 +89,23 @@ impl Metrics {
         clusters: &[ClusterName],
         responses: &[(ResponseName, Vec<PlaybookName>)],
     ) {
+        self.declare_except(clusters, responses, &WithoutEtcd::default());
+    }
+
+    /// Like [`Self::declare`], but omits the etcd series of clusters that have no etcd.
+    #[doc(hidden)]
+    pub fn declare_except(
+        &self,
+        clusters: &[ClusterName],
+        responses: &[(ResponseName, Vec<PlaybookName>)],
+        omitted: &WithoutEtcd,
+    ) {
         let clusters = if clusters.len() > ZEROS_MAX { &[] } else { clusters };
-        let declared = Declared { clusters: clusters.into(), responses: responses.into() };
+        let declared = Declared {
+            clusters: clusters.into(),
+            responses: responses.into(),
+            omitted: omitted.clone(),
+        };
         *self.counts.declared.write().unwrap_or_else(PoisonError::into_inner) = declared;
         let events = &self.events;
         for (response, _) in responses {
@@ -97,7 +114,7 @@ impl Metrics {
                 drop(events.incidents_closed.get_or_create(&labels));
             }
             drop(events.incident_duration_seconds.get_or_create(&labels!(response: response)));
-            for cluster in clusters {
+            for cluster in clusters.iter().filter(|cluster| !omitted.contains(cluster, response)) {
                 let labels = labels!(cluster: cluster, response: response);
                 drop(events.subjects_refused.get_or_create(&labels));
                 for kind in BACKOFFS {

@@ -3,6 +3,7 @@
 //! The engine names only what is not zero; which series exist is known from the declaration.
 
 use std::{
+    collections::BTreeSet,
     fmt,
     sync::{Arc, PoisonError, RwLock},
     time::Duration,
@@ -95,6 +96,20 @@ pub(super) type Source = Box<dyn Fn() -> Scrape + Send + Sync>;
 pub(super) struct Declared {
     pub(super) clusters: Vec<ClusterName>,
     pub(super) responses: Vec<(ResponseName, Vec<PlaybookName>)>,
+    pub(super) omitted: WithoutEtcd,
+}
+
+/// The clusters that have no etcd, and the responses that therefore do not apply to them.
+#[derive(Clone, Debug, Default)]
+pub struct WithoutEtcd {
+    pub clusters: BTreeSet<ClusterName>,
+    pub responses: BTreeSet<ResponseName>,
+}
+
+impl WithoutEtcd {
+    pub(super) fn contains(&self, cluster: &ClusterName, response: &ResponseName) -> bool {
+        self.clusters.contains(cluster) && self.responses.contains(response)
+    }
 }
 
 /// The collector of the engine's counts.
@@ -130,15 +145,18 @@ fn zeros(to: &mut Scraped, declared: &Declared) {
         zero(&mut to.runs_in_state, labels!(state: *state));
     }
     for cluster in &declared.clusters {
-        zero(&mut to.data_loss_possible, labels!(cluster: cluster));
+        let has_etcd = !declared.omitted.clusters.contains(cluster);
+        if has_etcd {
+            zero(&mut to.data_loss_possible, labels!(cluster: cluster));
+            zero(&mut to.data_loss_events, labels!(cluster: cluster));
+            zero(&mut to.data_loss_window_seconds, labels!(cluster: cluster));
+        }
         zero(&mut to.cluster_stopped, labels!(cluster: cluster));
         zero(&mut to.repair_leftovers, labels!(cluster: cluster));
-        zero(&mut to.data_loss_events, labels!(cluster: cluster));
-        zero(&mut to.data_loss_window_seconds, labels!(cluster: cluster));
         for state in ["awaiting_approval", "parked"] {
             zero(&mut to.runs_waiting, labels!(cluster: cluster, state: state));
         }
-        for bound in BOUNDS {
+        for bound in BOUNDS.iter().filter(|_| has_etcd) {
             zero(&mut to.data_loss_revisions, labels!(cluster: cluster, bound: *bound));
         }
         for about in Concern::ALL.map(Concern::label) {
@@ -147,7 +165,7 @@ fn zeros(to: &mut Scraped, declared: &Declared) {
         for kind in FOLLOW_UP_KINDS {
             zero(&mut to.watch_findings, labels!(cluster: cluster, kind: *kind));
         }
-        for (subject, verdicts) in VERDICTS {
+        for (subject, verdicts) in VERDICTS.iter().filter(|(of, _)| has_etcd || *of != "etcd") {
             for verdict in *verdicts {
                 let labels = labels!(cluster: cluster, subject: *subject, verdict: *verdict);
                 zero(&mut to.cluster_verdict, labels);
@@ -157,6 +175,9 @@ fn zeros(to: &mut Scraped, declared: &Declared) {
             zero(&mut to.nodes, labels!(cluster: cluster, verdict: *verdict));
         }
         for (response, playbooks) in &declared.responses {
+            if declared.omitted.contains(cluster, response) {
+                continue;
+            }
             let of = || labels!(cluster: cluster, response: response);
             zero(&mut to.repair_backoff_until_timestamp_seconds, of());
             zero(&mut to.grace_remaining_seconds, of());

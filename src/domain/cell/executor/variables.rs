@@ -125,7 +125,9 @@ impl Executor<'_> {
         {
             add_look(&mut values, &look);
         }
-        if reads_nodes(source) {
+        // Discovered hosts are probed together with the nodes.
+        let discovers = self.draft.cell.inventory().node_template.is_some();
+        if reads_nodes(source) || (discovers && source.contains("hosts[")) {
             self.nodes_since(not_before)?;
             add_nodes(&mut values, &self.draft.cell);
         }

@@ -47,7 +47,9 @@ impl IncidentHandler<'_> {
     /// Begins the first one that is due; after a look, and after the decisions that this led to.
     pub(in crate::cell) fn start_scheduled(&mut self) {
         let cell = &self.draft.cell;
-        let Some(look) = cell.look().filter(|look| look.judgement.has_quorum()) else { return };
+        let needs_quorum = cell.inventory().has_etcd();
+        let look = cell.look().filter(|look| !needs_quorum || look.judgement.has_quorum());
+        let Some(look) = look else { return };
         if cell.is_stopping
             || cell.state.open_run().is_some()
             || cell.is_needed_for_repairs(self.draft.now)

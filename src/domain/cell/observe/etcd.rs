@@ -116,7 +116,7 @@ impl Observer<'_> {
             let is_asked = sight.scraped.is_some_and(|(asked, _)| asked == until);
             (!is_asked).then_some((from, until))
         });
-        let tools = has_open || is_asked;
+        let tools = (has_open || is_asked) && self.draft.cell.setup.cluster.has_etcd();
         sight.looking = Some(now);
         self.draft.effects.push(Effect::Look(LookWanted { is_shallow, outage, tools }));
     }
@@ -212,9 +212,11 @@ impl Observer<'_> {
         sight.scraped = ended.zip(looked.prometheus_max).or(sight.scraped);
         sight.tools = looked.tools.clone().or(sight.tools.take());
         let read_before = sight.observed.as_ref().map(|row| row.voters.revision);
-        self.check_history(&look);
-        self.observe(&mut look);
-        self.check_old_majority(&look);
+        if self.draft.cell.inventory().has_etcd() {
+            self.check_history(&look);
+            self.observe(&mut look);
+            self.check_old_majority(&look);
+        }
         look.weigh(self.draft.cell.known()); // This probe may show the write cutoff.
         if !looked.is_shallow {
             let late = self.too_late(asked, looked.began);

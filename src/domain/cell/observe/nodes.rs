@@ -24,6 +24,7 @@ use crate::{
     etcd::probe::evidence::Evidence as Observed,
     host::evidence::Hosts,
     node::{
+        discovered,
         evidence::{Evidence, Nodes},
         heartbeat::Heartbeats,
         place,
@@ -266,6 +267,12 @@ impl Observer<'_> {
                 host.provider_id.as_deref(),
             )
         });
-        place::hosts_of(nodes, hosts)
+        let mut found = place::hosts_of(nodes, hosts);
+        for (name, node) in nodes {
+            if discovered::applies(self.draft.cell.inventory(), name.as_str(), node) {
+                found.entry(name.clone()).or_insert_with(|| name.as_str().into());
+            }
+        }
+        found
     }
 }

@@ -63,6 +63,8 @@ pub enum Quorum {
     },
     /// The evidence does not say.
     Unknown,
+    /// The cluster has no `etcd` section.
+    NotConfigured,
 }
 
 impl Quorum {
@@ -76,6 +78,7 @@ impl Quorum {
             Self::LeaderlessAlive => "leaderless_alive",
             Self::Lost { .. } => "lost",
             Self::Unknown => "unknown",
+            Self::NotConfigured => "not_configured",
         }
     }
 }
@@ -203,7 +206,7 @@ impl Judgement {
         match self.quorum {
             Quorum::Healthy => Some(true),
             Quorum::Single if self.voters_current => whole().then_some(true),
-            Quorum::Unknown | Quorum::Forming | Quorum::Single => None,
+            Quorum::Unknown | Quorum::NotConfigured | Quorum::Forming | Quorum::Single => None,
             Quorum::Degraded { .. } | Quorum::LeaderlessAlive | Quorum::Lost { .. } => Some(false),
         }
     }
@@ -213,7 +216,9 @@ impl Judgement {
         match self.quorum {
             Quorum::Lost { .. } | Quorum::LeaderlessAlive | Quorum::Unknown => true,
             Quorum::Single => self.lacks_quorum(),
-            Quorum::Forming | Quorum::Healthy | Quorum::Degraded { .. } => false,
+            Quorum::NotConfigured | Quorum::Forming | Quorum::Healthy | Quorum::Degraded { .. } => {
+                false
+            }
         }
     }
 
@@ -227,7 +232,8 @@ impl Judgement {
         match self.quorum {
             Quorum::Unknown => None,
             Quorum::Lost { .. } => Some(true),
-            Quorum::Forming
+            Quorum::NotConfigured
+            | Quorum::Forming
             | Quorum::Single
             | Quorum::Healthy
             | Quorum::Degraded { .. }
@@ -251,9 +257,11 @@ impl Judgement {
         match self.quorum {
             Quorum::Healthy | Quorum::Degraded { .. } => true,
             Quorum::Single => self.voters_current,
-            Quorum::Forming | Quorum::LeaderlessAlive | Quorum::Lost { .. } | Quorum::Unknown => {
-                false
-            }
+            Quorum::NotConfigured
+            | Quorum::Forming
+            | Quorum::LeaderlessAlive
+            | Quorum::Lost { .. }
+            | Quorum::Unknown => false,
         }
     }
 
@@ -262,7 +270,11 @@ impl Judgement {
         match self.quorum {
             Quorum::LeaderlessAlive | Quorum::Lost { .. } => true,
             Quorum::Single => self.is_only_voter_down(),
-            Quorum::Healthy | Quorum::Degraded { .. } | Quorum::Forming | Quorum::Unknown => false,
+            Quorum::Healthy
+            | Quorum::Degraded { .. }
+            | Quorum::NotConfigured
+            | Quorum::Forming
+            | Quorum::Unknown => false,
         }
     }
 

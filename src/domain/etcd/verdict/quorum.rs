@@ -42,6 +42,8 @@ pub fn judge(
     built: Option<EtcdId>,
     now: Time,
 ) -> Judgement {
+    // What is stored about an etcd that has left the inventory no longer counts.
+    let observed = observed.filter(|_| !evidence.members.is_empty());
     let is_given_up = observed.is_some_and(|row| row.is_given_up(attested, now));
     let lineage = observed.map_or(Lineage::Unbroken, |row| Lineage::of(evidence, row));
     let believed = |set: &&VoterSet| {
@@ -276,6 +278,9 @@ impl Table<'_> {
 
     /// The rows, in their order.
     fn verdict(&self, leader: Option<Leader>, blind: Option<&str>) -> (Quorum, String) {
+        if self.seen.is_empty() {
+            return (Quorum::NotConfigured, "the cluster has no `etcd` section".into());
+        }
         let Some(voters) = &self.voters else {
             return (Quorum::Forming, self.never_read());
         };

@@ -1,6 +1,10 @@
 title: Diagnose the kubelet
 before: [restart-kubelet]
 steps:
+    - name: has_host
+      expect:
+        that: 'has(nodes[params.node].host)'
+        message: "quorate has no access to the host of ${params.node}. Set `kubernetes.nodes`, or list it in `hosts`."
     - name: look
       host.service.diagnose: {host: "${hosts.of_node(params.node)}", service: kubelet}
     - name: helps

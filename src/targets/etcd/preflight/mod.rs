@@ -272,7 +272,8 @@ fn shared_dir<'c>(cluster: &'c Cluster, one: &HostName, other: &HostName) -> Opt
     dirs.find(|dir| members.iter().any(|member| member.host == *other && member.data_dir == *dir))
 }
 
-async fn on(cluster: &Cluster, host: &HostName, at_rest: &[MemberName]) -> Vec<Finding> {
+/// Checks one host and the members on it.
+pub(crate) async fn on(cluster: &Cluster, host: &HostName, at_rest: &[MemberName]) -> Vec<Finding> {
     let own = cluster.etcd.members.iter().filter(|member| member.host == *host);
     let members: Vec<MemberName> = own.map(|member| member.name.clone()).collect();
     let at_rest = at_rest.iter().filter(|name| members.contains(name)).cloned().collect();
@@ -347,12 +348,12 @@ async fn answers(cluster: &Cluster, member: &Member) -> Finding {
 async fn raft(cluster: &Cluster) -> Vec<Finding> {
     let mut asked: FuturesUnordered<_> =
         cluster.etcd.members.iter().map(|member| linearized(cluster, member)).collect();
-    let mut last = "no member is configured".to_owned();
+    let mut last = None;
     while let Some(read) = asked.next().await {
         let (mut api, revision) = match read {
             Ok(read) => read,
             Err(why) => {
-                last = why;
+                last = Some(why);
                 continue;
             }
         };
@@ -367,7 +368,7 @@ async fn raft(cluster: &Cluster) -> Vec<Finding> {
             Finding::new(Capability::Rights, &cluster.name, may),
         ];
     }
-    vec![Finding::new(Capability::Read, &cluster.name, Err(last))]
+    Vec::from_iter(last.map(|why| Finding::new(Capability::Read, &cluster.name, Err(why))))
 }
 
 /// A linearizable read through one member, with the connection; the error names the member.
@@ -393,7 +394,9 @@ async fn scraped(cluster: &Cluster) -> Option<Finding> {
         let silent = up.iter().filter_map(|(member, up)| Some((member, up.as_ref().err()?)));
         let silent: Vec<String> =
             silent.map(|(member, silence)| format!("{member}: {}", silence.detail)).collect();
-        if silent.is_empty() {
+        if up.is_empty() {
+            Ok("answers queries".to_owned())
+        } else if silent.is_empty() {
             Ok("has a scrape target for every member".to_owned())
         } else {
             Err(silent.join("; "))

@@ -4,6 +4,7 @@
 
 use std::{
     path::{Path, PathBuf},
+    sync::Arc,
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
@@ -35,7 +36,7 @@ use quorate_domain::{
     },
     host::{
         API_SERVER, KUBELET,
-        evidence::{Dated, Disk, HostObservation, Hosts, ServiceObservation},
+        evidence::{Dated, Disk, HostObservation, ServiceObservation},
     },
     inventory::{Cluster, HostService},
     rules::action::{ErrorKind, Failure},
@@ -190,23 +191,23 @@ async fn reaches_etcd(cluster: &Cluster, arguments: &str) -> bool {
     join_all(tries).await.into_iter().any(|is_open| is_open)
 }
 
-/// One look at each of these hosts, all at once.
+/// Probes a host. `entry` finds the inventory entry that contains it.
 pub(crate) async fn look_at(
-    cluster: &Cluster,
-    hosts: &[HostName],
+    entry: impl Future<Output = Result<Arc<Cluster>, Failure>>,
+    host: &HostName,
     now: &(dyn Fn() -> Time + Send + Sync),
-) -> Hosts {
-    let looks = hosts.iter().map(async |host| {
-        let asked = Instant::now();
-        let seen = ask(cluster, host, LookAtHost(host.clone()), cluster.probe_timeout).await;
-        let took = u32::try_from(asked.elapsed().as_millis()).unwrap_or(u32::MAX);
-        let reading = match seen {
-            Ok(seen) => Reading::known(seen, now(), took),
-            Err(failure) => Reading::unknown(cause(failure.kind), failure.message, now(), took),
-        };
-        (host.clone(), reading)
-    });
-    join_all(looks).await.into_iter().collect()
+) -> (HostName, Reading<HostObservation>) {
+    let asked = Instant::now();
+    let seen = match entry.await {
+        Ok(entry) => ask(&entry, host, LookAtHost(host.clone()), entry.probe_timeout).await,
+        Err(failure) => Err(failure),
+    };
+    let took = u32::try_from(asked.elapsed().as_millis()).unwrap_or(u32::MAX);
+    let reading = match seen {
+        Ok(seen) => Reading::known(seen, now(), took),
+        Err(failure) => Reading::unknown(cause(failure.kind), failure.message, now(), took),
+    };
+    (host.clone(), reading)
 }
 
 fn cause(kind: ErrorKind) -> Cause {

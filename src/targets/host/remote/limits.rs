@@ -28,6 +28,9 @@ impl Limits {
     /// Whether a question about these members may be answered.
     pub(crate) fn allow(&self, cluster: &Cluster, members: &[MemberName]) -> Result<(), Failure> {
         let etcd = &cluster.etcd;
+        if *etcd == quorate_domain::inventory::Etcd::none() {
+            return Ok(()); // It names no member, no program and no path of the server's choice.
+        }
         self.path(&etcd.backups.dir)?;
         self.program(&etcd.tools.etcd)?;
         self.program(&etcd.tools.etcdutl)?;

@@ -118,8 +118,7 @@ impl Link {
             Failure::new(ErrorKind::Other, message)
         };
         let with = serde_json::to_value(question).map_err(garbled).map_err(Unanswered::Unasked)?;
-        let open = timeout(limit, self.open()).await;
-        let open = open.unwrap_or_else(|_| Err(late(limit))).map_err(Unanswered::Unasked)?;
+        let open = self.open_within(limit).await?;
         let features = question.features().into_iter().chain([Q::NAME.to_owned()]);
         open.require(features).map_err(Unanswered::Unasked)?;
         match open.ask::<Q>(cluster, with, limit).await {
@@ -132,6 +131,12 @@ impl Link {
                 Err(Unanswered::Lost(broke, under_way))
             }
         }
+    }
+
+    /// Like [`Self::open`], with a timeout.
+    pub(super) async fn open_within(&self, limit: Duration) -> Result<Arc<Open>, Unanswered> {
+        let open = timeout(limit, self.open()).await;
+        open.unwrap_or_else(|_| Err(late(limit))).map_err(Unanswered::Unasked)
     }
 
     /// The connection; a new one where there is none.

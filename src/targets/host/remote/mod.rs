@@ -153,6 +153,16 @@ pub(crate) fn machine(cluster: &Cluster, host: &HostName) -> Option<Machine> {
     }
 }
 
+/// Connects to a host within the probe timeout, and returns the machine that answered.
+pub(crate) async fn identify(
+    cluster: &Cluster,
+    host: &HostName,
+) -> Result<Option<Machine>, Failure> {
+    let Some(way) = elsewhere(cluster, host) else { return Ok(machine(cluster, host)) };
+    let open = link::to(way).open_within(cluster.probe_timeout).await;
+    Ok(open.map_err(|failed| failed.on(host).into_failure().before_any_change())?.machine)
+}
+
 /// What tells this boot of this machine from all others.
 pub(crate) fn boot_id() -> String {
     let read = fs::read_to_string("/proc/sys/kernel/random/boot_id");

@@ -495,6 +495,9 @@ fn notes(run: &Run) -> impl Iterator<Item = String> {
 
 /// The judgement, a line each, for people.
 pub fn evidence_lines(judgement: &Judgement) -> Vec<String> {
+    if judgement.members.is_empty() {
+        return Vec::new();
+    }
     let head = format!("verdict {}: {}", judgement.quorum, judgement.reason);
     let members = judgement.members.iter().map(|(name, state)| {
         let revision =

@@ -22,7 +22,11 @@ pub(in crate::cell::executor) fn of(
         .iter()
         .filter(|(name, member)| !serves(member) && Some(*name) != survivor);
     Gist {
-        verdict: format!("{}: {}", judgement.quorum, judgement.reason),
+        verdict: if judgement.members.is_empty() {
+            String::new()
+        } else {
+            format!("{}: {}", judgement.quorum, judgement.reason)
+        },
         away: others.map(|(name, member)| away(name, member, &judgement.reason)).collect(),
         instead: instead(judgement).filter(|_| destroys == Destroys::Data),
         ..Gist::default()

@@ -1,0 +1,83 @@
+//! Makes hosts of the nodes that the inventory does not list, from the template in `kubernetes.nodes`.
+//!
+//! A discovered host has its node's name. A kubelet can report any address, so only an IP address is used, and only
+//! if no listed host has it.
+
+use std::net::IpAddr;
+
+use super::evidence::Node;
+use crate::inventory::{Cluster, Host, Transport};
+
+/// Stands for the node's name in the template's command.
+pub const NAME: &str = "${node}";
+/// Stands for the node's IP address in the template's command.
+pub const ADDRESS: &str = "${address}";
+
+/// Whether the template applies to a node. Control plane nodes must be listed, because they may run etcd voters.
+pub fn applies(cluster: &Cluster, name: &str, node: &Node) -> bool {
+    let Some(template) = &cluster.node_template else { return false };
+    let is_listed = cluster.hosts.iter().any(|(listed, host)| {
+        listed.as_str() == name
+            || node.addresses.iter().any(|address| host.address.as_deref() == Some(address))
+    });
+    let needs_address = match &template.transport {
+        Transport::Agent(argv) | Transport::Push(argv) | Transport::Pod(argv) => {
+            argv.iter().any(|argument| argument.contains(ADDRESS))
+        }
+        Transport::Local => return false,
+    };
+    !node.control_plane && !is_listed && (!needs_address || address(node).is_some())
+}
+
+/// The host of a node, if the template applies to it.
+pub fn host(cluster: &Cluster, name: &str, node: &Node) -> Option<Host> {
+    let mut host =
+        cluster.node_template.as_deref().filter(|_| applies(cluster, name, node))?.clone();
+    host.address = address(node).map(|address| address.to_string());
+    if let Transport::Agent(argv) | Transport::Push(argv) | Transport::Pod(argv) =
+        &mut host.transport
+    {
+        let address = host.address.as_deref().unwrap_or_default();
+        for argument in argv {
+            *argument = argument.replace(ADDRESS, address).replace(NAME, name);
+        }
+    }
+    Some(host)
+}
+
+fn address(node: &Node) -> Option<IpAddr> {
+    node.addresses.iter().find_map(|address| address.parse().ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{inventory::sample, node::verdict::fixtures::ready};
+
+    fn command(name: &str, node: &Node) -> Option<Transport> {
+        let mut cluster = sample::cluster(["m1"]);
+        let listed = Host { address: Some("192.0.2.1".into()), ..Host::by(Transport::Local) };
+        cluster.hosts.insert("listed".into(), listed);
+        let template = Transport::Agent(vec![NAME.into(), ADDRESS.into()]);
+        cluster.node_template = Some(Box::new(Host::by(template)));
+        host(&cluster, name, node).map(|host| host.transport)
+    }
+
+    fn at(addresses: &[&str]) -> Node {
+        Node { addresses: addresses.iter().map(|&address| address.into()).collect(), ..ready() }
+    }
+
+    #[test]
+    fn only_an_ip_address_reaches_the_command() {
+        let expected = Transport::Agent(vec!["n1".into(), "192.0.2.7".into()]);
+        assert_eq!(command("n1", &at(&["-oProxyCommand=x", "192.0.2.7"])), Some(expected));
+        assert_eq!(command("n1", &at(&["n1.example", "$(id)"])), None);
+    }
+
+    #[test]
+    fn listed_hosts_and_control_planes_are_not_discovered() {
+        assert_eq!(command("n1", &at(&["192.0.2.1"])), None);
+        assert_eq!(command("listed", &at(&["192.0.2.7"])), None);
+        assert_eq!(command("n1", &Node { control_plane: true, ..at(&["192.0.2.7"]) }), None);
+    }
+}

@@ -1,0 +1,87 @@
+//! Reaches the nodes that the inventory does not list, through the host template.
+
+use futures::future::join_all;
+
+use super::Kubernetes;
+use crate::{etcd::preflight, host::remote};
+use quorate_domain::{
+    base::id::HostName,
+    etcd::health::preflight::{Capability, Finding},
+    inventory::Cluster,
+    node::{discovered, evidence::Node},
+    rules::action::{ErrorKind, Failure},
+};
+
+/// How many nodes `quorate doctor` connects to. All nodes share one template, so a sample is enough.
+const SAMPLE: usize = 3;
+
+impl Kubernetes {
+    /// An inventory entry with only this node's host. It has no etcd, so workers never receive etcd's credentials.
+    pub(crate) fn entry_of(&self, cluster: &Cluster, name: &str) -> Option<Cluster> {
+        let host = discovered::host(cluster, name, self.nodes.last_known().get(name)?)?;
+        Some(Cluster {
+            hosts: [(HostName::from(name), host)].into_iter().collect(),
+            probe_timeout: cluster.probe_timeout,
+            ..Cluster::retired(cluster.name.clone())
+        })
+    }
+
+    /// Connects to a node and returns its entry. Fails if another machine answers, because addresses are reused.
+    pub(crate) async fn connect(&self, cluster: &Cluster, name: &str) -> Result<Cluster, Failure> {
+        // Just after a restart, the nodes have not been listed yet.
+        let nodes = self.nodes.said(self.access.limit).await;
+        let nodes = nodes.unwrap_or_else(|_| self.nodes.last_known());
+        let Some((node, entry)) = nodes.get(name).zip(self.entry_of(cluster, name)) else {
+            let message = format!("{name} is not a known node of {}", cluster.name);
+            return Err(Failure::new(ErrorKind::Unavailable, message).before_any_change());
+        };
+        let found = remote::identify(&entry, &name.into()).await?;
+        if let Some((expected, found)) = node.machine.zip(found)
+            && expected != found.id
+        {
+            let message = format!(
+                "another machine answers at the address of node {name}: its machine ID is {}, not {}. Check the \
+                 node's addresses, or delete the node if its machine is gone",
+                found.id.simple(),
+                expected.simple()
+            );
+            return Err(Failure::new(ErrorKind::Denied, message).before_any_change());
+        }
+        Ok(entry)
+    }
+
+    /// Tests the host template on the newest ready nodes, which are the likeliest to lack a key.
+    pub(crate) async fn examine_nodes(&self, cluster: &Cluster) -> Vec<Finding> {
+        let note = |result| vec![Finding::new(Capability::Host, &cluster.name, result)];
+        if cluster.node_template.is_none() {
+            let text = "no host access is configured, so nodes are repaired through the API only. To restart \
+                        kubelets too, set `kubernetes.nodes`";
+            return if cluster.hosts.is_empty() { note(Ok(text.into())) } else { Vec::new() };
+        }
+        // The `kubernetes` check reports a failure to list the nodes.
+        let Ok(nodes) = self.nodes.said(self.access.limit).await else { return Vec::new() };
+        let is_ready = |node: &Node| node.ready.as_ref().is_some_and(|one| one.holds == Some(true));
+        let mut sample: Vec<_> = nodes
+            .iter()
+            .filter(|(name, node)| {
+                is_ready(node) && discovered::applies(cluster, name.as_str(), node)
+            })
+            .collect();
+        if sample.is_empty() {
+            let text = "`kubernetes.nodes` was not tested, because no unlisted worker is ready and has an address";
+            return note(Ok(text.into()));
+        }
+        sample.sort_by_key(|(_, node)| std::cmp::Reverse(node.created));
+        let names: Vec<HostName> =
+            sample.iter().take(SAMPLE).map(|(name, _)| name.as_str().into()).collect();
+        let checks = names.iter().map(|name| self.examine_node(cluster, name));
+        join_all(checks).await.into_iter().flatten().collect()
+    }
+
+    async fn examine_node(&self, cluster: &Cluster, name: &HostName) -> Vec<Finding> {
+        match self.connect(cluster, name.as_str()).await {
+            Ok(entry) => preflight::on(&entry, name, &[]).await,
+            Err(failure) => vec![Finding::new(Capability::Host, name, Err(failure.message))],
+        }
+    }
+}
