@@ -9,6 +9,7 @@ UNKNOWN, HELD, NOTHING = "purple", "semi-dark-purple", "#5A5E66"
 
 # What a state is called, its colour, and the number that stands for it in queries: the worst is the largest.
 VERDICTS = {
+    "not_configured": (-1, "not configured", NOTHING),
     "healthy": (1, "healthy", GOOD),
     "up": (0, "up", GOOD),
     "single": (2, "single voter", WATCH),
@@ -35,7 +36,7 @@ def states(metric, by, label, table, such):
 
 def verdict(subject, by, such=""):
     """The verdict on etcd or on the API servers, as a number."""
-    words = {"etcd": ("healthy", "single", "forming", "degraded", "unknown", "leaderless_alive", "lost")}
+    words = {"etcd": ("healthy", "single", "forming", "degraded", "unknown", "leaderless_alive", "lost", "not_configured")}
     of = {name: VERDICTS[name] for name in words.get(subject, ("up", "degraded", "unknown", "down"))}
     return states("quorate_cluster_verdict", by, "verdict", of, f'subject="{subject}"{such}')
 
