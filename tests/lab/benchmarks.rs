@@ -21,7 +21,7 @@ use crate::{
     },
     kubernetes::{
         nodes,
-        rbac::{assert_lacks, await_node, order, watching},
+        rbac::{assert_lacks, await_node, order},
     },
     platforms::{stateful_sets, static_pods},
     steps::{
@@ -294,7 +294,10 @@ fn of_five_thousand_nodes() {
     let etcd = Layout::of(1).start();
     let kubernetes = Kubernetes::bare(&etcd);
     add_nodes(&kubernetes, 1..=5);
-    let mut quorate = watching(&etcd, &kubernetes);
+    kubernetes.allow(&Kubernetes::role_for(&["node-drain"]));
+    let section = json!({"kubeconfig": kubernetes.account(), "nodes": {"transport": {"pod": {}}}});
+    let mut quorate = crate::kubernetes::managed::managed(&etcd, &section).start();
+    await_node(&quorate, "n1", "ready");
     tell("few_requests", &drain(&kubernetes, &quorate, "n2").to_string());
     quorate.sigterm();
     std::thread::scope(|scope| {

@@ -11,6 +11,7 @@ mod health_check_limits;
 mod health_checks;
 mod kubeconfigs;
 mod kubelets;
+pub(crate) mod managed;
 pub(crate) mod nodes;
 pub(crate) mod rbac;
 mod replaced_machines;

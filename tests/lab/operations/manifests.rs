@@ -181,6 +181,10 @@ fn a_node_without_ssh_is_reached_by_its_pod_and_doctor_tells_what_that_is_worth(
     await_told("a dead kubelet cannot be restarted this way");
     await_told("Lost quorum or a failure of the last API server cannot be repaired this way");
     await_told(&format!("running as process {}", etcd.pid("m1").unwrap()));
+
+    let section = json!({"kubeconfig": kubernetes.account(), "nodes": {"transport": {"pod": {}}}});
+    let discovering = crate::kubernetes::managed::managed(&etcd, &section).start();
+    crate::kubernetes::managed::await_doctor(&discovering, "reachable through its agent pod");
 }
 
 /// With mounts of its own, as a container has them.
