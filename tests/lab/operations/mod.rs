@@ -1,5 +1,6 @@
 //! Installing, reloading and upgrading quorate.
 
+mod helm;
 mod manifests;
 mod package;
 mod reload;

@@ -12,6 +12,9 @@ use crate::{
     harness::{repository, said},
 };
 
+const HELM_TEST: &str = "tests/lab/operations/helm/install.rs";
+const HELM_BLOCK: &str = r#"documented("helm upgrade --install")"#;
+
 /// How a command begins, the test that runs it or its like, and the words by which it does.
 const ELSEWHERE: &[(&str, &str, &str)] = &[
     ("deploy/demo/run", "tests/support/stages.sh", "bounded deploy/demo/run --ci"),
@@ -36,6 +39,9 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
         "tests/lab/operations/manifests.rs",
         "deploy/kubernetes/patient/kubeconfig",
     ),
+    ("helm upgrade --install ", HELM_TEST, HELM_BLOCK),
+    ("kubectl label namespace quorate ", HELM_TEST, HELM_BLOCK),
+    ("kubectl --namespace quorate get secret quorate-tokens ", HELM_TEST, HELM_BLOCK),
     ("mkdir mine ", "tests/lab/operations/manifests.rs", r#"from_the_manual("mkdir mine ""#),
     ("kubectl apply -k mine", "tests/lab/operations/manifests.rs", r#""-k", mine"#),
     (

@@ -116,6 +116,10 @@ async fn check(text: &str) -> Result<(), String> {
 async fn every_block_of_yaml_passes_the_check_of_who_reads_it() {
     let (mut faults, mut count) = (Vec::new(), 0);
     for block in blocks().filter(|block| block.language == "yaml") {
+        // tests/lab/operations/helm renders these blocks with Helm and checks the result.
+        if block.place.starts_with("docs/helm.md:") && block.text.starts_with("# values.yaml") {
+            continue;
+        }
         count += 1;
         faults.extend(check(&block.text).await.err().map(|why| format!("{}: {why}", block.place)));
     }

@@ -1,0 +1,62 @@
+{{- define "quorate.agentMetadata" -}}
+name: {{ include "quorate.fullname" . }}-agent
+namespace: {{ quote .Values.agent.namespace }}
+labels: {{- include "quorate.labels" . | nindent 2 }}
+{{- end }}
+
+{{/* quorate finds the agent's pods by this name. */}}
+{{- define "quorate.agentSelector" -}}
+app.kubernetes.io/name: quorate-agent
+app.kubernetes.io/instance: {{ quote .Release.Name }}
+{{- end }}
+
+{{- if .Values.agent.enabled }}
+{{- if .Values.agent.createNamespace }}
+apiVersion: v1
+kind: Namespace
+metadata:
+  name: {{ quote .Values.agent.namespace }}
+  labels: {pod-security.kubernetes.io/enforce: privileged}
+---
+{{- end }}
+# The pods are idle and listen on no port. quorate starts the agent in one through the exec API.
+apiVersion: apps/v1
+kind: DaemonSet
+metadata: {{- include "quorate.agentMetadata" . | nindent 2 }}
+spec:
+  selector:
+    matchLabels: {{- include "quorate.agentSelector" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- include "quorate.agentSelector" . | nindent 8 }}
+    spec:
+      automountServiceAccountToken: false
+      hostPID: true
+      hostNetwork: true
+      {{- pick .Values.agent "priorityClassName" "nodeSelector" "tolerations" | toYaml | nindent 6 }}
+      {{- with .Values.imagePullSecrets }}
+      imagePullSecrets: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      containers:
+        - name: agent
+          image: {{ include "quorate.image" . | quote }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          command: [sleep, infinity]
+          securityContext: {privileged: true, runAsUser: 0, readOnlyRootFilesystem: true}
+          resources: {{- toYaml .Values.agent.resources | nindent 12 }}
+{{- if .Values.rbac.create }}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: Role
+metadata: {{- include "quorate.agentMetadata" . | nindent 2 }}
+rules:
+  - {apiGroups: [''], resources: [pods], verbs: [list]}
+  - {apiGroups: [''], resources: [pods/exec], verbs: [create, get]}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {{- include "quorate.agentMetadata" . | nindent 2 }}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ include "quorate.fullname" . }}-agent}
+subjects: [{{ include "quorate.subject" . }}]
+{{- end }}
+{{- end }}

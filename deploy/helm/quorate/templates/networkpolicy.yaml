@@ -1,0 +1,35 @@
+{{- if .Values.networkPolicy.enabled }}
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata: {{- include "quorate.metadata" . | nindent 2 }}
+spec:
+  podSelector:
+    matchLabels: {{- include "quorate.selector" . | nindent 6 }}
+  policyTypes: [Ingress, Egress]
+  ingress:
+    {{- range .Values.networkPolicy.allowedNamespaces }}
+    - from:
+        - namespaceSelector:
+            matchLabels: {kubernetes.io/metadata.name: {{ quote . }}}
+      ports: [{port: http}]
+    {{- end }}
+    {{- with .Values.networkPolicy.extraIngress }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+  egress:
+    - ports:
+        - {port: 53, protocol: UDP}
+        - {port: 53}
+    - ports:
+        - {port: 22}
+        - {port: 2379, endPort: 2381}      # etcd
+        - {port: 6443}                     # API servers
+        - {port: 9090}                     # Prometheus
+        - {port: 9093}                     # Alertmanager
+        {{- if or (include "quorate.inCluster" .) (.Values.config.notify).webhook (.Values.config.notify).pagerduty }}
+        - {port: 443}                      # the `kubernetes` Service, Slack and PagerDuty
+        {{- end }}
+    {{- with .Values.networkPolicy.extraEgress }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+{{- end }}

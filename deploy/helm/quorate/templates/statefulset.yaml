@@ -1,0 +1,89 @@
+# The journal has a single writer. A StatefulSet never starts a second pod while the first may still be running.
+apiVersion: apps/v1
+kind: StatefulSet
+metadata: {{- include "quorate.metadata" . | nindent 2 }}
+spec:
+  replicas: 1
+  serviceName: {{ include "quorate.fullname" . }}
+  selector:
+    matchLabels: {{- include "quorate.selector" . | nindent 6 }}
+  template:
+    metadata:
+      labels: {{- merge (include "quorate.selector" . | fromYaml) .Values.podLabels | toYaml | nindent 8 }}
+      {{- with .Values.podAnnotations }}
+      annotations: {{- toYaml . | nindent 8 }}
+      {{- end }}
+    spec:
+      serviceAccountName: {{ include "quorate.serviceAccount" . | quote }}
+      automountServiceAccountToken: {{ include "quorate.inCluster" . | default "false" }}
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
+      securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
+      {{- range $key, $value := pick .Values "imagePullSecrets" "priorityClassName" "nodeSelector" "tolerations" "affinity" }}
+      {{- if $value }}
+      {{- dict $key $value | toYaml | nindent 6 }}
+      {{- end }}
+      {{- end }}
+      containers:
+        - name: quorate
+          image: {{ include "quorate.image" . | quote }}
+          imagePullPolicy: {{ .Values.image.pullPolicy }}
+          args: [serve, --config, /etc/quorate/config/quorate.yaml, --log-format, json]
+          {{- with .Values.extraEnv }}
+          env: {{- toYaml . | nindent 12 }}
+          {{- end }}
+          ports:
+            - {name: http, containerPort: 9912}
+          securityContext: {{- toYaml .Values.securityContext | nindent 12 }}
+          livenessProbe:
+            httpGet: {path: /-/healthy, port: http{{ if .Values.config.tls }}, scheme: HTTPS{{ end }}}
+            periodSeconds: 10
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: {path: /-/ready, port: http{{ if .Values.config.tls }}, scheme: HTTPS{{ end }}}
+            periodSeconds: 5
+          resources: {{- toYaml .Values.resources | nindent 12 }}
+          volumeMounts:
+            - {name: journal, mountPath: /var/lib/quorate}
+            - {name: config, mountPath: /etc/quorate/config, readOnly: true}
+            - {name: rules, mountPath: /etc/quorate/rules, readOnly: true}
+            - {name: tokens, mountPath: /etc/quorate/tokens, readOnly: true}
+            {{- if .Values.secrets }}
+            - {name: secret, mountPath: /etc/quorate/secret, readOnly: true}
+            {{- end }}
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
+      volumes:
+        - name: config
+          configMap: {name: {{ include "quorate.fullname" . }}}
+        - name: rules
+          projected:
+            sources:
+              - configMap: {name: {{ include "quorate.fullname" . }}-rules}
+              {{- range .Values.rulesConfigMaps }}
+              - configMap: {name: {{ quote . }}}
+              {{- end }}
+        - name: tokens
+          secret: {secretName: {{ include "quorate.tokenSecret" . | quote }}, defaultMode: 0400}
+        {{- with .Values.secrets }}
+        - name: secret
+          projected:
+            defaultMode: 0400
+            sources:
+              {{- range . }}
+              - secret: {name: {{ quote . }}}
+              {{- end }}
+        {{- end }}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+  volumeClaimTemplates:
+    - metadata: {name: journal}
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.persistence.storageClass }}
+        storageClassName: {{ quote . }}
+        {{- end }}
+        resources:
+          requests: {storage: {{ .Values.persistence.size }}}

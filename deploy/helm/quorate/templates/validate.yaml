@@ -1,0 +1,13 @@
+{{/* Checks that the values schema cannot express. This template produces no object. */}}
+{{- if not (.Files.Get "files/kubernetes/patient/role.yaml") }}
+  {{- fail "The symbolic links in the chart's files folder do not resolve. Use a full checkout, or an archive from helm package." }}
+{{- end }}
+{{- if and .Values.agent.enabled (eq .Values.agent.namespace .Release.Namespace) }}
+  {{- fail "Set agent.namespace to a namespace other than the release's. The agent's namespace admits privileged pods." }}
+{{- end }}
+{{- if and .Values.ingress.enabled (not .Values.ingress.host) }}
+  {{- fail "Set ingress.host to the DNS name of the web UI." }}
+{{- end }}
+{{- if and .Values.monitoring.alertmanagerConfig.enabled (.Values.config.webhook).auth }}
+  {{- fail "monitoring.alertmanagerConfig sends the chart's webhook token. Remove config.webhook.auth, or configure the receiver yourself." }}
+{{- end }}

@@ -1,0 +1,131 @@
+# See docs/helm.md for examples.
+
+image:
+  # Required. Build the image from deploy/Containerfile and push it to your registry.
+  repository: ""
+  # Defaults to the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+imagePullSecrets: []
+fullnameOverride: ""
+
+# The cluster that the chart is installed in. Besides `enabled`, it accepts every key of a cluster entry in quorate.yaml.
+cluster:
+  enabled: true
+  name: local
+  # `observe` only reports, `propose` asks for approval, and `auto` repairs without asking.
+  mode: observe
+  kubernetes:
+    in_cluster: true
+
+# Top-level keys of quorate.yaml, such as `notify` or more `clusters`. The chart sets `listen` and `store`.
+config: {}
+
+# Your own responses, playbooks, hooks and overrides by name, each as YAML text or a map.
+rules: {}
+# Names of existing ConfigMaps with more rule files.
+rulesConfigMaps: []
+
+auth:
+  # An existing Secret with the keys `webhook-token` and `oncall-token`. By default the chart generates one.
+  existingSecret: ""
+# Names of existing Secrets. Each key becomes a file in /etc/quorate/secret.
+secrets: []
+
+serviceAccount:
+  create: true
+  # Defaults to the name of the StatefulSet.
+  name: ""
+  annotations: {}
+
+rbac:
+  create: true
+  # ClusterRole rules for your own playbooks. `quorate rbac PATH` prints them.
+  extraRules: []
+  # etcd StatefulSets in this cluster that quorate may repair, each as {namespace, name}. Needs Kubernetes 1.30.
+  etcdStatefulSets: []
+
+# A privileged DaemonSet through which quorate restarts services on nodes without SSH.
+agent:
+  enabled: false
+  namespace: quorate-agent
+  createNamespace: true
+  priorityClassName: system-node-critical
+  nodeSelector: {kubernetes.io/os: linux}
+  tolerations: [{operator: Exists}]
+  resources:
+    requests: {cpu: 10m, memory: 32Mi}
+
+# The journal's volume. Kubernetes does not allow an upgrade to change these values.
+persistence:
+  size: 2Gi
+  # Defaults to the cluster's default StorageClass.
+  storageClass: ""
+
+# Publishes the web UI and the API, and sets `external_url` to https://HOST.
+ingress:
+  enabled: false
+  host: ""
+  className: ""
+  # Leave this empty if the ingress controller or a load balancer supplies the certificate.
+  tlsSecret: ""
+  annotations: {}
+
+networkPolicy:
+  enabled: true
+  # Namespaces that may connect: those of Prometheus, Alertmanager and your ingress controller.
+  allowedNamespaces: [monitoring]
+  # Additional NetworkPolicy rules.
+  extraIngress: []
+  extraEgress: []
+
+monitoring:
+  # Labels by which the Prometheus Operator selects objects. For kube-prometheus-stack: {release: ITS_RELEASE_NAME}.
+  labels: {}
+  # How Prometheus and Alertmanager verify quorate when `config.tls` is set, in the operator's format.
+  tlsConfig: {}
+  serviceMonitor:
+    enabled: false
+    interval: 15s
+  prometheusRule:
+    enabled: false
+    # Add `etcd` and `kubernetes` unless you already have those alerts, as kube-prometheus-stack does.
+    groups: [quorate]
+  dashboards:
+    enabled: false
+    # Defaults to the release's namespace.
+    namespace: ""
+    labels: {grafana_dashboard: "1"}
+    annotations: {}
+  alertmanagerConfig:
+    # Read docs/helm.md first: Alertmanager needs a matcher strategy and a catch-all route.
+    enabled: false
+    # Names of the alerts that your own responses match, as regular expressions.
+    extraAlerts: []
+
+# Settings of the server's pod.
+resources:
+  requests: {cpu: 100m, memory: 64Mi}
+  limits: {memory: 512Mi}
+podSecurityContext:
+  runAsNonRoot: true
+  runAsUser: 65532
+  runAsGroup: 65532
+  fsGroup: 65532
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile: {type: RuntimeDefault}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities: {drop: [ALL]}
+# Keep this above `config.shutdown_grace`.
+terminationGracePeriodSeconds: 60
+podLabels: {}
+podAnnotations: {}
+priorityClassName: ""
+nodeSelector: {}
+tolerations: []
+affinity: {}
+extraEnv: []
+extraVolumes: []
+extraVolumeMounts: []

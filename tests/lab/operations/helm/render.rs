@@ -1,0 +1,252 @@
+//! Compares the rendered chart with the kustomize base, the shipped rules and the manual.
+
+use std::{collections::BTreeSet, fs};
+
+use serde_json::{Value, json};
+
+use super::{ALL_OPTIONS, Objects, TEMPLATE, Terminal, documented, pod, read};
+use crate::harness::repository;
+
+const MANAGEMENT: &str = "--set cluster.enabled=false --set 'config.clusters={clusters.yaml}'";
+
+fn config(objects: &Objects) -> Value {
+    let text = &objects.named("ConfigMap", "quorate")["data"]["quorate.yaml"];
+    serde_yaml::from_str(text.as_str().unwrap()).unwrap()
+}
+
+fn without(object: &Value, keys: &[&str]) -> Value {
+    let mut object = object.clone();
+    object.as_object_mut().unwrap().retain(|key, _| !keys.contains(&key.as_str()));
+    object
+}
+
+/// A pod's spec without its image, its mounts and the given keys.
+fn comparable(pod: &Value, keys: &[&str]) -> Value {
+    let mut pod = without(pod, keys);
+    for container in pod["containers"].as_array_mut().unwrap() {
+        *container = without(container, &["image", "imagePullPolicy", "volumeMounts"]);
+    }
+    pod
+}
+
+#[test]
+#[ignore = "tier: ci"]
+fn chart_passes_lint_and_its_archive_renders_the_same() {
+    let terminal = Terminal::new();
+    for flags in ["", ALL_OPTIONS] {
+        terminal.run(&format!("helm lint --strict deploy/helm/quorate {flags}"));
+    }
+    terminal.run("helm package deploy/helm/quorate");
+    let version = env!("CARGO_PKG_VERSION");
+    let chart = terminal.objects("helm show chart deploy/helm/quorate");
+    assert_eq!([&chart.0[0]["version"], &chart.0[0]["appVersion"]], [version; 2], "Chart.yaml");
+    let from_folder = format!("{TEMPLATE} {ALL_OPTIONS} --set auth.existingSecret=mine");
+    let from_archive = from_folder.replace("deploy/helm/quorate", "./quorate-*.tgz");
+    assert_eq!(terminal.run(&from_folder), terminal.run(&from_archive));
+}
+
+#[test]
+#[ignore = "tier: ci"]
+fn default_only_observes_its_own_cluster() {
+    let chart = Terminal::new().render("");
+    let cluster = json!({"name": "local", "mode": "observe", "kubernetes": {"in_cluster": true}});
+    assert_eq!(config(&chart)["clusters"], json!([cluster]));
+    assert!(chart.all("DaemonSet").is_empty() && chart.all("Ingress").is_empty());
+    let ports = chart.only("NetworkPolicy")["spec"]["egress"][1]["ports"].as_array().unwrap();
+    assert!(ports.contains(&json!({"port": 443})), "the API server would be unreachable");
+}
+
+#[test]
+#[ignore = "tier: ci"]
+fn hardening_equals_kustomize() {
+    let terminal = Terminal::new();
+    let chart = terminal.render(&format!(
+        "{MANAGEMENT} --set 'secrets={{mine}},agent.enabled=true,monitoring.serviceMonitor.enabled=true'"
+    ));
+    let base = terminal.objects("kubectl kustomize deploy/kubernetes");
+    let pod = chart.pod("StatefulSet");
+    assert_eq!(
+        comparable(pod, &["volumes", "automountServiceAccountToken"]),
+        comparable(base.pod("StatefulSet"), &["volumes"])
+    );
+    assert_eq!(pod["automountServiceAccountToken"], false);
+    assert!(chart.all("ClusterRole").is_empty());
+    for mount in pod["containers"][0]["volumeMounts"].as_array().unwrap() {
+        assert!(mount["readOnly"] == true || mount["name"] == "journal", "{mount}");
+    }
+    for kind in ["StatefulSet", "NetworkPolicy", "Service", "ServiceMonitor"] {
+        let [ours, theirs] = [&chart, &base].map(|objects| {
+            without(&objects.only(kind)["spec"], &["selector", "podSelector", "template"])
+        });
+        assert_eq!(ours, theirs, "{kind}");
+    }
+    let agent = terminal.objects("kubectl kustomize deploy/kubernetes/agent");
+    assert_eq!(
+        comparable(chart.pod("DaemonSet"), &["nodeSelector"]),
+        comparable(agent.pod("DaemonSet"), &[])
+    );
+    assert_eq!(chart.only("Namespace"), agent.only("Namespace"));
+}
+
+/// Every rule that a binding grants, with its subjects and namespace.
+fn grants(objects: &Objects) -> BTreeSet<String> {
+    let mut grants = BTreeSet::new();
+    for binding in [objects.all("RoleBinding"), objects.all("ClusterRoleBinding")].concat() {
+        let (reference, namespace) = (&binding["roleRef"], &binding["metadata"]["namespace"]);
+        let role = objects.all(reference["kind"].as_str().unwrap()).into_iter().find(|role| {
+            role["metadata"]["name"] == reference["name"]
+                && role["metadata"]["namespace"] == *namespace
+        });
+        for rule in role.unwrap()["rules"].as_array().unwrap() {
+            let mut grant = json!([binding["subjects"], namespace, rule]);
+            grant.sort_all_objects();
+            grants.insert(grant.to_string());
+        }
+    }
+    grants
+}
+
+#[test]
+#[ignore = "tier: ci"]
+fn rbac_equals_kustomize() {
+    let terminal = Terminal::new();
+    let mut expected = BTreeSet::new();
+    let mut flags = Vec::new();
+    for (folder, flag) in [
+        ("patient", ""),
+        ("agent", "--set agent.enabled=true"),
+        (
+            "statefulset",
+            r#"--set-json 'rbac.etcdStatefulSets=[{"namespace":"etcd","name":"etcd"}]'"#,
+        ),
+    ] {
+        let base = terminal.objects(&format!("kubectl kustomize deploy/kubernetes/{folder}"));
+        expected.extend(grants(&base));
+        flags.push(flag);
+        assert_eq!(grants(&terminal.render(&flags.join(" "))), expected, "{folder}");
+    }
+    flags.push(r#"--set-json 'rbac.extraRules=[{"resources":["jobs"],"verbs":["get"]}]'"#);
+    let added = &grants(&terminal.render(&flags.join(" "))) - &expected;
+    assert!(added.len() == 1 && added.first().unwrap().contains("jobs"), "{added:?}");
+    flags.push("--set rbac.create=false");
+    assert_eq!(grants(&terminal.render(&flags.join(" "))), BTreeSet::new());
+}
+
+#[test]
+#[ignore = "tier: ci"]
+fn roles_and_policies_follow_custom_names() {
+    let flags = format!("{ALL_OPTIONS} --namespace ops --set serviceAccount.name=robot");
+    let chart = Terminal::new().render(&flags);
+    for grant in grants(&chart) {
+        assert!(grant.contains(r#""name":"robot","namespace":"ops""#), "{grant}");
+        assert!(!grant.contains(r#""etcd""#), "{grant}");
+    }
+    let policy = chart.named("ValidatingAdmissionPolicy", "quorate-ops.default.store").to_string();
+    assert!(policy.contains("'system:serviceaccount:ops:robot'"), "{policy}");
+    let bindings = json!(chart.all("ValidatingAdmissionPolicyBinding")).to_string();
+    assert!(bindings.contains(r#""store""#) && !bindings.contains("etcd"), "{bindings}");
+}
+
+#[test]
+#[ignore = "tier: ci"]
+fn rules_and_dashboards_have_one_source() {
+    for entry in fs::read_dir(repository("deploy/helm/quorate/files")).unwrap() {
+        let path = entry.unwrap().path();
+        assert!(path.is_symlink(), "{} is a copy", path.display());
+    }
+    let terminal = Terminal::new();
+    let chart = terminal.render(&format!("{ALL_OPTIONS} --set ingress.enabled=false"));
+    let files = terminal
+        .objects(&format!("sed -s 1i--- '{}'/*.yaml", repository("rules/alerts").display()));
+    let groups: Vec<_> =
+        files.0.iter().flat_map(|file| file["groups"].as_array().unwrap()).collect();
+    assert_eq!(chart.only("PrometheusRule")["spec"]["groups"], json!(groups));
+    for entry in fs::read_dir(repository("dashboards")).unwrap() {
+        let file = entry.unwrap().file_name().into_string().unwrap();
+        let Some(name) = file.strip_suffix(".json") else { continue };
+        let data = &chart.named("ConfigMap", &format!("quorate-dashboard-{name}"))["data"];
+        assert_eq!(data[format!("quorate-{file}")], read(&format!("dashboards/{file}")));
+    }
+
+    let matcher = &chart.only("AlertmanagerConfig")["spec"]["route"]["matchers"][0]["value"];
+    let shipped = matcher.as_str().unwrap().strip_suffix("|QuorateHeartbeat|NodeBroken").unwrap();
+    assert!(read("deploy/examples/alertmanager.yml").contains(&format!("\"{shipped}\"")));
+    let linked = terminal.render(ALL_OPTIONS).only("PrometheusRule").to_string();
+    assert!(
+        linked.contains("https://quorate.example.net/ui/runbooks#") && !linked.contains("file:")
+    );
+}
+
+#[test]
+#[ignore = "tier: ci"]
+fn documented_values_pass_quorate_check() {
+    let kubeconfig = json!({
+        "clusters": [{"name": "c", "cluster": {"server": "https://127.0.0.1:1"}}],
+        "users": [{"name": "u", "user": {"token": "t"}}],
+        "contexts": [{"name": "c", "context": {"cluster": "c", "user": "u"}}],
+        "current-context": "c",
+    });
+    let create = documented("kubectl --namespace quorate create secret").remove(0);
+    for values in documented("# values.yaml") {
+        let terminal = Terminal::new();
+        fs::write(terminal.path("values.yaml"), values).unwrap();
+        fs::write(terminal.path("prod-kubeconfig"), kubeconfig.to_string()).unwrap();
+        let mut chart = terminal.render("--values values.yaml");
+        chart.0.extend(terminal.objects(&format!("{} --dry-run=client -o yaml", create.trim())).0);
+        pod::mount_volumes(&terminal, &chart, 9912);
+        // Check with the pod's own address, which requires authentication.
+        terminal.run(
+            "sed 's/127.0.0.1:9912/[::]:9912/' etc/quorate/config/quorate.yaml >quorate.yaml
+             quorate check --strict quorate.yaml",
+        );
+    }
+}
+
+#[test]
+#[ignore = "tier: ci"]
+fn own_settings_replace_the_defaults() {
+    let terminal = Terminal::new();
+    let rule = "# {{ .Release.Name }}\n---\na: '${b}'\n";
+    let values = json!({
+        "image": {"tag": 20_270_101},
+        "rules": {"text.yml": rule},
+        "cluster": {"kubernetes": {"nodes": {"transport": "ssh"}}},
+        "config": {
+            "tls": {"cert_file": "tls.crt", "key_file": "tls.key"},
+            "api": {"tokens": [{"name": "ci", "role": "viewer", "file": "ci"}]},
+        },
+    });
+    fs::write(terminal.path("values.yaml"), values.to_string()).unwrap();
+    let chart = terminal.render(&format!("{ALL_OPTIONS} --values values.yaml"));
+    assert_eq!(config(&chart)["api"], values["config"]["api"]);
+    assert_eq!(config(&chart)["clusters"][0]["kubernetes"]["nodes"]["transport"], "ssh");
+    assert_eq!(chart.named("ConfigMap", "quorate-rules")["data"]["text.yaml"], rule);
+    let container = &chart.pod("StatefulSet")["containers"][0];
+    assert_eq!(container["image"], "quorate:20270101");
+    assert_eq!(container["livenessProbe"]["httpGet"]["scheme"], "HTTPS");
+    assert_eq!(chart.only("ServiceMonitor")["spec"]["endpoints"][0]["scheme"], "https");
+    assert!(chart.only("AlertmanagerConfig").to_string().contains("https://quorate.quorate.svc"));
+}
+
+#[test]
+#[ignore = "tier: ci"]
+fn bad_values_are_refused_by_name() {
+    let terminal = Terminal::new();
+    for (setting, expected) in [
+        ("image.repository=", "Set image.repository"),
+        ("replicas=2", "replicas"),
+        ("agent.enable=true", "enable"),
+        ("cluster.mode=automatic", "propose"),
+        ("cluster.enabled=false", "No cluster is configured"),
+        ("config.listen=:80", "Remove config.listen"),
+        ("ingress.enabled=true", "Set ingress.host"),
+        ("agent.enabled=true,agent.namespace=quorate", "Set agent.namespace"),
+        ("rules.a/b=text", "a/b"),
+        (r"rules.a=text,rules.a\.yml=text", "both be named a.yaml"),
+        ("monitoring.alertmanagerConfig.enabled=true,config.webhook.auth=mtls", "webhook.auth"),
+    ] {
+        let output = terminal.output(&format!("{TEMPLATE} --set '{setting}'"));
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(!output.status.success() && error.contains(expected), "{setting}: {error}");
+    }
+}
