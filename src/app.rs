@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 pub use self::{reload::Origin, settings::Targets};
 use self::{
     reload::{InForce, Reach, Reloader},
-    settings::{api_settings, declare, engine_settings, log_access, log_rules},
+    settings::{api_settings, browser_settings, declare, engine_settings, log_access, log_rules},
 };
 use crate::config::{Config, Sources, builtin};
 use quorate_domain::{
@@ -36,6 +36,7 @@ use quorate_domain::{
 use quorate_engine::{Engine, Fatal, Handle, clock::Clock};
 use quorate_http::{
     ApiState,
+    auth::session::Sessions,
     routes::reload::{Asking, WAITING_MAX},
 };
 use quorate_store::{Store, embedded_exists, open_embedded};
@@ -142,6 +143,7 @@ impl App {
         let listener = listener.with_context(|| format!("cannot listen on {}", config.listen))?;
         let address = listener.local_addr()?;
         let api_settings = api_settings(&config, address.port())?;
+        let (browser, sessions) = (browser_settings(&config)?, Sessions::open(&config.store)?);
         log_access(&config, &api_settings.access);
         let (intake, work) = (CancellationToken::new(), CancellationToken::new());
         engine.perform_on(threads.effects.clone(), threads.routine.clone());
@@ -150,6 +152,8 @@ impl App {
         let (reload, asked) = mpsc::channel(WAITING_MAX);
         let (counted, ticking, asking) = (metrics.clone(), clock.clone(), reload.clone());
         let api = ApiState::new(handle.clone(), counted, ticking, api_settings, asking, bytes);
+        api.set_browser_settings(browser);
+        api.enable_sessions(sessions);
         let router = quorate_http::router(api.clone());
         let serving =
             tokio::spawn(quorate_http::serve(listener, api.clone(), router, intake.clone()));

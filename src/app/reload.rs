@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     notify,
-    settings::{Targets, api_settings, declare, engine_settings},
+    settings::{Targets, api_settings, browser_settings, declare, engine_settings},
 };
 use crate::config::{self, Change, Checked, Config, Kind, Reloaded, Sources};
 use quorate_domain::{
@@ -31,6 +31,7 @@ use quorate_domain::{
 use quorate_engine::{Handle, chain, clock::Clock};
 use quorate_http::{
     ApiState,
+    auth::identity::BrowserSettings,
     routes::reload::{Asked, Outcome},
 };
 use quorate_targets::{Target, net::expiry};
@@ -99,6 +100,7 @@ struct Ready {
     /// Where they are other ones now.
     sources: Option<Sources>,
     api: quorate_http::Settings,
+    browser: BrowserSettings,
     lines: Vec<String>,
     warnings: Vec<String>,
     /// Clusters whose entry is new or different.
@@ -221,7 +223,7 @@ impl Reloader {
         let ready = ready.map_err(|_| {
             refused("loading the configuration panicked; this is a bug in quorate".into())
         })?;
-        let Ready { config, settings, sources, api, lines, warnings, changed } = ready?;
+        let Ready { config, settings, sources, api, browser, lines, warnings, changed } = ready?;
         for warning in &warnings {
             tracing::warn!("reload: {warning}");
         }
@@ -231,6 +233,7 @@ impl Reloader {
         let taken = self.reach.handle.reload(reload).await;
         taken.map_err(|error| refused(chain(&error)))?;
         self.reach.api.replace_settings(api);
+        self.reach.api.set_browser_settings(browser);
         self.reach.channels.send_replace(notify::Settings::of(&config));
         declare(&self.reach.metrics, &clusters, &rules);
         if let Some(sources) = sources {
@@ -297,6 +300,7 @@ fn read(
     let mut lines = config::told(&changes);
     lines.extend(pin(&mut config, &in_force.config)?);
     let api = api_settings(&config, port).map_err(|error| refused(format!("{error:#}")))?;
+    let browser = browser_settings(&config).map_err(|error| refused(format!("{error:#}")))?;
     let changed = changes.into_iter().filter_map(|change| match change {
         Change::Cluster(name, Kind::Added | Kind::Changed(_)) => Some(name),
         _ => None,
@@ -306,7 +310,7 @@ fn read(
     let are_same = (&config.rules, &config.cluster_files) == (&old.0.rules, &old.0.cluster_files);
     let sources = (!are_same).then(|| Sources::of(origin.file.as_deref(), &config));
     let settings = engine_settings(&config, Arc::new(rules), catalogue.clone());
-    Ok(Ready { config, settings, sources, api, lines, warnings, changed })
+    Ok(Ready { config, settings, sources, api, browser, lines, warnings, changed })
 }
 
 /// Leaves in force what only a restart can change. Who may come in was decided on for the address in
@@ -319,6 +323,14 @@ fn pin(config: &mut Config, in_force: &Config) -> Result<Option<String>, Refused
     config.listen = in_force.listen;
     config.tls.clone_from(&in_force.tls);
     config.webhook.auth.clone_from(&in_force.webhook.auth);
+    // The client CA in force may be the alert senders', so a proxy cannot start relying on it.
+    let uses_mtls =
+        |config: &Config| config.proxy.as_ref().is_some_and(|proxy| proxy.secret_file.is_none());
+    if uses_mtls(config) && !uses_mtls(in_force) {
+        return Err(refused(
+            "changing `listen` together with `api.proxy.auth: mtls` requires a restart".into(),
+        ));
+    }
     // whoever was taken out is out, and nobody is let in anew, unless nobody would be left in the highest role
     let is_old = |token: &config::Token| in_force.tokens.contains(token);
     let left = config.tokens.iter().filter(|token| is_old(token)).map(|token| token.role).max();

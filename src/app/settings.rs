@@ -12,7 +12,10 @@ use quorate_domain::{
 };
 use quorate_engine::Settings;
 use quorate_http::{
-    auth::{Access, Token, local_token::LocalToken, secret::Secret, webhook::Sender},
+    auth::{
+        Access, Token, identity::BrowserSettings, local_token::LocalToken, proxy::Proxy,
+        secret::Secret, webhook::Sender,
+    },
     server::tls::Tls,
 };
 use quorate_targets::Target;
@@ -92,6 +95,11 @@ pub(super) fn api_settings(config: &Config, port: u16) -> anyhow::Result<quorate
     })
 }
 
+pub(super) fn browser_settings(config: &Config) -> anyhow::Result<BrowserSettings> {
+    let proxy = config.proxy.clone().map(Proxy::open).transpose()?;
+    Ok(BrowserSettings { origin: config.external_url.clone(), proxy })
+}
+
 /// Whoever holds a secret that opens two doors comes in by either.
 fn warn_of_shared(sender: &Sender, access: &Access) {
     let Access::Tokens(tokens) = access else { return };
@@ -120,6 +128,7 @@ pub(super) fn log_rules(config: &Config, rules: &Rules) {
 
 pub(super) fn log_access(config: &Config, access: &Access) {
     let has_secrets = !config.tokens.is_empty()
+        || config.proxy.is_some()
         || matches!(config.webhook.auth, WebhookAuth::Bearer(_) | WebhookAuth::Basic(..));
     if has_secrets && config.tls.is_none() && !config.listen.ip().is_loopback() {
         tracing::warn!(
@@ -130,7 +139,7 @@ pub(super) fn log_access(config: &Config, access: &Access) {
     match access {
         Access::Local(token) => tracing::info!(file = %token.path().display(),
             "no api.tokens configured: every local user can read, and changes require the token in this file"),
-        Access::Tokens(tokens) if tokens.is_empty() => {
+        Access::Tokens(tokens) if tokens.is_empty() && config.proxy.is_none() => {
             tracing::warn!(
                 "no api.tokens configured: nobody can use the API, because a non-loopback address requires tokens"
             );

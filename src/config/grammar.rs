@@ -2,7 +2,10 @@
 
 use std::path::Path;
 
-use super::{Config, builtin, load, server::notify::PAGER_DUTY};
+use super::{
+    Config, builtin, load,
+    server::{api, notify::PAGER_DUTY},
+};
 use quorate_domain::rules::{
     form::{Form, Grammar, Key, format_size, key, need, one_of},
     response::Role,
@@ -21,7 +24,8 @@ pub fn grammar() -> Grammar {
     let store = key("embedded", Form::Keys(vec![path]), "Stores the journal in local files.");
     let finished = key("finished", Form::Duration(load::RETENTION), "How long finished incidents and runs are kept.");
     let runs = key("concurrent", Form::count(load::RUNS), "The maximum number of steps that execute at once across all clusters. Backups and other routine runs can use at most half of them.");
-    let tokens = need("tokens", Form::list(Form::Keys(token())), "The API tokens. Use a separate token for each person or program.");
+    let tokens = key("tokens", Form::list(Form::Keys(token())), "The API tokens. Use a separate token for each person or program. Required unless `proxy` is set.");
+    let proxy = key("proxy", Form::Keys(proxy()), "Single sign-on through an authenticating proxy, such as oauth2-proxy.");
     let root = vec![
         key("listen", Form::Text("ip:port", Some(":[0-9]+$")), "The address on which the server listens. `localhost:PORT` means 127.0.0.1, and `:PORT` means 0.0.0.0. On a non-loopback address, the webhook requires `auth` and the API requires tokens. A change needs a restart.").or(usual.listen.to_string()),
         key("tls", Form::Keys(tls()), "TLS settings for the listener. The files are reloaded when they change."),
@@ -29,9 +33,10 @@ pub fn grammar() -> Grammar {
         key("store", Form::Keys(vec![store]), "Where the journal is kept. A change needs a restart."),
         key("retention", Form::Keys(vec![finished.or_span(usual.retention_finished)]), "Retention periods for the journal."),
         key("webhook", Form::Keys(webhook(&usual)), "Settings for the webhook that receives alerts."),
-        key("api", Form::Keys(vec![tokens]), "API authentication. If omitted on a loopback address, every local user can read, and changes require the `local.token` file in the store's folder."),
+        key("api", Form::Keys(vec![tokens, proxy]), "API authentication. If omitted on a loopback address, every local user can read, and changes require the `local.token` file in the store's folder."),
+        key("external_url", URL, "The address at which people open the web UI, without a path. Notifications link to it, and browsers can send commands from it."),
         key("notify", Form::Keys(notify()), "Notification channels. If omitted, no notifications are sent."),
-        key("runbook_url", Form::Text("a URL", Some("^(https?|file)://")), "Where you publish `docs/runbooks.md`. `QuorateNotice` alerts link to it. The default is the copy that the Debian package installs."),
+        key("runbook_url", Form::Text("a URL", Some("^(https?|file)://")), "Where you publish `docs/runbooks.md`. `QuorateNotice` alerts link to it. The default is `/ui/runbooks` at `external_url`, or otherwise the copy that the Debian package installs."),
         key("watch", Form::Keys(watch(&usual)), "Periodic probes of every cluster, including healthy ones."),
         key("runs", Form::Keys(vec![runs.or(usual.runs_concurrent)]), "Limits shared by all runs."),
         key("shutdown_grace", Form::Duration(load::GRACE), "How long a shutdown waits for runs to reach a point from which they can resume.").or_span(usual.shutdown_grace),
@@ -46,7 +51,7 @@ fn tls() -> Vec<Key> {
     vec![
         need("cert_file", FILE, "The server's certificate, with its chain."),
         need("key_file", FILE, "The private key of the server's certificate."),
-        key("client_ca_file", FILE, "The CA certificates that verify client certificates for `webhook.auth: mtls`."),
+        key("client_ca_file", FILE, "The CA certificates that verify client certificates for `webhook.auth: mtls` or `api.proxy.auth: mtls`."),
     ]
 }
 
@@ -79,6 +84,18 @@ fn token() -> Vec<Key> {
         need("name", NAME, "The token's owner, as recorded in the journal."),
         need("role", Form::words(&Role::ALL.map(Role::label)), "A viewer can read. An operator can also start runs, pause repairs and acknowledge losses. An approver can also approve repairs."),
         need("file", FILE, "The file that contains the token. During rotation, put the old and new tokens on separate lines."),
+    ]
+}
+
+#[rustfmt::skip]
+fn proxy() -> Vec<Key> {
+    let secret = need("secret_file", FILE, "The file that contains the password that the proxy sends with HTTP basic authentication.");
+    let roles = Role::ALL.map(|role| key(role.label(), Form::list(Form::TEXT), "The groups whose members have this role."));
+    vec![
+        need("auth", Form::Either(vec![Form::words(&["mtls"]), Form::Keys(vec![secret])]), "How the proxy authenticates to quorate."),
+        key("user_header", Form::TEXT, "The header that names the user, as recorded in the journal.").or(api::USER_HEADER),
+        key("groups_header", Form::TEXT, "The header that lists the user's groups, separated by commas.").or(api::GROUPS_HEADER),
+        need("roles", Form::Keys(roles.into()), "The groups for each role. The highest matching role applies. Other users have no access."),
     ]
 }
 

@@ -3,10 +3,10 @@
 use std::{net::SocketAddr, path::Path, time::Duration};
 
 use super::{
-    BODIES_MAX, Config, Poll, Token, Webhook, WebhookAuth, builtin, files,
+    BODIES_MAX, Config, Poll, Webhook, WebhookAuth, builtin, files,
     inventory::{self, Inventory, shared::Shared},
     lints::local_checks::Known,
-    server::{listener, notify},
+    server::{api, listener, notify},
     values::{
         dns::Names,
         field::{Folder, plain, real, size, target},
@@ -18,10 +18,9 @@ use quorate_domain::{
         codes,
         diagnostic::Diagnostic,
         has_errors,
-        response::Role,
         yaml::{
             Node,
-            read::{Bounds, Fields, Sink, count, duration, list, suggest, text, word},
+            read::{Bounds, Fields, Sink, count, duration, list, suggest, text},
         },
     },
 };
@@ -142,7 +141,7 @@ fn read<'t>(
     }
     let (api, errors) = (fields.get("api"), sink.errors());
     if let Some(node) = api {
-        config.tokens = tokens(node, folder, sink);
+        api::read(node, folder, config, sink);
     }
     // Not where a token was written and is wrong: one mistake is one problem.
     if sink.errors() == errors {
@@ -168,9 +167,7 @@ fn read<'t>(
     listener::check_mtls(root, sink);
     config.notify =
         fields.get("notify").and_then(|node| notify::read(node, folder, sink)).unwrap_or_default();
-    if let Some(url) = fields.get("runbook_url").and_then(|node| notify::runbook_url(node, sink)) {
-        config.runbook_url = url;
-    }
+    links(&mut fields, config, sink);
     fields.finish(sink);
     let shared = Shared {
         folder,
@@ -182,6 +179,16 @@ fn read<'t>(
         alone: true,
     };
     inventory::read(clusters.unwrap_or_default(), &shared, sink)
+}
+
+fn links(fields: &mut Fields<'_>, config: &mut Config, sink: &mut Sink<'_>) {
+    config.external_url = fields.get("external_url").and_then(|node| api::external_url(node, sink));
+    if let Some(url) = &config.external_url {
+        config.runbook_url = format!("{url}/ui/runbooks");
+    }
+    if let Some(url) = fields.get("runbook_url").and_then(|node| notify::runbook_url(node, sink)) {
+        config.runbook_url = url;
+    }
 }
 
 /// Earlier versions dropped a leading `..` from the store's path. A store that they created there stays in use,
@@ -262,7 +269,7 @@ fn listen(node: &Node, sink: &mut Sink<'_>) -> Option<SocketAddr> {
 
 /// Warns where the API can be reached from elsewhere and lets nobody in.
 fn nobody(config: &Config, at: Option<&Node>, sink: &mut Sink<'_>) {
-    if config.listen.ip().is_loopback() || !config.tokens.is_empty() {
+    if config.listen.ip().is_loopback() || !config.tokens.is_empty() || config.proxy.is_some() {
         return;
     }
     let span = at.map_or(0..0, |node| node.span.clone());
@@ -305,31 +312,6 @@ fn webhook(node: &Node, folder: &Folder<'_>, config: &mut Config, sink: &mut Sin
     let bodies_max = bodies_max.unwrap_or_else(|| BODIES_MAX.max(max_body));
     config.webhook = Webhook { auth: way.unwrap_or(WebhookAuth::None), max_body, bodies_max };
     is_decided
-}
-
-fn tokens(node: &Node, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Vec<Token> {
-    let items = super::values::field::only(node, "tokens", sink).and_then(|node| list(node, sink));
-    let mut tokens: Vec<Token> = Vec::new();
-    for item in items.unwrap_or_default() {
-        let Some(mut fields) = Fields::of(item, sink) else { continue };
-        let name = fields.need("name", sink);
-        let words = Role::ALL.map(Role::label);
-        let role = fields.need("role", sink).and_then(|node| word(node, &words, sink));
-        let file = fields.need("file", sink).and_then(|node| folder.file(node, sink));
-        fields.finish(sink);
-        let Some(name) = name.and_then(|node| text(node, sink).map(|name| (name, node))) else {
-            continue;
-        };
-        super::values::field::name(name.0, &name.1.span, sink);
-        if tokens.iter().any(|token| token.name == name.0) {
-            let message = format!("token `{}` is already defined", name.0);
-            sink.add(&codes::NOT_UNIQUE, &name.1.span, message);
-        }
-        if let (Some(role), Some(file)) = (role.and_then(Role::parse), file) {
-            tokens.push(Token { name: name.0.to_owned(), role, file });
-        }
-    }
-    tokens
 }
 
 fn poll(node: &Node, poll: &mut Poll, sink: &mut Sink<'_>) {

@@ -14,7 +14,7 @@ use std::{
 #[doc(hidden)]
 pub use self::Poll as Watch;
 use quorate_domain::{inventory::Cluster, rules::response::Role};
-use quorate_http::server::tls;
+use quorate_http::{auth::proxy::ProxyConfig, server::tls};
 use quorate_targets::monitoring::notify::{Channel, DEFAULT_RUNBOOK_URL};
 
 mod agent;
@@ -60,6 +60,10 @@ pub struct Config {
     pub webhook: Webhook,
     /// Who may use the API; none by default.
     pub tokens: Vec<Token>,
+    /// The single sign-on proxy.
+    pub proxy: Option<ProxyConfig>,
+    /// The origin at which people reach the web UI.
+    pub external_url: Option<String>,
     /// Where people are called; nowhere by default.
     pub notify: Vec<Channel>,
     /// The runbook page that notifications link to.
@@ -158,6 +162,8 @@ impl Config {
                 bodies_max: BODIES_MAX,
             },
             tokens: Vec::new(),
+            proxy: None,
+            external_url: None,
             notify: Vec::new(),
             runbook_url: DEFAULT_RUNBOOK_URL.to_owned(),
             poll: Poll {

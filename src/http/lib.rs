@@ -40,9 +40,7 @@ pub use self::{
 
 /// All routes, each behind the gate of its class.
 pub fn router(api: Arc<ApiState>) -> Router {
-    let gated = |class: Class, routes: Router<Arc<ApiState>>| {
-        routes.route_layer(from_fn_with_state((Arc::clone(&api), class), auth::middleware::pass))
-    };
+    let gated = |class, routes| gated(&api, class, routes);
     let webhook = post(routes::webhook::receive).put(routes::webhook::receive);
     let webhook = Router::new()
         .route(routes::webhook::PATH, webhook)
@@ -71,6 +69,15 @@ pub fn router(api: Arc<ApiState>) -> Router {
         .with_state(api)
 }
 
+/// Applies the authentication and the concurrency limit of a class to some routes.
+fn gated(
+    api: &Arc<ApiState>,
+    class: Class,
+    routes: Router<Arc<ApiState>>,
+) -> Router<Arc<ApiState>> {
+    routes.route_layer(from_fn_with_state((Arc::clone(api), class), auth::middleware::pass))
+}
+
 fn reads() -> Router<Arc<ApiState>> {
     Router::new()
         .route("/api/v1/clusters", get(routes::lists::clusters))
@@ -84,6 +91,8 @@ fn reads() -> Router<Arc<ApiState>> {
         .route("/api/v1/losses", get(routes::lists::losses))
         .route("/api/v1/losses/{id}", get(routes::lists::loss))
         .route("/api/v1/why/{id}", get(routes::why::why))
+        .route("/api/v1/me", get(routes::me::me))
+        .route("/api/v1/audit", get(routes::audit::audit))
 }
 
 fn orders() -> Router<Arc<ApiState>> {

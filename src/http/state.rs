@@ -5,7 +5,7 @@ use std::{
     fmt, io,
     net::IpAddr,
     path::PathBuf,
-    sync::{Arc, Mutex, PoisonError, RwLock},
+    sync::{Arc, Mutex, OnceLock, PoisonError, RwLock},
 };
 
 use tokio::sync::{mpsc, oneshot};
@@ -15,6 +15,9 @@ use super::{
     audit::refusal_log::RefusalLog,
     auth::{
         Access,
+        identity::BrowserSettings,
+        login::LoginLimit,
+        session::Sessions,
         webhook::{Sender, Signatures},
     },
     error::Refusal,
@@ -71,6 +74,9 @@ pub struct ApiState {
     pub(super) metrics: Arc<Metrics>,
     pub(super) clock: Clock,
     pub(super) settings: RwLock<Arc<Settings>>,
+    browser_settings: RwLock<Arc<BrowserSettings>>,
+    pub(super) sessions: OnceLock<Sessions>,
+    pub(super) login_limit: LoginLimit,
     pub(super) reload: Asking,
     /// Why the last reload was refused.
     refusal: Mutex<Option<String>>,
@@ -115,6 +121,9 @@ impl ApiState {
             clock,
             body_budget: BodyBudget::new(settings.webhook_bodies_max),
             settings: RwLock::new(Arc::new(settings)),
+            browser_settings: RwLock::default(),
+            sessions: OnceLock::new(),
+            login_limit: LoginLimit::default(),
             reload,
             refusal: Mutex::default(),
             scraping: Arc::default(),
@@ -136,6 +145,22 @@ impl ApiState {
     /// The settings in force.
     pub(super) fn settings(&self) -> Arc<Settings> {
         self.settings.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    pub(super) fn browser_settings(&self) -> Arc<BrowserSettings> {
+        self.browser_settings.read().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Replaces the settings for browser users.
+    #[doc(hidden)]
+    pub fn set_browser_settings(&self, settings: BrowserSettings) {
+        *self.browser_settings.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(settings);
+    }
+
+    /// Lets browser users log in.
+    #[doc(hidden)]
+    pub fn enable_sessions(&self, sessions: Sessions) {
+        self.sessions.get_or_init(|| sessions);
     }
 
     /// When the last heartbeat came, of each cluster that had one since the start.

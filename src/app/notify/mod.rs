@@ -4,6 +4,7 @@
 //! told once to each channel, again until that has taken it, and once more when it is over. After a restart what stands
 //! is told again, and so is the end of what was open.
 
+mod links;
 mod memory;
 mod outbox;
 mod outcome;
@@ -33,11 +34,16 @@ const EVERY: Duration = Duration::from_secs(2);
 pub(super) struct Settings {
     channels: Vec<Channel>,
     runbook_url: String,
+    external_url: Option<String>,
 }
 
 impl Settings {
     pub(super) fn of(config: &Config) -> Self {
-        Self { channels: config.notify.clone(), runbook_url: config.runbook_url.clone() }
+        Self {
+            channels: config.notify.clone(),
+            runbook_url: config.runbook_url.clone(),
+            external_url: config.external_url.clone(),
+        }
     }
 }
 
@@ -92,9 +98,13 @@ pub(super) async fn run(
                 let (channel, now) = (channel.clone(), handle.state().now());
                 let metrics = Arc::clone(&metrics);
                 let runbook_url = settings.borrow().runbook_url.clone();
+                let page =
+                    settings.borrow().external_url.as_ref().map(|url| links::page(url, &told));
                 under_way.push(async move {
-                    let sent =
-                        channel.deliver(&told, stands, now, &runbook_url).await.map(|()| stands);
+                    let sent = channel
+                        .deliver(&told, stands, now, &runbook_url, page.as_deref())
+                        .await
+                        .map(|()| stands);
                     if sent.is_err() {
                         metrics.notice_failed(&told.cluster, channel.label());
                     }

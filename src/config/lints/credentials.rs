@@ -35,7 +35,7 @@ pub(super) fn check(root: &Node, folder: &Path, sink: &mut Sink<'_>) {
     let ways = [&["bearer_file"][..], &["basic", "password_file"], &["hmac", "secret_file"]];
     let ways = ways.map(|way| at(&[&["webhook", "auth"], way].concat()));
     let mut opened: Vec<Secret> = Vec::new();
-    for node in tokens.chain(ways).flatten() {
+    for node in tokens.chain(ways).chain([at(&["api", "proxy", "auth", "secret_file"])]).flatten() {
         match secret(node, folder, sink).map(|path| Secret::open(&path)) {
             Some(Err(error)) => sink.add(&codes::UNUSABLE, &node.span, chain(&error)),
             Some(Ok(one)) if opened.iter().any(|other| other.is_shared_with(&one)) => {

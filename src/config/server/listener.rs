@@ -76,15 +76,28 @@ pub(in crate::config) fn basic(
 pub(in crate::config) fn check_mtls(root: &Node, sink: &mut Sink<'_>) {
     let authority = root.get("tls").and_then(|tls| tls.get("client_ca_file"));
     let auth = root.get("webhook").and_then(|webhook| webhook.get("auth"));
-    match (authority, auth.filter(|auth| auth.as_str() == Some("mtls"))) {
+    let proxy = root.get("api").and_then(|api| api.get("proxy")?.get("auth"));
+    let [auth, proxy] = [auth, proxy].map(|auth| auth.filter(|auth| auth.as_str() == Some("mtls")));
+    if let (Some(_), Some(proxy)) = (auth, proxy) {
+        let message = "the webhook also uses `mtls`, so any alert sender could act as the proxy";
+        sink.add_help(
+            &codes::NOT_UNIQUE,
+            &proxy.span,
+            message,
+            "use `auth: {secret_file: …}` for the proxy",
+        );
+    }
+    let section = if auth.is_some() { "webhook" } else { "api.proxy" };
+    match (authority, auth.or(proxy)) {
         (None, Some(auth)) => {
-            let message = "`webhook.auth: mtls` requires `tls.client_ca_file`";
+            let message = format!("`{section}.auth: mtls` requires `tls.client_ca_file`");
             let help = "add `tls: {cert_file: …, key_file: …, client_ca_file: …}`";
             sink.add_help(&codes::MISSING_KEY, &auth.span, message, help);
         }
         (Some(authority), None) => {
             let message = "`tls.client_ca_file` has no effect without `webhook.auth: mtls`";
-            let help = "set `webhook: {auth: mtls}` to require client certificates; the API always uses tokens";
+            let help =
+                "set `webhook: {auth: mtls}` to require client certificates from alert senders";
             sink.add_help(&codes::NO_EFFECT_YET, &authority.span, message, help);
         }
         (None, None) | (Some(_), Some(_)) => {}

@@ -1,4 +1,5 @@
 //! Reads the sections that configure the server itself.
 
+pub(super) mod api;
 pub(super) mod listener;
 pub(super) mod notify;

@@ -3,6 +3,7 @@
 //! Unlike the journal, it includes refused commands. The file is opened for each line, so it can be rotated at any
 //! time. A write cannot fail a command or delay it for long.
 
+pub(crate) mod list;
 pub(crate) mod middleware;
 pub(crate) mod refusal_log;
 

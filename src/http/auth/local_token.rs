@@ -37,7 +37,7 @@ const NONCE_MAX: usize = 64;
 #[derive(Debug)]
 pub struct LocalToken {
     path: PathBuf,
-    secret: Secret,
+    pub(super) secret: Secret,
     port: u16,
 }
 

@@ -8,14 +8,22 @@ use std::sync::Arc;
 use axum::{
     body::HttpBody as _,
     extract::{Request, State},
-    http::header::AUTHORIZATION,
+    http::{
+        HeaderValue, Uri,
+        header::{AUTHORIZATION, CACHE_CONTROL},
+    },
     middleware::Next,
-    response::{IntoResponse, Response},
+    response::{IntoResponse, Redirect, Response},
 };
 
-use super::{Access, Caller, local_token, webhook::Sender};
+use super::{
+    Access,
+    identity::{BrowserUser, COMMAND_SECRET, Identity},
+    local_token,
+    webhook::Sender,
+};
 use crate::{
-    ApiState, Settings,
+    ApiState,
     audit::middleware,
     auth,
     error::{Refusal, shown},
@@ -33,9 +41,10 @@ pub(crate) async fn pass(
     next: Next,
 ) -> Response {
     let is_order = matches!(class, Class::Order | Class::Reload);
-    let place = admit(&api, class, &request).and_then(|caller| {
-        if let Some(caller) = caller {
-            request.extensions_mut().insert(caller);
+    let place = admit(&api, class, &request).and_then(|identity| {
+        if let Some(identity) = identity {
+            request.extensions_mut().insert(identity.caller.clone());
+            request.extensions_mut().insert(identity);
         }
         api.request_limits.take(class)
     });
@@ -44,12 +53,19 @@ pub(crate) async fn pass(
             // who answers for longer than its handler runs keeps a hold on it
             let place = Arc::new(place);
             request.extensions_mut().insert(RequestPermit(Arc::clone(&place)));
-            if is_order {
+            let is_browser = request.extensions().get().is_some_and(Identity::is_browser);
+            let mut response = if is_order {
                 middleware::answered(&api, request, next).await
             } else {
                 next.run(request).await
+            };
+            if is_browser {
+                // Shared caches do not treat a cookie as a credential.
+                response.headers_mut().insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
             }
+            response
         }
+        Err(Refusal::Unauthorized(_)) if class == Class::Page => to_login(request.uri()),
         Err(refusal) if class == Class::Webhook => webhook::refused(&api, refusal, &request),
         // the command line asking where the token is; its order comes next
         Err(refusal) if is_order && asks_for_token(&request) => refusal.into_response(),
@@ -72,34 +88,70 @@ fn asks_for_token(request: &Request) -> bool {
     has(local_token::NONCE) && !has(AUTHORIZATION.as_str()) && request.body().is_end_stream()
 }
 
-/// Whether the sender of this may come in, and who that is.
-fn admit(api: &ApiState, class: Class, request: &Request) -> Result<Option<Caller>, Refusal> {
-    let (settings, method, headers) = (api.settings(), request.method(), request.headers());
-    let Settings { sender, webhook_is_local, access, .. } = settings.as_ref();
-    let is_open = match class {
-        Class::Webhook => *webhook_is_local && matches!(sender, Sender::Anybody),
-        Class::Order | Class::Read | Class::Plan | Class::Stream | Class::Reload => {
-            matches!(access, Access::Local(_))
+fn to_login(uri: &Uri) -> Response {
+    let target = uri.path_and_query().map_or("/ui", |target| target.as_str());
+    let next = target.replace('%', "%25").replace('&', "%26").replace('+', "%2B");
+    Redirect::to(&format!("/ui/login?next={next}")).into_response()
+}
+
+/// Authenticates a request. Classes that have no user yield `None`.
+fn admit(api: &ApiState, class: Class, request: &Request) -> Result<Option<Identity>, Refusal> {
+    let is_certified = request.extensions().get::<Certified>().is_some();
+    match class {
+        Class::Webhook => {
+            let (settings, headers) = (api.settings(), request.headers());
+            if settings.webhook_is_local && matches!(settings.sender, Sender::Anybody) {
+                auth::on_loopback(headers)?;
+            }
+            if !request.method().is_safe() {
+                auth::same_origin(headers)?;
+                auth::is_json(headers)?;
+            }
+            settings.sender.check_head(headers, is_certified, api.clock.wall()).map(|()| None)
         }
-        Class::Scrape | Class::Probe => false,
-    };
-    if is_open {
-        auth::on_loopback(headers)?;
+        Class::Order
+        | Class::Reload
+        | Class::Read
+        | Class::Plan
+        | Class::Stream
+        | Class::Page
+        | Class::Editor => admit_user(api, class, request, is_certified).map(Some),
+        Class::Scrape | Class::Probe | Class::Login => Ok(None),
     }
-    if !method.is_safe() {
-        auth::same_origin(headers)?;
-        // a reload has no body, and no page can add the token that it needs
+}
+
+fn admit_user(
+    api: &ApiState,
+    class: Class,
+    request: &Request,
+    is_certified: bool,
+) -> Result<Identity, Refusal> {
+    let (settings, headers) = (api.settings(), request.headers());
+    let user = BrowserUser::find(api, headers, is_certified)?;
+    let log_in =
+        || Refusal::Unauthorized("You are not logged in, or your session has ended.".into());
+    if user.is_none() && headers.contains_key(COMMAND_SECRET) {
+        return Err(log_in());
+    }
+    if user.is_none() && matches!(settings.access, Access::Local(_)) {
+        let is_published = class == Class::Page && api.browser_settings().origin.is_some();
+        auth::on_loopback(headers)
+            .map_err(|refusal| if is_published { log_in() } else { refusal })?;
+    }
+    if !request.method().is_safe() {
+        match &user {
+            Some(user) => user.check_write(api, headers)?,
+            None => auth::same_origin(headers)?,
+        }
+        // A reload has no body.
         if class != Class::Reload {
             auth::is_json(headers)?;
         }
     }
-    match class {
-        Class::Webhook => {
-            let is_certified = request.extensions().get::<Certified>().is_some();
-            sender.check_head(headers, is_certified, api.clock.wall()).map(|()| None)
-        }
-        Class::Order | Class::Reload => access.commander(headers).map(Some),
-        Class::Read | Class::Plan | Class::Stream => access.caller(headers).map(Some),
-        Class::Scrape | Class::Probe => Ok(None),
-    }
+    let caller = match (user, class) {
+        (Some(user), _) => return Ok(user.identity),
+        (None, Class::Order | Class::Reload) => settings.access.commander(headers)?,
+        (None, _) => settings.access.caller(headers)?,
+    };
+    Ok(Identity::direct(caller, headers))
 }

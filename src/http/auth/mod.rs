@@ -1,4 +1,4 @@
-//! Authentication and authorisation: bearer tokens from files, and three roles.
+//! Authentication and authorisation: tokens from files, browser sessions, a trusted proxy, and three roles.
 //!
 //! On loopback without configured tokens, anyone can read, and the holder of the [`LocalToken`] is an approver named
 //! `local`.
@@ -7,9 +7,16 @@
 //! without a preflight, and must not name another origin. A request admitted only because it is local must name a
 //! loopback host, which defeats DNS rebinding.
 
+#[doc(hidden)]
+pub mod identity;
 pub mod local_token;
+pub(crate) mod login;
 pub(crate) mod middleware;
+#[doc(hidden)]
+pub mod proxy;
 pub mod secret;
+#[doc(hidden)]
+pub mod session;
 pub mod webhook;
 
 use axum::{
@@ -77,23 +84,24 @@ impl Access {
 
     /// Who sent these headers.
     pub fn caller(&self, headers: &HeaderMap) -> Result<Caller, Refusal> {
+        if matches!(self, Self::Local(_)) && !headers.contains_key(header::AUTHORIZATION) {
+            return Ok(Caller { name: "local".into(), role: Role::Viewer });
+        }
+        let given = bearer(headers)?;
+        self.holder(|secret| secret.is(given))
+            .ok_or_else(|| Refusal::Unauthorized("unknown token".into()))
+    }
+
+    /// The holder of the matching token. If several tokens share a secret, the weakest role applies.
+    fn holder(&self, matches: impl Fn(&Secret) -> bool) -> Option<Caller> {
         match self {
-            Self::Local(token) => {
-                let role = match headers.contains_key(header::AUTHORIZATION) {
-                    false => Role::Viewer,
-                    true if token.is(bearer(headers)?) => Role::Approver,
-                    true => return Err(Refusal::Unauthorized("unknown token".into())),
-                };
-                Ok(Caller { name: "local".into(), role })
-            }
+            Self::Local(token) => matches(&token.secret)
+                .then(|| Caller { name: "local".into(), role: Role::Approver }),
             Self::Tokens(tokens) => {
-                let given = bearer(headers)?;
-                // all are compared: the time does not tell which one was close
-                let hits = tokens.iter().filter(|token| token.secret.is(given));
-                // who holds a secret of two roles may have been given the weaker one
-                let token = hits.min_by_key(|token| token.role);
-                let token = token.ok_or_else(|| Refusal::Unauthorized("unknown token".into()))?;
-                Ok(Caller { name: token.name.clone(), role: token.role })
+                // Every token is compared, so the timing does not reveal which one matched.
+                let hits = tokens.iter().filter(|token| matches(&token.secret));
+                let token = hits.min_by_key(|token| token.role)?;
+                Some(Caller { name: token.name.clone(), role: token.role })
             }
         }
     }

@@ -148,7 +148,7 @@ impl Sender {
 }
 
 /// `USER:PASSWORD`.
-fn basic(headers: &HeaderMap) -> Option<String> {
+pub(super) fn basic(headers: &HeaderMap) -> Option<String> {
     let (scheme, given) = headers.get(header::AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
     let given = STANDARD.decode(given.trim()).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"));
     String::from_utf8(given?).ok()

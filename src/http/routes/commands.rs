@@ -19,7 +19,11 @@ use axum::{
 use serde::{Deserialize, de::DeserializeOwned};
 
 use crate::{
-    API_BODY_MAX, ApiState, audit::middleware::Statement, auth::Caller, error::Refusal, views::Done,
+    API_BODY_MAX, ApiState,
+    audit::middleware::Statement,
+    auth::{Caller, identity::Identity},
+    error::Refusal,
+    views::Done,
 };
 use quorate_domain::{
     base::{
@@ -149,6 +153,7 @@ fn span(text: Option<&str>) -> Result<Option<Duration>, Refusal> {
 pub(crate) async fn approve(
     State(api): State<Arc<ApiState>>,
     caller: Caller,
+    identity: Identity,
     Path(id): Path<String>,
     Order(order): Order<Approving>,
 ) -> Answer {
@@ -156,13 +161,18 @@ pub(crate) async fn approve(
     let run = run_id(&id)?;
     let least = api.look(move |state| approver_of(state, run)).await?;
     caller.require(least)?;
+    if identity.is_browser() && order.digest.as_deref().is_none_or(str::is_empty) {
+        return Err(Refusal::Usage(
+            "An approval from a browser needs the `digest` of the request that was shown.".into(),
+        ));
+    }
     let said = caller.says(order.reason)?;
     let (digest, max_loss) = (order.digest, order.max_loss);
     api.order(commands::Order::Approve { run, said, digest, max_loss }).await
 }
 
 /// The weakest role that may approve a run: what its response says, else the strongest.
-fn approver_of(state: &Engine, run: RunId) -> Role {
+pub(crate) fn approver_of(state: &Engine, run: RunId) -> Role {
     let role = || {
         let cell = state.cell_of_run(run)?;
         let (response, _) = cell.answered(cell.state.runs.get(&run)?)?;

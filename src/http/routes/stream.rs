@@ -7,7 +7,7 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use axum::{
     Extension,
-    extract::State,
+    extract::{Query, State, rejection::QueryRejection},
     http::HeaderMap,
     response::{
         IntoResponse,
@@ -18,12 +18,13 @@ use futures::{
     future::ready,
     stream::{self, StreamExt as _},
 };
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::{
     ApiState,
-    auth::Caller,
-    server::{connections::Working, request_limits::RequestPermit},
+    auth::identity::{BrowserUser, Identity},
+    error::Refusal,
+    server::{connections::Working, request_limits::RequestPermit, serve::Certified},
 };
 use quorate_domain::base::id::ClusterName;
 use quorate_engine::report::feed::{Follower, Next, Told};
@@ -50,39 +51,69 @@ struct Data<'a> {
     count: Option<usize>,
 }
 
+#[derive(Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Query)]
+pub(crate) struct StreamQuery {
+    /// Omit the events of other clusters. Events that name no cluster are always sent.
+    cluster: Option<String>,
+}
+
 /// Answers until the reader goes, its token lets nobody in any more, or quorate stops.
 pub(crate) async fn stream(
     State(api): State<Arc<ApiState>>,
-    _: Caller,
+    identity: Identity,
+    query: Result<Query<StreamQuery>, QueryRejection>,
+    certified: Option<Extension<Certified>>,
     Extension(place): Extension<RequestPermit>,
     working: Option<Extension<Arc<Working>>>,
     headers: HeaderMap,
-) -> impl IntoResponse {
+) -> Result<impl IntoResponse, Refusal> {
+    let Query(query) = query.map_err(|error| Refusal::Usage(error.body_text()))?;
     // nobody's id but ours is a number; a reader with another one reads everything anew
     let last = headers.get("last-event-id").and_then(|id| id.to_str().ok()?.parse().ok());
     let follower = api.handle.state().feed.follow(last);
     let first = stream::once(async { vec![Event::default().retry(RETRY)] });
-    let rest = stream::unfold((follower, place, working), |(mut follower, place, working)| async {
-        let events = news(&mut follower).await?;
-        Some((events, (follower, place, working)))
+    let rest =
+        stream::unfold((follower, query, (place, working)), |(mut follower, query, held)| async {
+            let next =
+                tokio::time::timeout(COMMENT_AFTER, next_events(&mut follower, &query)).await;
+            let events = next.unwrap_or_else(|_| Some(vec![Event::default().comment("")]))?;
+            Some((events, (follower, query, held)))
+        });
+    let rest = rest.take_while(move |_| {
+        ready(if identity.is_browser() {
+            matches!(BrowserUser::find(&api, &headers, certified.is_some()), Ok(Some(_)))
+        } else {
+            api.settings().access.caller(&headers).is_ok()
+        })
     });
-    let rest = rest.take_while(move |_| ready(api.settings().access.caller(&headers).is_ok()));
-    Sse::new(
-        first
-            .chain(rest)
-            .flat_map(|events| stream::iter(events.into_iter().map(Ok::<_, Infallible>))),
-    )
+    let events = first.chain(rest).flat_map(stream::iter);
+    Ok(Sse::new(events.map(Ok::<_, Infallible>)))
 }
 
-/// The next events, `None` at the end.
-async fn news(follower: &mut Follower) -> Option<Vec<Event>> {
-    match tokio::time::timeout(COMMENT_AFTER, follower.next()).await {
-        Err(_) => Some(vec![Event::default().comment("")]),
-        Ok(Next::Ended) => None,
-        Ok(Next::Resync(last)) => {
-            Some(vec![Event::default().event("resync").id(last.to_string()).data("{}")])
+/// Waits for events that pass the filter. Returns `None` when the feed ends.
+async fn next_events(follower: &mut Follower, query: &StreamQuery) -> Option<Vec<Event>> {
+    let is_wanted = |told: &Told| {
+        told.cluster
+            .as_ref()
+            .zip(query.cluster.as_deref())
+            .is_none_or(|(own, wanted)| own.as_str() == wanted)
+    };
+    loop {
+        let events = match follower.next().await {
+            Next::Ended => return None,
+            Next::Resync(last) => {
+                vec![Event::default().event("resync").id(last.to_string()).data("{}")]
+            }
+            Next::Entries(entries) => entries
+                .iter()
+                .filter(|told| is_wanted(told))
+                .filter_map(|told| event(told))
+                .collect(),
+        };
+        if !events.is_empty() {
+            return Some(events);
         }
-        Ok(Next::Entries(entries)) => Some(entries.iter().filter_map(|told| event(told)).collect()),
     }
 }
 

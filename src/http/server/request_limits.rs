@@ -26,10 +26,16 @@ pub(crate) enum Class {
     Probe,
     /// `/-/reload`.
     Reload,
+    /// Pages of the web UI.
+    Page,
+    /// Logins and logouts.
+    Login,
+    /// Drafts from the playbook editor.
+    Editor,
 }
 
 impl Class {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 11] = [
         Self::Webhook,
         Self::Order,
         Self::Read,
@@ -38,6 +44,9 @@ impl Class {
         Self::Scrape,
         Self::Probe,
         Self::Reload,
+        Self::Page,
+        Self::Login,
+        Self::Editor,
     ];
 
     /// Requests under way at once.
@@ -52,10 +61,10 @@ impl Class {
             // people in an incident, who look at what a repair would do
             // two Prometheis, and their scrapes that overlap because one was late
             Self::Plan | Self::Scrape => 16,
-            // a kubelet, a load balancer, a few watchdogs
-            Self::Probe => 24,
+            // a kubelet, a load balancer, a few watchdogs; browser tabs that refresh together
+            Self::Probe | Self::Page => 24,
             // one is done after the other; more only wait
-            Self::Reload => 4,
+            Self::Reload | Self::Login | Self::Editor => 4,
         }
     }
 
@@ -69,6 +78,9 @@ impl Class {
             Self::Scrape => "scrapes",
             Self::Probe => "probes",
             Self::Reload => "reloads",
+            Self::Page => "page requests",
+            Self::Login => "logins",
+            Self::Editor => "editor requests",
         }
     }
 }

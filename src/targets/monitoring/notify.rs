@@ -117,11 +117,11 @@ impl Channel {
 
     /// Tells that it stands, or that it is over.
     pub async fn send(&self, told: &Notification, stands: bool, now: Time) -> Result<(), String> {
-        let sent = self.deliver(told, stands, now, DEFAULT_RUNBOOK_URL).await;
+        let sent = self.deliver(told, stands, now, DEFAULT_RUNBOOK_URL, None).await;
         sent.map_err(|error| error.to_string())
     }
 
-    /// Like [`Self::send`], with a link to the given runbook page.
+    /// Like [`Self::send`], with links to the runbooks and to a page of the web UI.
     #[doc(hidden)]
     pub async fn deliver(
         &self,
@@ -129,10 +129,11 @@ impl Channel {
         stands: bool,
         now: Time,
         runbook_url: &str,
+        page: Option<&str>,
     ) -> Result<(), DeliveryError> {
         match self {
             Self::Alertmanager => match &told.alertmanager {
-                Some(at) => post_alert(at, &told.alert(stands, now, runbook_url)).await,
+                Some(at) => post_alert(at, &told.alert(stands, now, runbook_url, page)).await,
                 None if stands => Err(told.has_nowhere_to_go().into()),
                 None => Ok(()),
             },
@@ -140,16 +141,17 @@ impl Channel {
             Self::Webhook(file) => {
                 let url = secret(file).await?;
                 let path = Url::parse(&url).map(|url| url.path().to_owned()).unwrap_or_default();
-                post_outward(&url, &told.message(stands), &path).await
+                post_outward(&url, &told.message(stands, page), &path).await
             }
             Self::PagerDuty { url, key_file } => {
                 let key = secret(key_file).await?;
                 if told.kind == FINISHED {
                     // A change event appears on the service without paging anyone.
                     let url = url.replace("/v2/enqueue", "/v2/change/enqueue");
-                    return post_outward(&url, &told.change_event(&key), &key).await;
+                    return post_outward(&url, &with_link(told.change_event(&key), page), &key)
+                        .await;
                 }
-                post_outward(url, &told.event(&key, stands), &key).await
+                post_outward(url, &with_link(told.event(&key, stands), page), &key).await
             }
         }
     }
@@ -193,6 +195,14 @@ async fn post_outward(url: &str, body: &Json, secret: &str) -> Result<(), Delive
     let request = client.request(Method::POST, url).json(body);
     let reply = http::exchange(request, REPLY_BYTES_MAX + secret.len()).await;
     check(&reply.map_err(|it| it.detail)?, secret)
+}
+
+/// Adds a link to a `PagerDuty` event.
+fn with_link(mut event: Json, page: Option<&str>) -> Json {
+    if let Some(page) = page {
+        event["links"] = json!([{"href": page, "text": "Open in quorate"}]);
+    }
+    event
 }
 
 fn parse(url: &str) -> Result<Url, String> {
@@ -240,7 +250,7 @@ impl Notification {
         )
     }
 
-    fn alert(&self, stands: bool, now: Time, runbook_url: &str) -> Json {
+    fn alert(&self, stands: bool, now: Time, runbook_url: &str, page: Option<&str>) -> Json {
         let labels = json!({
             "alertname": "QuorateNotice", "cluster": self.cluster, "kind": self.kind, "id": self.key,
             "severity": self.severity(),
@@ -251,12 +261,18 @@ impl Notification {
         let annotations =
             json!({"summary": self.text, "description": self.command, "runbook_url": link});
         // Alertmanager keeps the earliest start of an alert that it has
-        json!([{"labels": labels, "annotations": annotations, "startsAt": now, "endsAt": if stands { now.after(LASTS) } else { now }}])
+        let mut alerts = json!([{"labels": labels, "annotations": annotations, "startsAt": now, "endsAt": if stands { now.after(LASTS) } else { now }}]);
+        if let Some(page) = page {
+            alerts[0]["generatorURL"] = page.into();
+            alerts[0]["annotations"]["url"] = page.into();
+        }
+        alerts
     }
 
-    fn message(&self, stands: bool) -> Json {
+    fn message(&self, stands: bool, page: Option<&str>) -> Json {
         let Self { text, command, .. } = self;
         let text = if stands { format!("{text}\n`{command}`") } else { text.clone() };
+        let text = page.map(|page| format!("{text}\n{page}")).unwrap_or(text);
         // what a host has said calls nobody, and links nowhere
         json!({"text": text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")})
     }

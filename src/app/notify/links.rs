@@ -1,0 +1,15 @@
+//! Chooses the page of the web UI that a notification links to.
+
+use quorate_domain::base::id::{IncidentId, LossId, RunId};
+use quorate_targets::monitoring::notify::Notification;
+
+/// The subject is taken from the key, `quorate/KIND/SUBJECT/…`, which is also known after a restart.
+pub(super) fn page(external_url: &str, notification: &Notification) -> String {
+    let (section, name) = match notification.key.split('/').nth(2) {
+        Some(id) if RunId::parse(id).is_some() => ("runs", id),
+        Some(id) if IncidentId::parse(id).is_some() => ("incidents", id),
+        Some(id) if LossId::parse(id).is_some() => ("losses", id),
+        _ => ("clusters", notification.cluster.as_str()),
+    };
+    format!("{external_url}/ui/{section}/{name}")
+}

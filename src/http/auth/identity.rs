@@ -1,0 +1,147 @@
+//! Identifies the caller of a request, and protects browser users from forged requests.
+//!
+//! A browser sends its cookies by itself, so each write must also have the right `Origin`. Cookies reach every port of
+//! a host, so it must have the command secret too, which only pages of our own origin can read.
+
+use std::sync::Arc;
+
+use axum::{
+    extract::FromRequestParts,
+    http::{HeaderMap, header, request::Parts},
+};
+use serde::Serialize;
+use subtle::ConstantTimeEq as _;
+
+use super::{Caller, bearer, on_loopback, proxy::Proxy, same_origin, session::Sessions};
+use crate::{ApiState, error::Refusal};
+
+pub(crate) const COMMAND_SECRET: &str = "quorate-command-secret";
+
+/// The settings for browser users.
+#[derive(Debug, Default)]
+pub struct BrowserSettings {
+    /// The origin of `external_url`.
+    pub origin: Option<String>,
+    /// The single sign-on proxy.
+    pub proxy: Option<Proxy>,
+}
+
+/// How a caller was authenticated. `anonymous` is a local reader of a server without tokens.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, utoipa::ToSchema)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum AuthMethod {
+    Anonymous,
+    Token,
+    Session,
+    Proxy,
+}
+
+/// An authenticated caller.
+#[derive(Clone, Debug)]
+pub(crate) struct Identity {
+    pub(crate) caller: Caller,
+    pub(crate) method: AuthMethod,
+}
+
+impl Identity {
+    /// The identity of a caller who has neither a session nor a proxy login.
+    pub(super) fn direct(caller: Caller, headers: &HeaderMap) -> Self {
+        let method =
+            if bearer(headers).is_ok() { AuthMethod::Token } else { AuthMethod::Anonymous };
+        Self { caller, method }
+    }
+
+    pub(crate) fn is_browser(&self) -> bool {
+        matches!(self.method, AuthMethod::Session | AuthMethod::Proxy)
+    }
+}
+
+impl FromRequestParts<Arc<ApiState>> for Identity {
+    type Rejection = Refusal;
+
+    async fn from_request_parts(parts: &mut Parts, _: &Arc<ApiState>) -> Result<Self, Refusal> {
+        let identity = parts.extensions.get().cloned();
+        identity.ok_or_else(|| Refusal::Unauthorized("the request is not authenticated".into()))
+    }
+}
+
+/// A caller with a session or a proxy login.
+pub(crate) struct BrowserUser {
+    pub(crate) identity: Identity,
+    command_secret: String,
+}
+
+impl BrowserUser {
+    /// A bearer token takes precedence over a session, and a session over the proxy.
+    pub(crate) fn find(
+        api: &ApiState,
+        headers: &HeaderMap,
+        is_certified: bool,
+    ) -> Result<Option<Self>, Refusal> {
+        let sessions: &Sessions = match api.sessions.get() {
+            Some(sessions) if bearer(headers).is_err() => sessions,
+            _ => return Ok(None),
+        };
+        if let Some(session) = sessions.find(headers, &api.settings().access, api.clock.wall()) {
+            return Ok(Some(Self {
+                command_secret: sessions.session_command_secret(&session.id),
+                identity: Identity { caller: session.caller, method: AuthMethod::Session },
+            }));
+        }
+        let browser = api.browser_settings();
+        let Some(proxy) = &browser.proxy else { return Ok(None) };
+        Ok(proxy.caller(headers, is_certified)?.map(|caller| Self {
+            command_secret: sessions.proxy_command_secret(&caller.name),
+            identity: Identity { caller, method: AuthMethod::Proxy },
+        }))
+    }
+
+    pub(super) fn check_write(&self, api: &ApiState, headers: &HeaderMap) -> Result<(), Refusal> {
+        check_origin(api, headers, self.identity.method)?;
+        let given = headers.get(COMMAND_SECRET);
+        if given.is_some_and(|given| given.as_bytes().ct_eq(self.command_secret.as_bytes()).into())
+        {
+            return Ok(());
+        }
+        Err(Refusal::Unauthorized(
+            "The command secret is missing or out of date. Log in again with JavaScript enabled."
+                .into(),
+        ))
+    }
+}
+
+/// Returns the request's origin if it is ours.
+///
+/// Token sessions also work at the address that the request was sent to, because the ingress behind `external_url`
+/// may run on the broken cluster.
+pub(crate) fn check_origin<'h>(
+    api: &ApiState,
+    headers: &'h HeaderMap,
+    method: AuthMethod,
+) -> Result<&'h str, Refusal> {
+    let browser = api.browser_settings();
+    let external = browser.origin.as_deref();
+    let origin = headers.get(header::ORIGIN).and_then(|origin| origin.to_str().ok());
+    let origin =
+        origin.ok_or_else(|| Refusal::Forbidden("The request has no Origin header.".into()))?;
+    if external == Some(origin) {
+        return Ok(origin);
+    }
+    if same_origin(headers).is_err() || (external.is_some() && method == AuthMethod::Proxy) {
+        return Err(Refusal::Forbidden(
+            "The request comes from another origin. If quorate is behind a proxy, set `external_url` to the address \
+             in the browser."
+                .into(),
+        ));
+    }
+    if origin.starts_with("https://")
+        || (api.settings().tls.is_none() && on_loopback(headers).is_ok())
+    {
+        return Ok(origin);
+    }
+    Err(Refusal::Forbidden(
+        "This address is not encrypted. Use HTTPS or a port forward to localhost. To allow plain HTTP, set \
+         `external_url` to this address."
+            .into(),
+    ))
+}

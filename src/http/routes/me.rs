@@ -1,0 +1,46 @@
+//! `GET /api/v1/me` describes the caller.
+
+use std::sync::Arc;
+
+use axum::{Json, extract::State};
+use serde::Serialize;
+
+use crate::{
+    ApiState,
+    auth::identity::{AuthMethod, Identity},
+};
+use quorate_domain::rules::response::Role;
+
+const COMMANDS: [(Role, &[&str]); 2] = [
+    (Role::Operator, &["run", "deny", "resume", "abandon", "ack", "pause", "unpause", "reload"]),
+    (Role::Approver, &["approve", "attest", "clean"]),
+];
+
+/// The caller.
+#[derive(Serialize, utoipa::ToSchema)]
+pub(crate) struct Me {
+    /// The name that the journal records.
+    name: String,
+    /// `viewer`, `operator` or `approver`.
+    role: &'static str,
+    method: AuthMethod,
+    /// The commands that the role allows. A response's `approval.role` can also let operators approve.
+    commands: Vec<&'static str>,
+    /// The value for the `Quorate-Command-Secret` header. Only proxy users receive it here.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    command_secret: Option<String>,
+}
+
+pub(crate) async fn me(State(api): State<Arc<ApiState>>, identity: Identity) -> Json<Me> {
+    let Identity { caller, method } = identity;
+    // A session's secret must not be obtainable with its cookie alone.
+    let sessions = api.sessions.get().filter(|_| method == AuthMethod::Proxy);
+    let allowed = COMMANDS.iter().filter(|(role, _)| caller.role >= *role);
+    Json(Me {
+        command_secret: sessions.map(|sessions| sessions.proxy_command_secret(&caller.name)),
+        commands: allowed.flat_map(|(_, commands)| *commands).copied().collect(),
+        role: caller.role.label(),
+        name: caller.name,
+        method,
+    })
+}
