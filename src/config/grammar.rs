@@ -12,6 +12,7 @@ use quorate_domain::rules::{
 };
 
 mod cluster;
+mod s3;
 mod values;
 
 use values::{FILE, NAME, PATH, URL};

@@ -2,6 +2,7 @@
 //!
 //! Paths and argv words that hold `${member}` are already filled in per member.
 
+pub mod s3;
 pub mod sample;
 
 use std::{
@@ -368,12 +369,15 @@ pub struct Backups {
     pub keep: usize,
     /// A backup that is older goes, unless it is the newest.
     pub max_age: Option<Duration>,
+    /// The bucket that backups are uploaded to. Only the server uses it, so it is not sent to agents.
+    #[serde(skip)]
+    pub s3: Option<Box<s3::S3>>,
 }
 
 impl Backups {
     /// In this directory, with room for one copy and one restored directory, and a week of daily backups.
     pub fn at(dir: impl Into<PathBuf>) -> Self {
-        Self { dir: dir.into(), min_free_factor: 2.0, keep: 7, max_age: None }
+        Self { dir: dir.into(), min_free_factor: 2.0, keep: 7, max_age: None, s3: None }
     }
 }
 

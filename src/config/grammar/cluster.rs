@@ -162,6 +162,7 @@ fn etcd() -> Vec<Key> {
         key("min_free", Form::Text("a factor, 1x to 100x", Some("^[0-9.]+x$")), "The free disk space that a repair needs in `dir`, as a multiple of the data size.").or(format!("{}x", usual.min_free_factor)),
         key("keep", Form::count(etcd::KEEP), "The number of backups to keep per member, and the number of repairs whose old data is kept.").or(usual.keep),
         key("max_age", Form::Duration(etcd::AGE), "Backups older than this are deleted, except for the newest one."),
+        key("s3", super::s3::form(), "An S3-compatible bucket to which `etcd-backup` uploads each verified backup."),
     ];
     vec![
         need("layout", Form::words(LAYOUTS), "How the members are deployed. Each member's `service` must match this layout."),

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use super::{service::service, shared::Shared, stateful_set};
+use super::{s3, service::service, shared::Shared, stateful_set};
 use crate::config::{
     lints::local_checks,
     values::{
@@ -112,7 +112,8 @@ pub(in crate::config) fn read(
         laid_out(&members, node, layout, sink);
     }
     stateful_set::check(&members, listed, sink);
-    let (tools, backups) = (tools(tools_at, &members, sink), backups(backups_at, &members, sink));
+    let tools = tools(tools_at, &members, sink);
+    let backups = backups(backups_at, &members, shared.folder, sink);
     Some(Etcd { members, tls, auth, tools, write_rate_max, backups, allow })
 }
 
@@ -309,7 +310,12 @@ fn tools(node: Option<&Node>, members: &[Member], sink: &mut Sink<'_>) -> Tools 
 }
 
 /// A pod has nothing that lasts but its volume.
-fn backups(node: Option<&Node>, members: &[Member], sink: &mut Sink<'_>) -> Backups {
+fn backups(
+    node: Option<&Node>,
+    members: &[Member],
+    folder: &Folder<'_>,
+    sink: &mut Sink<'_>,
+) -> Backups {
     let on_volume = first_pod(members).map(|member| member.data_dir.join(".quorate/copies"));
     let mut backups = Backups::at(on_volume.unwrap_or_else(|| "/var/backups/etcd".into()));
     let Some(mut fields) = node.and_then(|node| Fields::of(node, sink)) else { return backups };
@@ -317,9 +323,11 @@ fn backups(node: Option<&Node>, members: &[Member], sink: &mut Sink<'_>) -> Back
     let min_free = fields.get("min_free").and_then(|node| factor(node, sink));
     let keep = fields.get("keep").and_then(|node| count(node, &KEEP, sink));
     backups.max_age = fields.get("max_age").and_then(|node| duration(node, &AGE, sink));
+    let bucket = fields.get("s3");
     fields.finish(sink);
     backups.keep = keep.map_or(backups.keep, |keep| keep as usize);
     backups.dir = dir.unwrap_or(backups.dir);
     backups.min_free_factor = min_free.unwrap_or(backups.min_free_factor);
+    backups.s3 = bucket.and_then(|node| s3::read(node, &backups, folder, sink)).map(Box::new);
     backups
 }

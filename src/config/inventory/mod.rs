@@ -13,6 +13,7 @@ mod host_services;
 pub(super) mod hosts;
 pub(super) mod kubernetes;
 mod maintenance;
+pub(super) mod s3;
 pub(super) mod schedule;
 mod service;
 pub(super) mod shared;
