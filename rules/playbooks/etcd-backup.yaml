@@ -11,4 +11,5 @@ spec:
   timeout: 2h
   steps:
     # Snapshot each voter. Keep a snapshot only if a restored copy has the same data as the member.
+    # With `etcd.backups.s3`, upload one of the backups.
     - use: back-up-members

@@ -19,7 +19,7 @@ spec:
     max_lag: {type: int, default: 100, min: 0}  # revisions that a learner may lag by when it is promoted
   timeout: 1h
   steps:
-    # Find the backups on every reachable host, and choose the newest. Sets `chosen`.
+    # Find the backups in the bucket and on every reachable host, and choose the newest. Sets `chosen`.
     - use: find-backup
     - use: choose-backup
 

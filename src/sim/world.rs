@@ -106,6 +106,8 @@ pub(super) struct World {
     pub(super) order: Vec<MemberName>,
     pub(super) machines: BTreeMap<MemberName, Machine>,
     pub(super) memberships: BTreeMap<EtcdId, BTreeMap<EtcdId, Entry>>,
+    /// The newest backup in the bucket.
+    pub(super) bucket: Option<Data>,
     /// Of the clusters whose store was ever full.
     pub(super) rooms: BTreeMap<EtcdId, Room>,
     /// Of the clusters that were restored: the revision at which their log began.
@@ -164,6 +166,7 @@ impl World {
             order,
             machines: BTreeMap::new(),
             memberships: BTreeMap::new(),
+            bucket: None,
             rooms: BTreeMap::new(),
             restored_at: BTreeMap::new(),
             gave_up_the_lead: None,

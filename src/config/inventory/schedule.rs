@@ -8,12 +8,15 @@ use quorate_domain::{
     rules::{
         Rules, codes,
         diagnostic::Diagnostic,
+        playbook::model::Playbook,
         yaml::{
             Node,
             read::{Fields, Names, Sink, duration},
         },
     },
+    safety::Role,
 };
+use quorate_targets::dispatch::catalogue::catalogue;
 
 /// Between two runs: each is journalled, and a year is no schedule.
 pub(in crate::config) const EVERY: RangeInclusive<Duration> =
@@ -27,6 +30,13 @@ pub(in crate::config) fn read(node: &Node, sink: &mut Sink<'_>) -> Vec<(Playbook
         Some((key.name.as_str().into(), duration(value, &EVERY, sink)?))
     });
     each.collect()
+}
+
+fn opens_volumes(playbook: &Playbook) -> bool {
+    let catalogue = catalogue();
+    let mut specs =
+        playbook.calls().into_iter().filter_map(|call| catalogue.get(call.action.as_str()));
+    specs.any(|spec| spec.role == Some(Role::OpenVolume))
 }
 
 /// What is wrong about the schedules beside these rules. `files` are those of the configuration, the main one first.
@@ -43,7 +53,7 @@ pub(in crate::config) fn check(
                 Some(playbook) if !playbook.may_be_scheduled() => {
                     "changes the cluster, needs approval or requires parameters"
                 }
-                Some(_) if cluster.hosting.is_some() => {
+                Some(playbook) if cluster.hosting.is_some() && !opens_volumes(playbook) => {
                     "cannot access the volumes of a StatefulSet"
                 }
                 Some(_) => continue,
@@ -61,7 +71,8 @@ pub(in crate::config) fn check(
         let (file, text, span) = place.or_else(first).unwrap_or_default();
         let mut sink = Sink::new(file, text);
         let message = format!("the schedule of {cluster} names the playbook {name}, which {why}");
-        let help = "`etcd-backup` and `etcd-drill` can be scheduled if the members run on hosts";
+        let help =
+            "`etcd-backup` can always be scheduled, and `etcd-drill` if the members run on hosts";
         sink.add_help(&codes::NOT_SUPPORTED, &span, message, help);
         sink.finish()
     });

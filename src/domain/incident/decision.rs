@@ -119,7 +119,8 @@ fn observed(what: &str) -> Option<Decision> {
 fn standing(facts: &Facts<'_>) -> Option<Decision> {
     if facts.ever_healthy == Some(false) {
         let text = "quorate has never seen this cluster's voters, so the cluster may still be forming. Repairs start \
-                    only after quorate has seen it healthy.";
+                    only after quorate has seen it healthy. To restore a backup after quorate's store was lost, first \
+                    run `quorate attest CLUSTER MEMBER --gone --despite-data --reason '…'` for every member.";
         return blocked(Action::Skip, Reason::Forming, text);
     }
     if let Some(why) = facts.blind {

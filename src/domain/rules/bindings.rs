@@ -107,11 +107,13 @@ pub fn cluster_value(cluster: &Cluster) -> Value {
         let fields = [named("address", &host.address), named("zone", &host.zone), plane];
         (name.as_str(), Value::map(fields.into_iter().flatten()))
     });
+    let bucket =
+        cluster.etcd.backups.s3.iter().map(|s3| ("bucket", Value::str(s3.bucket.as_str())));
     Value::map([
         ("name", Value::str(cluster.name.as_str())),
         ("labels", Value::map(labels)),
         ("mode", Value::str(cluster.mode.label())),
-        ("etcd", Value::map([("layout", Value::str(cluster.etcd.layout()))])),
+        ("etcd", Value::map(bucket.chain([("layout", Value::str(cluster.etcd.layout()))]))),
         ("hosts", Value::map(hosts)),
     ])
 }

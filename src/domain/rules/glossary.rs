@@ -18,6 +18,7 @@ const VARIABLES: &[(&str, &str)] = &[
     ("cluster.name", "The name of the cluster."),
     ("cluster.labels[NAME]", "A value from the cluster's `labels`."),
     ("cluster.mode", "The cluster's `mode`, which determines what runs without approval."),
+    ("cluster.etcd.bucket", "The S3 bucket for backups, if one is configured."),
     ("cluster.etcd.layout", "How the etcd members are deployed."),
     ("cluster.hosts[NAME].address", "The host's `address`."),
     ("cluster.hosts[NAME].zone", "The host's `zone`."),

@@ -98,7 +98,7 @@ fn cluster() -> Type {
         ("name", Type::Str),
         ("labels", Type::map(Type::Str)),
         ("mode", Type::Word(MODES)),
-        ("etcd", Type::record([("layout", Type::Word(LAYOUTS))])),
+        ("etcd", Type::record([("bucket", Type::Str), ("layout", Type::Word(LAYOUTS))])),
         ("hosts", Type::map(host)),
     ])
 }

@@ -117,11 +117,16 @@ fn has_host_answered(facts: &Facts<'_>, member: &str) -> bool {
 
 fn pod_fenced(facts: &Facts<'_>, member: &str) -> Outcome {
     let history = facts.history;
+    // A restore takes no snapshots, so any volume may hold old data.
+    let has_volume =
+        || history.output(Role::OpenVolume, member).is_none_or(|open| open["there"] == true);
+    let may_have_data =
+        history.has_done(Role::Snapshot, member) || (history.is_from_backup() && has_volume());
     let problem = if !facts.run.keeps_down(&member.into()) {
         "it was not removed from the StatefulSet"
     } else if facts.answers(member)? {
         "it still answers"
-    } else if history.has_done(Role::Snapshot, member) && !history.has_done(Role::MoveOut, member) {
+    } else if may_have_data && !history.has_done(Role::MoveOut, member) {
         "its data was not moved aside"
     } else {
         return Ok(());
@@ -139,7 +144,8 @@ pub(super) fn quorum_still_lost(facts: &Facts<'_>) -> Outcome {
         if facts.state(voter)?.permanence.is_none() {
             return refuse(format!(
                 "The voter {voter} is alive or may come back, and has newer data than any backup. Rebuild from it with \
-                 etcd-rebuild-hosts. If it is lost, run {}",
+                 {}. If it is lost, run {}",
+                if facts.is_on_hosts() { "etcd-rebuild-hosts" } else { "etcd-rebuild-statefulset" },
                 facts.attest(voter)
             ));
         }

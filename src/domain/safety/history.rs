@@ -5,7 +5,7 @@ use serde_json::Value as Json;
 use super::Role;
 use crate::{
     rules::{
-        action::Catalogue,
+        action::{Catalogue, ErrorKind},
         playbook::model::{ActionCall, StepKind, needs_no_survivor},
     },
     run::{
@@ -103,6 +103,19 @@ impl<'r> History<'r> {
     /// The step that chose the survivor.
     pub(super) fn choice(&self) -> Option<Attempt<'r>> {
         self.all().find(|one| one.call.traits.chooses && one.row.output().is_some())
+    }
+
+    /// Whether a step ran before the survivor was chosen.
+    pub(crate) fn is_before_choice(&self, row: &StepRun) -> bool {
+        self.choice().is_some_and(|choice| row.order < choice.row.order)
+    }
+
+    /// Whether the run tried to read a member's WAL, with any result other than that there is none.
+    pub(crate) fn may_have_wal(&self, member: &str) -> bool {
+        self.of_member(member).any(|one| {
+            let is_absent = matches!(&one.row.stage, Stage::Failed { failure, .. } if failure.kind == ErrorKind::NotFound);
+            one.role == Some(Role::ReadWal) && !is_absent
+        })
     }
 
     /// A field of the choice of the survivor.

@@ -9,6 +9,7 @@ use quorate_domain::rules::{
 
 /// The place of the newest backup: on another disk than the data.
 const KEPT: &str = "/kept";
+const OBJECT: &str = "s3://bucket/backup.db";
 
 pub(crate) fn back_up(world: &mut World, member: &str) {
     if let Some(machine) = world.machines.get_mut(member) {
@@ -31,6 +32,24 @@ pub(super) fn take(world: &mut World, call: &Call) -> Result<Done, Failure> {
     places.insert(format!("/snapshot/{}", name(call)), data.clone());
     let fields = told(call, &data).into_iter().chain([("backup_of", Value::str("before"))]);
     Ok(Done { output: Value::map(fields), changed: true })
+}
+
+pub(super) fn upload(world: &mut World, call: &Call) -> Result<Done, Failure> {
+    let data = machine(world, call)?.places.get(KEPT).cloned();
+    world.bucket = Some(data.ok_or_else(|| refused(ErrorKind::NotFound, "there is no backup"))?);
+    Ok(done([("url", Value::str(OBJECT)), ("removed_runs", Value::list(Vec::new()))], true))
+}
+
+pub(super) fn download(world: &mut World, call: &Call) -> Result<Done, Failure> {
+    let data = world
+        .bucket
+        .clone()
+        .ok_or_else(|| refused(ErrorKind::NotFound, "the bucket has no backup"))?;
+    let kept = machine(world, call)?.places.entry(KEPT.to_owned()).or_insert_with(|| data.clone());
+    if kept.revision < data.revision {
+        *kept = data;
+    }
+    Ok(done([("url", Value::str(OBJECT)), ("warnings", Value::list(Vec::new()))], true))
 }
 
 pub(super) fn rehearse(world: &mut World, call: &Call) -> Result<Done, Failure> {

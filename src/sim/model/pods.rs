@@ -39,13 +39,15 @@ pub(super) fn set_args(world: &mut World, joins: bool) -> Done {
 }
 
 pub(super) fn start(world: &mut World, call: &Call) -> Result<Done, Failure> {
-    if let Some(other) = call.text("beside") {
-        if world.machines.get(other).is_none_or(|other| other.process.is_none()) {
-            return Err(refused(
-                ErrorKind::Timeout,
-                &format!("{} cannot start because its peer {other} is not running", name(call)),
-            ));
-        }
+    if let Some(other) = call.text("beside")
+        && world.machines.get(other).is_none_or(|other| other.process.is_none())
+    {
+        return Err(refused(
+            ErrorKind::Timeout,
+            &format!("{} cannot start because its peer {other} is not running", name(call)),
+        ));
+    }
+    if call.text("beside").or(call.text("expect")).is_some() {
         let own = machine(world, call)?;
         if own.data.is_none() && own.args.is_none() {
             return Ok(done([], true)); // it crashes again and again

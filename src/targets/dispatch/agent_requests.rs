@@ -17,7 +17,10 @@ use crate::{
         claims::AboutClaim,
         preflight::{Examine, hosts::ReadTools},
         probe::peer_connectivity::LookAround,
-        snapshot::backups::NewestBackup,
+        snapshot::{
+            backups::NewestBackup,
+            transfer::{CommitBackup, ReadBackup, VerifyBackup, WriteBackup},
+        },
     },
     host::{
         node::look::LookAtHost,
@@ -48,6 +51,10 @@ macro_rules! with_requests {
             ReadTools,
             HashSnapshot,
             NewestBackup,
+            VerifyBackup,
+            ReadBackup,
+            WriteBackup,
+            CommitBackup,
             Examine,
             Clean,
             Before,

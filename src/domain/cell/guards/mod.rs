@@ -4,6 +4,7 @@ mod foreign_claims;
 mod maintenance;
 pub(super) mod nodes;
 pub mod preview;
+mod restore_warnings;
 mod unfenced_members;
 
 use std::{collections::BTreeMap, time::Duration};
@@ -236,7 +237,9 @@ pub(super) fn declared(cell: &Cell, declares: &Declares, look: Option<&Observati
         return Vec::new();
     }
     let destroys_data = declares.destroys == Destroys::Data;
-    let mut guards = vec![version(cell, look), capability(cell, declares)];
+    // After a total loss, no version is on record and no member's own data is opened.
+    let versioned = look.filter(|_| !restores_total_loss(cell, declares, look));
+    let mut guards = vec![version(cell, versioned), capability(cell, declares)];
     if destroys_data && !declares.needs_no_survivor {
         let is_there = voters(look).any(|(_, m)| holds_data(m) || may_hold_data(m));
         guards.push(Guard::Survivor { is_there });
@@ -252,6 +255,13 @@ pub(super) fn declared(cell: &Cell, declares: &Declares, look: Option<&Observati
         "quorate's journal is in a data directory of this cluster, so a repair could destroy it.";
     guards.push(Guard::OwnStore(cell.setup.store_on_target.then_some(own_store)));
     guards
+}
+
+/// Whether the playbook restores a backup of a cluster that is not in the store, and whose members are all attested.
+fn restores_total_loss(cell: &Cell, declares: &Declares, look: Option<&Observation>) -> bool {
+    declares.needs_no_survivor
+        && cell.sight.observed.is_none()
+        && look.is_some_and(|look| look.judgement.is_lost() == Some(true))
 }
 
 fn voters(look: Option<&Observation>) -> impl Iterator<Item = (&MemberName, &MemberState)> {
@@ -413,7 +423,9 @@ pub(super) fn facts<'a>(
 ) -> Facts<'a> {
     Facts {
         now,
-        ever_healthy: domain.ever_healthy(cell),
+        ever_healthy: domain
+            .ever_healthy(cell)
+            .map(|seen| seen || restores_total_loss(cell, declares, look)),
         blind: look.and_then(|look| look.judgement.blind.as_deref()),
         paused: pause_message(cell, now, declares.despite_pause.as_ref()),
         maintenance: cell.maintenance(declares.despite_maintenance, now),

@@ -82,7 +82,8 @@ impl Cell {
     pub(in crate::cell) fn unseen(&self, look: Option<&Observation>) -> Option<String> {
         let aside = look.into_iter().flat_map(|look| self.not_put_back(look));
         let aside = aside.map(|left| self.how_to_put_back(left));
-        aside.chain(self.only_said_off(look)).reduce(|all, one| format!("{all} {one}"))
+        let all = aside.chain(self.only_said_off(look)).chain(self.restore_warnings());
+        all.map(|one| text::sentence(&one)).reduce(|all, one| format!("{all} {one}"))
     }
 
     /// Voters whose hosts answer, and whose data a run has left aside.

@@ -12,7 +12,10 @@ use crate::{
         time::Time,
     },
     etcd::{
-        recovery::loss::{Kept, Loss, Writes},
+        recovery::{
+            loss::{Kept, Loss, Writes},
+            total_loss,
+        },
         verdict::{self, Judgement, Quorum},
     },
 };
@@ -56,6 +59,7 @@ impl Observation {
         let evidence = evidence.about(ours);
         let heard = source_trust::hear(evidence.clone(), observed, attested);
         let mut judgement = verdict::judge(&heard, observed, attested, quiesced, built, now);
+        total_loss::refine(&mut judgement, &heard, known);
         for wrong in observed.into_iter().flat_map(Observed::contradictions) {
             let text = format!(
                 "; {} (ignored: also reported while {} was serving)",

@@ -5,4 +5,5 @@ pub mod cutoff_detection;
 pub mod digest;
 pub mod election;
 pub mod loss;
+pub(crate) mod total_loss;
 pub mod write_cutoff;

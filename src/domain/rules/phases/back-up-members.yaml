@@ -1,8 +1,5 @@
 title: Back up each voter
 steps:
-    - name: on_hosts
-      expect: {that: 'cluster.etcd.layout != "statefulset"', message: "This playbook does not support StatefulSets."}
-
     # One full disk must not prevent the other backups.
     - name: each
       on_error: continue
@@ -10,9 +7,15 @@ steps:
         in: >-
           etcd.voters.filter(m, has(etcd.members[m].follows) && etcd.members[m].follows
             && (!has(etcd.members[m].replaced) || etcd.voters.all(v, has(etcd.members[v].replaced)))
-            && etcd.members[m].host != "" && hosts[etcd.members[m].host].reachable)
+            && etcd.members[m].host != "" && (cluster.etcd.layout == "statefulset" || hosts[etcd.members[m].host].reachable))
         as: m
         do:
+          - name: helper_pod
+            when: 'cluster.etcd.layout == "statefulset"'
+            statefulset.open: {member: "${m}"}
+            finally:
+              - statefulset.close: {}
+                retry: {attempts: 10, delay: 2s, on: [timeout, unavailable]}
           - name: snapshot
             etcd.snapshot: {member: "${m}"}
             timeout: 10m
@@ -35,3 +38,28 @@ steps:
       when: 'size(steps.each.failed) > 0'
       record:
         note: 'Some members were not backed up. ${steps.each.failed.map(m, m + ": " + steps.each.why[m]).join(" | ")}'
+
+    # One copy in the bucket is enough. A member that lags behind another is not used.
+    - name: to_bucket
+      on_error: continue
+      foreach:
+        in: >-
+          steps.each.output.filter(m, has(cluster.etcd.bucket)
+            && steps.each.output.all(v, steps.each.output[v].snapshot.revision <= steps.each.output[m].snapshot.revision))
+        as: m
+        until: 'size(steps.to_bucket.output) > 0'
+        do:
+          - name: s3_helper_pod
+            when: 'cluster.etcd.layout == "statefulset"'
+            statefulset.open: {member: "${m}"}
+            finally:
+              - statefulset.close: {}
+                retry: {attempts: 10, delay: 2s, on: [timeout, unavailable]}
+          - name: s3_upload
+            etcd.upload_backup: {member: "${m}"}
+            retry: {attempts: 2, delay: 1s, on: [unavailable]}
+    - name: s3_stored
+      when: 'has(cluster.etcd.bucket)'
+      expect:
+        that: 'size(steps.to_bucket.output) > 0'
+        message: "The local backups were kept, but the upload failed: ${steps.to_bucket.why[steps.to_bucket.failed[0]]}"

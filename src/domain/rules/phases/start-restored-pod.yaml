@@ -1,5 +1,5 @@
 title: Start the restored member
-after: [restore-pod]
+after: [restore-pod, restore-pod-backup]
 steps:
     # The point of no return: clients can write to the new cluster from here.
     - name: start

@@ -17,12 +17,13 @@ const SOURCES: &[(&str, &str)] = sources![
     "check-logs", "check-manifest", "check-move", "check-place", "check-rebuild-readiness", "check-rejoin",
     "check-replacement", "check-restart", "choose-backup", "choose-pod", "choose-survivor", "clean-up-node",
     "clear-member", "compact-history", "confirm-restored", "defragment-members", "diagnose-api-servers",
-    "diagnose-kubelet", "drain-node", "fence-all", "fence-others", "fence-pods", "find-backup", "find-network",
+    "diagnose-kubelet", "drain-node", "fence-all", "fence-all-pods", "fence-others", "fence-pods", "find-backup",
+    "find-network", "find-pod-backup",
     "grow-set", "inspect-members", "inspect-pods", "join-node", "promote-learner", "promote-learner-pod",
     "rehearse-rebuild", "rejoin-members", "rejoin-pods", "release-volumes", "remove-joined-member", "replace-machine",
     "restart-api-servers", "restart-kubelet", "restart-member", "restart-network", "restore-backup", "restore-pod",
-    "restore-survivor", "retire-member", "retire-old-member", "snapshot-pods", "snapshot-survivors", "start-in-order",
-    "start-restored", "start-restored-pod", "stop-blank-members", "swap-data", "verify-cluster",
+    "restore-pod-backup", "restore-survivor", "retire-member", "retire-old-member", "snapshot-pods", "snapshot-survivors",
+    "start-in-order", "start-restored", "start-restored-pod", "stop-blank-members", "swap-data", "verify-cluster",
 ];
 
 static PHASES: LazyLock<Vec<Phase>> =

@@ -16,7 +16,7 @@ pub(super) struct Case {
     mode: Mode,
 }
 
-pub(super) const CASES: [Case; 27] = [
+pub(super) const CASES: [Case; 28] = [
     Case { playbook: "etcd-rebuild-hosts", silent: false, mode: Mode::Auto },
     Case { playbook: "etcd-rebuild-hosts", silent: true, mode: Mode::Auto },
     Case { playbook: "etcd-rebuild-hosts", silent: false, mode: Mode::Propose },
@@ -44,6 +44,7 @@ pub(super) const CASES: [Case; 27] = [
     Case { playbook: "etcd-rebuild-statefulset", silent: false, mode: Mode::Auto },
     Case { playbook: "etcd-grow-statefulset", silent: false, mode: Mode::Auto },
     Case { playbook: "k3s-cluster-reset", silent: false, mode: Mode::Auto },
+    Case { playbook: "etcd-restore-statefulset", silent: false, mode: Mode::Auto },
 ];
 
 /// Playbooks about nodes and API servers.
@@ -74,7 +75,7 @@ impl Case {
     pub(super) fn wrong(self) -> (&'static [(&'static str, State)], &'static str) {
         match self.playbook {
             "etcd-rebuild-hosts" => (&[("m2", State::Gone), ("m3", State::Gone)], QUORUM),
-            "etcd-restore-backup" => {
+            "etcd-restore-backup" | "etcd-restore-statefulset" => {
                 (&[("m1", State::Gone), ("m2", State::Gone), ("m3", State::Gone)], "")
             }
             "node-join" => (&[("m3", State::LeftOut), ("m3", State::Gone)], ""),
@@ -124,7 +125,7 @@ impl Case {
         };
         let bed = TestBed::with(target, setup).await;
         bed.pass(30).await;
-        if self.playbook == "etcd-restore-backup" {
+        if self.playbook.starts_with("etcd-restore-") {
             bed.target.back_up("m2");
         }
         let (wrong, _) = self.wrong();

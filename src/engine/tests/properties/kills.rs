@@ -151,6 +151,13 @@ async fn a_kill_after_any_record_changes_nothing_where_a_backup_is_restored() {
     any_kill(CASES[23], Last::InTurns).await;
 }
 
+/// Rows: E22.
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn statefulset_restore_survives_any_kill() {
+    any_kill(CASES[27], Last::InTurns).await;
+}
+
 /// Rows: B12, E18, E22.
 #[tokio::test(start_paused = true)]
 #[ignore = "tier: full"]

@@ -38,6 +38,7 @@ const GOLDEN: &[&str] = &[
     "etcd.diagnose() nothing; Rerun",
     "etcd.disarm_alarm(alarm) store; Rerun",
     "etcd.discard_prepared(member) own files; Rerun",
+    "etcd.download_backup(member, backup?) own files; Rerun",
     "etcd.drill(member, voters) own files; Rerun",
     "etcd.keep_backup(member, snapshot) own files; Rerun",
     "etcd.log(member) nothing; Rerun",
@@ -56,6 +57,7 @@ const GOLDEN: &[&str] = &[
     "etcd.take_backup(member, backup?) own files; Rerun",
     "etcd.try_write() nothing; Rerun",
     "etcd.unclaim() own files; Rerun",
+    "etcd.upload_backup(member) own files; Rerun",
     "etcd.verify_snapshot(member, snapshot) own files; Rerun",
     "host.file.free_space(member, database?) nothing; Rerun",
     "host.run(host, argv, changes, expect_code?) data; Park",
@@ -102,7 +104,7 @@ const GOLDEN: &[&str] = &[
     "statefulset.renew(member) service; Rerun",
     "statefulset.reset_args() service; Rerun",
     "statefulset.set_args(initial_cluster) service; Rerun",
-    "statefulset.start(member, beside?) service; Rerun releases",
+    "statefulset.start(member, beside?, expect?) service; Rerun releases",
     "statefulset.stop(member) service; Rerun quiesces fences",
 ];
 

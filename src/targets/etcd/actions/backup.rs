@@ -20,6 +20,12 @@ use quorate_domain::{
     safety::Role,
 };
 
+/// The rebuilds whose loss is open or that are still monitored. The executor adds them to the call.
+pub(super) fn rebuilds(on: On<'_>) -> Vec<RunId> {
+    let listed = on.call.args.get("rebuilds").and_then(Value::as_list).unwrap_or_default();
+    listed.iter().filter_map(|id| RunId::parse(id.as_str()?)).collect()
+}
+
 /// `etcd.keep_backup`.
 #[derive(Debug)]
 pub(super) struct Keep(ActionSpec);
@@ -64,11 +70,7 @@ impl Action for Keep {
             let note = Note { run, at, snapshot: snapshot.to_json() };
             // by half more: the data grows, and without room there is no next backup to make any
             let factor = on.cluster.etcd.backups.min_free_factor * 1.5;
-            // whoever calls may add those whose loss is open, or that are still watched
-            let rebuilds =
-                on.call.args.get("rebuilds").and_then(Value::as_list).unwrap_or_default();
-            let rebuilds: Vec<_> =
-                rebuilds.iter().filter_map(|id| RunId::parse(id.as_str()?)).collect();
+            let rebuilds = rebuilds(on);
             blocking(move |_| {
                 backups.put(&places.snapshot(), &note)?;
                 tidy(&places)?;

@@ -2,6 +2,7 @@
 
 mod assess;
 mod backup;
+mod bucket;
 mod choose;
 mod claim;
 mod compare;
@@ -40,6 +41,8 @@ pub(crate) fn all() -> Vec<Box<dyn Action>> {
         Box::new(scratch::ScratchStop::new()),
         Box::new(backup::Keep::new()),
         Box::new(backup::Take::new()),
+        Box::new(bucket::Upload::new()),
+        Box::new(bucket::Download::new()),
         Box::new(rehearse::Verify::new()),
         Box::new(rehearse::Drill::new()),
         Box::new(force::MayForce::new()),

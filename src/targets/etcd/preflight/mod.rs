@@ -219,10 +219,11 @@ pub(crate) async fn examine(
     let hosts = cluster.hosts.keys().filter(|_| cluster.hosting.is_none());
     let hosts = hosts.map(|host| on(cluster, host, at_rest));
     let members = cluster.etcd.members.iter().map(|member| answers(cluster, member));
-    let apis = join(scraped(cluster), alerted(cluster));
+    let apis =
+        join(join(scraped(cluster), alerted(cluster)), super::bucket::preflight::examine(cluster));
     let all =
         join4(join_all(hosts), join_all(members), Box::pin(raft(cluster)), Box::pin(apis)).await;
-    let (hosts, members, raft, (prometheus, alertmanager)) = all;
+    let (hosts, members, raft, ((prometheus, alertmanager), bucket)) = all;
     let clones = if cluster.hosting.is_none() { clones(cluster) } else { Vec::new() };
     let due = certificates.iter().filter(|one| one.is_due(now()));
     let certificates = due.map(|one| {
@@ -231,7 +232,7 @@ pub(crate) async fn examine(
     });
     let all =
         hosts.into_iter().flatten().chain(clones).chain(members).chain(raft).chain(certificates);
-    let mut all: Vec<Finding> = all.chain(prometheus).chain(alertmanager).collect();
+    let mut all: Vec<Finding> = all.chain(prometheus).chain(alertmanager).chain(bucket).collect();
     all.sort_by_key(|found| found.what);
     all
 }

@@ -156,18 +156,26 @@ impl Shelf {
 
     /// Whether a backup is what it was when it was kept.
     pub(crate) fn is_whole(&self, note: &Note, stop: &AtomicBool) -> Result<bool, Failure> {
-        let path = self.file(note.run);
-        let Ok(mut file) = File::open(&path) else { return Ok(false) };
-        let (mut sum, mut chunk) = (Sha256::new(), vec![0; 1 << 20]);
-        while !stop.load(Ordering::Relaxed) {
-            match file.read(&mut chunk) {
-                Ok(0) => return Ok(note.snapshot["sha256"] == hex(&sum.finalize())),
-                Ok(count) => sum.update(&chunk[..count]),
-                Err(_) => return Ok(false), // a bad sector: an older one may be sound
-            }
-        }
-        Err(Failure::new(ErrorKind::Timeout, format!("reading {} was cancelled", path.display())))
+        matches_checksum(&self.file(note.run), note, stop)
     }
+}
+
+/// Whether a file can be read and has the SHA-256 in this description.
+pub(super) fn matches_checksum(
+    path: &Path,
+    note: &Note,
+    stop: &AtomicBool,
+) -> Result<bool, Failure> {
+    let Ok(mut file) = File::open(path) else { return Ok(false) };
+    let (mut sum, mut chunk) = (Sha256::new(), vec![0; 1 << 20]);
+    while !stop.load(Ordering::Relaxed) {
+        match file.read(&mut chunk) {
+            Ok(0) => return Ok(note.snapshot["sha256"] == hex(&sum.finalize())),
+            Ok(count) => sum.update(&chunk[..count]),
+            Err(_) => return Ok(false), // a bad sector: an older one may be sound
+        }
+    }
+    Err(Failure::new(ErrorKind::Timeout, format!("reading {} was cancelled", path.display())))
 }
 
 /// The note of a member's newest backup of this cluster.

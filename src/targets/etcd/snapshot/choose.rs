@@ -391,6 +391,9 @@ pub fn output(found: &Found<'_>, order: &[MemberName], seen: &Past) -> Result<Va
         ));
         ("behind", Value::Int(seen.highest.saturating_sub(best.revision).max(0)))
     });
+    // Without a record of the cluster, the backup may predate a rebuild too.
+    let is_unrecorded = seen.cluster_id.is_none() && best.backup_of.is_some();
+    let behind = behind.or(is_unrecorded.then_some(("behind", Value::Int(0))));
     let fields = [
         ("member", Value::str(best.member.as_str())),
         ("id", Value::str(best.id.to_string())),

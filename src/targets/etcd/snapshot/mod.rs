@@ -6,3 +6,4 @@ pub(super) mod etcdutl;
 pub(super) mod retention;
 pub(super) mod scratch;
 pub(super) mod scratch_tls;
+pub(crate) mod transfer;

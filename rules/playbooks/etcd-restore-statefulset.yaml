@@ -1,0 +1,40 @@
+# yaml-language-server: $schema=../schemas/playbook.schema.json
+# Restores an etcd StatefulSet from a backup when no pod has usable data. Everything written since the backup is lost.
+#
+#   quorate run etcd-restore-statefulset --cluster NAME --reason '…' [--set backup=RUN]
+#
+# It is refused while a voter is alive or may come back. At least one pod needs a bound volume, which may be empty.
+apiVersion: quorate/v1
+kind: Playbook
+metadata:
+  name: etcd-restore-statefulset
+  description: Restore the etcd StatefulSet from a backup.
+spec:
+  destroys: data
+  params:
+    backup: {type: string, default: ""}  # the run of etcd-backup that took it; by default the newest
+    bump: {type: int, default: 1000000000, min: 1000000}  # added to the revision, so that no client cache is ahead
+    max_lag: {type: int, default: 100, min: 0}  # revisions that a learner may lag by when it is promoted
+  timeout: 2h
+  steps:
+    # Find the backups in the bucket and on the volumes, and choose the newest. Sets `chosen` and `set`.
+    - use: find-pod-backup
+
+    # Request approval. The request shows the backup's age and the expected loss.
+    - name: ask
+      approve: {show: [evidence, loss, commands]}
+
+    # Pause GitOps, scale the StatefulSet to zero, and restore the backup on one volume. Sets `restored`.
+    - use: fence-all-pods
+    - use: restore-pod-backup
+
+    # POINT OF NO RETURN. An earlier failure is rolled back. A later one parks the run.
+    - use: start-restored-pod
+    - use: confirm-restored
+
+    # Grow the StatefulSet one learner at a time, then compare all members and test a write.
+    - use: rejoin-pods
+    - use: verify-cluster
+  verify:
+    that: 'etcd.verdict in ["healthy", "single"] && etcd.has_quorum && size(etcd.voters) == size(set.outward) + 1'
+    message: "Not every pod is a healthy voter. Run `quorate clusters ${cluster.name}` to see every member."

@@ -1,0 +1,35 @@
+//! Warnings in the approval request of a restore from a backup.
+
+use crate::{
+    cell::Cell,
+    rules::playbook::model::{StepKind, needs_no_survivor},
+    safety::History,
+};
+
+const NO_RECORD: &str = "quorate has no record of this cluster, so it relies on the inventory and the attestations. \
+    A member that still runs elsewhere would form a second cluster. Before you approve, check that the inventory lists \
+    every member, and power off the old machines that quorate cannot reach.";
+
+impl Cell {
+    /// The warnings for the open run, if it restores a backup.
+    pub(super) fn restore_warnings(&self) -> Vec<String> {
+        let Some(run) = self.state.open_run().filter(|run| needs_no_survivor(&run.plan.steps))
+        else {
+            return Vec::new();
+        };
+        let history = History::of(run, &self.setup.catalogue);
+        // Notes from the search for backups, such as a corrupt object or an unreachable bucket.
+        let notes = run.steps.iter().filter_map(|(path, row)| {
+            let is_note = matches!(run.plan.step(path)?.kind, StepKind::RecordNote(_));
+            let output = row.output().filter(|_| is_note && history.is_before_choice(row))?;
+            output["note"].as_str().map(str::to_owned)
+        });
+        let with_data =
+            run.plan.members.iter().filter(|member| history.may_have_wal(member.as_str()));
+        let with_data = with_data.map(|member| {
+            format!("{member} may still have newer data than the backup. That data is moved aside and not used.")
+        });
+        let no_record = self.sight.observed.is_none().then(|| NO_RECORD.to_owned());
+        notes.chain(with_data).chain(no_record).collect()
+    }
+}

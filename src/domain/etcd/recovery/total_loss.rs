@@ -1,0 +1,41 @@
+//! The verdict on a cluster that was lost together with quorate's store.
+//!
+//! Without a stored voter list, no probe can prove a loss. The inventory replaces that list only if an operator has
+//! attested every member and nothing contradicts the attestations. The guards then allow only a restore from a backup.
+
+use crate::etcd::{
+    probe::{
+        evidence::{Evidence, Permanence},
+        observation::Known,
+    },
+    verdict::{Judgement, Quorum},
+};
+
+/// Refines the verdict `forming`, and leaves any other verdict as it is.
+pub(crate) fn refine(judgement: &mut Judgement, evidence: &Evidence, known: Known<'_>) {
+    if judgement.quorum != Quorum::Forming {
+        return;
+    }
+    if is_attested(judgement, evidence, known) {
+        judgement.members.values_mut().for_each(|member| member.voter = true);
+        judgement.voters = judgement.members.keys().cloned().collect();
+        judgement.quorum = Quorum::Lost { survivors: Vec::new(), permanent: true };
+        judgement.reason =
+            "quorate has no record of this cluster, and every member in the inventory is attested as lost".into();
+    } else if known.built.is_some() {
+        // The safety checks of a restore must not take this for a known state.
+        judgement.quorum = Quorum::Unknown;
+        judgement.reason = "the restored cluster has not been read yet".into();
+    }
+}
+
+fn is_attested(judgement: &Judgement, evidence: &Evidence, known: Known<'_>) -> bool {
+    judgement.blind.is_none()
+        && !judgement.members.is_empty()
+        && evidence.members.values().all(|readings| !readings.client.has_answered())
+        && judgement.members.iter().all(|(name, member)| {
+            member.permanence == Some(Permanence::Attested)
+                && !member.may_run
+                && known.attested.get(name).is_some_and(|attestation| attestation.despite_data)
+        })
+}

@@ -1,0 +1,141 @@
+//! `etcd.upload_backup` and `etcd.download_backup`. Both run on the server, which has the bucket's credentials.
+
+use std::{path::PathBuf, time::Duration};
+
+use super::backup::rebuilds;
+use crate::{
+    dispatch::action::{Action, Doing, On, member, optional},
+    etcd::{
+        bucket::{download::download, folder_url, upload::upload},
+        snapshot::{backups::Shelf, transfer::HostBackups},
+    },
+    kubernetes::statefulset::volume,
+};
+use quorate_domain::rules::{
+    action::{ActionSpec, ArgType, Changes, Done, ErrorKind, Failure, OnResume},
+    expr::{Type, Value},
+};
+
+const TIMEOUT: Duration = Duration::from_mins(30);
+
+/// The backups of the call's member. For a pod, this starts the helper pod if necessary.
+async fn host_backups(on: On<'_>) -> Result<HostBackups<'_>, Failure> {
+    let member = on.member()?;
+    if on.cluster.hosting.is_some() && !Box::pin(volume::open(on)).await? {
+        let message = format!("{} has no volume. Check its PersistentVolumeClaim.", member.name);
+        return Err(Failure::new(ErrorKind::NotFound, message).before_any_change());
+    }
+    Ok(HostBackups { cluster: on.cluster, member })
+}
+
+/// `etcd.upload_backup`.
+#[derive(Debug)]
+pub(super) struct Upload(ActionSpec);
+
+impl Upload {
+    pub(super) fn new() -> Self {
+        Self(ActionSpec {
+            args: vec![member()],
+            output: Type::record([("url", Type::Str), ("removed_runs", Type::list(Type::Str))]),
+            // The executor passes the rebuilds that retention must respect only to actions with this flag.
+            measures: true,
+            timeout: TIMEOUT,
+            ..ActionSpec::new(
+                "etcd.upload_backup",
+                Changes::OwnFiles,
+                OnResume::Rerun,
+                "Uploads the backup that this run kept with `etcd.keep_backup` to the bucket in `etcd.backups.s3`, \
+                 then deletes the bucket's expired backups.",
+            )
+        })
+    }
+}
+
+impl Action for Upload {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    fn is_on_host(&self) -> bool {
+        false
+    }
+
+    fn lock(&self, _: On<'_>) -> Result<Option<PathBuf>, Failure> {
+        Ok(None)
+    }
+
+    fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
+        Box::pin(async move {
+            let uploaded = upload(host_backups(on).await?, on.call.run, &rebuilds(on)).await?;
+            let removed = uploaded.removed.iter().map(|run| Value::str(run.to_string())).collect();
+            let fields =
+                [("url", Value::str(uploaded.url)), ("removed_runs", Value::list(removed))];
+            Ok(Done { output: Value::map(fields), changed: true })
+        })
+    }
+
+    fn commands(&self, on: On<'_>) -> Vec<String> {
+        let Ok(member) = on.member() else { return Vec::new() };
+        let url = folder_url(on.cluster).unwrap_or_else(|| "<bucket>".into());
+        vec![format!(
+            "aws s3 cp {} {url}/",
+            Shelf::of(on.cluster, member).file(on.call.run).display()
+        )]
+    }
+}
+
+/// `etcd.download_backup`.
+#[derive(Debug)]
+pub(super) struct Download(ActionSpec);
+
+impl Download {
+    pub(super) fn new() -> Self {
+        let help =
+            "The ID of the run that took the backup. If empty, the newest intact backup is used.";
+        Self(ActionSpec {
+            args: vec![member(), optional("backup", ArgType::Text, help)],
+            output: Type::record([("url", Type::Str), ("warnings", Type::list(Type::Str))]),
+            timeout: TIMEOUT,
+            ..ActionSpec::new(
+                "etcd.download_backup",
+                Changes::OwnFiles,
+                OnResume::Rerun,
+                "Copies a backup from the bucket in `etcd.backups.s3` to the member's host, where `etcd.take_backup` \
+                 finds it. Refuses an object with the wrong size or checksum.",
+            )
+        })
+    }
+}
+
+impl Action for Download {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    fn is_on_host(&self) -> bool {
+        false
+    }
+
+    fn lock(&self, _: On<'_>) -> Result<Option<PathBuf>, Failure> {
+        Ok(None)
+    }
+
+    fn act<'a>(&'a self, on: On<'a>, _before: &'a Value) -> Doing<'a, Done> {
+        Box::pin(async move {
+            let wanted = on.call.text("backup").unwrap_or_default();
+            let found = download(host_backups(on).await?, wanted).await?;
+            let warnings = Value::list(found.warnings.into_iter().map(Value::str).collect());
+            let output = Value::map([("url", Value::str(found.url)), ("warnings", warnings)]);
+            Ok(Done { output, changed: found.changed })
+        })
+    }
+
+    fn commands(&self, on: On<'_>) -> Vec<String> {
+        let Ok(member) = on.member() else { return Vec::new() };
+        let url = folder_url(on.cluster).unwrap_or_else(|| "<bucket>".into());
+        let dir = Shelf::of(on.cluster, member).dir;
+        ["db", "json"]
+            .map(|end| format!("aws s3 cp {url}/<backup>.{end} {}/", dir.display()))
+            .into()
+    }
+}

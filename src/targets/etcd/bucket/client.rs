@@ -1,0 +1,169 @@
+//! Connects to a cluster's bucket.
+
+use std::{path::Path, sync::Arc, time::Duration};
+
+use object_store::{
+    ClientOptions, RetryConfig, StaticCredentialProvider,
+    aws::{AmazonS3, AmazonS3Builder, AwsCredential, AwsCredentialProvider, Checksum},
+    client::{HttpClient, HttpConnector},
+    path::Path as Key,
+};
+use reqwest::{Method, Url};
+
+use super::errors;
+use crate::net::{
+    http::{self, Trust, last_secret},
+    tls_files,
+};
+use quorate_domain::{
+    base::{id::RunId, text},
+    inventory::{
+        Cluster, Tls,
+        s3::{Credentials, Encryption, S3},
+    },
+    rules::action::{ErrorKind, Failure},
+};
+
+/// The time limit of one request with its retries, and of a pause in a download.
+const REQUEST_TIMEOUT: Duration = Duration::from_mins(2);
+const RETRIES: usize = 4;
+
+/// One cluster's folder in its bucket.
+pub(super) struct Bucket<'c> {
+    pub(super) store: AmazonS3,
+    pub(super) settings: &'c S3,
+    pub(super) folder: Key,
+    /// The folder as an `s3://` URL.
+    pub(super) url: String,
+}
+
+fn folder(cluster: &Cluster, settings: &S3) -> Key {
+    Key::from(format!("{}/{}", settings.prefix, cluster.name))
+}
+
+/// The `s3://` URL of a cluster's backups, if it has a bucket.
+pub(crate) fn folder_url(cluster: &Cluster) -> Option<String> {
+    let settings = cluster.etcd.backups.s3.as_deref()?;
+    Some(format!("s3://{}/{}", settings.bucket, folder(cluster, settings)))
+}
+
+impl<'c> Bucket<'c> {
+    /// Reads the credential files. Sends no request.
+    pub(super) async fn of(cluster: &'c Cluster) -> Result<Self, Failure> {
+        let configured = cluster.etcd.backups.s3.as_deref().zip(folder_url(cluster));
+        let (settings, url) = configured.ok_or_else(|| {
+            invalid(format!("{} has no bucket. Set `etcd.backups.s3`", cluster.name))
+        })?;
+        let endpoint = settings.endpoint.clone().unwrap_or_else(|| amazon_endpoint(settings));
+        // Without a provider, object_store would query the instance metadata service.
+        let builder = configure(AmazonS3Builder::new(), settings)
+            .with_credentials(credentials(settings).await?)
+            .with_http_connector(Connector::to(&endpoint, settings.ca_file.as_deref()).await?)
+            .with_endpoint(endpoint)
+            .with_checksum_algorithm(Checksum::SHA256)
+            .with_disable_bulk_delete(true);
+        let builder = match &settings.encryption {
+            Encryption::BucketDefault => builder,
+            Encryption::Aes256 => {
+                let key = "aws_server_side_encryption".parse().expect("a documented key");
+                builder.with_config(key, "AES256")
+            }
+            Encryption::Kms(id) => builder.with_sse_kms_encryption(id),
+        };
+        let store = builder.build().map_err(|error| invalid(format!("{url}: {error}")))?;
+        Ok(Self { store, settings, folder: folder(cluster, settings), url })
+    }
+
+    pub(super) fn snapshot_key(&self, run: RunId) -> Key {
+        Key::from(format!("{}/{run}.db", self.folder))
+    }
+
+    pub(super) fn manifest_key(&self, run: RunId) -> Key {
+        Key::from(format!("{}/{run}.json", self.folder))
+    }
+
+    pub(super) fn snapshot_url(&self, run: RunId) -> String {
+        format!("{}/{run}.db", self.url)
+    }
+
+    /// Awaits a request within the time limit. `verb` names the operation in the error message.
+    pub(super) async fn request<T>(
+        &self,
+        verb: &str,
+        request: impl Future<Output = object_store::Result<T>>,
+    ) -> Result<T, Failure> {
+        let (kind, cause) = match tokio::time::timeout(REQUEST_TIMEOUT, request).await {
+            Ok(Ok(response)) => return Ok(response),
+            Ok(Err(error)) => errors::describe(&error),
+            Err(_) => {
+                (ErrorKind::Timeout, format!("no response in {}", text::duration(REQUEST_TIMEOUT)))
+            }
+        };
+        Err(Failure::new(kind, format!("cannot {verb} {}: {cause}", self.url)))
+    }
+}
+
+fn amazon_endpoint(settings: &S3) -> String {
+    format!("https://s3.{}.amazonaws.com", settings.region)
+}
+
+fn configure(builder: AmazonS3Builder, settings: &S3) -> AmazonS3Builder {
+    let retry = RetryConfig { max_retries: RETRIES, ..RetryConfig::default() };
+    builder.with_bucket_name(&settings.bucket).with_region(&settings.region).with_retry(retry)
+}
+
+async fn credentials(settings: &S3) -> Result<AwsCredentialProvider, Failure> {
+    match &settings.credentials {
+        Credentials::Files { access_key_id, secret_access_key } => {
+            let key_id = read_key(access_key_id).await?;
+            let secret_key = read_key(secret_access_key).await?;
+            let key = AwsCredential { key_id, secret_key, token: None };
+            Ok(Arc::new(StaticCredentialProvider::new(key)))
+        }
+        // Only the credentials are taken from this client, so that no variable can redirect the backups.
+        Credentials::Ambient => {
+            let connector = Connector::to(&amazon_endpoint(settings), None).await?;
+            let builder = configure(AmazonS3Builder::from_env(), settings);
+            let store = builder.with_http_connector(connector).build();
+            let store =
+                store.map_err(|error| invalid(format!("invalid AWS variables: {error}")))?;
+            Ok(store.credentials().clone())
+        }
+    }
+}
+
+async fn read_key(path: &Path) -> Result<String, Failure> {
+    let content = tls_files::read(path).await.map_err(invalid)?;
+    let key = last_secret(str::from_utf8(&content).unwrap_or_default());
+    if key.is_empty() || !key.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err(invalid(format!("{} must contain one key and nothing else", path.display())));
+    }
+    Ok(key.to_owned())
+}
+
+fn invalid(message: String) -> Failure {
+    Failure::new(ErrorKind::Invalid, message)
+}
+
+/// Supplies quorate's own HTTP client, which caches CAs and follows no redirects.
+#[derive(Debug)]
+struct Connector(reqwest::Client);
+
+impl Connector {
+    async fn to(endpoint: &str, ca_file: Option<&Path>) -> Result<Self, Failure> {
+        let url = Url::parse(endpoint).map_err(|error| invalid(format!("{endpoint}: {error}")))?;
+        let tls = ca_file.map(|ca| Tls { ca_file: ca.to_owned(), cert_file: None, key_file: None });
+        let client = match &tls {
+            Some(tls) => http::client(Trust::Files(tls), REQUEST_TIMEOUT).await,
+            None => http::outward(&url, REQUEST_TIMEOUT).await,
+        };
+        let client = client.map_err(|error| error.failure("setting up TLS for the bucket"))?;
+        Ok(Self(client.request(Method::GET, url).build_split().0))
+    }
+}
+
+impl HttpConnector for Connector {
+    fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
+        Ok(HttpClient::new(self.0.clone()))
+    }
+}

@@ -1,0 +1,107 @@
+//! Streams a backup from the bucket to a member's host, where it becomes a local backup.
+
+use futures::TryStreamExt as _;
+use object_store::ObjectStoreExt as _;
+
+use super::{
+    client::Bucket,
+    listing::{Damage, Entry, Manifest},
+};
+use crate::{
+    dispatch::progress::Progress,
+    etcd::snapshot::transfer::{CHUNK_BYTES, HostBackups},
+};
+use quorate_domain::{
+    base::text,
+    inventory::Cluster,
+    rules::action::{ErrorKind, Failure},
+};
+
+/// The result of a download.
+pub(crate) struct Downloaded {
+    pub(crate) url: String,
+    /// False if the host already had an intact backup of the same run.
+    pub(crate) changed: bool,
+    /// Sentences for the approver.
+    pub(crate) warnings: Vec<String>,
+}
+
+/// Downloads the backup of the run `wanted`, or the newest intact one if `wanted` is empty.
+///
+/// Only proven damage leads to an older backup. A failed request fails the download.
+pub(crate) async fn download(host: HostBackups<'_>, wanted: &str) -> Result<Downloaded, Failure> {
+    let bucket = Bucket::of(host.cluster).await?;
+    let (entries, mut warnings) = (bucket.list(usize::MAX).await?, Vec::new());
+    for Entry { run, manifest } in &entries {
+        if !["", &run.to_string(), &run.short()].contains(&wanted) {
+            continue;
+        }
+        let url = bucket.snapshot_url(*run);
+        let damage = match manifest {
+            Ok(manifest) => {
+                let changed = host.verified(*run).await?.is_none();
+                if !changed || fetch(&bucket, host, manifest).await? {
+                    warnings.extend(higher_revision(&entries, manifest));
+                    warnings.extend(unknown_members(host.cluster, manifest));
+                    return Ok(Downloaded { url, changed, warnings });
+                }
+                Damage::Checksum
+            }
+            Err(damage) => *damage,
+        };
+        warnings.push(format!("{url} was refused: {damage}."));
+    }
+    let of_run = if wanted.is_empty() { String::new() } else { format!(" of {wanted}") };
+    warnings.insert(0, format!("{} has no intact backup{of_run}.", bucket.url));
+    Err(Failure::new(ErrorKind::NotFound, warnings.join(" ")).before_any_change())
+}
+
+/// Returns whether the file that arrived on the host matches its checksum.
+async fn fetch(
+    bucket: &Bucket<'_>,
+    host: HostBackups<'_>,
+    manifest: &Manifest,
+) -> Result<bool, Failure> {
+    let key = bucket.snapshot_key(manifest.note.run);
+    let mut body = bucket.request("read from", bucket.store.get(&key)).await?.into_stream();
+    let (mut buffer, mut offset) = (Vec::new(), 0);
+    while offset <= manifest.bytes()
+        && let Some(bytes) = bucket.request("read from", body.try_next()).await?
+    {
+        buffer.extend_from_slice(&bytes);
+        while buffer.len() >= CHUNK_BYTES {
+            let rest = buffer.split_off(CHUNK_BYTES);
+            host.write(offset, std::mem::replace(&mut buffer, rest)).await?;
+            offset += CHUNK_BYTES as u64;
+            Progress::current().set(offset);
+        }
+    }
+    host.write(offset, buffer).await?;
+    host.commit(manifest.note.clone()).await
+}
+
+/// The newest backup may be of a cluster that restarted empty.
+fn higher_revision(entries: &[Entry], chosen: &Manifest) -> Option<String> {
+    let mut intact = entries.iter().filter_map(|entry| entry.manifest.as_ref().ok());
+    let older =
+        intact.find(|it| it.note.run < chosen.note.run && it.revision() > chosen.revision())?;
+    Some(format!(
+        "The older backup of {} has a higher revision ({}), so the cluster may have been reset since. To restore \
+         that backup, use `--set backup={}`.",
+        text::time(older.note.at),
+        older.revision(),
+        older.note.run.short()
+    ))
+}
+
+fn unknown_members(cluster: &Cluster, manifest: &Manifest) -> Option<String> {
+    let unknown: Vec<_> =
+        manifest.members.iter().filter(|name| cluster.member(name.as_str()).is_none()).collect();
+    (!unknown.is_empty()).then(|| {
+        format!(
+            "The backup names members that are not in the inventory and cannot be fenced: {}. Make sure that they \
+             are off.",
+            text::list(unknown)
+        )
+    })
+}

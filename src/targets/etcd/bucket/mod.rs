@@ -1,0 +1,14 @@
+//! Stores backups in an S3-compatible bucket, as `<prefix>/<cluster>/<run>.db` with a manifest `<run>.json`.
+//!
+//! Only the server talks to the bucket. Data passes through it in chunks, so hosts need neither credentials nor a
+//! route to the bucket. The manifest is written last, and an object without one is never restored.
+
+mod client;
+pub(crate) mod download;
+mod errors;
+mod listing;
+pub(crate) mod preflight;
+mod retention;
+pub(crate) mod upload;
+
+pub(crate) use self::client::folder_url;

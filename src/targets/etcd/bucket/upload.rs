@@ -1,0 +1,131 @@
+//! Streams a backup from a member's host to the bucket, then applies the retention.
+
+use futures::{StreamExt as _, TryStreamExt as _, future::try_join, stream};
+use object_store::{MultipartUpload, ObjectStoreExt as _, PutPayload};
+use ring::digest::{Context, SHA256};
+
+use super::{
+    client::Bucket,
+    listing::{FORMAT, Manifest},
+    retention,
+};
+use crate::{
+    dispatch::progress::Progress,
+    etcd::snapshot::transfer::{CHUNK_BYTES, HostBackups},
+    host::storage::copy::hex,
+};
+use quorate_domain::{
+    base::id::RunId,
+    rules::action::{ErrorKind, Failure},
+};
+
+/// The size of a part. Two are in memory at a time.
+const PART_BYTES: u64 = 8 << 20;
+/// S3 accepts at most 10,000 parts.
+const OBJECT_BYTES_MAX: u64 = 10_000 * PART_BYTES;
+/// Chunk requests in flight. More would delay the probes that share the agent's connection.
+const PARALLEL_CHUNKS: usize = 2;
+
+/// The result of an upload.
+pub(crate) struct Uploaded {
+    pub(crate) url: String,
+    /// The backups that the retention deleted.
+    pub(crate) removed: Vec<RunId>,
+}
+
+/// Uploads the backup that `run` kept on a host. The last backup before each of the `rebuilds` is retained.
+pub(crate) async fn upload(
+    host: HostBackups<'_>,
+    run: RunId,
+    rebuilds: &[RunId],
+) -> Result<Uploaded, Failure> {
+    let bucket = Bucket::of(host.cluster).await?;
+    let note = host.verified(run).await?.ok_or_else(|| not_intact(host))?;
+    let members = host.cluster.etcd.members.iter().map(|member| member.name.clone()).collect();
+    let manifest = Manifest { format: FORMAT, members, note };
+    if manifest.bytes() > OBJECT_BYTES_MAX {
+        return Err(Failure::new(
+            ErrorKind::Invalid,
+            "the backup exceeds the upload limit of 78 GiB",
+        ));
+    }
+    send_snapshot(&bucket, host, &manifest).await?;
+    let json = serde_json::to_vec_pretty(&manifest).expect("a manifest is plain data");
+    bucket.request("write to", bucket.store.put(&bucket.manifest_key(run), json.into())).await?;
+
+    let (entries, url) = (bucket.list(usize::MAX).await?, bucket.snapshot_url(run));
+    if !entries.iter().any(|entry| entry.run == run && entry.manifest.is_ok()) {
+        let message =
+            format!("{url} is missing or incomplete after its upload. Check the S3 server");
+        return Err(Failure::new(ErrorKind::Unavailable, message));
+    }
+    let limits = (bucket.settings.keep, bucket.settings.max_age);
+    let removed = retention::expired(&entries, &manifest, rebuilds, limits);
+    for old in &removed {
+        for key in [bucket.snapshot_key(*old), bucket.manifest_key(*old)] {
+            match bucket.request("delete old backups from", bucket.store.delete(&key)).await {
+                Err(failure) if failure.kind != ErrorKind::NotFound => return Err(failure),
+                Ok(()) | Err(_) => {}
+            }
+        }
+    }
+    Ok(Uploaded { url, removed })
+}
+
+async fn send_snapshot(
+    bucket: &Bucket<'_>,
+    host: HostBackups<'_>,
+    manifest: &Manifest,
+) -> Result<(), Failure> {
+    let key = bucket.snapshot_key(manifest.note.run);
+    let mut pending = AbortOnDrop(None);
+    let upload =
+        pending.0.insert(bucket.request("write to", bucket.store.put_multipart(&key)).await?);
+    let (mut checksum, mut offset) = (Context::new(&SHA256), 0);
+    let mut part = read_part(host, manifest, offset).await?;
+    while part.content_length() > 0 {
+        part.iter().for_each(|chunk| checksum.update(chunk));
+        offset += PART_BYTES;
+        let sent = bucket.request("write to", upload.put_part(part));
+        ((), part) = try_join(sent, read_part(host, manifest, offset)).await?;
+        Progress::current().set(offset.min(manifest.bytes()));
+    }
+    if manifest.note.snapshot["sha256"] != hex(checksum.finish().as_ref()) {
+        return Err(not_intact(host));
+    }
+    bucket.request("write to", upload.complete()).await?;
+    pending.0 = None;
+    Ok(())
+}
+
+/// The part at `offset`, which is empty past the end of the backup.
+async fn read_part(
+    host: HostBackups<'_>,
+    manifest: &Manifest,
+    offset: u64,
+) -> Result<PutPayload, Failure> {
+    let offsets = (offset..manifest.bytes().min(offset + PART_BYTES)).step_by(CHUNK_BYTES);
+    let reads = stream::iter(offsets).map(|offset| host.read(manifest.note.run, offset));
+    let chunks: Vec<_> = reads.buffered(PARALLEL_CHUNKS).try_collect().await?;
+    Ok(chunks.into_iter().flat_map(PutPayload::from).collect())
+}
+
+fn not_intact(host: HostBackups<'_>) -> Failure {
+    let message =
+        format!("this run's backup of {} is missing or corrupt on its host", host.member.name);
+    Failure::new(ErrorKind::NotFound, message)
+}
+
+/// Aborts a failed or cancelled upload, because S3 would keep its parts indefinitely.
+struct AbortOnDrop(Option<Box<dyn MultipartUpload>>);
+
+impl Drop for AbortOnDrop {
+    fn drop(&mut self) {
+        const TIMEOUT: std::time::Duration = std::time::Duration::from_secs(30);
+        if let (Some(mut upload), Ok(runtime)) =
+            (self.0.take(), tokio::runtime::Handle::try_current())
+        {
+            runtime.spawn(async move { tokio::time::timeout(TIMEOUT, upload.abort()).await });
+        }
+    }
+}
