@@ -30,6 +30,8 @@ use crate::{
     },
 };
 
+mod upload;
+
 /// Keys in the cluster that is rebuilt.
 const KEYS: u32 = 500;
 /// Looks and round trips of which the middle one counts.

@@ -47,6 +47,7 @@ pub(crate) use self::{
         pods::{Pods, SET},
         prometheus::Prometheus,
         quorate::{AGENT, PROGRAM, Quorate, Setup},
+        s3::S3,
     },
     tools::{Tools, repository},
     traffic::{

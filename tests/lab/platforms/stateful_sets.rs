@@ -17,6 +17,7 @@ use crate::{
     },
 };
 
+mod backups;
 mod templates;
 
 const PLAYBOOK: &str = "etcd-rebuild-statefulset";

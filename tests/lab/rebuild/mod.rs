@@ -4,6 +4,7 @@ pub(crate) mod abandoned;
 mod alarms;
 mod approval;
 mod backups;
+pub(crate) mod bucket;
 mod builtin;
 mod clients_ahead;
 pub(crate) mod etcd_auth;

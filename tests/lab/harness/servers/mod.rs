@@ -8,3 +8,4 @@ pub(super) mod kubernetes;
 pub(super) mod pods;
 pub(super) mod prometheus;
 pub(super) mod quorate;
+pub(super) mod s3;

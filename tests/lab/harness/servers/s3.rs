@@ -1,0 +1,118 @@
+//! An S3 server (`weed`) on loopback, with one bucket and one access key.
+
+use std::{fs, os::unix::fs::PermissionsExt as _, process::Command};
+
+use regex::Regex;
+use serde_json::{Value, json};
+
+use crate::harness::{Daemon, GENEROUS, TestDir, Tools, eventually, free_ports};
+
+const SERVICES: [&str; 4] = ["s3", "master", "volume", "filer"];
+
+#[derive(Debug)]
+pub(crate) struct S3 {
+    pub(crate) daemon: Daemon,
+    port: u16,
+    dir: TestDir,
+}
+
+impl S3 {
+    pub(crate) const KEY_ID: &str = "lab-access-key-id";
+    pub(crate) const SECRET: &str = "lab-secret-access-key";
+
+    /// Starts the server, and waits until its bucket accepts writes.
+    #[track_caller]
+    pub(crate) fn start() -> Self {
+        let (dir, port) = (TestDir::new("s3"), free_ports(8));
+        let key = json!({"accessKey": Self::KEY_ID, "secretKey": Self::SECRET});
+        let users =
+            json!({"identities": [{"name": "lab", "credentials": [key], "actions": ["Admin"]}]});
+        for (name, text) in
+            [("users.json", &*users.to_string()), ("id", Self::KEY_ID), ("secret", Self::SECRET)]
+        {
+            fs::write(dir.join(name), format!("{text}\n")).unwrap();
+            fs::set_permissions(dir.join(name), fs::Permissions::from_mode(0o600)).unwrap();
+        }
+        let flags = "server -dir=. -ip=127.0.0.1 -ip.bind=127.0.0.1 -master.telemetry=false -master.peers=none \
+            -master.volumeSizeLimitMB=1024 -volume.max=100 -filer.localSocket=filer.sock -s3 -s3.config=users.json \
+            -s3.localSocket=s3.sock -s3.port.iceberg=0";
+        let mut argv = vec![Tools::path("WEED").display().to_string(), "-logtostderr".into()];
+        argv.extend(flags.split(' ').map(str::to_owned));
+        for (service, port) in SERVICES.into_iter().zip(port..) {
+            argv.extend([
+                format!("-{service}.port={port}"),
+                format!("-{service}.port.grpc={}", port + 4),
+            ]);
+        }
+        let mut daemon = Daemon::new(argv, dir.path(), &dir.join("log"));
+        daemon.env("WEED_S3_SSE_KEY", "lab-encryption-key");
+        daemon.start();
+        let s3 = Self { daemon, port, dir };
+        eventually(GENEROUS, "the bucket is created", || s3.curl("", &["-XPUT"]).is_some());
+        eventually(GENEROUS, "the bucket accepts writes", || {
+            s3.curl("/ready", &["-XPUT", "-dready"]).is_some()
+        });
+        s3
+    }
+
+    fn url(&self) -> String {
+        format!("http://127.0.0.1:{}", self.port)
+    }
+
+    /// The value of `etcd.backups.s3`.
+    pub(crate) fn settings(&self) -> Value {
+        let credentials = json!({"access_key_id_file": self.dir.join("id"), "secret_access_key_file": self.dir.join("secret")});
+        json!({"endpoint": self.url(), "bucket": "backups", "prefix": "etcd", "credentials": credentials})
+    }
+
+    /// The keys under the prefix, sorted.
+    pub(crate) fn keys(&self) -> Vec<String> {
+        let listing = String::from_utf8(self.curl("", &[]).unwrap()).unwrap();
+        let key = Regex::new("<Key>(etcd/[^<]*[^/])</Key>").unwrap();
+        key.captures_iter(&listing).map(|found| found[1].to_owned()).collect()
+    }
+
+    /// An object's response headers, in lowercase.
+    pub(crate) fn headers(&self, key: &str) -> String {
+        String::from_utf8(self.curl(&format!("/{key}"), &["--head"]).unwrap())
+            .unwrap()
+            .to_lowercase()
+    }
+
+    pub(crate) fn get(&self, key: &str) -> Vec<u8> {
+        self.curl(&format!("/{key}"), &[]).unwrap()
+    }
+
+    pub(crate) fn put(&self, key: &str, content: &[u8]) {
+        let file = self.dir.join("upload");
+        fs::write(&file, content).unwrap();
+        self.curl(&format!("/{key}"), &["--upload-file", file.to_str().unwrap()]).unwrap();
+    }
+
+    /// A signed request from a client that is independent of quorate's.
+    fn curl(&self, path: &str, args: &[&str]) -> Option<Vec<u8>> {
+        let output = Command::new("curl")
+            .args(["--silent", "--fail", "--max-time", "60", "--noproxy", "*"])
+            .args([
+                "--aws-sigv4",
+                "aws:amz:us-east-1:s3",
+                "-H",
+                "x-amz-content-sha256: UNSIGNED-PAYLOAD",
+            ])
+            .args(["--user", &format!("{}:{}", Self::KEY_ID, Self::SECRET)])
+            .args(args)
+            .arg(format!("{}/backups{path}", self.url()))
+            .output()
+            .unwrap();
+        output.status.success().then_some(output.stdout)
+    }
+}
+
+/// The location of the server's gRPC sockets cannot be configured.
+impl Drop for S3 {
+    fn drop(&mut self) {
+        for (service, port) in SERVICES.into_iter().zip(self.port + 4..) {
+            fs::remove_file(format!("/tmp/seaweedfs-{service}-grpc-{port}.sock")).ok();
+        }
+    }
+}

@@ -1,0 +1,116 @@
+//! Backs up a `StatefulSet` to a bucket, and restores it after every volume is lost.
+
+use serde_json::{Value, json};
+
+use super::{assert_put_back, lose, watching};
+use crate::{
+    harness::{GENEROUS, Hosts, Machines, Pods, S3, SET, eventually},
+    kubernetes::rbac::approve,
+    rebuild::bucket::{SETTINGS, await_all_lost, run_until, start_without_store},
+    steps::{assert_new_cluster, assert_rebuilt, attest, await_run, identities, step},
+};
+
+const RESTORE: &str = "etcd-restore-statefulset";
+const MEMBERS: [&str; 3] = ["etcd-0", "etcd-1", "etcd-2"];
+
+/// Keeps empty pods from starting, as the manual requires, and deletes every volume. Returns the `StatefulSet`.
+fn lose_all_volumes(pods: &Pods) -> Value {
+    let mut template = pods.kubernetes.get(SET)["spec"]["template"].take();
+    for flag in template["spec"]["containers"][0]["command"].as_array_mut().unwrap() {
+        match flag.as_str().unwrap().split('=').next().unwrap() {
+            "--initial-cluster" => *flag = json!("--initial-cluster=nobody=http://127.0.0.1:2380"),
+            "--initial-cluster-state" => *flag = json!("--initial-cluster-state=existing"),
+            _ => {}
+        }
+    }
+    let strategy = json!({"type": "OnDelete", "rollingUpdate": null});
+    pods.kubernetes
+        .patch(SET, &json!({"spec": {"template": template, "updateStrategy": strategy}}));
+    lose(pods, &MEMBERS);
+    await_crash_loops(pods);
+    pods.kubernetes.get(SET)
+}
+
+fn await_crash_loops(pods: &Pods) {
+    eventually(GENEROUS, "every pod crashes on its empty volume", || {
+        MEMBERS.iter().all(|member| {
+            let pod = pods.get(&format!("pods/{member}"));
+            pod["status"]["containerStatuses"][0]["restartCount"].as_u64() > Some(0)
+        })
+    });
+}
+
+/// Rows: E17, E18.
+#[test]
+#[ignore = "tier: ci"]
+fn bucket_restores_every_volume_without_the_store() {
+    let test = "platforms::stateful_sets::backups::bucket_restores_every_volume_without_the_store";
+    Hosts::with(1, test, |hosts| {
+        let machines = Machines::boot_for_containers(hosts);
+        let (s3, pods) = (S3::start(), Pods::start(&machines, "Parallel"));
+        let mut quorate = watching(&pods, |setup| {
+            setup
+                .set(SETTINGS, s3.settings())
+                .set("/clusters/0/schedule", json!({"etcd-backup": "6h"}))
+        });
+        await_run(&quorate, &["succeeded"]);
+        assert_eq!(s3.keys().len(), 2);
+        assert_eq!(
+            pods.get("pods")["items"].as_array().map(Vec::len),
+            Some(3),
+            "a helper pod is left"
+        );
+
+        let ids = identities(&pods.etcd);
+        quorate.kill9();
+        quorate.edit(|config| config["clusters"][0]["schedule"] = json!({}));
+        let before = lose_all_volumes(&pods);
+        start_without_store(&mut quorate);
+        attest(&quorate, &MEMBERS);
+        let run = run_until(&quorate, &[RESTORE], "awaiting_approval");
+        assert_eq!(pods.kubernetes.get(SET)["spec"], before["spec"]);
+        assert!(!run["ask"].to_string().contains("may still have newer data"), "{run:#}");
+        approve(&quorate, &run);
+        await_run(&quorate, &["succeeded"]);
+        assert_rebuilt(&pods.etcd, &quorate, 100);
+        assert_new_cluster(&pods.etcd, &ids);
+        assert_put_back(&pods, &before);
+    });
+}
+
+/// Rows: E17, E18, E23.
+#[test]
+#[ignore = "tier: all"]
+fn failed_restore_is_rolled_back_and_repeated() {
+    let test = "platforms::stateful_sets::backups::failed_restore_is_rolled_back_and_repeated";
+    Hosts::with(1, test, |hosts| {
+        let machines = Machines::boot_for_containers(hosts);
+        let (s3, pods) = (S3::start(), Pods::start(&machines, "Parallel"));
+        let next = "    - name: reopen\n";
+        let broken = format!(
+            "    - {{name: broken, expect: {{that: 'params.max_lag > 0', message: broken}}}}\n{next}"
+        );
+        let quorate = watching(&pods, |setup| {
+            setup
+                .set(SETTINGS, s3.settings())
+                .edit_rules("playbooks", |text| text.replace(next, &broken))
+        });
+        run_until(&quorate, &["etcd-backup"], "succeeded");
+        let before = lose_all_volumes(&pods);
+        await_all_lost(&quorate);
+        approve(
+            &quorate,
+            &run_until(&quorate, &[RESTORE, "--set", "max_lag=0"], "awaiting_approval"),
+        );
+        let run = await_run(&quorate, &["failed"]);
+        assert_eq!(step(&run, "swap_in"), "undone", "{run:#}");
+        assert_eq!(pods.kubernetes.get(SET)["spec"], before["spec"]);
+
+        await_crash_loops(&pods);
+        await_all_lost(&quorate);
+        approve(&quorate, &run_until(&quorate, &[RESTORE], "awaiting_approval"));
+        await_run(&quorate, &["succeeded"]);
+        assert_rebuilt(&pods.etcd, &quorate, 100);
+        assert_put_back(&pods, &before);
+    });
+}

@@ -1,0 +1,186 @@
+//! Backups in an S3 bucket, and restores from it.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use crate::{
+    harness::{Etcd, GENEROUS, Layout, Quorate, S3, Setup, eventually, short},
+    kubernetes::rbac::approve,
+    steps::{
+        CLUSTER, assert_new_cluster, assert_rebuilt, attest, automatic, await_member_at, await_run,
+        await_seen, await_verdict, cli, cluster, identities, output, steps,
+    },
+};
+
+const RESTORE: &str = "etcd-restore-backup";
+pub(crate) const SETTINGS: &str = "/clusters/0/etcd/backups/s3";
+
+fn with_bucket(etcd: &Etcd, s3: &S3) -> Setup {
+    automatic(etcd).by_agents().set(SETTINGS, s3.settings())
+}
+
+fn command<'a>(playbook: &[&'a str]) -> Vec<&'a str> {
+    [&["run"], playbook, &["--cluster", CLUSTER, "--reason", "test"]].concat()
+}
+
+/// Starts a playbook, and waits until its run is in this state.
+#[track_caller]
+pub(crate) fn run_until(quorate: &Quorate, playbook: &[&str], state: &str) -> Value {
+    cli(quorate, &command(playbook));
+    await_run(quorate, &[state])
+}
+
+/// Backs up the cluster once it has reached a revision. Returns the run's ID.
+#[track_caller]
+fn back_up(etcd: &Etcd, quorate: &Quorate, revision: i64) -> String {
+    etcd.names().for_each(|name| await_member_at(etcd, name, revision));
+    await_seen(quorate, revision);
+    run_until(quorate, &["etcd-backup"], "succeeded")["id"].as_str().unwrap().to_owned()
+}
+
+fn key(run: &str, extension: &str) -> String {
+    format!("etcd/{CLUSTER}/{run}.{extension}")
+}
+
+/// Starts a stopped quorate with an empty store.
+#[track_caller]
+pub(crate) fn start_without_store(quorate: &mut Quorate) {
+    fs::remove_dir_all(quorate.path("data")).unwrap();
+    quorate.start();
+    await_verdict(quorate, "forming");
+}
+
+#[track_caller]
+pub(crate) fn await_all_lost(quorate: &Quorate) {
+    eventually(GENEROUS, "every member is permanently lost", || {
+        let view = cluster(quorate);
+        let is_lost = |member: &Value| member["permanence"].is_string();
+        view["verdict"] == "lost" && view["members"].as_array().unwrap().iter().all(is_lost)
+    });
+}
+
+#[track_caller]
+fn assert_contains(text: &impl ToString, expected: &str) {
+    let text = text.to_string().split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(text.contains(expected), "{expected:?} is not in: {text}");
+}
+
+#[track_caller]
+fn assert_no_credentials(quorate: &Quorate) {
+    let store = fs::read_dir(quorate.path("data")).unwrap().map(|file| file.unwrap().path());
+    let files: Vec<_> = store.chain([quorate.path("log")]).flat_map(fs::read).collect();
+    let text = String::from_utf8_lossy(&files.concat()).into_owned();
+    assert!(text.contains("s3://backups"), "the journal was not read");
+    assert!(!text.contains(S3::KEY_ID) && !text.contains(S3::SECRET));
+}
+
+/// Rows: E17.
+#[test]
+#[ignore = "tier: ci"]
+fn bucket_restores_after_loss_of_every_disk_and_the_store() {
+    let (s3, etcd) = (S3::start(), Layout::of(3).start());
+    let mut quorate = with_bucket(&etcd, &s3).set(&format!("{SETTINGS}/keep"), json!(2)).start();
+    s3.put(&key("manual", "db"), b"not quorate's");
+    back_up(&etcd, &quorate, etcd.put_many("m1", "k", 100));
+    let revision = etcd.put_megabytes("m1", 9); // More than one part.
+    let intact = back_up(&etcd, &quorate, revision);
+    let damaged = back_up(&etcd, &quorate, etcd.put_many("m1", "lost", 5));
+    let kept = [&intact, &damaged].map(|run| [key(run, "db"), key(run, "json")]).concat();
+    assert_eq!(s3.keys(), [&[key("manual", "db")], &kept[..]].concat());
+    for key in &kept {
+        assert_contains(&s3.headers(key), "x-amz-server-side-encryption: aes256");
+    }
+    assert_contains(&quorate.cli(&["doctor", CLUSTER]).stdout, &short(&damaged));
+    assert_no_credentials(&quorate);
+
+    let before = identities(&etcd);
+    quorate.kill9();
+    etcd.names().for_each(|name| etcd.destroy(name));
+    fs::remove_dir_all(etcd.dir().join("backups")).unwrap();
+    start_without_store(&mut quorate);
+    attest(&quorate, &["m1", "m2"]);
+    assert_contains(&quorate.cli(&command(&[RESTORE])).stderr, "(forming)");
+    attest(&quorate, &["m3"]);
+
+    let mut object = s3.get(&key(&damaged, "db"));
+    object[5000] ^= 1;
+    for (content, cause) in [(&object[..4096], "4096 bytes instead of"), (&object[..], "SHA-256")] {
+        s3.put(&key(&damaged, "db"), content);
+        let run = run_until(&quorate, &[RESTORE, "--set", &format!("backup={damaged}")], "failed");
+        assert_contains(&run["failure"], cause);
+        assert!(
+            run["ask"].is_null() && steps(&run).iter().all(|(path, _)| !path.contains("fence"))
+        );
+    }
+
+    let run = run_until(&quorate, &[RESTORE], "awaiting_approval");
+    let page = cli(&quorate, &["runs", run["id"].as_str().unwrap()]);
+    eprintln!("{page}");
+    for expected in [&intact, &format!("{damaged}.db was refused"), "relies on the inventory"] {
+        assert_contains(&page, expected);
+    }
+    assert!(etcd.processes().is_empty());
+    approve(&quorate, &run);
+    assert_eq!(output(&await_run(&quorate, &["succeeded"]), "choose")["revision"], revision);
+    assert_rebuilt(&etcd, &quorate, 100);
+    assert_new_cluster(&etcd, &before);
+    assert_eq!(etcd.count_keys("m2", "lost"), Some(0));
+    assert_eq!(quorate.metric("quorate_data_loss_possible", &[("cluster", CLUSTER)]), Some(1.0));
+    assert_no_credentials(&quorate);
+}
+
+/// Rows: E17.
+#[test]
+#[ignore = "tier: full"]
+fn bucket_failures_are_reported_and_newer_local_backups_win() {
+    let (mut s3, etcd) = (S3::start(), Layout::of(3).start());
+    let quorate = with_bucket(&etcd, &s3).start();
+    back_up(&etcd, &quorate, etcd.put_many("m1", "old", 5));
+    let revision = etcd.put_many("m1", "k", 30);
+    let secret = s3.settings()["credentials"]["secret_access_key_file"].take();
+    let set_secret = |text: &str| fs::write(secret.as_str().unwrap(), text).unwrap();
+    for (text, cause) in [("", "must contain one key"), ("wrong", "HTTP 403")] {
+        set_secret(text);
+        assert_contains(&quorate.cli(&["doctor", CLUSTER]).stdout, cause);
+    }
+    assert_contains(&run_until(&quorate, &["etcd-backup"], "failed")["failure"], "HTTP 403");
+    assert_eq!(s3.keys().len(), 2);
+    set_secret(S3::SECRET);
+
+    etcd.names().for_each(|name| etcd.destroy(name));
+    fs::remove_dir_all(etcd.dir().join("backups/kept").join(CLUSTER).join("m1")).unwrap();
+    await_all_lost(&quorate);
+    let run = run_until(&quorate, &[RESTORE], "awaiting_approval");
+    assert_eq!(output(&run, "find[m1].backup")["revision"], revision - 30);
+    assert_eq!(output(&run, "choose")["revision"], revision);
+    cli(&quorate, &["deny", run["id"].as_str().unwrap(), "--reason", "not yet"]);
+    await_run(&quorate, &["failed", "cancelled"]);
+
+    s3.daemon.kill9();
+    let run = run_until(&quorate, &[RESTORE], "awaiting_approval");
+    assert_contains(
+        &run["ask"],
+        "No backup was downloaded: cannot list s3://backups/etcd/lab: Connection refused",
+    );
+    approve(&quorate, &run);
+    await_run(&quorate, &["succeeded"]);
+    assert_rebuilt(&etcd, &quorate, 30);
+    assert_no_credentials(&quorate);
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn ambient_credentials_come_from_the_environment() {
+    let (s3, etcd) = (S3::start(), Layout::of(3).start());
+    let setup = automatic(&etcd).set(SETTINGS, s3.settings());
+    let mut quorate = setup.set(&format!("{SETTINGS}/credentials"), json!("ambient")).write();
+    quorate.daemon().env("AWS_ACCESS_KEY_ID", S3::KEY_ID);
+    quorate.daemon().env("AWS_SECRET_ACCESS_KEY", S3::SECRET);
+    // Even a regression must not reach a real metadata service.
+    quorate.daemon().env("AWS_METADATA_ENDPOINT", s3.settings()["endpoint"].as_str().unwrap());
+    quorate.start();
+    let run = back_up(&etcd, &quorate, etcd.put_many("m1", "k", 5));
+    assert_eq!(s3.keys(), [key(&run, "db"), key(&run, "json")]);
+    assert_no_credentials(&quorate);
+}
