@@ -16,6 +16,7 @@ pub mod error;
 pub mod routes;
 pub mod server;
 mod state;
+mod ui;
 pub mod views;
 
 use std::sync::Arc;
@@ -64,6 +65,7 @@ pub fn router(api: Arc<ApiState>) -> Router {
         .merge(gated(Class::Scrape, scrapes))
         .merge(gated(Class::Probe, probes))
         .merge(gated(Class::Reload, reloads))
+        .merge(ui::router(&api))
         .fallback(nothing)
         .method_not_allowed_fallback(nothing)
         .with_state(api)

@@ -68,7 +68,8 @@ async fn submit(State(api): State<Arc<ApiState>>, parts: Parts, request: Request
         }
         script type="module" src="/ui/assets/login.js" {}
     };
-    ([(SET_COOKIE, login.set_cookie)], layout::page(None, Section::None, "Logged in", body)).into_response()
+    ([(SET_COOKIE, login.set_cookie)], layout::page(None, Section::None, "Logged in", body))
+        .into_response()
 }
 
 async fn read_form(request: Request) -> Result<Fields, Refusal> {
@@ -85,7 +86,7 @@ async fn read_form(request: Request) -> Result<Fields, Refusal> {
 async fn log_out(State(api): State<Arc<ApiState>>, parts: Parts) -> Response {
     match login::log_out(&api, &parts).await {
         Ok(cookie) => ([(SET_COOKIE, cookie)], Redirect::to("/ui/login")).into_response(),
-        Err(refusal) => layout::error(None, &refusal),
+        Err(refusal) => refusal.into_response(),
     }
 }
 

@@ -24,7 +24,7 @@ pub fn summary(view: &WhyView) -> String {
     }
 }
 
-fn of_incident(incident: &IncidentView) -> String {
+pub(crate) fn of_incident(incident: &IncidentView) -> String {
     let cause = match (incident.outcome.as_deref(), &incident.decision) {
         (None, Some(decision)) => return of_decision(decision),
         (None, None) => return "The incident is open, and quorate is probing the cluster.".into(),
@@ -50,7 +50,7 @@ pub fn of_decision(decision: &DecisionView) -> String {
     format!("{label}{}: {}", reason.unwrap_or_default(), sentence(&decision.text))
 }
 
-fn of_alert(alert: &AlertView, is_matched: bool) -> String {
+pub(crate) fn of_alert(alert: &AlertView, is_matched: bool) -> String {
     let cause = if !alert.ambiguous.is_empty() {
         &format!("matches several clusters ({})", text::list(&alert.ambiguous))
     } else if alert.cluster.is_none() {

@@ -1,0 +1,132 @@
+//! The frame that all pages share: security headers, navigation and error pages.
+
+use axum::response::{IntoResponse as _, Response};
+use maud::{DOCTYPE, Markup, html};
+
+use crate::{
+    auth::identity::{AuthMethod, Identity},
+    error::Message,
+};
+use quorate_domain::base::text::sentence;
+
+const SECURITY_HEADERS: [(&str, &str); 4] = [
+    (
+        "content-security-policy",
+        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+         form-action 'self'; base-uri 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; \
+         trusted-types quorate",
+    ),
+    ("x-content-type-options", "nosniff"),
+    ("referrer-policy", "same-origin"),
+    ("cache-control", "no-store"),
+];
+
+/// The navigation entry that a page belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Section {
+    Fleet,
+    Alerts,
+    Losses,
+    Doctor,
+    Playbooks,
+    Runbooks,
+    Audit,
+    None,
+}
+
+const NAVIGATION: [(Section, &str, &str); 7] = [
+    (Section::Fleet, "Fleet", "/ui"),
+    (Section::Alerts, "Alerts", "/ui/alerts"),
+    (Section::Losses, "Losses", "/ui/losses"),
+    (Section::Doctor, "Doctor", "/ui/doctor"),
+    (Section::Playbooks, "Playbooks", "/ui/playbooks"),
+    (Section::Runbooks, "Runbooks", "/ui/runbooks"),
+    (Section::Audit, "Audit", "/ui/audit"),
+];
+
+/// A complete page. `body` includes the heading. Without an identity, the navigation is left out.
+pub(crate) fn page(
+    identity: Option<&Identity>,
+    section: Section,
+    title: &str,
+    body: impl maud::Render,
+) -> Response {
+    let document = html! {
+        (DOCTYPE)
+        html lang="en" {
+            head {
+                meta charset="utf-8";
+                meta name="viewport" content="width=device-width, initial-scale=1";
+                title { (title) " · quorate" }
+                link rel="icon" href="/ui/assets/icon.svg";
+                link rel="stylesheet" href="/ui/assets/style.css";
+                script type="module" src="/ui/assets/commands.js" {}
+            }
+            body {
+                header.top {
+                    a.skip href="#main" { "Skip to content" }
+                    a.brand href="/ui" { img src="/ui/assets/icon.svg" alt="" width="24" height="24"; "quorate" }
+                    @if let Some(identity) = identity {
+                        nav aria-label="Main" {
+                            @for (entry, name, path) in NAVIGATION {
+                                a href=(path) aria-current=[(entry == section).then_some("page")] { (name) }
+                            }
+                        }
+                        div.account { span #connection {} (account(identity)) }
+                    }
+                }
+                main #main {
+                    div #stale role="alert" {}
+                    noscript {
+                        p.notice { "JavaScript is off. Reload to update this page, and use the CLI for commands." }
+                    }
+                    (body)
+                    div #toast role="status" {}
+                }
+            }
+        }
+    };
+    document.into_response()
+}
+
+/// A page that keeps itself current. With a `cluster`, changes in other clusters do not trigger an update.
+pub(super) fn live_page(
+    identity: &Identity,
+    section: Section,
+    title: &str,
+    cluster: Option<&str>,
+    body: impl maud::Render,
+) -> Response {
+    page(Some(identity), section, title, html! { div #live data-cluster=[cluster] { (body) } })
+}
+
+fn account(identity: &Identity) -> Markup {
+    html! {
+        @if identity.method == AuthMethod::Anonymous {
+            a href="/ui/login" data-login { "Log in" }
+        } @else {
+            span.user { (identity.caller.name) " " span.muted { (identity.caller.role.label()) } }
+        }
+        @if identity.method == AuthMethod::Session {
+            form method="post" action="/ui/logout" { button.link { "Log out" } }
+        }
+    }
+}
+
+/// Adds the security headers, and turns a refusal into an error page with the same status.
+pub(super) async fn finish(mut response: Response) -> Response {
+    if let Some(Message(message)) = response.extensions().get::<Message>() {
+        let status = response.status();
+        let title = status.canonical_reason().unwrap_or("Error");
+        let body = html! {
+            section.card.narrow.error {
+                p.muted { "Error " (status.as_u16()) }
+                h1 { (title) }
+                p.message { (sentence(message)) }
+                a.button href="/ui" { "Go to the fleet" }
+            }
+        };
+        response = (status, page(None, Section::None, title, body)).into_response();
+    }
+    (SECURITY_HEADERS, response).into_response()
+}

@@ -1,0 +1,31 @@
+//! The web UI: server-rendered pages under `/ui`.
+//!
+//! Pages only read. Their forms send commands to the JSON API, which checks roles and writes the audit log.
+
+mod assets;
+mod commands;
+mod events;
+pub(crate) mod layout;
+mod login;
+mod pages;
+mod widgets;
+
+use std::sync::Arc;
+
+use axum::{Router, middleware::map_response, response::Redirect, routing::get};
+
+use crate::{ApiState, error::Refusal, gated, server::request_limits::Class};
+
+pub(crate) fn router(api: &Arc<ApiState>) -> Router<Arc<ApiState>> {
+    let home = get(async || Redirect::to("/ui"));
+    let missing = get(async || Refusal::NotFound("there is no such page".into()));
+    Router::new()
+        .route("/", home.clone())
+        .route("/ui/", home)
+        .route("/ui/assets/{name}", get(assets::file))
+        .route("/ui/{*unknown}", missing)
+        .merge(gated(api, Class::Page, pages::router()))
+        .merge(gated(api, Class::Stream, Router::new().route("/ui/events", get(events::stream))))
+        .merge(login::router(api))
+        .route_layer(map_response(layout::finish))
+}

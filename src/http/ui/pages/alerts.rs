@@ -1,0 +1,116 @@
+//! Received alerts, each with its incident or the reason why it has none.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use maud::{Markup, html};
+
+use super::{Filters, PageResult, ROWS_MAX, invalid, non_empty, runbooks};
+use crate::{
+    ApiState,
+    auth::identity::Identity,
+    ui::{
+        layout::{Section, live_page},
+        widgets::{ago, badge, card, cluster_link, empty, labels, link, next_page, table},
+    },
+    views::{AlertView, IncidentView, Question, WhyView, status},
+};
+use quorate_domain::{alert::Alert, base::time::Time};
+use quorate_engine::{
+    alerts::table::{Belongs, Filter},
+    state::State as Engine,
+};
+
+const STATES: [(&str, &str); 5] = [
+    ("", "Firing"),
+    ("silenced", "Silenced"),
+    ("resolved", "Resolved"),
+    ("unmatched", "No cluster"),
+    ("all", "All"),
+];
+
+pub(super) async fn page(
+    State(api): State<Arc<ApiState>>,
+    identity: Identity,
+    filters: Filters,
+) -> PageResult {
+    let cluster = non_empty(&filters.cluster);
+    let mut filter =
+        Filter { owner: cluster.map(|name| Belongs::To(name.into())), ..Filter::default() };
+    match filters.state.as_str() {
+        "" | "firing" => filter.firing = Some(true),
+        "silenced" => (filter.firing, filter.silenced) = (Some(true), true),
+        "resolved" => filter.firing = Some(false),
+        "unmatched" => filter.owner = Some(Belongs::ToNobody),
+        "all" => {}
+        other => return Err(invalid("state", other)),
+    }
+    let after = filters.after(|after| after.parse().ok())?;
+    let found = api.handle.state().alerts.page(after, ROWS_MAX, &filter).await;
+    let (alerts, next) = (found.alerts, found.next);
+    let rows: Vec<_> =
+        api.look_long(move |state| alerts.iter().map(|alert| row(state, alert)).collect()).await?;
+    let body = html! {
+        header.title { h1 { "Alerts" } p { "The alerts that quorate has received, and the result of each." } }
+        section.card {
+            form.filters role="search" {
+                input type="search" name="cluster" value=(filters.cluster) aria-label="Cluster" placeholder="Cluster name";
+                select name="state" aria-label="State" {
+                    @for (value, name) in STATES { option value=(value) selected[value == filters.state] { (name) } }
+                }
+                button { "Filter" }
+            }
+            @if rows.is_empty() {
+                (empty("No alerts match", "If you expected one, change the filter or check Alertmanager's route to quorate."))
+            } @else {
+                (table(["Alert", "State", "Cluster", "Result"], rows))
+                (next_page(&[("cluster", &filters.cluster), ("state", &filters.state)], next))
+            }
+        }
+    };
+    Ok(live_page(&identity, Section::Alerts, "Alerts", cluster, body))
+}
+
+fn row(state: &Engine, alert: &Alert) -> [Markup; 4] {
+    let view = AlertView::new(state, alert);
+    let about = Question::Alert(alert.fingerprint()).about(state);
+    let incident = about
+        .cell
+        .zip(about.incident)
+        .and_then(|(cell, id)| Some(IncidentView::line(&cell, cell.state.incidents.get(&id)?)));
+    let result = html! {
+        @if let Some(incident) = incident {
+            (link("incidents", incident.id, incident.response.as_str())) " "
+            (badge(incident.outcome.as_ref().unwrap_or(&incident.phase)))
+            @if incident.runs.is_empty() { p { (status::of_incident(&incident)) } }
+        } @else {
+            (status::of_alert(&view, !view.responses.is_empty()))
+        }
+    };
+    [
+        identify(&view),
+        firing_state(&view, state.now()),
+        view.cluster.as_ref().map(cluster_link).unwrap_or_default(),
+        result,
+    ]
+}
+
+fn identify(alert: &AlertView) -> Markup {
+    let mut others = alert.labels.clone();
+    let name = others.remove("alertname").unwrap_or_else(|| alert.fingerprint.clone());
+    html! { p.wrap { strong { (name) } " " (runbooks::link(&name)) } (labels(&others)) }
+}
+
+fn firing_state(alert: &AlertView, now: Time) -> Markup {
+    let state = if alert.silenced && alert.state == "firing" { "silenced" } else { &alert.state };
+    html! { (badge(state)) small { (ago(alert.changed_at, now)) } }
+}
+
+/// The card with an incident's alerts. Renders nothing if none is stored.
+pub(super) fn of_incident(why: &WhyView, now: Time) -> Markup {
+    let body = html! {
+        ul.rows { @for alert in &why.alerts { li.row { div { (identify(alert)) } span { (firing_state(alert, now)) } } } }
+        @if why.alerts_total > why.alerts.len() { small { (why.alerts.len()) " of " (why.alerts_total) " alerts" } }
+    };
+    html! { @if !why.alerts.is_empty() { (card("Alerts", body)) } }
+}

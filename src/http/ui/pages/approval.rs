@@ -1,0 +1,129 @@
+//! An open approval request. The form carries the digest of the evidence beside it, and live updates change neither.
+
+use maud::{Markup, html};
+
+use super::non_empty;
+use crate::{
+    auth::identity::Identity,
+    ui::{
+        commands::{dialog, guarded, opener, reason_field},
+        widgets::{fact, paragraphs, seconds, timestamp},
+    },
+    views::{AskView, RunView},
+};
+use quorate_domain::rules::response::Role;
+
+pub(super) struct Approval<'a> {
+    pub(super) run: &'a RunView,
+    pub(super) ask: &'a AskView,
+    /// The lowest role that may approve.
+    pub(super) role: Role,
+    pub(super) destroys_data: bool,
+}
+
+impl Approval<'_> {
+    pub(super) fn render(&self, identity: &Identity) -> Markup {
+        let Self { run, ask, .. } = self;
+        html! {
+            section #approval .card aria-label="Approval request" data-digest=(ask.digest) {
+                h2 { (non_empty(&run.problem).unwrap_or("Approval needed")) }
+                (self.summary())
+                p.outdated.notice.bad role="alert" hidden {
+                    "The evidence has changed, so this request can no longer be approved. "
+                    a href="" { "Review the new request" }
+                }
+                (guarded(identity, self.role, "approve", self.form()))
+                @if identity.caller.role >= Role::Operator {
+                    @if identity.caller.role < self.role { (opener("Deny")) }
+                    (dialog("Deny", "primary", &format!("runs/{}/deny", run.id), html! { p { "The run stops and is rolled back." } }))
+                }
+                small { "Without an answer, the run is rolled back at " (timestamp(ask.until)) "." }
+                (self.evidence())
+            }
+        }
+    }
+
+    /// Includes every warning. Only supporting detail is folded away.
+    fn summary(&self) -> Markup {
+        let (ask, gist) = (self.ask, self.ask.gist.clone().unwrap_or_default());
+        let prefix = ask.survivor.as_ref().map(|name| format!("{name}: "));
+        let (notes, warnings): (Vec<_>, Vec<_>) = gist
+            .warnings
+            .into_iter()
+            .partition(|line| prefix.as_ref().is_some_and(|prefix| line.starts_with(prefix)));
+        let duration = ask.takes_seconds.map(|count| format!("About {}", seconds(count.max(1))));
+        html! {
+            dl.facts {
+                (fact("Action", non_empty(&self.run.description)))
+                (fact("Why ask", ask.why.as_ref()))
+                (fact("Subject", gist.subject))
+                (fact("Not serving", paragraphs(&gist.away)))
+                @if let Some((survivor, prefix)) = ask.survivor.as_ref().zip(prefix) {
+                    dt { "Survivor" }
+                    dd {
+                        strong { (survivor) }
+                        @if let Some(revision) = gist.kept { " at revision " (revision) }
+                        @for note in &notes { "; " (&note[prefix.len()..]) }
+                    }
+                }
+                @if let Some(loss) = &ask.loss {
+                    dt { "Data loss" }
+                    dd { p.message.loss[loss.upper != Some(0)] { (loss.text) } @for caveat in &ask.caveats { small { (caveat) } } }
+                }
+                (fact("Warning", paragraphs(&warnings)))
+                (fact("Evidence", paragraphs(&ask.evidence).filter(|_| ask.gist.is_none())))
+                (fact("Duration", duration.as_ref().or(ask.takes.as_ref())))
+            }
+            @if let Some(alternative) = gist.instead { p.notice.info { strong { "Alternative: " } (alternative) } }
+        }
+    }
+
+    fn form(&self) -> Markup {
+        let cluster = &self.run.cluster;
+        html! {
+            form #approve method="dialog" data-command={ "/api/v1/runs/" (self.run.id) "/approve" } {
+                fieldset {
+                    div.pair {
+                        (reason_field())
+                        @if self.destroys_data {
+                            label {
+                                "Type " strong { (cluster) } " to confirm"
+                                input data-confirm=(cluster) required autocomplete="off" autocapitalize="none" spellcheck="false";
+                            }
+                        }
+                    }
+                    div.actions {
+                        button.(if self.destroys_data { "danger" } else { "primary" }) { "Approve" }
+                        (opener("Deny"))
+                    }
+                    input type="hidden" name="digest" value=(self.ask.digest) autocomplete="off";
+                }
+            }
+        }
+    }
+
+    fn evidence(&self) -> Markup {
+        let ask = self.ask;
+        let (reversible, rest) =
+            ask.commands.split_at(ask.no_return_at.unwrap_or(usize::MAX).min(ask.commands.len()));
+        html! {
+            details {
+                summary { "Full evidence" }
+                dl.facts {
+                    (fact("Verdict", ask.gist.as_ref().and_then(|gist| non_empty(&gist.verdict))))
+                    (fact("Evidence", paragraphs(&ask.evidence)))
+                    (fact("Loss bounds", ask.loss.as_ref().and_then(|loss| paragraphs(&loss.rests_on))))
+                    (fact("Estimate", ask.takes.as_ref()))
+                    dt { "CLI" } dd { code { (ask.approve_command(self.run.id)) } }
+                }
+            }
+            @if !ask.commands.is_empty() {
+                details {
+                    summary { "Commands after approval" }
+                    @if !reversible.is_empty() { pre { (reversible.join("\n")) } }
+                    @if !rest.is_empty() { p.no-return { "Point of no return" } pre { (rest.join("\n")) } }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! The fleet: everything that needs an operator, then all clusters, worst first.
+
+use std::sync::Arc;
+
+use axum::extract::State;
+use maud::{Markup, Render as _, html};
+
+use super::{
+    Filters, PageResult, ROWS_MAX,
+    condition::{Condition, Severity},
+    invalid, non_empty,
+};
+use crate::{
+    ApiState,
+    auth::identity::Identity,
+    ui::{
+        layout::{Section, live_page},
+        widgets::{ago, badge, card, cluster_link, empty, encode, labels, link, next_page, table},
+    },
+    views::{ClusterView, problem},
+};
+use quorate_domain::{
+    base::{text::sentence, time::Time},
+    cell::Cell,
+    etcd::recovery::loss::LossRecord,
+    incident::Incident,
+    run::{parking, state::Run},
+};
+use quorate_engine::state::State as Engine;
+
+/// The most tasks that are listed.
+const TASKS_MAX: usize = 20;
+
+pub(super) async fn page(
+    State(api): State<Arc<ApiState>>,
+    identity: Identity,
+    filters: Filters,
+) -> PageResult {
+    let offset = filters.after(|after| after.parse().ok())?.unwrap_or(0);
+    let severity = non_empty(&filters.state).map(|name| {
+        let known = Severity::ALL.into_iter().find(|one| one.name().eq_ignore_ascii_case(name));
+        known.ok_or_else(|| invalid("state", name))
+    });
+    let severity = severity.transpose()?;
+    let fleet = api.look_long(move |state| render(state, &filters, severity, offset)).await?;
+    let body = html! {
+        header.title { h1 { "Fleet" } }
+        @if !api.handle.state().is_journal_healthy() {
+            p.notice.bad { "quorate cannot write to its store, so it repairs nothing. Check the store's disk." }
+        }
+        (super::doctor::reload_error(&api))
+        (fleet)
+    };
+    Ok(live_page(&identity, Section::Fleet, "Fleet", None, body))
+}
+
+fn render(state: &Engine, filters: &Filters, severity: Option<Severity>, offset: usize) -> Markup {
+    let (cells, search) = (state.cells(), filters.q.to_lowercase());
+    let found = cells.iter().filter(|cell| matches(cell, &search));
+    let mut rated: Vec<_> = found.map(|cell| (Condition::of(state, cell), cell.as_ref())).collect();
+    rated.sort_by_cached_key(|(condition, cell)| {
+        (condition.0, cell.state.open_incidents().next().is_none())
+    });
+    let with = |severity: Option<Severity>| {
+        rated
+            .iter()
+            .filter(move |(condition, _)| severity.is_none_or(|wanted| wanted == condition.0))
+    };
+    let total = with(severity).count();
+    let end = offset.saturating_add(ROWS_MAX).min(total);
+    let rows =
+        with(severity).take(end).skip(offset).map(|(condition, cell)| row(state, *condition, cell));
+    html! {
+        (tasks(rated.iter().map(|(_, cell)| *cell), state.now()))
+        nav #totals .totals aria-label="Filter by status" {
+            @for one in [None].into_iter().chain(Severity::ALL.map(Some)) {
+                @let count = with(one).count();
+                a.card.(one.filter(|_| count > 0).map_or("neutral", Severity::tone))
+                    href={ "/ui?q=" (encode(&filters.q)) "&state=" (one.map_or("", Severity::name).to_lowercase()) }
+                    aria-current=[(one == severity).then_some("true")] {
+                    strong { (count) } " " (one.map_or("All", Severity::name))
+                }
+            }
+        }
+        (card("Clusters", html! {
+            form.filters role="search" {
+                input type="search" name="q" value=(filters.q) aria-label="Search clusters" placeholder="Name or label=value";
+                input type="hidden" name="state" value=(filters.state);
+                button { "Search" }
+            }
+            @if cells.is_empty() {
+                (empty("No clusters yet", "Add a cluster to quorate.yaml. quorate reloads the file within seconds."))
+            } @else if offset >= total {
+                (empty("No clusters match", "Change the search or the status filter."))
+            } @else {
+                (table(["Cluster", "Status", "Available", "Activity", "Mode", "Labels"], rows))
+                small { (offset + 1) "–" (end) " of " (total) ", worst first" }
+                (next_page(&[("q", &filters.q), ("state", &filters.state)], (end < total).then_some(end)))
+            }
+        }))
+    }
+}
+
+/// Every term must be a whole `label=value` pair, or part of the name or of a label's value.
+fn matches(cell: &Cell, search: &str) -> bool {
+    let labels = &cell.inventory().labels;
+    search.split_whitespace().all(|term| match term.split_once('=') {
+        Some((name, value)) => labels
+            .iter()
+            .any(|label| label.0.eq_ignore_ascii_case(name) && label.1.to_lowercase() == value),
+        None => labels
+            .values()
+            .map(String::as_str)
+            .chain([cell.name().as_str()])
+            .any(|text| text.to_lowercase().contains(term)),
+    })
+}
+
+fn row(state: &Engine, condition: Condition, cell: &Cell) -> [Markup; 6] {
+    let view = ClusterView::line(state, cell);
+    let since = cell.state.health.values().map(|part| part.since).min();
+    let nodes: usize = view.node_counts.values().sum();
+    [
+        cluster_link(&view.name),
+        html! {
+            (condition)
+            @if let Some(since) = since.filter(|_| condition.0 != Severity::Healthy) {
+                " " span.muted { (ago(since, state.now())) }
+            }
+        },
+        html! {
+            @if cell.inventory().has_etcd() && view.voters > 0 { div { (view.alive) " of " (view.voters) " members" } }
+            @if nodes > 0 { div { (view.node_counts.get("ready").unwrap_or(&0)) " of " (nodes) " nodes" } }
+        },
+        html! {
+            @if let Some(run) = cell.state.open_run() {
+                (link("runs", run.id, run.plan.playbook.as_str()))
+            } @else if let Some(incident) = cell.state.open_incidents().next() {
+                (link("incidents", incident.id, incident.subject.response.as_str()))
+            }
+            @if view.incidents.len() > 1 { small { (view.incidents.len()) " open incidents" } }
+            @if view.paused.is_some() { " " (badge("paused")) }
+            @if view.maintenance_until.is_some() { " " (badge("maintenance")) }
+            @if !view.warnings.is_empty() { " " span.badge.warn { "Warnings" } }
+        },
+        view.mode.render(),
+        labels(&view.labels),
+    ]
+}
+
+/// Something that waits for an operator.
+enum Task<'a> {
+    Run(&'a Run),
+    Incident(&'a Incident, &'a str),
+    Loss(&'a LossRecord),
+}
+
+fn tasks_of(cell: &Cell) -> impl Iterator<Item = Task<'_>> {
+    let run = cell.state.open_run().filter(|run| run.is_asking() || run.parked.is_some());
+    let incidents =
+        cell.state.open_incidents().filter(|one| !one.is_repairing()).filter_map(|one| {
+            let decision = one.standing.as_ref()?;
+            matches!(decision.action.as_str(), "ask" | "escalate")
+                .then_some(Task::Incident(one, &decision.text))
+        });
+    let losses = cell.state.losses.values().filter(|loss| loss.is_open()).map(Task::Loss);
+    run.map(Task::Run).into_iter().chain(incidents).chain(losses)
+}
+
+/// The "Needs attention" card, or nothing. Runs come first, because approval requests expire.
+pub(super) fn tasks<'a>(cells: impl Iterator<Item = &'a Cell>, now: Time) -> Markup {
+    let mut all: Vec<_> =
+        cells.flat_map(|cell| tasks_of(cell).map(move |task| (cell, task))).collect();
+    if all.is_empty() {
+        return html! {};
+    }
+    all.sort_by_key(|(_, task)| !matches!(task, Task::Run(_)));
+    let body = html! {
+        ul.rows { @for (cell, task) in all.iter().take(TASKS_MAX) { (task_row(cell, task, now)) } }
+        @if all.len() > TASKS_MAX { p.muted { (all.len() - TASKS_MAX) " more will appear as these are resolved." } }
+    };
+    card("Needs attention", body)
+}
+
+fn task_row(cell: &Cell, task: &Task<'_>, now: Time) -> Markup {
+    let (title, detail, path, since) = match task {
+        Task::Run(run) => {
+            let (title, detail) = match &run.parked {
+                Some(parked) => ("Run parked", parking::cause(parked).to_owned()),
+                None => ("Approval needed", problem::of_run(cell, run)),
+            };
+            (title, detail, format!("runs/{}", run.id), run.at)
+        }
+        Task::Incident(one, text) => {
+            ("Operator needed", (*text).to_owned(), format!("incidents/{}", one.id), one.opened_at)
+        }
+        Task::Loss(loss) => {
+            ("Possible data loss", loss.loss.in_words(), format!("losses/{}", loss.id), loss.at)
+        }
+    };
+    html! {
+        li.row {
+            div {
+                strong { (title) " in " (cell.name()) } " " span.muted { (ago(since, now)) }
+                p { (sentence(&detail)) }
+            }
+            a.button.primary href={ "/ui/" (path) } aria-label={ "Review: " (title) " in " (cell.name()) } { "Review" }
+        }
+    }
+}

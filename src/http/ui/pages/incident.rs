@@ -1,0 +1,144 @@
+//! One incident: its alerts, grace period, decision and timeline.
+
+use std::sync::Arc;
+
+use axum::extract::{Path, State};
+use maud::{Markup, html};
+
+use super::{PageResult, alerts, explain, fleet, members, not_found, run, runbooks};
+use crate::{
+    ApiState,
+    auth::identity::Identity,
+    ui::{
+        commands,
+        layout::{Section, live_page},
+        widgets::{badge, breadcrumbs, card, fact, labels, link, next_steps, seconds, timestamp},
+    },
+    views::{IncidentView, Question, WhyView, status},
+};
+use quorate_domain::{
+    base::{id::IncidentId, text},
+    cell::Cell,
+    rules::response::About,
+};
+
+pub(super) async fn page(
+    State(api): State<Arc<ApiState>>,
+    identity: Identity,
+    Path(id): Path<String>,
+) -> PageResult {
+    let missing = || not_found("incident", &id);
+    let question = Question::Incident(IncidentId::parse(&id).ok_or_else(missing)?);
+    let (why, cell) = explain(&api, question).await?.ok_or_else(missing)?;
+    let (incident, cluster) =
+        why.incident.as_ref().zip(why.evidence.as_ref()).ok_or_else(missing)?;
+    let (now, is_open) = (api.handle.state().now(), incident.outcome.is_none());
+    let body = html! {
+        header.title {
+            (breadcrumbs(&incident.cluster, incident.id.short()))
+            h1 { (incident.response) } (badge(incident.outcome.as_ref().unwrap_or(&incident.phase)))
+            div.actions { @if is_open { (commands::pause(&identity, cluster)) } }
+            p { @if !is_open { "Now: " } (why.problem) }
+        }
+        p.notice.info { (why.summary) }
+        @if why.runs.iter().any(|run| run.finished_at.is_none()) || !why.losses.is_empty() {
+            (fleet::tasks([cell.as_ref()].into_iter(), now))
+        }
+        div #overview .columns {
+            div.stack {
+                (grace(&cell, incident))
+                (timeline(&why, incident))
+                (run::list(&why.runs, now))
+                (next_steps(&why.next))
+                @if is_open && is_about_etcd(&cell, incident) { (members::list(&identity, cluster)) }
+            }
+            div.stack {
+                @if is_about_etcd(&cell, incident) { (members::quorum(&cell, cluster)) }
+                (alerts::of_incident(&why, now))
+                (response(&why, incident))
+            }
+        }
+    };
+    let title = format!("{} in {}", incident.response, incident.cluster);
+    Ok(live_page(&identity, Section::Fleet, &title, Some(incident.cluster.as_str()), body))
+}
+
+pub(super) fn is_about_etcd(cell: &Cell, incident: &IncidentView) -> bool {
+    cell.response(incident.response.as_str()).is_some_and(|response| response.about == About::Etcd)
+}
+
+fn grace(cell: &Cell, incident: &IncidentView) -> Markup {
+    let response =
+        cell.response(incident.response.as_str()).filter(|_| incident.phase == "pending");
+    let Some(response) = response else { return html! {} };
+    let (rule, progress) = (&response.grace, cell.streaks_of(incident.id).confirming.progress());
+    let body = html! {
+        progress.info aria-label="Grace period" data-active[progress.samples > 0]
+            value=(progress.span.as_millis()) max=(rule.r#for.as_millis().max(1)) {}
+        @if progress.samples == 0 {
+            p { "Probes do not confirm the alert at present." }
+        } @else {
+            p { "The failure has held for " (seconds(progress.span.as_secs())) " over " (text::count(progress.samples, "probe")) "." }
+        }
+        small {
+            "It must hold for " (text::duration(rule.r#for)) " over at least " (text::count(rule.samples, "probe"))
+            ", at most " (text::duration(rule.max_gap)) " apart."
+        }
+    };
+    card("Grace period", body)
+}
+
+/// Merges the incident's own entries with the approvals and losses of its runs.
+fn timeline(why: &WhyView, incident: &IncidentView) -> Markup {
+    let mut entries = Vec::new();
+    for line in &incident.timeline {
+        let run = incident
+            .runs
+            .iter()
+            .find_map(|run| Some((run.id, line.text.strip_prefix(&run.id.short())?)));
+        entries.push(match run {
+            Some((id, rest)) => {
+                (line.at, "info", html! { p { (link("runs", id, id.short())) (rest) } })
+            }
+            None => (line.at, "neutral", html! { p.message { (line.text) } }),
+        });
+    }
+    for run in &why.runs {
+        for (verb, tone, answer) in
+            [("Approved", "ok", &run.approval), ("Denied", "warn", &run.denied)]
+        {
+            let Some(answer) = answer else { continue };
+            let text = html! { p { (verb) " by " (answer.by) ": " (answer.reason) } };
+            entries.push((answer.at.unwrap_or(run.updated_at), tone, text));
+        }
+    }
+    for loss in why.losses.iter().filter(|loss| loss.state != "none") {
+        let text =
+            html! { p { (link("losses", loss.id, "Possible data loss")) ": " (loss.bounds.text) } };
+        entries.push((loss.at, "bad", text));
+        if let Some(ack) = &loss.acknowledged {
+            entries.push((
+                ack.at,
+                "ok",
+                html! { p { "Loss acknowledged by " (ack.by) ": " (ack.reason) } },
+            ));
+        }
+    }
+    entries.sort_by_key(|(at, ..)| *at);
+    let body = html! { ol.timeline { @for (at, tone, text) in entries { li.(tone) { (text) small { (timestamp(at)) } } } } };
+    card("Timeline", body)
+}
+
+fn response(why: &WhyView, incident: &IncidentView) -> Markup {
+    let Some(response) = &why.response else { return html! {} };
+    let body = html! {
+        p { (response.description) " " (runbooks::link(response.name.as_str())) }
+        dl.facts {
+            (fact("Subject", (!incident.subject.is_empty()).then(|| labels(&incident.subject))))
+            (fact("Last decision", incident.decision.as_ref().map(status::of_decision)))
+            dt { "Confirmed by" } dd { code { (response.confirm) } }
+            (fact("Playbooks", Some(text::list(&response.ladder))))
+        }
+    };
+    card("Response", body)
+}

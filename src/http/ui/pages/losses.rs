@@ -1,0 +1,109 @@
+//! The list of data loss records, and one record with its acknowledgement.
+
+use std::sync::Arc;
+
+use axum::extract::{Path, State};
+use maud::{Markup, Render as _, html};
+
+use super::{Filters, PageResult, ROWS_MAX, non_empty, not_found};
+use crate::{
+    ApiState,
+    auth::identity::Identity,
+    ui::{
+        commands,
+        layout::{Section, live_page},
+        widgets::{
+            ago, badge, breadcrumbs, card, cluster_link, empty, fact, link, next_page, next_steps,
+            paragraphs, table, timestamp,
+        },
+    },
+    views::{LossView, advice},
+};
+use quorate_domain::base::id::LossId;
+
+pub(super) async fn list(
+    State(api): State<Arc<ApiState>>,
+    identity: Identity,
+    filters: Filters,
+) -> PageResult {
+    let after = filters.after(LossId::parse)?;
+    api.look_long(move |state| {
+        let cluster = non_empty(&filters.cluster);
+        let losses = state.losses(after, cluster, |_, loss| Some(LossView::new(loss)), ROWS_MAX + 1);
+        let next = (losses.len() > ROWS_MAX).then(|| losses[ROWS_MAX - 1].id);
+        let rows = losses.iter().take(ROWS_MAX).map(|loss| {
+            let record = link("losses", loss.id, loss.id.short());
+            [record, cluster_link(&loss.cluster), badge(&loss.state), loss.bounds.text.render(), ago(loss.at, state.now())]
+        });
+        let body = html! {
+            header.title {
+                h1 { "Losses" @if let Some(cluster) = cluster { " in " (cluster) } }
+                p { "Writes that an etcd rebuild or restore may have lost." }
+            }
+            section.card {
+                @if losses.is_empty() {
+                    (empty("No data loss recorded", "A record appears here after a rebuild or restore."))
+                } @else {
+                    (table(["Record", "Cluster", "State", "Data loss", "Recorded"], rows))
+                    (next_page(&[("cluster", &filters.cluster)], next))
+                }
+            }
+        };
+        live_page(&identity, Section::Losses, "Losses", cluster, body)
+    })
+    .await
+}
+
+pub(super) async fn page(
+    State(api): State<Arc<ApiState>>,
+    identity: Identity,
+    Path(id): Path<String>,
+) -> PageResult {
+    let parsed = LossId::parse(&id);
+    let loss = api.look(move |state| {
+        state.cell_of_loss(parsed?)?.state.losses.get(&parsed?).map(LossView::new)
+    });
+    let loss = loss.await?.ok_or_else(|| not_found("loss", &id))?;
+    let title = format!("Data loss record for {}", loss.cluster);
+    let body = html! {
+        header.title { (breadcrumbs(&loss.cluster, loss.id.short())) h1 { (title) } (badge(&loss.state)) }
+        @if let Some(ack) = &loss.acknowledged {
+            p.notice.ok { "Acknowledged by " (ack.by) " at " (timestamp(ack.at)) ": " (ack.reason) }
+        }
+        div #overview .columns {
+            div.stack { (extent(&identity, &loss)) (next_steps(&advice::for_loss(&loss))) }
+            (details(&loss))
+        }
+    };
+    Ok(live_page(&identity, Section::Losses, &title, Some(loss.cluster.as_str()), body))
+}
+
+fn extent(identity: &Identity, loss: &LossView) -> Markup {
+    let (bounds, is_open) = (&loss.bounds, loss.state == "possible");
+    let body = html! {
+        p.message.loss[is_open] { (bounds.text) }
+        dl.facts {
+            dt { "Kept" } dd { "Revision " (loss.retained_revision) " from " (loss.survivor) }
+            dt { "Last seen" } dd { "Revision " (bounds.last_seen_revision) }
+            (fact("Basis", paragraphs(&bounds.rests_on)))
+            (fact("Unread data", paragraphs(&bounds.locations)))
+            (fact("Clients", paragraphs(&loss.clients)))
+        }
+        @if is_open { (commands::acknowledge(identity, loss)) }
+    };
+    card("Extent of the loss", body)
+}
+
+fn details(loss: &LossView) -> Markup {
+    let body = html! {
+        dl.facts {
+            (fact("Recorded", Some(timestamp(loss.at))))
+            (fact("Run", (!loss.run.0.is_nil()).then(|| link("runs", loss.run, loss.run.short()))))
+            @for (member, reason) in &loss.excluded { dt { "Not used" } dd { (member) ": " (reason) } }
+            (fact("Discarded WAL entries", loss.discarded_entries))
+            dt { "Raft" } dd { "Term " (loss.raft_term) ", index " (loss.raft_index) }
+            (fact("etcd version", non_empty(&loss.version)))
+        }
+    };
+    card("Details", body)
+}

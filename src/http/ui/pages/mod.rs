@@ -1,0 +1,114 @@
+//! The pages, and the request parsing that they share.
+
+mod alerts;
+mod approval;
+mod audit;
+mod cluster;
+mod condition;
+mod doctor;
+mod fleet;
+mod incident;
+mod losses;
+mod members;
+mod progress;
+mod run;
+mod runbooks;
+
+use std::sync::Arc;
+
+use axum::{
+    Router,
+    extract::{FromRequestParts, Query},
+    http::request::Parts,
+    response::Response,
+    routing::get,
+};
+use serde::Deserialize;
+
+use crate::{
+    ApiState,
+    error::{Refusal, shown},
+    views::{Question, WhyView},
+};
+use quorate_domain::cell::Cell;
+
+/// The rows on one page of a list.
+const ROWS_MAX: usize = 50;
+
+/// The longest query string, in bytes.
+const QUERY_MAX: usize = 1024;
+
+type PageResult = Result<Response, Refusal>;
+
+pub(super) fn router() -> Router<Arc<ApiState>> {
+    Router::new()
+        .route("/ui", get(fleet::page))
+        .route("/ui/clusters/{name}", get(cluster::page))
+        .route("/ui/incidents/{id}", get(incident::page))
+        .route("/ui/runs/{id}", get(run::page))
+        .route("/ui/losses", get(losses::list))
+        .route("/ui/losses/{id}", get(losses::page))
+        .route("/ui/alerts", get(alerts::page))
+        .route("/ui/doctor", get(doctor::page))
+        .route("/ui/audit", get(audit::page))
+        .route("/ui/runbooks", get(runbooks::page))
+}
+
+/// The query of a list. Empty means unset, because that is how a form sends a blank field.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Filters {
+    q: String,
+    cluster: String,
+    state: String,
+    after: String,
+}
+
+impl<S: Sync> FromRequestParts<S> for Filters {
+    type Rejection = Refusal;
+
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Refusal> {
+        if parts.uri.query().is_some_and(|query| query.len() > QUERY_MAX) {
+            return Err(Refusal::Usage(format!(
+                "The query is longer than {QUERY_MAX} bytes. Shorten the search."
+            )));
+        }
+        let query = Query::try_from_uri(&parts.uri);
+        query.map(|Query(filters)| filters).map_err(|error| Refusal::Usage(error.body_text()))
+    }
+}
+
+impl Filters {
+    fn after<T>(&self, parse: impl Fn(&str) -> Option<T>) -> Result<Option<T>, Refusal> {
+        let parsed =
+            non_empty(&self.after).map(|after| parse(after).ok_or_else(|| invalid("after", after)));
+        parsed.transpose()
+    }
+}
+
+fn non_empty(text: &str) -> Option<&str> {
+    Some(text.trim()).filter(|text| !text.is_empty())
+}
+
+fn invalid(name: &str, value: &str) -> Refusal {
+    Refusal::Usage(format!(
+        "{:?} is not a valid value for {name:?}. Remove it from the address.",
+        shown(value)
+    ))
+}
+
+fn not_found(kind: &str, id: &str) -> Refusal {
+    Refusal::NotFound(format!("there is no {kind} {}", shown(id)))
+}
+
+/// Explains an incident or run, reading it from the journal if it has ended. Also returns the state that was used.
+async fn explain(
+    api: &ApiState,
+    question: Question,
+) -> Result<Option<(WhyView, Arc<Cell>)>, Refusal> {
+    let mut about = question.about(api.handle.state());
+    let Some(cell) = about.cell.take() else { return Ok(None) };
+    let cell = api.recall(cell, about.incident, about.run).await?;
+    about.cell = Some(Arc::clone(&cell));
+    api.look_long(move |state| Some((WhyView::new(state, "", &question, &about)?, cell))).await
+}

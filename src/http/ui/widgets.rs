@@ -1,0 +1,164 @@
+//! Small pieces of markup that several pages use. `maud` escapes every value.
+
+use std::{
+    collections::BTreeMap,
+    fmt::{Display, Write as _},
+    time::Duration,
+};
+
+use maud::{Markup, Render, html};
+
+use quorate_domain::base::{id::ClusterName, text, time::Time};
+
+/// The CSS class that colours a verdict or state.
+pub(super) fn tone(state: &str) -> &'static str {
+    match state {
+        "healthy"
+        | "alive"
+        | "up"
+        | "ready"
+        | "succeeded"
+        | "done"
+        | "recovered"
+        | "passed"
+        | "recovered_by_itself"
+        | "acknowledged"
+        | "resolved"
+        | "accepted" => "ok",
+        "degraded" | "awaiting_approval" | "confirmed" | "undoing" | "undone" | "rolled_back"
+        | "done_with_errors" | "in_doubt" | "paused" | "firing" | "escalated" | "abandoned" => {
+            "warn"
+        }
+        "down" | "gone" | "not_ready" | "unreachable" | "failed" | "undo_failed" | "parked"
+        | "possible" | "refused" => "bad",
+        "running" | "repairing" | "finalizing" | "quarantine" | "maintenance" => "info",
+        _ => "neutral",
+    }
+}
+
+pub(super) fn badge(state: &str) -> Markup {
+    let label = match state {
+        "undoing" => "rolling back",
+        "undone" => "rolled back",
+        "undo_failed" => "rollback failed",
+        "finalizing" => "cleaning up",
+        "possible" => "not acknowledged",
+        "none" => "nothing lost",
+        other => other,
+    };
+    let mut label = label.replace('_', " ");
+    if let Some(first) = label.get_mut(..1) {
+        first.make_ascii_uppercase();
+    }
+    html! { span.badge.(tone(state)) { (label) } }
+}
+
+/// A titled section. Its id lets live updates find it again.
+pub(super) fn card(title: &str, body: impl Render) -> Markup {
+    html! { section.card id=(title.to_lowercase().replace(' ', "-")) { h2 { (title) } (body) } }
+}
+
+pub(super) fn empty(title: &str, hint: &str) -> Markup {
+    html! { p.empty { strong { (title) } (hint) } }
+}
+
+/// An entry of a `dl.facts`, left out if there is no value.
+pub(super) fn fact(name: &str, value: Option<impl Render>) -> Markup {
+    html! { @if let Some(value) = value { dt { (name) } dd { (value) } } }
+}
+
+/// One paragraph for each line, or `None` without lines.
+pub(super) fn paragraphs(lines: &[String]) -> Option<Markup> {
+    (!lines.is_empty()).then(|| html! { @for line in lines { p { (line) } } })
+}
+
+/// Each cell repeats its heading, for the stacked layout on phones.
+pub(super) fn table<const N: usize>(
+    headings: [&str; N],
+    rows: impl IntoIterator<Item = [Markup; N]>,
+) -> Markup {
+    html! {
+        table.records {
+            thead { tr { @for heading in headings { th scope="col" { (heading) } } } }
+            tbody {
+                @for row in rows {
+                    tr { @for (heading, cell) in headings.iter().zip(row) { td data-label=(heading) { (cell) } } }
+                }
+            }
+        }
+    }
+}
+
+pub(super) fn labels(labels: &BTreeMap<String, String>) -> Markup {
+    html! {
+        @if !labels.is_empty() {
+            span.labels { @for (name, value) in labels { code { (name) "=" (value) } } }
+        }
+    }
+}
+
+pub(super) fn timestamp(at: Time) -> Markup {
+    let exact = text::time(at);
+    html! { time datetime=(exact) { (exact.replace('T', " ").replace('Z', " UTC")) } }
+}
+
+pub(super) fn ago(at: Time, now: Time) -> Markup {
+    let (exact, age) = (text::time(at), now.since(at).as_secs());
+    let units = [(86_400, "d"), (3600, "h"), (60, "m")];
+    let (size, unit) = units.into_iter().find(|(size, _)| age >= *size).unwrap_or((1, "s"));
+    html! { time datetime=(exact) title=(exact) { (age / size) (unit) " ago" } }
+}
+
+pub(super) fn seconds(count: u64) -> String {
+    text::duration(Duration::from_secs(count))
+}
+
+/// Percent-encodes a path segment or query value.
+pub(super) fn encode(value: &str) -> String {
+    let mut encoded = String::new();
+    for byte in value.bytes() {
+        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+            encoded.push(byte.into());
+        } else {
+            write!(encoded, "%{byte:02X}").ok();
+        }
+    }
+    encoded
+}
+
+/// A link to `/ui/COLLECTION/ID`.
+pub(super) fn link(collection: &str, id: impl Display, text: impl Render) -> Markup {
+    html! { a href={ "/ui/" (collection) "/" (encode(&id.to_string())) } { (text) } }
+}
+
+pub(super) fn cluster_link(name: &ClusterName) -> Markup {
+    link("clusters", name, name.as_str())
+}
+
+pub(super) fn breadcrumbs(cluster: &ClusterName, rest: impl Render) -> Markup {
+    html! { nav.crumbs aria-label="Breadcrumbs" { a href="/ui" { "Fleet" } (cluster_link(cluster)) (rest) } }
+}
+
+/// The link to the next page of a list, which keeps the filters.
+pub(super) fn next_page(filters: &[(&str, &str)], after: Option<impl Display>) -> Markup {
+    html! {
+        @if let Some(after) = after {
+            a.button rel="next" href={
+                "?" @for (name, value) in filters { (name) "=" (encode(value)) "&" }
+                "after=" (encode(&after.to_string()))
+            } { "Next page" }
+        }
+    }
+}
+
+/// Shows the lines of `views::advice`, in which a command is indented or ends its line.
+pub(super) fn next_steps(lines: &[String]) -> Markup {
+    let step = |line: &str| {
+        let start =
+            line.rfind(": quorate ").filter(|_| !line.ends_with('.')).map(|colon| colon + 1);
+        let (text, command) =
+            line.split_at(if line.starts_with("  ") { 0 } else { start.unwrap_or(line.len()) });
+        html! { div { (text) @if !command.is_empty() { pre.command { (command.trim()) } } } }
+    };
+    html! { @if !lines.is_empty() { (card("Next steps", html! { @for line in lines { (step(line)) } })) } }
+}
