@@ -20,3 +20,4 @@ mod steps;
 #[path = "../support/seed.rs"]
 mod test_seed;
 mod verdicts;
+mod web;

@@ -1,0 +1,132 @@
+// Sends each command from its page, and checks roles, stale evidence, foreign origins and revoked tokens.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { rmSync, writeFileSync } from "node:fs";
+import { createServer } from "node:http";
+
+import { api, button, command, finish, inspect, lab, link, logIn, newPage, see, serverFile, step, url } from "./support.mjs";
+
+const CLUSTER = "/ui/clusters/lab";
+const viewer = await logIn(await newPage(), "viewer", CLUSTER);
+const operator = await logIn(await newPage(), "operator", CLUSTER);
+const approver = await logIn(await newPage(), "approver", CLUSTER);
+const fixed = serverFile("fixed");
+const lastRun = async () => (await api("runs")).items[0];
+
+/** Starts a run and opens its approval request as the approver. */
+async function startRun() {
+  await api("runs", { playbook: "failing-script", cluster: "lab", params: { fixed }, reason: "test" });
+  await approver.goto(`/ui/runs/${(await lastRun()).id}`);
+  await button(approver, "Approve").waitFor();
+  return approver.url();
+}
+
+async function approve() {
+  await approver.locator("#approve").getByLabel("Reason").fill("go ahead");
+  await button(approver, "Approve").click();
+}
+
+await step("an operator pauses and unpauses, and a viewer only watches", async () => {
+  await see(viewer, "You need the operator role to pause repairs.");
+  await command(operator, "Pause repairs", "upgrade", (dialog) => dialog.getByLabel("Duration").fill("soon"));
+  const dialog = operator.getByRole("dialog");
+  await see(dialog.getByRole("alert"), "for:");
+  await inspect(operator, "dialog");
+  await dialog.getByLabel("Duration").fill("2h");
+  await button(dialog, "Pause repairs").click();
+  await see(viewer, /Repairs paused by oncall-operator until .*: upgrade/);
+  await command(operator, "Unpause repairs", "done");
+  await button(operator, "Pause repairs").waitFor();
+  assert.equal((await viewer.goto("/ui/audit")).status(), 403);
+});
+
+await step("a page of another origin cannot send a command", async () => {
+  const form = `<form method=post enctype=text/plain action=${url}/api/v1/clusters/lab/pause>
+    <input name='{"reason":"' value='"}'><button>Send</button></form>`;
+  const other = createServer((_, response) => response.setHeader("Content-Type", "text/html").end(form));
+  await once(other.listen(0, "127.0.0.1"), "listening");
+  await approver.goto(`http://127.0.0.1:${other.address().port}/`);
+  const [response] = await Promise.all([approver.waitForResponse("**/pause"), button(approver, "Send").click()]);
+  assert.equal(response.status(), 403);
+  assert.equal((await api("clusters/lab")).paused, null);
+});
+
+await step("only an approver can approve", async () => {
+  const run = await startRun();
+  for (const [page, denyButtons] of [[viewer, 0], [operator, 1]]) {
+    await page.goto(run);
+    await see(page, "You need the approver role to approve.");
+    assert.equal(await button(page, "Approve").count(), 0);
+    assert.equal(await button(page, "Deny").count(), denyButtons);
+  }
+  await viewer.close();
+});
+
+await step("an approval of other evidence is refused, and its form is disabled", async () => {
+  // Load the page as if it had been opened for an earlier request, and hold back its updates.
+  const { digest } = (await lastRun()).ask;
+  await approver.route(approver.url(), async (route) => {
+    if (!route.request().isNavigationRequest()) return route.abort();
+    const response = await route.fetch();
+    return route.fulfill({ response, body: (await response.text()).replaceAll(digest, "0".repeat(64)) });
+  });
+  await approver.reload();
+  const [refusal] = await Promise.all([approver.waitForResponse("**/approve"), approve()]);
+  assert.equal(refusal.status(), 410);
+  await approver.unrouteAll();
+  await see(approver, "The evidence has changed");
+  assert.ok(await button(approver, "Approve").isDisabled());
+  assert.equal((await lastRun()).state, "awaiting_approval");
+});
+
+await step("an operator denies", async () => {
+  await command(operator, "Deny", "not now");
+  await see(approver, /oncall-operator denied .* was rolled back/);
+  assert.equal(await button(approver, "Approve").count(), 0);
+});
+
+await step("a parked run shows its script's output as text, and is resumed", async () => {
+  await startRun();
+  await approve();
+  await see(approver, "Parked: failing-script");
+  await see(approver, "<img src=x onerror=alert(1)>");
+  assert.equal(await approver.locator("main img").count(), 0);
+  await inspect(approver, "run-parked");
+  writeFileSync(fixed, "");
+  await command(approver, "Resume", "fixed");
+  await see(approver, "failed and was rolled back");
+  await see(approver.locator("#rollback"), "Done");
+});
+
+await step("a parked run is abandoned", async () => {
+  rmSync(fixed);
+  await startRun();
+  await approve();
+  await command(approver, "Abandon", "cannot be fixed");
+  await see(approver, "Abandoned: failing-script");
+});
+
+await step("an approver attests a member and revokes the attestation", async () => {
+  await lab("kill m3");
+  await approver.goto(CLUSTER);
+  await command(approver, "Attest m3 lost", "disk failed", (dialog) => dialog.getByLabel("Attest even if").check());
+  await operator.goto(CLUSTER);
+  await see(operator, "Attested lost by oncall-approver");
+  assert.equal(await operator.getByRole("button", { name: /attest/i }).count(), 0);
+  await command(approver, "Revoke attestation of m3", "disk recovered");
+  await button(approver, "Attest m3 lost").waitFor();
+  assert.equal((await api("clusters/lab")).attested, undefined);
+});
+
+await step("revoking a token ends its session", async () => {
+  writeFileSync(serverFile("operator.token"), "a-replacement-for-the-revoked-token");
+  await api("/-/reload", {});
+  await see(operator, "Your session has ended.");
+  await command(operator, "Pause repairs", "too late");
+  await link(operator, "Log in again").click();
+  await operator.getByLabel("Token").waitFor();
+  assert.equal((await api("clusters/lab")).paused, null);
+});
+
+await finish();

@@ -1,0 +1,4 @@
+//! The web UI in real Chromium. Each test starts the components and runs a script from `tests/browser`.
+
+mod browser;
+mod pages;

@@ -1,0 +1,73 @@
+//! The pages and their commands, on real etcd.
+
+use std::fs;
+
+use serde_json::json;
+
+use super::browser;
+use crate::{
+    harness::{Layout, Setup, free_port, repository},
+    steps::{CLUSTER, GRACE, alert, assert_rebuilt, await_reached, await_run, await_seen, held_at},
+};
+
+#[test]
+#[ignore = "tier: ci"]
+fn rebuild_is_approved_from_a_notification() {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 100);
+    let (setup, hold) = held_at(Setup::of(&etcd, CLUSTER).grace(GRACE), &etcd, "start", "m2");
+    let url_file = setup.dir().join("chat.url");
+    fs::write(&url_file, format!("http://127.0.0.1:{}/", free_port())).unwrap();
+    let mut quorate =
+        browser::start_with_tokens(setup.set("/notify/webhook/url_file", json!(url_file)));
+    await_seen(&quorate, revision);
+    browser::run("rebuild.mjs", &mut quorate, |quorate, step| match step {
+        "destroy two members" => {
+            etcd.destroy("m2");
+            etcd.destroy("m3");
+            alert(quorate);
+        }
+        "wait until the run is held" => await_reached(&hold),
+        "release the run" => fs::remove_file(&hold).unwrap(),
+        other => panic!("unknown step: {other}"),
+    });
+    assert_rebuilt(&etcd, &quorate, 100);
+    // After a restart, the names can only come from the journal.
+    quorate.kill9();
+    quorate.start();
+    let run = await_run(&quorate, &["succeeded"]);
+    assert_eq!(run["approval"]["by"], "oncall-approver");
+    assert_eq!(run["losses"][0]["acknowledged"]["by"], "oncall-approver");
+}
+
+#[test]
+#[ignore = "tier: ci"]
+fn commands_follow_roles_and_evidence() {
+    run_on_healthy_cluster("commands.mjs");
+}
+
+#[test]
+#[ignore = "tier: ci"]
+fn pages_are_safe_accessible_and_live() {
+    run_on_healthy_cluster("pages.mjs");
+}
+
+fn run_on_healthy_cluster(script: &str) {
+    let etcd = Layout::of(3).start();
+    let revision = etcd.put_many("m1", "k", 1);
+    let playbooks = fs::read_to_string(repository("tests/browser/playbooks.yaml")).unwrap();
+    let setup = Setup::of(&etcd, CLUSTER).with_rule_file(&playbooks);
+    let mut quorate =
+        browser::start_with_tokens(setup.set("/clusters/0/labels", json!({"team": "storage"})));
+    await_seen(&quorate, revision);
+    browser::run(script, &mut quorate, |quorate, step| match step.split_once(' ') {
+        Some(("kill", "quorate")) => quorate.kill9(),
+        Some(("start", "quorate")) => quorate.start(),
+        Some(("kill", member)) => etcd.kill9(member),
+        Some(("add-clusters", clusters)) => quorate.edit(|config| {
+            let added: Vec<serde_json::Value> = serde_json::from_str(clusters).unwrap();
+            config["clusters"].as_array_mut().unwrap().extend(added);
+        }),
+        _ => panic!("unknown step: {step}"),
+    });
+}
