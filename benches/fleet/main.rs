@@ -1,6 +1,6 @@
 //! What many clusters cost, and what a long history costs at a start: the engine and the embedded
 //! store on a real disk, with modelled clusters, so that nothing is measured of probes and of HTTP.
-//! `served` alone measures the whole server, with real probes of members that answer over TLS.
+//! `served` and `pages` measure the whole server, with real probes of members that answer over TLS.
 //!
 //! Of the clusters a third answer, a third have lost their majority and refuse, and a third stay
 //! silent for as long as a probe may take; they are looked at every ten seconds as in production.
@@ -9,6 +9,7 @@
 //! fleet clusters DIR CLUSTERS                  start, memory, processor per look and idle, time per webhook
 //! fleet storm DIR CLUSTERS INCIDENTS           so many incidents at once, and other webhooks meanwhile
 //! fleet served DIR PROGRAM CLUSTERS            the real server: the same, gaps of open incidents, probes alone
+//! fleet pages DIR PROGRAM CLUSTERS             the real server: the fleet page, and webhooks beside open pages
 //! fleet history DIR CLUSTERS INCIDENTS RUNS    fills a folder with what is over, cut from one modelled repair
 //! fleet restart DIR CLUSTERS                   milliseconds to start on a folder, and what no snapshot stood for
 //! fleet settle DIR CLUSTERS                    starts and waits until snapshots stand for all that is worth one
@@ -21,6 +22,7 @@ mod crowd;
 mod history;
 mod house;
 mod member;
+mod pages;
 mod served;
 
 use std::path::Path;
@@ -43,6 +45,9 @@ fn main() -> Result<()> {
         }
         ["served", dir, program, clusters] => {
             runtime()?.block_on(served::served(Path::new(dir), program, clusters.parse()?))
+        }
+        ["pages", dir, program, clusters] => {
+            runtime()?.block_on(pages::pages(Path::new(dir), program, clusters.parse()?))
         }
         ["probes", dir] => runtime()?.block_on(served::probes(Path::new(dir))),
         ["history", dir, clusters, incidents, runs] => {

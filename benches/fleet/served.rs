@@ -65,12 +65,12 @@ const CONFIG: &str = "quorate.yaml";
 /// Nobody listens there.
 const REFUSES: u16 = 1;
 
-fn name(number: usize) -> String {
+pub(super) fn name(number: usize) -> String {
     format!("cluster-{number:05}")
 }
 
 /// Writes the inventory.
-fn write(dir: &Path, clusters: usize, ports: &Ports) -> Result<()> {
+pub(super) fn write(dir: &Path, clusters: usize, ports: &Ports) -> Result<()> {
     let (root, at) = (env!("CARGO_MANIFEST_DIR"), dir.display());
     let head = format!(
         "listen: 127.0.0.1:0\nrules: [{root}/rules/responses, {root}/rules/playbooks]\n\
@@ -104,9 +104,9 @@ fn write(dir: &Path, clusters: usize, ports: &Ports) -> Result<()> {
 }
 
 /// The server.
-struct Server {
+pub(super) struct Server {
     child: Child,
-    base: String,
+    pub(super) base: String,
     client: Client,
     token: String,
 }
@@ -119,7 +119,7 @@ impl Drop for Server {
 }
 
 impl Server {
-    async fn start(program: &str, dir: &Path) -> Result<Self> {
+    pub(super) async fn start(program: &str, dir: &Path) -> Result<Self> {
         let port = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?.port();
         let config = fs::read_to_string(dir.join(CONFIG))?;
         let config = config.replace("listen: 127.0.0.1:0", &format!("listen: 127.0.0.1:{port}"));
@@ -140,7 +140,7 @@ impl Server {
         Ok(server)
     }
 
-    async fn get(&self, path: &str) -> Result<String> {
+    pub(super) async fn get(&self, path: &str) -> Result<String> {
         let answer = self.client.get(format!("{}{path}", self.base)).send().await?;
         Ok(answer.error_for_status()?.text().await?)
     }
@@ -201,13 +201,27 @@ impl Server {
         Ok(self.get("/metrics").await?.lines().filter(holds).count())
     }
 
+    pub(super) async fn await_verdicts(&self, clusters: usize) -> Result<()> {
+        let began = Instant::now();
+        while self.judged().await? < clusters {
+            ensure!(began.elapsed() < SEEN_WITHIN, "not all clusters were looked at");
+            tokio::time::sleep(SCRAPE_EVERY).await;
+        }
+        Ok(())
+    }
+
     async fn page(&self, clusters: usize) -> Result<Vec<Value>> {
         let page = self.get(&format!("/api/v1/clusters?limit={clusters}")).await?;
         let page: Value = serde_json::from_str(&page)?;
         Ok(page["items"].as_array().context("no items")?.clone())
     }
 
-    async fn alert(&self, cluster: &str, alertname: &str, number: usize) -> Result<Duration> {
+    pub(super) async fn alert(
+        &self,
+        cluster: &str,
+        alertname: &str,
+        number: usize,
+    ) -> Result<Duration> {
         let labels = json!({"alertname": alertname, "cluster": cluster, "n": number.to_string()});
         let now = jiff::Timestamp::now().to_string();
         let alert = json!({"status": "firing", "labels": labels, "annotations": {}, "startsAt": now,
@@ -224,23 +238,24 @@ impl Server {
     }
 }
 
-pub(crate) async fn served(dir: &Path, program: &str, clusters: usize) -> Result<()> {
-    fs::create_dir_all(dir)?;
-    let dir = dir.canonicalize()?;
+pub(super) async fn start_members(dir: &Path) -> Result<Ports> {
     // On threads of its own: behind its handshakes the answer to a webhook would wait in here, and count as the server's time.
     // They stand for other machines, so they get what the server leaves of this one.
     let mut members = tokio::runtime::Builder::new_multi_thread();
     members.on_thread_start(|| assert!(nice(19).is_ok())).enable_all();
-    let (members, at) = (Box::leak(Box::new(members.build()?)), dir.clone());
-    let ports = members.spawn(async move { member::start(&at).await }).await??;
+    let (members, at) = (Box::leak(Box::new(members.build()?)), dir.to_owned());
+    members.spawn(async move { member::start(&at).await }).await?
+}
+
+pub(crate) async fn served(dir: &Path, program: &str, clusters: usize) -> Result<()> {
+    fs::create_dir_all(dir)?;
+    let dir = dir.canonicalize()?;
+    let ports = start_members(&dir).await?;
     write(&dir, clusters, &ports)?;
     let began = Instant::now();
     let server = Server::start(program, &dir).await?;
     tell("ready_ms", began.elapsed().as_secs_f64() * 1e3);
-    while server.judged().await? < clusters {
-        ensure!(began.elapsed() < SEEN_WITHIN, "not all clusters were looked at");
-        tokio::time::sleep(SCRAPE_EVERY).await;
-    }
+    server.await_verdicts(clusters).await?;
     tell("seen_s", began.elapsed().as_secs_f64());
     let (looks, pid) = (server.looks().await?, server.child.id().to_string());
     let counted = Instant::now();

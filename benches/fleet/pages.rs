@@ -1,0 +1,82 @@
+//! Measures the fleet page, and how much open pages slow the webhook, on the real server.
+
+use std::{
+    fs,
+    path::Path,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Result, bail, ensure};
+use reqwest::Client;
+use tokio::{task::JoinSet, time::sleep};
+
+use super::{
+    house::tell,
+    served::{Server, name, start_members, write},
+};
+
+const OPEN_PAGES: u32 = 20;
+const PAGE_LOADS: usize = 50;
+
+/// Rounds alternate between closed and open pages, because a machine's speed drifts.
+const ROUNDS: usize = 6;
+const ROUND: Duration = Duration::from_secs(3);
+
+/// The shortest time between two refreshes of a page.
+const REFRESH: Duration = Duration::from_secs(1);
+
+pub(crate) async fn pages(dir: &Path, program: &str, clusters: usize) -> Result<()> {
+    fs::create_dir_all(dir)?;
+    let dir = dir.canonicalize()?;
+    write(&dir, clusters, &start_members(&dir).await?)?;
+    let server = Server::start(program, &dir).await?;
+    server.await_verdicts(clusters).await?;
+    let mut loads = Vec::new();
+    for _ in 0..PAGE_LOADS {
+        let started = Instant::now();
+        let page = server.get("/ui").await?;
+        loads.push(started.elapsed());
+        ensure!(page.contains(&format!(" of {clusters}, worst first")), "unexpected page: {page}");
+    }
+    tell("page_ms", percentile(&mut loads, 50) * 1e3);
+    tell("page_p95_ms", percentile(&mut loads, 95) * 1e3);
+    let (mut closed, mut open, mut sent) = (Vec::new(), Vec::new(), 0);
+    for _ in 0..ROUNDS {
+        for (count, times) in [(0, &mut closed), (OPEN_PAGES, &mut open)] {
+            let mut pages: JoinSet<_> = (0..count)
+                .map(|index| keep_open(server.base.clone(), REFRESH * index / count))
+                .collect();
+            sleep(2 * REFRESH).await;
+            let started = Instant::now();
+            while started.elapsed() < ROUND {
+                times.push(server.alert(&name(sent % clusters), "Other", sent).await?);
+                sent += 1;
+            }
+            if let Some(result) = pages.try_join_next() {
+                bail!("an open page stopped: {result:?}");
+            }
+        }
+    }
+    for (label, mut times) in [("closed", closed), ("open", open)] {
+        tell(&format!("{label}_us"), percentile(&mut times, 50) * 1e6);
+        tell(&format!("{label}_p99_us"), percentile(&mut times, 99) * 1e6);
+    }
+    Ok(())
+}
+
+/// Makes the requests of a visible fleet page: it holds the event stream, and refreshes at each event.
+async fn keep_open(base: String, delay: Duration) -> Result<()> {
+    let client = Client::new();
+    sleep(delay).await;
+    let mut events = client.get(format!("{base}/ui/events")).send().await?.error_for_status()?;
+    while events.chunk().await?.is_some() {
+        client.get(format!("{base}/ui")).send().await?.error_for_status()?.bytes().await?;
+    }
+    Ok(())
+}
+
+/// In seconds.
+fn percentile(times: &mut [Duration], percent: usize) -> f64 {
+    times.sort_unstable();
+    times[times.len() * percent / 100].as_secs_f64()
+}
