@@ -144,7 +144,6 @@ fn systems(
         let help = "to repair these nodes, add another cluster entry without `etcd`";
         sink.add_help(&codes::WRONG_TYPE, &head(sink.text(), &node.span), message, help);
     }
-    let template_at = template_at.filter(|_| way.is_some());
     let mut node_template = template_at.and_then(|node| hosts::template(node, &ways, sink));
     let errors = sink.errors();
     let mut hosts = hosts_at.map(|node| hosts::read(node, &ways, sink)).unwrap_or_default();

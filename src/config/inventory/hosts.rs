@@ -167,6 +167,9 @@ pub(super) fn template(node: &Node, ways: &Ways<'_>, sink: &mut Sink<'_>) -> Opt
     let mut fields = Fields::of(node, sink)?;
     let access = Access::of(&mut fields, sink);
     fields.finish(sink);
+    if let Some(node) = access.transport.filter(|node| node.as_str().is_some()) {
+        word(node, &["ssh"], sink)?;
+    }
     let transport = access.transport(NAME, Some(ADDRESS), ways, sink)?;
     if let Transport::Agent(argv) | Transport::Push(argv) | Transport::Pod(argv) = &transport
         && argv.iter().any(|argument| argument.contains(NAME) || argument.contains(ADDRESS))
