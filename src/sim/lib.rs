@@ -12,6 +12,7 @@ mod look;
 mod model;
 mod nodes;
 mod planes;
+mod queries;
 mod services;
 mod target;
 #[cfg(test)]

@@ -73,7 +73,7 @@ impl FakeTarget {
         let world = self.world();
         let hosts = cluster.hosts.iter_mut().filter(|_| !world.kubernetes.nodes.is_empty());
         for (name, host) in hosts {
-            host.address = Some(address(name.as_str()));
+            host.address.get_or_insert_with(|| address(name.as_str()));
             host.control_plane = world.kubernetes.services.planes.contains_key(name);
         }
         for node in world.kubernetes.nodes.keys() {

@@ -17,6 +17,7 @@ use quorate_domain::{
         id::{HostName, RunId},
         time::Time,
     },
+    cell::effect::Query,
     etcd::probe::evidence::Evidence,
     host::evidence::Hosts,
     journal::kept::Aside,
@@ -251,6 +252,10 @@ impl Target for FakeTarget {
 
     fn commands(&self, call: &Call) -> Vec<String> {
         vec![format!("{} {}", call.action, subject(call))]
+    }
+
+    fn query<'a>(&'a self, query: &'a Query) -> BoxFuture<'a, Result<f64, String>> {
+        Box::pin(async move { self.query_result(query) })
     }
 
     fn revision_max(&self, _from: Time, _until: Time) -> BoxFuture<'_, Option<i64>> {

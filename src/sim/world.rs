@@ -16,7 +16,10 @@ use quorate_domain::{
     etcd::recovery::claim::Claim,
     rules::{
         action::{Call, Done, Failure},
-        scenario::state::{Filled, State},
+        scenario::{
+            ScriptedQuery,
+            state::{Filled, State},
+        },
     },
 };
 use quorate_targets::{AlertState, dispatch::deadline::UnderWay, monitoring::notice::Notice};
@@ -122,6 +125,7 @@ pub(super) struct World {
     pub(super) slow: Duration,
     pub(super) partitioned: bool,
     pub(super) alerts: Option<Vec<AlertState>>,
+    pub(super) queries: Vec<ScriptedQuery>,
     pub(super) revision_max: Option<i64>,
     /// The version of the tools.
     pub(super) tools: String,
@@ -176,6 +180,7 @@ impl World {
             slow: Duration::ZERO,
             partitioned: false,
             alerts: None,
+            queries: Vec::new(),
             revision_max: None,
             tools: VERSION.into(),
             effects: Vec::new(),

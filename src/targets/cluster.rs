@@ -22,7 +22,7 @@ use super::{
     monitoring::{
         alertmanager,
         notice::{Notice, Recovery},
-        prometheus,
+        prometheus, query,
     },
     net::{expiry::Certificates, http},
 };
@@ -33,6 +33,7 @@ use quorate_domain::{
         id::{HostName, MemberName, RunId},
         time::Time,
     },
+    cell::effect::Query,
     etcd::{
         health::preflight::{Capability, Finding},
         probe::evidence::Evidence,
@@ -269,6 +270,10 @@ impl Target for HostsTarget {
             return vec![format!("{} {}", call.action, call.text("member").unwrap_or("<member>"))];
         }
         action.commands(on)
+    }
+
+    fn query<'a>(&'a self, query: &'a Query) -> BoxFuture<'a, Result<f64, String>> {
+        Box::pin(query::evaluate(&self.cluster, &query.text))
     }
 
     fn revision_max(&self, from: Time, until: Time) -> BoxFuture<'_, Option<i64>> {

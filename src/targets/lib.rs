@@ -43,6 +43,7 @@ use quorate_domain::{
         id::{HostName, MemberName, RunId},
         time::Time,
     },
+    cell::effect::Query,
     etcd::{health::preflight::Finding, probe::evidence::Evidence},
     host::evidence::Hosts,
     journal::kept::Aside,
@@ -132,6 +133,11 @@ pub trait Target: Send + Sync + Debug {
     /// The highest revision any member showed in Prometheus in `[from, until]`; `None` where there
     /// is no Prometheus or no sample.
     fn revision_max(&self, from: Time, until: Time) -> BoxFuture<'_, Option<i64>>;
+
+    /// The value of a response's Prometheus query, or the reason why it is unknown.
+    fn query<'a>(&'a self, _query: &'a Query) -> BoxFuture<'a, Result<f64, String>> {
+        Box::pin(std::future::ready(Err("this target has no Prometheus".into())))
+    }
 
     /// The tools of a repair, where they can be used: there, new enough, and on data that can be
     /// moved. `Err` says what is in the way, where, and what to do.

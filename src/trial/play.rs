@@ -142,6 +142,13 @@ async fn happen(event: &Event, stage: &mut Stage) -> Result<Option<String>, Tria
                 .add_fault(Fault { calls, ..Fault::new(Ask::Act, action, Wrong::Fails(*error)) });
             return Ok(None);
         }
+        Happens::Query(script) => {
+            stage.model.script_query(script.clone());
+            let (cell, name) = (stage.cell()?, &script.name);
+            let exists =
+                cell.setup.rules.responses.values().any(|one| one.queries.contains_key(name));
+            return Ok((!exists).then(|| format!("no response has a query `{name}`")));
+        }
         Happens::Restart => return stage.start(now).await.map(|()| None),
         Happens::Attest(member) => {
             let terms = Terms { despite_data: true, ..Terms::lasting(WORD_LASTS) };

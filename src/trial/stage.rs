@@ -9,7 +9,7 @@ use quorate_domain::{
     alert::{Incoming, labels::Matchers},
     base::{id::ClusterName, time::Time},
     cell::Cell,
-    inventory::{Cluster, Kubernetes, Service, StatefulSet, sample},
+    inventory::{Cluster, Host, Kubernetes, Service, StatefulSet, Transport, sample},
     journal::{cluster::ClusterState, record::Record},
     rules::{
         Rules,
@@ -93,6 +93,10 @@ pub fn inventory(modelled: &Modelled) -> Cluster {
     cluster.labels.clone_from(&modelled.labels);
     (cluster.mode, cluster.loss_budget) = (modelled.mode, modelled.loss_budget);
     cluster.etcd.write_rate_max = modelled.write_rate_max;
+    for (name, address) in &modelled.hosts {
+        let host = Host { address: Some(address.clone()), ..Host::by(Transport::Local) };
+        cluster.hosts.insert(name.as_str().into(), host);
+    }
     cluster
 }
 

@@ -93,7 +93,7 @@ tested_program() {
 }
 
 stage_rules() {
-    local program folders=(rules/responses rules/playbooks rules/scenarios)
+    local program folders=(rules/responses rules/playbooks rules/scenarios examples)
     program=$(tested_program) && "$program" check "${folders[@]}" && "$program" test "${folders[@]}"
 }
 

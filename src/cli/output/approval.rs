@@ -35,6 +35,8 @@ pub(super) fn request(run: &RunView, ask: &AskView, full: bool, page: &mut Page)
 
 fn gist(ask: &AskView, gist: &Gist, page: &mut Page) {
     page.maybe("Subject", gist.subject.as_ref());
+    gist.alerts.iter().for_each(|alert| page.field("Alert", alert));
+    gist.queries.iter().for_each(|query| page.field("Query", query));
     page.maybe("etcd", Some(&gist.verdict).filter(|verdict| !verdict.is_empty()));
     page.maybe("Not serving", (!gist.away.is_empty()).then(|| gist.away.join("; ")));
     let mut warnings: Vec<&str> = gist.warnings.iter().map(String::as_str).collect();

@@ -69,7 +69,7 @@ fn evidence(view: &WhyView, has_verdict: bool, page: &mut Page) {
         let window = view.window.as_ref().filter(|_| incident.phase == "pending");
         page.maybe("Grace period", window.map(grace));
     }
-    if let Some(cluster) = view.evidence.as_ref().filter(|_| !has_verdict) {
+    if let Some(cluster) = view.evidence.as_ref().filter(|_| !has_verdict && !view.is_own_alert()) {
         probes(view, cluster, page);
     }
 }
@@ -112,7 +112,7 @@ fn probes(view: &WhyView, cluster: &ClusterView, page: &mut Page) {
 /// The facts of a request that is no longer open, the recorded losses and the earlier runs.
 fn history(view: &WhyView, current: Option<&RunView>, page: &mut Page) {
     let answered = current.and_then(|run| run.ask.as_ref()).filter(|ask| !ask.open);
-    let before = answered.and_then(|ask| ask.gist.as_ref());
+    let before = answered.and_then(|ask| ask.gist.as_ref()).filter(|_| !view.is_own_alert());
     let before = before.map(|gist| gist.subject.as_ref().unwrap_or(&gist.verdict));
     let now = view.evidence.as_ref().map(|now| format!("{}: {}", now.verdict, now.reason));
     page.maybe(

@@ -77,6 +77,9 @@ impl Draft {
             Input::Looked(looked) => self.observer().take_look(looked),
             Input::LookFailed(why) => self.observer().look_failed(why),
             Input::NodesLooked(looked) => self.observer().take_nodes(looked.as_deref()),
+            Input::Queried { incident, began, results } => {
+                self.observer().apply_query_results(*incident, *began, results);
+            }
             Input::RunLooked(looked) => self.executor().take_run_look(looked),
             Input::Called(answer) => self.executor().take_answer(answer),
             Input::Reconciled => self.cell.sight.reconciling = false,

@@ -7,7 +7,7 @@ use super::commands::types::{OrderError, Reply, Ticket};
 use crate::{
     alert::labels::Labels,
     base::{
-        id::{EtcdId, HostName, MemberName, ResponseName, RunId},
+        id::{EtcdId, HostName, IncidentId, MemberName, ResponseName, RunId},
         time::Time,
     },
     etcd::health::warnings::Warning,
@@ -24,6 +24,15 @@ pub enum Effect {
     Look(LookWanted),
     /// Look at its API servers and nodes; brings back `NodesLooked`.
     LookAtNodes(NodeLookWanted),
+    /// Run an incident's queries; brings back `Queried`.
+    Query {
+        /// The incident.
+        incident: IncidentId,
+        /// The time of this request, which identifies it.
+        began: Time,
+        /// The queries.
+        queries: Vec<Query>,
+    },
     /// Look at it for a run; brings back `RunLooked`.
     RunLook(Pace),
     /// One call of an action; brings back `Called`.
@@ -47,6 +56,15 @@ pub enum Effect {
     Unclaim(RunId),
     /// Answer a person.
     Answer(Ticket, Result<Reply, OrderError>),
+}
+
+/// One of a response's Prometheus queries.
+#[derive(Clone, Debug)]
+pub struct Query {
+    /// Its name in the response.
+    pub name: String,
+    /// The query, with the subject's values filled in.
+    pub text: String,
 }
 
 /// How long a run's look waits for what is silent.

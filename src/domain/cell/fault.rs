@@ -9,6 +9,7 @@ use std::fmt::Debug;
 use super::{
     Cell, NodesObservation,
     guards::nodes,
+    own_alerts::OwnAlerts,
     variables::{add_look, response_bindings, signals},
 };
 use crate::{
@@ -80,6 +81,7 @@ pub fn domain_of(about: About) -> &'static dyn FaultDomain {
         About::Node => &Node,
         About::Api => &Api,
         About::Network => &Network,
+        About::Host | About::Custom => &OwnAlerts,
     }
 }
 
@@ -87,6 +89,10 @@ impl Cell {
     /// Whether a response's subject is well; `None` is unknown. What its response confirms is not: all
     /// voters may follow a leader, and a member of the inventory be no voter.
     pub fn is_well(&self, response: &Response, subject: &Subject, now: Time) -> Option<bool> {
+        if response.about.is_own() {
+            // Queries run only during an incident, so the incident must last as long as its alerts.
+            return Some(!self.has_active_alert(response, subject, now));
+        }
         if self.is_confirmed(response, subject, None, now) {
             return Some(false);
         }
@@ -106,7 +112,7 @@ impl Cell {
         if let Some(look) = look {
             add_look(&mut bindings.values, look);
         }
-        response.confirm.truth(&bindings) == Ok(true)
+        response.confirms(&bindings) == Ok(true)
     }
 }
 

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use super::{
     Setup,
     commands::types::{Order, Ticket},
-    effect::CallKey,
+    effect::{CallKey, Query},
 };
 use crate::{
     alert::Alert,
     api_server::evidence::Evidence as Servers,
     base::{
-        id::{MemberName, RunId},
+        id::{IncidentId, MemberName, RunId},
         time::Time,
     },
     etcd::{
@@ -45,6 +45,15 @@ pub enum Input {
     LookFailed(String),
     /// A look at API servers and nodes is complete; `None` where it brought nothing.
     NodesLooked(Option<Box<NodesLooked>>),
+    /// An incident's queries have finished.
+    Queried {
+        /// The incident.
+        incident: IncidentId,
+        /// The time of the request.
+        began: Time,
+        /// The result of each query.
+        results: Vec<QueryResult>,
+    },
     /// A look for a run is complete; `None` where it brought nothing.
     RunLooked(Box<RunLooked>),
     /// A call's answer.
@@ -76,6 +85,9 @@ pub enum Input {
     /// Nothing but time.
     Wake,
 }
+
+/// A query with its value, or the reason why it has none.
+pub type QueryResult = (Query, Result<f64, String>);
 
 /// What a look brings back.
 #[derive(Clone, Debug)]

@@ -29,7 +29,9 @@ pub mod fault;
 pub mod guards;
 mod incidents;
 pub mod input;
+mod instance;
 mod observe;
+mod own_alerts;
 mod reload;
 mod setup;
 #[cfg(test)]
@@ -53,6 +55,7 @@ use self::{
     effect::{Effect, Note},
     executor::in_flight::InFlight,
     input::Input,
+    observe::queries::Polls,
 };
 use crate::{
     base::{
@@ -72,7 +75,11 @@ use crate::{
     incident::{Streaks, bounds::CardinalityLimit, correlation::Correlation},
     inventory::Cluster,
     journal::{cluster::ClusterState, record::Record},
-    rules::{expr::Value, playbook::model::Playbook, response::Response},
+    rules::{
+        expr::Value,
+        playbook::{escaping, model::Playbook},
+        response::Response,
+    },
     run::plan::Plan,
 };
 
@@ -99,6 +106,7 @@ pub struct Cell {
     skew: i64,
     subjects_limit: CardinalityLimit,
     incidents_limit: CardinalityLimit,
+    polls: Polls,
     ids: Ids,
 }
 
@@ -257,6 +265,7 @@ impl Cell {
             skew: 0,
             subjects_limit: CardinalityLimit::default(),
             incidents_limit: CardinalityLimit::default(),
+            polls: Polls::new_sync(),
             ids: Ids::new(seed),
         }
     }
@@ -268,6 +277,7 @@ impl Cell {
         for input in inputs {
             draft.apply_input(input);
         }
+        draft.observer().start_queries();
         draft.incidents().decide_due();
         draft.executor().drive();
         draft.observer().start_looks();
@@ -299,7 +309,12 @@ impl Cell {
             )]);
         }
         let nodes = self.nodes_seen().and_then(|seen| seen.nodes.as_ref());
-        Plan::new(playbook, given, self.inventory(), nodes)
+        let mut plan = Plan::new(playbook, given, self.inventory(), nodes)?;
+        let own = self.setup.rules.responses.values().filter(|response| response.about.is_own());
+        if own.flat_map(|response| &response.ladder).any(|rung| rung.playbook == playbook.name) {
+            escaping::mark_steps(&mut plan.steps);
+        }
+        Ok(plan)
     }
 
     /// A loaded response.

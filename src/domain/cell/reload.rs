@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use super::{Draft, Setup, Sight};
+use super::{Draft, Setup, Sight, observe::queries::Polls};
 use crate::{
     base::{id::IncidentId, time::Time},
     etcd::probe::source_trust::ways,
@@ -97,15 +97,19 @@ impl Draft {
         };
         for id in self.incidents().open_ids() {
             if let Some((Some(old), Some(new))) = rules(id, self)
-                && (old.grace != new.grace || old.confirm.source() != new.confirm.source())
+                && (old.grace != new.grace
+                    || old.confirm.source() != new.confirm.source()
+                    || old.queries != new.queries)
             {
                 self.cell.streaks.insert_mut(id, Streaks::default());
+                self.incidents().forget_queries(id);
             }
         }
         let setup = &self.cell.setup;
         let is_same = Arc::ptr_eq(&before.cluster, &setup.cluster);
         if !is_same || before.is_retired != setup.is_retired {
             self.cell.sight.see_anew(self.now);
+            self.cell.polls = Polls::new_sync();
             self.cell.sight.ask(&self.cell.setup.cluster);
             self.executor().forget_readings();
         }

@@ -10,7 +10,7 @@ use crate::{
     rules::{
         bindings::{self, Bindings},
         expr::{EvalError, Value},
-        response::Response,
+        response::{About, Response},
     },
 };
 
@@ -49,6 +49,17 @@ pub fn response_bindings(
         values.insert("away".into(), Value::list(away.map(Value::str).collect()));
     }
     add_nodes(&mut values, cell);
+    if let Some(sample) = cell.fresh_sample(subject, now) {
+        let known = sample.results.iter().filter_map(|(query, result)| {
+            Some((query.name.as_str(), Value::Double(*result.as_ref().ok()?)))
+        });
+        values.insert("queries".into(), Value::map(known));
+    }
+    if cell.response(subject.response.as_str()).is_some_and(|one| one.about == About::Host)
+        && let Ok(host) = cell.host_of_subject(subject)
+    {
+        values.insert("host".into(), Value::str(host.as_str()));
+    }
     Bindings { values, cluster: cell.inventory().clone(), now }
 }
 

@@ -113,7 +113,7 @@ impl Basis {
         now: Time,
     ) -> Answer {
         let then = Then(&self.values, now);
-        let holds = response.confirm.truth(&then).ok();
+        let holds = response.confirms(&then).ok();
         let rung = response.rung_for(next_rung(incident, response)..response.ladder.len(), &then);
         let complete = holds == Some(true) && self.held.is_enough(&response.grace);
         let after = rung.map_or(Duration::ZERO, |(_, rung)| rung.after);

@@ -24,6 +24,8 @@ const VARIABLES: &[(&str, &str)] = &[
     ("cluster.hosts[NAME].zone", "The host's `zone`."),
     ("cluster.hosts[NAME].control_plane", "The host's `control_plane`."),
     ("subject.NAME", "In responses: the value of a label listed in `subject`."),
+    ("host", "In responses with `about: host`, except in `spec.when`: the name of the subject's host."),
+    ("queries.NAME", "In responses, except in `spec.when`: the latest result of a query in `queries`."),
     ("signals", "In responses: the state of the matching alerts, by signal name."),
     ("signals.NAME.firing", "The number of the signal's alerts that are firing."),
     ("signals.NAME.resolved", "The number of the signal's alerts that were resolved within `memory`."),
@@ -150,7 +152,9 @@ pub fn variables() -> Vec<(&'static str, Option<Type>, &'static str)> {
 
 /// The values that have no fields, by path.
 fn types() -> Vec<(String, Type)> {
-    let response = vocabulary::response_schema([NAME], [NAME]);
+    let response = vocabulary::response_schema([NAME], [NAME])
+        .with("host", Type::Str)
+        .with("queries", Type::record([(NAME, Type::Double)]));
     let Schema { mut bindings } = vocabulary::playbook_schema(Type::record([]));
     bindings.extend(response.bindings);
     let mut found = vec![("now".to_owned(), Type::Time)];

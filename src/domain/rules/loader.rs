@@ -263,6 +263,14 @@ impl<'d> Loader<'d> {
         for (rung, place) in response.ladder.iter().zip(&places.rungs) {
             if let Some(playbook) = self.callees.read.get(&rung.playbook) {
                 with(rung, place, playbook, sink);
+                if response.about.is_own() && playbook.destroys != Destroys::Nothing {
+                    let message = format!(
+                        "{} destroys etcd data or a member, which only an etcd response can confirm",
+                        playbook.name
+                    );
+                    let help = "use `about: etcd`, or `destroys: nothing` if the playbook leaves etcd alone";
+                    sink.add_help(&codes::OUT_OF_RANGE, &place.playbook, message, help);
+                }
                 if let Some(mode) =
                     place.mode.as_ref().filter(|_| playbook.destroys != Destroys::Nothing)
                 {

@@ -7,7 +7,7 @@
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use super::{
-    expr::{Expr, Variables},
+    expr::{EvalError, Expr, Template, Value, Variables},
     playbook::model::Arg,
 };
 use crate::{
@@ -30,11 +30,16 @@ pub enum About {
     Api,
     /// What its nodes share: the network plugin, and kube-proxy.
     Network,
+    /// A host that an alert label identifies.
+    Host,
+    /// Anything else that alert labels identify.
+    Custom,
 }
 
 impl About {
     /// Every fault domain.
-    pub const ALL: [Self; 4] = [Self::Etcd, Self::Node, Self::Api, Self::Network];
+    pub const ALL: [Self; 6] =
+        [Self::Etcd, Self::Node, Self::Api, Self::Network, Self::Host, Self::Custom];
 
     /// The word in YAML.
     pub fn label(self) -> &'static str {
@@ -43,15 +48,22 @@ impl About {
             Self::Node => "node",
             Self::Api => "api",
             Self::Network => "network",
+            Self::Host => "host",
+            Self::Custom => "custom",
         }
     }
 
     /// Whether its repairs go through Kubernetes, and so end when etcd or the API servers go.
     pub fn is_of_kubernetes(self) -> bool {
         match self {
-            Self::Etcd => false,
+            Self::Etcd | Self::Host | Self::Custom => false,
             Self::Node | Self::Api | Self::Network => true,
         }
+    }
+
+    /// Whether the evidence is the user's own alerts and queries instead of quorate's probes.
+    pub fn is_own(self) -> bool {
+        matches!(self, Self::Host | Self::Custom)
     }
 
     /// The fault domain that a word names.
@@ -83,6 +95,8 @@ pub struct Response {
     pub stale_after: Duration,
     /// How long the verdict must have held.
     pub grace: Grace,
+    /// Prometheus queries by name. Expressions read their results.
+    pub queries: BTreeMap<String, Template>,
     /// Must hold in every sample of the grace.
     pub confirm: Expr,
     /// Responses that are blocked while the verdict is lost, `leaderless_alive` or unknown.
@@ -102,6 +116,24 @@ pub struct Response {
 }
 
 impl Response {
+    /// Evaluates `confirm`. Whatever it says, the result is unknown while a query has no value or the host is not
+    /// found, and false while a user's own alert is not firing.
+    pub(crate) fn confirms(&self, known: &dyn Variables) -> Result<bool, EvalError> {
+        let read = |root: &str, name: &str| known.root(root)?.get(name).cloned();
+        let firing = |name: &String| read("signals", name)?.get("firing").and_then(Value::as_int);
+        if self.about.is_own() && self.signals.keys().all(|name| firing(name) == Some(0)) {
+            return Ok(false);
+        }
+        let unknown = |path| Err(EvalError::Unknown { path, span: 0..0 });
+        if self.about == About::Host && known.root("host").is_none() {
+            return unknown("host".into());
+        }
+        match self.queries.keys().find(|name| read("queries", name).is_none()) {
+            Some(name) => unknown(format!("queries.{name}")),
+            None => self.confirm.truth(known),
+        }
+    }
+
     /// Whether an alert of this name can give one of its signals.
     pub fn listens_to(&self, alertname: &str) -> bool {
         self.signals.values().flatten().any(|matchers| matchers.allows("alertname", alertname))

@@ -137,6 +137,12 @@ pub struct Gist {
     pub kept: Option<i64>,
     /// All evidence that is no reading of a member: doubts, people's words, what was passed over.
     pub warnings: Vec<String>,
+    /// The firing alerts of a `host` or `custom` response.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub alerts: Vec<String>,
+    /// The response's queries with their results.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub queries: Vec<String>,
 }
 
 impl Ask {

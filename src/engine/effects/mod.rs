@@ -5,6 +5,7 @@ pub(super) mod calls;
 pub(crate) mod cell_cancel;
 mod nodes;
 pub(crate) mod probe_limits;
+mod queries;
 mod silences;
 
 use std::{collections::BTreeSet, panic::AssertUnwindSafe, sync::Arc, time::Duration};
@@ -189,6 +190,9 @@ impl Performer {
             }
             Effect::LookAtNodes(wanted) => {
                 self.look_at_nodes(name, target, wanted, limit, cell_cancel);
+            }
+            Effect::Query { incident, began, queries } => {
+                self.query(name, target, (incident, began, queries), limit, cell_cancel);
             }
             Effect::RunLook(pace) => self.run_look(name, target, pace, limit, cell_cancel),
             Effect::Call(wanted) => self.call(cell, target, *wanted, cell_cancel),

@@ -7,6 +7,7 @@ mod decisions;
 mod harness;
 mod kubernetes;
 mod membership;
+mod own_alerts;
 mod persistence;
 mod playbooks;
 mod properties;

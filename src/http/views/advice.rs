@@ -207,6 +207,10 @@ fn for_reason(view: &WhyView, cluster: &ClusterView, decision: &DecisionView) ->
     let name = &cluster.name;
     let run = format!("quorate run {} --cluster {name}", playbook_to_run(view));
     let line = match decision.reason.as_deref().unwrap_or_default() {
+        "unknown" if view.is_own_alert() => {
+            "Check the alert's labels, and try the response's queries in Prometheus.".into()
+        }
+        "not_confirmed" | "no_playbook" if view.is_own_alert() => return Vec::new(),
         "observe" => format!(
             "To allow repairs, set `mode: propose` (with approval) or `mode: auto` for {name} in the \
              configuration. quorate reloads it within seconds."

@@ -179,6 +179,7 @@ impl ResponseView {
             name: response.name.clone(),
             description: response.description.clone(),
             when: response.when.source().into(),
+            own_alert: response.about.is_own(),
             confirm: response.confirm.source().into(),
             ladder: response.ladder.iter().map(|rung| rung.playbook.clone()).collect(),
         }

@@ -72,7 +72,8 @@ fn part_of(cell: &Cell, subject: &Subject) -> Option<Part> {
     let node = subject.node().map(|name| Part::Node(name.into()));
     match response.map(|response| response.about) {
         Some(About::Api) => Some(Part::Api),
-        Some(About::Network) => None, // each of its nodes has a row
+        // The network's nodes each have a row. Hosts and custom subjects are not probed.
+        Some(About::Network | About::Host | About::Custom) => None,
         Some(About::Etcd) => Some(Part::Etcd),
         Some(About::Node) | None => node.or(Some(Part::Etcd)),
     }

@@ -11,7 +11,7 @@ use quorate_domain::{
 /// The condition of the part that an incident is about.
 pub fn of_subject(cell: &Cell, subject: &Subject) -> String {
     let about = cell.response(subject.response.as_str()).map(|response| response.about);
-    of_part(cell, about, subject.node())
+    cell.own_alert_status(subject).unwrap_or_else(|| of_part(cell, about, subject.node()))
 }
 
 /// The condition of the part that a run repairs.
@@ -55,6 +55,9 @@ fn of_part(cell: &Cell, about: Option<About>, node: Option<&str>) -> String {
             };
             let ready = nodes.nodes.values().filter(|node| node.verdict.label() == "ready");
             format!("{} of {} nodes in {cluster} are ready.", ready.count(), nodes.nodes.len())
+        }
+        (Some(About::Host | About::Custom), _) => {
+            format!("An operator started this run in {cluster}.")
         }
         (Some(About::Etcd) | None, _) => of_etcd(cell),
     }

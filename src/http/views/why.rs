@@ -77,6 +77,17 @@ pub struct ResponseView {
     pub confirm: String,
     /// What is tried, in order.
     pub ladder: Vec<PlaybookName>,
+    /// Whether the response is about a `host` or `custom` subject, so that cluster probes are not its evidence.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub own_alert: bool,
+}
+
+impl WhyView {
+    /// Whether the incident is for one of the user's own alerts.
+    #[doc(hidden)]
+    pub fn is_own_alert(&self) -> bool {
+        self.response.as_ref().is_some_and(|response| response.own_alert)
+    }
 }
 
 /// The window.

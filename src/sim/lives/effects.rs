@@ -54,6 +54,7 @@ impl Life {
             // and what a repair needs is there
             Effect::Reconcile
             | Effect::LookAtNodes(_)
+            | Effect::Query { .. }
             | Effect::Unmark(..)
             | Effect::Clean(..)
             | Effect::Examine(_)

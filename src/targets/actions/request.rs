@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use reqwest::{
     Method, RequestBuilder, Url,
-    header::{HeaderName, HeaderValue},
+    header::{CONTENT_TYPE, HeaderName, HeaderValue},
 };
 
 use crate::{
@@ -56,6 +56,11 @@ impl Request {
                     "body_from",
                     ArgType::Path,
                     "A file to send as the request body, instead of `body`.",
+                ),
+                optional(
+                    "json",
+                    ArgType::Any,
+                    "A value to send as a JSON body, instead of `body`.",
                 ),
                 arg("changes", ArgType::Word(Changes::SAID), changes),
                 optional(
@@ -108,6 +113,9 @@ impl Action for Request {
         let body = text("body").map(str::to_owned);
         let body = text("body_from").map(|file| format!("@{file}")).or(body);
         words.extend(body.into_iter().flat_map(|body| ["--data-binary".into(), body]));
+        if let Some(json) = on.call.args.get("json") {
+            words.extend(["--json".into(), json.to_json().to_string()]);
+        }
         let url = text("url").unwrap_or("<url>").to_owned();
         words.push(self::url(on.call).map_or(url, String::from));
         vec![typed(&words)]
@@ -162,6 +170,15 @@ async fn filled(mut request: RequestBuilder, call: &Call) -> Result<RequestBuild
         let value = HeaderValue::from_bytes(value.trim_ascii());
         let value = value.map_err(|_| invalid(format!("invalid header value in {file}")))?;
         request = request.header(named(name)?, value);
+    }
+    if let Some(json) = call.args.get("json") {
+        if call.text("body").or(call.text("body_from")).is_some() {
+            return Err(invalid("`json` cannot be combined with `body` or `body_from`"));
+        }
+        if !texts(call, "headers").any(|(name, _)| CONTENT_TYPE == name) {
+            request = request.header(CONTENT_TYPE, "application/json");
+        }
+        return Ok(request.body(json.to_json().to_string()));
     }
     Ok(match (call.text("body_from"), call.text("body")) {
         (Some(file), _) => request.body(secret(file).await?),

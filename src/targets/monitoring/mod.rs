@@ -4,3 +4,4 @@ pub(crate) mod alertmanager;
 pub mod notice;
 pub mod notify;
 pub(crate) mod prometheus;
+pub(crate) mod query;

@@ -148,7 +148,7 @@ impl Executor<'_> {
 
     /// Fails the next entry of a rollback that has kept a quorum repair waiting for too long.
     pub(super) fn cut_rollback_short(&mut self, run: &Run) -> Moved {
-        if run.unwind.is_none() || touches_etcd(run) {
+        if run.unwind.is_none() || touches_etcd(&self.draft.cell, run) {
             return false;
         }
         let Some(why) = self.draft.cell.preempts(run, self.draft.now) else { return false };
@@ -178,7 +178,9 @@ impl Executor<'_> {
     /// A question about one member may stand for an hour, and comes again: no API server is down for that long.
     fn outage_waits(&self, run: &Run) -> Option<String> {
         let only_asks = run.only_asks() && run.incident.is_some();
-        only_asks.then(|| goes_first(&self.draft.cell, Precedence::ControlPlane, self.draft.now))?
+        let is_own = self.draft.cell.aim_of(run).about.is_own();
+        let rank = if is_own { Precedence::Own } else { Precedence::ControlPlane };
+        only_asks.then(|| goes_first(&self.draft.cell, rank, self.draft.now))?
     }
 
     /// Why a run about nodes or API servers ends, whoever began it and however far it is.

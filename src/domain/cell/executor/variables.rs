@@ -273,7 +273,7 @@ fn add(bindings: &mut Bindings, extra: &[(&str, Value)]) {
 
 fn sources(arg: &Arg) -> String {
     match arg {
-        Arg::Template(template) => format!("{} ", template.source()),
+        Arg::Template(template) | Arg::Escaped(_, template) => format!("{} ", template.source()),
         Arg::Literal(_) => String::new(),
         Arg::List(items) => items.iter().map(sources).collect(),
         Arg::Map(fields) => fields.values().map(sources).collect(),

@@ -153,7 +153,7 @@ fn grace_facts(
     now: Time,
 ) -> GraceFacts {
     let first_until = incident.opened_at.after(response.grace.r#for);
-    let confirms = response.confirm.truth(bindings);
+    let confirms = response.confirms(bindings);
     let streaks = cell.streaks_of(incident.id);
     let is_unseen = streaks.first_sample.is_none() && cell.sight.failed.is_none();
     GraceFacts {

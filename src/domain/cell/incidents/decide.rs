@@ -27,7 +27,8 @@ use crate::{
     journal::record::{AttemptRecord, Record},
     rules::{
         action::{Changes, ErrorKind},
-        playbook::model::Destroys,
+        expr::Value,
+        playbook::{model::Destroys, params::ParamType},
         response::{About, Response, Rung},
     },
     run::{
@@ -117,7 +118,7 @@ impl IncidentHandler<'_> {
             && self.draft.cell.state.open_run().is_some_and(|run| {
                 run.incident.is_some()
                     && self.draft.cell.is_lesser(run)
-                    && !preemption::touches_etcd(run)
+                    && !preemption::touches_etcd(&self.draft.cell, run)
             })
         {
             // A lesser run must not hide that the quorum repair needs an operator.
@@ -206,7 +207,14 @@ impl IncidentHandler<'_> {
         let subject = &incident.subject;
         let signals = signals(&self.draft.cell, subject, response, self.draft.now);
         let bindings = response_bindings(&self.draft.cell, subject, &signals, self.draft.now);
-        let given = guards::params(rung, &bindings)?;
+        let mut given = guards::params(rung, &bindings)?;
+        for param in playbook.params.iter().filter(|param| param.ty == ParamType::Host) {
+            if let Some(Value::Str(instance)) = given.get_mut(&param.name)
+                && let Ok(host) = self.draft.cell.host_of_instance(instance)
+            {
+                *instance = host.as_str().into();
+            }
+        }
         self.draft.cell.plan(playbook, given).map_err(|wrong| wrong.join("; "))
     }
 

@@ -37,24 +37,34 @@ impl IncidentHandler<'_> {
             else {
                 continue;
             };
-            if self.draft.cell.is_of_nodes(response.about) != of_nodes {
-                continue;
+            if !response.about.is_own() && self.draft.cell.is_of_nodes(response.about) == of_nodes {
+                self.sample_one(id, &subject, &response);
             }
-            let (confirms, healthy) = self.sample_of(&subject, &response);
-            let mut streaks = self.draft.cell.streaks_of(id);
-            streaks.sample(confirms.ok(), healthy, self.draft.now, &response.grace);
-            streaks.is_tried &= self
-                .draft
-                .incident(id)
-                .is_some_and(|incident| self.earlier_applies(incident, &response));
-            // only a sample ends a grace, and the next one in turn may be many seconds later
-            let ends = streaks.confirming.due(&response.grace);
-            if let Some(ends) = ends.filter(|ends| of_nodes && *ends > self.draft.now) {
-                self.draft.cell.sight.nodes.due = self.draft.cell.sight.nodes.due.min(ends);
-            }
-            self.draft.cell.streaks.insert_mut(id, streaks);
-            self.settle(id, &response);
         }
+    }
+
+    /// Counts the current evidence as one sample of an incident, then decides.
+    pub(in crate::cell) fn sample_one(
+        &mut self,
+        id: IncidentId,
+        subject: &Subject,
+        response: &Response,
+    ) {
+        let of_nodes = self.draft.cell.is_of_nodes(response.about);
+        let (confirms, healthy) = self.sample_of(subject, response);
+        let mut streaks = self.draft.cell.streaks_of(id);
+        streaks.sample(confirms.ok(), healthy, self.draft.now, &response.grace);
+        streaks.is_tried &= self
+            .draft
+            .incident(id)
+            .is_some_and(|incident| self.earlier_applies(incident, response));
+        // only a sample ends a grace, and the next one in turn may be many seconds later
+        let ends = streaks.confirming.due(&response.grace);
+        if let Some(ends) = ends.filter(|ends| of_nodes && *ends > self.draft.now) {
+            self.draft.cell.sight.nodes.due = self.draft.cell.sight.nodes.due.min(ends);
+        }
+        self.draft.cell.streaks.insert_mut(id, streaks);
+        self.settle(id, response);
     }
 
     /// The ids of the open incidents.
@@ -71,7 +81,7 @@ impl IncidentHandler<'_> {
     ) -> (Result<bool, String>, Option<bool>) {
         let signals = signals(&self.draft.cell, subject, response, self.draft.now);
         let bindings = response_bindings(&self.draft.cell, subject, &signals, self.draft.now);
-        let confirms = response.confirm.truth(&bindings).map_err(|error| missing(&error));
+        let confirms = response.confirms(&bindings).map_err(|error| missing(&error));
         (confirms, self.draft.cell.is_well(response, subject, self.draft.now))
     }
 
@@ -121,7 +131,8 @@ impl IncidentHandler<'_> {
         // An open run is still adding the members, and manual advice would interfere with it.
         let is_unattended =
             self.draft.cell.state.open_run().is_none_or(|run| run.plan.is_routine());
-        let why = self.what_is_missing().filter(|_| is_well && is_unattended);
+        let why =
+            self.what_is_missing().filter(|_| is_well && is_unattended && !response.about.is_own());
         self.close(id, outcome, why);
         true
     }
@@ -145,6 +156,15 @@ impl IncidentHandler<'_> {
         self.end_attempt(id);
         self.write_incident(id, IncidentEvent::IncidentClosed { outcome, why });
         self.draft.cell.streaks.remove_mut(&id);
+        self.forget_queries(id);
+    }
+
+    /// Drops an incident's query results, including those that have not arrived yet.
+    pub(in crate::cell) fn forget_queries(&mut self, id: IncidentId) {
+        let cell = &mut self.draft.cell;
+        if let Some(incident) = cell.state.incidents.get(&id) {
+            cell.polls.remove_mut(&incident.subject);
+        }
     }
 
     /// Whether nothing speaks any more: no alert fires or is remembered, and nothing could ever say

@@ -43,7 +43,7 @@ impl Cell {
         if self.may_end_unasked(run, look) && (may_turn_back(run) || self.only_joins(run, look)) {
             return None;
         }
-        if run.incident.is_some() && self.is_lesser(run) && !touches_etcd(run) {
+        if run.incident.is_some() && self.is_lesser(run) && !touches_etcd(self, run) {
             return None;
         }
         let (id, cluster) = (run.id.short(), self.name());

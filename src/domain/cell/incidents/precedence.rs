@@ -26,6 +26,8 @@ pub(in crate::cell) enum Precedence {
     Nodes,
     /// Nodes, by a rung that always asks.
     Question,
+    /// The user's own alerts.
+    Own,
 }
 
 impl Precedence {
@@ -37,6 +39,7 @@ impl Precedence {
             About::Etcd | About::Api => Self::ControlPlane,
             About::Node | About::Network if always_asks => Self::Question,
             About::Node | About::Network => Self::Nodes,
+            About::Host | About::Custom => Self::Own,
         }
     }
 

@@ -77,14 +77,17 @@ pub(in crate::cell) fn goes_first(repair: &Incident) -> String {
 }
 
 /// Whether a run has begun a step that changes an etcd member, its data or the membership.
-pub(in crate::cell) fn touches_etcd(run: &Run) -> bool {
+pub(in crate::cell) fn touches_etcd(cell: &Cell, run: &Run) -> bool {
+    if cell.is_unrelated_to_etcd(run) {
+        return false;
+    }
     run.steps.iter().filter(|(_, row)| row.started).any(|(path, row)| {
-        let Some(StepKind::Action(call)) = run.plan.step(path).map(|step| &step.kind) else {
+        let Some(StepKind::Action(action)) = run.plan.step(path).map(|step| &step.kind) else {
             return false;
         };
-        match call.traits.changes {
+        match action.traits.changes {
             Changes::Data | Changes::Membership | Changes::Store => true,
-            Changes::Service => call.traits.member(&row.args).is_some(),
+            Changes::Service => action.traits.member(&row.args).is_some(),
             Changes::Nothing | Changes::OwnFiles | Changes::Nodes => false,
         }
     })
@@ -93,7 +96,9 @@ pub(in crate::cell) fn touches_etcd(run: &Run) -> bool {
 impl IncidentHandler<'_> {
     /// Abandons a parked run that does not touch etcd and would keep a quorum repair waiting.
     pub(super) fn abandon_preempted_run(&mut self) {
-        let Some(run) = self.draft.cell.state.open_run().filter(|run| !touches_etcd(run)) else {
+        let Some(run) =
+            self.draft.cell.state.open_run().filter(|run| !touches_etcd(&self.draft.cell, run))
+        else {
             return;
         };
         let Some(parked) = &run.parked else { return };

@@ -54,7 +54,7 @@ fn is_blocked(
 ) -> bool {
     let Some(rule) = rule_of(cell, other) else { return false };
     match (incident.quarantine, held.about) {
-        (Quarantined::No, _) | (_, About::Etcd) => false,
+        (Quarantined::No, _) | (_, About::Etcd | About::Host | About::Custom) => false,
         // no node is heard as long as they are away
         (Quarantined::Since(since), About::Api) => now.since(since) < rule.at_least,
         (Quarantined::Due | Quarantined::Since(_), About::Api | About::Node | About::Network) => {

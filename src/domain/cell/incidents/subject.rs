@@ -96,7 +96,7 @@ impl<'c> RunSubject<'c> {
         let part = match self.about {
             About::Etcd => Part::Etcd,
             About::Api => Part::Api,
-            About::Network => return None,
+            About::Network | About::Host | About::Custom => return None,
             About::Node => Part::Node(self.subject.node()?.into()),
         };
         cell.state.health.get(&part).map(|ill| ill.since)
@@ -106,6 +106,9 @@ impl<'c> RunSubject<'c> {
     pub(in crate::cell) fn evidence(&self, cell: &Cell) -> Option<String> {
         let whole = match self.about {
             About::Etcd => return None,
+            About::Host | About::Custom => {
+                return Some(cell.subject_name(self.about, &self.subject));
+            }
             About::Api => "API servers",
             About::Node | About::Network => "nodes",
         };
@@ -128,11 +131,14 @@ impl Cell {
     /// What a plan of a person repairs: of several responses that lead to its playbook by the one that is called
     /// for now, and without any by what its parameters name.
     pub(in crate::cell) fn aim(&self, plan: &Plan, now: Time) -> RunSubject<'_> {
-        let responses = self.setup.rules.responses.values();
         let leads = |response: &&Arc<Response>| {
             response.ladder.iter().any(|rung| rung.playbook == plan.playbook)
         };
-        let mut all = responses.filter(leads).map(|response| {
+        // A response to the user's own alert must not displace one that has etcd or node guards.
+        let (own, guarded): (Vec<_>, Vec<_>) =
+            self.setup.rules.responses.values().filter(leads).partition(|one| one.about.is_own());
+        let responses = if guarded.is_empty() { own } else { guarded };
+        let mut all = responses.into_iter().map(|response| {
             RunSubject::of(
                 response,
                 self.subject(response.name.as_str(), labels_of(response, plan)),

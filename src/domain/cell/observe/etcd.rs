@@ -460,6 +460,8 @@ impl Observer<'_> {
         let open = self.draft.cell.state.open_incidents();
         let open = open.filter_map(|incident| rules.get(&incident.subject.response));
         let open = open.filter(|response| self.draft.cell.is_of_nodes(response.about) == of_nodes);
-        open.map(|response| response.grace.max_gap).min()
+        open.filter(|response| !response.about.is_own())
+            .map(|response| response.grace.max_gap)
+            .min()
     }
 }

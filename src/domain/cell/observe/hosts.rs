@@ -35,11 +35,12 @@ impl Cell {
                 let labels = subject.labels.iter();
                 labels.filter_map(|(_, value)| self.node(value)?.host.clone()).collect()
             }
+            Some(About::Host) => self.host_of_subject(subject).into_iter().cloned().collect(),
             Some(About::Api) => {
                 let planes = self.inventory().hosts.iter().filter(|(_, host)| host.control_plane);
                 planes.map(|(name, _)| name.clone()).collect()
             }
-            Some(About::Etcd | About::Network) | None => Vec::new(),
+            Some(About::Etcd | About::Network | About::Custom) | None => Vec::new(),
         }
     }
 

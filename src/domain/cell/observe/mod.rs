@@ -6,6 +6,7 @@ mod hosts;
 mod losses;
 pub(super) mod nodes;
 mod preflight;
+pub(super) mod queries;
 
 use super::Draft;
 

@@ -94,7 +94,7 @@ impl Cell {
     /// Whether a response about this kind of subject is sampled by node probes instead of etcd probes.
     pub(in crate::cell) fn is_of_nodes(&self, about: About) -> bool {
         match about {
-            About::Etcd => false,
+            About::Etcd | About::Host | About::Custom => false,
             About::Node | About::Api | About::Network => self.inventory().kubernetes.is_some(),
         }
     }

@@ -12,6 +12,7 @@
 mod ast;
 mod calls;
 mod check;
+mod escape;
 mod eval;
 mod lex;
 mod named;
@@ -33,6 +34,8 @@ use std::{fmt, ops::Range, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)]
+pub use self::escape::Syntax;
 pub use self::{
     calls::callable,
     named::{Named, named_in_expression, named_in_template},

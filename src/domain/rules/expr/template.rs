@@ -7,7 +7,7 @@
 use std::ops::Range;
 
 use super::{
-    EvalError, Expr, FUEL, Problem, Schema, Type, Value, Variables,
+    EvalError, Expr, FUEL, Problem, Schema, Syntax, Type, Value, Variables,
     lex::{Lexer, Token},
 };
 
@@ -98,23 +98,56 @@ impl Template {
         let mut fuel = FUEL;
         let value = match self.pieces.as_slice() {
             [Piece::Expr(at, expr)] => evaluate(expr, *at, bindings, &mut fuel)?,
-            _ => self.fill_text(bindings, &mut fuel)?,
+            _ => self.fill_text(None, bindings, &mut fuel)?,
         };
         if value.is_larger_than(MAX_RESULT) { Err(self.too_large()) } else { Ok(value) }
     }
 
-    fn fill_text(&self, bindings: &dyn Variables, fuel: &mut u64) -> Result<Value, EvalError> {
+    /// The string with each value escaped for the syntax around it.
+    pub(crate) fn fill_escaped(
+        &self,
+        syntax: Syntax,
+        bindings: &dyn Variables,
+    ) -> Result<Value, EvalError> {
+        let mut fuel = FUEL;
+        self.fill_text(Some(syntax), bindings, &mut fuel)
+    }
+
+    /// Checks that each `${…}` is in a position where a value can be escaped.
+    pub(crate) fn check_syntax(&self, syntax: Syntax) -> Result<(), Vec<Problem>> {
+        let mut filled = String::new();
+        for piece in &self.pieces {
+            match piece {
+                Piece::Text(text) => filled.push_str(text),
+                Piece::Expr(at, expr) => {
+                    let problem = |why| vec![Problem::new(*at..*at + expr.source().len(), why)];
+                    filled.push_str(&syntax.escape(&filled, "x").map_err(problem)?);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn fill_text(
+        &self,
+        syntax: Option<Syntax>,
+        bindings: &dyn Variables,
+        fuel: &mut u64,
+    ) -> Result<Value, EvalError> {
         let mut filled = String::new();
         for piece in &self.pieces {
             match piece {
                 Piece::Text(text) => filled.push_str(text),
                 Piece::Expr(at, expr) => {
                     let value = evaluate(expr, *at, bindings, fuel)?;
-                    let text = value.to_text().ok_or_else(|| {
-                        let message =
-                            format!("cannot interpolate {} into a string", value.type_name());
-                        EvalError::error(&(*at..*at + expr.source().len()), message)
+                    let error =
+                        |why: String| EvalError::error(&(*at..*at + expr.source().len()), why);
+                    let mut text = value.to_text().ok_or_else(|| {
+                        error(format!("cannot interpolate {} into a string", value.type_name()))
                     })?;
+                    if let Some(syntax) = syntax {
+                        text = syntax.escape(&filled, &text).map_err(error)?;
+                    }
                     filled.push_str(&text);
                 }
             }

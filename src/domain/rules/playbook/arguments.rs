@@ -311,7 +311,7 @@ pub fn fits_param(param: &Param, arg: &Arg) -> Result<(), String> {
         Arg::Template(template) if template.is_literal() => {
             param.accept(Value::str(template.source())).map(|_| ())
         }
-        Arg::Template(template) => {
+        Arg::Template(template) | Arg::Escaped(_, template) => {
             let given = template.ty();
             let wanted = param.ty.variable();
             let is_text = matches!(given, Type::Str | Type::Word(_));

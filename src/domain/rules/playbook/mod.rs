@@ -1,6 +1,7 @@
 //! Playbooks: model, parse, plan.
 
 pub mod arguments;
+pub(crate) mod escaping;
 pub mod model;
 pub mod params;
 pub mod parse;

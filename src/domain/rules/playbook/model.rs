@@ -15,7 +15,7 @@ use crate::{
     },
     rules::{
         action::{Changes, ErrorKind, Failure},
-        expr::{EvalError, Expr, Template, Type, Value, Variables, stored::exact},
+        expr::{EvalError, Expr, Syntax, Template, Type, Value, Variables, stored::exact},
     },
     safety::Check,
 };
@@ -251,6 +251,9 @@ impl Retry {
 pub enum Arg {
     /// A text that may hold `${…}`.
     Template(Template),
+    /// A string whose `${…}` values are escaped.
+    #[doc(hidden)]
+    Escaped(Syntax, Template),
     /// Any other scalar.
     Literal(#[serde(with = "exact")] Value),
     /// A list.
@@ -278,7 +281,11 @@ impl Arg {
     pub fn written(&self) -> Option<&str> {
         match self {
             Self::Template(template) if template.is_literal() => Some(template.source()),
-            Self::Template(_) | Self::Literal(_) | Self::List(_) | Self::Map(_) => None,
+            Self::Template(_)
+            | Self::Escaped(..)
+            | Self::Literal(_)
+            | Self::List(_)
+            | Self::Map(_) => None,
         }
     }
 
@@ -286,6 +293,7 @@ impl Arg {
     pub fn fill(&self, bindings: &dyn Variables) -> Result<Value, EvalError> {
         Ok(match self {
             Self::Template(template) => template.fill(bindings)?,
+            Self::Escaped(syntax, template) => template.fill_escaped(*syntax, bindings)?,
             Self::Literal(value) => value.clone(),
             Self::List(items) => {
                 Value::list(items.iter().map(|item| item.fill(bindings)).collect::<Result<_, _>>()?)

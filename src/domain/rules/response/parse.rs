@@ -10,8 +10,9 @@ use crate::{
     rules::{
         codes,
         document::Head,
-        expr::{Expr, Schema, Template},
+        expr::{Expr, Schema, Template, Type},
         playbook::{
+            escaping,
             model::Arg,
             parse::{condition, digest, literal},
         },
@@ -28,6 +29,7 @@ use crate::{
 
 pub mod grammar;
 pub(in crate::rules) mod guards;
+mod queries;
 
 /// Everything up to a week: what is longer is a mistyped unit.
 pub(super) const SPAN: Bounds<Duration> = Duration::ZERO..=Duration::from_hours(7 * 24);
@@ -74,7 +76,41 @@ pub fn response(
 ) -> (Option<Response>, Places) {
     let mut places = Places { name: head.name_span.clone(), ..Places::default() };
     let response = read(head, document, sink, &mut places);
+    if let Some(response) = &response {
+        reject_probe_settings(response, head, &places, sink);
+    }
     (response, places)
+}
+
+/// Rejects the settings that only work with quorate's own probes.
+fn reject_probe_settings(
+    response: &Response,
+    head: &Head<'_>,
+    places: &Places,
+    sink: &mut Sink<'_>,
+) {
+    let is_own = response.about.is_own();
+    if let Some(node) = head.spec.get("watch")
+        && response.opens_by_poll
+        && (is_own || !response.queries.is_empty())
+    {
+        let message = "`watch` cannot be used with `queries`, `about: host` or `about: custom`";
+        sink.add_help(
+            &codes::OUT_OF_RANGE,
+            &node.span,
+            message,
+            "remove it, and route an alert to quorate",
+        );
+    }
+    if let Some(place) = places.inhibits.first().filter(|_| is_own) {
+        let message = "`inhibits` cannot be used with `about: host` or `about: custom`";
+        sink.add_help(
+            &codes::OUT_OF_RANGE,
+            place,
+            message,
+            "use an inhibition rule in Alertmanager",
+        );
+    }
 }
 
 fn read(
@@ -88,8 +124,8 @@ fn read(
         Some(node) => word(node, &About::ALL.map(About::label), sink).and_then(About::parse),
         None => Some(infer_about(head, sink)),
     };
-    // the default names no node
-    let labels = if about == Some(About::Node) {
+    // The default subject names no node or host.
+    let labels = if matches!(about, Some(About::Node | About::Host)) {
         fields.need("subject", sink)
     } else {
         fields.get("subject")
@@ -102,6 +138,7 @@ fn read(
     let memory = fields.get("memory").and_then(|node| duration(node, &SPAN, sink));
     let stale_after = fields.get("stale_after").and_then(|node| duration(node, &SPAN, sink));
     let grace = fields.need("grace", sink).and_then(|node| grace(node, None, sink));
+    let queries = fields.get("queries");
     let confirm = fields.need("confirm", sink);
     let inhibits = fields.get("inhibits").map(|node| inhibits(node, sink, places));
     let quarantine = fields.entry("quarantine");
@@ -114,12 +151,20 @@ fn read(
     let names = || signals.keys().map(String::as_str);
     let labels = || subject.iter().map(String::as_str);
     let trigger = vocabulary::trigger_schema(names(), labels());
-    let schema = vocabulary::response_schema(names(), labels());
+    let mut schema = vocabulary::response_schema(names(), labels());
+    if about == Some(About::Host) {
+        schema = schema.with("host", Type::Str);
+    }
+    let queries = queries.map(|node| queries::read(node, &mut schema, sink)).unwrap_or_default();
+    let is_own = about.is_some_and(About::is_own);
     let when = when.and_then(|node| condition(node, &trigger, sink));
     let confirm = confirm.and_then(|node| condition(node, &schema, sink));
     places.quarantine = quarantine.map(|(key, _)| key.span.clone());
     let quarantine = quarantine.and_then(|(_, node)| self::quarantine(node, &schema, sink));
-    let ladder = ladder.map(|node| rungs(node, &schema, sink, places));
+    let mut ladder = ladder.map(|node| rungs(node, &schema, sink, places));
+    for rung in ladder.iter_mut().flatten().filter(|_| is_own) {
+        escaping::mark_args(&mut rung.with);
+    }
     Some(Response {
         name: ResponseName::from(head.name.as_str()),
         description: head.description.clone(),
@@ -131,6 +176,7 @@ fn read(
         memory: memory.unwrap_or(MEMORY),
         stale_after: stale_after.unwrap_or(STALE_AFTER),
         grace: grace?,
+        queries,
         confirm: confirm?,
         inhibits: inhibits.unwrap_or_default(),
         quarantine,
@@ -178,6 +224,10 @@ fn subject(node: &Node, about: Option<About>, sink: &mut Sink<'_>) -> Option<Vec
         let message = "`subject` has no label that identifies the node";
         let help = "write [cluster, node], or use the alert label that holds the node name";
         sink.add_help(&codes::OUT_OF_RANGE, &node.span, message, help);
+    }
+    if about == Some(About::Host) && labels.iter().all(|name| name == "cluster") {
+        let message = "`subject` has no label that identifies the host";
+        sink.add_help(&codes::OUT_OF_RANGE, &node.span, message, "write [cluster, instance]");
     }
     Some(labels)
 }

@@ -5,6 +5,7 @@ use super::{
     expect::{FACTS, VALUE},
     names::TIME,
     parse::HEALTHY_FOR,
+    query,
     state::{API_WORDS, FULL_WORDS, MEMBER_WORDS, NODE_WORDS, PLANE_WORDS},
     timeline::{COPIES, REVISIONS_MAX, TIMES},
 };
@@ -53,6 +54,7 @@ fn cluster() -> Vec<Key> {
         key("loss_budget", entry::loss_budget_form(), "As in `quorate.yaml`."),
         key("etcd", Form::Keys(etcd), "The etcd settings."),
         key("nodes", names(), "The Kubernetes nodes. Without any, the cluster has no Kubernetes."),
+        key("hosts", Form::map(Form::TEXT), "Additional hosts: the address of each, by name."),
         key("control_planes", Form::list(Form::TEXT), "The members whose hosts run an API server."),
     ]
 }
@@ -77,6 +79,12 @@ fn event() -> Vec<Key> {
         key("status", words(&Status::WORDS), "The alert's status.").or("firing"),
         key("copies", Form::count(COPIES), "The number of alerts to send. They differ in the label `copy`."),
     ];
+    let query = vec![
+        need("name", Form::name(Names::Snake), "The name of the query in its response."),
+        key("containing", Form::TEXT, "Applies only if the query contains this text, such as a label value."),
+        need("result", Form::Either(vec![Form::Number(query::VALUE), words(&query::FAILURES)]), "The query's value, or \
+            the way in which it fails."),
+    ];
     let fail = vec![
         need("action", Form::TEXT, "The action that fails."),
         key("error", Form::words(&ErrorKind::ALL.map(ErrorKind::label)), "The kind of error.")
@@ -88,6 +96,7 @@ fn event() -> Vec<Key> {
         one_of("state", Form::Keys(state), "Changes the state of the cluster."),
         one_of("alert", Form::Keys(alert), "Delivers an alert once."),
         one_of("fail", Form::Keys(fail), "Makes the next calls of an action fail without any effect."),
+        one_of("query", Form::Keys(query), "Sets the result of a query from this time on."),
         one_of("write", Form::count(1..=REVISIONS_MAX), "Writes this many revisions. \
             The scenario fails if the writes are rejected."),
         one_of("attest", Form::TEXT, "Attests that this member is permanently lost, even if it still has data."),

@@ -16,12 +16,13 @@ mod expect;
 pub mod grammar;
 pub(super) mod names;
 pub(super) mod parse;
+mod query;
 pub mod state;
 #[cfg(test)]
 mod tests;
 mod timeline;
 
-pub use self::timeline::REVISIONS_MAX;
+pub use self::{query::ScriptedQuery, timeline::REVISIONS_MAX};
 
 /// One valid scenario.
 #[derive(Clone, Debug)]
@@ -65,6 +66,8 @@ pub struct Modelled {
     pub nodes: Vec<String>,
     /// The members whose hosts run an API server.
     pub control_planes: Vec<String>,
+    /// Additional hosts, each with its address.
+    pub hosts: BTreeMap<String, String>,
 }
 
 impl Modelled {
@@ -80,6 +83,7 @@ impl Modelled {
             write_rate_max: None,
             nodes: Vec::new(),
             control_planes: Vec::new(),
+            hosts: BTreeMap::new(),
         }
     }
 }
@@ -117,6 +121,8 @@ pub enum Happens {
         /// How many of them; none: all.
         times: Option<u32>,
     },
+    /// The result of a query changes.
+    Query(ScriptedQuery),
     /// quorate is killed, and started again.
     Restart,
 }

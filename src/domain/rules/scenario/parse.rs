@@ -17,7 +17,7 @@ use crate::{
         vocabulary::LAYOUTS,
         yaml::{
             Node,
-            read::{Fields, Names, Sink, count, duration, list, word},
+            read::{Fields, Names, Sink, count, duration, list, text, word},
         },
     },
 };
@@ -79,6 +79,13 @@ fn cluster(node: &Node, sink: &mut Sink<'_>) -> Option<Modelled> {
         etcd.finish(sink);
     }
     cluster.nodes = fields.get("nodes").and_then(|node| names(node, sink)).unwrap_or_default();
+    if let Some(mut hosts) = fields.get("hosts").and_then(|node| Fields::of(node, sink)) {
+        for (key, address) in hosts.rest() {
+            cluster
+                .hosts
+                .extend(text(address, sink).map(|address| (key.name.clone(), address.into())));
+        }
+    }
     let planes = fields.get("control_planes").and_then(|node| list(node, sink)).unwrap_or_default();
     let planes = planes.iter().filter_map(|node| named(node, "member", &cluster.members, sink));
     cluster.control_planes = planes.map(str::to_owned).collect();

@@ -3,6 +3,7 @@
 use super::{
     Event, Happens, Modelled, Status, Verb,
     names::{TIME, is_known, named, one_of},
+    query,
     state::{API_WORDS, Change, FULL_WORDS, MEMBER_WORDS, NODE_WORDS, PLANE_WORDS, State},
 };
 use crate::{
@@ -41,6 +42,7 @@ pub(super) fn event(
     all.extend(fields.get("state").and_then(|node| state(node, cluster, sink)));
     all.extend(fields.get("alert").and_then(|node| alert(node, cluster, sink)));
     all.extend(fields.get("fail").and_then(|node| fail(node, catalogue, sink)));
+    all.extend(fields.get("query").and_then(|node| query::read(node, sink)).map(Happens::Query));
     let written = fields.get("write").and_then(|node| count(node, &(1..=REVISIONS_MAX), sink));
     all.extend(written.map(|count| Happens::Write(count.into())));
     let member =

@@ -20,6 +20,7 @@ use quorate_domain::{
         id::{HostName, RunId},
         time::Time,
     },
+    cell::effect::Query,
     etcd::probe::evidence::Evidence,
     host::evidence::Hosts,
     journal::kept::Aside,
@@ -272,6 +273,10 @@ impl Target for GatedTarget {
         now: &'a (dyn Fn() -> Time + Send + Sync),
     ) -> BoxFuture<'a, Evidence> {
         self.0.assess(depth, now)
+    }
+
+    fn query<'a>(&'a self, query: &'a Query) -> BoxFuture<'a, Result<f64, String>> {
+        self.0.query(query)
     }
 
     fn follow(&self) -> BoxFuture<'_, ()> {

@@ -290,9 +290,9 @@ impl<'a> Listing<'a> {
     fn arg(&self, arg: &Arg, shown: &Shown) -> Value {
         match arg {
             Arg::Literal(value) => value.clone(),
-            Arg::Template(template) => template
-                .fill(&self.bindings)
-                .unwrap_or_else(|_| placeholder(template.source(), shown)),
+            Arg::Template(template) | Arg::Escaped(_, template) => {
+                arg.fill(&self.bindings).unwrap_or_else(|_| placeholder(template.source(), shown))
+            }
             Arg::List(items) => {
                 Value::list(items.iter().map(|item| self.arg(item, shown)).collect())
             }

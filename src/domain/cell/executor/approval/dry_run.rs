@@ -259,7 +259,7 @@ impl Walk {
     fn holes(&self, arg: &Arg) -> BTreeSet<String> {
         match arg {
             Arg::Literal(_) => BTreeSet::new(),
-            Arg::Template(text) => {
+            Arg::Template(text) | Arg::Escaped(_, text) => {
                 text.expressions().flat_map(|one| self.trace(one).holes).collect()
             }
             Arg::List(items) => items.iter().flat_map(|item| self.holes(item)).collect(),

@@ -4,7 +4,9 @@ pub mod command_preview;
 pub mod dry_run;
 mod summary;
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, fmt::Write as _, time::Duration};
+
+use sha2::{Digest as _, Sha256};
 
 use super::{Executor, Moved, cancel::gives_back};
 use crate::{
@@ -194,17 +196,22 @@ impl Executor<'_> {
         warnings.extend(tools.zip(chosen).and_then(|(tools, chosen)| {
             versions::older_joiners(tools, &chosen.member, look.judgement.voters.iter())
         }));
-        warnings.extend(attestations::lines(&self.draft.cell, &look.judgement, self.draft.now));
-        if Mode::from(run.mode) != Mode::Auto {
-            warnings.extend(self.draft.cell.unseen(Some(look))); // else it is why the run asks
+        let cell = &self.draft.cell;
+        let (mut gist, mut of_etcd) = (Gist::default(), Vec::new());
+        if !cell.is_unrelated_to_etcd(run) {
+            warnings.extend(attestations::lines(cell, &look.judgement, self.draft.now));
+            if Mode::from(run.mode) != Mode::Auto {
+                warnings.extend(cell.unseen(Some(look))); // In `auto` mode, this is the reason for asking.
+            }
+            gist = summary::of(&look.judgement, run.plan.destroys, chosen.map(|one| &one.member));
+            of_etcd = evidence_lines(&look.judgement);
         }
-        let subject = self.draft.cell.aim_of(run).evidence(&self.draft.cell);
-        let evidence = subject.iter().cloned().chain(evidence_lines(&look.judgement));
-        let evidence = evidence.chain(warnings.iter().cloned()).collect();
+        let aim = cell.aim_of(run);
+        let (subject, queries) = (aim.evidence(cell), cell.query_lines(&aim.subject));
+        let alerts = if aim.about.is_own() { cell.alert_lines(&aim.subject) } else { Vec::new() };
+        let evidence = [subject.as_slice(), &alerts, &queries, &of_etcd, &warnings].concat();
         let kept = chosen.map(|chosen| chosen.kept.revision);
-        let gist =
-            summary::of(&look.judgement, run.plan.destroys, chosen.map(|chosen| &chosen.member));
-        let gist = Gist { subject, kept, warnings, ..gist };
+        let gist = Gist { subject, kept, warnings, alerts, queries, ..gist };
         let ask = Ask {
             digest,
             why: None,
@@ -372,6 +379,14 @@ impl Executor<'_> {
 
     /// What an approval is bound to, as it is now.
     pub(super) fn digest(&self, run: &Run, look: &Observation, chosen: Option<&Choice>) -> String {
+        if self.draft.cell.is_unrelated_to_etcd(run) {
+            // The run fixes the subject and the parameters. Changes in etcd do not void its approval.
+            let mut hex = String::new();
+            for byte in Sha256::digest(format!("{} {}", run.id, run.plan.digest)) {
+                write!(hex, "{byte:02x}").expect("writing to a string cannot fail");
+            }
+            return hex;
+        }
         let version = |name: &MemberName, readings: &MemberEvidence| {
             let readings = run.quiesced.get(name).unwrap_or(readings);
             let version = readings.client.value().map(|status| status.version.clone());

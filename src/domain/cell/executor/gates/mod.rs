@@ -2,6 +2,7 @@
 //!
 //! A step passes [`Gates::before_read`], has its target's state read, passes [`Gates::before_start`], and then acts.
 
+mod confirmation;
 mod fencing;
 mod no_return;
 mod revalidate;
@@ -57,6 +58,7 @@ impl Gates<'_, '_> {
     /// The gates before the step's arguments are evaluated and its target is read.
     pub(super) fn before_read(mut self) -> Result<(), Blocked> {
         self.check_wanted()?;
+        self.check_alert_confirmed()?;
         self.check_expectations()?;
         self.check_fenced_hosts()?;
         self.check_no_second_cluster()?;

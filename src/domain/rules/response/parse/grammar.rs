@@ -21,10 +21,11 @@ pub fn grammar() -> Grammar {
     let signal = Form::Either(vec![Form::MATCHERS, Form::list(Form::MATCHERS)]);
     let spec = vec![
         key("about", Form::words(&About::ALL.map(About::label)), "The component that the response repairs. \
-            It determines which verdict is used, what cancels a run, and which guards apply."),
+            It determines which verdict is used, what cancels a run, and which guards apply. Use `host` or `custom` \
+            for your own alerts."),
         key("subject", Form::some(label), "The labels whose values identify an incident. Must include `cluster`, the \
-            name in the inventory. With `about: node`, this key is required and must also include the label that holds \
-            the node name.").or(["cluster"]),
+            name in the inventory. With `about: node` or `host`, this key is required and must also include the label \
+            that identifies the node or host.").or(["cluster"]),
         need("signals", Form::named(Names::Snake, signal), "The alerts that the response matches, under names of your \
             choice. In a list, any entry may match. Patterns are anchored, and a missing label counts as empty."),
         need("when", Form::Condition, "The condition that opens an incident. \
@@ -34,6 +35,8 @@ pub fn grammar() -> Grammar {
         key("stale_after", LONG, "How long an alert still counts as firing if Alertmanager does not repeat it.")
             .or_span(STALE_AFTER),
         need("grace", Form::Keys(grace()), "How long `confirm` must hold before a repair starts."),
+        key("queries", Form::named(Names::Snake, Form::TEXT), "PromQL queries, by name. Each must return one number, \
+            or `confirm` is unknown. Quoted strings in a query may contain `${…}`."),
         need("confirm", Form::Condition, "The condition that must hold in every probe of the grace period."),
         key("inhibits", Form::list(Form::name(Names::Kebab)), "The responses that must wait while this response's \
             subject is unhealthy."),

@@ -1,0 +1,142 @@
+//! Runs the Prometheus queries of open incidents, and times the samples of `host` and `custom` responses.
+//!
+//! Each incident has its own schedule, independent of the etcd and node probes.
+
+use std::sync::Arc;
+
+use super::Observer;
+use crate::{
+    base::{id::IncidentId, shared::SharedMap, time::Time},
+    cell::{
+        Cell,
+        effect::{Effect, Query},
+        input::QueryResult,
+        variables::{response_bindings, without_value},
+    },
+    incident::backoff::Subject,
+    rules::{expr::Syntax, response::Response},
+};
+
+/// The most incidents of one cluster whose queries run at the same time.
+const IN_FLIGHT_MAX: usize = 8;
+
+/// The query state of each open incident, by subject.
+pub(in crate::cell) type Polls = SharedMap<Subject, Poll>;
+
+/// The query state of one incident.
+#[derive(Clone, Debug, Default)]
+pub(in crate::cell) struct Poll {
+    pub(in crate::cell) last: Option<Sample>,
+    in_flight: Option<Time>,
+    due: Time,
+}
+
+/// The results of one round of queries. A response without queries has none.
+#[derive(Clone, Debug)]
+pub(in crate::cell) struct Sample {
+    pub(in crate::cell) at: Time,
+    pub(in crate::cell) results: Arc<[QueryResult]>,
+}
+
+impl Cell {
+    /// A subject's last sample, unless it is older than `grace.max_gap`.
+    pub(in crate::cell) fn fresh_sample(&self, subject: &Subject, now: Time) -> Option<&Sample> {
+        let sample = self.polls.get(subject)?.last.as_ref()?;
+        let max_gap = self.response(subject.response.as_str())?.grace.max_gap;
+        (now.since(sample.at) <= max_gap).then_some(sample)
+    }
+
+    /// The incidents that wait for their next sample, the most overdue first, and the number of free query slots.
+    fn idle_polls(&self) -> (Vec<(Time, IncidentId, bool)>, usize) {
+        let (mut idle, mut free) = (Vec::new(), IN_FLIGHT_MAX);
+        for incident in self.state.open_incidents() {
+            let Some(response) = self.response(incident.subject.response.as_str()) else {
+                continue;
+            };
+            let has_queries = !response.queries.is_empty();
+            if !has_queries && !response.about.is_own() {
+                continue;
+            }
+            match self.polls.get(&incident.subject) {
+                Some(Poll { in_flight: Some(_), .. }) => free = free.saturating_sub(1),
+                poll => idle.push((
+                    poll.map_or(incident.opened_at, |poll| poll.due),
+                    incident.id,
+                    has_queries,
+                )),
+            }
+        }
+        idle.sort_unstable();
+        (idle, free)
+    }
+}
+
+impl Observer<'_> {
+    /// Starts the queries that are due, and samples the incidents that need none.
+    pub(in crate::cell) fn start_queries(&mut self) {
+        let (idle, mut free) = self.draft.cell.idle_polls();
+        for (due, id, has_queries) in idle {
+            if due > self.draft.now {
+                return self.draft.wake_at(due);
+            }
+            // Without a free slot, the next result causes another step.
+            if (free > 0 || !has_queries) && self.start_poll(id) {
+                free -= 1;
+            }
+        }
+    }
+
+    /// Returns whether a request was sent.
+    fn start_poll(&mut self, incident: IncidentId) -> bool {
+        let Some((subject, response)) = self.polled(incident) else { return false };
+        let (cell, began) = (&mut self.draft.cell, self.draft.now);
+        let poll = cell.polls.get(&subject).cloned().unwrap_or_default();
+        let bindings = response_bindings(cell, &subject, &[], began);
+        cell.polls.insert_mut(subject, Poll { in_flight: Some(began), ..poll });
+        let (mut queries, mut failed) = (Vec::new(), Vec::new());
+        for (name, template) in &response.queries {
+            let query = |text: &str| Query { name: name.clone(), text: text.trim().to_owned() };
+            match template.fill_escaped(Syntax::Promql, &bindings) {
+                Ok(text) => queries.push(query(text.as_str().unwrap_or_default())),
+                Err(error) => failed.push((query(template.source()), Err(without_value(&error)))),
+            }
+        }
+        if queries.is_empty() || !failed.is_empty() {
+            self.apply_query_results(incident, began, &failed);
+            return false;
+        }
+        self.draft.effects.push(Effect::Query { incident, began, queries });
+        true
+    }
+
+    /// Stores the results of the queries that were started at `began`, unless a reload has replaced them.
+    pub(in crate::cell) fn apply_query_results(
+        &mut self,
+        id: IncidentId,
+        began: Time,
+        results: &[QueryResult],
+    ) {
+        let Some((subject, response)) = self.polled(id) else { return };
+        let (now, grace) = (self.draft.now, &response.grace);
+        let poll = self.draft.cell.polls.get_mut(&subject);
+        let Some(poll) = poll.filter(|poll| poll.in_flight == Some(began)) else { return };
+        let mut results = results.to_vec();
+        for (_, result) in &mut results {
+            if result.is_ok() && now.since(began) > grace.max_gap {
+                *result = Err("the result took longer than `grace.max_gap`".into());
+            }
+        }
+        let due = began.after(grace.max_gap / 2);
+        *poll =
+            Poll { last: Some(Sample { at: now, results: results.into() }), in_flight: None, due };
+        self.draft.wake_at(due);
+        if response.about.is_own() {
+            self.draft.incidents().sample_one(id, &subject, &response);
+        }
+    }
+
+    fn polled(&self, id: IncidentId) -> Option<(Subject, Arc<Response>)> {
+        let subject = &self.draft.incident(id).filter(|one| one.closed.is_none())?.subject;
+        Some((subject.clone(), self.draft.cell.response(subject.response.as_str())?.clone()))
+    }
+}

@@ -1,0 +1,180 @@
+//! The fault domain of `host` and `custom` responses, whose only evidence is their alerts and queries.
+
+use super::{
+    Cell,
+    fault::FaultDomain,
+    variables::{response_bindings, signals, without_value},
+};
+use crate::{
+    base::{text, time::Time},
+    etcd::probe::observation::Observation,
+    incident::{backoff::Subject, guard::Guard},
+    rules::{
+        action::Changes,
+        playbook::model::{ActionCall, Destroys, calls},
+        response::{About, Guards, Response},
+    },
+    run::state::Run,
+};
+
+/// The most alerts that an approval request lists.
+const ALERTS_MAX: usize = 5;
+
+/// A subject that the user's own alerts describe.
+#[derive(Debug)]
+pub(super) struct OwnAlerts;
+
+impl FaultDomain for OwnAlerts {
+    /// No probe can tell. [`Cell::is_well`] uses the alerts instead.
+    fn is_well(&self, _: &Cell, _: &Subject) -> Option<bool> {
+        None
+    }
+
+    fn has_readings(&self, _: &Cell, _: &Subject) -> bool {
+        true
+    }
+
+    fn is_in_question(&self, _: &Cell) -> bool {
+        false
+    }
+
+    /// An alert never justifies destroying an etcd member or its data.
+    fn confirms(&self, _: Option<&Observation>, _: Destroys) -> Option<bool> {
+        None
+    }
+
+    fn is_back(&self, cell: &Cell, _: Option<&Observation>, subject: &Subject) -> bool {
+        assess(cell, subject).is_some_and(|(confirms, _)| confirms == Some(false))
+    }
+
+    fn guards(&self, _: &Cell, _: &Subject, _: &Guards, _: bool) -> Vec<Guard> {
+        Vec::new()
+    }
+
+    fn came_back(&self) -> &'static str {
+        "The alert is no longer confirmed."
+    }
+
+    fn verdict(&self, cell: &Cell, subject: &Subject) -> (String, String) {
+        let (confirms, why) =
+            assess(cell, subject).unwrap_or_else(|| (None, "not checked yet".into()));
+        let verdict =
+            confirms.map_or("unknown", |holds| if holds { "confirmed" } else { "not_confirmed" });
+        (verdict.into(), why)
+    }
+}
+
+/// Whether the last sample confirms the alert, and the reason. `None` if there is no sample.
+fn assess(cell: &Cell, subject: &Subject) -> Option<(Option<bool>, String)> {
+    let response = cell.response(subject.response.as_str())?;
+    let sample = cell.polls.get(subject)?.last.as_ref()?;
+    let signals = signals(cell, subject, response, sample.at);
+    if signals.iter().all(|signal| signal.firing == 0) {
+        let is_silenced = signals.iter().any(|signal| signal.silenced > 0);
+        let state = if is_silenced { "silenced" } else { "no longer firing" };
+        return Some((Some(false), format!("the alert is {state}")));
+    }
+    if response.about == About::Host
+        && let Err(why) = cell.host_of_subject(subject)
+    {
+        return Some((None, why));
+    }
+    let confirms = response.confirms(&response_bindings(cell, subject, &signals, sample.at));
+    let results = sample.results.iter().map(|(query, result)| result_text(&query.name, result));
+    let why = match &confirms {
+        Err(error) if sample.results.iter().all(|(_, result)| result.is_ok()) => {
+            without_value(error)
+        }
+        Ok(holds) if sample.results.is_empty() => {
+            format!("`{}` is {holds}", response.confirm.source())
+        }
+        Ok(_) | Err(_) => results.collect::<Vec<_>>().join(", "),
+    };
+    Some((confirms.ok(), why))
+}
+
+fn result_text(name: &str, result: &Result<f64, String>) -> String {
+    match result {
+        Ok(value) => format!("{name} = {value}"),
+        Err(why) => format!("query {name} has no value ({why})"),
+    }
+}
+
+impl Cell {
+    /// Whether an alert of the subject is firing, even if it is silenced.
+    pub(super) fn has_active_alert(
+        &self,
+        response: &Response,
+        subject: &Subject,
+        now: Time,
+    ) -> bool {
+        signals(self, subject, response, now)
+            .iter()
+            .any(|signal| signal.firing + signal.silenced > 0)
+    }
+
+    /// Whether a run answers one of the user's own alerts, and has no action on etcd or a member.
+    pub(super) fn is_unrelated_to_etcd(&self, run: &Run) -> bool {
+        let is_on_etcd = |call: &ActionCall| {
+            call.args.contains_key("member")
+                || matches!(call.traits.changes, Changes::Membership | Changes::Store)
+        };
+        self.aim_of(run).about.is_own()
+            && run.plan.destroys == Destroys::Nothing
+            && !calls(&run.plan.steps).into_iter().any(is_on_etcd)
+    }
+
+    /// The subject's firing alerts, for an approval request.
+    pub(super) fn alert_lines(&self, subject: &Subject) -> Vec<String> {
+        let mut firing = self.signals.alerts_of(subject);
+        firing.retain(|alert| alert.firing);
+        let more = firing.len().saturating_sub(ALERTS_MAX);
+        let lines = firing.iter().take(ALERTS_MAX);
+        let lines = lines
+            .map(|alert| format!("{}, firing since {}", alert.labels, text::time(alert.starts_at)));
+        lines.chain((more > 0).then(|| text::count(more, "more alert"))).collect()
+    }
+
+    /// The subject's last query results with their queries, for an approval request.
+    pub(super) fn query_lines(&self, subject: &Subject) -> Vec<String> {
+        let sample = self.polls.get(subject).and_then(|poll| poll.last.as_ref());
+        let Some(sample) = sample else { return Vec::new() };
+        let lines = sample.results.iter().map(|(query, result)| {
+            let promql = query.text.lines().map(str::trim).collect::<Vec<_>>().join(" ");
+            format!(
+                "{} at {}, from {promql}",
+                result_text(&query.name, result),
+                text::time(sample.at)
+            )
+        });
+        lines.collect()
+    }
+
+    /// Names a subject by its cluster and labels, and by its host if it has one.
+    pub(super) fn subject_name(&self, about: About, subject: &Subject) -> String {
+        let host = (about == About::Host).then(|| self.host_of_subject(subject).ok()).flatten();
+        let host = host.map(|host| format!("host {host} in ")).unwrap_or_default();
+        let labels: Vec<_> =
+            subject.labels.iter().map(|(name, value)| format!("{name}={value:?}")).collect();
+        let labels =
+            if labels.is_empty() { String::new() } else { format!(" ({})", labels.join(", ")) };
+        format!("{host}{}{labels}", subject.cluster)
+    }
+
+    /// The state of a subject in one sentence. `None` unless its response is `host` or `custom`.
+    #[doc(hidden)]
+    pub fn own_alert_status(&self, subject: &Subject) -> Option<String> {
+        let response = self.response(subject.response.as_str()).filter(|one| one.about.is_own())?;
+        let name = self.subject_name(response.about, subject);
+        let Some(incident) = self.state.incident_of(subject) else {
+            return Some(format!("{} has no open incident for {name}.", response.name));
+        };
+        let state = match assess(self, subject) {
+            None => "has not been checked yet".to_owned(),
+            Some((Some(true), why)) => format!("is firing: {why}"),
+            Some((Some(false), why)) => format!("is not confirmed: {why}"),
+            Some((None, why)) => format!("cannot be confirmed: {why}"),
+        };
+        Some(format!("Alert {} for {name} {state}.", incident.alert.get("alertname")))
+    }
+}

@@ -1,0 +1,48 @@
+//! Reads the `queries` of a response.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use crate::rules::{
+    codes,
+    expr::{Schema, Syntax, Template, Type},
+    yaml::{
+        Node,
+        read::{Fields, Names, Sink, text},
+    },
+};
+
+/// The most queries in one response. All of them run for every sample of every incident.
+const QUERIES_MAX: usize = 8;
+
+/// Reads `queries`, and adds them to the schema of the response's expressions.
+pub(super) fn read(
+    node: &Node,
+    schema: &mut Schema,
+    sink: &mut Sink<'_>,
+) -> BTreeMap<String, Template> {
+    let pairs = Fields::of(node, sink).map(|mut fields| fields.rest()).unwrap_or_default();
+    if pairs.len() > QUERIES_MAX {
+        let message = format!("a response can have at most {QUERIES_MAX} queries");
+        sink.add(&codes::OUT_OF_RANGE, &node.span, message);
+    }
+    // A query must stay the same throughout the grace period.
+    let mut constants = schema.clone();
+    constants.bindings.retain(|name, _| ["cluster", "subject", "host"].contains(&&**name));
+    let results = pairs.iter().map(|(key, _)| (Arc::from(key.name.as_str()), Type::Double));
+    *schema = schema.with("queries", Type::record_of(results));
+    let queries = pairs.into_iter().filter_map(|(key, value)| {
+        Names::Snake.check(&key.name, &key.span, sink);
+        Some((key.name.clone(), query(value, &constants, sink)?))
+    });
+    queries.collect()
+}
+
+fn query(node: &Node, schema: &Schema, sink: &mut Sink<'_>) -> Option<Template> {
+    let source = text(node, sink)?;
+    if source.trim().is_empty() {
+        sink.add(&codes::BAD_EXPRESSION, &node.span, "the query is empty");
+    }
+    let compiled = Template::compile(source, schema)
+        .and_then(|template| template.check_syntax(Syntax::Promql).map(|()| template));
+    compiled.map_err(|problems| sink.expression(node, problems)).ok()
+}

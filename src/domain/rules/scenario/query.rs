@@ -1,0 +1,43 @@
+//! The `query` event, which scripts the result of a response's query.
+
+use super::names::one_of;
+use crate::rules::yaml::{
+    Node,
+    read::{Bounds, Fields, Names, Sink, number, text},
+};
+
+pub(super) const VALUE: Bounds<f64> = -1e18..=1e18;
+
+/// The results without a value, each with its reason.
+pub(super) const FAILURES: [(&str, &str); 3] = [
+    ("error", "Prometheus returned an error"),
+    ("empty", "the result is empty"),
+    ("partial", "the result may be partial"),
+];
+
+/// The result that a query has until a later event replaces it.
+#[derive(Clone, Debug)]
+pub struct ScriptedQuery {
+    /// The query's name in its response.
+    pub name: String,
+    /// Text that the query must contain after interpolation. It selects a subject.
+    pub containing: String,
+    /// The value, or the reason why there is none.
+    pub result: Result<f64, &'static str>,
+}
+
+pub(super) fn read(node: &Node, sink: &mut Sink<'_>) -> Option<ScriptedQuery> {
+    let mut fields = Fields::of(node, sink)?;
+    let name = fields.need("name", sink).and_then(|node| Names::Snake.read(node, sink));
+    let containing = fields.get("containing").and_then(|node| text(node, sink));
+    let result = fields.need("result", sink).and_then(|node| match node.as_str() {
+        Some(_) => one_of(node, &FAILURES, sink).map(Err),
+        None => number(node, &VALUE, sink).map(Ok),
+    });
+    fields.finish(sink);
+    Some(ScriptedQuery {
+        name: name?.into(),
+        containing: containing.unwrap_or_default().into(),
+        result: result?,
+    })
+}

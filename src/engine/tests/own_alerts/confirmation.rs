@@ -1,0 +1,107 @@
+//! Queries must confirm an alert throughout the grace period.
+
+use super::{RULES, alert, files, set_result, start};
+use crate::harness::three;
+use quorate_domain::{incident::Closed, inventory::Mode, rules};
+use quorate_sim::NodeState;
+use quorate_targets::dispatch::catalogue::catalogue;
+
+#[tokio::test(start_paused = true)]
+async fn failed_query_never_confirms() {
+    for confirm in ["queries.free < 5.0", "!has(queries.free)", "true || queries.free < 5.0"] {
+        let bed = start(three(), Mode::Auto, &RULES.replace("queries.free < 5.0", confirm)).await;
+        set_result(&bed, Err("the result is empty"));
+        alert(&bed, "/var", true).await;
+        bed.pass(300).await;
+        assert_eq!(bed.reason("disk").await, "unknown", "{confirm}");
+        assert!(bed.runs().await.is_empty());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn interruption_restarts_the_grace_period() {
+    for interruption in ["healthy", "error", "crash", "edit"] {
+        let mut bed = start(three(), Mode::Auto, RULES).await;
+        alert(&bed, "/var", true).await;
+        bed.pass(45).await;
+        match interruption {
+            "crash" => bed = bed.crash().await,
+            "edit" => bed.reload_rules(&files(&RULES.replace("'free{", "'other{"))).await,
+            _ => {
+                set_result(&bed, if interruption == "error" { Err("HTTP 503") } else { Ok(50.0) });
+                bed.pass(30).await;
+                set_result(&bed, Ok(2.0));
+            }
+        }
+        bed.pass(55).await;
+        assert!(bed.runs().await.is_empty(), "{interruption}");
+        assert_eq!(bed.until_rest(30).await.state(), "succeeded");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn incident_lasts_as_long_as_its_alert() {
+    let bed = start(three(), Mode::Auto, RULES).await;
+    set_result(&bed, Ok(50.0));
+    alert(&bed, "/var", true).await;
+    bed.pass(300).await;
+    assert_eq!((bed.reason("disk").await.as_str(), bed.closed().await), ("not_confirmed", None));
+    alert(&bed, "/var", false).await;
+    set_result(&bed, Ok(2.0));
+    bed.pass(300).await;
+    assert_eq!(bed.closed().await, Some(Closed::NotConfirmed));
+    assert!(bed.runs().await.is_empty());
+}
+
+#[tokio::test(start_paused = true)]
+async fn alert_alone_confirms_without_a_healthy_etcd() {
+    let rules = RULES.replace("  queries:", "  #").replace("queries.free < 5.0", "true");
+    let bed = start(three().stopped("m2").stopped("m3"), Mode::Auto, &rules).await;
+    alert(&bed, "/var", true).await;
+    assert_eq!(bed.until_rest(70).await.state(), "succeeded");
+}
+
+#[tokio::test(start_paused = true)]
+async fn more_incidents_than_query_slots_are_all_confirmed() {
+    let bed = start(three(), Mode::Observe, RULES).await;
+    for index in 0..30 {
+        alert(&bed, &format!("/{index}"), true).await;
+    }
+    // After a restart, all queries are due at once.
+    let bed = bed.crash().await;
+    bed.pass(75).await;
+    assert_eq!(bed.incidents().await.iter().filter(|one| one.was_confirmed).count(), 30);
+}
+
+#[tokio::test(start_paused = true)]
+async fn node_response_can_use_queries() {
+    let rules = RULES.replace("about: host", "about: node").replace("${host}", "h-n1");
+    let bed = start(three().nodes(["n1", "n2"]), Mode::Auto, &rules).await;
+    set_result(&bed, Err("HTTP 503"));
+    bed.target.set_node("n1", NodeState::NotReady);
+    bed.alert("DiskFull", &[("instance", "n1"), ("path", "/var")], true).await;
+    bed.pass(100).await;
+    assert_eq!(bed.reason("disk").await, "unknown");
+    set_result(&bed, Ok(2.0));
+    bed.until(100, "it is confirmed", async |bed| bed.incidents().await[0].was_confirmed).await;
+}
+
+#[test]
+fn invalid_responses_are_rejected() {
+    let label = "path=\"${subject.path}\"";
+    for (from, to, message) in [
+        (label, "path=${subject.path}", "inside a quoted string"),
+        (label, "path=`\"${subject.path}\"`", "inside a quoted string"),
+        (label, "} # \"${subject.path}\"", "inside a quoted string"),
+        (label, "path=\"\\${subject.path}\"", "inside a quoted string"),
+        ("queries.free", "queries.fre", "fre"),
+        ("[cluster, instance, path]", "[cluster]", "identifies the host"),
+        ("about: host", "about: host\n  watch: true", "`watch` cannot"),
+        ("about: host", "about: host\n  inhibits: [etcd-quorum-lost]", "`inhibits` cannot"),
+        ("playbook: clean", "playbook: etcd-rebuild-hosts", "only an etcd response"),
+    ] {
+        let (_, found) = rules::load(&files(&RULES.replace(from, to)), &catalogue());
+        assert!(rules::has_errors(&found), "{to}");
+        assert!(found.iter().any(|one| one.message.contains(message)), "{to}: {found:#?}");
+    }
+}

@@ -1,0 +1,92 @@
+//! Label values select a host, and stay values in commands and URLs.
+
+use std::sync::Arc;
+
+use super::{RULES, alert, start};
+use crate::harness::three;
+use quorate_domain::inventory::Mode;
+
+#[tokio::test(start_paused = true)]
+async fn instance_resolves_to_one_host() {
+    let bed =
+        start(three().nodes(["n1"]), Mode::Auto, &RULES.replace("${host}", "${subject.instance}"))
+            .await;
+    let mut clusters = bed.clusters.clone();
+    let hosts = &mut Arc::make_mut(&mut clusters[0].0).hosts;
+    for ((_, host), address) in hosts.iter_mut().zip(["2001:db8::1", "192.0.2.2", "192.0.2.2"]) {
+        host.address = Some(address.into());
+    }
+    bed.reload_clusters(clusters).await;
+    for (instance, host) in [
+        ("h-m2", Some("h-m2")),
+        ("[2001:db8:0::1]:9100", Some("h-m1")),
+        ("2001:db8::1", Some("h-m1")),
+        ("n1:10250", Some("h-n1")),
+        ("192.0.2.2:9100", None),
+        ("h-m1.example.com:9100", None),
+        ("", None),
+    ] {
+        let (before, labels) = (bed.runs().await.len(), [("instance", instance), ("path", "/var")]);
+        bed.alert("DiskFull", &labels, true).await;
+        bed.pass(90).await;
+        let runs = bed.runs().await;
+        assert_eq!(
+            runs.get(before).and_then(|run| run.plan.params["host"].as_str()),
+            host,
+            "{instance}"
+        );
+        assert_eq!(bed.reason("disk").await, if host.is_some() { "cooldown" } else { "unknown" });
+        bed.alert("DiskFull", &labels, false).await;
+    }
+}
+
+/// The last argument of the command that ran, or `None` if the step was refused.
+async fn last_argument(rules: &str, argv: &str, label: &str) -> Option<String> {
+    let rules =
+        rules.replace(r#"/bin/clean, "${params.path}""#, &argv.replace('X', "${params.path}"));
+    let bed = start(three(), Mode::Auto, &rules).await;
+    alert(&bed, label, true).await;
+    let run = bed.until_rest(90).await;
+    let argv = &run.steps.values().next().unwrap().args["argv"];
+    (bed.target.effects_of("host.run") > 0)
+        .then(|| argv.as_array().unwrap().last().unwrap().as_str().unwrap().to_owned())
+}
+
+#[tokio::test(start_paused = true)]
+async fn values_are_escaped_or_refused() {
+    for (argv, label, expected) in [
+        ("/bin/clean, 'X'", "a b; $(id) ${run.id}", Some("a b; $(id) ${run.id}")),
+        ("/bin/clean, 'X'", "--all", None),
+        ("/bin/clean, '--', 'X'", "--all", Some("--all")),
+        ("/bin/clean, '--path=X'", "-a", Some("--path=-a")),
+        ("/bin/sh, -ec, 'clean X'", "/var", Some("clean /var")),
+        ("/bin/sh, -ec, 'clean X'", "a; id", None),
+        ("/bin/sh, -c, 'clean \"$1\"', sh, 'X'", "a; id", Some("a; id")),
+        ("/bin/curl, 'http://api/X?q=X'", "../a&#", Some("http://api/..%2Fa%26%23?q=..%2Fa%26%23")),
+        ("/bin/curl, 'http://api/X/clean'", "..", None),
+        ("/bin/curl, 'http://api/X'", "", None),
+        ("/bin/curl, 'http://X/clean'", "web1:80", Some("http://web1:80/clean")),
+        ("/bin/curl, 'http://X.example.com/'", "other/", None),
+    ] {
+        assert_eq!(
+            last_argument(RULES, argv, label).await.as_deref(),
+            expected,
+            "{argv} with {label}"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn url_built_in_a_rung_is_escaped() {
+    let rules = RULES.replace("path: \"$", "path: \"http://api/$");
+    assert_eq!(last_argument(&rules, "/bin/curl, 'X'", "a/b").await.unwrap(), "http://api/a%2Fb");
+}
+
+#[tokio::test(start_paused = true)]
+async fn other_playbooks_interpolate_literally() {
+    let rules = RULES.replace("about: host", "about: etcd").replace("${host}", "h-m1");
+    assert_eq!(
+        last_argument(&rules, "/bin/curl, 'http://api/X'", "a/b").await.unwrap(),
+        "http://api/a/b"
+    );
+}
