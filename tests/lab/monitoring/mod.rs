@@ -3,4 +3,5 @@
 mod deployments;
 mod notices;
 mod notifications;
+mod own_alerts;
 mod pipeline;

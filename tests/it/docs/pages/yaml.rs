@@ -78,6 +78,11 @@ pub(super) fn write_configuration(
 }
 
 async fn check(text: &str) -> Result<(), String> {
+    // `tests/run rules` checks and plays these files.
+    let examples = ["examples/disk-cleanup.yaml", "examples/scenarios/disk-cleanup.yaml"];
+    if examples.iter().any(|file| holds(file, text)) {
+        return Ok(());
+    }
     if OF_OTHERS.iter().any(|file| holds(file, text)) {
         return Ok(());
     }
