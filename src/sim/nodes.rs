@@ -119,7 +119,8 @@ impl FakeTarget {
             tokio::time::sleep(PATIENCE).await;
         }
         let mut world = self.world();
-        let has_etcd = world.leading().is_some();
+        // Without members, the API server's storage is not modelled and never fails.
+        let has_etcd = world.order.is_empty() || world.leading().is_some();
         let down = world.machines.iter().filter(|(_, machine)| !machine.reachable);
         let down: Vec<NodeName> = down.map(|(member, _)| node_on(member.as_str())).collect();
         for (name, node) in &mut world.kubernetes.nodes {

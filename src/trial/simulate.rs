@@ -73,7 +73,7 @@ pub fn simulate(
         Modelled { layout: entry.etcd.layout(), members: members.clone(), ..Modelled::named("c1") };
     let like = inventory(&like);
     let mut cluster = Cluster {
-        hosts: like.hosts,
+        hosts: if entry.has_etcd() { like.hosts } else { entry.hosts.clone() },
         control_targets: like.control_targets,
         prometheus: None,
         alertmanager: None,

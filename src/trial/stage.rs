@@ -143,7 +143,9 @@ impl Stage {
         for member in planes {
             model.change(&Change::Plane(member.clone(), PlaneState::Up));
         }
-        model.place_hosts(&mut cluster);
+        if cluster.node_template.is_some() || !cluster.hosts.is_empty() {
+            model.place_hosts(&mut cluster);
+        }
         cluster.kubernetes = model.has_nodes().then_some(Kubernetes::InCluster);
         // the defaults of a server
         let settings = Settings {

@@ -175,6 +175,31 @@ async fn a_configuration_is_simulated_without_its_secrets_and_not_without_its_ru
 }
 
 #[tokio::test]
+async fn simulation_without_etcd_follows_the_host_access() {
+    let folder = tempfile::tempdir().unwrap();
+    let (config, alerts) = (folder.path().join("quorate.yaml"), folder.path().join("alerts.json"));
+    let fired = alert(&json!({"alertname": "KubeNodeNotReady", "node": "n1"}));
+    fs::write(&alerts, webhook(&json!([fired])).to_string()).unwrap();
+    for (nodes, playbook) in
+        [("", "node-drain"), (", nodes: {transport: ssh}", "node-restart-kubelet")]
+    {
+        let entry = format!("clusters: [{{name: eks, kubernetes: {{in_cluster: true{nodes}}}}}]");
+        fs::write(&config, entry).unwrap();
+        let args = [
+            "simulate",
+            "--assume=nodes-down",
+            "--config",
+            text(&config),
+            "--alerts",
+            text(&alerts),
+        ];
+        let ended = said(&args, &[]).await;
+        let first = ended.stdout.lines().find(|line| line.contains("started: "));
+        assert!(first.is_some_and(|line| line.contains(playbook)), "{ended:?}");
+    }
+}
+
+#[tokio::test]
 async fn of_outages_years_apart_only_those_that_outlast_the_grace_lead_to_a_run() {
     let outage = |year: u32, end: &str| {
         let mut one = alert(&json!({"alertname": "etcdInsufficientMembers", "cluster": "c1"}));
