@@ -179,7 +179,7 @@ clusters:
     # \`auto\` repairs without asking, as long as no more can be lost than the writes of so long a time. When a majority
     # dies nobody can know which of the last writes only the dead had; here are $load_per_second a second, and nobody minds.
     # The default is \`propose\`: quorate shows evidence, survivor, expected loss and commands, and waits for a person.
-    mode: auto
+    mode: ${demo_mode:-auto}
     loss_budget: {window: 30s}
     etcd:
       layout: hosts

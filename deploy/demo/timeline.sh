@@ -159,6 +159,10 @@ follow() {
         [ "$SECONDS" -lt "$until" ] || die "not repaired within $1 s; waiting for: $(waits_for)"
         look || die "quorate is gone"
         tell_new
+        if [ "${demo_mode-}" = propose ] && awaits_approval; then
+            wait_for_approval
+            until=$((SECONDS + $1))
+        fi
         if [ "$verbose" = yes ] && [ $(($(clock) - quiet_since)) -gt 200 ]; then
             printf '%9s  %8s  … waiting: %s\n' '' '' "$(waits_for)"
             quiet_since=$(clock)

@@ -112,6 +112,12 @@ stage_demo() {
     program=$(tested_program) && QUORATE_PROGRAM=$program bounded deploy/demo/run --ci
 }
 
+stage_demo_ui() {
+    local program
+    deploy/lib/install.sh --integrations && load_env || return 1
+    program=$(tested_program) && QUORATE_PROGRAM=$program bounded "$NODE" tests/browser/demo.mjs
+}
+
 # Runs the default lab tests and those tagged `versions` on the other minor versions of etcd.
 stage_versions() {
     local module built status=0
