@@ -47,7 +47,7 @@ pub(super) fn start(world: &mut World, call: &Call) -> Result<Done, Failure> {
             &format!("{} cannot start because its peer {other} is not running", name(call)),
         ));
     }
-    if call.text("beside").or(call.text("expect")).is_some() {
+    if call.text("beside").or(call.text("state")).is_some() {
         let own = machine(world, call)?;
         if own.data.is_none() && own.args.is_none() {
             return Ok(done([], true)); // it crashes again and again

@@ -22,7 +22,7 @@ steps:
         do:
           - name: fence_stop
             statefulset.stop: {member: "${set.inward[turn]}"}
-            undo: [{statefulset.start: {member: "${set.inward[turn]}", expect: down}}]
+            undo: [{statefulset.start: {member: "${set.inward[turn]}", state: down}}]
           - name: fence_data
             when: 'set.inward[turn] in steps.volumes.output && steps.volumes.output[set.inward[turn]].open.there'
             etcd.data_out: {member: "${set.inward[turn]}", to: old}
@@ -31,6 +31,6 @@ steps:
               - etcd.data_in: {member: "${set.inward[turn]}", from: old}
     - name: stop
       statefulset.stop: {member: "${chosen.member}"}
-      undo: [{statefulset.start: {member: "${chosen.member}", expect: down}}]
+      undo: [{statefulset.start: {member: "${chosen.member}", state: down}}]
     - name: unmoved
       require: logs-unchanged

@@ -104,7 +104,7 @@ const GOLDEN: &[&str] = &[
     "statefulset.renew(member) service; Rerun",
     "statefulset.reset_args() service; Rerun",
     "statefulset.set_args(initial_cluster) service; Rerun",
-    "statefulset.start(member, beside?, expect?) service; Rerun releases",
+    "statefulset.start(member, beside?, state?) service; Rerun releases",
     "statefulset.stop(member) service; Rerun quiesces fences",
 ];
 

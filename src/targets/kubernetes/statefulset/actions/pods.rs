@@ -54,12 +54,12 @@ pub(super) fn all() -> Vec<Verb> {
         )
     };
     let help = "A member whose peer port must respond first. If set, the step does not wait for the new pod.";
-    let expect = "With `down`, the pod is created so that it cannot start without data, and the step does not wait for it.";
+    let state_help = "With `down`, the pod is created so that it cannot start without data, and the step does not wait for it.";
     let start = ActionSpec {
         args: vec![
             member(),
             optional("beside", ArgType::Member, help),
-            optional("expect", ArgType::Word(&["down"]), expect),
+            optional("state", ArgType::Word(&["down"]), state_help),
         ],
         undo: Some("statefulset.stop"),
         releases: true,
@@ -154,7 +154,7 @@ async fn start(on: On<'_>) -> Result<Done, Failure> {
     };
     let to = |all| with(all, set.ordinal(member)).ok_or_else(apart);
     let scale = async |set: &Set<'_>| set.scale(on.call.run, to).await;
-    if on.call.text("expect") == Some("down") {
+    if on.call.text("state") == Some("down") {
         set.start_as(on.call.run, Start::Barred).await?;
         return scale(&Set::of(on.cluster).await?).await.map(done);
     }
