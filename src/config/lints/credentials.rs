@@ -72,6 +72,7 @@ pub(super) fn check(root: &Node, folder: &Path, sink: &mut Sink<'_>) {
 
 /// Checks the TLS files and the password of a cluster's `etcd`, `prometheus` or `alertmanager` section.
 pub(super) fn check_etcd(etcd: &Node, folder: &Path, sink: &mut Sink<'_>) {
+    check_bucket(etcd, folder, sink);
     let mut read = |section: &str, key: &str| {
         let node = etcd.get(section)?.get(key)?;
         let is_secret = matches!(key, "key_file" | "password_file");
@@ -109,6 +110,16 @@ pub(super) fn check_endpoints(cluster: &Node, folder: &Path, sink: &mut Sink<'_>
         {
             useless(&path, "the file is empty", node, sink);
         }
+    }
+}
+
+fn check_bucket(etcd: &Node, folder: &Path, sink: &mut Sink<'_>) {
+    let keys = ["backups", "s3", "credentials", "secret_access_key_file"];
+    if let Some(node) = keys.iter().try_fold(etcd, |node, key| node.get(key))
+        && let Some(path) = secret(node, folder, sink)
+        && let Some(why) = unfit(&path, false)
+    {
+        useless(&path, &why, node, sink);
     }
 }
 

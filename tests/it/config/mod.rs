@@ -1,5 +1,6 @@
 //! Loading, validating and reloading configurations and rules.
 
+mod bucket;
 mod builtin;
 mod customising;
 mod files;

@@ -9,7 +9,7 @@ use crate::{
     kubernetes::rbac::approve,
     steps::{
         CLUSTER, assert_new_cluster, assert_rebuilt, attest, automatic, await_member_at, await_run,
-        await_seen, await_verdict, cli, cluster, identities, output, steps,
+        await_seen, await_verdict, cli, cluster, identities, output,
     },
 };
 
@@ -109,14 +109,12 @@ fn bucket_restores_after_loss_of_every_disk_and_the_store() {
         s3.put(&key(&damaged, "db"), content);
         let run = run_until(&quorate, &[RESTORE, "--set", &format!("backup={damaged}")], "failed");
         assert_contains(&run["failure"], cause);
-        assert!(
-            run["ask"].is_null() && steps(&run).iter().all(|(path, _)| !path.contains("fence"))
-        );
+        assert!(run["ask"].is_null(), "{run:#}");
+        assert!(!quorate.log().contains("step=fence"));
     }
 
     let run = run_until(&quorate, &[RESTORE], "awaiting_approval");
     let page = cli(&quorate, &["runs", run["id"].as_str().unwrap()]);
-    eprintln!("{page}");
     for expected in [&intact, &format!("{damaged}.db was refused"), "relies on the inventory"] {
         assert_contains(&page, expected);
     }
@@ -124,6 +122,7 @@ fn bucket_restores_after_loss_of_every_disk_and_the_store() {
     approve(&quorate, &run);
     assert_eq!(output(&await_run(&quorate, &["succeeded"]), "choose")["revision"], revision);
     assert_rebuilt(&etcd, &quorate, 100);
+    assert_contains(&quorate.log(), "step=fence");
     assert_new_cluster(&etcd, &before);
     assert_eq!(etcd.count_keys("m2", "lost"), Some(0));
     assert_eq!(quorate.metric("quorate_data_loss_possible", &[("cluster", CLUSTER)]), Some(1.0));
@@ -171,9 +170,9 @@ fn bucket_failures_are_reported_and_newer_local_backups_win() {
 
 #[test]
 #[ignore = "tier: full"]
-fn ambient_credentials_come_from_the_environment() {
+fn upload_uses_ambient_credentials_and_a_private_ca() {
     let (s3, etcd) = (S3::start(), Layout::of(3).start());
-    let setup = automatic(&etcd).set(SETTINGS, s3.settings());
+    let setup = automatic(&etcd).set(SETTINGS, s3.tls_settings());
     let mut quorate = setup.set(&format!("{SETTINGS}/credentials"), json!("ambient")).write();
     quorate.daemon().env("AWS_ACCESS_KEY_ID", S3::KEY_ID);
     quorate.daemon().env("AWS_SECRET_ACCESS_KEY", S3::SECRET);

@@ -75,7 +75,17 @@ impl Case {
     pub(super) fn wrong(self) -> (&'static [(&'static str, State)], &'static str) {
         match self.playbook {
             "etcd-rebuild-hosts" => (&[("m2", State::Gone), ("m3", State::Gone)], QUORUM),
-            "etcd-restore-backup" | "etcd-restore-statefulset" => {
+            // m2 is left with an empty volume.
+            "etcd-restore-statefulset" => (
+                &[
+                    ("m1", State::Gone),
+                    ("m2", State::Amnesiac),
+                    ("m2", State::Stopped),
+                    ("m3", State::Gone),
+                ],
+                "",
+            ),
+            "etcd-restore-backup" => {
                 (&[("m1", State::Gone), ("m2", State::Gone), ("m3", State::Gone)], "")
             }
             "node-join" => (&[("m3", State::LeftOut), ("m3", State::Gone)], ""),

@@ -5,7 +5,7 @@ use std::{fs, os::unix::fs::PermissionsExt as _, process::Command};
 use regex::Regex;
 use serde_json::{Value, json};
 
-use crate::harness::{Daemon, GENEROUS, TestDir, Tools, eventually, free_ports};
+use crate::harness::{Certs, Daemon, GENEROUS, TestDir, Tools, eventually, free_ports};
 
 const SERVICES: [&str; 4] = ["s3", "master", "volume", "filer"];
 
@@ -13,6 +13,7 @@ const SERVICES: [&str; 4] = ["s3", "master", "volume", "filer"];
 pub(crate) struct S3 {
     pub(crate) daemon: Daemon,
     port: u16,
+    certs: Certs,
     dir: TestDir,
 }
 
@@ -23,7 +24,7 @@ impl S3 {
     /// Starts the server, and waits until its bucket accepts writes.
     #[track_caller]
     pub(crate) fn start() -> Self {
-        let (dir, port) = (TestDir::new("s3"), free_ports(8));
+        let (dir, port) = (TestDir::new("s3"), free_ports(9));
         let key = json!({"accessKey": Self::KEY_ID, "secretKey": Self::SECRET});
         let users =
             json!({"identities": [{"name": "lab", "credentials": [key], "actions": ["Admin"]}]});
@@ -44,10 +45,16 @@ impl S3 {
                 format!("-{service}.port.grpc={}", port + 4),
             ]);
         }
+        let certs = Certs::write(&dir.join("certs"), &[[127, 0, 0, 1].into()], None);
+        argv.extend([
+            format!("-s3.port.https={}", port + 8),
+            format!("-s3.cert.file={}", certs.file("server", "crt").display()),
+            format!("-s3.key.file={}", certs.file("server", "key").display()),
+        ]);
         let mut daemon = Daemon::new(argv, dir.path(), &dir.join("log"));
         daemon.env("WEED_S3_SSE_KEY", "lab-encryption-key");
         daemon.start();
-        let s3 = Self { daemon, port, dir };
+        let s3 = Self { daemon, port, certs, dir };
         eventually(GENEROUS, "the bucket is created", || s3.curl("", &["-XPUT"]).is_some());
         eventually(GENEROUS, "the bucket accepts writes", || {
             s3.curl("/ready", &["-XPUT", "-dready"]).is_some()
@@ -63,6 +70,14 @@ impl S3 {
     pub(crate) fn settings(&self) -> Value {
         let credentials = json!({"access_key_id_file": self.dir.join("id"), "secret_access_key_file": self.dir.join("secret")});
         json!({"endpoint": self.url(), "bucket": "backups", "prefix": "etcd", "credentials": credentials})
+    }
+
+    /// The settings for the HTTPS port.
+    pub(crate) fn tls_settings(&self) -> Value {
+        let mut settings = self.settings();
+        settings["endpoint"] = json!(format!("https://127.0.0.1:{}", self.port + 8));
+        settings["ca_file"] = json!(self.certs.ca());
+        settings
     }
 
     /// The keys under the prefix, sorted.
