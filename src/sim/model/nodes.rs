@@ -12,7 +12,8 @@ use quorate_domain::{
 
 fn api(world: &World) -> Result<(), Failure> {
     // without nodes of its own it is another one, in which the members run
-    let has_store = world.leading().is_some() || world.kubernetes.nodes.is_empty();
+    let has_store =
+        world.order.is_empty() || world.leading().is_some() || world.kubernetes.nodes.is_empty();
     if world.kubernetes.api == ApiState::Runs && has_store {
         return Ok(());
     }
