@@ -71,6 +71,12 @@ impl Checked {
             |(name, text)| lints::check(name, text, rules, alerts.as_ref(), inventory.as_ref()),
         );
         self.found.extend(each);
+        // While the configuration has errors, it is not known what each cluster inherits.
+        if inventory.is_none()
+            && self.files.values().any(|text| text.contains(super::defaults::KEY))
+        {
+            self.found.retain(|one| one.id != rules::codes::NO_ALERTMANAGER.id);
+        }
         self.found
             .sort_by(|a, b| (&a.file, a.span.start, a.id).cmp(&(&b.file, b.span.start, b.id)));
     }
@@ -237,7 +243,7 @@ fn content(text: &str) -> Content {
         Content::Rules
     } else if has("etcd") && has("name") {
         Content::Cluster
-    } else if ["clusters", "listen", "store", "rules", "webhook"]
+    } else if ["clusters", super::defaults::KEY, "listen", "store", "rules", "webhook"]
         .iter()
         .any(|key| has(key) || starts(key))
     {

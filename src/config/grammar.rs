@@ -13,7 +13,7 @@ use quorate_domain::rules::{
 
 mod cluster;
 mod s3;
-mod values;
+pub(super) mod values;
 
 use values::{FILE, NAME, PATH, URL};
 
@@ -42,6 +42,7 @@ pub fn grammar() -> Grammar {
         key("runs", Form::Keys(vec![runs.or(usual.runs_concurrent)]), "Limits shared by all runs."),
         key("shutdown_grace", Form::Duration(load::GRACE), "How long a shutdown waits for runs to reach a point from which they can resume.").or_span(usual.shutdown_grace),
         key("control_targets", Form::list(Form::Text("a URL or host:port", Some(":"))), "Endpoints that do not run on any cluster's hosts. quorate probes them to distinguish a cluster outage from its own network isolation."),
+        key("cluster_defaults", Form::map(Form::Anything), "Settings that every cluster inherits unless its entry overrides them: the keys of `cluster` except `name`, `match`, `hosts` and `etcd.members`, and `host` for the settings of each host."),
         key("clusters", Form::list(Form::Either(vec![Form::Part("cluster"), PATH])), "The inventory: cluster entries, or paths of files and folders that contain them. Such a file contains one entry, or several under `clusters`."),
     ];
     Grammar { title: "Configuration", root: Form::Keys(root), parts: cluster::parts() }

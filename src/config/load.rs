@@ -3,7 +3,9 @@
 use std::{net::SocketAddr, path::Path, time::Duration};
 
 use super::{
-    BODIES_MAX, Config, Poll, Webhook, WebhookAuth, builtin, files,
+    BODIES_MAX, Config, Poll, Webhook, WebhookAuth, builtin,
+    defaults::{self, Defaults},
+    files,
     inventory::{self, Inventory, shared::Shared},
     lints::local_checks::Known,
     server::{api, listener, notify},
@@ -101,6 +103,7 @@ fn unchecked(file: &str, source: &str, folder: &Path, names: &Names) -> Loaded {
         too_large.help.get_or_insert_with(|| help.to_owned());
     }
     found.extend(inventory.found);
+    defaults::deduplicate(&mut found);
     (config.clusters, config.cluster_files) = (inventory.clusters, inventory.named);
     Loaded { config: Some(config), found, files }
 }
@@ -162,6 +165,7 @@ fn read<'t>(
     let targets = fields.get("control_targets").and_then(|node| list(node, sink));
     let targets = targets.unwrap_or_default().iter().filter_map(|item| target(item, sink));
     let control_targets: Vec<String> = targets.collect();
+    let defaults = fields.get(defaults::KEY).and_then(|node| Defaults::read(node, folder.0, sink));
     let clusters = fields.get("clusters").and_then(|node| list(node, sink));
     config.tls = fields.get("tls").and_then(|node| listener::tls(node, folder, sink));
     listener::check_mtls(root, sink);
@@ -177,6 +181,7 @@ fn read<'t>(
         certificates: &Known::default(),
         store: &real(&config.store),
         alone: true,
+        defaults: defaults.as_ref(),
     };
     inventory::read(clusters.unwrap_or_default(), &shared, sink)
 }

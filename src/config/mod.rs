@@ -20,6 +20,7 @@ use quorate_targets::monitoring::notify::{Channel, DEFAULT_RUNBOOK_URL};
 mod agent;
 pub(crate) mod builtin;
 mod check;
+pub(crate) mod defaults;
 pub(crate) mod files;
 mod grammar;
 mod inventory;

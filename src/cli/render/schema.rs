@@ -20,6 +20,7 @@ pub fn schema(grammar: &Grammar) -> String {
     if !grammar.parts.is_empty() {
         root["definitions"] = grammar.parts.iter().map(|(name, form)| (*name, of(form))).collect();
     }
+    super::inherited::allow_defaults(&mut root);
     format!("{}\n", written(&root, ""))
 }
 

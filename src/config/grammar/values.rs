@@ -17,3 +17,10 @@ pub(super) const UNIT: Form =
     Form::Text("a systemd unit name ending in `.service`", Some(r"\.service$"));
 pub(super) const WORD: Form =
     Form::Text("a string without spaces or shell metacharacters", Some("^[a-zA-Z0-9._/=:@%+,-]+$"));
+
+/// Whether a value of this form names a file or folder on quorate's own machine.
+pub(in crate::config) fn is_local_path(form: &Form) -> bool {
+    [PATH, FILE]
+        .iter()
+        .any(|path| matches!((path, form), (Form::Text(a, _), Form::Text(b, _)) if a == b))
+}

@@ -31,6 +31,7 @@ use std::{
 use self::shared::Shared;
 use super::{
     Config,
+    defaults::Defaults,
     files::{self, is_hidden, is_yaml},
     lints::local_checks::Known,
     values::{
@@ -112,7 +113,8 @@ pub(super) fn read<'t>(items: &[Node], shared: &Shared<'_>, sink: &mut Sink<'t>)
     for source in &sources {
         match source {
             Source::Entry(node) => {
-                if let Some(cluster) = cluster::read(node, shared, sink) {
+                let entry = Defaults::apply(shared.defaults, node);
+                if let Some(cluster) = cluster::read(&entry, shared, sink) {
                     inventory.add(cluster, None, sink);
                 }
             }
@@ -167,19 +169,25 @@ impl File {
         };
         let folder = Folder(path.parent().unwrap_or(Path::new("")));
         let mut sink = Sink::new(&name, &text);
-        let clusters = entries(&Shared { folder: &folder, ..*shared }, &mut sink);
-        let found = sink.finish();
+        let shared = &Shared { folder: &folder, ..*shared };
+        let read = |root: &Node, sink: &mut Sink<'_>| entries(root, shared, sink);
+        let (clusters, mut found) =
+            match (files::document(&mut sink, "a cluster file"), shared.defaults) {
+                (Some(root), Some(defaults)) => defaults.read_file((&name, &text), root, read),
+                (Some(root), None) => (read(&root, &mut sink), Vec::new()),
+                (None, _) => (Vec::new(), Vec::new()),
+            };
+        found.extend(sink.finish());
         Self { name, text: Some(text), clusters, found }
     }
 }
 
 /// The entries of a file: one, or several under `clusters`.
-fn entries(shared: &Shared<'_>, sink: &mut Sink<'_>) -> Vec<Named> {
-    let Some(root) = files::document(sink, "a cluster file") else { return Vec::new() };
+fn entries(root: &Node, shared: &Shared<'_>, sink: &mut Sink<'_>) -> Vec<Named> {
     if root.get("clusters").is_none() {
-        return cluster::read(&root, shared, sink).into_iter().collect();
+        return cluster::read(root, shared, sink).into_iter().collect();
     }
-    let Some(mut fields) = Fields::of(&root, sink) else { return Vec::new() };
+    let Some(mut fields) = Fields::of(root, sink) else { return Vec::new() };
     let items = fields.get("clusters").and_then(|node| list(node, sink)).unwrap_or_default();
     fields.finish(sink);
     let shared = &Shared { alone: shared.alone && items.len() == 1, ..*shared };
@@ -235,10 +243,12 @@ pub(super) fn check_alone(name: &str, text: &str, names: &Names) -> Vec<Diagnost
         certificates: &Known::default(),
         store: &real(&defaults.store),
         alone: true,
+        defaults: None,
     };
     let mut sink = Sink::new(name, text);
     let mut inventory = Inventory::default();
-    for cluster in entries(&shared, &mut sink) {
+    let root = files::document(&mut sink, "a cluster file");
+    for cluster in root.map(|root| entries(&root, &shared, &mut sink)).unwrap_or_default() {
         inventory.add(cluster, Some(0), &mut sink);
     }
     sink.finish()

@@ -3,6 +3,7 @@
 use std::{path::Path, time::Duration};
 
 use crate::config::{
+    defaults::Defaults,
     lints::local_checks::Known,
     values::{dns::Names, field::Folder},
 };
@@ -19,4 +20,5 @@ pub(in crate::config) struct Shared<'s> {
     pub(in crate::config) store: &'s Path,
     /// Whether there is one cluster only: then `match` may be left out.
     pub(in crate::config) alone: bool,
+    pub(in crate::config) defaults: Option<&'s Defaults<'s>>,
 }

@@ -138,6 +138,12 @@ impl<'i> Inventory<'i> {
         }
     }
 
+    /// Whether an entry's cluster has an Alertmanager, which it may have inherited.
+    pub(super) fn has_alertmanager(&self, entry: &Node) -> bool {
+        let cluster = entry.get("name").and_then(|name| self.clusters.get(name.as_str()?));
+        cluster.is_some_and(|cluster| cluster.alertmanager.is_some())
+    }
+
     /// Of the entry of one cluster.
     pub(super) fn check_cluster(&self, entry: &Node, sink: &mut Sink<'_>) {
         let cluster = entry.get("name").and_then(|name| self.clusters.get(name.as_str()?));

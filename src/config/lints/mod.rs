@@ -67,8 +67,11 @@ pub(super) fn check(
             _ => {
                 let folder = Path::new(file).parent().unwrap_or(Path::new(""));
                 credentials::check(root, folder, &mut sink);
-                for entry in items(root.get("clusters")).iter().chain([root]) {
-                    cluster(entry, &mut sink);
+                let shared = root.get(super::defaults::KEY);
+                for entry in items(root.get("clusters")).iter().chain([root]).chain(shared) {
+                    if !inventory.is_some_and(|it| it.has_alertmanager(entry)) {
+                        cluster(entry, &mut sink);
+                    }
                     entry
                         .get("etcd")
                         .inspect(|etcd| credentials::check_etcd(etcd, folder, &mut sink));

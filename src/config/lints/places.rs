@@ -78,10 +78,9 @@ fn commands(cluster: &Cluster, member: &Member, node: &Node, sink: &mut Sink<'_>
 fn backups(cluster: &Cluster, etcd: &Node, sink: &mut Sink<'_>) {
     let mut dirs = cluster.etcd.members.iter().flat_map(Member::dirs);
     let is_inside = dirs.any(|dir| cluster.etcd.backups.dir.starts_with(dir));
-    if let Some(node) = etcd.get("backups").and_then(|it| it.get("dir"))
-        && is_inside
-        && cluster.hosting.is_none()
-    {
+    // The directory may be inherited.
+    let node = etcd.get("backups").and_then(|it| it.get("dir")).unwrap_or(etcd);
+    if is_inside && cluster.hosting.is_none() {
         let message = "the backups are inside a data directory and would be lost with it";
         sink.add_help(
             &codes::BACKUPS_WITH_DATA,

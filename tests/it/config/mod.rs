@@ -3,6 +3,7 @@
 mod bucket;
 mod builtin;
 mod customising;
+mod defaults;
 mod files;
 mod missing_keys;
 mod phases;

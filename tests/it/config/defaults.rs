@@ -1,0 +1,139 @@
+//! `cluster_defaults` applies to inline entries and to cluster files.
+
+use std::{fs, path::Path};
+
+use quorate::{
+    config::{self, Loaded},
+    domain::inventory::{LossBudget, Mode, Transport},
+};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::harness::said;
+
+const SHARED: &str = "\
+cluster_defaults:
+  mode: observe
+  labels: {team: storage, tier: low}
+  loss_budget: {window: 30s}
+  alertmanager: {url: 'http://alerts.example:9093'}
+  ssh: {user: quorate, key_file: key}
+  host: {transport: ssh, become: [sudo, -n]}
+  etcd:
+    layout: hosts
+    service: {systemd: etcd.service}
+    data_dir: /var/lib/etcd
+    backups: {dir: /backups, keep: 3}
+";
+
+fn entry(name: &str) -> Value {
+    let [client, peer] = [2379, 2380].map(|port| format!("http://{name}.example:{port}"));
+    json!({
+        "name": name, "match": format!("{{cluster=\"{name}\"}}"), "hosts": {"h": {"address": name}},
+        "etcd": {"members": [{"name": "m", "host": "h", "client": client, "peer": peer}]},
+    })
+}
+
+/// Loads the cluster `a` inline, `own` from a file, and `c` from a list in another file.
+fn load(shared: &str, own: &Value) -> (TempDir, Loaded) {
+    let dir = tempfile::tempdir().unwrap();
+    let main = format!("{shared}clusters: [{}, clusters.d]\n", entry("a"));
+    fs::create_dir(dir.path().join("clusters.d")).unwrap();
+    for (name, text) in [
+        ("key", ""),
+        ("quorate.yaml", &main),
+        ("clusters.d/b.yaml", &own.to_string()),
+        ("clusters.d/c.yaml", &json!({"clusters": [entry("c")]}).to_string()),
+    ] {
+        fs::write(dir.path().join(name), text).unwrap();
+    }
+    let loaded = config::load("quorate.yaml", &main, dir.path());
+    (dir, loaded)
+}
+
+#[tokio::test]
+async fn every_entry_inherits() {
+    let (dir, loaded) = load(SHARED, &entry("b"));
+    let clusters = loaded.config.unwrap().clusters;
+    assert_eq!(clusters.len(), 3);
+    for cluster in clusters {
+        assert_eq!((cluster.mode, cluster.etcd.backups.keep), (Mode::Observe, 3));
+        let Transport::Agent(ssh) = &cluster.hosts.get("h").unwrap().transport else { panic!() };
+        assert!(ssh.contains(&dir.path().join("key").display().to_string()), "{ssh:?}");
+        assert!(ssh.contains(&"sudo".to_owned()), "{ssh:?}");
+    }
+    let checked = said(&["check", "--strict", dir.path().to_str().unwrap()], &[]).await;
+    assert_eq!(checked.code, 0, "{checked:?}");
+}
+
+#[test]
+fn entry_overrides_and_removes_defaults() {
+    let mut own = entry("b");
+    own["labels"] = json!({"tier": "high"});
+    own["alertmanager"] = Value::Null;
+    own["loss_budget"] = json!({"revisions": 5});
+    own["etcd"]["write_rate_max"] = json!(10);
+    own["etcd"]["backups"] = json!({"keep": 9});
+    own["etcd"]["layout"] = json!("static_pods");
+    own["etcd"]["service"] = json!({"static_pod": "/etcd.yaml"});
+    let cluster = load(SHARED, &own).1.config.unwrap().clusters.remove(1);
+    assert_eq!(json!(cluster.labels), json!({"team": "storage", "tier": "high"}));
+    assert!(cluster.alertmanager.is_none());
+    assert_eq!(cluster.loss_budget, Some(LossBudget::Revisions(5)));
+    assert_eq!((&*cluster.etcd.backups.dir, cluster.etcd.backups.keep), (Path::new("/backups"), 9));
+    assert_eq!(cluster.etcd.layout(), "static_pods");
+}
+
+#[test]
+fn entry_inherits_only_the_systems_that_it_has() {
+    let shared = format!("{SHARED}  kubernetes: {{in_cluster: true}}\n");
+    let managed = json!({"name": "b", "match": "{cluster=\"b\"}", "kubernetes": {}});
+    let clusters = load(&shared, &managed).1.config.unwrap().clusters;
+    assert!(clusters[0].kubernetes.is_none());
+    assert!(clusters[1].kubernetes.is_some() && clusters[1].etcd.members.is_empty());
+}
+
+#[test]
+fn mistake_is_reported_once_where_it_is_written() {
+    for (right, wrong, line, marked) in [
+        ("observe", "obsreve", 2, "obsreve"),
+        ("mode: observe", "name: all", 2, "name"),
+        ("key_file: key", "key_file: lost", 6, "lost"),
+        ("become", "becmoe", 7, "becmoe"),
+        ("/var/lib/etcd", "relative", 11, "relative"),
+        ("keep: 3", "keep: 0", 12, "0"),
+    ] {
+        let shared = SHARED.replace(right, wrong);
+        let found = load(&shared, &entry("b")).1.found;
+        let [one] = &found[..] else { panic!("{found:#?}") };
+        assert_eq!(
+            (&*one.file, one.line, &shared[one.span.clone()]),
+            ("quorate.yaml", line, marked)
+        );
+    }
+    let mut own = entry("b");
+    own["etcd"]["backups"] = json!({"keep": 0});
+    let found = load(SHARED, &own).1.found;
+    assert!(found.len() == 1 && found[0].file.ends_with("b.yaml"), "{found:#?}");
+}
+
+#[tokio::test]
+async fn check_opens_shared_certificates() {
+    let (dir, _) = load(&format!("{SHARED}    tls: {{ca_file: key}}\n"), &entry("b"));
+    let checked = said(&["check", dir.path().to_str().unwrap()], &[]).await;
+    assert!(checked.stdout.contains("contains no certificate"), "{checked:?}");
+}
+
+#[tokio::test]
+async fn schema_accepts_partial_entries_only_with_defaults() {
+    let schema = serde_json::from_str(&said(&["schema", "config"], &[]).await.stdout).unwrap();
+    let (mut compiler, mut schemas) = (boon::Compiler::new(), boon::Schemas::new());
+    compiler.add_resource("file:///config.json", schema).unwrap();
+    let index = compiler.compile("file:///config.json", &mut schemas).unwrap();
+    let accepts = |shared: &str| {
+        let file = serde_yaml::from_str(&format!("{shared}clusters: [{}]", entry("a"))).unwrap();
+        schemas.validate(&file, index).is_ok()
+    };
+    assert!(accepts(SHARED));
+    assert!(!accepts("") && !accepts(&SHARED.replace("data_dir", "datadir")));
+}
