@@ -56,6 +56,10 @@ pub(crate) struct Server {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Verb {
+    /// Print a configuration for a live cluster.
+    ///
+    /// Changes nothing. Values that could not be detected are marked GUESS or TODO.
+    Init(Box<super::init::Init>),
     /// Run the server.
     Serve(Serve),
     /// Validate configuration and rule files.
@@ -126,6 +130,9 @@ pub(crate) enum Verb {
     Doctor {
         /// Check only this cluster.
         cluster: Option<String>,
+        /// Check the clusters of this configuration file directly, without a server.
+        #[arg(long, value_name = "FILE")]
+        config: Option<PathBuf>,
         #[command(flatten)]
         shown: Shown,
     },

@@ -77,7 +77,7 @@ fn once(verb: &Verb, asker: &Asker, out: &mut Out) -> Result<(), Failed> {
         Verb::Losses(one) => show(asker, "losses", one, out, lists::losses, output::loss::text),
         Verb::Why { id, shown, full, .. } => why(asker, id, shown, *full, out),
         Verb::Plan(plan) => self::plan(asker, plan, out),
-        Verb::Doctor { cluster, shown } => doctor(asker, cluster.clone(), shown, out),
+        Verb::Doctor { cluster, shown, .. } => doctor(asker, cluster.clone(), shown, out),
         Verb::Run(run) => self::run(asker, run, out),
         Verb::Approve(approve) => self::approve(asker, approve, out),
         Verb::Deny(of) => of_run(asker, "deny", of, out),
@@ -94,6 +94,7 @@ fn once(verb: &Verb, asker: &Asker, out: &mut Out) -> Result<(), Failed> {
         Verb::Explain { .. }
         | Verb::Audit(_)
         | Verb::Man { .. }
+        | Verb::Init(_)
         | Verb::Serve(_)
         | Verb::Check(_)
         | Verb::Test(_)
@@ -230,7 +231,7 @@ fn list<T: DeserializeOwned>(
 }
 
 /// Whether it was not the last answer again.
-fn print<T: DeserializeOwned>(
+pub(super) fn print<T: DeserializeOwned>(
     json: Json,
     shown: &Shown,
     out: &mut Out,
@@ -317,7 +318,7 @@ fn doctor(
         let json = asker.get(&["doctor", &cluster], &[])?;
         let ok = json["ok"] == json!(true);
         print::<DoctorView>(json, shown, out, |view| output::doctor::text(&view))?;
-        Ok(is_well && ok)
+        Ok::<_, Failed>(is_well && ok)
     })?;
     if is_well { Ok(()) } else { Err(Failed::No(String::new())) }
 }

@@ -17,7 +17,7 @@ const GROUPS: [(&str, &[&str]); 4] = [
         ],
     ),
     ("Rule commands", &["check", "test", "simulate", "backtest", "explain", "schema", "rules"]),
-    ("Server commands", &["serve", "agent", "rbac", "store", "audit"]),
+    ("Server commands", &["init", "serve", "agent", "rbac", "store", "audit"]),
 ];
 
 /// The subcommands of the examples on the main page.
@@ -34,6 +34,9 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("List the runs that need approval", "runs --state awaiting_approval"),
     ("List the losses that are not acknowledged", "losses --state possible"),
     ("Check that a cluster can be repaired", "doctor prod"),
+    ("Check a configuration before starting the server", "doctor --config quorate.yaml"),
+    ("Describe an etcd cluster and its hosts", "init --endpoints 10.0.0.1:2379 --ssh-user quorate"),
+    ("Describe a Kubernetes cluster", "init --context prod"),
     ("Approve a repair", "approve run_3f9a1c2e --reason 'both disks failed'"),
     ("Deny a repair", "deny run_3f9a1c2e --reason 'm2 is coming back'"),
     ("Continue after fixing the cause", "resume run_3f9a1c2e --reason 'disk replaced'"),

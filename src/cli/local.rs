@@ -58,6 +58,16 @@ pub(super) fn serve(serve: &Serve) -> Result<(), Failed> {
     app::serve(origin, config, rules).map_err(|error| Failed::No(format!("{error:#}")))
 }
 
+/// Runs a command that contacts clusters directly.
+pub(super) fn block_on<T>(work: impl Future<Output = Result<T, Failed>>) -> Result<T, Failed> {
+    quorate_targets::bind_children_by(OURSELVES.into());
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let runtime = runtime.map_err(|error| Failed::No(error.to_string()))?;
+    let result = runtime.block_on(work);
+    runtime.shutdown_background(); // a disk or a resolver may hang
+    result
+}
+
 /// Answers what another quorate asks of this host, until that one is gone.
 pub(super) fn agent(agent: &Agent) -> Result<(), Failed> {
     quorate_targets::remote::push::must_not_be_narrowed(Path::new(LIMITS)).map_err(Failed::No)?;

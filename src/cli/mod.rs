@@ -1,6 +1,7 @@
 //! The command line: verbs and what they print.
 //!
-//! `serve`, `check`, `test`, `simulate`, `backtest`, `rbac`, `store` and `audit` read files; every other verb asks a server over HTTP and changes nothing by
+//! `serve`, `check`, `test`, `simulate`, `backtest`, `rbac`, `store` and `audit` read files. `init` and
+//! `doctor --config` contact the cluster directly. Every other verb asks a server over HTTP and changes nothing by
 //! itself. Standard output carries the answer, standard error what went wrong.
 //!
 //! | exit code | means |
@@ -17,9 +18,11 @@ mod audit;
 mod check;
 mod client;
 mod contexts;
+mod doctor;
 mod explain;
 mod focus;
 mod help;
+mod init;
 mod lists;
 mod local;
 mod out;
@@ -132,6 +135,10 @@ fn run(cli: Cli, out: &mut Out) -> Result<(), Failed> {
     match cli.verb {
         Verb::Serve(serve) => local::serve(&serve),
         Verb::Check(check) => check::check(&check, out),
+        Verb::Init(args) => init::init(&args, out),
+        Verb::Doctor { cluster, config: Some(file), shown } => {
+            doctor::doctor(&file, cluster.as_deref(), &shown, out)
+        }
         Verb::Test(test) => trial::test(&test, out),
         Verb::Simulate(simulate) => trial::simulate(&simulate, out),
         Verb::Backtest(backtest) => trial::backtest(&backtest, out),

@@ -6,6 +6,8 @@
 pub(crate) mod actions;
 pub mod agent;
 pub mod cluster;
+#[doc(hidden)]
+pub mod detect;
 pub mod dispatch;
 pub mod etcd;
 mod host;

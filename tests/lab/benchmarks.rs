@@ -376,3 +376,16 @@ fn of_a_kubelet_that_is_restarted() {
         assert_eq!(shell.run(2, "systemctl show -P MainPID kubelet"), "0");
     });
 }
+
+/// `quorate init` on three TLS members, including the inspection of their hosts over SSH.
+#[test]
+#[ignore = "tier: all"]
+fn of_init() {
+    Hosts::with(3, "benchmarks::of_init", |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let etcd = Layout::of(3).with_tls().by_systemd(Unit::Debian, &machines).start();
+        let ssh = ["--ssh-config", machines.shell().config().to_str().unwrap()];
+        let init = || assert!(crate::init::init_etcd(&etcd, &ssh).guesses().is_empty());
+        figure("init_ms", median(init));
+    });
+}

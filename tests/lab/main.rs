@@ -10,6 +10,7 @@ mod benchmarks;
 mod crash;
 mod fencing;
 mod harness;
+mod init;
 mod kubernetes;
 mod membership;
 mod monitoring;

@@ -23,6 +23,7 @@ use crate::{
         },
     },
     host::{
+        detect::Detect,
         node::look::LookAtHost,
         questions::{IsMasked, LookCloser, ReadData, ReadFree, ReadProcess, ReadRevisions},
         remote::{Limits, Question, briefing::Known, features, frame::Ask},
@@ -56,6 +57,7 @@ macro_rules! with_requests {
             WriteBackup,
             CommitBackup,
             Examine,
+            Detect,
             Clean,
             Before,
             Act,

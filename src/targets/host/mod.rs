@@ -5,6 +5,7 @@
 
 pub(crate) mod actions;
 mod connections;
+pub(crate) mod detect;
 pub(crate) mod node;
 pub(crate) mod process;
 pub(crate) mod questions;

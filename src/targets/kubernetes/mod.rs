@@ -15,6 +15,7 @@ pub(crate) mod actions;
 mod api;
 mod client;
 mod credentials;
+pub(crate) mod detect;
 mod discovered;
 mod error_chain;
 mod events;

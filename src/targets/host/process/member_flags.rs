@@ -97,7 +97,7 @@ pub(in crate::host) fn quota(
 }
 
 /// [`setting_among`] where there is no configuration file.
-pub(in crate::host) fn given<'a>(
+pub(crate) fn given<'a>(
     argv: &'a [String],
     environment: &'a [String],
     name: &str,
@@ -106,8 +106,13 @@ pub(in crate::host) fn given<'a>(
 }
 
 /// The variable by which etcd takes an argument, too.
-pub(in crate::host) fn variable_of(argument: &str) -> String {
+pub(crate) fn variable_of(argument: &str) -> String {
     format!("ETCD_{}", argument.to_ascii_uppercase().replace('-', "_"))
+}
+
+/// The configuration file that the process was started with.
+pub(in crate::host) fn config_file_of(process: &Process) -> Option<String> {
+    config_file(&process.argv, &environment(&proc(process))).map(str::to_owned)
 }
 
 /// Where we find a file that it names.

@@ -20,6 +20,7 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
     ("deploy/demo/run", "tests/support/stages.sh", "bounded deploy/demo/run --ci"),
     // the model has no hosts to examine
     ("quorate doctor", "tests/lab/operations/package.rs", "quorate doctor"),
+    ("quorate init ", "tests/lab/init/mod.rs", r#"&["init"]"#),
     ("quorate test rules", "tests/support/stages.sh", r#""$program" test "#),
     ("tests/run", ".ci/run", "tests/run"),
     ("cargo install --locked ", "tests/support/stages.sh", "cargo install --locked"),

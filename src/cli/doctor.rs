@@ -1,0 +1,143 @@
+//! `quorate doctor --config`: runs the preflight checks in this process, without a server or a store.
+
+use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
+
+use futures::{StreamExt as _, future::join3, stream};
+
+use super::{
+    Failed,
+    args::Shown,
+    ask::print,
+    local::{block_on, valid},
+    out::{Out, complain},
+    output,
+};
+use crate::config;
+use quorate_domain::{
+    etcd::{
+        health::{
+            preflight::{Capability, Finding},
+            warnings::{Concern, warnings},
+        },
+        probe::{
+            evidence::Quiesced,
+            observation::{Known, Observation},
+            source_history::Standing,
+        },
+        recovery::loss::Writes,
+    },
+    inventory::{Cluster, Mode},
+    rules::{Rules, diagnostic::Severity, expr::near},
+};
+use quorate_engine::clock::Clock;
+use quorate_http::views::{DoctorView, Tried};
+use quorate_targets::{Depth, Target, dispatch::catalogue::catalogue, permissions};
+
+/// The number of clusters that are checked at once.
+const CONCURRENCY: usize = 16;
+/// The time limit for one cluster. Each check has a shorter timeout of its own.
+const TIMEOUT: Duration = Duration::from_mins(5);
+
+pub(super) fn doctor(
+    file: &Path,
+    only: Option<&str>,
+    shown: &Shown,
+    out: &mut Out,
+) -> Result<(), Failed> {
+    let mut opened = config::open(Some(file), Path::new("."), &catalogue());
+    opened.checked.found.retain(|one| one.severity == Severity::Error); // `check` shows the warnings
+    let (config, rules) = valid(opened)?;
+    let mut clusters = config.clusters.clone();
+    clusters.retain(|cluster| only.is_none_or(|name| cluster.name.as_str() == name));
+    if clusters.is_empty() {
+        let (file, names) = (file.display(), config.clusters.iter().map(|it| it.name.as_str()));
+        return Err(Failed::No(match only.map(|name| (name, near(name, names))) {
+            Some((name, Some(near))) => {
+                format!("{file} has no cluster {name}. Did you mean {near}?")
+            }
+            Some((name, None)) => format!("{file} has no cluster {name}."),
+            None => format!("{file} has no clusters. Run `quorate init` to describe one."),
+        }));
+    }
+    crate::app::raise_open_files();
+    block_on(async {
+        let checks = stream::iter(&clusters).map(|cluster| examine(cluster, &rules));
+        let (mut views, mut passed) = (checks.buffered(CONCURRENCY), true);
+        while let Some(view) = views.next().await {
+            passed &= view.ok;
+            print(serde_json::json!(view), shown, out, |view| output::doctor::text(&view))?;
+        }
+        complain(
+            "Alert delivery was not checked. Run `quorate doctor` once the server is running.",
+        );
+        if passed { Ok(()) } else { Err(Failed::No(String::new())) }
+    })
+}
+
+async fn examine(cluster: &Arc<Cluster>, rules: &Rules) -> DoctorView {
+    let (target, clock) = (quorate_targets::cluster::target(cluster.clone()), Clock::start());
+    let failed = |what, text: String| Finding::new(what, &cluster.name, Err(text));
+    let mut needed = permissions::of_responses(rules, &catalogue());
+    needed.retain(|_| cluster.mode != Mode::Observe);
+    // No member is declared at rest: a server may be repairing the cluster, and its drop-ins must stay.
+    let checks = join3(
+        target.examine(Vec::new()),
+        target.review_permissions(needed),
+        inventory_problems(cluster, &*target, &clock),
+    );
+    let watch_nodes = async {
+        target.follow().await;
+        std::future::pending().await
+    };
+    let result = tokio::select! {
+        result = tokio::time::timeout(TIMEOUT, checks) => result,
+        never = watch_nodes => never,
+    };
+    let mut findings = match result {
+        Ok((findings, role, problems)) => {
+            let problems = problems.into_iter().map(|text| failed(Capability::Inventory, text));
+            findings.into_iter().chain(role).chain(problems).collect()
+        }
+        Err(_) => vec![failed(Capability::Host, "The checks timed out.".into())],
+    };
+    if rules.responses.is_empty() {
+        let text = "No response is loaded, so no alert can start a repair. Check `rules` in the configuration.";
+        findings.push(failed(Capability::Rules, text.into()));
+    }
+    findings.sort_by_key(|finding| finding.what);
+    let row = |Finding { what, of, ok, text }| Tried { what: what.label().into(), of, ok, text };
+    DoctorView {
+        cluster: cluster.name.to_string(),
+        at: clock.now(),
+        ok: findings.iter().all(|finding| finding.ok),
+        findings: findings.into_iter().map(row).collect(),
+    }
+}
+
+/// Probes the cluster once and compares it with the inventory. A server gets this from its routine probes.
+async fn inventory_problems(cluster: &Cluster, target: &dyn Target, clock: &Clock) -> Vec<String> {
+    if cluster.etcd.members.is_empty() {
+        return Vec::new();
+    }
+    let evidence = target.assess(Depth::Full, &|| clock.now()).await;
+    let attested = &BTreeMap::new();
+    let known = Known { observed: None, writes: Writes::default(), attested, built: None };
+    let probe = Observation::judge(evidence, &Quiesced::default(), known, clock.now());
+    let membership = warnings(&cluster.etcd, &probe, None, clock.now()).into_iter();
+    let membership = membership.filter(|it| matches!(it.about, Concern::Members | Concern::Split));
+    let sources = probe.remembered.vantages.iter().flat_map(|(member, sources)| {
+        let reports = [
+            (contradiction(sources.process.as_ref()), "`host` and `service`"),
+            (contradiction(sources.data.as_ref()), "`host` and `data_dir`"),
+            (contradiction(sources.metrics.as_ref()), "`metrics`"),
+        ];
+        reports.into_iter().filter_map(move |(report, keys)| {
+            Some(format!("{member} is serving, but {}. Check its {keys}.", report?))
+        })
+    });
+    membership.map(|warning| warning.text).chain(sources).collect()
+}
+
+fn contradiction<T>(standing: Option<&Standing<T>>) -> Option<&str> {
+    if let Standing::Wrong { said, .. } = standing? { Some(said) } else { None }
+}

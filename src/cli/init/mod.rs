@@ -1,0 +1,109 @@
+//! `quorate init`: reads a live cluster and prints a configuration for it.
+
+mod args;
+mod draft;
+mod render;
+mod settings;
+mod yaml;
+
+use std::path::Path;
+
+use futures::future::{join, join_all};
+
+pub(crate) use self::args::Init;
+use self::draft::Draft;
+use super::{
+    Failed,
+    local::block_on,
+    out::{Out, complain, complain_frames},
+    render::diagnostics::first,
+};
+use crate::config::{self, Config};
+use quorate_domain::{
+    base::text::count,
+    inventory::{Kubernetes, Transport},
+    rules::diagnostic::Severity,
+};
+use quorate_targets::detect::{self, ApiObjects, Endpoints, Error};
+
+impl From<Error> for Failed {
+    fn from(error: Error) -> Self {
+        match error {
+            Error::Unreachable(text) => Self::Unreachable(text),
+            Error::Denied(text) => Self::Denied(text),
+            Error::Invalid(text) => Self::Usage(text),
+        }
+    }
+}
+
+pub(super) fn init(args: &Init, out: &mut Out) -> Result<(), Failed> {
+    let draft = block_on(Box::pin(read_cluster(args)))?;
+    let file = render::configuration(&draft, args);
+    validate(&file.text)?;
+    out.text(&file.text);
+    for warning in &draft.warnings {
+        complain(format!("Warning: {warning}"));
+    }
+    for entry in &draft.entries {
+        complain(format!("Found {}: {}.", entry.name, entry.summary()));
+    }
+    if file.marks > 0 {
+        complain(format!("Review {} marked GUESS or TODO.", count(file.marks, "line")));
+    }
+    complain("Next, run `quorate doctor --config FILE` on the saved output.");
+    Ok(())
+}
+
+async fn read_cluster(args: &Init) -> Result<Draft, Failed> {
+    let (etcd, _password) = args.etcd()?;
+    let (mut api, mut kubeconfig) = (ApiObjects::default(), None);
+    if let Some(file) = args.kubeconfig()? {
+        let context = detect::current_context(&file, args.context.as_deref())?;
+        let way = Kubernetes::Kubeconfig { file: file.clone(), context: Some(context.clone()) };
+        api = detect::read_api(way, args.statefulset.as_ref(), args.command_timeout).await?;
+        kubeconfig = Some((file, context));
+    }
+    let membership = if etcd.urls.is_empty() { None } else { Some(etcd.membership().await?) };
+    let mut draft = Draft::new(args, kubeconfig, api, membership);
+    if args.statefulset.is_none() {
+        inspect_members(&mut draft, args, &etcd).await?;
+    }
+    Ok(draft)
+}
+
+/// Replaces guesses with what the hosts show. Loading the draft gives the transports that the server will use.
+async fn inspect_members(draft: &mut Draft, args: &Init, etcd: &Endpoints) -> Result<(), Failed> {
+    let config = validate(&render::configuration(draft, args).text)?;
+    let (cluster, entry) = (&config.clusters[0], &mut draft.entries[0]);
+    let members = entry.members.iter_mut().zip(&cluster.etcd.members);
+    let inspections = members.map(async |(member, configured)| {
+        let is_local = cluster.hosts.get(&configured.host)?.transport == Transport::Local;
+        let host = async {
+            if !is_local && !args.has_ssh() {
+                return None;
+            }
+            Some(detect::inspect_host(cluster, configured, args.command_timeout).await)
+        };
+        let flags =
+            async { if etcd.urls.is_empty() { None } else { etcd.command_line(member).await } };
+        let (host, flags) = join(host, flags).await;
+        if let Some(flags) = flags.filter(|_| member.likely.service.is_none()) {
+            member.likely = flags;
+        }
+        let failure = host?.map(|found| member.confirmed = found).err()?;
+        let reason = failure.message.trim_end_matches('.');
+        Some(format!("Cannot inspect the host of {}: {reason}.", member.name))
+    });
+    draft.warnings.extend(join_all(inspections).await.into_iter().flatten());
+    Ok(())
+}
+
+/// Loads the text as `serve` would, and shows its errors.
+fn validate(text: &str) -> Result<Config, Failed> {
+    let mut loaded = config::load("<output>", text, Path::new(""));
+    loaded.config.ok_or_else(|| {
+        loaded.found.retain(|one| one.severity == Severity::Error);
+        complain_frames(&first(loaded.found.len(), &loaded.found, |_: &str| text, false));
+        Failed::No("Cannot generate a valid configuration from these values.".into())
+    })
+}

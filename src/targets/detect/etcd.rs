@@ -1,0 +1,158 @@
+//! Reads the members of a cluster from etcd's client port.
+
+use std::time::Duration;
+
+use futures::future::join_all;
+use serde::Deserialize;
+
+use super::{Error, Installation, KUBEADM_MANIFEST, Member, best_url, is_routable, on_host_of};
+use crate::{
+    etcd::client::Api,
+    host::process::member_flags,
+    net::{
+        http::{self, Silence, Trust},
+        port_diagnosis,
+    },
+};
+use quorate_domain::{
+    etcd::probe::{
+        evidence::{ListedMember, Status},
+        reading::Cause,
+    },
+    inventory::{Auth, Cluster, Etcd, Service, Tls},
+};
+
+/// How to reach etcd.
+#[derive(Debug)]
+pub struct Endpoints {
+    /// Client URLs.
+    pub urls: Vec<String>,
+    /// The TLS files.
+    pub tls: Option<Tls>,
+    /// The user and password.
+    pub auth: Option<Auth>,
+    /// The timeout of each request.
+    pub timeout: Duration,
+}
+
+/// etcd's member list.
+#[derive(Debug)]
+pub struct Membership {
+    /// The members that have started at least once, by name.
+    pub members: Vec<Member>,
+    /// Problems that did not prevent reading the list.
+    pub warnings: Vec<String>,
+}
+
+impl Endpoints {
+    /// Asks every endpoint. One answer is enough, but all answers must come from the same cluster.
+    pub async fn membership(&self) -> Result<Membership, Error> {
+        let (mut answers, mut warnings, mut denied) = (Vec::new(), Vec::new(), false);
+        let requests = self.urls.iter().map(async |url| {
+            let request = Box::pin(self.list(url));
+            (url, port_diagnosis::or_refusal(self.tls.as_ref(), url, self.timeout, request).await)
+        });
+        for (url, answer) in join_all(requests).await {
+            match answer {
+                Ok((status, listed)) => answers.push((url, status, listed)),
+                Err(silence) => {
+                    denied |= silence.cause == Cause::Auth;
+                    warnings.push(self.explain(url, &silence));
+                }
+            }
+        }
+        let newest = answers.iter().max_by_key(|(_, status, _)| status.applied_index);
+        let Some((url, status, listed)) = newest else {
+            let error = if denied { Error::Denied } else { Error::Unreachable };
+            return Err(error(warnings.join("\n")));
+        };
+        if let Some((other, ..)) = answers.iter().find(|it| it.1.cluster_id != status.cluster_id) {
+            return Err(Error::Invalid(format!(
+                "{other} and {url} belong to different etcd clusters. Run `quorate init` once for each cluster."
+            )));
+        }
+        if answers.iter().all(|(_, status, _)| status.leader.is_none()) {
+            let text = "The cluster has no leader. quorate only repairs clusters that it has seen with quorum.";
+            warnings.push(text.into());
+        }
+        let mut members = Vec::new();
+        for one in listed {
+            match self.member(one) {
+                Some(member) => members.push(member),
+                None => warnings.push(format!(
+                    "The member at {} has not advertised a client URL. Add it to `members` once it has started.",
+                    one.peer_urls.join(", ")
+                )),
+            }
+        }
+        members.sort_by(|a, b| a.name.cmp(&b.name));
+        Ok(Membership { members, warnings })
+    }
+
+    async fn list(&self, url: &str) -> Result<(Status, Vec<ListedMember>), Silence> {
+        let empty = Cluster::retired("init".into()).etcd;
+        let etcd = Etcd { tls: self.tls.clone(), auth: self.auth.clone(), ..empty };
+        let mut api = Api::connect(&etcd, url, true, self.timeout).await?;
+        let status = api.status().await?;
+        // Before version 3.6, etcd lists its members to anyone. Only a read shows that it requires a user.
+        if status.leader.is_some()
+            && let Err(trouble) = api.linearize().await
+            && trouble.cause == Cause::Auth
+        {
+            return Err(trouble.into());
+        }
+        Ok((status, api.members().await?))
+    }
+
+    fn member(&self, listed: &ListedMember) -> Option<Member> {
+        let peer = best_url(listed.peer_urls.iter().map(String::as_str))?;
+        let given = listed.client_urls.iter().filter(|url| self.urls.contains(url));
+        let client = best_url(given.chain(&listed.client_urls).map(String::as_str))?;
+        let urls_guessed = is_routable(&peer) && !is_routable(&client);
+        let client = if urls_guessed { on_host_of(&client, &peer)? } else { client };
+        Some(Member { name: listed.name.clone(), client, peer, urls_guessed, ..Member::default() })
+    }
+
+    fn explain(&self, url: &str, Silence { cause, detail }: &Silence) -> String {
+        // Port diagnoses end with advice about the configuration file, which does not exist yet.
+        let mut reason = detail.split("; ").next().unwrap_or(detail);
+        let advice = match cause {
+            Cause::Auth if self.auth.is_none() => "Pass --user and --password-file",
+            Cause::Auth => "Check --user and the password",
+            Cause::Tls if url.starts_with("http://") => {
+                reason = "the port uses TLS";
+                "Use https:// and pass --cacert"
+            }
+            Cause::Tls => "Check the URL, --cacert, --cert and --key",
+            Cause::Timeout => "Check the address and any firewall, or raise --dial-timeout",
+            _ => "Check that etcd is running and that this is its client URL",
+        };
+        if reason.contains("Connection refused") {
+            reason = "connection refused";
+        }
+        format!("Cannot read etcd at {url}: {reason}. {advice}.")
+    }
+
+    /// Reads the command line that a member publishes at `/debug/vars`. Its paths may be inside a container.
+    pub async fn command_line(&self, member: &Member) -> Option<Installation> {
+        #[derive(Deserialize)]
+        struct Vars {
+            cmdline: Vec<String>,
+        }
+        let trust = self.tls.as_ref().map_or_else(|| Trust::of([&member.client]), Trust::Files);
+        let client = http::client(trust, self.timeout).await.ok()?;
+        let body = http::get(&client, &format!("{}/debug/vars", member.client), &[]).await.ok()?;
+        let Vars { cmdline } = serde_json::from_slice(&body).ok()?;
+        let flag = |name: &str| member_flags::given(&cmdline, &[], name).map(str::to_owned);
+        let is_kubeadm =
+            flag("cert-file").is_some_and(|file| file.starts_with("/etc/kubernetes/pki/etcd/"));
+        let etcd = cmdline.first().map(std::path::PathBuf::from);
+        let etcd = etcd.filter(|path| path.is_absolute() && path.ends_with("etcd"));
+        Some(Installation {
+            service: is_kubeadm.then(|| Service::StaticPod(KUBEADM_MANIFEST.into())),
+            etcdutl: etcd.as_ref().map(|path| path.with_file_name("etcdutl")),
+            etcd,
+            ..Installation::from_settings(flag)
+        })
+    }
+}

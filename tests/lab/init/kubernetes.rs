@@ -1,0 +1,132 @@
+//! `init --kubeconfig` on a real API server.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use super::{doctor, init, init_etcd, text};
+use crate::harness::{Hosts, Kubernetes, Layout, Machines, Pods, repository};
+
+/// The mirror pod and node that kubeadm and the kubelet create for a control plane.
+fn add_control_plane(api: &Kubernetes, name: &str, address: &str) {
+    let node = json!({
+        "metadata": {"name": name, "labels": {"node-role.kubernetes.io/control-plane": ""}},
+        "status": {"addresses": [{"type": "InternalIP", "address": address}]},
+    });
+    api.make("/api/v1/nodes", &node);
+    let command = format!(
+        "etcd --name={name} --data-dir=/var/lib/etcd --advertise-client-urls=https://{address}:2379 \
+         --initial-advertise-peer-urls=https://{address}:2380 --listen-metrics-urls=http://127.0.0.1:2381"
+    );
+    let container = json!({
+        "name": "etcd", "image": "lab.example/etcd:3.5", "command": command.split(' ').collect::<Vec<_>>(),
+        "volumeMounts": [{"name": "data", "mountPath": "/var/lib/etcd"}],
+    });
+    let pod = json!({
+        "metadata": {
+            "name": format!("etcd-{name}"), "labels": {"component": "etcd"},
+            "annotations": {"kubernetes.io/config.mirror": "1"},
+        },
+        "spec": {"nodeName": name, "containers": [container], "volumes": [{"name": "data", "hostPath": {"path": "/mnt/etcd"}}]},
+    });
+    api.make("/api/v1/namespaces/kube-system/pods", &pod);
+}
+
+/// A `StatefulSet` of three replicas, of which only the first pod exists.
+fn add_stateful_set(api: &Kubernetes, name: &str, container: &Value) {
+    let (labels, spec) = (json!({"app": name}), json!({"containers": [container]}));
+    let set = json!({"metadata": {"name": name}, "spec": {
+        "replicas": 3, "serviceName": "peers", "selector": {"matchLabels": labels},
+        "template": {"metadata": {"labels": labels}, "spec": spec},
+    }});
+    api.make("/apis/apps/v1/namespaces/default/statefulsets", &set);
+    let pod = format!("{name}-0");
+    let metadata = json!({
+        "name": pod, "labels": {"statefulset.kubernetes.io/pod-name": pod},
+        "ownerReferences": [{"apiVersion": "apps/v1", "kind": "StatefulSet", "name": name, "uid": "1"}],
+    });
+    api.make("/api/v1/namespaces/default/pods", &json!({"metadata": metadata, "spec": spec}));
+}
+
+#[test]
+#[ignore = "tier: ci"]
+fn layouts_are_detected_with_the_shipped_role() {
+    Hosts::with(2, "init::kubernetes::layouts_are_detected_with_the_shipped_role", |hosts| {
+        let etcd = Layout::of(1).start();
+        let api = Kubernetes::bare(&etcd);
+        let account = api.account();
+        let args = ["--kubeconfig", text(&account)];
+        let role = fs::read_to_string(repository("deploy/kubernetes/patient/role.yaml")).unwrap();
+        api.allow(&serde_yaml::from_str(&role).unwrap());
+
+        add_stateful_set(&api, "web", &json!({"name": "web", "image": "lab.example/web"}));
+        let managed = init(&args, &[("ETCDCTL_ENDPOINTS", &etcd.member("m1").client)]);
+        let [cluster] = &managed.clusters()[..] else { panic!("expected one cluster") };
+        assert!(cluster["etcd"].is_null() && managed.guesses().is_empty());
+        let context = cluster["kubernetes"]["context"].as_str().unwrap();
+        let env = [("KUBECONFIG", text(&account))];
+        assert_eq!(init(&["--context", context], &env).stdout, managed.stdout);
+        assert_eq!(doctor(&managed.stdout).code, 0);
+        let with_ssh = init(&["--context", context, "--ssh-user=root"], &env).clusters();
+        assert_eq!(with_ssh[0]["kubernetes"]["nodes"], json!({"transport": "ssh"}));
+        init(&["--context=other"], &env).assert_error(2, "no context \"other\"");
+        init(&["--statefulset=default/web"], &env).assert_error(2, "runs no etcd");
+
+        let external = init_etcd(&etcd, &args).clusters().remove(0);
+        assert_eq!(external["kubernetes"], cluster["kubernetes"]);
+        assert_eq!(external["etcd"]["members"][0]["name"], "m1");
+
+        let address = hosts.address(1).to_string();
+        add_control_plane(&api, "cp1", &address);
+        add_control_plane(&api, "cp2", &hosts.address(2).to_string());
+        let output = init(&args, &[]);
+        let kubeadm = output.clusters().remove(0);
+        assert_eq!(kubeadm["etcd"]["layout"], "static_pods");
+        assert_eq!(kubeadm["etcd"]["data_dir"], "/mnt/etcd");
+        let [client, peer] = [2379, 2380].map(|port| format!("https://{address}:{port}"));
+        let member = json!({"name": "cp1", "host": "cp1", "client": client, "peer": peer});
+        assert_eq!(kubeadm["etcd"]["members"][0], member);
+        assert_eq!(kubeadm["hosts"]["cp2"]["control_plane"], true);
+        assert!(output.stdout.contains("# tls: "));
+
+        let by_variables = json!({"name": "etcd", "image": "lab.example/etcd:3.5", "env": [
+            {"name": "POD", "valueFrom": {"fieldRef": {"fieldPath": "metadata.name"}}},
+            {"name": "ETCD_DATA_DIR", "value": "/data/etcd"},
+            {"name": "ETCD_ADVERTISE_CLIENT_URLS", "value": "http://kv:2379,http://$(POD).peers:2379"},
+            {"name": "ETCD_INITIAL_ADVERTISE_PEER_URLS", "value": "http://$(POD).peers:2380"},
+        ]});
+        add_stateful_set(&api, "kv", &by_variables);
+        let script = "exec etcd --initial-advertise-peer-urls http://$(hostname -f):2380";
+        let by_script =
+            json!({"name": "main", "image": "lab.example/base", "command": ["sh", "-c", script]});
+        add_stateful_set(&api, "locks", &by_script);
+        let all = init(&args, &[]).clusters();
+        let member = json!({"name": "kv-2", "client": "http://kv-2.peers:2379", "peer": "http://kv-2.peers:2380"});
+        assert_eq!((all.len(), &all[1]["etcd"]["members"][2]), (3, &member));
+        let as_admin = init(&["--kubeconfig", text(api.kubeconfig())], &[]).clusters();
+        assert_eq!(as_admin[1]["etcd"], all[1]["etcd"]);
+        let locks = init(&["--statefulset=default/locks"], &env);
+        assert_eq!(locks.clusters().len(), 1);
+        assert!(
+            locks.guesses().contains(&"peer") && locks.stdout.contains("locks-1.peers.default.svc")
+        );
+    });
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn running_stateful_set_is_described() {
+    Hosts::with(1, "init::kubernetes::running_stateful_set_is_described", |hosts| {
+        let machines = Machines::boot_for_containers(hosts);
+        let pods = Pods::start(&machines, "Parallel");
+        let account = pods.kubernetes.account();
+        let output = init(&["--kubeconfig", text(&account), "--statefulset=etcd/etcd"], &[]);
+        assert_eq!(output.guesses(), ["agent_image", "etcdutl"]);
+        let members = pods.etcd.members().iter().map(|it| {
+            json!({"name": it.name, "client": it.client, "peer": it.peer, "metrics": it.metrics})
+        });
+        assert_eq!(output.clusters()[0]["etcd"]["members"], json!(members.collect::<Vec<_>>()));
+        let report = doctor(&output.stdout.replace("registry.example", "lab.example"));
+        assert!(report.stdout.contains("linearizable read succeeded"));
+    });
+}
