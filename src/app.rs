@@ -28,7 +28,10 @@ use self::{
     reload::{InForce, Reach, Reloader},
     settings::{api_settings, browser_settings, declare, engine_settings, log_access, log_rules},
 };
-use crate::config::{Config, Sources, builtin};
+use crate::{
+    config::{Config, Sources, builtin},
+    editor::Editor,
+};
 use quorate_domain::{
     inventory::Cluster,
     rules::{Rules, action::Catalogue},
@@ -154,6 +157,8 @@ impl App {
         let api = ApiState::new(handle.clone(), counted, ticking, api_settings, asking, bytes);
         api.set_browser_settings(browser);
         api.enable_sessions(sessions);
+        let editor = Editor::open(&config, rules.clone(), catalogue.clone(), kept.clone());
+        api.set_rule_tools(Arc::new(editor));
         let router = quorate_http::router(api.clone());
         let serving =
             tokio::spawn(quorate_http::serve(listener, api.clone(), router, intake.clone()));
@@ -173,6 +178,7 @@ impl App {
                 metrics,
                 clock,
                 port,
+                store: kept.clone(),
                 channels,
             },
             sources: Some(sources),

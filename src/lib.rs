@@ -62,6 +62,7 @@
 pub mod app;
 pub mod cli;
 pub mod config;
+mod editor;
 mod facade;
 pub mod trial;
 

@@ -22,7 +22,10 @@ use super::{
     notify,
     settings::{Targets, api_settings, browser_settings, declare, engine_settings},
 };
-use crate::config::{self, Change, Checked, Config, Kind, Reloaded, Sources};
+use crate::{
+    config::{self, Change, Checked, Config, Kind, Reloaded, Sources},
+    editor::Editor,
+};
 use quorate_domain::{
     base::{id::ClusterName, time::Time},
     inventory::Cluster,
@@ -34,6 +37,7 @@ use quorate_http::{
     auth::identity::BrowserSettings,
     routes::reload::{Asked, Outcome},
 };
+use quorate_store::Store;
 use quorate_targets::{Target, net::expiry};
 use quorate_telemetry::metrics::Metrics;
 
@@ -72,6 +76,7 @@ pub(super) struct Reach {
     pub(super) api: Arc<ApiState>,
     pub(super) metrics: Arc<Metrics>,
     pub(super) clock: Clock,
+    pub(super) store: Arc<dyn Store>,
     /// The port that is listened on.
     pub(super) port: u16,
     pub(super) channels: watch::Sender<notify::Settings>,
@@ -101,6 +106,7 @@ struct Ready {
     sources: Option<Sources>,
     api: quorate_http::Settings,
     browser: BrowserSettings,
+    editor: Editor,
     lines: Vec<String>,
     warnings: Vec<String>,
     /// Clusters whose entry is new or different.
@@ -219,11 +225,13 @@ impl Reloader {
     async fn take(&mut self) -> Result<Vec<String>, Refused> {
         let (origin, catalogue) = (self.origin.clone(), self.catalogue.clone());
         let (in_force, port) = (self.in_force.clone(), self.reach.port);
-        let ready = spawn_blocking(move || read(&origin, &catalogue, &in_force, port)).await;
+        let store = self.reach.store.clone();
+        let ready = spawn_blocking(move || read(&origin, &catalogue, &in_force, port, store)).await;
         let ready = ready.map_err(|_| {
             refused("loading the configuration panicked; this is a bug in quorate".into())
         })?;
-        let Ready { config, settings, sources, api, browser, lines, warnings, changed } = ready?;
+        let Ready { config, settings, sources, api, browser, editor, lines, warnings, changed } =
+            ready?;
         for warning in &warnings {
             tracing::warn!("reload: {warning}");
         }
@@ -234,6 +242,7 @@ impl Reloader {
         taken.map_err(|error| refused(chain(&error)))?;
         self.reach.api.replace_settings(api);
         self.reach.api.set_browser_settings(browser);
+        self.reach.api.set_rule_tools(Arc::new(editor));
         self.reach.channels.send_replace(notify::Settings::of(&config));
         declare(&self.reach.metrics, &clusters, &rules);
         if let Some(sources) = sources {
@@ -292,6 +301,7 @@ fn read(
     catalogue: &Catalogue,
     in_force: &InForce,
     port: u16,
+    store: Arc<dyn Store>,
 ) -> Result<Ready, Refused> {
     let old = (&in_force.config, in_force.rules.as_ref());
     let reloaded = config::reload(origin.file.as_deref(), &origin.folder, catalogue, old);
@@ -310,7 +320,8 @@ fn read(
     let are_same = (&config.rules, &config.cluster_files) == (&old.0.rules, &old.0.cluster_files);
     let sources = (!are_same).then(|| Sources::of(origin.file.as_deref(), &config));
     let settings = engine_settings(&config, Arc::new(rules), catalogue.clone());
-    Ok(Ready { config, settings, sources, api, browser, lines, warnings, changed })
+    let editor = Editor::open(&config, settings.rules.clone(), catalogue.clone(), store);
+    Ok(Ready { config, settings, sources, api, browser, editor, lines, warnings, changed })
 }
 
 /// Leaves in force what only a restart can change. Who may come in was decided on for the address in

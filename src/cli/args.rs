@@ -189,6 +189,9 @@ pub(crate) enum Verb {
     /// Started by the server itself, in place of ssh: leads to the agent in a node's pod.
     #[command(hide = true)]
     Pod(Pod),
+    /// Print the description of the HTTP API, from which docs/generate writes the reference.
+    #[command(hide = true)]
+    Openapi,
     /// Keeps a pod on a member's volume running, in which agents are started.
     #[command(hide = true)]
     Idle,

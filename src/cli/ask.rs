@@ -109,6 +109,7 @@ fn once(verb: &Verb, asker: &Asker, out: &mut Out) -> Result<(), Failed> {
         | Verb::Child(_)
         | Verb::Pod(_)
         | Verb::Rules(_)
+        | Verb::Openapi
         | Verb::Idle => Ok(()),
     }
 }

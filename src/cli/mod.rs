@@ -143,6 +143,10 @@ fn run(cli: Cli, out: &mut Out) -> Result<(), Failed> {
         Verb::Simulate(simulate) => trial::simulate(&simulate, out),
         Verb::Backtest(backtest) => trial::backtest(&backtest, out),
         Verb::Explain { name } => explain::explain(name.as_deref(), out),
+        Verb::Openapi => {
+            out.line(quorate_http::openapi_document());
+            Ok(())
+        }
         Verb::Schema(asked) => {
             schema::schema(&asked, out);
             Ok(())

@@ -57,7 +57,7 @@ pub(super) fn are_extended_by(files: &[(String, String)]) -> bool {
 }
 
 /// The kind and name of each document.
-fn heads(text: &str) -> Vec<(String, String)> {
+pub(crate) fn heads(text: &str) -> Vec<(String, String)> {
     let head = |root: &Node| {
         let (kind, name) = (root.get("kind")?, root.get("metadata")?.get("name")?);
         Some((kind.as_str()?.to_owned(), name.as_str()?.to_owned()))

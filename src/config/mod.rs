@@ -21,6 +21,7 @@ mod agent;
 pub(crate) mod builtin;
 mod check;
 pub(crate) mod defaults;
+pub(crate) mod draft;
 pub(crate) mod files;
 mod grammar;
 mod inventory;

@@ -20,6 +20,7 @@ use super::{
         session::Sessions,
         webhook::{Sender, Signatures},
     },
+    editor::RuleTools,
     error::Refusal,
     routes::alert_names::AlertNames,
     server::{
@@ -77,6 +78,9 @@ pub struct ApiState {
     browser_settings: RwLock<Arc<BrowserSettings>>,
     pub(super) sessions: OnceLock<Sessions>,
     pub(super) login_limit: LoginLimit,
+    rule_tools: RwLock<Option<Arc<dyn RuleTools>>>,
+    /// Held by the playbook editor's worker.
+    pub(super) editing: Arc<tokio::sync::Mutex<()>>,
     pub(super) reload: Asking,
     /// Why the last reload was refused.
     refusal: Mutex<Option<String>>,
@@ -123,6 +127,8 @@ impl ApiState {
             settings: RwLock::new(Arc::new(settings)),
             browser_settings: RwLock::default(),
             sessions: OnceLock::new(),
+            rule_tools: RwLock::default(),
+            editing: Arc::default(),
             login_limit: LoginLimit::default(),
             reload,
             refusal: Mutex::default(),
@@ -161,6 +167,17 @@ impl ApiState {
     #[doc(hidden)]
     pub fn enable_sessions(&self, sessions: Sessions) {
         self.sessions.get_or_init(|| sessions);
+    }
+
+    pub(super) fn rule_tools(&self) -> Result<Arc<dyn RuleTools>, Refusal> {
+        let tools = self.rule_tools.read().unwrap_or_else(PoisonError::into_inner).clone();
+        tools.ok_or_else(|| Refusal::Unavailable("This server has no playbook editor.".into()))
+    }
+
+    /// Gives the playbook editor the tools for the rules that were just loaded.
+    #[doc(hidden)]
+    pub fn set_rule_tools(&self, tools: Arc<dyn RuleTools>) {
+        *self.rule_tools.write().unwrap_or_else(PoisonError::into_inner) = Some(tools);
     }
 
     /// When the last heartbeat came, of each cluster that had one since the start.

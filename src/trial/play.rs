@@ -3,7 +3,13 @@
 //! What the journal tells is judged after every record, so that a state which lasts no time is seen too. Metrics and
 //! readings are not journalled: they are read each second while they are waited for.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    future::poll_fn,
+    pin::pin,
+    sync::Arc,
+    task::Poll,
+    time::{Duration, Instant},
+};
 
 use super::{
     coverage::Coverage,
@@ -45,24 +51,51 @@ pub fn play(
     rules: &Arc<Rules>,
     reached: &mut Coverage,
 ) -> Result<Played, TrialError> {
+    on_virtual_time(play_on_stage(scenario, rules, reached))
+}
+
+/// Plays a scenario, or returns `None` if the real clock reaches the deadline first.
+pub(crate) fn play_until(
+    scenario: &Scenario,
+    rules: &Arc<Rules>,
+    deadline: Instant,
+) -> Result<Option<Played>, TrialError> {
     on_virtual_time(async {
-        let cluster = &scenario.cluster;
-        let mut stage =
-            Stage::new(inventory(cluster), &cluster.nodes, &cluster.control_planes, rules);
-        let mut judged: Vec<_> = scenario.expect.iter().map(Judged::new).collect();
-        let mut misses = perform(scenario, &mut stage, &mut judged).await?;
-        let fold = stage.fold(|record, at, state| {
-            reached.take(record, state);
-            for one in &mut judged {
-                one.after(record, at, state);
+        let mut coverage = Coverage::default();
+        let mut playing = pin!(play_on_stage(scenario, rules, &mut coverage));
+        // The ticks wake this task during long waits in virtual time.
+        let mut ticks = tokio::time::interval(READ_EVERY);
+        poll_fn(|context| {
+            if Instant::now() >= deadline {
+                return Poll::Ready(Ok(None));
             }
-        });
-        let known = fold.await?;
-        misses.extend(judged.into_iter().filter_map(Judged::miss));
-        misses.sort_by_key(|miss| miss.line);
-        let story = story(&known).into_iter().map(|line| (line.at.since(ZERO), line));
-        Ok(Played { misses, story: story.collect() })
+            while ticks.poll_tick(context).is_ready() {}
+            playing.as_mut().poll(context).map_ok(Some)
+        })
+        .await
     })
+}
+
+async fn play_on_stage(
+    scenario: &Scenario,
+    rules: &Arc<Rules>,
+    reached: &mut Coverage,
+) -> Result<Played, TrialError> {
+    let cluster = &scenario.cluster;
+    let mut stage = Stage::new(inventory(cluster), &cluster.nodes, &cluster.control_planes, rules);
+    let mut judged: Vec<_> = scenario.expect.iter().map(Judged::new).collect();
+    let mut misses = perform(scenario, &mut stage, &mut judged).await?;
+    let fold = stage.fold(|record, at, state| {
+        reached.take(record, state);
+        for one in &mut judged {
+            one.after(record, at, state);
+        }
+    });
+    let known = fold.await?;
+    misses.extend(judged.into_iter().filter_map(Judged::miss));
+    misses.sort_by_key(|miss| miss.line);
+    let story = story(&known).into_iter().map(|line| (line.at.since(ZERO), line));
+    Ok(Played { misses, story: story.collect() })
 }
 
 /// Lets everything happen, and takes the readings; what could not happen is a miss.

@@ -49,6 +49,7 @@ async fn a_question_is_told_with_its_command_until_it_is_taken_and_so_is_its_end
             fs::write(config.store.join(name), format!("{text}\n")).unwrap();
             config.store.join(name)
         };
+        config.external_url = Some("https://quorate.test".into());
         config.notify = vec![
             Channel::Webhook(file("silent", &format!("http://{}", silent.local_addr().unwrap()))),
             Channel::Webhook(file("chat", &chat)),
@@ -69,6 +70,9 @@ async fn a_question_is_told_with_its_command_until_it_is_taken_and_so_is_its_end
         (&event["routing_key"], &event["event_action"]),
         (&json!("r0ut1ng"), &json!("trigger"))
     );
+    let runs = app.get("/api/v1/runs").await.json;
+    let link = format!("https://quorate.test/ui/runs/{}", runs["items"][0]["id"].as_str().unwrap());
+    assert!(message.contains(&link) && event["links"][0]["href"] == link, "{message} {event}");
     let typed = app.cli(&command.split(' ').skip(1).collect::<Vec<_>>()).await;
     assert_eq!(typed.code, 0, "{typed:?}");
 
@@ -87,6 +91,7 @@ async fn a_question_is_told_with_its_command_until_it_is_taken_and_so_is_its_end
 async fn a_cluster_whose_heartbeat_has_not_come_since_the_start_is_told_as_deaf() {
     let (chat, mut messages) = receiver().await;
     let app = TestApp::with(|config| {
+        config.external_url = Some("https://quorate.test".into());
         fs::write(config.store.join("chat"), &chat).unwrap();
         config.notify = vec![Channel::Webhook(config.store.join("chat"))];
     })
@@ -104,6 +109,7 @@ async fn a_cluster_whose_heartbeat_has_not_come_since_the_start_is_told_as_deaf(
     }
     let (minute, text) = told.expect("nobody is told within an hour");
     assert!(minute > 15 && text.contains("Heartbeat missing"), "after {minute} minutes: {text}");
+    assert!(text.contains("https://quorate.test/ui/clusters/c1"), "{text}");
     assert!(text.contains("no QuorateHeartbeat has arrived from c1"), "{text}");
     app.stop().await;
 }
@@ -148,6 +154,7 @@ async fn a_cluster_that_stays_without_quorum_is_told_whatever_is_decided_and_a_r
 async fn machines_that_may_come_back_are_told_as_a_question() {
     let (chat, mut messages) = receiver().await;
     let app = TestApp::with(|config| {
+        config.external_url = Some("https://quorate.test".into());
         fs::write(config.store.join("chat"), &chat).unwrap();
         config.notify = vec![Channel::Webhook(config.store.join("chat"))];
     })
@@ -159,6 +166,7 @@ async fn machines_that_may_come_back_are_told_as_a_question() {
     let told = next(&mut messages).await["text"].to_string();
     assert!(told.contains("Operator needed: etcd in c1"), "{told}");
     assert!(told.contains("quorate attest"), "{told}");
+    assert!(told.contains("https://quorate.test/ui/incidents/inc_"), "{told}");
     app.stop().await;
 }
 

@@ -10,7 +10,7 @@ use quorate_domain::rules::{
     diagnostic::Diagnostic,
     playbook::model::{ActionCall, Destroys, Playbook, Step, StepKind, calls},
     response::Response,
-    yaml::{Node, documents, read::Sink},
+    yaml::{Document, Node, documents, read::Sink},
 };
 use quorate_targets::dispatch::catalogue::catalogue;
 
@@ -38,8 +38,28 @@ pub(super) fn check(
     alerts: Option<&Alerts>,
     inventory: Option<&Inventory<'_>>,
 ) -> Vec<Diagnostic> {
-    let mut sink = Sink::new(file, text);
-    for document in documents(text).0 {
+    check_documents(Sink::new(file, text), documents(text).0, rules, alerts, inventory)
+}
+
+/// Like [`check`], but skips configurations, whose checks open the files that they name.
+pub(super) fn check_rules_only(file: &str, text: &str, rules: &Rules) -> Vec<Diagnostic> {
+    let (mut documents, _) = documents(text);
+    documents.retain(|Document { root, .. }| {
+        matches!(root.get("kind").and_then(Node::as_str), Some("Playbook" | "Response"))
+            && root.get("spec").is_some()
+    });
+    check_documents(Sink::new(file, text), documents, rules, None, None)
+}
+
+fn check_documents(
+    mut sink: Sink<'_>,
+    documents: Vec<Document>,
+    rules: &Rules,
+    alerts: Option<&Alerts>,
+    inventory: Option<&Inventory<'_>>,
+) -> Vec<Diagnostic> {
+    let file = sink.file();
+    for document in documents {
         let root = &document.root;
         let name =
             root.get("metadata").and_then(|head| head.get("name")?.as_str()).unwrap_or_default();

@@ -35,26 +35,28 @@ const KEPT: Duration = Duration::from_hours(7 * 24);
 /// How long an answer waits for its line.
 const WITHIN: Duration = Duration::from_millis(500);
 
-/// One order.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// A command, login or logout in the audit log.
+#[derive(Clone, Debug, Serialize, Deserialize, utoipa::ToSchema)]
 pub struct Entry {
-    /// When it came.
+    /// When the request arrived.
+    #[schema(value_type = String, format = DateTime)]
     pub at: Time,
-    /// The name of its token; none where its sender was not let in.
+    /// The user, if authenticated.
     pub by: Option<String>,
-    /// The address that it came from.
+    /// The client's IP address.
+    #[schema(value_type = Option<String>)]
     pub from: Option<IpAddr>,
-    /// Where it was posted.
+    /// The request's path.
     pub path: String,
-    /// Why, as its sender said.
+    /// The reason that the user gave.
     pub reason: Option<String>,
-    /// The rest of its body.
+    /// The rest of the request body.
     pub terms: Option<String>,
-    /// The HTTP status of the answer; none where its sender did not wait for that.
+    /// The HTTP status, unless the client disconnected first.
     pub status: Option<u16>,
-    /// What it was told.
+    /// The message of the response.
     pub answer: String,
-    /// Orders of senders that may give none, refused alike since the last line of that kind.
+    /// The number of similar refusals that were not recorded since the last such entry.
     pub suppressed: u64,
 }
 

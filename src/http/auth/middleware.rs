@@ -88,7 +88,7 @@ fn asks_for_token(request: &Request) -> bool {
     has(local_token::NONCE) && !has(AUTHORIZATION.as_str()) && request.body().is_end_stream()
 }
 
-fn to_login(uri: &Uri) -> Response {
+pub(crate) fn to_login(uri: &Uri) -> Response {
     let target = uri.path_and_query().map_or("/ui", |target| target.as_str());
     let next = target.replace('%', "%25").replace('&', "%26").replace('+', "%2B");
     Redirect::to(&format!("/ui/login?next={next}")).into_response()

@@ -19,6 +19,11 @@ use crate::{
 };
 use quorate_domain::rules::response::Role;
 
+/// List the audit log, newest first.
+#[utoipa::path(
+    get, path = "/api/v1/audit", security(("token" = ["operator"])),
+    params(AuditQuery), responses((status = OK, body = Page<Entry>))
+)]
 pub(crate) async fn audit(
     State(api): State<Arc<ApiState>>,
     caller: Caller,

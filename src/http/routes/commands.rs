@@ -73,40 +73,61 @@ impl<T: DeserializeOwned> FromRequest<Arc<ApiState>> for Order<T> {
     }
 }
 
-/// Only a reason.
-#[derive(Debug, Deserialize)]
+/// A command that needs only a reason.
+#[derive(Debug, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Because {
+pub(crate) struct CommandRequest {
+    /// The reason for the audit log, 1 to 2,000 characters.
+    #[schema(value_type = String)]
     reason: Option<String>,
 }
 
-#[derive(Debug, Deserialize)]
+/// An approval.
+#[derive(Debug, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Approving {
+pub(crate) struct ApproveRequest {
+    /// The reason for the audit log, 1 to 2,000 characters.
+    #[schema(value_type = String)]
     reason: Option<String>,
+    /// The run's full `ask.digest`. The approval is refused if the request has changed. Required of browsers.
     digest: Option<String>,
+    /// The most revisions that may be lost. Default: the upper bound in the request.
     max_loss: Option<u64>,
 }
 
-#[derive(Debug, Deserialize)]
+/// An attestation that a member is permanently lost.
+#[derive(Debug, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Attesting {
+pub(crate) struct AttestRequest {
+    /// The member's name.
     member: String,
+    /// The reason for the audit log, 1 to 2,000 characters.
+    #[schema(value_type = String)]
     reason: Option<String>,
+    /// How long the attestation is valid. Default: `1h`.
     r#for: Option<String>,
+    /// When the member last took part in writes.
+    #[schema(value_type = Option<String>, format = DateTime)]
     since: Option<Time>,
+    /// Attest even if the data is still readable or the process cannot be observed.
     #[serde(default)]
     despite_data: bool,
+    /// The host was replaced, and the old one is permanently off.
     #[serde(default)]
     new_machine: bool,
+    /// Withdraw the attestation.
     #[serde(default)]
     revoke: bool,
 }
 
-#[derive(Debug, Deserialize)]
+/// A pause of repairs.
+#[derive(Debug, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Pausing {
+pub(crate) struct PauseRequest {
+    /// The reason for the audit log, 1 to 2,000 characters.
+    #[schema(value_type = String)]
     reason: Option<String>,
+    /// How long to pause, such as `30m`. Default: until unpaused.
     r#for: Option<String>,
 }
 
@@ -150,12 +171,17 @@ fn span(text: Option<&str>) -> Result<Option<Duration>, Refusal> {
     }
 }
 
+/// Approve a run. A response's `approval.role` can lower the role to operator.
+#[utoipa::path(
+    post, path = "/api/v1/runs/{id}/approve", security(("token" = ["approver"])),
+    params(("id" = String, Path)), request_body = ApproveRequest, responses((status = OK, body = Done))
+)]
 pub(crate) async fn approve(
     State(api): State<Arc<ApiState>>,
     caller: Caller,
     identity: Identity,
     Path(id): Path<String>,
-    Order(order): Order<Approving>,
+    Order(order): Order<ApproveRequest>,
 ) -> Answer {
     caller.require(Role::Operator)?;
     let run = run_id(&id)?;
@@ -181,51 +207,76 @@ pub(crate) fn approver_of(state: &Engine, run: RunId) -> Role {
     role().unwrap_or(Role::Approver)
 }
 
+/// Deny an approval request.
+#[utoipa::path(
+    post, path = "/api/v1/runs/{id}/deny", security(("token" = ["operator"])),
+    params(("id" = String, Path)), request_body = CommandRequest, responses((status = OK, body = Done))
+)]
 pub(crate) async fn deny(
     State(api): State<Arc<ApiState>>,
     caller: Caller,
     Path(id): Path<String>,
-    Order(order): Order<Because>,
+    Order(order): Order<CommandRequest>,
 ) -> Answer {
     caller.require(Role::Operator)?;
     api.order(commands::Order::Deny(run_id(&id)?, caller.says(order.reason)?)).await
 }
 
+/// Resume a parked run.
+#[utoipa::path(
+    post, path = "/api/v1/runs/{id}/resume", security(("token" = ["operator"])),
+    params(("id" = String, Path)), request_body = CommandRequest, responses((status = OK, body = Done))
+)]
 pub(crate) async fn resume(
     State(api): State<Arc<ApiState>>,
     caller: Caller,
     Path(id): Path<String>,
-    Order(order): Order<Because>,
+    Order(order): Order<CommandRequest>,
 ) -> Answer {
     caller.require(Role::Operator)?;
     api.order(commands::Order::Resume(run_id(&id)?, caller.says(order.reason)?)).await
 }
 
+/// Abandon a parked run.
+#[utoipa::path(
+    post, path = "/api/v1/runs/{id}/abandon", security(("token" = ["operator"])),
+    params(("id" = String, Path)), request_body = CommandRequest, responses((status = OK, body = Done))
+)]
 pub(crate) async fn abandon(
     State(api): State<Arc<ApiState>>,
     caller: Caller,
     Path(id): Path<String>,
-    Order(order): Order<Because>,
+    Order(order): Order<CommandRequest>,
 ) -> Answer {
     caller.require(Role::Operator)?;
     api.order(commands::Order::Abandon(run_id(&id)?, caller.says(order.reason)?)).await
 }
 
+/// Delete the old data, copies and snapshots that a run kept.
+#[utoipa::path(
+    post, path = "/api/v1/runs/{id}/clean", security(("token" = ["approver"])),
+    params(("id" = String, Path)), request_body = CommandRequest, responses((status = OK, body = Done))
+)]
 pub(crate) async fn clean(
     State(api): State<Arc<ApiState>>,
     caller: Caller,
     Path(id): Path<String>,
-    Order(order): Order<Because>,
+    Order(order): Order<CommandRequest>,
 ) -> Answer {
     caller.require(Role::Approver)?;
     api.order(commands::Order::Clean(run_id(&id)?, caller.says(order.reason)?)).await
 }
 
+/// Acknowledge possible data loss.
+#[utoipa::path(
+    post, path = "/api/v1/losses/{id}/ack", security(("token" = ["operator"])),
+    params(("id" = String, Path)), request_body = CommandRequest, responses((status = OK, body = Done))
+)]
 pub(crate) async fn ack(
     State(api): State<Arc<ApiState>>,
     caller: Caller,
     Path(id): Path<String>,
-    Order(order): Order<Because>,
+    Order(order): Order<CommandRequest>,
 ) -> Answer {
     caller.require(Role::Operator)?;
     let loss = LossId::parse(&id);
@@ -233,11 +284,16 @@ pub(crate) async fn ack(
     api.order(commands::Order::Ack(loss, caller.says(order.reason)?)).await
 }
 
+/// Attest that a member is permanently lost, or revoke an attestation.
+#[utoipa::path(
+    post, path = "/api/v1/clusters/{name}/attest", security(("token" = ["approver"])),
+    params(("name" = String, Path)), request_body = AttestRequest, responses((status = OK, body = Done))
+)]
 pub(crate) async fn attest(
     State(api): State<Arc<ApiState>>,
     caller: Caller,
     Path(name): Path<String>,
-    Order(order): Order<Attesting>,
+    Order(order): Order<AttestRequest>,
 ) -> Answer {
     caller.require(Role::Approver)?;
     let lasts = span(order.r#for.as_deref())?.unwrap_or(ATTESTED_FOR);
@@ -246,16 +302,21 @@ pub(crate) async fn attest(
     if order.revoke {
         return api.order(commands::Order::Revoke(cluster, member, said)).await;
     }
-    let Attesting { since, despite_data, new_machine, .. } = order;
+    let AttestRequest { since, despite_data, new_machine, .. } = order;
     let terms = Terms { lasts, since, despite_data, new_machine };
     api.order(commands::Order::Attest { cluster, member, said, terms }).await
 }
 
+/// Pause repairs of a cluster.
+#[utoipa::path(
+    post, path = "/api/v1/clusters/{name}/pause", security(("token" = ["operator"])),
+    params(("name" = String, Path)), request_body = PauseRequest, responses((status = OK, body = Done))
+)]
 pub(crate) async fn pause(
     State(api): State<Arc<ApiState>>,
     caller: Caller,
     Path(name): Path<String>,
-    Order(order): Order<Pausing>,
+    Order(order): Order<PauseRequest>,
 ) -> Answer {
     caller.require(Role::Operator)?;
     let lasts = span(order.r#for.as_deref())?;
@@ -263,11 +324,16 @@ pub(crate) async fn pause(
     api.order(commands::Order::Pause { cluster: ClusterName::from(name), said, lasts }).await
 }
 
+/// End a pause.
+#[utoipa::path(
+    post, path = "/api/v1/clusters/{name}/unpause", security(("token" = ["operator"])),
+    params(("name" = String, Path)), request_body = CommandRequest, responses((status = OK, body = Done))
+)]
 pub(crate) async fn unpause(
     State(api): State<Arc<ApiState>>,
     caller: Caller,
     Path(name): Path<String>,
-    Order(order): Order<Because>,
+    Order(order): Order<CommandRequest>,
 ) -> Answer {
     caller.require(Role::Operator)?;
     let said = caller.says(order.reason)?;

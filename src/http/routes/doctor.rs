@@ -11,6 +11,11 @@ use crate::{ApiState, LOOK_WITHIN, auth::Caller, error::Refusal, views::DoctorVi
 use quorate_domain::{base::id::ClusterName, cell::commands::types::Order};
 use quorate_engine::state::State as Engine;
 
+/// Check the prerequisites of a repair now.
+#[utoipa::path(
+    get, path = "/api/v1/doctor/{cluster}", security(("token" = ["viewer"])),
+    params(("cluster" = String, Path)), responses((status = OK, body = DoctorView))
+)]
 pub(crate) async fn doctor(
     State(state): State<Arc<ApiState>>,
     _: Caller,

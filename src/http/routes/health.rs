@@ -14,8 +14,12 @@ use quorate_telemetry::metrics::{CLASSIC, OPEN_METRICS};
 /// An engine that takes longer is not ready; probes have a limit of a second by custom.
 const READY_WITHIN: Duration = Duration::from_millis(900);
 
-/// Current counts are read from what the cells published last. With thousands of clusters that takes tenths of a second,
-/// and so none of the threads that take webhooks.
+/// Get the Prometheus metrics.
+// Rendering takes tenths of a second with thousands of clusters, so it stays off the webhook's threads.
+#[utoipa::path(
+    get, path = "/metrics",
+    responses((status = OK, body = String))
+)]
 pub(crate) async fn metrics(
     State(api): State<Arc<ApiState>>,
     headers: HeaderMap,
@@ -38,13 +42,20 @@ pub(crate) async fn metrics(
     Ok(([(header::CONTENT_TYPE, kind)], page).into_response())
 }
 
-/// The process serves.
+/// Return 200 while the process serves requests.
+#[utoipa::path(
+    get, path = "/-/healthy",
+    responses((status = OK, body = String))
+)]
 pub(crate) async fn healthy() -> &'static str {
     "quorate is healthy\n"
 }
 
-/// The journal was replayed (there is no engine before that), takes what is written, and the engine
-/// answers and comes round.
+/// Return 200 if the engine responds and the store accepts writes, otherwise 503.
+#[utoipa::path(
+    get, path = "/-/ready",
+    responses((status = OK, body = String))
+)]
 pub(crate) async fn ready(State(api): State<Arc<ApiState>>) -> Result<&'static str, Refusal> {
     match tokio::time::timeout(READY_WITHIN, api.handle.read(|_| ())).await {
         Ok(Some(())) if !api.handle.is_durable() => Err(Refusal::Unavailable(

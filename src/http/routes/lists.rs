@@ -36,15 +36,21 @@ const LIMIT_DEFAULT: usize = 100;
 /// Items of one page.
 const LIMIT_MAX: usize = 1000;
 
-/// `?limit=100&after=…`, and what is to be left out.
-#[derive(Debug, Deserialize)]
+/// The page and the filters of a list.
+#[derive(Debug, Deserialize, utoipa::IntoParams)]
+#[into_params(parameter_in = Query)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Paging {
+    /// The page size, from 1 to 1000. Default: 100.
     limit: Option<usize>,
+    /// The previous page's `next`.
     after: Option<String>,
+    /// Only items of this cluster. For alerts, `none` selects those without a cluster.
     cluster: Option<String>,
+    /// Clusters: an etcd verdict. Alerts: `firing`, `silenced` or `resolved`. Incidents: `open`, `closed`, a phase or an
+    /// outcome. Runs: a state, such as `awaiting_approval` or `abandoned`. Loss records: `possible` or `acknowledged`.
     state: Option<String>,
-    /// The beginning of an id, or its short form.
+    /// Only incidents, runs or loss records whose id starts with this string, or whose short id equals it.
     prefix: Option<String>,
 }
 
@@ -124,6 +130,11 @@ impl Paging {
     }
 }
 
+/// List clusters and their verdicts.
+#[utoipa::path(
+    get, path = "/api/v1/clusters", security(("token" = ["viewer"])),
+    params(Paging), responses((status = OK, body = Page<ClusterView>))
+)]
 pub(crate) async fn clusters(
     State(api): State<Arc<ApiState>>,
     _: Caller,
@@ -143,6 +154,11 @@ pub(crate) async fn clusters(
     api.look_long(page).await.map(Json)
 }
 
+/// Get a cluster with its probe results.
+#[utoipa::path(
+    get, path = "/api/v1/clusters/{name}", security(("token" = ["viewer"])),
+    params(("name" = String, Path)), responses((status = OK, body = ClusterView))
+)]
 pub(crate) async fn cluster(
     State(api): State<Arc<ApiState>>,
     _: Caller,
@@ -153,6 +169,11 @@ pub(crate) async fn cluster(
     api.look(view).await?.map(Json).ok_or(missing)
 }
 
+/// List alerts.
+#[utoipa::path(
+    get, path = "/api/v1/alerts", security(("token" = ["viewer"])),
+    params(Paging), responses((status = OK, body = Page<AlertView>))
+)]
 pub(crate) async fn alerts(
     State(api): State<Arc<ApiState>>,
     _: Caller,
@@ -183,6 +204,11 @@ pub(crate) async fn alerts(
     Ok(Json(Page { items, next }))
 }
 
+/// Get an alert by its fingerprint or a unique prefix.
+#[utoipa::path(
+    get, path = "/api/v1/alerts/{fingerprint}", security(("token" = ["viewer"])),
+    params(("fingerprint" = String, Path)), responses((status = OK, body = AlertView))
+)]
 pub(crate) async fn alert(
     State(api): State<Arc<ApiState>>,
     _: Caller,
@@ -213,6 +239,11 @@ pub(crate) async fn alert(
     }
 }
 
+/// List incidents.
+#[utoipa::path(
+    get, path = "/api/v1/incidents", security(("token" = ["viewer"])),
+    params(Paging), responses((status = OK, body = Page<IncidentView>))
+)]
 pub(crate) async fn incidents(
     State(api): State<Arc<ApiState>>,
     _: Caller,
@@ -236,6 +267,11 @@ pub(crate) async fn incidents(
     api.look_long(page).await.map(Json)
 }
 
+/// Get an incident with its timeline.
+#[utoipa::path(
+    get, path = "/api/v1/incidents/{id}", security(("token" = ["viewer"])),
+    params(("id" = String, Path)), responses((status = OK, body = IncidentView))
+)]
 pub(crate) async fn incident(
     State(api): State<Arc<ApiState>>,
     _: Caller,
@@ -253,6 +289,11 @@ pub(crate) async fn incident(
     api.look(view).await?.map(Json).ok_or(missing)
 }
 
+/// List runs.
+#[utoipa::path(
+    get, path = "/api/v1/runs", security(("token" = ["viewer"])),
+    params(Paging), responses((status = OK, body = Page<RunView>))
+)]
 pub(crate) async fn runs(
     State(api): State<Arc<ApiState>>,
     _: Caller,
@@ -276,6 +317,11 @@ pub(crate) async fn runs(
     api.look_long(page).await.map(Json)
 }
 
+/// Get a run with its steps and approval request.
+#[utoipa::path(
+    get, path = "/api/v1/runs/{id}", security(("token" = ["viewer"])),
+    params(("id" = String, Path)), responses((status = OK, body = RunView))
+)]
 pub(crate) async fn run(
     State(api): State<Arc<ApiState>>,
     _: Caller,
@@ -291,6 +337,11 @@ pub(crate) async fn run(
     api.look(view).await?.map(Json).ok_or(missing)
 }
 
+/// List loss records.
+#[utoipa::path(
+    get, path = "/api/v1/losses", security(("token" = ["viewer"])),
+    params(Paging), responses((status = OK, body = Page<LossView>))
+)]
 pub(crate) async fn losses(
     State(api): State<Arc<ApiState>>,
     _: Caller,
@@ -313,6 +364,11 @@ pub(crate) async fn losses(
     api.look_long(page).await.map(Json)
 }
 
+/// Get a loss record.
+#[utoipa::path(
+    get, path = "/api/v1/losses/{id}", security(("token" = ["viewer"])),
+    params(("id" = String, Path)), responses((status = OK, body = LossView))
+)]
 pub(crate) async fn loss(
     State(api): State<Arc<ApiState>>,
     _: Caller,

@@ -31,6 +31,11 @@ pub(crate) struct Me {
     command_secret: Option<String>,
 }
 
+/// Get the caller's name, role and allowed commands.
+#[utoipa::path(
+    get, path = "/api/v1/me", security(("token" = ["viewer"])),
+    responses((status = OK, body = Me))
+)]
 pub(crate) async fn me(State(api): State<Arc<ApiState>>, identity: Identity) -> Json<Me> {
     let Identity { caller, method } = identity;
     // A session's secret must not be obtainable with its cookie alone.

@@ -1,4 +1,4 @@
-//! The request handlers. The router is in the crate root.
+//! The request handlers. Each declares its method, path and role for the router and the `OpenAPI` document.
 
 pub(crate) mod alert_names;
 pub(crate) mod audit;
@@ -7,9 +7,77 @@ pub(crate) mod doctor;
 pub(crate) mod health;
 pub(crate) mod lists;
 pub(crate) mod me;
+pub(crate) mod openapi;
 pub(crate) mod payload;
 pub(crate) mod plans;
 pub mod reload;
+pub(crate) mod rules;
 pub(crate) mod stream;
 pub(crate) mod webhook;
 pub(crate) mod why;
+
+use std::sync::Arc;
+
+use utoipa_axum::{
+    router::{OpenApiRouter, UtoipaMethodRouter},
+    routes,
+};
+
+use crate::{ApiState, server::request_limits::Class};
+
+type Route = UtoipaMethodRouter<Arc<ApiState>>;
+
+/// Every route of the API, with its request class.
+pub(crate) fn all() -> impl Iterator<Item = (Class, OpenApiRouter<Arc<ApiState>>)> {
+    let classes = [
+        (Class::Webhook, vec![routes!(webhook::receive), routes!(webhook::receive_posted)]),
+        (Class::Order, orders()),
+        (Class::Read, reads()),
+        (Class::Plan, vec![routes!(plans::plan), routes!(doctor::doctor)]),
+        (Class::Stream, vec![routes!(stream::stream)]),
+        (
+            Class::Editor,
+            vec![routes!(rules::check), routes!(rules::scenarios), routes!(rules::backtest)],
+        ),
+        (Class::Scrape, vec![routes!(health::metrics), routes!(openapi::openapi)]),
+        (Class::Probe, vec![routes!(health::healthy), routes!(health::ready)]),
+        (Class::Reload, vec![routes!(reload::reload)]),
+    ];
+    classes.into_iter().map(|(class, routes)| {
+        (class, routes.into_iter().fold(OpenApiRouter::default(), OpenApiRouter::routes))
+    })
+}
+
+fn reads() -> Vec<Route> {
+    vec![
+        routes!(lists::clusters),
+        routes!(lists::cluster),
+        routes!(lists::alerts),
+        routes!(lists::alert),
+        routes!(lists::incidents),
+        routes!(lists::incident),
+        routes!(lists::runs),
+        routes!(lists::run),
+        routes!(lists::losses),
+        routes!(lists::loss),
+        routes!(why::why),
+        routes!(me::me),
+        routes!(audit::audit),
+        routes!(rules::rules),
+    ]
+}
+
+fn orders() -> Vec<Route> {
+    vec![
+        routes!(plans::run),
+        routes!(commands::approve),
+        routes!(commands::deny),
+        routes!(commands::resume),
+        routes!(commands::abandon),
+        routes!(commands::clean),
+        routes!(commands::ack),
+        routes!(commands::attest),
+        routes!(commands::pause),
+        routes!(commands::unpause),
+    ]
+}

@@ -30,25 +30,39 @@ use quorate_engine::{commands, state::State as Engine};
 /// behind them. What is known by then is shown.
 pub const LOOK_WITHIN: Duration = Duration::from_secs(75);
 
-#[derive(Debug, Deserialize)]
+/// A playbook to preview.
+#[derive(Debug, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Planning {
+pub(crate) struct PlanRequest {
+    /// The playbook's name.
     playbook: String,
+    /// The target cluster.
     cluster: String,
+    /// Playbook parameters.
+    #[schema(value_type = Object)]
     #[serde(default)]
     params: BTreeMap<String, Json_>,
+    /// Also explain each step and guard.
     #[serde(default)]
     explain: bool,
 }
 
-#[derive(Debug, Deserialize)]
+/// A playbook to run.
+#[derive(Debug, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Running {
+pub(crate) struct RunRequest {
+    /// The playbook's name.
     playbook: String,
+    /// The target cluster.
     cluster: String,
+    /// Playbook parameters.
+    #[schema(value_type = Object)]
     #[serde(default)]
     params: BTreeMap<String, Json_>,
+    /// The reason for the audit log, 1 to 2,000 characters.
+    #[schema(value_type = String)]
     reason: Option<String>,
+    /// Guards to bypass, as in `quorate run --override`.
     #[serde(default)]
     r#override: Vec<String>,
 }
@@ -64,10 +78,15 @@ fn values(params: &BTreeMap<String, Json_>) -> Result<BTreeMap<String, Value>, R
     params.iter().map(value).collect()
 }
 
+/// Run a playbook manually.
+#[utoipa::path(
+    post, path = "/api/v1/runs", operation_id = "start_run", security(("token" = ["operator"])),
+    request_body = RunRequest, responses((status = OK, body = Done))
+)]
 pub(crate) async fn run(
     State(api): State<Arc<ApiState>>,
     caller: Caller,
-    Order(order): Order<Running>,
+    Order(order): Order<RunRequest>,
 ) -> Result<Json<Done>, Refusal> {
     caller.require(Role::Operator)?;
     let said = caller.says(order.reason)?;
@@ -90,10 +109,15 @@ pub(crate) async fn run(
     api.order(commands::Order::Run(Box::new(by_hand))).await
 }
 
+/// Preview a playbook without changing anything.
+#[utoipa::path(
+    post, path = "/api/v1/plans", security(("token" = ["viewer"])),
+    request_body = PlanRequest, responses((status = OK, body = PlanView))
+)]
 pub(crate) async fn plan(
     State(api): State<Arc<ApiState>>,
     _: Caller,
-    Order(order): Order<Planning>,
+    Order(order): Order<PlanRequest>,
 ) -> Result<Json<PlanView>, Refusal> {
     let params = values(&order.params)?;
     let cluster = ClusterName::from(order.cluster);

@@ -15,6 +15,11 @@ use quorate_domain::rules::response::Role;
 /// Reloads that may wait: each reads everything, so the first that comes after a change is enough.
 pub const WAITING_MAX: usize = 8;
 
+/// Reload the configuration and rules, and list the changes.
+#[utoipa::path(
+    method(post, put), path = "/-/reload", security(("token" = ["operator"])),
+    responses((status = OK, body = String))
+)]
 pub(crate) async fn reload(
     State(api): State<Arc<ApiState>>,
     caller: Caller,

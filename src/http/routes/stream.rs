@@ -58,7 +58,11 @@ pub(crate) struct StreamQuery {
     cluster: Option<String>,
 }
 
-/// Answers until the reader goes, its token lets nobody in any more, or quorate stops.
+/// Follow changes as server-sent events.
+#[utoipa::path(
+    get, path = "/api/v1/stream", security(("token" = ["viewer"])),
+    params(StreamQuery), responses((status = OK, body = String, content_type = "text/event-stream"))
+)]
 pub(crate) async fn stream(
     State(api): State<Arc<ApiState>>,
     identity: Identity,

@@ -37,7 +37,11 @@ impl Measured {
     }
 }
 
-/// Both paths.
+/// Receive an Alertmanager or Grafana webhook.
+#[utoipa::path(
+    method(post, put), path = PATH, security(("sender" = [])),
+    request_body = Object, responses((status = OK, body = Receipt))
+)]
 pub(crate) async fn receive(State(api): State<Arc<ApiState>>, request: Request) -> Response {
     let began = Instant::now();
     let mut measured = Measured::of(&request);
@@ -55,6 +59,15 @@ pub(crate) async fn receive(State(api): State<Arc<ApiState>>, request: Request) 
         measured.bytes,
     );
     response
+}
+
+/// Receive alerts directly from Prometheus or vmalert.
+#[utoipa::path(
+    post, path = POSTED, security(("sender" = [])),
+    request_body = Vec<Object>, responses((status = OK, body = Receipt))
+)]
+pub(crate) async fn receive_posted(api: State<Arc<ApiState>>, request: Request) -> Response {
+    receive(api, request).await
 }
 
 /// A webhook that the gate did not let in, or that came to another path.

@@ -14,7 +14,11 @@ use crate::{
     views::{Question, WhyView},
 };
 
-/// For an incident, a run, a loss or an alert's fingerprint.
+/// Explain an incident, run, loss record or alert.
+#[utoipa::path(
+    get, path = "/api/v1/why/{id}", security(("token" = ["viewer"])),
+    params(("id" = String, Path)), responses((status = OK, body = WhyView))
+)]
 pub(crate) async fn why(
     State(api): State<Arc<ApiState>>,
     _: Caller,

@@ -15,6 +15,8 @@ const JS: &str = "text/javascript; charset=utf-8";
 const FILES: &[(&str, &str, &str)] = &[
     ("api.js", JS, include_str!("assets/api.js")),
     ("commands.js", JS, include_str!("assets/commands.js")),
+    ("editor.css", CSS, include_str!("assets/editor.css")),
+    ("editor.js", JS, include_str!("assets/editor.js")),
     ("icon.svg", "image/svg+xml", include_str!("assets/icon.svg")),
     ("live.js", JS, include_str!("assets/live.js")),
     ("login.js", JS, include_str!("assets/login.js")),

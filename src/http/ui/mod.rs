@@ -4,6 +4,7 @@
 
 mod assets;
 mod commands;
+mod editor;
 mod events;
 pub(crate) mod layout;
 mod login;
@@ -24,7 +25,7 @@ pub(crate) fn router(api: &Arc<ApiState>) -> Router<Arc<ApiState>> {
         .route("/ui/", home)
         .route("/ui/assets/{name}", get(assets::file))
         .route("/ui/{*unknown}", missing)
-        .merge(gated(api, Class::Page, pages::router()))
+        .merge(gated(api, Class::Page, pages::router().route("/ui/playbooks", get(editor::page))))
         .merge(gated(api, Class::Stream, Router::new().route("/ui/events", get(events::stream))))
         .merge(login::router(api))
         .route_layer(map_response(layout::finish))

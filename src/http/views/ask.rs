@@ -1,6 +1,7 @@
 //! What a run asks: the question as it was journalled, and what follows a yes.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::LossBounds;
 use quorate_domain::{
@@ -21,25 +22,27 @@ use quorate_domain::{
 /// The digits of a digest that a command shows. `quorate approve` expands them.
 const SHORT_DIGEST: usize = 12;
 
-/// What a run asks.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// An approval request.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct AskView {
-    /// Whether it still waits for the answer.
+    /// Whether the run is waiting for a decision.
     pub open: bool,
-    /// Whether it ended without an answer.
+    /// Whether the request expired without a decision.
     #[serde(default)]
     pub expired: bool,
-    /// Why a person is asked, where the run could have decided by itself otherwise.
+    /// Why approval is needed even though the run could otherwise proceed automatically.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub why: Option<String>,
-    /// What an approval is bound to.
+    /// Identifies the evidence that an approval is bound to.
     pub digest: String,
     /// The chosen survivor.
+    #[schema(value_type = Option<String>)]
     pub survivor: Option<MemberName>,
-    /// What is shown: `evidence`, `loss`, `commands`; what is not listed is left out.
+    /// The sections to display: `evidence`, `loss` or `commands`.
     #[serde(default)]
+    #[schema(value_type = Vec<String>)]
     pub show: Vec<Show>,
-    /// What is lost by a yes, as far as it is known; `None` where it is not shown.
+    /// The expected data loss, if `show` includes it.
     pub loss: Option<LossBounds>,
     /// Same as `loss.lower`, or 0.
     #[serde(default)]
@@ -47,26 +50,28 @@ pub struct AskView {
     /// Same as `loss.upper`.
     #[serde(default)]
     pub loss_upper: Option<u64>,
-    /// Why it may be more than that sounds.
+    /// Reasons why the loss may be larger.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub caveats: Vec<String>,
-    /// What that rests on.
+    /// The supporting readings.
     pub evidence: Vec<String>,
-    /// The same in short.
+    /// A summary of the evidence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<super::schemas::EvidenceSummary>)]
     pub gist: Option<Gist>,
     /// Every command that follows.
     pub commands: Vec<String>,
-    /// The first of them that is past the point of no return, from 0; only where one run is asked for, while it asks.
+    /// The index of the first command past the point of no return. Only for a single run with an open request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub no_return_at: Option<usize>,
-    /// How long it takes after a yes, and what that is founded on; likewise.
+    /// The estimated duration after approval, and its basis. Set like `no_return_at`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub takes: Option<String>,
-    /// The figure of that, where there is one.
+    /// The estimated duration in seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub takes_seconds: Option<u64>,
-    /// When the question expires.
+    /// When the request expires.
+    #[schema(value_type = String, format = DateTime)]
     pub until: Time,
 }
 

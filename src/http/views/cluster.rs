@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::{
     health::HealthView,
@@ -25,75 +26,85 @@ use quorate_domain::{
 use quorate_engine::state::State;
 
 /// A cluster.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct ClusterView {
     /// Its name.
+    #[schema(value_type = String)]
     pub name: ClusterName,
-    /// Free labels of the inventory.
+    /// Its labels in the inventory.
     pub labels: BTreeMap<String, String>,
     /// `observe`, `propose` or `auto`.
     pub mode: String,
-    /// The verdict of the last look; `unknown` before the first.
+    /// The latest etcd verdict, or `unknown` before the first probe.
     pub verdict: String,
-    /// Why.
+    /// The reason.
     pub reason: String,
-    /// Why the cluster is not worked on any more, if it is not.
+    /// Why quorate has stopped managing the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped: Option<String>,
     /// The leader.
+    #[schema(value_type = Option<String>)]
     pub leader: Option<MemberName>,
-    /// When the last look was complete.
+    /// When the latest probe finished.
+    #[schema(value_type = Option<String>, format = DateTime)]
     pub looked_at: Option<Time>,
-    /// Why we are blind, if we are.
+    /// Why quorate may be network-isolated.
     pub blind: Option<String>,
-    /// Voters that are alive, and all.
+    /// The number of live voters.
     pub alive: usize,
     /// All voters that were counted.
     pub voters: usize,
-    /// Last seen with a leader; `None`: never, so that nothing is ever done to it.
+    /// The last observation with a leader. Without one, quorate does not repair etcd.
     pub last_seen: Option<LastSeen>,
     /// The pause in force.
     pub paused: Option<PauseView>,
-    /// When the maintenance ends that is under way.
+    /// When the current maintenance window ends.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = DateTime)]
     pub maintenance_until: Option<Time>,
     /// Open incidents.
+    #[schema(value_type = Vec<String>)]
     pub incidents: Vec<IncidentId>,
     /// The run that has not ended.
+    #[schema(value_type = Option<String>)]
     pub run: Option<RunId>,
     /// That run, if it is a repair that is working on the cluster and not waiting for an operator.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
     pub repairing: Option<RunId>,
-    /// The runs that keep something on its hosts; only where one cluster is asked for.
+    /// The runs that retain data on its hosts. Omitted in lists.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<String>)]
     pub kept_by: Vec<RunId>,
     /// The oldest loss that nobody acknowledged.
+    #[schema(value_type = Option<String>)]
     pub open_loss: Option<LossId>,
-    /// Its API servers; none where the inventory names no Kubernetes.
+    /// Its API servers, if the cluster has `kubernetes`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub api: Option<ApiView>,
     /// How many of its nodes there are of each verdict.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub node_counts: BTreeMap<String, usize>,
-    /// What is said of many nodes at once.
+    /// A finding that applies to many nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub nodes_reason: Option<String>,
-    /// Its nodes; only where one cluster is asked for.
+    /// Its nodes. Omitted in lists.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schema(value_type = BTreeMap<String, NodeView>)]
     pub nodes: BTreeMap<NodeName, NodeView>,
-    /// Its members; only where one cluster is asked for.
+    /// Its members. Omitted in lists.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub members: Vec<MemberView>,
-    /// What is or was not well, and what was tried; only where one cluster is asked for.
+    /// Current and past failures, with repair attempts. Omitted in lists.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub health: Vec<HealthView>,
-    /// What people said of members, and still counts.
+    /// The valid attestations.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub attested: Vec<Attested>,
-    /// What follow-ups after a recovery found.
+    /// The results of checks after a recovery.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub findings: Vec<Finding>,
-    /// What is wrong though it changes no verdict, each with what to do.
+    /// Problems that do not affect the verdict, with advice.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
     /// The one of them that cannot wait: two clusters take writes.
@@ -104,66 +115,75 @@ pub struct ClusterView {
     pub silent_controls: Vec<String>,
     /// Free bytes where the backups go, by host.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schema(value_type = BTreeMap<String, u64>)]
     pub free_bytes: BTreeMap<HostName, u64>,
 }
 
-/// When a cluster was last seen with a leader, and where it stood.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// The last observation of a cluster with a leader.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct LastSeen {
-    /// When.
+    /// The time.
+    #[schema(value_type = String, format = DateTime)]
     pub at: Time,
     /// Its revision.
     pub revision: i64,
-    /// Revisions per second at the clients' busiest, as a look and the next one tell: at least so many.
+    /// A lower bound of the peak write rate, in revisions per second.
     pub busiest_least: u64,
-    /// At most so many within one second.
+    /// An upper bound of the peak write rate.
     pub busiest_most: u64,
     /// `etcd.write_rate_max`.
     pub write_rate_max: Option<u64>,
 }
 
-/// A pause.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// A pause of repairs.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct PauseView {
-    /// Who.
+    /// The user.
     pub by: String,
-    /// Why.
+    /// The reason.
     pub reason: String,
-    /// Until when; for good where there is none.
+    /// When the pause ends. Null if it is indefinite.
+    #[schema(value_type = Option<String>, format = DateTime)]
     pub until: Option<Time>,
 }
 
-/// A person's word on a member.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// An operator's statement that a member is permanently lost.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Attested {
     /// The member.
+    #[schema(value_type = String)]
     pub member: MemberName,
-    /// Who.
+    /// The user.
     pub by: String,
-    /// Why.
+    /// The reason.
     pub reason: String,
-    /// Until when.
+    /// When the attestation expires.
+    #[schema(value_type = String, format = DateTime)]
     pub until: Time,
-    /// Since when the member has taken no part in writes, where that was said.
+    /// When the member last took part in writes, if stated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = DateTime)]
     pub since: Option<Time>,
 }
 
-/// What a follow-up found.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// The result of a check after a recovery.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Finding {
     /// The run it follows.
+    #[schema(value_type = String)]
     pub run: RunId,
-    /// What.
+    /// The description.
     pub text: String,
 }
 
-/// A member.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// An etcd member.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct MemberView {
     /// Its name.
+    #[schema(value_type = String)]
     pub name: MemberName,
-    /// The host it stands on.
+    /// Its host.
+    #[schema(value_type = String)]
     pub host: HostName,
     /// Its id.
     pub id: Option<String>,
@@ -175,33 +195,34 @@ pub struct MemberView {
     pub leader: Option<bool>,
     /// Its revision.
     pub revision: Option<i64>,
-    /// What stands in its data directory.
+    /// The state of its data directory.
     pub data: Option<String>,
     /// Why it will not come back.
     pub permanence: Option<String>,
-    /// Whether a run holds it: then the readings are from before.
+    /// Whether a run holds the member. If so, the readings predate that.
     #[serde(rename = "held")]
     pub quiesced: bool,
-    /// One sentence.
+    /// The reason for its state.
     pub why: String,
     /// Its readings.
     pub readings: Vec<ReadingView>,
 }
 
-/// A reading.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// A probe result.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct ReadingView {
-    /// What was asked.
+    /// The probe's name.
     pub probe: String,
-    /// By which route.
+    /// The source.
     pub vantage: String,
-    /// The answer in short.
+    /// A summary of the result.
     pub value: Option<String>,
-    /// Why there is none.
+    /// Why the probe has no result.
     pub cause: Option<String>,
-    /// What was seen instead.
+    /// Details of the failure.
     pub detail: Option<String>,
-    /// When.
+    /// The time.
+    #[schema(value_type = String, format = DateTime)]
     pub at: Time,
     /// How long it took.
     pub took_ms: u32,

@@ -1,6 +1,7 @@
 //! What a repair needs, as it was tried last.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use quorate_domain::{
     base::{id::ClusterName, time::Time},
@@ -8,29 +9,30 @@ use quorate_domain::{
 };
 use quorate_engine::state::State;
 
-/// See the module.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// The results of the preflight checks.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct DoctorView {
     /// The cluster.
     pub cluster: String,
-    /// When it was tried.
+    /// When the checks ran.
+    #[schema(value_type = String, format = DateTime)]
     pub at: Time,
-    /// Whether all is well.
+    /// Whether all checks passed.
     pub ok: bool,
-    /// Each thing that was tried, with what to do where it is not well.
+    /// The individual checks.
     pub findings: Vec<Tried>,
 }
 
-/// One of them.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// One preflight check.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Tried {
-    /// A word of a closed list: `host`, `tools`, `backups` ….
+    /// The kind of check, such as `host`, `tools` or `backups`.
     pub what: String,
     /// The host, member, certificate or API.
     pub of: String,
     /// Whether a repair can rely on it.
     pub ok: bool,
-    /// What was seen; where it is not good, what to do.
+    /// The result, with advice if the check failed.
     pub text: String,
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use quorate_domain::{
     base::{id::NodeName, time::Time},
@@ -13,23 +14,27 @@ use quorate_domain::{
     run::event::Outcome,
 };
 
-/// A part of a cluster that is not well, or was repaired before.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+/// A part of a cluster that is unhealthy or has been repaired.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct HealthView {
     /// `etcd`, `api` or `node`.
     pub part: String,
     /// The node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
     pub node: Option<NodeName>,
-    /// Since when it is not well; none where it is.
+    /// When it became unhealthy. Null if it is healthy.
+    #[schema(value_type = Option<String>, format = DateTime)]
     pub unhealthy_since: Option<Time>,
-    /// The verdict that was last written down, and why.
+    /// The last recorded verdict and its reason.
     pub reason: Option<String>,
-    /// Repairs that were tried, ever.
+    /// The total number of repair attempts.
     pub attempts: u64,
-    /// When the last one ended.
+    /// When the last attempt ended.
+    #[schema(value_type = Option<String>, format = DateTime)]
     pub last_attempt: Option<Time>,
-    /// When the last one that succeeded did.
+    /// When the last successful attempt ended.
+    #[schema(value_type = Option<String>, format = DateTime)]
     pub last_success: Option<Time>,
 }
 

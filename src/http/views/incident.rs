@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::pairs;
 use quorate_domain::{
@@ -16,68 +17,79 @@ use quorate_domain::{
 };
 
 /// An incident.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct IncidentView {
     /// Its id.
+    #[schema(value_type = String)]
     pub id: IncidentId,
     /// The cluster.
+    #[schema(value_type = String)]
     pub cluster: ClusterName,
     /// The response.
+    #[schema(value_type = String)]
     pub response: ResponseName,
     /// The values of the response's subject labels other than `cluster`.
     pub subject: BTreeMap<String, String>,
     /// `pending`, `confirmed`, `repairing`, `quarantine` or `closed`.
     pub phase: String,
-    /// Whether it is open for a quorum that is lost now. No incident is more urgent.
+    /// Whether the incident is open for a current loss of quorum.
     #[serde(default)]
     pub quorum_lost: bool,
     /// How it ended.
     pub outcome: Option<String>,
     /// When it was opened.
+    #[schema(value_type = String, format = DateTime)]
     pub opened_at: Time,
     /// When it was confirmed, while it is.
+    #[schema(value_type = Option<String>, format = DateTime)]
     pub confirmed_at: Option<Time>,
     /// When it was closed.
+    #[schema(value_type = Option<String>, format = DateTime)]
     pub closed_at: Option<Time>,
     /// The decision in force.
     pub decision: Option<DecisionView>,
-    /// When the grace would be over, while the verdict holds and is not confirmed yet.
+    /// When the running grace period ends.
+    #[schema(value_type = Option<String>, format = DateTime)]
     pub grace_until: Option<Time>,
-    /// The runs that answered it.
+    /// Its runs.
     pub runs: Vec<RunLink>,
-    /// The labels of the alert that opened it; only where one incident is asked for.
+    /// The labels of the alert that opened it. Omitted in lists.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub alert: BTreeMap<String, String>,
     /// Its signals now.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub signals: Vec<SignalView>,
-    /// What happened.
+    /// Its events.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub timeline: Vec<Line>,
 }
 
 /// A decision.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct DecisionView {
     /// `run`, `wait`, `skip`, `ask` or `escalate`.
     pub action: String,
-    /// Why not to act.
+    /// The reason code, if no run starts.
     pub reason: Option<String>,
-    /// What a person reads.
+    /// The explanation.
     pub text: String,
-    /// Since when it stands.
+    /// When the decision was made.
+    #[schema(value_type = Option<String>, format = DateTime)]
     pub at: Option<Time>,
-    /// When it is looked at again, of `wait`.
+    /// When a `wait` is re-evaluated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = DateTime)]
     pub until: Option<Time>,
 }
 
 /// A run of an incident.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct RunLink {
     /// Its id.
+    #[schema(value_type = String)]
     pub id: RunId,
     /// Its playbook.
+    #[schema(value_type = String)]
     pub playbook: PlaybookName,
     /// How it ended.
     pub outcome: Option<String>,
@@ -86,8 +98,8 @@ pub struct RunLink {
     pub again: String,
 }
 
-/// A signal.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// The alerts that match one signal of a response.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct SignalView {
     /// Its name in the response.
     pub name: String,
@@ -97,16 +109,18 @@ pub struct SignalView {
     pub silenced: usize,
     /// Alerts that resolved a while ago.
     pub resolved: usize,
-    /// When the first of those that fire began to.
+    /// When the oldest firing alert started.
+    #[schema(value_type = Option<String>, format = DateTime)]
     pub since: Option<Time>,
 }
 
 /// A line of a timeline.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Line {
-    /// When.
+    /// The time.
+    #[schema(value_type = String, format = DateTime)]
     pub at: Time,
-    /// What.
+    /// The description.
     pub text: String,
 }
 

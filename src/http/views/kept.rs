@@ -1,6 +1,7 @@
 //! What a run keeps on the hosts, as the journal has it: no host is asked.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use quorate_domain::{
     base::{id::RunId, time::Time},
@@ -8,18 +9,19 @@ use quorate_domain::{
     journal::kept::Aside,
 };
 
-/// What a run keeps.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// Data that a run retains on hosts.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct KeptView {
-    /// By member.
+    /// The data of each member.
+    #[schema(value_type = Vec<super::schemas::RetainedData>)]
     pub aside: Vec<Aside>,
     /// `kept`, `removing` or `removed`.
     pub state: String,
     /// Why it cannot be removed now.
     pub why: Option<String>,
-    /// Who last had it removed, and why.
+    /// The user and reason of the last removal request.
     pub ordered: Option<String>,
-    /// Why that came to an end before all was gone.
+    /// Why the removal stopped early.
     pub stopped: Option<String>,
 }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use quorate_domain::{
     base::{
@@ -12,35 +13,41 @@ use quorate_domain::{
     etcd::recovery::loss::{Loss, LossRecord, LossState, Upper},
 };
 
-/// What may have been lost.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// A record of possible data loss.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct LossView {
     /// Its id.
+    #[schema(value_type = String)]
     pub id: LossId,
     /// The cluster.
+    #[schema(value_type = String)]
     pub cluster: ClusterName,
     /// The rebuild that it belongs to. The nil id if no run was involved.
+    #[schema(value_type = String)]
     pub run: RunId,
     /// `possible`, `acknowledged`, or `none`: it is proven that nothing is lost.
     pub state: String,
-    /// When it was written down.
+    /// When it was recorded.
+    #[schema(value_type = String, format = DateTime)]
     pub at: Time,
     /// The member whose data was kept.
+    #[schema(value_type = String)]
     pub survivor: MemberName,
-    /// Its id then.
+    /// The survivor's member id at that time.
     pub survivor_id: String,
     /// The revision that was kept.
     pub retained_revision: i64,
-    /// How much that is.
+    /// The extent of the loss.
     #[serde(flatten)]
     pub bounds: LossBounds,
     /// Members whose data could not be chosen, and why.
+    #[schema(value_type = BTreeMap<String, String>)]
     pub excluded: BTreeMap<MemberName, String>,
     /// Log entries that etcd discarded.
     pub discarded_entries: Option<u64>,
-    /// Who was connected to the lost cluster, as a person finds them.
+    /// The clients that were connected before the loss.
     pub clients: Vec<String>,
-    /// Who has to be restarted, and why; `None`: nobody.
+    /// The clients to restart, if any, and why.
     pub restart: Option<String>,
     /// Raft term of the rebuilt member.
     pub raft_term: u64,
@@ -50,29 +57,32 @@ pub struct LossView {
     pub rebuilt: Vec<String>,
     /// etcd's version.
     pub version: String,
-    /// Who acknowledged it.
+    /// The acknowledgement.
     pub acknowledged: Option<Acknowledgement>,
 }
 
-/// How much is lost, as far as it is known.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// The known extent of a data loss.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct LossBounds {
-    /// At least so many revisions.
+    /// The minimum number of lost revisions.
     pub lower: u64,
-    /// At most so many; `None` is unknown.
+    /// The maximum number of lost revisions. Null if unknown.
     pub upper: Option<u64>,
     /// The highest revision that was ever seen.
     pub last_seen_revision: i64,
-    /// What was acknowledged from then on may be missing; `None`: from the beginning.
+    /// The start of the period whose writes may be missing. Null if unbounded.
+    #[schema(value_type = Option<String>, format = DateTime)]
     pub from: Option<Time>,
-    /// What was acknowledged until then may be missing; `None`: it is not known when writes ended.
+    /// The end of that period. Null if unknown.
+    #[schema(value_type = Option<String>, format = DateTime)]
     pub until: Option<Time>,
-    /// One sentence.
+    /// A summary in one sentence.
     pub text: String,
-    /// What each bound rests on, a line each.
+    /// The basis of each bound.
     pub rests_on: Vec<String>,
     /// Same as `from`.
     #[serde(default)]
+    #[schema(value_type = Option<String>, format = DateTime)]
     pub last_seen_at: Option<Time>,
     /// The write rate that `upper` assumes, or 0 if it does not depend on one.
     #[serde(default)]
@@ -99,14 +109,15 @@ impl From<&Loss> for LossBounds {
     }
 }
 
-/// Who acknowledged a loss.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// The acknowledgement of a loss.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Acknowledgement {
-    /// Who.
+    /// The user.
     pub by: String,
-    /// With which words.
+    /// The reason.
     pub reason: String,
-    /// When.
+    /// The time.
+    #[schema(value_type = String, format = DateTime)]
     pub at: Time,
 }
 

@@ -9,6 +9,8 @@ mod ask;
 mod chain;
 mod cluster;
 mod doctor;
+#[doc(hidden)]
+pub mod draft;
 mod health;
 mod incident;
 mod kept;
@@ -20,6 +22,7 @@ mod plan;
 pub mod problem;
 mod progress;
 mod run;
+mod schemas;
 #[doc(hidden)]
 pub mod status;
 mod why;
@@ -27,6 +30,7 @@ mod why;
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 pub use self::{
     ask::AskView,
@@ -51,27 +55,27 @@ use quorate_domain::{
 use quorate_engine::state::State;
 
 /// One page of a list.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Page<T> {
     /// The items.
     pub items: Vec<T>,
-    /// What to give as `after` for the next page.
+    /// The value of `after` for the next page.
     pub next: Option<String>,
 }
 
-/// The body of every refusal.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+/// The body of every error response.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct ErrorBody {
-    /// What is wrong.
+    /// The error.
     pub error: ErrorView,
 }
 
-/// See [`ErrorBody`].
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+/// An API error.
+#[derive(Clone, Debug, Default, Serialize, Deserialize, ToSchema)]
 pub struct ErrorView {
-    /// A word of a closed list.
+    /// A stable error code.
     pub code: String,
-    /// What a person reads.
+    /// The explanation.
     pub message: String,
     /// The run concerned.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -79,40 +83,40 @@ pub struct ErrorView {
     /// The field that is wrong.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub field: Option<String>,
-    /// Where it is.
+    /// The location of the problem in the request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub position: Option<String>,
-    /// Where the token is that an order needs.
+    /// The path of the local token, if the command needs it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub token_file: Option<String>,
-    /// That the server knows the token.
+    /// Proof for the CLI that the server knows the local token.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub proof: Option<String>,
 }
 
-/// The answer to a webhook.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// Counts of the alerts in a delivery.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Receipt {
-    /// Alerts that are kept.
+    /// Valid alerts.
     pub accepted: usize,
-    /// Those among them that no cluster, or several, match.
+    /// Alerts that match no cluster, or several.
     pub unmatched: usize,
-    /// Those among them that fire under a name that no response listens to.
+    /// Firing alerts whose name no response uses.
     #[serde(default)]
     pub unheard: usize,
-    /// Alerts that could not be used.
+    /// Alerts that were skipped.
     pub invalid: usize,
 }
 
-/// The answer to an order.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// The result of a command.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Done {
-    /// What was done.
+    /// A confirmation.
     pub message: String,
 }
 
 /// An alert.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct AlertView {
     /// As Alertmanager shows it.
     pub fingerprint: String,
@@ -120,23 +124,29 @@ pub struct AlertView {
     pub state: String,
     /// Whether it is suppressed: silenced, inhibited or muted.
     pub silenced: bool,
-    /// Whether it fires by an Alertmanager's list alone: no webhook has delivered it.
+    /// Whether Alertmanager lists it as firing although no webhook has delivered it.
     #[serde(default)]
     pub undelivered: bool,
     /// Its labels.
     pub labels: BTreeMap<String, String>,
     /// When it began, by the sender's clock.
+    #[schema(value_type = String, format = DateTime)]
     pub starts_at: Time,
     /// When it ended.
+    #[schema(value_type = Option<String>, format = DateTime)]
     pub ends_at: Option<Time>,
     /// When it was last repeated.
+    #[schema(value_type = String, format = DateTime)]
     pub seen_at: Time,
     /// When it last began or ceased to fire, by our clock.
+    #[schema(value_type = String, format = DateTime)]
     pub changed_at: Time,
     /// The cluster it is about.
+    #[schema(value_type = Option<String>)]
     pub cluster: Option<ClusterName>,
-    /// All clusters it matches, where those are several: then it is about none.
+    /// The matching clusters, if there are several. The alert then belongs to none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schema(value_type = Vec<String>)]
     pub ambiguous: Vec<ClusterName>,
     /// The responses that have a signal for it.
     #[serde(default)]

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use quorate_domain::{
     base::{
@@ -13,48 +14,51 @@ use quorate_domain::{
     node::verdict::{Judgement, NodeState, Verdict},
 };
 
-/// The API servers.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// The Kubernetes API servers.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct ApiView {
     /// `up`, `degraded`, `down` or `unknown`.
     pub verdict: String,
-    /// Why.
+    /// The reason.
     pub reason: String,
-    /// Every way that was tried.
+    /// The probed endpoints.
     pub servers: Vec<ServerView>,
 }
 
-/// One way to an API server.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// An API server endpoint.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct ServerView {
-    /// The control plane; none where the kubeconfig's way was taken.
+    /// The control plane host. Null for the endpoint in the kubeconfig.
+    #[schema(value_type = Option<String>)]
     pub host: Option<HostName>,
     /// Whether it is ready, where that is known.
     pub ready: Option<bool>,
-    /// Why.
+    /// The reason.
     pub why: String,
 }
 
-/// A node.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// A Kubernetes node.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct NodeView {
     /// `ready`, `not_ready`, `unreachable`, `excluded` or `unknown`.
     pub verdict: String,
-    /// Why.
+    /// The reason.
     pub why: String,
     /// Since when this verdict was seen.
+    #[schema(value_type = String, format = DateTime)]
     pub since: Time,
-    /// Whether its lease moves; known only while leases are looked at.
+    /// Whether its lease is being renewed. Null unless leases are being probed.
     pub lease_fresh: Option<bool>,
     /// Whether it takes no new pods.
     pub cordoned: bool,
     /// Whether it is being deleted.
     pub deleting: bool,
-    /// Whether it is of the control plane.
+    /// Whether it is a control plane node.
     pub control_plane: bool,
     /// Its zone.
     pub zone: Option<String>,
-    /// The host of the inventory that it stands on.
+    /// Its host in the inventory.
+    #[schema(value_type = Option<String>)]
     pub host: Option<HostName>,
 }
 

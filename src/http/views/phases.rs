@@ -1,12 +1,13 @@
 //! Groups the steps of a run or a plan into phases.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::StepView;
 use quorate_domain::{base::time::Time, cell::executor::approval::dry_run::Foreseen};
 
 /// A built-in phase, a hook, or a top-level step outside both. Phases that are skipped entirely are omitted.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PhaseView {
     /// Its title.
     pub title: String,
@@ -15,8 +16,10 @@ pub struct PhaseView {
     /// Whether it contains the first irreversible step.
     pub point_of_no_return: bool,
     /// When its first step started.
+    #[schema(value_type = Option<String>, format = DateTime)]
     pub started_at: Option<Time>,
     /// When one of its steps last changed.
+    #[schema(value_type = Option<String>, format = DateTime)]
     pub updated_at: Option<Time>,
     /// The path of the step that is running, or that failed.
     pub step: Option<String>,

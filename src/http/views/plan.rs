@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
+use utoipa::ToSchema;
 
 use super::{
     ClusterView, DecisionView, LossBounds, PhaseView,
@@ -18,26 +19,29 @@ use quorate_domain::{
 };
 use quorate_engine::{commands::Preview, state::State};
 
-/// A plan. Nothing is changed by asking for it.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// A preview of a run.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct PlanView {
     /// The playbook.
+    #[schema(value_type = String)]
     pub playbook: PlaybookName,
-    /// What it is for.
+    /// The playbook's description.
     pub description: String,
     /// `nothing`, `member` or `data`.
     pub destroys: String,
     /// The cluster.
+    #[schema(value_type = String)]
     pub cluster: ClusterName,
     /// SHA-256 of the playbook's text.
     pub digest: String,
     /// The parameters.
+    #[schema(value_type = Object)]
     pub params: BTreeMap<String, Json>,
-    /// What was last seen of the cluster.
+    /// The latest state of the cluster.
     pub evidence: Option<ClusterView>,
-    /// Who would be gone on with.
+    /// The member whose data would be kept.
     pub survivor: Option<String>,
-    /// What that would lose.
+    /// The expected data loss.
     pub loss: Option<LossBounds>,
     /// Every command, in order.
     pub commands: Vec<String>,
@@ -50,32 +54,33 @@ pub struct PlanView {
     /// The command that starts this run.
     #[serde(default)]
     pub start: String,
-    /// What the guards say.
+    /// The decision of the guards.
     pub decision: DecisionView,
-    /// Why, where that was asked for.
+    /// Details, if `explain` was set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub explanation: Option<Explanation>,
 }
 
-/// Why a plan is as it is.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// The steps and guards behind a plan.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Explanation {
     /// Every step, with its conditions.
+    #[schema(value_type = Vec<super::schemas::PredictedStep>)]
     pub steps: Vec<Foreseen>,
-    /// The guards that the decision rests on, in its order.
+    /// The guards that determine the decision, in order.
     pub guards: Vec<GuardView>,
-    /// Those that it leaves out: the pace of the playbook's response, and what whoever approves has to weigh.
+    /// Advisory guards: the response's rate limits, and points for the approver to consider.
     pub beside: Vec<GuardView>,
 }
 
-/// What one guard says.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// The result of one guard.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct GuardView {
-    /// A word of the closed list of reasons.
+    /// The guard's reason code.
     pub reason: String,
     /// `pass`, or the decision that it leads to.
     pub result: String,
-    /// What is so, or what is in the way.
+    /// The explanation.
     pub text: String,
 }
 

@@ -1,6 +1,7 @@
 //! Estimates the remaining time of a run and of its copies.
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use quorate_domain::{
     base::time::Time,
@@ -11,7 +12,7 @@ use quorate_domain::{
 use quorate_engine::report::transfers::Transfer;
 
 /// A snapshot or copy in progress.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct TransferView {
     /// The action's name.
     pub action: String,
@@ -19,7 +20,7 @@ pub struct TransferView {
     pub member: Option<String>,
     /// Bytes copied so far.
     pub bytes: u64,
-    /// The estimated total. `None` if there is no estimate, or the copy has exceeded it.
+    /// The estimated total. Null if there is no estimate, or the copy has exceeded it.
     pub total_bytes: Option<u64>,
     /// The remaining time at the rate so far.
     pub remaining_seconds: Option<u64>,

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
+use utoipa::ToSchema;
 
 use super::{
     AskView, KeptView, LossView, PhaseView, TransferView,
@@ -36,17 +37,21 @@ use quorate_domain::{
 use quorate_engine::state::State;
 
 /// A run.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct RunView {
     /// Its id.
+    #[schema(value_type = String)]
     pub id: RunId,
     /// The cluster.
+    #[schema(value_type = String)]
     pub cluster: ClusterName,
     /// Its playbook.
+    #[schema(value_type = String)]
     pub playbook: PlaybookName,
-    /// The incident it answers.
+    /// The incident that started it.
+    #[schema(value_type = Option<String>)]
     pub incident: Option<IncidentId>,
-    /// A word of the closed list of run states.
+    /// Its state, such as `running`, `awaiting_approval` or `parked`.
     pub state: String,
     /// `propose` or `auto`.
     pub mode: String,
@@ -56,10 +61,13 @@ pub struct RunView {
     #[serde(default)]
     pub routine: bool,
     /// When it began.
+    #[schema(value_type = String, format = DateTime)]
     pub started_at: Time,
     /// When its last record was made.
+    #[schema(value_type = String, format = DateTime)]
     pub updated_at: Time,
     /// When it ended.
+    #[schema(value_type = Option<String>, format = DateTime)]
     pub finished_at: Option<Time>,
     /// How it ended.
     pub outcome: Option<String>,
@@ -67,24 +75,24 @@ pub struct RunView {
     pub failure: Option<FailureView>,
     /// The step that was its point of no return, where that was passed.
     pub past_return: Option<String>,
-    /// What it asks; also once it is answered.
+    /// Its approval request, also after a decision.
     pub ask: Option<AskView>,
-    /// The answer, where it was yes.
+    /// The approval.
     pub approval: Option<ApprovalView>,
-    /// The answer, where it was no.
+    /// The denial.
     pub denied: Option<ApprovalView>,
     /// Why it is parked.
     pub parked: Option<ParkedView>,
-    /// Which host it waits for, past its point of no return or on its way back.
+    /// The host that it is waiting for, after the point of no return or during a rollback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waits: Option<String>,
-    /// What it left to be done by hand, where it was given up past its point of no return.
+    /// Manual work that remains if it was abandoned after the point of no return.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub leftovers: Vec<LeftoverView>,
-    /// What it keeps on the hosts, once it has ended.
+    /// The data that it retains on hosts after it has ended.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept: Option<KeptView>,
-    /// The description of its playbook. This and the following fields are set only when one run is requested.
+    /// The description of its playbook. Omitted in lists.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub description: String,
     /// The current condition of the cluster or node that it repairs, in one sentence.
@@ -107,96 +115,103 @@ pub struct RunView {
     pub steps: Vec<StepView>,
     /// Its parameters.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schema(value_type = Object)]
     pub params: BTreeMap<String, Json>,
 }
 
-/// Something that is left to do by hand.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// A remaining manual task.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct LeftoverView {
-    /// What it is.
+    /// The task.
     pub what: String,
-    /// The commands that end it.
+    /// The commands that complete it.
     pub commands: Vec<String>,
 }
 
-/// An error.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// The failure of a step or run.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct FailureView {
-    /// A word of the closed list of error kinds.
+    /// The kind of error.
     pub kind: String,
     /// What failed, on what, and what to do.
     pub message: String,
-    /// What a script of people's own had said until then.
+    /// The script's output up to the failure.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub output: String,
 }
 
-/// An answer.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// An approval or a denial.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct ApprovalView {
-    /// Who.
+    /// The user.
     pub by: String,
-    /// Why.
+    /// The reason.
     pub reason: String,
-    /// The most that may be lost, of a yes.
+    /// The most revisions that the approver agreed to lose.
     pub max_loss: Option<u64>,
-    /// When; unknown of a no.
+    /// The time of an approval. Null for a denial.
+    #[schema(value_type = Option<String>, format = DateTime)]
     pub at: Option<Time>,
 }
 
 /// Why a run is parked.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct ParkedView {
-    /// What happened, what is uncertain, what to check.
+    /// The cause, with advice.
     pub why: String,
-    /// The same without the advice.
+    /// The cause without the advice.
     #[serde(default)]
     pub cause: String,
-    /// What is armed or left changed.
+    /// Changes that are still in effect.
     pub armed: Vec<String>,
-    /// Since when.
+    /// When the run was parked.
+    #[schema(value_type = String, format = DateTime)]
     pub at: Time,
 }
 
-/// A step.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// A step of a run.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct StepView {
     /// Its path: `rejoin[m2].add`.
     pub path: String,
-    /// How deep it stands in loops.
+    /// Its nesting depth.
     pub depth: usize,
     /// The title of its phase or hook, if it is a top-level step of one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub phase: Option<String>,
     /// The action's name, or `foreach`, `call`, `wait`, `expect`, `record`, `approve`.
     pub does: String,
-    /// A word of the closed list of step states.
+    /// Its state, such as `pending`, `running`, `done` or `failed`.
     pub state: String,
     /// Tries so far.
     pub attempts: u32,
     /// Whether it is the point of no return.
     pub irreversible: bool,
-    /// Whether there was anything to do.
+    /// Whether it changed anything.
     pub changed: Option<bool>,
     /// The arguments of the last try.
     #[serde(default, skip_serializing_if = "Json::is_null")]
+    #[schema(value_type = Value)]
     pub args: Json,
     /// Its output.
     #[serde(default, skip_serializing_if = "Json::is_null")]
+    #[schema(value_type = Value)]
     pub output: Json,
     /// Why it failed.
     pub failure: Option<FailureView>,
     /// When it first began.
+    #[schema(value_type = Option<String>, format = DateTime)]
     pub started_at: Option<Time>,
     /// When it last changed.
+    #[schema(value_type = Option<String>, format = DateTime)]
     pub at: Option<Time>,
-    /// What was done of its `undo` and `finally`.
+    /// Its executed `undo` and `finally` entries.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub entries: Vec<EntryView>,
 }
 
 /// An entry of `undo` or `finally`.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct EntryView {
     /// `undo` or `finally`.
     pub list: String,
@@ -207,6 +222,7 @@ pub struct EntryView {
     /// Why it failed.
     pub failure: Option<FailureView>,
     /// When it last changed.
+    #[schema(value_type = String, format = DateTime)]
     pub at: Time,
 }
 
@@ -430,7 +446,7 @@ fn loop_state(inner: &[&str], has_ended: bool) -> &'static str {
     }
 }
 
-fn does(kind: &StepKind) -> &str {
+pub(super) fn does(kind: &StepKind) -> &str {
     match kind {
         StepKind::Action(ActionCall { action, .. }) => action,
         StepKind::Foreach { .. } => "foreach",

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
 
 use super::{AlertView, ClusterView, IncidentView, LossBounds, LossView, RunView};
 use quorate_domain::{
@@ -17,10 +18,10 @@ use quorate_domain::{
 };
 use quorate_engine::state::State;
 
-/// The chain.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// An explanation, from the alerts to the outcome.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct WhyView {
-    /// What was asked for.
+    /// The requested id.
     pub id: String,
     /// The current condition of the cluster or node, in one sentence. Empty if no cluster is involved.
     #[serde(default)]
@@ -31,32 +32,33 @@ pub struct WhyView {
     pub alerts: Vec<AlertView>,
     /// How many there are, where not all are shown.
     pub alerts_total: usize,
-    /// Which matcher of which response took the alerts; empty where none did.
+    /// The matchers that selected the alerts.
     pub matched: Vec<Match>,
     /// The response of the incident.
     pub response: Option<ResponseView>,
     /// The incident.
     pub incident: Option<IncidentView>,
-    /// Where the window stands in which the verdict must hold.
+    /// The progress of the grace period.
     pub window: Option<Window>,
-    /// What is known of the cluster now.
+    /// The latest state of the cluster.
     pub evidence: Option<ClusterView>,
-    /// Who would be gone on with.
+    /// The member whose data would be kept.
     pub survivor: Option<String>,
-    /// What that would lose.
+    /// The expected data loss.
     pub expected_loss: Option<LossBounds>,
     /// The runs, oldest first.
     pub runs: Vec<RunView>,
-    /// What may have been lost.
+    /// The loss records.
     pub losses: Vec<LossView>,
-    /// What a person can do next.
+    /// Suggested next steps.
     pub next: Vec<String>,
 }
 
-/// A matcher that took alerts.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// A matcher that selected alerts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct Match {
     /// The response.
+    #[schema(value_type = String)]
     pub response: ResponseName,
     /// Its signal.
     pub signal: String,
@@ -64,18 +66,20 @@ pub struct Match {
     pub matcher: String,
 }
 
-/// What a response says, for people.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// A summary of a response.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct ResponseView {
     /// Its name.
+    #[schema(value_type = String)]
     pub name: ResponseName,
-    /// One line.
+    /// Its description.
     pub description: String,
-    /// What opens an incident.
+    /// The condition that opens an incident.
     pub when: String,
-    /// What must hold in every sample.
+    /// The condition that must hold in every sample.
     pub confirm: String,
-    /// What is tried, in order.
+    /// The playbooks to try, in order.
+    #[schema(value_type = Vec<String>)]
     pub ladder: Vec<PlaybookName>,
     /// Whether the response is about a `host` or `custom` subject, so that cluster probes are not its evidence.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -90,21 +94,23 @@ impl WhyView {
     }
 }
 
-/// The window.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+/// A grace period.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct Window {
     /// How long the verdict must hold.
     #[serde(rename = "hold")]
     pub r#for: String,
-    /// In at least so many samples.
+    /// The minimum number of samples.
     pub samples: u32,
-    /// No two of them further apart.
+    /// The maximum time between samples.
     pub max_gap: String,
     /// Whether it held that long.
     pub complete: bool,
     /// Whether it was confirmed, and when.
+    #[schema(value_type = Option<String>, format = DateTime)]
     pub confirmed_at: Option<Time>,
-    /// When the running streak would be long enough.
+    /// When the period ends if the verdict keeps holding.
+    #[schema(value_type = Option<String>, format = DateTime)]
     pub due: Option<Time>,
 }
 

@@ -5,7 +5,7 @@ use std::{fs, path::Path};
 use quorate::{
     config::{Token, WebhookAuth},
     domain::rules::response::Role,
-    http::server::tls::Files,
+    http::{auth::proxy::ProxyConfig, server::tls::Files},
 };
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, date_time_ymd};
 use reqwest::{Certificate, Client, Identity, Method, RequestBuilder};
@@ -323,4 +323,38 @@ async fn the_order_of_a_local_user_who_has_no_token_stands_in_the_audit_log() {
         assert!(matches!(refused[..], [one] if one.contains("by nobody")), "{page}");
         app.stop().await;
     }
+}
+
+#[tokio::test]
+async fn proxy_can_authenticate_with_a_client_certificate() {
+    let authority = Authority::new();
+    let app = TestApp::with(|config| {
+        authority.serve(&config.store);
+        let [cert, key, ca] =
+            ["server.crt", "server.key", "ca.crt"].map(|name| config.store.join(name));
+        fs::write(&ca, authority.0.pem()).unwrap();
+        config.tls = Some(Files { cert, key, client_ca: Some(ca) });
+        config.proxy = Some(ProxyConfig {
+            secret_file: None,
+            user_header: "Remote-User".into(),
+            groups_header: "Remote-Groups".into(),
+            roles: vec![("sre".into(), Role::Operator)],
+        });
+    })
+    .await;
+    let client = || {
+        Client::builder()
+            .no_proxy()
+            .tls_certs_only([Certificate::from_pem(authority.0.pem().as_bytes()).unwrap()])
+    };
+    let identity = Identity::from_pem(authority.sign(3000).concat().as_bytes()).unwrap();
+    for (client, code) in [(client(), 403), (client().identity(identity), 200)] {
+        let request =
+            client.build().unwrap().get(app.url.replace("http:", "https:") + "/api/v1/audit");
+        assert_eq!(
+            send(request.header("remote-user", "duty").header("remote-groups", "sre")).await.code,
+            code
+        );
+    }
+    app.stop().await;
 }

@@ -1,7 +1,11 @@
 //! The routes of the HTTP API.
 
+mod audit;
 mod auth;
 mod connections;
+mod editor;
+mod login;
+mod openapi;
 mod roles;
 mod stream;
 
@@ -46,7 +50,6 @@ async fn a_mistyped_state_does_not_read_as_if_all_were_well() {
 async fn what_is_not_there_is_answered_in_json() {
     let app = TestApp::start().await;
     for path in [
-        "/",
         "/api/v1/nothing",
         "/api/v1/clusters/nowhere",
         "/api/v1/runs/run_x",

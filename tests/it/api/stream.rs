@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::{
     api::asking,
-    harness::{TestApp, quorum_alert},
+    harness::{TestApp, cluster_file, quorum_alert},
 };
 
 const GENEROUS: Duration = Duration::from_secs(30);
@@ -151,5 +151,26 @@ async fn the_places_of_streams_are_bounded_free_again_when_a_reader_goes_and_no_
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     drop(readers);
+    app.stop().await;
+}
+
+#[tokio::test]
+async fn cluster_filter_omits_other_clusters() {
+    let app = TestApp::from_files().await;
+    std::fs::write(
+        app.path("clusters.d/c2.yaml"),
+        cluster_file("c2").replace("10.0.0.", "10.0.1.").replace("/srv/", "/srv/c2/"),
+    )
+    .unwrap();
+    assert_eq!(app.reload().await.code, 200);
+    let response = app.request(Method::GET, "/api/v1/stream?cluster=c2").send().await.unwrap();
+    let mut reader = Reader { response, text: String::new() };
+    assert_eq!(reader.next().await.unwrap().name, "resync");
+    for name in ["c1", "c2"] {
+        let paused =
+            app.post(&format!("/api/v1/clusters/{name}/pause"), &json!({"reason": "a test"})).await;
+        assert_eq!(paused.code, 200);
+    }
+    assert_eq!(reader.until("paused").await.last().unwrap().data["cluster"], "c2");
     app.stop().await;
 }

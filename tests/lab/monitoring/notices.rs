@@ -18,6 +18,7 @@ fn what_prometheus_posts_leads_to_a_question_and_a_loss_that_alertmanager_hears_
     let alertmanager = Alertmanager::posting_to("http://127.0.0.1:1/nobody").start();
     let setup = Setup::of(&etcd, CLUSTER).grace(GRACE).alertmanager(&alertmanager);
     let setup = setup.set("/runbook_url", json!("https://wiki.example/q"));
+    let setup = setup.set("/external_url", json!("https://quorate.test"));
     let quorate = setup.set("/notify", json!({"alertmanager": true})).start();
     let prometheus = Prometheus::wanted().scrape_etcd(&etcd, CLUSTER).shipped_rules("1s");
     let _prometheus = prometheus.alert_straight_to(quorate.url()).start();
@@ -30,6 +31,13 @@ fn what_prometheus_posts_leads_to_a_question_and_a_loss_that_alertmanager_hears_
         let found = all.as_array()?.iter().find(|one| one["labels"]["kind"] == kind)?;
         assert_eq!(found["labels"]["cluster"], CLUSTER);
         assert_eq!(found["annotations"]["runbook_url"], "https://wiki.example/q#quoratenotice");
+        let page = if kind == "loss" { "losses/loss_" } else { "runs/run_" };
+        assert!(
+            found["generatorURL"]
+                .as_str()
+                .unwrap()
+                .starts_with(&format!("https://quorate.test/ui/{page}"))
+        );
         found["annotations"]["description"].as_str().map(str::to_owned)
     };
     for kind in ["ask", "loss"] {

@@ -1,4 +1,6 @@
 //! The web UI in real Chromium. Each test starts the components and runs a script from `tests/browser`.
 
 mod browser;
+mod editor;
 mod pages;
+mod sso;

@@ -1,0 +1,206 @@
+//! Connects the web UI's playbook editor to the checker, the scenario player and the backtest.
+//!
+//! This is the server's only use of `trial`. Scenarios run on a model and a store of their own.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, OnceLock},
+    time::{Duration, Instant},
+};
+
+use crate::{
+    config::{Config, builtin::heads, draft::RuleFiles},
+    trial::{Backtest, Played, play_until},
+};
+use quorate_domain::{
+    base::time::format_duration,
+    rules::{
+        Rules, action::Catalogue, diagnostic::Severity, playbook::model::Playbook,
+        scenario::Scenario,
+    },
+};
+use quorate_engine::chain;
+use quorate_http::{
+    editor::{DRAFT_NAME, Draft, RuleTools},
+    error::Refusal,
+    views::draft::{BacktestView, ChangedDecision, CheckView, ScenarioView},
+};
+use quorate_store::{Store, StreamName};
+
+/// Journal entries that a backtest reads at a time, so that it does not delay commits.
+const BACKTEST_BATCH: u16 = 512;
+
+/// The editor's tools for one version of the loaded rules.
+#[derive(Debug)]
+pub(crate) struct Editor {
+    files: RuleFiles,
+    texts: OnceLock<BTreeMap<String, String>>,
+    loaded: Arc<Rules>,
+    catalogue: Catalogue,
+    store: Arc<dyn Store>,
+}
+
+impl Editor {
+    /// Reads the rule files. No later call opens any.
+    pub(crate) fn open(
+        config: &Config,
+        loaded: Arc<Rules>,
+        catalogue: Catalogue,
+        store: Arc<dyn Store>,
+    ) -> Self {
+        Self {
+            files: RuleFiles::read(config, &loaded),
+            texts: OnceLock::new(),
+            loaded,
+            catalogue,
+            store,
+        }
+    }
+
+    fn valid_rules(&self, draft: &Draft) -> Result<Rules, Refusal> {
+        let (rules, found) = self.files.load(draft, &self.catalogue);
+        match found.iter().find(|one| one.severity == Severity::Error) {
+            Some(error) => Err(Refusal::unusable(format!("Fix the errors first: {error}"))),
+            None => Ok(rules),
+        }
+    }
+
+    fn is_changed(&self, playbook: &Playbook) -> bool {
+        self.loaded
+            .playbooks
+            .get(&playbook.name)
+            .is_none_or(|loaded| loaded.digest != playbook.digest)
+    }
+
+    /// Whether the draft can influence a scenario's response or one of its playbooks.
+    fn affects(&self, defined: &Defined, scenario: &Scenario, rules: &Rules) -> bool {
+        let ladder =
+            rules.responses.get(&scenario.response).into_iter().flat_map(|one| &one.ladder);
+        let mut playbooks = ladder.filter_map(|rung| rules.playbooks.get(&rung.playbook));
+        scenario.file == DRAFT_NAME
+            || defined.has_kind("Hook")
+            || defined.has_kind("Override")
+            || defined.has("Response", scenario.response.as_str())
+            || playbooks.any(|playbook| {
+                let mut names = playbook.outline.called.keys().chain([&playbook.name]);
+                self.is_changed(playbook)
+                    || names.any(|name| defined.has("Playbook", name.as_str()))
+            })
+    }
+}
+
+/// The kind and name of each document of a draft.
+struct Defined(Vec<(String, String)>);
+
+impl Defined {
+    fn has(&self, kind: &str, name: &str) -> bool {
+        self.0.iter().any(|head| head.0 == kind && head.1 == name)
+    }
+
+    fn has_kind(&self, kind: &str) -> bool {
+        self.0.iter().any(|head| head.0 == kind)
+    }
+}
+
+impl RuleTools for Editor {
+    fn files(&self) -> &BTreeMap<String, String> {
+        self.texts.get_or_init(|| self.files.all().into_iter().collect())
+    }
+
+    fn check(&self, draft: &Draft) -> CheckView {
+        let (rules, found) = self.files.load(draft, &self.catalogue);
+        let defined = Defined(heads(&draft.text));
+        let shown = rules.playbooks.values().map(|playbook| &**playbook).filter(|playbook| {
+            defined.has("Playbook", playbook.name.as_str())
+                || (defined.has_kind("Hook") && self.is_changed(playbook))
+        });
+        let original = draft.file.as_ref().and_then(|name| self.files().get(name));
+        CheckView::new(draft, original.map_or("", String::as_str), found, shown)
+    }
+
+    fn run_scenarios(
+        &self,
+        draft: &Draft,
+        deadline: Instant,
+    ) -> Result<Vec<ScenarioView>, Refusal> {
+        let (rules, defined) = (Arc::new(self.valid_rules(draft)?), Defined(heads(&draft.text)));
+        let affected =
+            rules.scenarios.iter().filter(|scenario| self.affects(&defined, scenario, &rules));
+        affected
+            .map(|scenario| {
+                let played =
+                    play_until(scenario, &rules, deadline).map_err(|error| unavailable(&error))?;
+                Ok(scenario_view(scenario, played.as_ref()))
+            })
+            .collect()
+    }
+
+    fn backtest(&self, draft: &Draft, deadline: Instant) -> Result<BacktestView, Refusal> {
+        let rules = self.valid_rules(draft)?;
+        let mut backtest = Backtest::new(&rules);
+        let read =
+            tokio::time::timeout_at(deadline.into(), replay(self.store.as_ref(), &mut backtest));
+        tokio::runtime::Handle::current().block_on(read).map_err(|_| {
+            Refusal::Unavailable(
+                "The backtest timed out. Use `quorate backtest` for a large journal.".into(),
+            )
+        })??;
+        let changed = backtest.otherwise.into_iter().map(|one| ChangedDecision {
+            incident: one.incident.to_string(),
+            subject: format!("{} {}", one.subject.response, one.subject),
+            recorded: one.then,
+            draft: one.now,
+        });
+        Ok(BacktestView {
+            incidents: backtest.incidents,
+            decisions: backtest.asked,
+            changed: changed.collect(),
+        })
+    }
+}
+
+async fn replay(store: &dyn Store, backtest: &mut Backtest<'_>) -> Result<(), Refusal> {
+    let streams = store.streams().await.map_err(|error| unavailable(&error))?;
+    for head in streams.iter().filter(|head| matches!(head.stream, StreamName::Cluster(_))) {
+        for start in (0..head.n).step_by(BACKTEST_BATCH.into()) {
+            let positions = (start..head.n).take(BACKTEST_BATCH.into()).collect();
+            for entry in
+                store.read_at(&head.stream, positions).await.map_err(|error| unavailable(&error))?
+            {
+                backtest.take(&entry).map_err(|error| unavailable(&error))?;
+            }
+        }
+    }
+    Ok(())
+}
+
+fn unavailable(error: &dyn std::error::Error) -> Refusal {
+    Refusal::Unavailable(chain(error))
+}
+
+fn scenario_view(scenario: &Scenario, played: Option<&Played>) -> ScenarioView {
+    let failures = played.iter().flat_map(|played| &played.misses).map(|miss| {
+        format!(
+            "{}:{}: {}: expected {}, got {}",
+            scenario.file, miss.line, miss.when, miss.expected, miss.got
+        )
+    });
+    let timeline = played.iter().flat_map(|played| &played.story).map(|(at, line)| {
+        format!(
+            "{} {}: {}",
+            format_duration(Duration::from_secs(at.as_secs())),
+            line.about,
+            line.text
+        )
+    });
+    ScenarioView {
+        name: scenario.name.clone(),
+        result: match played {
+            Some(played) if played.misses.is_empty() => "passed",
+            Some(_) => "failed",
+            None => "timed_out",
+        },
+        failures: failures.collect(),
+        timeline: timeline.collect(),
+    }
+}

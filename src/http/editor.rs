@@ -1,0 +1,39 @@
+//! The interface between the playbook editor and the root crate, which has the checker and the scenario player.
+
+use std::{collections::BTreeMap, time::Instant};
+
+use serde::Deserialize;
+
+use crate::{
+    error::Refusal,
+    views::draft::{BacktestView, CheckView, ScenarioView},
+};
+
+/// The file name of a draft in diagnostics.
+pub const DRAFT_NAME: &str = "<draft>";
+
+/// An edited rule file. The server never saves it.
+#[derive(Debug, Deserialize, utoipa::ToSchema)]
+#[serde(deny_unknown_fields)]
+pub struct Draft {
+    /// The name of the loaded file that the draft replaces. Omit it for a new file.
+    pub file: Option<String>,
+    /// The YAML text, at most 1 MiB.
+    pub text: String,
+}
+
+/// Tries drafts against the loaded rules. The methods block. None may open a file or connection that a draft names.
+pub trait RuleTools: Send + Sync {
+    /// The text of each rule file, by name.
+    fn files(&self) -> &BTreeMap<String, String>;
+
+    /// Validates a draft.
+    fn check(&self, draft: &Draft) -> CheckView;
+
+    /// Plays the scenarios that a draft affects.
+    fn run_scenarios(&self, draft: &Draft, deadline: Instant)
+    -> Result<Vec<ScenarioView>, Refusal>;
+
+    /// Re-evaluates the journal's decisions.
+    fn backtest(&self, draft: &Draft, deadline: Instant) -> Result<BacktestView, Refusal>;
+}

@@ -1,0 +1,170 @@
+// The playbook editor. The server checks the draft, and this script shows the results as text.
+
+import { post } from "./api.js";
+
+/**
+ * @typedef {{id: string, severity: string, message: string, help: ?string, file: string, line: number,
+ *   selection: ?[number, number]}} Diagnostic
+ * @typedef {{title: string, hook: boolean, irreversible: boolean, steps: string[]}} Phase
+ * @typedef {{name: string, params: string[], phases: Phase[]}} Playbook
+ * @typedef {{name: string, result: string, failures: string[], timeline: string[]}} Scenario
+ * @typedef {{incident: string, subject: string, recorded: string, draft: string}} ChangedDecision
+ */
+
+const CHECK_DELAY_MS = 300;
+const DIFF_LINES_MAX = 2000;
+
+/** @param {string} id */
+const byId = (id) => /** @type {HTMLElement} */ (document.getElementById(id));
+const source = /** @type {HTMLTextAreaElement} */ (byId("source"));
+const fileName = source.dataset.name ?? "";
+let downloaded = source.defaultValue;
+let patch = "";
+let timer = 0;
+let queue = Promise.resolve();
+
+/** @param {string} tag @param {string} className @param {...(Node | string)} children */
+function element(tag, className, ...children) {
+  const node = Object.assign(document.createElement(tag), { className });
+  node.append(...children);
+  return node;
+}
+
+/** @param {string[]} lines @param {...(Node | string)} summary */
+function disclosure(lines, ...summary) {
+  return element("details", "", element("summary", "", ...summary), element("pre", "", lines.join("\n")));
+}
+
+/**
+ * Sends the draft after earlier requests, because the server has one worker. Results for outdated text are dropped.
+ * @param {string} route @param {HTMLElement} status @param {(result: any) => string} show returns the status text
+ */
+function submit(route, status, show) {
+  const text = source.value;
+  queue = queue.then(async () => {
+    if (text !== source.value) return;
+    try {
+      const result = await post(`/api/v1/rules/${route}`, { file: source.dataset.file, text });
+      if (text === source.value) status.textContent = show(result);
+    } catch (error) {
+      if (text === source.value) status.textContent = error instanceof Error ? error.message : String(error);
+    }
+  });
+  return queue;
+}
+
+/** @param {Diagnostic} diagnostic */
+function problem({ id, severity, message, help, file, line, selection }) {
+  const place = selection ? element("button", "link", `Line ${line}`) : element("span", "", `${file}:${line}`);
+  if (selection) {
+    place.addEventListener("click", () => {
+      source.focus();
+      source.setSelectionRange(...selection);
+      source.scrollTop = line * parseFloat(getComputedStyle(source).lineHeight) - source.clientHeight / 2;
+    });
+  }
+  const text = [element("p", "", message), element("p", "muted", help ?? "")];
+  return element("li", `severity-${severity}`, place, ` ${severity} ${id}`, ...text);
+}
+
+/** @param {Playbook} playbook */
+function outline({ name, params, phases }) {
+  const noReturn = phases.find((phase) => phase.irreversible);
+  const items = phases.map((phase) =>
+    disclosure(
+      phase.steps,
+      phase.title,
+      phase.hook ? element("span", "badge info", "Hook") : "",
+      phase === noReturn ? element("span", "badge warn", "Point of no return") : "",
+    ),
+  );
+  const parameters = element("p", "muted", `Parameters: ${params.join(", ") || "none"}`);
+  return element("div", "", element("h3", "", name), parameters, ...items);
+}
+
+/** @param {string} diff */
+function showDiff(diff) {
+  patch = diff;
+  byId("patch").toggleAttribute("disabled", !diff);
+  const lines = diff ? diff.split("\n").slice(2) : ["No changes."];
+  if (lines.length > DIFF_LINES_MAX) lines.splice(DIFF_LINES_MAX, Infinity, "Download the patch to see the rest.");
+  byId("diff").replaceChildren(...lines.map((line) => element({ "+": "ins", "-": "del" }[line[0]] ?? "span", "", line)));
+}
+
+/** @param {{valid: boolean, problems: number, diagnostics: Diagnostic[], playbooks: Playbook[], diff: string}} result */
+function showCheck({ valid, problems, diagnostics, playbooks, diff }) {
+  byId("problems").replaceChildren(...diagnostics.map(problem));
+  const empty = element("p", "muted", valid ? "This file defines no playbook." : "Fix the errors to see the phases.");
+  byId("outline").replaceChildren(...(playbooks.length ? playbooks.map(outline) : [empty]));
+  showDiff(diff);
+  const shown = problems > diagnostics.length ? ` The first ${diagnostics.length} are shown.` : "";
+  return `${problems || "No"} ${problems === 1 ? "problem" : "problems"}.${shown}`;
+}
+
+/** @param {Scenario[]} scenarios */
+function showScenarios(scenarios) {
+  const [failed, late, passed] = ["failed", "timed_out", "passed"].map((result) =>
+    scenarios.filter((scenario) => scenario.result === result),
+  );
+  const rows = [...failed, ...late, ...passed].map(({ name, result, failures, timeline }) => {
+    const badge = element("span", result === "passed" ? "badge ok" : "badge bad", result.replace("_", " "));
+    return disclosure([...failures, ...timeline], name, badge);
+  });
+  byId("results").replaceChildren(...rows);
+  if (!scenarios.length) return "No scenario covers this file. You can append one after a --- line.";
+  const rest = late.length ? ` ${late.length} did not finish in time: use quorate test.` : "";
+  return `${passed.length} passed, ${failed.length} failed.${rest}`;
+}
+
+/** @param {{incidents: number, changed: ChangedDecision[]}} result */
+function showBacktest({ incidents, changed }) {
+  const rows = changed.map(({ incident, subject, recorded, draft }) => {
+    const link = Object.assign(element("a", "", subject), { href: `/ui/incidents/${incident}` });
+    return element("div", "", link, element("pre", "", `Recorded: ${recorded}\nWith this draft: ${draft}`));
+  });
+  byId("results").replaceChildren(...rows);
+  if (!incidents) return "The journal has no incidents yet.";
+  return `${changed.length} of ${incidents} incidents would have been decided differently.`;
+}
+
+/** @param {string} route @param {(result: any) => string} show */
+function testHandler(route, show) {
+  let running = false;
+  return async () => {
+    if (running) return;
+    running = true;
+    byId("results").replaceChildren();
+    byId("outcome").textContent = "Running…";
+    await submit(route, byId("outcome"), show);
+    running = false;
+  };
+}
+
+/** @param {string} name @param {string} text */
+function download(name, text) {
+  const href = URL.createObjectURL(new Blob([text], { type: "application/octet-stream" }));
+  Object.assign(document.createElement("a"), { href, download: name }).click();
+  URL.revokeObjectURL(href);
+  downloaded = source.value;
+}
+
+function edited() {
+  byId("lines").textContent = source.value.split("\n").map((_, index) => index + 1).join("\n");
+  byId("summary").textContent = "Checking…";
+  byId("outcome").replaceChildren();
+  byId("results").replaceChildren();
+  byId("patch").toggleAttribute("disabled", true);
+  clearTimeout(timer);
+  timer = window.setTimeout(() => submit("check", byId("summary"), showCheck), CHECK_DELAY_MS);
+}
+
+source.addEventListener("input", edited);
+source.addEventListener("scroll", () => byId("lines").scrollTo(0, source.scrollTop));
+byId("scenarios").addEventListener("click", testHandler("test", showScenarios));
+byId("backtest").addEventListener("click", testHandler("backtest", showBacktest));
+byId("download").addEventListener("click", () => download(fileName, source.value));
+byId("patch").addEventListener("click", () => download(`${fileName}.patch`, patch));
+window.addEventListener("beforeunload", (event) => {
+  if (source.value !== downloaded) event.preventDefault();
+});
+edited();

@@ -1,0 +1,148 @@
+//! The list of rule files and the playbook editor. `assets/editor.js` fills in the results.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use axum::{
+    extract::{Query, State, rejection::QueryRejection},
+    http::Uri,
+    response::Response,
+};
+use maud::{Markup, html};
+use serde::Deserialize;
+
+use super::{
+    layout::{self, Section},
+    widgets::encode,
+};
+use crate::{
+    ApiState,
+    auth::{
+        identity::{AuthMethod, Identity},
+        middleware::to_login,
+    },
+    error::Refusal,
+    routes::rules::unknown_file,
+};
+use quorate_domain::rules::response::Role;
+
+const TEMPLATE: &str = "\
+apiVersion: quorate/v1
+kind: Playbook
+metadata:
+  name: my-playbook
+  description: Wait until etcd is healthy.
+spec:
+  destroys: nothing
+  steps:
+    - name: healthy
+      wait: {until: 'etcd.verdict == \"healthy\"', timeout: 1m}
+";
+
+#[derive(Deserialize)]
+pub(super) struct Selection {
+    /// The name of a loaded file. Empty for a new one.
+    file: Option<String>,
+}
+
+pub(super) async fn page(
+    State(api): State<Arc<ApiState>>,
+    identity: Identity,
+    uri: Uri,
+    selection: Result<Query<Selection>, QueryRejection>,
+) -> Result<Response, Refusal> {
+    if identity.method == AuthMethod::Anonymous {
+        return Ok(to_login(&uri));
+    }
+    identity.caller.require(Role::Operator)?;
+    let Query(selection) = selection.map_err(|error| Refusal::Usage(error.body_text()))?;
+    let tools = api.rule_tools()?;
+    let content = match selection.file.as_deref() {
+        None => list(tools.files()),
+        Some("") => editor(None, TEMPLATE),
+        Some(name) => {
+            editor(Some(name), tools.files().get(name).ok_or_else(|| unknown_file(name))?)
+        }
+    };
+    let body = html! {
+        link rel="stylesheet" href="/ui/assets/editor.css";
+        @if let Some(error) = api.refusal() {
+            p.notice.warn { "The last reload failed, so the files on disk may differ from these: " (error) }
+        }
+        (content)
+    };
+    Ok(layout::page(Some(&identity), Section::Playbooks, "Playbooks", body))
+}
+
+/// The folder and the file name.
+fn split(name: &str) -> (&str, &str) {
+    name.rsplit_once('/').unwrap_or((".", name))
+}
+
+fn list(files: &BTreeMap<String, String>) -> Markup {
+    let mut folders = BTreeMap::<_, Vec<_>>::new();
+    for name in files.keys() {
+        folders.entry(split(name).0).or_default().push(name);
+    }
+    html! {
+        header.title {
+            h1 { "Playbooks" }
+            p { "Open a file to edit, check and test it. The result is a download: nothing changes on the server." }
+        }
+        p { a.button href="/ui/playbooks?file=" { "New file" } }
+        @if files.is_empty() {
+            p.empty { "No rules are loaded. Set " code { "rules: builtin" } " in quorate.yaml." }
+        }
+        @for (folder, names) in folders {
+            section.card.rule-files {
+                h2 { (folder.replace("<built-in>/", "Built-in ")) }
+                ul {
+                    @for name in names {
+                        li { a href={ "/ui/playbooks?file=" (encode(name)) } { (split(name).1) } }
+                    }
+                }
+            }
+        }
+    }
+}
+
+fn editor(file: Option<&str>, text: &str) -> Markup {
+    let name = file.map_or("new.yaml", |file| split(file).1);
+    html! {
+        header.title {
+            h1 { (name) }
+            p { "Edits are not saved on the server. Download the file and deploy it with your rules." }
+        }
+        div.editor {
+            section.card {
+                h2 { label for="source" { "YAML" } }
+                div.editor-text {
+                    div #lines aria-hidden="true" {}
+                    // The HTML parser drops the first newline of a textarea.
+                    textarea #source data-file=[file] data-name=(name) wrap="off" spellcheck="false" autocapitalize="off" {
+                        "\n" (text)
+                    }
+                }
+                div.actions {
+                    button #download .primary type="button" { "Download file" }
+                    button #patch type="button" disabled { "Download patch" }
+                }
+            }
+            div {
+                section.card { h2 { "Problems" } p #summary role="status" {} ul #problems {} }
+                section.card { h2 { "Phases" } div #outline {} }
+                section.card {
+                    h2 { "Tests" }
+                    p.muted { "Scenarios run on a model. The backtest re-evaluates past decisions." }
+                    div.actions {
+                        button #scenarios type="button" { "Run scenarios" }
+                        button #backtest type="button" { "Backtest" }
+                    }
+                    p #outcome role="status" {}
+                    div #results {}
+                }
+                section.card { h2 { "Changes" } pre #diff {} }
+            }
+        }
+        script type="module" src="/ui/assets/editor.js" {}
+    }
+}
