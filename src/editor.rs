@@ -181,7 +181,7 @@ fn unavailable(error: &dyn std::error::Error) -> Refusal {
 fn scenario_view(scenario: &Scenario, played: Option<&Played>) -> ScenarioView {
     let failures = played.iter().flat_map(|played| &played.misses).map(|miss| {
         format!(
-            "{}:{}: {}: expected {}, got {}",
+            "{}:{}: {}\nexpected: {}\nactual:   {}",
             scenario.file, miss.line, miss.when, miss.expected, miss.got
         )
     });

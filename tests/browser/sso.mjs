@@ -1,4 +1,4 @@
-// Logs in through oauth2-proxy, configured as in docs/login.md, and oidc-provider.
+// Logs in through oauth2-proxy, with the example configuration, and oidc-provider.
 
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
@@ -40,10 +40,10 @@ async function startProvider() {
 }
 
 async function startProxy() {
-  const [, documented] = readFileSync(new URL("../../docs/login.md", import.meta.url), "utf8").match(/```text\n([^`]*)/);
+  const example = readFileSync(new URL("../../deploy/examples/oauth2-proxy.cfg", import.meta.url), "utf8");
   const addresses = { "https://login.example.net": issuer, "https://quorate.example.net": proxy, "http://127.0.0.1:9912": url };
   const config = serverFile("oauth2-proxy.cfg");
-  writeFileSync(config, documented.replace(/https?:\/\/[^/"]+/g, (address) => addresses[address] ?? assert.fail(address)));
+  writeFileSync(config, example.replace(/https?:\/\/[^/"]+/g, (address) => addresses[address] ?? assert.fail(address)));
   const flags = [`--http-address=${new URL(proxy).host}`, "--cookie-secure=false", "--skip-provider-button"];
   const child = spawn(program, [`--config=${config}`, ...flags], {
     stdio: ["ignore", "ignore", "inherit"],

@@ -108,7 +108,9 @@ function showScenarios(scenarios) {
   );
   const rows = [...failed, ...late, ...passed].map(({ name, result, failures, timeline }) => {
     const badge = element("span", result === "passed" ? "badge ok" : "badge bad", result.replace("_", " "));
-    return disclosure([...failures, ...timeline], name, badge);
+    const events = element("ul", "muted", ...timeline.map((line) => element("li", "", line)));
+    const unmet = failures.length ? element("pre", "", failures.join("\n\n")) : "";
+    return element("details", "", element("summary", "", name, badge), unmet, events);
   });
   byId("results").replaceChildren(...rows);
   if (!scenarios.length) return "No scenario covers this file. You can append one after a --- line.";
