@@ -41,7 +41,11 @@ fn installed_and_upgraded_chart_repairs_a_node() {
     });
 
     terminal.run(&format!("kubectl create -f '{}'", Tools::path("MONITORING_CRDS").display()));
-    terminal.run("kubectl wait --for=condition=Established --timeout=3m crds --all");
+    // `kubectl wait` fails on a CRD that has no conditions yet.
+    eventually(GENEROUS, "the CRDs are served", || {
+        let list = "kubectl get alertmanagerconfigs,prometheusrules,servicemonitors";
+        terminal.output(list).status.success()
+    });
     terminal.run(&format!("{UPGRADE} {ALL_OPTIONS}"));
     let second = installed(&terminal);
     assert_eq!(first.only("Secret"), second.only("Secret"), "the tokens changed");
@@ -98,7 +102,7 @@ fn repair_node(client: &Client<'_>, kubernetes: &Kubernetes, objects: &Objects) 
     assert_eq!(client.post(path, "oncall-token", alert.body()), 401);
     assert_eq!(client.post(path, credentials["key"].as_str().unwrap(), alert.body()), 200);
 
-    let run = || client.get("runs")["items"][0].take();
+    let run = || client.get("runs")["items"][0].clone();
     eventually(GENEROUS, "approval is requested", || run()["state"] == "awaiting_approval");
     client.terminal.run(&client.command(&format!("approve {} --reason broken", run()["id"])));
     eventually(GENEROUS, "the drain succeeds", || run()["state"] == "succeeded");
