@@ -20,6 +20,8 @@ use crate::{
 
 /// Why a response is held back by another one, if it is.
 pub(in crate::cell) fn inhibited(cell: &Cell, name: &ResponseName, now: Time) -> Option<String> {
+    // Every decision calls this, so avoid scanning the incidents of an alert storm.
+    cell.setup.rules.responses.values().find(|other| other.inhibits.contains(name))?;
     let response = cell.response(name.as_str());
     cell.state.open_incidents().find_map(|incident| {
         let other = cell.response(incident.subject.response.as_str())?;
