@@ -93,7 +93,7 @@ tested_program() {
 }
 
 stage_rules() {
-    local program folders=(rules/responses rules/playbooks rules/scenarios examples)
+    local program folders=(rules/responses rules/playbooks rules/scenarios deploy/examples/own-alerts)
     program=$(tested_program) && "$program" check "${folders[@]}" && "$program" test "${folders[@]}"
 }
 

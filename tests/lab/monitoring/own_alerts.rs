@@ -1,4 +1,4 @@
-//! The files in `examples`, confirmed by a real Prometheus, in clusters without an `etcd` section.
+//! The files in `deploy/examples/own-alerts`, confirmed by a real Prometheus, in clusters without an `etcd` section.
 
 use std::{
     fs::{self, File},
@@ -60,7 +60,8 @@ fn scraping(url: &str) -> Prometheus {
 
 /// An example with a short grace period and these replacements.
 fn example(name: &str, edits: &[(&str, &str)]) -> String {
-    let text = fs::read_to_string(repository(&format!("examples/{name}.yaml"))).unwrap();
+    let text =
+        fs::read_to_string(repository(&format!("deploy/examples/own-alerts/{name}.yaml"))).unwrap();
     let grace = ("for: 2m, samples: 4, max_gap: 40s", "for: 4s, samples: 2, max_gap: 4s");
     edits.iter().chain([&grace]).fold(text, |text, (from, to)| {
         assert!(text.contains(from), "{name} has no {from}");
@@ -173,6 +174,8 @@ fn unusable_results_never_confirm() {
     let rules = variants.chain([playbook.to_owned()]).collect::<Vec<_>>().join("---\n");
     let quorate = setup(&etcd, &prometheus, &rules)
         .set("/clusters/0/mode", json!("auto"))
+        // Otherwise, a stopped Prometheus would look like network isolation.
+        .set("/control_targets", json!([app.url, partial.url()]))
         .and_another("partial", |cluster| cluster["prometheus"]["url"] = json!(partial.url()))
         .start();
     eventually(GENEROUS, "the partial result has a value", || {
@@ -183,22 +186,23 @@ fn unusable_results_never_confirm() {
     for queue in ["x\"} or queue_depth{queue=\"mail", ".*"] {
         fire(&quorate, "QueueBacklog", &[("queue", queue)]);
     }
-    let await_unknown = |response: &str, cause: &str, count: usize| {
+    let await_unknown = |cluster: &str, response: &str, cause: &str, count: usize| {
         eventually(GENEROUS, &format!("{response} is unknown: {cause}"), || {
             let has_cause = |incident: &&Value| {
                 let why = quorate.get(&format!("why/{}", incident["id"].as_str().unwrap())).json();
-                incident["decision"]["reason"] == "unknown"
+                incident["cluster"] == cluster
+                    && incident["decision"]["reason"] == "unknown"
                     && why["problem"].as_str().unwrap().contains(cause)
             };
             incidents(&quorate, response).iter().filter(has_cause).count() == count
         });
     };
     for (index, (_, cause)) in failures.iter().enumerate() {
-        await_unknown(&format!("case{index}"), cause, 2);
+        await_unknown(CLUSTER, &format!("case{index}"), cause, 2);
     }
-    await_unknown("case0", "may be partial", 1);
+    await_unknown("partial", "case0", "may be partial", 1);
     prometheus.stop();
-    await_unknown("case0", "cannot query Prometheus", 2);
+    await_unknown(CLUSTER, "case0", "cannot query Prometheus", 2);
     let page = cli(&quorate, &["why", CLUSTER]);
     eprintln!("{page}");
     assert!(page.contains("cannot be confirmed") && runs(&quorate).is_empty());

@@ -9,7 +9,7 @@ use quorate_domain::inventory::Mode;
 #[tokio::test(start_paused = true)]
 async fn instance_resolves_to_one_host() {
     let bed =
-        start(three().nodes(["n1"]), Mode::Auto, &RULES.replace("${host}", "${subject.instance}"))
+        start(three().nodes(["n4"]), Mode::Auto, &RULES.replace("${host}", "${subject.instance}"))
             .await;
     let mut clusters = bed.clusters.clone();
     let hosts = &mut Arc::make_mut(&mut clusters[0].0).hosts;
@@ -21,7 +21,7 @@ async fn instance_resolves_to_one_host() {
         ("h-m2", Some("h-m2")),
         ("[2001:db8:0::1]:9100", Some("h-m1")),
         ("2001:db8::1", Some("h-m1")),
-        ("n1:10250", Some("h-n1")),
+        ("n4:10250", Some("h-n4")),
         ("192.0.2.2:9100", None),
         ("h-m1.example.com:9100", None),
         ("", None),

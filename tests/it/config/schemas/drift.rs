@@ -67,7 +67,7 @@ fn a_table_that_lacks_a_key_or_has_another_word_or_bound_is_caught() {
     };
     assert_eq!(changed(&|spec| spec.retain(|key| key.name != "memory")), 1);
     assert_eq!(changed(&|spec| spec.push(rules::form::key("more", Form::Bool, "More."))), 1);
-    assert_eq!(changed(&|spec| spec.iter_mut().for_each(|key| key.need = Need::Required)), 9);
+    assert_eq!(changed(&|spec| spec.iter_mut().for_each(|key| key.need = Need::Required)), 10);
     assert_eq!(changed(&set("about", Form::words(&["etcd"]))), 1);
     let second = std::time::Duration::from_secs(1);
     assert_eq!(changed(&set("memory", Form::Duration(second..=second))), 1);
@@ -149,7 +149,9 @@ impl<'w> Walk<'w> {
             Form::Int(bounds) if *bounds.start() > i64::MIN => {
                 self.bounds(&own, at, json!(-1), bounds.start(), bounds.end());
             }
-            Form::Number(bounds) => self.bounds(&own, at, json!(-1), bounds.start(), bounds.end()),
+            Form::Number(bounds) => {
+                self.bounds(&own, at, json!(i64::MIN / 2), bounds.start(), bounds.end())
+            }
             Form::Duration(bounds) => {
                 let [low, high] = [*bounds.start(), *bounds.end()].map(format_duration);
                 self.bounds(&own, at, json!("9999w"), low, high);

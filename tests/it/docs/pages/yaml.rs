@@ -79,7 +79,10 @@ pub(super) fn write_configuration(
 
 async fn check(text: &str) -> Result<(), String> {
     // `tests/run rules` checks and plays these files.
-    let examples = ["examples/disk-cleanup.yaml", "examples/scenarios/disk-cleanup.yaml"];
+    let examples = [
+        "deploy/examples/own-alerts/disk-cleanup.yaml",
+        "deploy/examples/own-alerts/scenarios/disk-cleanup.yaml",
+    ];
     if examples.iter().any(|file| holds(file, text)) {
         return Ok(());
     }
