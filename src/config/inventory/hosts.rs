@@ -237,7 +237,9 @@ fn pod(
     let mut fields = Fields::of(inner?, sink)?;
     let mut argv = Vec::new();
     for (key, usual) in [("namespace", AGENTS), ("node", host)] {
-        let given = fields.get(key).and_then(|node| text(node, sink));
+        // The node template cannot name one node.
+        let given = if usual == NAME { None } else { fields.get(key) };
+        let given = given.and_then(|node| text(node, sink));
         argv.push(format!("--{key}={}", given.unwrap_or(usual)));
     }
     fields.finish(sink);
