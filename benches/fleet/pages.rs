@@ -34,7 +34,8 @@ pub(crate) async fn pages(dir: &Path, program: &str, clusters: usize) -> Result<
     let mut loads = Vec::new();
     for _ in 0..PAGE_LOADS {
         let started = Instant::now();
-        let page = server.get("/ui").await?;
+        // With a query, the server cannot reuse an earlier rendering.
+        let page = server.get("/ui?after=0").await?;
         loads.push(started.elapsed());
         ensure!(page.contains(&format!(" of {clusters}, worst first")), "unexpected page: {page}");
     }

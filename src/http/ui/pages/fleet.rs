@@ -1,8 +1,11 @@
 //! The fleet: everything that needs an operator, then all clusters, worst first.
 
-use std::sync::Arc;
+use std::{
+    sync::{Arc, Mutex, PoisonError},
+    time::{Duration, Instant},
+};
 
-use axum::extract::State;
+use axum::{Extension, extract::State};
 use maud::{Markup, Render as _, html};
 
 use super::{
@@ -31,8 +34,33 @@ use quorate_engine::state::State as Engine;
 /// The most tasks that are listed.
 const TASKS_MAX: usize = 20;
 
+/// A rendering is reused for this multiple of the time that it took, so a small fleet is always current.
+const REUSE_FACTOR: u32 = 50;
+const REUSE_MAX: Duration = Duration::from_secs(1);
+
+/// The unfiltered fleet and its expiry. It is the same for all users, so open pages share one pass over the clusters.
+#[derive(Clone, Default)]
+pub(super) struct Cache(Arc<Mutex<Option<(Markup, Instant)>>>);
+
+impl Cache {
+    fn get_or(&self, render: impl FnOnce() -> Markup) -> Markup {
+        let mut entry = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let started = Instant::now();
+        if let Some((markup, _)) = entry.as_ref().filter(|(_, expiry)| started < *expiry) {
+            return markup.clone();
+        }
+        let markup = render();
+        *entry = Some((
+            markup.clone(),
+            Instant::now() + REUSE_MAX.min(started.elapsed() * REUSE_FACTOR),
+        ));
+        markup
+    }
+}
+
 pub(super) async fn page(
     State(api): State<Arc<ApiState>>,
+    Extension(cache): Extension<Cache>,
     identity: Identity,
     filters: Filters,
 ) -> PageResult {
@@ -42,7 +70,11 @@ pub(super) async fn page(
         known.ok_or_else(|| invalid("state", name))
     });
     let severity = severity.transpose()?;
-    let fleet = api.look_long(move |state| render(state, &filters, severity, offset)).await?;
+    let fleet = api.look_long(move |state| {
+        let fresh = || render(state, &filters, severity, offset);
+        if filters == Filters::default() { cache.get_or(fresh) } else { fresh() }
+    });
+    let fleet = fleet.await?;
     let body = html! {
         header.title { h1 { "Fleet" } }
         @if !api.handle.state().is_journal_healthy() {

@@ -17,7 +17,7 @@ mod runbooks;
 use std::sync::Arc;
 
 use axum::{
-    Router,
+    Extension, Router,
     extract::{FromRequestParts, Query},
     http::request::Parts,
     response::Response,
@@ -42,7 +42,7 @@ type PageResult = Result<Response, Refusal>;
 
 pub(super) fn router() -> Router<Arc<ApiState>> {
     Router::new()
-        .route("/ui", get(fleet::page))
+        .route("/ui", get(fleet::page).route_layer(Extension(fleet::Cache::default())))
         .route("/ui/clusters/{name}", get(cluster::page))
         .route("/ui/incidents/{id}", get(incident::page))
         .route("/ui/runs/{id}", get(run::page))
@@ -55,7 +55,7 @@ pub(super) fn router() -> Router<Arc<ApiState>> {
 }
 
 /// The query of a list. Empty means unset, because that is how a form sends a blank field.
-#[derive(Default, Deserialize)]
+#[derive(Default, PartialEq, Deserialize)]
 #[serde(default)]
 struct Filters {
     q: String,
