@@ -104,7 +104,22 @@ await step("a parked run is abandoned", async () => {
   await startRun();
   await approve();
   await command(approver, "Abandon", "cannot be fixed");
-  await see(approver, "Abandoned: failing-script");
+  await see(approver, /could not be fully rolled back.*abandoned by oncall-approver/);
+});
+
+await step("the approval for a custom alert shows the alert and the query, and nothing about etcd", async () => {
+  await api("/api/v2/alerts", [{ labels: { alertname: "QueueFull", cluster: "lab", queue: "mail" } }]);
+  await operator.goto("/ui");
+  await link(operator, "Review: Approval needed in lab").click();
+  const facts = operator.locator("#approval > dl");
+  await see(facts, "QueueFull");
+  await see(facts, /depth.*42/);
+  assert.doesNotMatch(await operator.locator("main").innerText(), /etcd|quorum|survivor|data loss/i);
+  await inspect(operator, "approval-custom");
+  // This response lets operators approve.
+  assert.ok(await button(operator, "Approve").isEnabled());
+  await command(operator, "Deny", "it drains by itself");
+  await see(operator, "was rolled back");
 });
 
 await step("an approver attests a member and revokes the attestation", async () => {

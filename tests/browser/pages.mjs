@@ -122,6 +122,10 @@ await step("a cluster without etcd has no members or quorum", async () => {
 });
 
 await step("the fleet is sorted worst first, paged and searchable", async () => {
+  await page.goto("/ui?after=50");
+  await link(page, "51 Critical").waitFor();
+  assert.deepEqual(await firstColumn(), ["edge-60", "lab"]);
+  // Among critical clusters, the one with an open incident comes first.
   await lab("kill m2");
   await page.goto("/ui");
   await see(page, "Quorum lost");

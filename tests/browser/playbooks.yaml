@@ -20,3 +20,31 @@ spec:
         host: h1
         argv: [/bin/sh, -c, "printf '<%s src=x onerror=alert(1)>' img; exit 1"]
         changes: nothing
+---
+apiVersion: quorate/v1
+kind: Response
+metadata: {name: queue-full, description: A queue is full.}
+spec:
+  about: custom
+  subject: [cluster, queue]
+  signals:
+    full: '{alertname="QueueFull"}'
+  when: 'signals.full.firing > 0'
+  queries:
+    depth: vector(40 + 2)
+  confirm: 'queries.depth > 10.0'
+  grace: {for: 3s, samples: 2, max_gap: 3s}
+  ladder:
+    - {playbook: drain-queue}
+  approval: {role: operator}
+---
+apiVersion: quorate/v1
+kind: Playbook
+metadata: {name: drain-queue, description: Drain the queue.}
+spec:
+  destroys: nothing
+  steps:
+    - name: ask
+      approve: {show: [evidence]}
+    - name: drain
+      host.run: {host: h1, argv: [/bin/true], changes: service}

@@ -62,6 +62,14 @@ pub(super) fn empty(title: &str, hint: &str) -> Markup {
     html! { p.empty { strong { (title) } (hint) } }
 }
 
+/// One of quorate's own messages, with the parts between backticks shown as code.
+pub(super) fn prose(text: &str) -> Markup {
+    if text.matches('`').count() % 2 == 1 {
+        return text.render();
+    }
+    html! { @for (index, part) in text.split('`').enumerate() { @if index % 2 == 1 { code { (part) } } @else { (part) } } }
+}
+
 /// An entry of a `dl.facts`, left out if there is no value.
 pub(super) fn fact(name: &str, value: Option<impl Render>) -> Markup {
     html! { @if let Some(value) = value { dt { (name) } dd { (value) } } }
@@ -158,7 +166,7 @@ pub(super) fn next_steps(lines: &[String]) -> Markup {
             line.rfind(": quorate ").filter(|_| !line.ends_with('.')).map(|colon| colon + 1);
         let (text, command) =
             line.split_at(if line.starts_with("  ") { 0 } else { start.unwrap_or(line.len()) });
-        html! { div { (text) @if !command.is_empty() { pre.command { (command.trim()) } } } }
+        html! { div { (prose(text)) @if !command.is_empty() { pre.command { (command.trim()) } } } }
     };
     html! { @if !lines.is_empty() { (card("Next steps", html! { @for line in lines { (step(line)) } })) } }
 }

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::browser;
 use crate::{
-    harness::{Layout, Setup, free_port, repository},
+    harness::{Layout, Prometheus, Setup, free_port, repository},
     steps::{CLUSTER, GRACE, alert, assert_rebuilt, await_reached, await_run, await_seen, held_at},
 };
 
@@ -56,7 +56,8 @@ fn run_on_healthy_cluster(script: &str) {
     let etcd = Layout::of(3).start();
     let revision = etcd.put_many("m1", "k", 1);
     let playbooks = fs::read_to_string(repository("tests/browser/playbooks.yaml")).unwrap();
-    let setup = Setup::of(&etcd, CLUSTER).with_rule_file(&playbooks);
+    let prometheus = Prometheus::wanted().scrape_etcd(&etcd, CLUSTER).start();
+    let setup = Setup::of(&etcd, CLUSTER).prometheus(&prometheus).with_rule_file(&playbooks);
     let mut quorate =
         browser::start_with_tokens(setup.set("/clusters/0/labels", json!({"team": "storage"})));
     await_seen(&quorate, revision);

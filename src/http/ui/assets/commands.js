@@ -41,14 +41,14 @@ function showError(form, error) {
 
 /** @param {HTMLFormElement} form */
 async function submit(form) {
-  const { command, check = "" } = form.dataset;
+  const { command, check = "", success } = form.dataset;
   form.ariaBusy = "true";
   form.querySelector("[role=alert]")?.remove();
   try {
     const answer = await (command ? post(command, bodyOf(form)) : request(check));
     form.reset();
     form.closest("dialog")?.close();
-    toast(answer.message ?? "Checks finished.");
+    toast(success ?? answer.message);
     await refresh();
   } catch (error) {
     showError(form, error);

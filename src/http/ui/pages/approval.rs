@@ -2,16 +2,16 @@
 
 use maud::{Markup, html};
 
-use super::non_empty;
+use super::{losses, non_empty};
 use crate::{
     auth::identity::Identity,
     ui::{
         commands::{dialog, guarded, opener, reason_field},
-        widgets::{fact, paragraphs, seconds, timestamp},
+        widgets::{fact, paragraphs, prose, seconds, timestamp},
     },
     views::{AskView, RunView},
 };
-use quorate_domain::rules::response::Role;
+use quorate_domain::{base::time::Time, rules::response::Role};
 
 pub(super) struct Approval<'a> {
     pub(super) run: &'a RunView,
@@ -19,6 +19,7 @@ pub(super) struct Approval<'a> {
     /// The lowest role that may approve.
     pub(super) role: Role,
     pub(super) destroys_data: bool,
+    pub(super) now: Time,
 }
 
 impl Approval<'_> {
@@ -55,8 +56,10 @@ impl Approval<'_> {
         html! {
             dl.facts {
                 (fact("Action", non_empty(&self.run.description)))
-                (fact("Why ask", ask.why.as_ref()))
+                (fact("Needed because", ask.why.as_ref()))
                 (fact("Subject", gist.subject))
+                (fact("Alert", paragraphs(&gist.alerts)))
+                (fact("Query", paragraphs(&gist.queries)))
                 (fact("Not serving", paragraphs(&gist.away)))
                 @if let Some((survivor, prefix)) = ask.survivor.as_ref().zip(prefix) {
                     dt { "Survivor" }
@@ -68,7 +71,7 @@ impl Approval<'_> {
                 }
                 @if let Some(loss) = &ask.loss {
                     dt { "Data loss" }
-                    dd { p.message.loss[loss.upper != Some(0)] { (loss.text) } @for caveat in &ask.caveats { small { (caveat) } } }
+                    dd { p.message.loss[loss.upper != Some(0)] { (losses::headline(loss, self.now)) } @for caveat in &ask.caveats { small { (prose(caveat)) } } }
                 }
                 (fact("Warning", paragraphs(&warnings)))
                 (fact("Evidence", paragraphs(&ask.evidence).filter(|_| ask.gist.is_none())))
@@ -81,7 +84,7 @@ impl Approval<'_> {
     fn form(&self) -> Markup {
         let cluster = &self.run.cluster;
         html! {
-            form #approve method="dialog" data-command={ "/api/v1/runs/" (self.run.id) "/approve" } {
+            form #approve method="dialog" data-success="Approved." data-command={ "/api/v1/runs/" (self.run.id) "/approve" } {
                 fieldset {
                     div.pair {
                         (reason_field())

@@ -12,7 +12,9 @@ use crate::{
     ui::{
         commands,
         layout::{Section, live_page},
-        widgets::{ago, badge, card, empty, encode, fact, labels, link, table, timestamp, tone},
+        widgets::{
+            ago, badge, card, empty, encode, fact, labels, link, prose, table, timestamp, tone,
+        },
     },
     views::{ClusterView, IncidentView, RunView, problem},
 };
@@ -75,7 +77,7 @@ fn notices(view: &ClusterView) -> Markup {
             }
         }
         @if let Some(until) = view.maintenance_until { p.notice.info { "In maintenance until " (timestamp(until)) "." } }
-        @for warning in &view.warnings { p.notice.warn { (warning) } }
+        @for warning in &view.warnings { p.notice.warn { (prose(warning)) } }
         @for finding in &view.findings {
             p.notice.warn { "After " (link("runs", finding.run, finding.run.short())) ": " (finding.text) }
         }

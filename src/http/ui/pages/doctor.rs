@@ -12,7 +12,7 @@ use crate::{
     error::Refusal,
     ui::{
         layout::{Section, live_page},
-        widgets::{ago, badge, breadcrumbs, empty, encode, next_page, table},
+        widgets::{ago, badge, breadcrumbs, empty, encode, next_page, prose, table},
     },
     views::DoctorView,
 };
@@ -75,7 +75,7 @@ fn overview(state: &Engine, offset: usize) -> Markup {
             html! { a href={ "?cluster=" (encode(cell.name().as_str())) } { (cell.name()) } },
             badge(result(cell)),
             html! {
-                @for check in failed.iter().take(FAILURES_MAX) { p.wrap { strong { (check.of) } ": " (check.text) } }
+                @for check in failed.iter().take(FAILURES_MAX) { p.wrap { strong { (check.of) } ": " (prose(&check.text)) } }
                 @if at.is_some() { small { (checks.len() - failed.len()) " of " (text::count(checks.len(), "check")) " passed" } }
             },
             at.map(|at| ago(at, state.now())).unwrap_or_default(),
@@ -102,13 +102,13 @@ fn findings(state: &Engine, name: &str) -> Result<Markup, Refusal> {
     checks.sort_by_key(|check| check.ok);
     let rows = checks.iter().map(|check| {
         let result = badge(if check.ok { "passed" } else { "failed" });
-        [check.what.render(), result, check.of.render(), html! { p.wrap { (check.text) } }]
+        [check.what.render(), result, check.of.render(), html! { p.wrap { (prose(&check.text)) } }]
     });
     Ok(html! {
         header.title {
             (breadcrumbs(cell.name(), "Doctor"))
             h1 { "Doctor: " (name) } (badge(result(&cell)))
-            form.actions method="dialog" data-check={ "/api/v1/doctor/" (encode(name)) } { button { "Run checks now" } }
+            form.actions method="dialog" data-success="Checks finished." data-check={ "/api/v1/doctor/" (encode(name)) } { button { "Run checks now" } }
             @if let Some(at) = at { p { "Checked " (ago(at, state.now())) "." } }
         }
         section.card {

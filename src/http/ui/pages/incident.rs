@@ -100,7 +100,7 @@ fn timeline(why: &WhyView, incident: &IncidentView) -> Markup {
             Some((id, rest)) => {
                 (line.at, "info", html! { p { (link("runs", id, id.short())) (rest) } })
             }
-            None => (line.at, "neutral", html! { p.message { (line.text) } }),
+            None => (line.at, "neutral", entry(&line.text)),
         });
     }
     for run in &why.runs {
@@ -129,13 +129,23 @@ fn timeline(why: &WhyView, incident: &IncidentView) -> Markup {
     card("Timeline", body)
 }
 
+/// Sets an entry's kind, such as "wait (grace)", apart from its explanation.
+fn entry(text: &str) -> Markup {
+    html! {
+        @match text.split_once(": ").filter(|(kind, _)| !kind.contains('{')) {
+            Some((kind, detail)) => { p.message { strong { (kind) } } p { (detail) } }
+            None => { p.message { (text) } }
+        }
+    }
+}
+
 fn response(why: &WhyView, incident: &IncidentView) -> Markup {
     let Some(response) = &why.response else { return html! {} };
     let body = html! {
         p { (response.description) " " (runbooks::link(response.name.as_str())) }
         dl.facts {
             (fact("Subject", (!incident.subject.is_empty()).then(|| labels(&incident.subject))))
-            (fact("Last decision", incident.decision.as_ref().map(status::of_decision)))
+            (fact("Decision", incident.decision.as_ref().filter(|_| incident.outcome.is_none()).map(status::of_decision)))
             dt { "Confirmed by" } dd { code { (response.confirm) } }
             (fact("Playbooks", Some(text::list(&response.ladder))))
         }

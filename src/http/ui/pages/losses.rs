@@ -14,12 +14,12 @@ use crate::{
         layout::{Section, live_page},
         widgets::{
             ago, badge, breadcrumbs, card, cluster_link, empty, fact, link, next_page, next_steps,
-            paragraphs, table, timestamp,
+            paragraphs, prose, table, timestamp,
         },
     },
-    views::{LossView, advice},
+    views::{LossBounds, LossView, advice},
 };
-use quorate_domain::base::id::LossId;
+use quorate_domain::base::{id::LossId, text, time::Time};
 
 pub(super) async fn list(
     State(api): State<Arc<ApiState>>,
@@ -33,7 +33,7 @@ pub(super) async fn list(
         let next = (losses.len() > ROWS_MAX).then(|| losses[ROWS_MAX - 1].id);
         let rows = losses.iter().take(ROWS_MAX).map(|loss| {
             let record = link("losses", loss.id, loss.id.short());
-            [record, cluster_link(&loss.cluster), badge(&loss.state), loss.bounds.text.render(), ago(loss.at, state.now())]
+            [record, cluster_link(&loss.cluster), badge(&loss.state), headline(&loss.bounds, state.now()).render(), ago(loss.at, state.now())]
         });
         let body = html! {
             header.title {
@@ -78,6 +78,19 @@ pub(super) async fn page(
     Ok(live_page(&identity, Section::Losses, &title, Some(loss.cluster.as_str()), body))
 }
 
+/// The loss in one sentence. The date is left out if both ends of the window are today.
+pub(super) fn headline(bounds: &LossBounds, now: Time) -> String {
+    let now = text::time(now);
+    let today = now.split_inclusive('T').next().unwrap_or_default();
+    if bounds.text.matches(today).count() != 2 {
+        return bounds.text.clone();
+    }
+    let words = bounds.text.split(' ').map(|word| {
+        word.strip_prefix(today).map_or_else(|| word.to_owned(), |time| time.replace('Z', " UTC"))
+    });
+    words.collect::<Vec<_>>().join(" ")
+}
+
 fn extent(identity: &Identity, loss: &LossView) -> Markup {
     let (bounds, is_open) = (&loss.bounds, loss.state == "possible");
     let body = html! {
@@ -85,7 +98,7 @@ fn extent(identity: &Identity, loss: &LossView) -> Markup {
         dl.facts {
             dt { "Kept" } dd { "Revision " (loss.retained_revision) " from " (loss.survivor) }
             dt { "Last seen" } dd { "Revision " (bounds.last_seen_revision) }
-            (fact("Basis", paragraphs(&bounds.rests_on)))
+            dt { "Basis" } dd { ul { @for line in &bounds.rests_on { li { (prose(line)) } } } }
             (fact("Unread data", paragraphs(&bounds.locations)))
             (fact("Clients", paragraphs(&loss.clients)))
         }

@@ -23,20 +23,22 @@ pub(super) fn phases(run: &RunView, now: Time) -> Markup {
                 @if one.point_of_no_return {
                     li.no-return { "Point of no return" @if run.past_return.is_some() { " (passed)" } }
                 }
-                (phase(one, now))
+                (phase(run, one, now))
             }
         }
     };
     card("Progress", body)
 }
 
-fn phase(phase: &PhaseView, now: Time) -> Markup {
+fn phase(run: &RunView, phase: &PhaseView, now: Time) -> Markup {
+    let step = run.steps.iter().find(|step| Some(&step.path) == phase.step.as_ref());
     let end = if phase.state == "running" { Some(now) } else { phase.updated_at };
     html! {
         li.row.(tone(&phase.state)) {
             div.muted[phase.state == "pending"] {
                 (phase.title)
                 @if let Some(step) = &phase.step { small { code { (step) } } }
+                (failure(step.and_then(|step| step.failure.as_ref())))
             }
             @if let Some((start, end)) = phase.started_at.zip(end) { small { (text::duration(end.since(start))) } }
             @if phase.state != "pending" { (badge(&phase.state)) }

@@ -6,8 +6,8 @@ use axum::extract::{Path, State};
 use maud::{Markup, html};
 
 use super::{
-    PageResult, approval::Approval, explain, incident::is_about_etcd, members, non_empty,
-    not_found, progress,
+    PageResult, approval::Approval, explain, incident::is_about_etcd, losses, members, not_found,
+    progress,
 };
 use crate::{
     ApiState,
@@ -45,6 +45,7 @@ pub(super) async fn page(
         ask,
         role,
         destroys_data,
+        now: state.now(),
     });
     let shows_quorum =
         destroys_data || why.incident.as_ref().is_some_and(|one| is_about_etcd(&cell, one));
@@ -59,7 +60,7 @@ pub(super) async fn page(
             h1 { (run.playbook) } (badge(run.word()))
         }
         @if let Some(split) = cell.split() { p.notice.bad { (split) } }
-        @if approval.is_none() { (outcome(&identity, run)) }
+        @if approval.is_none() { (outcome(&identity, run, state.now())) }
         @if let Some(newer) = cell.state.open_run().filter(|open| open.id != id && open.is_asking()) {
             p.notice.warn { "Another run needs approval: " (link("runs", newer.id, newer.plan.playbook.as_str())) }
         }
@@ -84,11 +85,10 @@ pub(super) async fn page(
     Ok(live_page(&identity, Section::Fleet, &title, Some(run.cluster.as_str()), body))
 }
 
-fn outcome(identity: &Identity, run: &RunView) -> Markup {
+fn outcome(identity: &Identity, run: &RunView, now: Time) -> Markup {
     html! {
         div #outcome .notice.stack.(tone(run.word())) {
             p role="status" { (status::of_run(run)) }
-            @if let Some(output) = run.failure.as_ref().and_then(|failure| non_empty(&failure.output)) { pre { (output) } }
             @if let Some(parked) = &run.parked {
                 @if !parked.armed.is_empty() { dl.facts { (fact("Still in place", paragraphs(&parked.armed))) } }
                 div #parked .actions { (commands::resume_or_abandon(identity, run)) }
@@ -96,7 +96,7 @@ fn outcome(identity: &Identity, run: &RunView) -> Markup {
         }
         @for loss in run.losses.iter().filter(|loss| loss.state == "possible") {
             div.notice.warn.row {
-                div { strong { "Possible data loss: " } (loss.bounds.text) }
+                div { strong { "Possible data loss: " } (losses::headline(&loss.bounds, now)) }
                 a.button href={ "/ui/losses/" (loss.id) } { "Review the loss" }
             }
         }
