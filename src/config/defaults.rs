@@ -154,6 +154,14 @@ fn prepare(
             prepare(value, &spec.form, &format!("{path}."), (grammar, folder), sink);
             true
         }),
+        (Form::Either(forms), Kind::Map(_)) => {
+            let is_meant = |form: &&Form| {
+                matches!(form, Form::Keys(keys) if keys.iter().any(|key| node.get(key.name).is_some()))
+            };
+            if let Some(form) = forms.iter().find(is_meant) {
+                prepare(node, form, prefix, (grammar, folder), sink);
+            }
+        }
         (Form::Keys(_), _) => sink.wanted(node, "a map"),
         (form, Kind::Scalar(ScalarValue::Str(path), _))
             if is_local_path(form) && !path.is_empty() =>

@@ -67,6 +67,13 @@ async fn every_entry_inherits() {
 }
 
 #[test]
+fn shared_s3_credentials_are_found_from_cluster_files() {
+    let s3 = "s3: {bucket: backups, credentials: {access_key_id_file: key, secret_access_key_file: key}}";
+    let (_, loaded) = load(&SHARED.replace("keep: 3", s3), &entry("b"));
+    assert!(loaded.config.is_some(), "{:#?}", loaded.found);
+}
+
+#[test]
 fn entry_overrides_and_removes_defaults() {
     let mut own = entry("b");
     own["labels"] = json!({"tier": "high"});
