@@ -139,7 +139,10 @@ fn check_files(
     let known: BTreeSet<_> = files.iter().map(|(name, _)| real(Path::new(name))).collect();
     let mut by_content = ByContent::default();
     for (name, text) in files {
-        by_content.of(content(&text)).push((name, text));
+        // A failed `quorate init >quorate.yaml` leaves an empty file, which would pass as rules.
+        let is_empty_config = text.trim().is_empty() && Path::new(&name).ends_with("quorate.yaml");
+        let content = if is_empty_config { Content::Config } else { content(&text) };
+        by_content.of(content).push((name, text));
     }
     let ByContent { mut rules, configs, clusters, alerts } = by_content;
     let (mut loaded, mut named, mut part_of) = (Vec::new(), Vec::new(), BTreeSet::new());

@@ -126,13 +126,18 @@ fn host_of(call: &Call) -> Option<&str> {
     call.text("host").filter(|_| route::action(call).is_ok_and(Action::is_on_host))
 }
 
+/// The agent features that a server may use. Only `quorate init` sends the `detect` request.
+fn repair_features() -> Vec<String> {
+    let detect = <crate::host::detect::Detect as remote::Question>::NAME;
+    agent_requests::supported().into_iter().filter(|name| name != detect).collect()
+}
+
 /// Fails the `host` check of each reachable host whose agent lacks a feature of this version.
 async fn report_outdated_agents(cluster: &Cluster, findings: &mut [Finding]) {
     for finding in findings.iter_mut().filter(|one| one.ok && one.what == Capability::Host) {
         let host = HostName::from(finding.of.as_str());
         if remote::elsewhere(cluster, &host).is_some()
-            && let Err(failure) =
-                remote::require_features(cluster, &host, agent_requests::supported()).await
+            && let Err(failure) = remote::require_features(cluster, &host, repair_features()).await
         {
             (finding.ok, finding.text) = (false, failure.message);
         }

@@ -66,9 +66,23 @@ async fn read_cluster(args: &Init) -> Result<Draft, Failed> {
     let membership = if etcd.urls.is_empty() { None } else { Some(etcd.membership().await?) };
     let mut draft = Draft::new(args, kubeconfig, api, membership);
     if args.statefulset.is_none() {
+        skip_invalid_stateful_sets(&mut draft, args);
         inspect_members(&mut draft, args, &etcd).await?;
     }
     Ok(draft)
+}
+
+/// One unusual workload must not prevent the configuration of the cluster that runs it.
+fn skip_invalid_stateful_sets(draft: &mut Draft, args: &Init) {
+    for entry in draft.entries.split_off(1) {
+        let (summary, kubeconfig) = (entry.summary(), draft.kubeconfig.clone());
+        let alone = Draft { kubeconfig, entries: vec![entry], warnings: Vec::new() };
+        let loaded = config::load("", &render::configuration(&alone, args).text, Path::new(""));
+        match loaded.found.iter().find(|one| one.severity == Severity::Error) {
+            Some(error) => draft.warnings.push(format!("Skipped {summary}: {}.", error.message)),
+            None => draft.entries.extend(alone.entries),
+        }
+    }
 }
 
 /// Replaces guesses with what the hosts show. Loading the draft gives the transports that the server will use.

@@ -16,7 +16,7 @@ use crate::detect::{
     pod::{Container, items},
     stateful_set,
 };
-use quorate_domain::{base::text, inventory::Kubernetes, rules::action::ErrorKind};
+use quorate_domain::{inventory::Kubernetes, rules::action::ErrorKind};
 
 const CONTROL_PLANES: &str = "/api/v1/nodes?labelSelector=node-role.kubernetes.io%2Fcontrol-plane";
 const ETCD_PODS: &str = "/api/v1/namespaces/kube-system/pods?labelSelector=component%3Detcd";
@@ -49,7 +49,7 @@ pub fn current_context(file: &Path, requested: Option<&str>) -> Result<String, E
         (Some(name), _) | (None, &[name]) => return Ok(name.to_owned()),
         (None, _) => "it has no current context".to_owned(),
     };
-    Err(invalid(format!("{problem}. Pass --context with one of {}", text::list(names))))
+    Err(invalid(format!("{problem}. Select one with --context: {}", names.join(", "))))
 }
 
 /// Searches the whole cluster, or reads `only` the `StatefulSet` with this namespace and name.

@@ -117,3 +117,10 @@ fn unusable_endpoints_are_explained() {
     init(&["--endpoints", &closed, "--cacert=missing.crt"], &[]).assert_error(2, "missing.crt");
     init(&["--endpoints", &closed, "--insecure-skip-tls-verify"], &[]).assert_error(2, "--cacert");
 }
+
+#[test]
+fn empty_output_of_a_failed_init_is_refused() {
+    let checked = with_file(&["check"], "");
+    assert!(checked.code == 1 && checked.stdout.contains("the file is empty"));
+    doctor("").assert_error(1, "the file is empty");
+}

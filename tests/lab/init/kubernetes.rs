@@ -100,7 +100,12 @@ fn layouts_are_detected_with_the_shipped_role() {
         let by_script =
             json!({"name": "main", "image": "lab.example/base", "command": ["sh", "-c", script]});
         add_stateful_set(&api, "locks", &by_script);
-        let all = init(&args, &[]).clusters();
+        let invalid =
+            json!({"name": "etcd", "image": "lab.example/etcd", "args": ["--data-dir=/a/../b"]});
+        add_stateful_set(&api, "odd", &invalid);
+        let output = init(&args, &[]);
+        assert!(output.stderr.contains("Skipped 3 etcd members in the StatefulSet default/odd"));
+        let all = output.clusters();
         let member = json!({"name": "kv-2", "client": "http://kv-2.peers:2379", "peer": "http://kv-2.peers:2380"});
         assert_eq!((all.len(), &all[1]["etcd"]["members"][2]), (3, &member));
         let as_admin = init(&["--kubeconfig", text(api.kubeconfig())], &[]).clusters();
