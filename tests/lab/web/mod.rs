@@ -2,5 +2,6 @@
 
 mod browser;
 mod editor;
+mod openapi;
 mod pages;
 mod sso;

@@ -1,0 +1,29 @@
+//! Validates the responses that need real components against the `OpenAPI` document.
+
+use crate::{
+    harness::{Layout, Setup},
+    steps::{CLUSTER, await_seen},
+};
+
+#[test]
+#[ignore = "tier: ci"]
+fn real_findings_and_probes_match_their_schemas() {
+    let etcd = Layout::of(3).start();
+    let quorate = Setup::of(&etcd, CLUSTER).start();
+    await_seen(&quorate, etcd.put_many("m1", "k", 1));
+    let (mut compiler, mut schemas) = (boon::Compiler::new(), boon::Schemas::new());
+    compiler.enable_format_assertions();
+    compiler
+        .add_resource("urn:quorate:openapi", quorate.get("/api/v1/openapi.json").json())
+        .unwrap();
+    for (route, name, list) in
+        [("doctor", "DoctorView", "findings"), ("clusters", "ClusterView", "members")]
+    {
+        let response = quorate.get(&format!("/api/v1/{route}/{CLUSTER}")).json();
+        assert!(response[list][0].is_object(), "{response}");
+        let schema = compiler
+            .compile(&format!("urn:quorate:openapi#/components/schemas/{name}"), &mut schemas)
+            .unwrap();
+        schemas.validate(&response, schema).unwrap_or_else(|error| panic!("{error:#}"));
+    }
+}
