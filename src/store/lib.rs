@@ -10,6 +10,7 @@
 //! [`Pending`] of a commit answers after the sync, never before. Every append carries a fence: the
 //! store refuses a former owner. All backends are held to them by one contract suite.
 
+mod changes;
 mod chunks;
 #[cfg(test)]
 mod contract;
@@ -17,6 +18,8 @@ mod embedded;
 mod error;
 mod memory;
 mod position;
+#[doc(hidden)]
+pub mod postgres;
 
 use std::{
     fmt,

@@ -10,6 +10,7 @@
 
 mod alerts;
 mod folder;
+pub(crate) mod import;
 mod inspect;
 mod journal;
 mod mark;

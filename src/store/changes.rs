@@ -1,0 +1,47 @@
+//! Rows to write in one transaction, with their positions already assigned.
+
+use std::collections::BTreeMap;
+
+use crate::{Entry, Fence, StreamName};
+use quorate_domain::base::id::ClusterName;
+
+/// A [`crate::StreamHead`] without its name and snapshot.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Head {
+    pub(crate) n: u64,
+    pub(crate) fence: Fence,
+    pub(crate) compacted: u64,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Changes {
+    /// The last sequence number after these changes.
+    pub(crate) seq: u64,
+    pub(crate) entries: Vec<Entry>,
+    pub(crate) heads: BTreeMap<StreamName, Head>,
+    pub(crate) snapshots: BTreeMap<StreamName, Vec<u8>>,
+    /// `None` deletes the row.
+    pub(crate) alerts: BTreeMap<i64, Option<Vec<u8>>>,
+    pub(crate) observed: BTreeMap<ClusterName, String>,
+}
+
+impl Changes {
+    pub(crate) fn at(seq: u64) -> Self {
+        Self { seq, ..Self::default() }
+    }
+
+    pub(crate) fn rows(&self) -> usize {
+        self.entries.len()
+            + self.heads.len()
+            + self.snapshots.len()
+            + self.alerts.len()
+            + self.observed.len()
+    }
+
+    /// The total size of the bodies.
+    pub(crate) fn bytes(&self) -> usize {
+        let texts = self.entries.iter().map(|entry| &entry.body).chain(self.observed.values());
+        let blobs = self.snapshots.values().chain(self.alerts.values().flatten());
+        texts.map(String::len).chain(blobs.map(Vec::len)).sum()
+    }
+}

@@ -1,0 +1,168 @@
+//! Runs one statement at a time under a client-side timeout, and reconnects when needed.
+//!
+//! In SQL text, `@.` stands for the installation's schema. `search_path` is session state, which a pooler does not keep.
+
+use std::{fmt, sync::Arc, time::Duration};
+
+use tokio::{runtime::Handle, sync::Mutex, time::timeout};
+use tokio_postgres::{
+    Row,
+    types::{FromSql, FromSqlOwned, ToSql, Type},
+};
+
+use super::{
+    Error,
+    endpoint::{Endpoint, Session},
+    error::describe,
+};
+use crate::StoreError;
+use quorate_domain::base::time::format_duration;
+
+/// Extra time for statements that rewrite whole tables.
+pub(super) const MAINTENANCE: Duration = Duration::from_mins(10);
+
+/// A parameter that knows its SQL type, so the statement does not have to be prepared.
+pub(super) trait Param: Sync {
+    fn typed(&self) -> (&(dyn ToSql + Sync), Type);
+}
+
+macro_rules! params {
+    ($($rust:ty => $sql:ident,)*) => {$(
+        impl Param for $rust {
+            fn typed(&self) -> (&(dyn ToSql + Sync), Type) {
+                (self, Type::$sql)
+            }
+        }
+    )*};
+}
+
+params! {
+    bool => BOOL,
+    i64 => INT8,
+    f64 => FLOAT8,
+    &str => TEXT,
+    String => TEXT,
+    &[u8] => BYTEA,
+    Option<&[u8]> => BYTEA,
+    Vec<i64> => INT8_ARRAY,
+    Vec<&str> => TEXT_ARRAY,
+    Vec<String> => TEXT_ARRAY,
+    Vec<&[u8]> => BYTEA_ARRAY,
+}
+
+pub(super) struct Connection {
+    endpoint: Arc<Endpoint>,
+    slot: Mutex<Slot>,
+}
+
+#[derive(Default)]
+struct Slot {
+    idle: Option<Session>,
+    next_host: usize,
+}
+
+/// Cancels an abandoned statement. A backend that waits for a standby does not notice a closed socket, so it would keep
+/// its locks and its connection slot.
+struct InFlight(Option<Session>);
+
+impl Drop for InFlight {
+    fn drop(&mut self) {
+        if let (Some(session), Ok(runtime)) = (self.0.take(), Handle::try_current()) {
+            runtime.spawn(session.cancel());
+        }
+    }
+}
+
+impl Connection {
+    pub(super) fn new(endpoint: &Arc<Endpoint>) -> Self {
+        Self { endpoint: Arc::clone(endpoint), slot: Mutex::default() }
+    }
+
+    pub(super) fn schema(&self) -> &str {
+        &self.endpoint.options.schema
+    }
+
+    pub(super) async fn query(&self, sql: &str, params: &[&dyn Param]) -> Result<Vec<Row>, Error> {
+        self.query_slow(sql, params, Duration::ZERO).await
+    }
+
+    /// The first column of the only row.
+    pub(super) async fn value<T: FromSqlOwned>(
+        &self,
+        sql: &str,
+        params: &[&dyn Param],
+    ) -> Result<T, Error> {
+        get(only(&self.query(sql, params).await?)?, 0)
+    }
+
+    /// Runs a statement that may take `extra` longer than the usual timeout.
+    pub(super) async fn query_slow(
+        &self,
+        sql: &str,
+        params: &[&dyn Param],
+        extra: Duration,
+    ) -> Result<Vec<Row>, Error> {
+        let limit = self.endpoint.options.timing.timeout + extra;
+        let Ok(mut slot) = timeout(limit, self.slot.lock()).await else {
+            return Err(Error::Unreachable("earlier requests are still waiting".into()));
+        };
+        let session = match slot.idle.take() {
+            Some(session) if !session.client.is_closed() => session,
+            _ => Box::pin(self.endpoint.connect(slot.next_host)).await?,
+        };
+        // If this session fails, prefer another host: a replaced primary can still accept connections.
+        slot.next_host = session.host + 1;
+        let mut in_flight = InFlight(None);
+        let session = in_flight.0.insert(session);
+        let sql = sql.replace("@.", &format!("\"{}\".", self.schema()));
+        let params: Vec<_> = params.iter().map(|param| param.typed()).collect();
+        let Ok(reply) = timeout(limit, Box::pin(session.client.query_typed(&sql, &params))).await
+        else {
+            let limit = format_duration(limit);
+            return Err(Error::Unconfirmed(format!(
+                "no reply within {limit}. Check the server and its synchronous standby"
+            )));
+        };
+        let is_unreplicated = session.has_unreplicated_commit();
+        // After any error the session is closed, since its server may have become read-only.
+        let session = in_flight.0.take();
+        if is_unreplicated {
+            return Err(Error::Unconfirmed(
+                "the wait for the synchronous standby was cancelled".into(),
+            ));
+        }
+        let rows = reply.map_err(|error| Error::of_statement(&error))?;
+        slot.idle = session;
+        Ok(rows)
+    }
+}
+
+impl fmt::Debug for Connection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Connection({})", self.endpoint.options.url)
+    }
+}
+
+pub(super) fn corrupt(what: String) -> Error {
+    StoreError::Corrupt { what }.into()
+}
+
+pub(super) fn only(rows: &[Row]) -> Result<&Row, Error> {
+    match rows {
+        [row] => Ok(row),
+        _ => Err(corrupt(format!("expected one row, found {}", rows.len()))),
+    }
+}
+
+pub(super) fn get<'r, T: FromSql<'r>>(row: &'r Row, column: usize) -> Result<T, Error> {
+    row.try_get(column).map_err(|error| corrupt(describe(&error)))
+}
+
+pub(super) fn number(row: &Row, column: usize) -> Result<u64, Error> {
+    get(row, column).map(i64::cast_unsigned)
+}
+
+/// Text that is stored as `bytea`, so that the database's encoding cannot change it.
+pub(super) fn utf8(row: &Row, column: usize) -> Result<String, Error> {
+    String::from_utf8(get(row, column)?).map_err(|error| corrupt(error.to_string()))
+}

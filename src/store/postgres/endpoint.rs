@@ -1,0 +1,169 @@
+//! Opens a session with whichever configured host accepts writes.
+
+use std::{
+    fs,
+    future::poll_fn,
+    path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use futures::{StreamExt as _, stream::FuturesUnordered};
+use rustls::{
+    ClientConfig, RootCertStore,
+    pki_types::{CertificateDer, pem::PemObject as _},
+};
+use tokio::{
+    task::JoinHandle,
+    time::{sleep, timeout},
+};
+use tokio_postgres::{AsyncMessage, Client, Config, error::Severity};
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use super::{Error, Options, error::describe, options::address};
+
+/// The head start of each host over the next.
+const STAGGER: Duration = Duration::from_millis(100);
+const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+#[derive(Debug)]
+pub(super) struct Endpoint {
+    pub(super) options: Options,
+    /// This program's version.
+    pub(super) version: String,
+}
+
+impl Endpoint {
+    /// Tries all hosts, starting with the one at index `first`.
+    pub(super) async fn connect(self: &Arc<Self>, first: usize) -> Result<Session, Error> {
+        let (servers, limit) = (&self.options.url.servers, self.options.timing.timeout);
+        let this = Arc::clone(self);
+        let files = tokio::task::spawn_blocking(move || (this.password(), this.tls()));
+        let Ok(Ok((password, tls))) = timeout(limit, files).await else {
+            return Err(Error::Unreachable("timed out reading the password and CA files".into()));
+        };
+        let (password, tls) = (password?, tls?);
+        let mut attempts = FuturesUnordered::new();
+        for (rank, host) in (0..).zip(first..first + servers.len()) {
+            let host = host % servers.len();
+            let (mut server, tls) = (servers[host].clone(), tls.clone());
+            if let Some(password) = &password {
+                server.password(password);
+            }
+            attempts.push(async move {
+                sleep(STAGGER * rank).await;
+                let reason = match timeout(limit, Session::open(&server, tls, host)).await {
+                    Ok(Ok(session)) => return Ok(session),
+                    Ok(Err(error)) => describe(&error),
+                    Err(_) => "timed out".into(),
+                };
+                let (name, port) = address(&server);
+                Err(format!("{name}:{port}: {reason}"))
+            });
+        }
+        let mut failures = Vec::new();
+        while let Some(attempt) = attempts.next().await {
+            match attempt {
+                Ok(session) => return Ok(session),
+                Err(failure) => failures.push(failure),
+            }
+        }
+        Err(Error::Unreachable(failures.join("; ")))
+    }
+
+    fn password(&self) -> Result<Option<String>, Error> {
+        let Some(path) = &self.options.password_file else { return Ok(None) };
+        match read_file(path)?.trim_end_matches(['\r', '\n']) {
+            "" => Err(Error::file(path, &"the password file is empty")),
+            password => Ok(Some(password.to_owned())),
+        }
+    }
+
+    fn tls(&self) -> Result<MakeRustlsConnect, Error> {
+        let mut roots = RootCertStore::empty();
+        if let Some(path) = &self.options.ca_file {
+            for certificate in CertificateDer::pem_slice_iter(read_file(path)?.as_bytes()) {
+                let certificate = certificate.map_err(|error| Error::file(path, &error))?;
+                roots.add(certificate).map_err(|error| Error::file(path, &error))?;
+            }
+            if roots.is_empty() {
+                return Err(Error::file(path, &"the file contains no PEM certificate"));
+            }
+        } else if self.options.url.uses_tls() {
+            let missing =
+                |_| Error::Invalid("this system has no CA certificates. Set `ca_file`".into());
+            return MakeRustlsConnect::with_native_certs().map(|(tls, _)| tls).map_err(missing);
+        }
+        Ok(MakeRustlsConnect::new(
+            ClientConfig::builder().with_root_certificates(roots).with_no_client_auth(),
+        ))
+    }
+}
+
+fn read_file(path: &Path) -> Result<String, Error> {
+    let metadata = fs::metadata(path).map_err(|error| Error::file(path, &error))?;
+    if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {
+        return Err(Error::file(path, &"expected a regular file of at most 1 MiB"));
+    }
+    fs::read_to_string(path).map_err(|error| Error::file(path, &error))
+}
+
+/// An open connection. Dropping it closes the socket.
+pub(super) struct Session {
+    pub(super) client: Client,
+    /// The index of the host in the URL.
+    pub(super) host: usize,
+    unreplicated: Arc<AtomicBool>,
+    tls: MakeRustlsConnect,
+    driver: JoinHandle<()>,
+}
+
+impl Session {
+    async fn open(
+        server: &Config,
+        tls: MakeRustlsConnect,
+        host: usize,
+    ) -> Result<Self, tokio_postgres::Error> {
+        let (client, mut connection) = server.connect(tls.clone()).await?;
+        let unreplicated = Arc::new(AtomicBool::new(false));
+        let flag = Arc::clone(&unreplicated);
+        let driver = tokio::spawn(async move {
+            while let Some(Ok(message)) = poll_fn(|cx| connection.poll_message(cx)).await {
+                // The warning has no code of its own, and its text is translated.
+                if let AsyncMessage::Notice(notice) = message
+                    && notice.parsed_severity() == Some(Severity::Warning)
+                    && notice.file() == Some("syncrep.c")
+                {
+                    flag.store(true, Ordering::SeqCst);
+                }
+            }
+        });
+        Ok(Self { client, host, unreplicated, tls, driver })
+    }
+
+    /// Whether a wait for the standby was cancelled. The server then reports success, preceded by a warning.
+    pub(super) fn has_unreplicated_commit(&self) -> bool {
+        self.unreplicated.load(Ordering::SeqCst)
+    }
+
+    /// Cancels the running statement and closes the session.
+    pub(super) async fn cancel(self) {
+        let token = self.client.cancel_token();
+        let cancel = async {
+            token.cancel_query(self.tls.clone()).await?;
+            // A pooler forwards the request only while this session is open.
+            self.client.batch_execute("").await
+        };
+        drop(timeout(CANCEL_TIMEOUT, cancel).await);
+    }
+}
+
+impl Drop for Session {
+    fn drop(&mut self) {
+        self.driver.abort();
+    }
+}

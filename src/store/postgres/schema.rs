@@ -1,0 +1,70 @@
+//! Creates and upgrades the schema.
+
+use super::{
+    Error,
+    connection::{Connection, MAINTENANCE, get, only},
+};
+use crate::StoreError;
+
+/// Entry `n` upgrades version `n` to `n + 1`. Never edit a released entry; add one, with a fixture in
+/// `tests/fixtures/postgres`. During a rolling upgrade, holders of the previous version still call its functions.
+pub(super) const MIGRATIONS: &[&str] = &[include_str!("migrations/1.sql")];
+
+const SERVER_VERSION_MIN: i32 = 15;
+
+/// The schema's version, or 0 if there is none. Fails if the server is too old or the schema too new.
+pub(super) async fn version(connection: &Connection, migrations: &[&str]) -> Result<u32, Error> {
+    let sql = "SELECT current_setting('server_version_num')::int / 10000,
+        EXISTS (SELECT FROM pg_tables WHERE schemaname = $1 AND tablename = 'migration')";
+    let rows = connection.query(sql, &[&connection.schema()]).await?;
+    let server: i32 = get(only(&rows)?, 0)?;
+    if server < SERVER_VERSION_MIN {
+        return Err(Error::Invalid(format!(
+            "PostgreSQL {server} is not supported. Use version {SERVER_VERSION_MIN} or newer"
+        )));
+    }
+    if !get::<bool>(only(&rows)?, 1)? {
+        return Ok(0);
+    }
+    let sql = "SELECT version, written_by FROM @.migration ORDER BY version DESC LIMIT 1";
+    let rows = connection.query(sql, &[]).await?;
+    let found = get::<i32>(only(&rows)?, 0)?.cast_unsigned();
+    let known = u32::try_from(migrations.len()).unwrap_or(u32::MAX);
+    if found > known {
+        return Err(
+            StoreError::NewerSchema { found, known, written_by: get(only(&rows)?, 1)? }.into()
+        );
+    }
+    Ok(found)
+}
+
+pub(super) async fn migrate(
+    connection: &Connection,
+    migrations: &[&str],
+    program: &str,
+) -> Result<(), Error> {
+    let current = version(connection, migrations).await?;
+    // A DO block takes no parameters.
+    let program = program.replace(['\'', '\\', '$', '@'], "");
+    let schema = connection.schema();
+    for (next, migration) in (1_u32..).zip(migrations).skip(current as usize) {
+        // CREATE SCHEMA IF NOT EXISTS would need the CREATE privilege on the database even if the schema exists.
+        let sql = format!(
+            r#"DO $migration$ BEGIN
+                IF to_regnamespace('"{schema}"') IS NULL THEN CREATE SCHEMA "{schema}"; END IF;
+                CREATE TABLE IF NOT EXISTS @.migration (version int PRIMARY KEY, written_by text NOT NULL);
+                INSERT INTO @.migration VALUES ({next}, '{program}');
+                {migration}
+            END $migration$"#
+        );
+        // Creating empty tables is quick, so a missing standby is reported without a long wait.
+        let extra = if current == 0 { std::time::Duration::from_secs(5) } else { MAINTENANCE };
+        match connection.query_slow(&sql, &[], extra).await {
+            Ok(_) => {}
+            // Another replica applied the migration first.
+            Err(Error::Rejected(_)) if version(connection, migrations).await? >= next => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,157 @@
+//! State that any replica may write without a lease: the registry, audit log, expiring sets and secrets.
+
+use std::time::Duration;
+
+use tokio_postgres::Row;
+
+use super::{
+    Database, Error,
+    connection::{get, number, utf8},
+};
+
+const AUDIT_ROWS_MAX: i64 = 1_000_000;
+
+/// What a replica publishes about itself.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Replica {
+    /// Unique among running replicas.
+    pub id: String,
+    /// Where other replicas reach this one.
+    pub address: String,
+    pub version: String,
+    pub config_digest: String,
+    pub rules_digest: String,
+    /// The replica reaches none of its control targets.
+    pub is_isolated: bool,
+}
+
+/// One entry of the audit log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AuditRow {
+    /// Ascending; serves as the page cursor.
+    pub id: u64,
+    pub body: String,
+}
+
+/// A set whose keys expire by the database's clock.
+#[derive(Clone, Debug)]
+pub struct ExpiringSet {
+    database: Database,
+    name: &'static str,
+}
+
+impl Database {
+    /// A random id that was assigned when the schema was created.
+    pub async fn installation_id(&self) -> Result<String, Error> {
+        self.shared.value("SELECT id FROM @.installation", &[]).await
+    }
+
+    /// Returns the secret `name`, first storing `candidate` if there is none. Secrets are stored unencrypted.
+    pub async fn secret(&self, name: &str, candidate: &[u8]) -> Result<Vec<u8>, Error> {
+        // The update returns a concurrently inserted row, and waits until that row is replicated.
+        let sql = "INSERT INTO @.secret AS stored VALUES ($1, $2)
+            ON CONFLICT (name) DO UPDATE SET value = stored.value RETURNING value";
+        self.shared.value(sql, &[&name, &candidate]).await
+    }
+
+    /// Adds or refreshes a replica. Call it every [`super::Timing::renew_every`].
+    pub async fn register(&self, replica: &Replica) -> Result<(), Error> {
+        let Replica { id, address, version, config_digest, rules_digest, is_isolated } = replica;
+        let sql = "INSERT INTO @.replica VALUES ($1, $2, $3, $4, $5, $6, now()) ON CONFLICT (id) DO UPDATE
+            SET address = $2, version = $3, config_digest = $4, rules_digest = $5, isolated = $6, seen_at = now()";
+        self.shared
+            .query(sql, &[id, address, version, config_digest, rules_digest, is_isolated])
+            .await
+            .map(drop)
+    }
+
+    /// Removes a replica that is shutting down.
+    pub async fn deregister(&self, id: &str) -> Result<(), Error> {
+        self.shared.query("DELETE FROM @.replica WHERE id = $1", &[&id]).await.map(drop)
+    }
+
+    /// The replicas that registered within [`super::Timing::take_over_after`], by id.
+    pub async fn replicas(&self) -> Result<Vec<Replica>, Error> {
+        let sql =
+            "SELECT id, address, version, config_digest, rules_digest, isolated FROM @.replica
+            WHERE seen_at > now() - make_interval(secs => $1) ORDER BY id";
+        let rows =
+            self.shared.query(sql, &[&self.options().timing.take_over_after.as_secs_f64()]).await?;
+        let replica = |row: &Row| {
+            Ok(Replica {
+                id: get(row, 0)?,
+                address: get(row, 1)?,
+                version: get(row, 2)?,
+                config_digest: get(row, 3)?,
+                rules_digest: get(row, 4)?,
+                is_isolated: get(row, 5)?,
+            })
+        };
+        rows.iter().map(replica).collect()
+    }
+
+    /// Appends an entry to the audit log.
+    pub async fn append_audit(&self, user: Option<&str>, body: &str) -> Result<(), Error> {
+        let sql = "INSERT INTO @.audit (username, body) VALUES ($1, $2)";
+        self.shared.query(sql, &[&user.map(str::as_bytes), &body.as_bytes()]).await.map(drop)
+    }
+
+    /// Up to `limit` audit entries with an id below `before`, newest first.
+    pub async fn audit(
+        &self,
+        user: Option<&str>,
+        before: Option<u64>,
+        limit: u32,
+    ) -> Result<Vec<AuditRow>, Error> {
+        let sql = "SELECT id, body FROM @.audit WHERE ($1 IS NULL OR username = $1) AND id < $2 ORDER BY id DESC LIMIT $3";
+        let before = before.and_then(|id| i64::try_from(id).ok()).unwrap_or(i64::MAX);
+        let rows =
+            self.shared.query(sql, &[&user.map(str::as_bytes), &before, &i64::from(limit)]).await?;
+        rows.iter().map(|row| Ok(AuditRow { id: number(row, 0)?, body: utf8(row, 1)? })).collect()
+    }
+
+    /// The set with this name. Sets need not be created.
+    pub fn expiring_set(&self, name: &'static str) -> ExpiringSet {
+        ExpiringSet { database: self.clone(), name }
+    }
+
+    /// Deletes expired keys, replicas that are long gone, and the oldest audit entries. Call it about once a minute.
+    pub async fn prune(&self) -> Result<(), Error> {
+        let sql = "WITH keys AS (DELETE FROM @.expiring WHERE expires_at <= now()),
+                replicas AS (DELETE FROM @.replica WHERE seen_at < now() - interval '1 hour')
+            DELETE FROM @.audit WHERE id BETWEEN 0 AND (SELECT max(id) FROM @.audit) - $1";
+        self.shared.query(sql, &[&AUDIT_ROWS_MAX]).await.map(drop)
+    }
+}
+
+impl ExpiringSet {
+    /// Adds a key of at most 2 KiB. Returns false, and keeps the earlier expiry, if the key is already present.
+    pub async fn insert(&self, key: &[u8], lifetime: Duration) -> Result<bool, Error> {
+        let sql = "INSERT INTO @.expiring AS stored VALUES ($1, $2, now() + make_interval(secs => $3))
+            ON CONFLICT (kind, key) DO UPDATE SET expires_at = excluded.expires_at WHERE stored.expires_at <= now()
+            RETURNING true";
+        Ok(!self
+            .database
+            .shared
+            .query(sql, &[&self.name, &key, &lifetime.as_secs_f64()])
+            .await?
+            .is_empty())
+    }
+
+    pub async fn contains(&self, key: &[u8]) -> Result<bool, Error> {
+        let sql = "SELECT EXISTS (SELECT FROM @.expiring WHERE kind = $1 AND key = $2 AND expires_at > now())";
+        self.database.shared.value(sql, &[&self.name, &key]).await
+    }
+
+    /// All keys in order, for a small set that replicas cache.
+    pub async fn keys(&self) -> Result<Vec<Vec<u8>>, Error> {
+        let sql = "SELECT key FROM @.expiring WHERE kind = $1 AND expires_at > now() ORDER BY key";
+        self.database
+            .shared
+            .query(sql, &[&self.name])
+            .await?
+            .iter()
+            .map(|row| get(row, 0))
+            .collect()
+    }
+}
