@@ -5,6 +5,7 @@
 //!
 //! ```text
 //! floor ADDRESS FILE
+//! floor ADDRESS POSTGRES_URL [PASSWORD_FILE]    inserts one row per alert instead, in the schema `floor`
 //! ```
 #![expect(clippy::print_stdout, reason = "it says how it is used")]
 
@@ -20,9 +21,10 @@ use axum::{
     serve::ListenerExt as _,
 };
 use jiff::Timestamp;
-use quorate as _; // for its allocator: that is not what is compared
+// Linking quorate also selects its allocator, so both sides of the comparison use the same one.
+use quorate::store::postgres::{BareWriter, Database, Options};
 use serde::Deserialize;
-use tokio::{net::TcpListener, sync::oneshot};
+use tokio::{net::TcpListener, runtime::Handle, sync::oneshot};
 
 #[derive(Deserialize)]
 struct Webhook<'b> {
@@ -40,19 +42,30 @@ struct Alert<'b> {
     ends_at: Timestamp,
 }
 
-/// A body, and who waits until it is durable.
-type Append = (Bytes, oneshot::Sender<()>);
+/// A body, its number of alerts, and the request that waits until it is durable.
+type Append = (Bytes, usize, oneshot::Sender<()>);
 
 #[tokio::main]
 async fn main() -> Result<()> {
     let args: Vec<String> = std::env::args().skip(1).filter(|arg| arg != "--bench").collect();
-    let [address, file] = args.as_slice() else {
+    let [address, target, password_file @ ..] = args.as_slice() else {
         println!("floor is what the intake is compared with: see benches/run");
         return Ok(());
     };
     let (appends, waiting) = mpsc::channel();
-    let file = File::create(file)?;
-    thread::spawn(move || write(file, &waiting).expect("the disk takes it"));
+    if target.contains("://") {
+        let password_file = password_file.first().map(Into::into);
+        let options =
+            Options { password_file, schema: "floor".into(), ..Options::new(target.parse()?) };
+        let mut writer = BareWriter::create(Database::new(options, "floor")?).await?;
+        let runtime = Handle::current();
+        thread::spawn(move || {
+            write(&waiting, |group| Ok(runtime.block_on(writer.insert(rows(group)))?))
+        });
+    } else {
+        let mut file = File::create(target)?;
+        thread::spawn(move || write(&waiting, |group| append(&mut file, group)));
+    }
     let routes = Router::new().route("/api/v1/webhook", post(receive)).route("/-/ready", get(()));
     let listener = TcpListener::bind(address).await?.tap_io(|tcp| drop(tcp.set_nodelay(true)));
     Ok(axum::serve(listener, routes.with_state(appends)).await?)
@@ -64,21 +77,37 @@ async fn receive(
 ) -> Result<String, StatusCode> {
     let webhook: Webhook<'_> = serde_json::from_slice(&body).or(Err(StatusCode::BAD_REQUEST))?;
     let (answer, durable) = oneshot::channel();
-    appends.send((body.clone(), answer)).or(Err(StatusCode::SERVICE_UNAVAILABLE))?;
+    appends
+        .send((body.clone(), webhook.alerts.len(), answer))
+        .or(Err(StatusCode::SERVICE_UNAVAILABLE))?;
     durable.await.or(Err(StatusCode::SERVICE_UNAVAILABLE))?;
     Ok(format!(r#"{{"accepted":{},"unmatched":0,"invalid":0}}"#, webhook.alerts.len()))
 }
 
-fn write(mut file: File, waiting: &mpsc::Receiver<Append>) -> Result<()> {
+fn write(waiting: &mpsc::Receiver<Append>, mut commit: impl FnMut(&[Append]) -> Result<()>) {
     while let Ok(first) = waiting.recv() {
         let group: Vec<Append> = iter::once(first).chain(waiting.try_iter()).collect();
-        for (body, _) in &group {
-            file.write_all(body)?;
-        }
-        file.sync_data()?;
-        for (_, answer) in group {
+        commit(&group).expect("the write succeeds");
+        for (.., answer) in group {
             answer.send(()).ok(); // its sender may have hung up
         }
     }
-    Ok(())
+}
+
+fn append(file: &mut File, group: &[Append]) -> Result<()> {
+    for (body, ..) in group {
+        file.write_all(body)?;
+    }
+    Ok(file.sync_data()?)
+}
+
+/// Cuts each body into one equal slice per alert, which avoids the cost of encoding rows.
+fn rows(group: &[Append]) -> Vec<&[u8]> {
+    let mut rows = Vec::new();
+    for (body, alerts, _) in group {
+        rows.extend(
+            (0..*alerts).map(|n| &body[n * body.len() / alerts..(n + 1) * body.len() / alerts]),
+        );
+    }
+    rows
 }

@@ -9,7 +9,7 @@
 # The result is $QUORATE_CACHE/env: ETCD, ETCDUTL, ETCDCTL, PROMETHEUS, PROMTOOL, ALERTMANAGER,
 # ALERTMANAGER_NEW, each an absolute path. The options add to it:
 #   --tests          CARGO_DENY and GRAFANA_PYTHON, a Python that also has ruff and mypy
-#   --hosts          the same, namespace tools, and HOST_ROOT, the image of the systemd test hosts
+#   --hosts          the same, namespace tools, PostgreSQL, PgBouncer, and HOST_ROOT, the image of the systemd test hosts
 #   --image          the same, and buildah
 #   --control-plane  only KUBERNETES, CRDS (folders) and KWOK; needs Go
 #   --javascript     only NODE and BROWSER_MODULES, the node_modules folder for tests/browser
@@ -103,9 +103,10 @@ wanted_packages() {
     fi
     if [ "$hosts" = yes ]; then
         for pair in ip=iproute2 iptables=iptables strace=strace faketime=faketime systemd-nspawn=systemd-container \
-            mmdebstrap=mmdebstrap; do
+            mmdebstrap=mmdebstrap /usr/sbin/pgbouncer=pgbouncer; do
             command -v "${pair%%=*}" >/dev/null || printf '%s\n' "${pair#*=}"
         done
+        compgen -G '/usr/lib/postgresql/*/bin/postgres' >/dev/null || say postgresql
     fi
     [ "$image" = no ] || command -v buildah >/dev/null || say buildah
 }

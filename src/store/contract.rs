@@ -4,20 +4,28 @@
 
 use std::{future::Future, sync::Arc};
 
-use futures::{FutureExt, TryStreamExt, future::join_all};
+use futures::{
+    FutureExt, TryStreamExt,
+    future::{LocalBoxFuture, join_all, ready},
+};
 
 use super::{
     AlertRow, Append, Batch, Entry, Fence, NewEntry, ObservedRow, Pending, Store, StoreError,
-    StreamName, chunks::CHUNK, memory, open_embedded_bounded,
+    StreamName,
+    chunks::CHUNK,
+    memory, open_embedded_bounded,
+    postgres::tests::{acquire, database},
+    postgres_server::Postgres,
 };
 use quorate_domain::base::time::Time;
 
+type Reopen = Box<dyn Fn() -> LocalBoxFuture<'static, Arc<dyn Store>>>;
 type Break = Box<dyn Fn(&dyn Store) -> Pending>;
 
 /// A backend under test.
 struct House {
     store: Arc<dyn Store>,
-    reopen: Box<dyn Fn() -> Arc<dyn Store>>,
+    reopen: Reopen,
     /// A commit that meets a broken disk.
     break_disk: Break,
 }
@@ -28,7 +36,7 @@ impl House {
         let (reopened, broken) = (Arc::clone(&first), Arc::clone(&first));
         Self {
             store: first,
-            reopen: Box::new(move || reopened.restart()),
+            reopen: Box::new(move || ready::<Arc<dyn Store>>(reopened.restart()).boxed_local()),
             break_disk: Box::new(move |store| {
                 broken.fail_next(1);
                 store.commit(batch().alert(-1, "lost"))
@@ -42,16 +50,30 @@ impl House {
         let open = move || open_embedded_bounded(dir.path(), "1.0.0", 400).unwrap();
         Self {
             store: open(),
-            reopen: Box::new(open),
+            reopen: Box::new(move || ready(open()).boxed_local()),
             break_disk: Box::new(|store| store.commit(batch().alert(-1, &"x".repeat(8 << 20)))),
         }
     }
 
+    async fn postgres(server: &Postgres, port: u16, shard: &str) -> Self {
+        let lease = acquire(&database(server, &[port]).await, shard).await;
+        server.sql("ALTER TABLE quorate.alerts ADD CHECK (id <> -1)");
+        let open = move || {
+            let lease = lease.clone();
+            async move { lease.open_store().await.unwrap() }.boxed_local()
+        };
+        Self {
+            store: open().await,
+            reopen: Box::new(open),
+            break_disk: Box::new(|store| store.commit(batch().alert(-1, "rejected"))),
+        }
+    }
+
     /// As after the process ended and was started again.
-    fn restart(self) -> Self {
+    async fn restart(self) -> Self {
         let Self { store, reopen, break_disk } = self;
         drop(store);
-        Self { store: reopen(), reopen, break_disk }
+        Self { store: reopen().await, reopen, break_disk }
     }
 
     async fn read(&self, stream: &StreamName) -> Vec<Entry> {
@@ -87,7 +109,7 @@ impl Batch {
         self
     }
 
-    fn observed(mut self, cluster: &str, body: &str) -> Self {
+    pub(super) fn observed(mut self, cluster: &str, body: &str) -> Self {
         self.observed.push(ObservedRow { cluster: cluster.into(), body: body.into() });
         self
     }
@@ -113,7 +135,26 @@ macro_rules! contract {
         mod on_embedded {
             $($(#[$doc])* #[tokio::test] async fn $name() { super::$name(super::House::embedded()).await; })*
         }
+        /// Each case has its own shard in one database, which also shows that shards do not see each other's rows.
+        async fn run_on_postgres(server: &Postgres, port: u16) {
+            $(Box::pin($name(House::postgres(server, port, stringify!($name)).await)).await;)*
+        }
     };
+}
+
+#[tokio::test]
+#[ignore = "tier: ci"]
+async fn on_postgres() {
+    let server = Postgres::start();
+    run_on_postgres(&server, server.port).await;
+}
+
+#[tokio::test]
+#[ignore = "tier: ci"]
+async fn on_postgres_through_pgbouncer() {
+    let server = Postgres::start();
+    let pooler = server.pgbouncer();
+    run_on_postgres(&server, pooler.port).await;
 }
 
 contract! {
@@ -143,7 +184,7 @@ async fn what_was_acknowledged_survives_a_restart(house: House) {
     let committed = house.store.commit(mixed.alert(1, "one").observed("prod", "{}")).await.unwrap();
     assert_eq!(committed.last_seq, 4);
 
-    let house = house.restart();
+    let house = house.restart().await;
     let entries = house.read(&prod).await;
     assert_eq!(bodies(&entries), ["a", "b", "d"]);
     assert_eq!(places(&entries), [(1, 0), (2, 1), (4, 2)]);
@@ -188,7 +229,7 @@ async fn a_former_owner_cannot_append(house: House) {
     let prod = prod();
     house.store.commit(batch().append(&prod, 0, 1, &["a"])).await.unwrap();
     house.store.commit(batch().append(&prod, 1, 2, &[])).await.unwrap();
-    let house = house.restart();
+    let house = house.restart().await;
     // the right position or a wrong one: it hears that it is no owner any more
     for n in [1, 9] {
         let error = house.store.commit(batch().append(&prod, n, 1, &["x"])).await.unwrap_err();
@@ -217,7 +258,7 @@ async fn a_refused_batch_fails_alone_among_those_that_share_its_sync(house: Hous
     assert!(matches!(answers[0], Err(StoreError::Fenced { .. })));
     assert!(matches!(answers[1], Err(StoreError::Conflict { .. })));
     assert!(answers[2..].iter().all(Result::is_ok));
-    let house = house.restart();
+    let house = house.restart().await;
     assert_eq!(house.store.alerts().await.unwrap().len(), 38);
     assert_eq!(house.store.streams().await.unwrap().len(), 39);
 }
@@ -235,7 +276,7 @@ async fn a_claim_shuts_out_everybody_before_it(house: House) {
     assert!(matches!(late.await, Err(StoreError::Fenced { found: Fence(9), .. })));
     let compact = store.compact(&prod, 1, Fence(8), Vec::new()).await;
     assert!(matches!(compact, Err(StoreError::Fenced { .. })), "nor can it compact");
-    let house = house.restart();
+    let house = house.restart().await;
     let earlier = house.store.commit(batch().append(&prod, 2, 8, &["x"])).await;
     assert!(matches!(earlier, Err(StoreError::Fenced { .. })), "a claim is durable");
     house.store.commit(batch().append(&prod, 2, 9, &["c"])).await.unwrap();
@@ -259,7 +300,7 @@ async fn what_no_snapshot_stands_for_is_read_in_one_pass_and_in_order(house: Hou
     }
     store.compact(&stream(7), 30, Fence(0), b"30".to_vec()).await.unwrap();
     store.drop_entries(&stream(8), vec![0, 1]).await.unwrap();
-    let house = house.restart();
+    let house = house.restart().await;
     let chunks: Vec<Vec<Entry>> = house.store.read_tails().try_collect().await.unwrap();
     assert!(chunks.len() > 2 && chunks.iter().all(|chunk| chunk.len() <= CHUNK as usize));
     let all: Vec<Entry> = chunks.into_iter().flatten().collect();
@@ -309,7 +350,7 @@ async fn after_a_failure_nothing_is_accepted_until_healed(house: House) {
     let healed = house.store.commit(batch().append(&prod, 1, 0, &["b"]));
     assert!(matches!(late.await, Err(StoreError::Failed { .. })));
     assert_eq!(healed.await.unwrap().last_seq, 2);
-    let house = house.restart();
+    let house = house.restart().await;
     assert_eq!(bodies(&house.read(&prod).await), ["a", "b"]);
     assert_eq!(house.store.alerts().await.unwrap(), []);
 }
@@ -323,7 +364,7 @@ async fn a_snapshot_stands_for_compacted_entries(house: House) {
         assert!(matches!(refused, Err(StoreError::Conflict { .. })), "{upto}");
     }
     store.compact(&prod, 2, Fence(6), b"AB".to_vec()).await.unwrap();
-    let house = house.restart();
+    let house = house.restart().await;
     let heads = house.store.streams().await.unwrap();
     let head = &heads[0];
     assert_eq!((head.n, head.fence, head.compacted), (3, Fence(5), 2));
@@ -349,7 +390,7 @@ async fn dropped_entries_leave_their_numbers_unused(house: House) {
     store.drop_entries(&prod, vec![1, 3, 99]).await.unwrap();
     store.drop_entries(&StreamName::Process, vec![0]).await.unwrap();
     assert_eq!(places(&house.read(&prod).await), [(1, 0), (3, 2)]);
-    let house = house.restart();
+    let house = house.restart().await;
     house.store.commit(batch().append(&prod, 4, 0, &["e"])).await.unwrap();
     assert_eq!(places(&house.read(&prod).await), [(1, 0), (3, 2), (5, 4)]);
 }
@@ -363,7 +404,7 @@ async fn rows_are_overwritten_and_deleted(house: House) {
     let change =
         batch().alert(1, "A").no_alert(2).no_alert(99).observed("x", "2").observed("y", "3");
     store.commit(change).await.unwrap();
-    let house = house.restart();
+    let house = house.restart().await;
     let row = |id, body: &str| AlertRow { id, body: Some(body.into()) };
     assert_eq!(house.store.alerts().await.unwrap(), [row(1, "A"), row(3, "c")]);
     let observed = house.store.observed().await.unwrap();
@@ -389,6 +430,6 @@ async fn a_closed_store_keeps_what_was_called_before_and_refuses_the_rest(house:
     refused(&mut store.read(&prod, 0).map(|r| r.map(drop))).await;
     refused(&mut store.drop_entries(&prod, vec![0])).await;
     store.heal();
-    let house = house.restart();
+    let house = house.restart().await;
     assert_eq!(bodies(&house.read(&prod).await), ["a"]);
 }

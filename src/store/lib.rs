@@ -20,6 +20,9 @@ mod memory;
 mod position;
 #[doc(hidden)]
 pub mod postgres;
+#[cfg(test)]
+#[path = "../../tests/support/postgres.rs"]
+mod postgres_server;
 
 use std::{
     fmt,

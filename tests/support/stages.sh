@@ -38,6 +38,8 @@ stage_doc() { RUSTDOCFLAGS=-Dwarnings cargo doc --locked --no-deps && cargo test
 
 stage_unit() {
     local programs program status=0
+    # The store's tests in this tier start PostgreSQL.
+    [[ " ${tiers[*]} " != *" ci "* ]] || deploy/lib/install.sh --hosts || return 1
     programs=$(test_programs --tests) || return 1
     mapfile -t programs <<<"$programs"
     for program in "${programs[@]}"; do

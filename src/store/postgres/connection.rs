@@ -61,14 +61,14 @@ struct Slot {
     next_host: usize,
 }
 
-/// Cancels an abandoned statement. A backend that waits for a standby does not notice a closed socket, so it would keep
+/// Aborts an abandoned statement. A backend that waits for a standby does not notice a closed socket, so it would keep
 /// its locks and its connection slot.
 struct InFlight(Option<Session>);
 
 impl Drop for InFlight {
     fn drop(&mut self) {
         if let (Some(session), Ok(runtime)) = (self.0.take(), Handle::try_current()) {
-            runtime.spawn(session.cancel());
+            runtime.spawn(session.abort());
         }
     }
 }

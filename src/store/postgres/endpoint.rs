@@ -3,6 +3,7 @@
 use std::{
     fs,
     future::poll_fn,
+    hash::{BuildHasher as _, RandomState},
     path::Path,
     sync::{
         Arc,
@@ -20,14 +21,14 @@ use tokio::{
     task::JoinHandle,
     time::{sleep, timeout},
 };
-use tokio_postgres::{AsyncMessage, Client, Config, error::Severity};
+use tokio_postgres::{AsyncMessage, Client, Config, error::Severity, types::Type};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::{Error, Options, error::describe, options::address};
 
 /// The head start of each host over the next.
 const STAGGER: Duration = Duration::from_millis(100);
-const CANCEL_TIMEOUT: Duration = Duration::from_secs(2);
+const ABORT_TIMEOUT: Duration = Duration::from_secs(10);
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 #[derive(Debug)]
@@ -118,6 +119,9 @@ pub(super) struct Session {
     /// The index of the host in the URL.
     pub(super) host: usize,
     unreplicated: Arc<AtomicBool>,
+    server: Config,
+    /// A unique `application_name`, which a pooler passes on to the backend.
+    name: String,
     tls: MakeRustlsConnect,
     driver: JoinHandle<()>,
 }
@@ -128,6 +132,9 @@ impl Session {
         tls: MakeRustlsConnect,
         host: usize,
     ) -> Result<Self, tokio_postgres::Error> {
+        let name = format!("quorate-{:016x}", RandomState::new().hash_one(()));
+        let mut server = server.clone();
+        server.application_name(&name);
         let (client, mut connection) = server.connect(tls.clone()).await?;
         let unreplicated = Arc::new(AtomicBool::new(false));
         let flag = Arc::clone(&unreplicated);
@@ -142,7 +149,7 @@ impl Session {
                 }
             }
         });
-        Ok(Self { client, host, unreplicated, tls, driver })
+        Ok(Self { client, host, unreplicated, server, name, tls, driver })
     }
 
     /// Whether a wait for the standby was cancelled. The server then reports success, preceded by a warning.
@@ -150,15 +157,15 @@ impl Session {
         self.unreplicated.load(Ordering::SeqCst)
     }
 
-    /// Cancels the running statement and closes the session.
-    pub(super) async fn cancel(self) {
-        let token = self.client.cancel_token();
-        let cancel = async {
-            token.cancel_query(self.tls.clone()).await?;
-            // A pooler forwards the request only while this session is open.
-            self.client.batch_execute("").await
+    /// Ends the backend that is running this session's statement. The driver's cancel request does not work through
+    /// every pooler, and cannot end a transaction whose request arrived only in part.
+    pub(super) async fn abort(self) {
+        let sql = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE application_name = $1 AND state <> 'idle'";
+        let terminate = async {
+            let other = Self::open(&self.server, self.tls.clone(), self.host).await?;
+            other.client.query_typed(sql, &[(&self.name, Type::TEXT)]).await
         };
-        drop(timeout(CANCEL_TIMEOUT, cancel).await);
+        drop(timeout(ABORT_TIMEOUT, terminate).await);
     }
 }
 

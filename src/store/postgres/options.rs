@@ -172,7 +172,7 @@ impl FromStr for Url {
         }
         let servers = hosts.iter().zip(parsed.get_ports()).map(|(host, port)| {
             let mut server = Config::new();
-            server.user(user).dbname(database).port(*port).application_name("quorate");
+            server.user(user).dbname(database).port(*port);
             server.target_session_attrs(TargetSessionAttrs::ReadWrite);
             server.keepalives_idle(Duration::from_secs(30));
             match host {

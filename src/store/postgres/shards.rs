@@ -17,8 +17,6 @@ pub struct Shard {
     pub name: String,
     /// The holder's replica id, or `None` after a release. A crashed holder stays listed until a takeover.
     pub holder: Option<String>,
-    /// The holder's advertised address, if it is registered.
-    pub address: Option<String>,
     pub epoch: u64,
     /// By the database's clock, so suitable for routing and metrics but not for fencing.
     pub renewed_ago: Duration,
@@ -30,20 +28,19 @@ pub struct Shard {
 }
 
 pub(super) async fn list(connection: &Connection) -> Result<Vec<Shard>, Error> {
-    let sql = "SELECT name, holder, address, epoch, @.millis_since(renewed_at), rolled_back, renewals, commits, confirmed
-        FROM @.shard LEFT JOIN @.replica ON id = holder ORDER BY name";
+    let sql = "SELECT name, holder, epoch, @.millis_since(renewed_at), rolled_back, renewals, commits, confirmed
+        FROM @.shard ORDER BY name";
     let rows = connection.query(sql, &[]).await?;
     let shard = |row: &Row| {
         Ok(Shard {
             name: get(row, 0)?,
             holder: get(row, 1)?,
-            address: get(row, 2)?,
-            epoch: number(row, 3)?,
-            renewed_ago: Duration::from_millis(number(row, 4)?),
-            rolled_back: get(row, 5)?,
-            renewals: number(row, 6)?,
-            commits: number(row, 7)?,
-            confirmed: number(row, 8)?,
+            epoch: number(row, 2)?,
+            renewed_ago: Duration::from_millis(number(row, 3)?),
+            rolled_back: get(row, 4)?,
+            renewals: number(row, 5)?,
+            commits: number(row, 6)?,
+            confirmed: number(row, 7)?,
         })
     };
     rows.iter().map(shard).collect()

@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use tokio_postgres::Row;
-
 use super::{
     Database, Error,
     connection::{get, number, utf8},
@@ -16,13 +14,8 @@ const AUDIT_ROWS_MAX: i64 = 1_000_000;
 pub struct Replica {
     /// Unique among running replicas.
     pub id: String,
-    /// Where other replicas reach this one.
-    pub address: String,
-    pub version: String,
-    pub config_digest: String,
-    pub rules_digest: String,
-    /// The replica reaches none of its control targets.
-    pub is_isolated: bool,
+    /// JSON with the advertised address and the configuration digests. The store does not interpret it.
+    pub details: String,
 }
 
 /// One entry of the audit log.
@@ -56,13 +49,8 @@ impl Database {
 
     /// Adds or refreshes a replica. Call it every [`super::Timing::renew_every`].
     pub async fn register(&self, replica: &Replica) -> Result<(), Error> {
-        let Replica { id, address, version, config_digest, rules_digest, is_isolated } = replica;
-        let sql = "INSERT INTO @.replica VALUES ($1, $2, $3, $4, $5, $6, now()) ON CONFLICT (id) DO UPDATE
-            SET address = $2, version = $3, config_digest = $4, rules_digest = $5, isolated = $6, seen_at = now()";
-        self.shared
-            .query(sql, &[id, address, version, config_digest, rules_digest, is_isolated])
-            .await
-            .map(drop)
+        let sql = "INSERT INTO @.replica VALUES ($1, $2, now()) ON CONFLICT (id) DO UPDATE SET details = $2, seen_at = now()";
+        self.shared.query(sql, &[&replica.id, &replica.details.as_bytes()]).await.map(drop)
     }
 
     /// Removes a replica that is shutting down.
@@ -72,22 +60,11 @@ impl Database {
 
     /// The replicas that registered within [`super::Timing::take_over_after`], by id.
     pub async fn replicas(&self) -> Result<Vec<Replica>, Error> {
-        let sql =
-            "SELECT id, address, version, config_digest, rules_digest, isolated FROM @.replica
+        let sql = "SELECT id, details FROM @.replica
             WHERE seen_at > now() - make_interval(secs => $1) ORDER BY id";
         let rows =
             self.shared.query(sql, &[&self.options().timing.take_over_after.as_secs_f64()]).await?;
-        let replica = |row: &Row| {
-            Ok(Replica {
-                id: get(row, 0)?,
-                address: get(row, 1)?,
-                version: get(row, 2)?,
-                config_digest: get(row, 3)?,
-                rules_digest: get(row, 4)?,
-                is_isolated: get(row, 5)?,
-            })
-        };
-        rows.iter().map(replica).collect()
+        rows.iter().map(|row| Ok(Replica { id: get(row, 0)?, details: utf8(row, 1)? })).collect()
     }
 
     /// Appends an entry to the audit log.

@@ -36,10 +36,7 @@ CREATE TABLE @.observed (shard text COLLATE "C", cluster text COLLATE "C", body 
 CREATE TABLE @.notifications (shard text COLLATE "C" PRIMARY KEY, epoch bigint NOT NULL, revision bigint NOT NULL, body bytea NOT NULL);
 
 CREATE TABLE @.binding (cluster text COLLATE "C" PRIMARY KEY, shard text COLLATE "C" NOT NULL);
-CREATE TABLE @.replica (
-    id text COLLATE "C" PRIMARY KEY, address text NOT NULL, version text NOT NULL, config_digest text NOT NULL,
-    rules_digest text NOT NULL, isolated boolean NOT NULL, seen_at timestamptz NOT NULL
-);
+CREATE TABLE @.replica (id text COLLATE "C" PRIMARY KEY, details bytea NOT NULL, seen_at timestamptz NOT NULL);
 CREATE TABLE @.audit (id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY, username bytea, body bytea NOT NULL);
 CREATE TABLE @.expiring (kind text COLLATE "C", key bytea, expires_at timestamptz NOT NULL, PRIMARY KEY (kind, key));
 CREATE TABLE @.secret (name text COLLATE "C" PRIMARY KEY, value bytea NOT NULL);

@@ -1,0 +1,242 @@
+//! Starts Postgres servers and poolers on loopback, for the store's tests and the lab.
+//!
+//! A process stops when its handle is dropped or the thread that started it exits.
+#![allow(dead_code, reason = "each test crate uses a part of this file")]
+
+use std::{
+    fs::{self, File},
+    io::Write as _,
+    net::{Ipv4Addr, TcpListener, TcpStream},
+    os::unix::fs::chown,
+    path::{Path, PathBuf},
+    process::{Child, Command},
+    sync::atomic::{AtomicU32, Ordering},
+    thread,
+    time::{Duration, Instant},
+};
+
+use rustix::process::{Pid, Signal, geteuid, kill_process};
+use tempfile::TempDir;
+
+const PASSWORD: &str = "test password";
+
+/// Neither server runs as root.
+const NOBODY: u32 = 65534;
+
+/// A server with a database `quorate`, owned by an unprivileged role of the same name.
+pub(crate) struct Postgres {
+    process: Option<Process>,
+    dir: TempDir,
+    pub(crate) port: u16,
+}
+
+impl Postgres {
+    pub(crate) fn start() -> Self {
+        let mut server = Self::empty();
+        let flags = "-D data -U postgres -E UTF8 --no-locale --no-sync --wal-segsize=1 --auth-local=trust --auth-host=scram-sha-256";
+        run(server.tool("initdb").args(flags.split(' ')));
+        let mut conf =
+            File::options().append(true).open(server.file("data/postgresql.conf")).unwrap();
+        writeln!(conf, "shared_buffers = 32MB\nwal_keep_size = 256MB\nmax_wal_size = 1GB").unwrap();
+        writeln!(conf, "wal_retrieve_retry_interval = 100ms\ndynamic_shared_memory_type = mmap")
+            .unwrap();
+        server.restart();
+        server.admin(&format!("CREATE ROLE quorate LOGIN PASSWORD '{PASSWORD}'"));
+        server.admin("CREATE DATABASE quorate OWNER quorate");
+        server
+    }
+
+    fn empty() -> Self {
+        let dir = tempfile::Builder::new().prefix("quorate-pg-").tempdir().unwrap();
+        if geteuid().is_root() {
+            chown(dir.path(), Some(NOBODY), Some(NOBODY)).unwrap();
+        }
+        fs::write(dir.path().join("password"), format!("{PASSWORD}\n")).unwrap();
+        Self { process: None, dir, port: free_port() }
+    }
+
+    /// Starts a synchronous standby. From now on, commits wait while no standby is running.
+    pub(crate) fn add_standby(&self) -> Self {
+        let mut standby = self.backup(&["--write-recovery-conf"]);
+        standby.restart();
+        self.set("synchronous_standby_names", "*");
+        let synchronous = "SELECT count(*) FROM pg_stat_replication WHERE sync_state = 'sync'";
+        self.wait_until("the standby is synchronous", || self.admin(synchronous) == "1");
+        standby
+    }
+
+    /// A stopped copy of this server with its own port. `flags` are passed to `pg_basebackup`.
+    pub(crate) fn backup(&self, flags: &[&str]) -> Self {
+        let copy = Self::empty();
+        let mut backup = self.tool("pg_basebackup");
+        run(backup
+            .args(["-U", "postgres", "--checkpoint=fast", "--no-sync", "-D"])
+            .arg(copy.file("data"))
+            .args(flags));
+        copy
+    }
+
+    /// Makes a standby the primary. It has no standby of its own until [`Self::add_standby`].
+    pub(crate) fn promote(&self) {
+        assert_eq!(self.admin("SELECT pg_promote()"), "t");
+    }
+
+    /// Stops the server immediately, without a checkpoint.
+    pub(crate) fn crash(&mut self) {
+        self.process = None;
+    }
+
+    pub(crate) fn restart(&mut self) {
+        self.crash();
+        let mut command = self.tool("postgres");
+        command.args(["-D", "data", "-h", "127.0.0.1", "-k"]).arg(self.dir.path());
+        self.process = Some(self.spawn(&mut command, Signal::QUIT));
+        self.wait_until("the server is ready", || {
+            self.tool("pg_isready").args(["-q", "-U", "postgres"]).status().unwrap().success()
+        });
+    }
+
+    /// Changes a setting and waits until new sessions have it.
+    pub(crate) fn set(&self, name: &str, value: &str) {
+        self.admin(&format!("ALTER SYSTEM SET {name} = '{value}'"));
+        self.admin("SELECT pg_reload_conf()");
+        self.wait_until("the setting applies", || self.admin(&format!("SHOW {name}")) == value);
+    }
+
+    /// Offers TLS with a self-signed certificate for 127.0.0.1, and returns its path.
+    pub(crate) fn enable_tls(&self) -> PathBuf {
+        let flags = "req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN=test \
+            -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=critical,CA:FALSE \
+            -keyout data/server.key -out data/server.crt";
+        run(self.command(Path::new("openssl")).args(flags.split(' ')));
+        self.set("ssl", "on");
+        self.file("data/server.crt")
+    }
+
+    /// Starts `pgbouncer` in transaction mode. It rotates its server connections and discards their session state.
+    pub(crate) fn pgbouncer(&self) -> PgBouncer {
+        let port = free_port();
+        let settings = format!(
+            "[databases]\nquorate = host=127.0.0.1 port={}\n[pgbouncer]\nlisten_addr = 127.0.0.1\nlisten_port = {port}\n\
+             unix_socket_dir =\nauth_type = scram-sha-256\nauth_file = users\npool_mode = transaction\n\
+             server_round_robin = 1\nserver_reset_query_always = 1\nserver_login_retry = 1\n",
+            self.port
+        );
+        fs::write(self.file("pgbouncer.ini"), settings).unwrap();
+        fs::write(self.file("users"), format!("\"quorate\" \"{PASSWORD}\"\n")).unwrap();
+        let process = self.spawn(
+            self.command(Path::new("/usr/sbin/pgbouncer")).arg("pgbouncer.ini"),
+            Signal::KILL,
+        );
+        self.wait_until("pgbouncer listens", || {
+            TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok()
+        });
+        PgBouncer { _process: process, port }
+    }
+
+    pub(crate) fn password_file(&self) -> PathBuf {
+        self.file("password")
+    }
+
+    /// Runs SQL as `quorate`. Returns one line per row, with `|` between columns.
+    pub(crate) fn sql(&self, sql: &str) -> String {
+        run(self.tool("psql").args(["-XqAt", "-U", "quorate", "-c", sql]))
+    }
+
+    /// Runs SQL as the superuser, in the database `postgres`.
+    pub(crate) fn admin(&self, sql: &str) -> String {
+        run(self.tool("psql").args(["-XqAt", "-U", "postgres", "-c", sql]))
+    }
+
+    /// The database as SQL that [`Self::sql`] can restore.
+    pub(crate) fn dump(&self) -> String {
+        let dump = run(self.tool("pg_dump").args(["-U", "quorate", "--inserts", "--no-owner"]));
+        dump.split_inclusive('\n').filter(|line| !line.starts_with(['\\', '-', '\n'])).collect()
+    }
+
+    fn file(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    fn tool(&self, name: &str) -> Command {
+        let versions = fs::read_dir("/usr/lib/postgresql").into_iter().flatten();
+        let bin = versions
+            .map(|version| version.unwrap().path().join("bin"))
+            .filter(|bin| bin.join("postgres").exists())
+            .max();
+        self.command(
+            &bin.expect("PostgreSQL is missing: run deploy/lib/install.sh --hosts").join(name),
+        )
+    }
+
+    fn command(&self, program: &Path) -> Command {
+        let mut command = Command::new("setpriv");
+        if geteuid().is_root() {
+            command
+                .args([format!("--reuid={NOBODY}"), format!("--regid={NOBODY}")])
+                .arg("--clear-groups");
+        }
+        command.arg("--pdeathsig=QUIT").arg(program).current_dir(self.dir.path());
+        command
+            .env_clear()
+            .env("PATH", "/usr/bin:/bin")
+            .env("PGHOST", self.dir.path())
+            .env("PGPORT", self.port.to_string());
+        command
+    }
+
+    fn spawn(&self, command: &mut Command, stop: Signal) -> Process {
+        let log = File::options().create(true).append(true).open(self.file("log")).unwrap();
+        Process {
+            child: command.stdout(log.try_clone().unwrap()).stderr(log).spawn().unwrap(),
+            stop,
+        }
+    }
+
+    fn wait_until(&self, what: &str, condition: impl Fn() -> bool) {
+        let deadline = Instant::now() + Duration::from_mins(1);
+        while !condition() {
+            let log = || fs::read_to_string(self.file("log")).unwrap();
+            assert!(Instant::now() < deadline, "timed out waiting until {what}:\n{}", log());
+            thread::sleep(Duration::from_millis(50));
+        }
+    }
+}
+
+pub(crate) struct PgBouncer {
+    _process: Process,
+    pub(crate) port: u16,
+}
+
+/// A URL without TLS for the servers on these ports.
+pub(crate) fn url(ports: &[u16]) -> String {
+    let hosts: Vec<_> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
+    format!("postgres://quorate@{}/quorate?sslmode=disable", hosts.join(","))
+}
+
+struct Process {
+    child: Child,
+    stop: Signal,
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        kill_process(Pid::from_child(&self.child), self.stop).ok();
+        self.child.wait().ok();
+    }
+}
+
+fn run(command: &mut Command) -> String {
+    let output = command.output().unwrap();
+    assert!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap().trim().to_owned()
+}
+
+/// A port below the lab's range and the kernel's ephemeral range, so it stays free across a restart.
+fn free_port() -> u16 {
+    static NEXT: AtomicU32 = AtomicU32::new(0);
+    let next =
+        |_| 14_000 + (std::process::id() * 97 + NEXT.fetch_add(1, Ordering::Relaxed)) % 4_000;
+    let mut ports = (0..4_000).map(next).map(|port| u16::try_from(port).unwrap());
+    ports.find(|port| TcpListener::bind((Ipv4Addr::LOCALHOST, *port)).is_ok()).unwrap()
+}
