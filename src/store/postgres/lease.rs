@@ -218,7 +218,7 @@ async fn keep_renewing(lease: Weak<Inner>, every: Duration) {
             Ok(_) => lease.update(Ok(sent_at + lease.database().options().timing.valid_for)),
             Err(_) if is_failing => {}
             Err(error) => {
-                tracing::warn!(shard = lease.shard(), %error, "cannot renew the lease; retrying")
+                tracing::warn!(shard = lease.shard(), %error, "cannot renew the lease; retrying");
             }
         }
         is_failing = result.is_err();

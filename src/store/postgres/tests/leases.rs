@@ -70,14 +70,14 @@ async fn database_fences_every_write_of_former_holder() {
         old.check().unwrap();
         match write {
             "alert" => {
-                assert_err!(store.commit(batch().alert(1, "x")).await, StoreError::Broken { .. })
+                assert_err!(store.commit(batch().alert(1, "x")).await, StoreError::Broken { .. });
             }
             "compact" => assert_err!(
                 store.compact(&prod(), 3, Fence(3), vec![]).await,
                 StoreError::Broken { .. }
             ),
             "drop" => {
-                assert_err!(store.drop_entries(&prod(), vec![1]).await, StoreError::Broken { .. })
+                assert_err!(store.drop_entries(&prod(), vec![1]).await, StoreError::Broken { .. });
             }
             "notifications" => assert_err!(old.save_notifications(b"x").await, Error::Fenced),
             "bind" => assert_err!(old.bind(&["prod".into()]).await, Error::Fenced),
