@@ -103,6 +103,7 @@ BEGIN
 END $$;
 
 -- One group commit. Arrays with the same prefix are the columns of one table.
+-- Disabling sorts keeps the cached plan for the last alert on the index.
 CREATE FUNCTION @.write(
     _shard text, _epoch bigint, _confirmed bigint, _commits bigint, _seq bigint, _version text,
     entry_stream text[], entry_n bigint[], entry_seq bigint[], entry_fence bigint[],
@@ -111,7 +112,9 @@ CREATE FUNCTION @.write(
     snapshot_stream text[], snapshot_body bytea[],
     alert_id bigint[], alert_body bytea[], deleted_alerts bigint[],
     observed_cluster text[], observed_body bytea[]
-) RETURNS void LANGUAGE plpgsql AS $$
+) RETURNS void LANGUAGE plpgsql SET enable_sort = off AS $$
+DECLARE
+    last_alert bigint;
 BEGIN
     IF (@.fence(_shard, _epoch, _confirmed)).commits <> _commits THEN
         RAISE 'a later write to shard % has superseded this one', _shard;
@@ -130,8 +133,14 @@ BEGIN
         ON CONFLICT (shard, stream) DO UPDATE SET body = excluded.body;
     END IF;
     IF cardinality(alert_id) > 0 THEN
-        INSERT INTO @.alerts SELECT _shard, * FROM unnest(alert_id, alert_body)
-        ON CONFLICT (shard, id) DO UPDATE SET body = excluded.body;
+        -- New alerts have the highest ids, and a plain insert is much cheaper than an upsert.
+        SELECT id INTO last_alert FROM @.alerts WHERE shard = _shard ORDER BY id DESC LIMIT 1;
+        IF last_alert >= ANY (alert_id) THEN
+            INSERT INTO @.alerts SELECT _shard, * FROM unnest(alert_id, alert_body) a (id, body) WHERE id <= last_alert
+            ON CONFLICT (shard, id) DO UPDATE SET body = excluded.body;
+        END IF;
+        INSERT INTO @.alerts SELECT _shard, * FROM unnest(alert_id, alert_body) a (id, body)
+        WHERE last_alert IS NULL OR id > last_alert;
     END IF;
     IF cardinality(deleted_alerts) > 0 THEN
         -- EXECUTE plans each call. A plan that was cached while the table was small would scan all of it.
