@@ -129,7 +129,7 @@ fn host_of(call: &Call) -> Option<&str> {
 /// The agent features that a server may use. Only `quorate init` sends the `detect` request.
 fn repair_features() -> Vec<String> {
     let detect = <crate::host::detect::Detect as remote::Question>::NAME;
-    agent_requests::supported().into_iter().filter(|name| name != detect).collect()
+    agent_requests::needed().into_iter().filter(|name| name != detect).collect()
 }
 
 /// Fails the `host` check of each reachable host whose agent lacks a feature of this version.
@@ -301,7 +301,9 @@ impl Target for HostsTarget {
             let certificates = self.certificates.of(&self.cluster).await;
             let of_etcd =
                 Box::pin(etcd::preflight::examine(&self.cluster, &certificates, &at_rest));
-            let (mut all, api) = join(of_etcd, Box::pin(kubernetes::examine(&self.cluster))).await;
+            let epochs = Box::pin(crate::epoch::takeover::examine(&self.cluster));
+            let (mut all, api, epochs) =
+                futures::join!(of_etcd, Box::pin(kubernetes::examine(&self.cluster)), epochs);
             all.extend(api);
             if let Some(api) = &self.kubernetes {
                 all.extend(Box::pin(api.examine_nodes(&self.cluster)).await);
@@ -312,6 +314,7 @@ impl Target for HostsTarget {
             if self.cluster.hosting.is_some() {
                 all.extend(Box::pin(statefulset::fit::examine(&self.cluster)).await);
             }
+            all.extend(epochs);
             all.sort_by_key(|found| found.what);
             all
         }))

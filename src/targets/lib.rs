@@ -9,6 +9,8 @@ pub mod cluster;
 #[doc(hidden)]
 pub mod detect;
 pub mod dispatch;
+#[doc(hidden)]
+pub mod epoch;
 pub mod etcd;
 mod host;
 mod kubernetes;

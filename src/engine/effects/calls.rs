@@ -1,7 +1,7 @@
 //! The calls of runs. Unlike a look, an act is never dropped at its limit: it keeps that itself, and
 //! answers when all that it began has ended.
 
-use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
+use std::{panic::AssertUnwindSafe, pin::pin, sync::Arc, time::Duration};
 
 use futures::FutureExt as _;
 use tokio::{
@@ -29,7 +29,7 @@ use quorate_domain::{
         playbook::model::Destroys,
     },
 };
-use quorate_targets::{Deadline, Target, dispatch::progress};
+use quorate_targets::{Deadline, Target, dispatch::progress, epoch};
 
 impl Performer {
     /// One call of a run. A step that acts waits for its turn first; its limit counts from then on.
@@ -61,8 +61,15 @@ impl Performer {
             // what only asks is asked again after a restart
             Ask::Before | Ask::Probe(_) => cell_cancel.looks.clone(),
         };
+        let cluster = cell.inventory().clone();
         self.begin(&self.calls, async move {
             let work = async {
+                let prepared = turn.stops.run_until_cancelled(epoch::prepare(&cluster)).await;
+                if prepared == Some(false) && matches!(what, Ask::Act(_)) {
+                    return Answered::Unbegun(
+                        "the cluster was paused before the step started".into(),
+                    );
+                }
                 if begin_by.is_some() {
                     // the way there may take longer than what allows it is new
                     let reach = AssertUnwindSafe(async { target.reach(&call).await });
@@ -84,7 +91,10 @@ impl Performer {
                 }
                 result
             };
-            let Some(result) = cancel.run_until_cancelled(work).await else { return };
+            let work = pin!(work);
+            let Some(result) = cancel.run_until_cancelled(epoch::while_leading(work)).await else {
+                return;
+            };
             let input = Input::Called(Box::new(Answer { key, result }));
             if events.send(Event::Input(name, input)).await.is_err() {
                 tracing::debug!("the engine has stopped");

@@ -11,6 +11,7 @@ use super::{
     route::{Act, Before, Probe},
 };
 use crate::{
+    epoch::{self, Stamp, Stamped, record, takeover::RaiseEpoch},
     etcd::{
         actions::HashSnapshot,
         built::ReadBuilt,
@@ -58,6 +59,7 @@ macro_rules! with_requests {
             CommitBackup,
             Examine,
             Detect,
+            RaiseEpoch,
             Clean,
             Before,
             Act,
@@ -75,7 +77,20 @@ pub(crate) fn supported() -> BTreeSet<String> {
     let is_on_host =
         |name: &str| registry().get(name).is_some_and(super::action::Action::is_on_host);
     let actions = catalogue.values().filter(|spec| is_on_host(spec.name));
-    actions.flat_map(features::of_action).chain(with_requests!(names)).collect()
+    actions
+        .flat_map(features::of_action)
+        .chain(with_requests!(names))
+        .chain([epoch::REQUEST.to_owned()])
+        .collect()
+}
+
+/// The features that this server may use.
+pub(crate) fn needed() -> BTreeSet<String> {
+    let mut features = supported();
+    if epoch::leader().is_none() {
+        features.retain(|feature| ![epoch::REQUEST, RaiseEpoch::NAME].contains(&feature.as_str()));
+    }
+    features
 }
 
 /// Answers a question on the host that it is about. What acts has ended with all that it started when the
@@ -86,10 +101,19 @@ pub async fn answer(
     ask: Ask,
     cancelled: CancellationToken,
 ) -> Result<Json, Failure> {
+    let (ask, stamp) = if ask.question == epoch::REQUEST {
+        let Stamped { stamp, question, with } =
+            serde_json::from_value(ask.with).map_err(|error| {
+                Failure::new(ErrorKind::Invalid, format!("malformed epoch: {error}"))
+            })?;
+        (Ask { question, with, ..ask }, Some(stamp))
+    } else {
+        (ask, None)
+    };
     macro_rules! answer {
         ($($question:ty),+) => {
             match ask.question.as_str() {
-                $(<$question>::NAME => reply::<$question>(known, limits, ask.with, ask.limit, cancelled).await,)+
+                $(<$question>::NAME => reply::<$question>(known, limits, ask.with, stamp, ask.limit, cancelled).await,)+
                 other => {
                     let message = format!("this agent does not support the request {other:?}");
                     Err(Failure::new(ErrorKind::Invalid, message))
@@ -104,6 +128,7 @@ async fn reply<Q: Question>(
     known: &Known,
     limits: Option<&Limits>,
     with: Json,
+    stamp: Option<Stamp>,
     limit: Duration,
     cancelled: CancellationToken,
 ) -> Result<Json, Failure> {
@@ -117,6 +142,16 @@ async fn reply<Q: Question>(
     let narrowed = limits.map(|limits| within(limits, &known.cluster, &question)).transpose()?;
     let cluster = narrowed.as_ref().unwrap_or(&known.cluster);
     let deadline = Deadline::after(limit).or_when(cancelled);
+    let _admission = match &stamp {
+        Some(stamp) => tokio::select! {
+            admission = record::admit(cluster, limits, stamp, Q::NAME) => Some(admission?),
+            cut_off = deadline.reached() => {
+                let message = format!("a former leader's request or the disk blocks the epoch: {}", cut_off.message);
+                return Err(Failure { message, still_running: true, ..cut_off });
+            }
+        },
+        None => None,
+    };
     let work = question.answer(cluster, limit);
     let answer = if Q::ACTS {
         deadline::whole(&deadline, work).await

@@ -80,6 +80,10 @@ impl Question for AboutClaim {
     const NAME: &'static str = "claim";
     type Answer = Found;
 
+    fn mutates(&self) -> bool {
+        !matches!(self.work, Work::Read)
+    }
+
     fn members(&self) -> Vec<MemberName> {
         vec![self.member.clone()]
     }

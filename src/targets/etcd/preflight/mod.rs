@@ -80,6 +80,10 @@ impl Question for Examine {
     const NAME: &'static str = "examine";
     type Answer = Examined;
 
+    fn mutates(&self) -> bool {
+        !self.at_rest.is_empty()
+    }
+
     fn members(&self) -> Vec<MemberName> {
         self.members.clone()
     }

@@ -79,12 +79,10 @@ impl Action for Run {
         if changes == Changes::Nothing {
             return Ok(None);
         }
-        let user = rustix::process::geteuid();
-        // Without etcd there is no backup directory. `/run` is writable even if the disk is full.
-        let dir = match (on.cluster.has_etcd(), user.is_root()) {
-            (true, _) => on.cluster.etcd.backups.dir.clone(),
-            (false, true) => PathBuf::from("/run/quorate"),
-            (false, false) => std::env::temp_dir().join(format!("quorate-{}", user.as_raw())),
+        let dir = if on.cluster.has_etcd() {
+            on.cluster.etcd.backups.dir.clone()
+        } else {
+            crate::host::storage::lock::runtime_dir()
         };
         let locks = dir.join(".run").join(on.cluster.name.as_str());
         Ok(Some(locks.join(on.host()?.as_str())))

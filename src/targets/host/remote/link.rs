@@ -21,7 +21,10 @@ use super::{
     open::{Heard, Open, connect, greet},
     push,
 };
-use crate::dispatch::deadline::UnderWay;
+use crate::{
+    dispatch::deadline::UnderWay,
+    epoch::{self, Stamped},
+};
 use quorate_domain::{
     base::{id::HostName, text},
     inventory::{Cluster, Transport},
@@ -121,7 +124,16 @@ impl Link {
         let open = self.open_within(limit).await?;
         let features = question.features().into_iter().chain([Q::NAME.to_owned()]);
         open.require(features).map_err(Unanswered::Unasked)?;
-        match open.ask::<Q>(cluster, with, limit).await {
+        let request = match epoch::leader().filter(|_| question.mutates()) {
+            Some(leader) => {
+                open.require([epoch::REQUEST.to_owned()]).map_err(Unanswered::Unasked)?;
+                let stamped =
+                    Stamped { stamp: leader.stamp(&cluster.name), question: Q::NAME.into(), with };
+                (epoch::REQUEST, serde_json::json!(stamped))
+            }
+            None => (Q::NAME, with),
+        };
+        match open.ask::<Q>(cluster, request, limit).await {
             Heard::Answer(Ok(answer)) => {
                 serde_json::from_value(answer).map_err(garbled).map_err(Unanswered::Failed)
             }

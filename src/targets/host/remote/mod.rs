@@ -62,6 +62,11 @@ pub(crate) trait Question: Serialize + DeserializeOwned + Send + Sync + 'static 
         Vec::new()
     }
 
+    /// Whether only the current leader may send it.
+    fn mutates(&self) -> bool {
+        Self::ACTS
+    }
+
     /// Answers it for this machine.
     fn answer(
         self,
@@ -191,5 +196,8 @@ pub(crate) async fn send<Q: Question>(
         let message = format!("{host} has no agent");
         return Err(Unanswered::Unasked(Failure::new(ErrorKind::Invalid, message)));
     };
-    link::to(way).ask(cluster, question, limit).await.map_err(|failed| failed.on(host))
+    let link = link::to(way);
+    crate::epoch::while_leading(std::pin::pin!(link.ask(cluster, question, limit)))
+        .await
+        .map_err(|failed| failed.on(host))
 }

@@ -160,7 +160,7 @@ impl Open {
     pub(super) async fn ask<Q: Question>(
         &self,
         cluster: &Cluster,
-        with: Json,
+        (request, with): (&str, Json),
         limit: Duration,
     ) -> Heard {
         let briefing = self.briefing(cluster).await;
@@ -181,7 +181,7 @@ impl Open {
         }
         *lock(&self.asked) = Instant::now();
         let _cancels = Cancels(self, id);
-        let (name, question) = (cluster.name.to_string(), Q::NAME.to_owned());
+        let (name, question) = (cluster.name.to_string(), request.to_owned());
         let ask = Ask { id, cluster: name, question, with, limit };
         {
             // one after the other: the agent answers for the cluster that it was told of last

@@ -5,7 +5,7 @@
 
 use std::{
     fs::{File, TryLockError},
-    path::Path,
+    path::{Path, PathBuf},
     time::Duration,
 };
 
@@ -15,6 +15,16 @@ use quorate_domain::rules::action::{ErrorKind, Failure};
 /// How long the former holder is waited for: longer than a service's command may take.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(55);
 const POLL: Duration = Duration::from_millis(50);
+
+/// The folder for the locks of a cluster that has no backup directory. `/run` is writable even if the disk is full.
+pub(crate) fn runtime_dir() -> PathBuf {
+    let user = rustix::process::geteuid();
+    if user.is_root() {
+        "/run/quorate".into()
+    } else {
+        std::env::temp_dir().join(format!("quorate-{}", user.as_raw()))
+    }
+}
 
 /// Takes a lock, once its former holder has ended.
 pub(crate) async fn take(path: &Path, patience: Duration) -> Result<File, Failure> {

@@ -1,0 +1,80 @@
+//! Keeps a former leader from changing anything after another replica has taken over its shard.
+//!
+//! A process holds at most one lease in its lifetime, and installs it here. Without a lease, as with the embedded
+//! store, this module has no effect.
+
+pub(crate) mod record;
+pub(crate) mod takeover;
+
+use std::{
+    future::poll_fn,
+    pin::Pin,
+    sync::{Arc, OnceLock},
+    task::Poll,
+};
+
+use futures::future::BoxFuture;
+use serde::{Deserialize, Serialize};
+use serde_json::Value as Json;
+use tokio::time::Instant;
+
+pub use self::takeover::prepare;
+use quorate_domain::base::id::ClusterName;
+
+/// The name of a [`Stamped`] request, and the agent feature that it needs.
+pub(crate) const REQUEST: &str = "epoch";
+
+static LEADER: OnceLock<Arc<dyn Leader>> = OnceLock::new();
+
+/// The holder of a shard's lease.
+pub trait Leader: Send + Sync {
+    /// Whether the lease is still valid. Once false, it stays false.
+    fn holds_lease(&self) -> bool;
+
+    /// The stamp for a request about this cluster.
+    fn stamp(&self, cluster: &ClusterName) -> Stamp;
+
+    /// When the work of the previous leader's agents must have ended.
+    fn runs_start_at(&self) -> Instant;
+
+    /// Pauses the cluster if a host has seen a journal position that the database no longer has.
+    fn detect_rollback<'a>(&'a self, cluster: &'a ClusterName, seen: u64) -> BoxFuture<'a, ()>;
+
+    /// The reason, while the cluster is paused after a rollback.
+    fn rollback(&self, cluster: &ClusterName) -> Option<String>;
+}
+
+/// Identifies the leader that sent a request.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Stamp {
+    /// The database. Epochs of different installations are unrelated.
+    pub installation: String,
+    /// Increases at every takeover.
+    pub epoch: u64,
+    /// The length of the cluster's durable journal.
+    pub position: u64,
+}
+
+/// A mutating request with its stamp.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct Stamped {
+    pub(crate) stamp: Stamp,
+    pub(crate) question: String,
+    pub(crate) with: Json,
+}
+
+/// Makes this process act under a lease from now on.
+pub fn install(leader: Arc<dyn Leader>) {
+    LEADER.get_or_init(|| leader);
+}
+
+pub(crate) fn leader() -> Option<&'static dyn Leader> {
+    LEADER.get().map(Arc::as_ref)
+}
+
+/// Checks the lease each time `work` resumes, which covers every request and retry in it. Without the lease, the work
+/// never continues and reports no result: its outcome is for the next leader to establish.
+pub async fn while_leading<T>(mut work: Pin<&mut impl Future<Output = T>>) -> T {
+    let is_leading = || leader().is_none_or(Leader::holds_lease);
+    poll_fn(|context| if is_leading() { work.as_mut().poll(context) } else { Poll::Pending }).await
+}

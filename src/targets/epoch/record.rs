@@ -1,0 +1,222 @@
+//! The highest epoch that a host has accepted for a cluster.
+//!
+//! Each mutating request holds a shared lock on the record, and raising the epoch needs the exclusive lock. Once a
+//! higher epoch is recorded, every request of a lower one has therefore ended or is refused.
+
+use std::{
+    fs::{self, File, TryLockError},
+    io::{self, Write as _},
+    os::unix::fs::{FileExt as _, MetadataExt as _, OpenOptionsExt as _},
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use rustix::fs::OFlags;
+
+use super::Stamp;
+use crate::{
+    Limits,
+    host::storage::{
+        files::{blocking, failure, make_dir},
+        lock,
+    },
+};
+use quorate_domain::{
+    inventory::Cluster,
+    rules::action::{ErrorKind, Failure},
+};
+
+const POLL: Duration = Duration::from_millis(50);
+
+/// Three numbers of 20 digits, each with a separator. The size is fixed, so that an update needs no free space.
+const RECORD_BYTES: usize = 63;
+
+/// The log of accepted requests is rotated once at this size.
+const LOG_BYTES_MAX: u64 = 1 << 20;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Record {
+    epoch: u64,
+    position: u64,
+    /// The last position of the preceding epoch.
+    inherited: u64,
+}
+
+impl Record {
+    /// A new file reads as epoch 0.
+    fn read(file: &File) -> io::Result<Self> {
+        let mut bytes = [0; RECORD_BYTES];
+        let length = file.read_at(&mut bytes, 0)?;
+        let text = String::from_utf8_lossy(&bytes[..length]);
+        let numbers: Vec<u64> = text.split_whitespace().flat_map(str::parse).collect();
+        Ok(match numbers[..] {
+            [epoch, position, inherited] => Self { epoch, position, inherited },
+            _ => Self::default(),
+        })
+    }
+
+    fn write(self, file: &File) -> io::Result<()> {
+        let Self { epoch, position, inherited } = self;
+        file.write_all_at(format!("{epoch:020} {position:020} {inherited:020}\n").as_bytes(), 0)?;
+        file.sync_data()
+    }
+}
+
+/// Permission to work on a request. The epoch cannot be raised until this is dropped.
+#[derive(Debug)]
+pub(crate) struct Admission {
+    _lock: Option<File>,
+    /// The last journal position of the preceding epoch, or why the host cannot record epochs.
+    pub(crate) inherited: Result<u64, String>,
+}
+
+enum Attempt {
+    Admitted(u64),
+    Superseded(u64),
+    Busy,
+}
+
+/// Refuses a superseded request, and makes a higher epoch wait for the requests of the lower one.
+///
+/// A host whose disk cannot take the record still accepts the request, because it may be the one that needs repair.
+pub(crate) async fn admit(
+    cluster: &Cluster,
+    limits: Option<&Limits>,
+    stamp: &Stamp,
+    request: &'static str,
+) -> Result<Admission, Failure> {
+    let path = path(cluster, limits, stamp)?;
+    loop {
+        let (path, stamp) = (path.clone(), stamp.clone());
+        if let Some(admission) = blocking(move |_| try_admit(&path, &stamp, request)).await? {
+            return Ok(admission);
+        }
+        tokio::time::sleep(POLL).await;
+    }
+}
+
+fn path(cluster: &Cluster, limits: Option<&Limits>, stamp: &Stamp) -> Result<PathBuf, Failure> {
+    let id = &stamp.installation;
+    if id.is_empty() || !id.chars().all(|c| c.is_ascii_alphanumeric() || c == '-') {
+        return Err(Failure::new(ErrorKind::Invalid, "the installation id is not valid"));
+    }
+    let has_backups =
+        cluster.has_etcd() && limits.is_none_or(|limits| limits.allow(cluster, &[]).is_ok());
+    let folder = if has_backups { cluster.etcd.backups.dir.clone() } else { lock::runtime_dir() };
+    Ok(folder.join(".epochs").join(format!("{}.{id}", cluster.name)))
+}
+
+fn try_admit(path: &Path, stamp: &Stamp, request: &str) -> Result<Option<Admission>, Failure> {
+    let attempted = path.parent().map_or(Ok(()), make_dir).and_then(|()| {
+        // A record on a read-only disk still refuses lower epochs.
+        let file = open(path, File::options().read(true).write(true).create(true))
+            .or_else(|error| open(path, File::options().read(true)).map_err(|_| error));
+        let attempted = file.and_then(|file| Ok((attempt(&file, stamp)?, file)));
+        attempted.map_err(|error| failure("recording the epoch in", path, &error))
+    });
+    match attempted {
+        Ok((Attempt::Busy, _)) => Ok(None),
+        Ok((Attempt::Admitted(inherited), file)) => {
+            log(&path.with_added_extension("log"), stamp, request).ok();
+            Ok(Some(Admission { _lock: Some(file), inherited: Ok(inherited) }))
+        }
+        Ok((Attempt::Superseded(recorded), _)) => {
+            let message = format!(
+                "another replica has taken over: the request has epoch {}, but {} records epoch {recorded}",
+                stamp.epoch,
+                path.display()
+            );
+            Err(Failure::new(ErrorKind::Conflict, message).before_any_change())
+        }
+        Err(failure) => Ok(Some(Admission { _lock: None, inherited: Err(failure.message) })),
+    }
+}
+
+/// Refuses links, because the folder may belong to etcd's user while the agent runs as root.
+fn open(path: &Path, options: &mut fs::OpenOptions) -> io::Result<File> {
+    let flags = (OFlags::NOFOLLOW | OFlags::NONBLOCK).bits().cast_signed();
+    let file = options.mode(0o600).custom_flags(flags).open(path)?;
+    let metadata = file.metadata()?;
+    if metadata.is_file() && metadata.nlink() == 1 {
+        Ok(file)
+    } else {
+        Err(io::Error::other("not a regular file"))
+    }
+}
+
+fn attempt(file: &File, stamp: &Stamp) -> io::Result<Attempt> {
+    let Stamp { epoch, position, .. } = *stamp;
+    if Record::read(file)?.epoch < epoch {
+        if !is_locked(file.try_lock())? {
+            return Ok(Attempt::Busy);
+        }
+        let old = Record::read(file)?;
+        if old.epoch < epoch {
+            Record { epoch, position, inherited: old.position }.write(file)?;
+        }
+        file.unlock()?;
+    }
+    if !is_locked(file.try_lock_shared())? {
+        return Ok(Attempt::Busy);
+    }
+    let record = Record::read(file)?;
+    if record.epoch > epoch {
+        return Ok(Attempt::Superseded(record.epoch));
+    }
+    if record.position < position {
+        // The position is only a lower bound, so a failed or overwritten update is harmless.
+        Record { position, ..record }.write(file).ok();
+    }
+    Ok(Attempt::Admitted(record.inherited))
+}
+
+fn is_locked(result: Result<(), TryLockError>) -> io::Result<bool> {
+    match result {
+        Ok(()) => Ok(true),
+        Err(TryLockError::WouldBlock) => Ok(false),
+        Err(TryLockError::Error(error)) => Err(error),
+    }
+}
+
+fn log(path: &Path, stamp: &Stamp, request: &str) -> io::Result<()> {
+    if fs::metadata(path).is_ok_and(|log| log.len() > LOG_BYTES_MAX) {
+        fs::rename(path, path.with_added_extension("1"))?;
+    }
+    let line = format!("{} {} {request}\n", stamp.epoch, stamp.position);
+    open(path, File::options().append(true).create(true))?.write_all(line.as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn request(path: &Path, epoch: u64, position: u64) -> Result<Option<Admission>, Failure> {
+        try_admit(path, &Stamp { installation: "a".into(), epoch, position }, "act")
+    }
+
+    #[test]
+    fn higher_epoch_waits_for_running_requests_then_refuses_the_lower() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("record");
+        let running = [10, 12].map(|position| request(&path, 1, position).unwrap().unwrap());
+        assert!(request(&path, 2, 11).unwrap().is_none());
+        drop(running);
+        // A process that another test forks can hold the lock until its exec.
+        let raised = std::iter::repeat_with(|| request(&path, 2, 11).unwrap())
+            .take(1_000_000)
+            .flatten()
+            .next();
+        assert_eq!(raised.unwrap().inherited, Ok(12));
+        assert_eq!(request(&path, 1, 13).unwrap_err().kind, ErrorKind::Conflict);
+    }
+
+    #[test]
+    fn linked_record_is_reported_and_not_written() {
+        let folder = tempfile::tempdir().unwrap();
+        let (path, other) = (folder.path().join("record"), folder.path().join("other"));
+        fs::write(&other, "kept").unwrap();
+        std::os::unix::fs::symlink(&other, &path).unwrap();
+        assert!(request(&path, 1, 0).unwrap().unwrap().inherited.is_err());
+        assert_eq!(fs::read_to_string(other).unwrap(), "kept");
+    }
+}

@@ -1,0 +1,88 @@
+//! Raises the epoch on a cluster's hosts before a new leader works there.
+
+use std::{
+    collections::BTreeSet,
+    sync::{Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use futures::future::join_all;
+use serde::{Deserialize, Serialize};
+
+use super::{Leader, Stamp, leader, record};
+use crate::host::remote::{Question, ask};
+use quorate_domain::{
+    base::id::{ClusterName, MemberName},
+    etcd::health::preflight::{Capability, Finding},
+    inventory::Cluster,
+    rules::action::Failure,
+};
+
+/// Records an epoch. The answer is [`record::Admission::inherited`].
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct RaiseEpoch(Stamp);
+
+impl Question for RaiseEpoch {
+    const NAME: &'static str = "raise_epoch";
+    type Answer = Result<u64, String>;
+
+    fn members(&self) -> Vec<MemberName> {
+        Vec::new()
+    }
+
+    async fn answer(self, cluster: &Cluster, _: Duration) -> Result<Self::Answer, Failure> {
+        // The host's limits have already allowed the backup directory.
+        Ok(record::admit(cluster, None, &self.0, Self::NAME).await?.inherited)
+    }
+}
+
+/// The clusters whose hosts have been asked once.
+fn prepared() -> MutexGuard<'static, BTreeSet<ClusterName>> {
+    static PREPARED: Mutex<BTreeSet<ClusterName>> = Mutex::new(BTreeSet::new());
+    PREPARED.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Waits until a run may use the cluster. Returns false if a database rollback has paused it meanwhile.
+pub async fn prepare(cluster: &Cluster) -> bool {
+    let Some(leader) = leader() else { return true };
+    let was_paused = leader.rollback(&cluster.name).is_some();
+    if !prepared().contains(&cluster.name) {
+        Box::pin(raise(leader, cluster)).await;
+    }
+    tokio::time::sleep_until(leader.runs_start_at()).await;
+    // An operator may still abandon a run during the pause.
+    was_paused || leader.rollback(&cluster.name).is_none()
+}
+
+/// The failed `doctor` checks about epochs.
+pub(crate) async fn examine(cluster: &Cluster) -> Vec<Finding> {
+    let Some(leader) = leader() else { return Vec::new() };
+    let mut findings = raise(leader, cluster).await;
+    let rollback = leader.rollback(&cluster.name);
+    findings.extend(
+        rollback.map(|reason| Finding::new(Capability::Inventory, &cluster.name, Err(reason))),
+    );
+    findings
+}
+
+/// A host that does not answer learns the epoch from its next mutating request.
+async fn raise(leader: &dyn Leader, cluster: &Cluster) -> Vec<Finding> {
+    // The agents of a StatefulSet exist only while a step needs them.
+    let hosts = cluster.hosts.keys().filter(|_| cluster.hosting.is_none());
+    let raised = hosts.map(async |host| {
+        let request = RaiseEpoch(leader.stamp(&cluster.name));
+        match ask(cluster, host, request, cluster.probe_timeout).await.ok()? {
+            Ok(seen) => {
+                leader.detect_rollback(&cluster.name, seen).await;
+                None
+            }
+            Err(cause) => {
+                let text = format!("the host cannot refuse a former leader: {cause}");
+                Some(Finding::new(Capability::Backups, host, Err(text)))
+            }
+        }
+    });
+    let findings = join_all(raised).await.into_iter().flatten().collect();
+    prepared().insert(cluster.name.clone());
+    findings
+}
