@@ -7,7 +7,9 @@
 
 mod notify;
 mod reload;
+mod replica;
 mod settings;
+mod signals;
 mod threads;
 
 use std::{net::SocketAddr, sync::Arc};
@@ -23,10 +25,13 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::notify::FILE as NOTIFICATIONS_FILE;
 pub use self::{reload::Origin, settings::Targets};
 use self::{
     reload::{InForce, Reach, Reloader},
+    replica::process::Role,
     settings::{api_settings, browser_settings, declare, engine_settings, log_access, log_rules},
+    signals::Signals,
 };
 use crate::{
     config::{Config, Sources, builtin},
@@ -81,6 +86,10 @@ pub struct Parts {
 impl Parts {
     /// The real ones.
     pub fn open(origin: Origin, config: Config, rules: Rules) -> anyhow::Result<Self> {
+        anyhow::ensure!(
+            config.postgres.is_none(),
+            "`store.postgres` is only supported by `app::serve`"
+        );
         let sources = Sources::of(origin.file.as_deref(), &config);
         let is_new = !embedded_exists(&config.store);
         let store = open_embedded(&config.store, VERSION)?;
@@ -88,12 +97,23 @@ impl Parts {
             builtin::mark_new_store(&config.store)
                 .with_context(|| format!("cannot write to {}", config.store.display()))?;
         }
+        Ok(Self::assemble(origin, sources, config, rules, store, |_| true))
+    }
+
+    fn assemble(
+        origin: Origin,
+        sources: Sources,
+        config: Config,
+        rules: Rules,
+        store: Arc<dyn Store>,
+        is_own: impl Fn(&Cluster) -> bool,
+    ) -> Self {
         let target = targets();
-        let clusters = config.clusters.iter();
+        let clusters = config.clusters.iter().filter(|cluster| is_own(cluster));
         let clusters = clusters.map(|cluster| (cluster.clone(), target(cluster.clone()))).collect();
         let (catalogue, clock) = (catalogue(), Clock::start());
         let targets = Targets(Arc::new(target));
-        Ok(Self { config, rules, catalogue, store, origin, sources, targets, clusters, clock })
+        Self { config, rules, catalogue, store, origin, sources, targets, clusters, clock }
     }
 }
 
@@ -125,28 +145,37 @@ impl App {
     /// Replays the journal, listens, and logs `ready`.
     pub async fn start(parts: Parts) -> anyhow::Result<Self> {
         let here = runtime::Handle::current();
-        Self::start_with(parts, Threads { cells: &here, effects: &here, routine: &here }).await
+        Self::start_with(parts, Threads { cells: &here, effects: &here, routine: &here }, None)
+            .await
     }
 
     /// The same, with cells and their effects on these threads. Webhooks, intake and API stay on the caller's.
-    async fn start_with(parts: Parts, threads: Threads<'_>) -> anyhow::Result<Self> {
+    async fn start_with(
+        parts: Parts,
+        threads: Threads<'_>,
+        role: Option<Role>,
+    ) -> anyhow::Result<Self> {
         let Parts { config, rules, catalogue, store, origin, sources, targets, clusters, clock } =
             parts;
         let metrics = Arc::new(Metrics::new(VERSION, REVISION));
         declare(&metrics, &clusters, &rules);
         metrics.config_loaded(Some(clock.now()));
-        let counts = (clusters.len(), rules.responses.len(), rules.playbooks.len());
+
         log_rules(&config, &rules);
         let rules = Arc::new(rules);
         let settings = engine_settings(&config, rules.clone(), catalogue.clone());
         let (bytes, kept, named) = (store.clone(), store.clone(), clusters.clone());
-        let started = Engine::start(settings, named, store, metrics.clone(), clock.clone()).await;
+        let foreign = role.as_ref().map(|role| role.foreign(&config)).unwrap_or_default();
+        let (counted, ticking) = (metrics.clone(), clock.clone());
+        let started = Engine::start_shard(settings, named, foreign, store, counted, ticking).await;
         let (mut engine, handle) = started.context("the journal could not be replayed")?;
-        let listener = TcpListener::bind(config.listen).await;
-        let listener = listener.with_context(|| format!("cannot listen on {}", config.listen))?;
+        if let Some(role) = &role {
+            role.fence(&handle).await?;
+        }
+        let (listener, sessions) = listen(&config, role.as_ref()).await?;
         let address = listener.local_addr()?;
         let api_settings = api_settings(&config, address.port())?;
-        let (browser, sessions) = (browser_settings(&config)?, Sessions::open(&config.store)?);
+        let browser = browser_settings(&config)?;
         log_access(&config, &api_settings.access);
         let (intake, work) = (CancellationToken::new(), CancellationToken::new());
         engine.perform_on(threads.effects.clone(), threads.routine.clone());
@@ -157,6 +186,9 @@ impl App {
         let api = ApiState::new(handle.clone(), counted, ticking, api_settings, asking, bytes);
         api.set_browser_settings(browser);
         api.enable_sessions(sessions);
+        if let Some(role) = &role {
+            api.join(role.replica());
+        }
         let editor = Editor::open(&config, rules.clone(), catalogue.clone(), kept.clone());
         api.set_rule_tools(Arc::new(editor));
         let router = quorate_http::router(api.clone());
@@ -164,35 +196,31 @@ impl App {
             tokio::spawn(quorate_http::serve(listener, api.clone(), router, intake.clone()));
         let (port, (channels, named)) =
             (address.port(), watch::channel(notify::Settings::of(&config)));
-        let folder = config.store.clone();
-        let notifying = notify::run(handle.clone(), api.clone(), metrics.clone(), named, folder);
-        threads.effects.spawn(intake.clone().run_until_cancelled_owned(notifying));
+        let lease = role.as_ref().and_then(|role| role.lease.clone());
+        // The files may have changed since the standby read them, so a new leader reloads once.
+        let refused_at = lease.as_ref().map(|_| tokio::time::Instant::now());
+        if role.is_none() || lease.is_some() {
+            let (handle, folder) = (handle.clone(), config.store.clone());
+            let notifying = notify::run(handle, api.clone(), metrics.clone(), named, folder, lease);
+            threads.effects.spawn(intake.clone().run_until_cancelled_owned(notifying));
+        }
+        log_ready(&config, &rules, clusters.len(), address);
+        let (engine, store) = (handle.clone(), kept.clone());
+        let reach =
+            Reach { handle: engine, api: api.clone(), metrics, clock, port, store, channels };
         let reloader = Reloader {
             origin,
             catalogue,
             targets,
             in_force: Arc::new(InForce { config, rules, clusters }),
-            reach: Reach {
-                handle: handle.clone(),
-                api: api.clone(),
-                metrics,
-                clock,
-                port,
-                store: kept.clone(),
-                channels,
-            },
+            reach,
             sources: Some(sources),
-            refused_at: None,
+            refused_at,
+            role,
             is_changing: false,
         };
         let reloading = tokio::spawn(reloader.run(asked, intake.clone()));
-        let (clusters, responses, playbooks) = counts;
-        if clusters == 0 {
-            tracing::warn!(
-                "no clusters are configured, so nothing will be repaired: add them under `clusters` in quorate.yaml"
-            );
-        }
-        tracing::info!(listen = %address, clusters, responses, playbooks, version = VERSION, "ready");
+
         let store = kept;
         Ok(Self { address, handle, api, store, intake, work, reload, reloading, serving, working })
     }
@@ -242,6 +270,26 @@ impl App {
     }
 }
 
+/// The listener and the browser sessions. A replica keeps both when its role changes.
+async fn listen(config: &Config, role: Option<&Role>) -> anyhow::Result<(TcpListener, Sessions)> {
+    if let Some(Role { process, .. }) = role {
+        return Ok((process.listener()?, process.sessions.clone()));
+    }
+    let listener = TcpListener::bind(config.listen).await;
+    let listener = listener.with_context(|| format!("cannot listen on {}", config.listen))?;
+    Ok((listener, Sessions::open(&config.store)?))
+}
+
+fn log_ready(config: &Config, rules: &Rules, clusters: usize, address: SocketAddr) {
+    if config.clusters.is_empty() {
+        tracing::warn!(
+            "no clusters are configured, so nothing will be repaired: add them under `clusters` in quorate.yaml"
+        );
+    }
+    let (responses, playbooks) = (rules.responses.len(), rules.playbooks.len());
+    tracing::info!(listen = %address, clusters, responses, playbooks, version = VERSION, "ready");
+}
+
 /// Raises the soft limit of open files to the hard one: the usual 1024 is less than the connections
 /// of the server and those to some hundred members together, and nothing here uses `select`.
 pub fn raise_open_files() {
@@ -287,41 +335,19 @@ async fn until_stopped(
     threads: Threads<'_>,
 ) -> anyhow::Result<()> {
     // before anything is opened: what arrives during the start is not lost
-    let mut terminate = signal(SignalKind::terminate())?;
-    let mut interrupt = signal(SignalKind::interrupt())?;
-    let mut hangup = signal(SignalKind::hangup())?;
+    let mut signals = Signals::listen()?;
+    if let Some(postgres) = config.postgres.clone() {
+        return replica::serve(origin, (config, rules), postgres, threads, &mut signals).await;
+    }
     let start = async {
         let parts = tokio::task::spawn_blocking(|| Parts::open(origin, config, rules)).await??;
-        App::start_with(parts, threads).await
+        App::start_with(parts, threads, None).await
     };
     // the disk may hang, and nothing is acknowledged yet
     let mut app = tokio::select! {
         app = start => app?,
-        _ = terminate.recv() => return Ok(()),
-        _ = interrupt.recv() => return Ok(()),
+        () = signals.stop_requested() => return Ok(()),
     };
-    loop {
-        tokio::select! {
-            _ = terminate.recv() => break,
-            _ = interrupt.recv() => break,
-            _ = hangup.recv() => app.reload_soon(),
-            error = app.broken() => return Err(error),
-        }
-    }
-    tracing::info!(
-        "shutting down: no longer accepting alerts, waiting for runs to reach a resumable point"
-    );
-    tokio::select! {
-        result = app.stop() => result,
-        _ = terminate.recv() => at_once(),
-        _ = interrupt.recv() => at_once(),
-    }
-}
-
-#[expect(clippy::exit, reason = "the second signal ends at once, whatever still runs")]
-fn at_once() -> ! {
-    tracing::warn!(
-        "received a second signal, exiting immediately; runs resume from the journal at the next start"
-    );
-    std::process::exit(1)
+    signals.serve_until(&mut app, std::future::pending::<()>()).await?;
+    signals.stop(app).await
 }

@@ -423,3 +423,63 @@ groups:
           description: >-
             {{ $labels.cluster }}: QuorateHeartbeat has not arrived for 15m. Check the cluster's Prometheus, its
             Alertmanager and the route to quorate.
+
+      - alert: QuorateDatabaseDown
+        expr: quorate_database_up == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratedatabasedown
+          summary: A quorate replica cannot use its database.
+          description: >-
+            {{ $labels.instance }} cannot lead a shard. If this affects all replicas, nothing is repaired.
+
+      - alert: QuorateDatabaseNotDurable
+        expr: quorate_database_durable == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratedatabasenotdurable
+          summary: PostgreSQL does not provide the configured durability.
+          description: >-
+            quorate refuses to write, so nothing is repaired. `quorate replicas` names the setting.
+
+      - alert: QuorateShardHasNoLeader
+        expr: max without (instance, pod) (quorate_shard_has_leader) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quorateshardhasnoleader
+          summary: No replica leads a shard, so its clusters are not repaired.
+          description: >-
+            Shard {{ $labels.shard }} needs a replica. Run `quorate replicas`.
+
+      - alert: QuorateNoStandby
+        expr: max without (instance, pod) (quorate_replicas_standby) == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratenostandby
+          summary: No replica could take over from a failed leader.
+          description: >-
+            Run at least one more replica than there are shards.
+
+      - alert: QuorateLeaderFlapping
+        expr: max without (instance, pod) (changes(quorate_shard_epoch[30m])) > 5
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quorateleaderflapping
+          summary: A shard keeps changing its leader.
+          description: >-
+            Each takeover of shard {{ $labels.shard }} restarts grace periods and delays repairs.
+
+      - alert: QuorateConfigurationDrift
+        expr: max without (instance, pod) (quorate_replicas_drifted) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quorateconfigurationdrift
+          summary: The replicas have different inventories or rules.
+          description: >-
+            A failover would change how clusters are repaired. `quorate replicas` shows which replica differs.

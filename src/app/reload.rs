@@ -20,6 +20,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     notify,
+    replica::process::Role,
     settings::{Targets, api_settings, browser_settings, declare, engine_settings},
 };
 use crate::{
@@ -90,6 +91,7 @@ pub(super) struct Reloader {
     pub(super) targets: Targets,
     pub(super) in_force: Arc<InForce>,
     pub(super) reach: Reach,
+    pub(super) role: Option<Role>,
     /// Taken out while they are looked at.
     pub(super) sources: Option<Sources>,
     /// The files changed at the last look.
@@ -235,11 +237,18 @@ impl Reloader {
         for warning in &warnings {
             tracing::warn!("reload: {warning}");
         }
+        if let Some(role) = &self.role {
+            role.bind(&config).await.map_err(|error| refused(error.to_string()))?;
+        }
+        let foreign = self.role.as_ref().map(|role| role.foreign(&config)).unwrap_or_default();
         let clusters = self.clusters(&config, &changed);
         let rules = settings.rules.clone();
         let reload = quorate_engine::Reload { settings, clusters: clusters.clone() };
-        let taken = self.reach.handle.reload(reload).await;
+        let taken = self.reach.handle.reload_shard(reload, foreign).await;
         taken.map_err(|error| refused(chain(&error)))?;
+        if let Some(role) = &self.role {
+            role.process.clone().reloaded(config.clone(), rules.clone()).await;
+        }
         self.reach.api.replace_settings(api);
         self.reach.api.set_browser_settings(browser);
         self.reach.api.set_rule_tools(Arc::new(editor));
@@ -268,7 +277,12 @@ impl Reloader {
             Some(both) => (*both).clone(),
             None => (cluster.clone(), (self.targets.0)(cluster.clone())),
         };
-        config.clusters.iter().map(both).collect()
+        config
+            .clusters
+            .iter()
+            .filter(|cluster| self.role.as_ref().is_none_or(|role| role.owns(cluster)))
+            .map(both)
+            .collect()
     }
 }
 
@@ -327,7 +341,12 @@ fn read(
 /// Leaves in force what only a restart can change. Who may come in was decided on for the address in
 /// the files: elsewhere the same would let everybody in. Says what else waits.
 fn pin(config: &mut Config, in_force: &Config) -> Result<Option<String>, Refused> {
+    if config.postgres.is_none() && in_force.postgres.is_some() {
+        // The rest of the configuration was not checked for use with replicas.
+        return Err(refused("removing `store.postgres` requires a restart".into()));
+    }
     config.store.clone_from(&in_force.store);
+    config.postgres.clone_from(&in_force.postgres);
     if config.listen == in_force.listen {
         return Ok(None);
     }

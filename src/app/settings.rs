@@ -69,7 +69,7 @@ pub(super) fn engine_settings(
         looks_waiting: looks_waiting(),
         runs_concurrent: config.runs_concurrent as usize,
         retention: config.retention_finished,
-        store_on_target: is_on_target(config),
+        store_on_target: config.postgres.is_none() && is_on_target(config),
         shutdown_grace: config.shutdown_grace,
     }
 }
@@ -151,7 +151,7 @@ pub(super) fn log_access(config: &Config, access: &Access) {
 /// Without tokens everybody may read and who has the local token may order, but only where nobody
 /// but this machine can ask.
 fn access(config: &Config, port: u16) -> anyhow::Result<Access> {
-    if config.tokens.is_empty() && config.listen.ip().is_loopback() {
+    if config.tokens.is_empty() && config.listen.ip().is_loopback() && config.postgres.is_none() {
         return Ok(Access::Local(LocalToken::open(&config.store, port)?));
     }
     let token = |file: &TokenFile| {

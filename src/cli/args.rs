@@ -136,6 +136,10 @@ pub(crate) enum Verb {
         #[command(flatten)]
         shown: Shown,
     },
+    /// List the replicas, and check their database, leases and configuration.
+    ///
+    /// Exits with 1 if a check fails.
+    Replicas(Shown),
     /// Approve a run that is waiting for approval.
     Approve(Approve),
     /// Deny an approval request and roll the run back.
@@ -268,6 +272,18 @@ pub(crate) enum StoreVerb {
         to: PathBuf,
         #[command(flatten)]
         from: Folder,
+    },
+    /// Copy an embedded store into the database or back, and verify the copy.
+    ///
+    /// Stop all servers first. The source is not changed.
+    Copy(super::store::postgres::CopyArgs),
+    /// Move each cluster's history to the shard that the configuration names.
+    ///
+    /// Stop all replicas first.
+    Move {
+        /// The configuration file that has `store.postgres`.
+        #[arg(long, value_name = "FILE", default_value = "quorate.yaml")]
+        config: PathBuf,
     },
 }
 

@@ -58,6 +58,10 @@ fn once(verb: &Verb, asker: &Asker, out: &mut Out) -> Result<(), Failed> {
         Verb::Clusters(one) => {
             show(asker, "clusters", one, out, lists::clusters, output::cluster::text)
         }
+        Verb::Replicas(shown) => {
+            let is_healthy = replicas(asker.get(&["replicas"], &[])?, shown, out)?;
+            if is_healthy { Ok(()) } else { Err(Failed::No(String::new())) }
+        }
         Verb::Alerts(One { id: Some(id), shown, .. }) => {
             let alert = asker.get(&["alerts", id], &[])?;
             why(asker, alert["fingerprint"].as_str().unwrap_or(id), shown, true, out)
@@ -127,6 +131,9 @@ fn whole(asker: &Asker, id: &str) -> Result<String, Failed> {
         .is_some_and(|(_, rest)| (1..uuid::fmt::Hyphenated::LENGTH).contains(&rest.len()));
     let Some(kind) = kind_of(id).filter(|_| is_part) else { return Ok(id.into()) };
     let page = asker.get(&[kind], &[("prefix", id), ("limit", "5")])?;
+    if page["items"][0].is_null() {
+        complete(&page)?;
+    }
     let found = page["items"].as_array().into_iter().flatten().filter_map(|one| one["id"].as_str());
     match found.collect::<Vec<_>>()[..] {
         [] => Err(Failed::No(format!(
@@ -214,6 +221,7 @@ fn list<T: DeserializeOwned>(
     let rest = [("after", &paging.after), ("cluster", &paging.cluster), ("state", &paging.state)];
     query.extend(rest.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))));
     let json = asker.get(&[kind], &query)?;
+    let completeness = complete(&json);
     let is_empty = json["items"].as_array().is_some_and(Vec::is_empty);
     // a name that is mistyped must not read as "nothing has happened there"
     if let Some(name) =
@@ -228,7 +236,24 @@ fn list<T: DeserializeOwned>(
     if let Some(next) = next.filter(|_| is_new && shown.output == Output::Table) {
         complain(format!("For the next page, add: --after {next}"));
     }
-    Ok(())
+    completeness
+}
+
+/// Fails if a list lacks the items of some shards.
+fn complete(page: &Json) -> Result<(), Failed> {
+    let Some(shards) = page["missing_shards"].as_array() else { return Ok(()) };
+    let shards = shards.iter().filter_map(Json::as_str).collect::<Vec<_>>().join(", ");
+    Err(Failed::Unreachable(format!(
+        "The result is incomplete. Missing shards: {shards}. Run `quorate replicas` for details."
+    )))
+}
+
+/// Prints the replicas. Returns whether all checks passed.
+fn replicas(json: Json, shown: &Shown, out: &mut Out) -> Result<bool, Failed> {
+    let is_healthy =
+        json["findings"].as_array().into_iter().flatten().all(|check| check["ok"] == true);
+    print(json, shown, out, |view| output::replicas::text(&view))?;
+    Ok(is_healthy)
 }
 
 /// Whether it was not the last answer again.
@@ -314,8 +339,11 @@ fn doctor(
     shown: &Shown,
     out: &mut Out,
 ) -> Result<(), Failed> {
+    // Older servers lack this route, and the embedded store has no such checks.
+    let fleet = asker.get(&["replicas"], &[]).ok().filter(|fleet| fleet["findings"][0].is_object());
+    let is_fleet_healthy = fleet.map_or(Ok(true), |fleet| replicas(fleet, shown, out))?;
     let mut all = cluster.map_or_else(|| every_cluster(asker), |one| Ok(vec![one]))?.into_iter();
-    let is_well = all.try_fold(true, |is_well, cluster| {
+    let is_well = all.try_fold(is_fleet_healthy, |is_well, cluster| {
         let json = asker.get(&["doctor", &cluster], &[])?;
         let ok = json["ok"] == json!(true);
         print::<DoctorView>(json, shown, out, |view| output::doctor::text(&view))?;
@@ -329,6 +357,9 @@ fn every_cluster(asker: &Asker) -> Result<Vec<String>, Failed> {
     let (mut names, mut after) = (Vec::new(), String::new());
     loop {
         let json = asker.get(&["clusters"], &[("after", &after)])?;
+        if let Err(incomplete) = complete(&json) {
+            complain(incomplete.text());
+        }
         let page = json["items"].as_array().into_iter().flatten();
         names.extend(page.filter_map(|one| Some(one["name"].as_str()?.to_owned())));
         match json["next"].as_str() {

@@ -8,7 +8,10 @@ use super::args::Cli;
 
 /// A subcommand that is in no group is listed under "Other commands".
 const GROUPS: [(&str, &[&str]); 4] = [
-    ("Status commands", &["why", "clusters", "alerts", "incidents", "runs", "losses", "doctor"]),
+    (
+        "Status commands",
+        &["why", "clusters", "alerts", "incidents", "runs", "losses", "doctor", "replicas"],
+    ),
     (
         "Repair commands",
         &[

@@ -160,6 +160,8 @@ fn run(cli: Cli, out: &mut Out) -> Result<(), Failed> {
             rules::export(&dir, runbook_url.as_deref(), inline, out)
         }
         Verb::Rbac(rbac) => rbac::rbac(&rbac, out),
+        Verb::Store(StoreVerb::Copy(args)) => store::postgres::copy(&args, out),
+        Verb::Store(StoreVerb::Move { config }) => store::postgres::move_to_shards(&config, out),
         Verb::Store(StoreVerb::Check(folder)) => store::check(&folder.path, out),
         Verb::Store(StoreVerb::Export(folder)) => store::export(&folder.path, out),
         Verb::Agent(agent) => local::agent(&agent),

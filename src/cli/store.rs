@@ -4,6 +4,7 @@
 //! nothing: how to go on is said, and done by people.
 
 mod backup;
+pub(super) mod postgres;
 
 use std::{collections::BTreeMap, path::Path};
 

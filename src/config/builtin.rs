@@ -70,7 +70,8 @@ pub(super) fn apply_default(config: &mut Config, folder: &Path) {
     config.rules.retain(|path| path.exists());
     // A dangling link counts as a folder: the user's own rules are missing, and ours are no substitute.
     let has_folder = folder.join("rules").symlink_metadata().is_ok();
-    config.builtin_rules = !has_folder && !predates_builtin_rules(&config.store);
+    config.builtin_rules =
+        !has_folder && (config.postgres.is_some() || !predates_builtin_rules(&config.store));
 }
 
 pub(super) fn predates_builtin_rules(store: &Path) -> bool {

@@ -10,6 +10,7 @@ use quorate_domain::rules::{
     form::{Form, Grammar, Key, format_size, key, need, one_of},
     response::Role,
 };
+use quorate_store::postgres::Durability;
 
 mod cluster;
 mod s3;
@@ -31,7 +32,7 @@ pub fn grammar() -> Grammar {
         key("listen", Form::Text("ip:port", Some(":[0-9]+$")), "The address on which the server listens. `localhost:PORT` means 127.0.0.1, and `:PORT` means 0.0.0.0. On a non-loopback address, the webhook requires `auth` and the API requires tokens. A change needs a restart.").or(usual.listen.to_string()),
         key("tls", Form::Keys(tls()), "TLS settings for the listener. The files are reloaded when they change."),
         key("rules", Form::Either(vec![Form::words(&[builtin::KEYWORD]), Form::list(PATH)]), "Files and folders of rules, `builtin`, or `[]` for none. In a list, `builtin` loads the built-in rules below your own. The default is `rules/responses` and `rules/playbooks` if there is a `rules` folder beside this file, and otherwise `builtin`, except with a store that predates the built-in rules."),
-        key("store", Form::Keys(vec![store]), "Where the journal is kept. A change needs a restart."),
+        key("store", Form::Keys(vec![store, postgres()]), "Where the journal is kept. A change needs a restart."),
         key("retention", Form::Keys(vec![finished.or_span(usual.retention_finished)]), "Retention periods for the journal."),
         key("webhook", Form::Keys(webhook(&usual)), "Settings for the webhook that receives alerts."),
         key("api", Form::Keys(vec![tokens, proxy]), "API authentication. If omitted on a loopback address, every local user can read, and changes require the `local.token` file in the store's folder."),
@@ -46,6 +47,19 @@ pub fn grammar() -> Grammar {
         key("clusters", Form::list(Form::Either(vec![Form::Part("cluster"), PATH])), "The inventory: cluster entries, or paths of files and folders that contain them. Such a file contains one entry, or several under `clusters`."),
     ];
     Grammar { title: "Configuration", root: Form::Keys(root), parts: cluster::parts() }
+}
+
+#[rustfmt::skip]
+fn postgres() -> Key {
+    let keys = vec![
+        need("url", Form::Text("a PostgreSQL URL", Some("^postgres(ql)?://")), "`postgres://USER@HOST[:PORT][,HOST[:PORT]]/DATABASE`. The writable host is used. TLS is verified unless the URL ends in `?sslmode=disable`."),
+        key("password_file", FILE, "The file that contains the password."),
+        key("ca_file", FILE, "The CA certificates that verify the server. Default: the system's."),
+        key("schema", Form::TEXT, "The SQL schema for quorate's tables.").or("quorate"),
+        key("durability", Form::words(&Durability::ALL.map(Durability::as_str)), "`synchronous` requires a synchronous standby. Use `single` for one server without failover, and `external` for replicated storage.").or(Durability::default().as_str()),
+        key("advertise", Form::TEXT, "`HOST` or `HOST:PORT` at which other replicas reach this one. `QUORATE_ADVERTISE` overrides it. Default: the `listen` address, or the host name if that is a wildcard."),
+    ];
+    key("postgres", Form::Keys(keys), "Stores the journal in PostgreSQL, which lets several replicas share it.")
 }
 
 #[rustfmt::skip]

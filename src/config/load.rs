@@ -8,7 +8,7 @@ use super::{
     files,
     inventory::{self, Inventory, shared::Shared},
     lints::local_checks::Known,
-    server::{api, listener, notify},
+    server::{api, listener, notify, postgres},
     values::{
         dns::Names,
         field::{Folder, plain, real, size, target},
@@ -97,6 +97,10 @@ fn unchecked(file: &str, source: &str, folder: &Path, names: &Names) -> Loaded {
     if !rules_named {
         builtin::apply_default(&mut config, folder);
     }
+    (config.clusters, config.cluster_files) = (inventory.clusters, inventory.named);
+    if let Some(root) = root.as_ref().filter(|_| sink.errors() == 0) {
+        postgres::check(root, &config, &mut sink);
+    }
     let (files, mut found) = (inventory.files, sink.finish());
     for too_large in found.iter_mut().filter(|one| one.id == codes::TOO_LARGE.id) {
         let help = "move clusters into separate files: `clusters: [clusters.d]`";
@@ -104,7 +108,7 @@ fn unchecked(file: &str, source: &str, folder: &Path, names: &Names) -> Loaded {
     }
     found.extend(inventory.found);
     defaults::deduplicate(&mut found);
-    (config.clusters, config.cluster_files) = (inventory.clusters, inventory.named);
+
     Loaded { config: Some(config), found, files }
 }
 
@@ -122,7 +126,7 @@ fn read<'t>(
     if let Some(node) = fields.get("rules") {
         rule_sources(node, folder, config, sink);
     }
-    if let Some(path) = fields.get("store").and_then(|node| store(node, folder, sink)) {
+    if let Some(path) = fields.get("store").and_then(|node| store(node, folder, config, sink)) {
         config.store = path;
     }
     config.store = plain(&config.store);
@@ -287,10 +291,21 @@ fn nobody(config: &Config, at: Option<&Node>, sink: &mut Sink<'_>) {
     sink.add_help(&codes::NO_TOKENS, &span, message, help);
 }
 
-fn store(node: &Node, folder: &Folder<'_>, sink: &mut Sink<'_>) -> Option<std::path::PathBuf> {
+fn store(
+    node: &Node,
+    folder: &Folder<'_>,
+    config: &mut Config,
+    sink: &mut Sink<'_>,
+) -> Option<std::path::PathBuf> {
     let mut fields = Fields::of(node, sink)?;
     fields.unsupported(&["etcd"], sink);
     let embedded = fields.get("embedded");
+    if let Some((key, node)) = fields.entry("postgres") {
+        config.postgres = postgres::read(node, folder, sink);
+        if embedded.is_some() {
+            sink.add(&codes::REPLICAS, &key.span, "set either `embedded` or `postgres`, not both");
+        }
+    }
     fields.finish(sink);
     let path = super::values::field::only(embedded?, "path", sink)?;
     folder.path(path, sink)

@@ -41,6 +41,7 @@ pub use load::{Loaded, load};
 pub use open::{Opened, open, open_without_secrets};
 pub use reload::{Change, Kind, Reloaded, reload, sources::Sources, told};
 pub(crate) use server::notify::parse_runbook_url;
+pub use server::postgres::Postgres;
 pub(crate) use values::resolve_path::{lie, lies};
 
 /// Everything that `serve` needs, valid.
@@ -54,6 +55,8 @@ pub struct Config {
     pub builtin_rules: bool,
     /// Folder of the embedded store; default `data`.
     pub store: PathBuf,
+    /// The shared store. If it is set, `store` is not used.
+    pub postgres: Option<Postgres>,
     /// How long finished incidents and runs are kept; default 90 d, at least 1 h.
     pub retention_finished: Duration,
     /// TLS of the listener; none by default.
@@ -156,6 +159,7 @@ impl Config {
             rules: ["rules/responses", "rules/playbooks"].map(|path| folder.join(path)).into(),
             builtin_rules: false,
             store: folder.join("data"),
+            postgres: None,
             retention_finished: Duration::from_hours(90 * 24),
             tls: None,
             webhook: Webhook {

@@ -100,7 +100,12 @@ pub struct Cluster {
     pub maintenance: Vec<Window>,
     /// Limit of one probe.
     pub probe_timeout: Duration,
+    /// The configured shard; see [`Cluster::shard`].
+    pub shard: Option<String>,
 }
+
+/// The shard of a cluster that names none.
+pub const DEFAULT_SHARD: &str = "main";
 
 /// What leads to a Kubernetes API.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -440,6 +445,11 @@ pub enum Transport {
 }
 
 impl Cluster {
+    /// The shard whose leader manages this cluster.
+    pub fn shard(&self) -> &str {
+        self.shard.as_deref().unwrap_or(DEFAULT_SHARD)
+    }
+
     /// A cluster that the inventory no longer names: nothing matches it, and nothing of it is asked.
     pub fn retired(name: ClusterName) -> Self {
         Self {
@@ -452,6 +462,7 @@ impl Cluster {
             hosting: None,
             management: None,
             api_port: None,
+            shard: None,
             node_template: None,
             prometheus: None,
             alertmanager: None,

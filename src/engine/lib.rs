@@ -27,7 +27,15 @@ pub use self::{
     persistence::recover::StartError,
     shell::{Engine, Fatal, event::Reload, reload::ReloadError},
 };
-use quorate_domain::rules::{Rules, action::Catalogue};
+use quorate_domain::{
+    alert::labels::Matchers,
+    base::id::ClusterName,
+    rules::{Rules, action::Catalogue},
+};
+
+/// The clusters of other shards. They take part in matching, so that an ambiguous alert is ambiguous in every shard.
+#[doc(hidden)]
+pub type Foreign = Vec<(ClusterName, Matchers)>;
 
 /// What an engine is started with; a reload brings another.
 #[derive(Clone, Debug)]

@@ -15,6 +15,8 @@ pub mod auth;
 #[doc(hidden)]
 pub mod editor;
 pub mod error;
+#[doc(hidden)]
+pub mod replicas;
 pub mod routes;
 pub mod server;
 mod state;
@@ -48,6 +50,7 @@ pub fn router(api: Arc<ApiState>) -> Router {
         .map(|(class, routes)| gated(&api, class, routes.into()))
         .fold(Router::new(), Router::merge)
         .merge(ui::router(&api))
+        .route(replicas::alerts::PATH, axum::routing::post(replicas::alerts::receive))
         .fallback(nothing)
         .method_not_allowed_fallback(nothing)
         .with_state(api)

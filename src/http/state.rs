@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::task::TaskTracker;
 
 use super::{
-    audit::refusal_log::RefusalLog,
+    audit::{Log, refusal_log::RefusalLog},
     auth::{
         Access,
         identity::BrowserSettings,
@@ -22,6 +22,7 @@ use super::{
     },
     editor::RuleTools,
     error::Refusal,
+    replicas::Replica,
     routes::alert_names::AlertNames,
     server::{
         body_budget::BodyBudget,
@@ -78,6 +79,7 @@ pub struct ApiState {
     browser_settings: RwLock<Arc<BrowserSettings>>,
     pub(super) sessions: OnceLock<Sessions>,
     pub(super) login_limit: LoginLimit,
+    replica: OnceLock<Replica>,
     rule_tools: RwLock<Option<Arc<dyn RuleTools>>>,
     /// Held by the playbook editor's worker.
     pub(super) editing: Arc<tokio::sync::Mutex<()>>,
@@ -127,6 +129,7 @@ impl ApiState {
             settings: RwLock::new(Arc::new(settings)),
             browser_settings: RwLock::default(),
             sessions: OnceLock::new(),
+            replica: OnceLock::new(),
             rule_tools: RwLock::default(),
             editing: Arc::default(),
             login_limit: LoginLimit::default(),
@@ -143,7 +146,8 @@ impl ApiState {
         api.metrics.set_scrape(Box::new(move || {
             let Some(api) = source.upgrade() else { return Scrape::default() };
             let heartbeats = api.heartbeats().into_iter().collect();
-            Scrape { heartbeats, ..api.handle.state().scrape(store_bytes()) }
+            let replica = api.replica().map(Replica::scrape);
+            Scrape { heartbeats, replica, ..api.handle.state().scrape(store_bytes()) }
         }));
         api
     }
@@ -161,6 +165,23 @@ impl ApiState {
     #[doc(hidden)]
     pub fn set_browser_settings(&self, settings: BrowserSettings) {
         *self.browser_settings.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(settings);
+    }
+
+    /// Makes this server one of several replicas.
+    #[doc(hidden)]
+    pub fn join(&self, replica: Replica) {
+        self.replica.get_or_init(|| replica);
+    }
+
+    pub(super) fn replica(&self) -> Option<&Replica> {
+        self.replica.get()
+    }
+
+    pub(super) fn audit_log(&self) -> Log {
+        match self.replica() {
+            Some(replica) => Log::Shared(replica.fleet.shared.clone()),
+            None => Log::File(self.settings().audit.clone()),
+        }
     }
 
     /// Lets browser users log in.

@@ -500,3 +500,69 @@ tests:
         eval_time: 2m
         exp_samples:
           - {labels: '{cluster="ops", alert="KubeNodeNotReady", label="cluster"}', value: 1}
+
+  - name: QuorateDatabaseDown fires only for the affected installation
+    interval: 1m
+    input_series:
+      - {series: 'quorate_database_up{cluster="ops", instance="a"}', values: '0x20'}
+      - {series: 'quorate_database_up{cluster="test", instance="b"}', values: '1x20'}
+    promql_expr_test:
+      - expr: count by (cluster) (ALERTS{alertname="QuorateDatabaseDown", alertstate="firing"})
+        eval_time: 16m
+        exp_samples:
+          - {labels: '{cluster="ops"}', value: 1}
+
+  - name: QuorateDatabaseNotDurable fires only for the affected installation
+    interval: 1m
+    input_series:
+      - {series: 'quorate_database_durable{cluster="ops", instance="a"}', values: '0x20'}
+      - {series: 'quorate_database_durable{cluster="test", instance="b"}', values: '1x20'}
+    promql_expr_test:
+      - expr: count by (cluster) (ALERTS{alertname="QuorateDatabaseNotDurable", alertstate="firing"})
+        eval_time: 16m
+        exp_samples:
+          - {labels: '{cluster="ops"}', value: 1}
+
+  - name: QuorateShardHasNoLeader fires only for the affected installation
+    interval: 1m
+    input_series:
+      - {series: 'quorate_shard_has_leader{cluster="ops", instance="a"}', values: '0x20'}
+      - {series: 'quorate_shard_has_leader{cluster="test", instance="b"}', values: '1x20'}
+    promql_expr_test:
+      - expr: count by (cluster) (ALERTS{alertname="QuorateShardHasNoLeader", alertstate="firing"})
+        eval_time: 16m
+        exp_samples:
+          - {labels: '{cluster="ops"}', value: 1}
+
+  - name: QuorateNoStandby fires only for the affected installation
+    interval: 1m
+    input_series:
+      - {series: 'quorate_replicas_standby{cluster="ops", instance="a"}', values: '0x20'}
+      - {series: 'quorate_replicas_standby{cluster="test", instance="b"}', values: '1x20'}
+    promql_expr_test:
+      - expr: count by (cluster) (ALERTS{alertname="QuorateNoStandby", alertstate="firing"})
+        eval_time: 16m
+        exp_samples:
+          - {labels: '{cluster="ops"}', value: 1}
+
+  - name: QuorateLeaderFlapping fires only for the affected installation
+    interval: 1m
+    input_series:
+      - {series: 'quorate_shard_epoch{cluster="ops", instance="a"}', values: '1+1x20'}
+      - {series: 'quorate_shard_epoch{cluster="test", instance="b"}', values: '1x20'}
+    promql_expr_test:
+      - expr: count by (cluster) (ALERTS{alertname="QuorateLeaderFlapping", alertstate="firing"})
+        eval_time: 16m
+        exp_samples:
+          - {labels: '{cluster="ops"}', value: 1}
+
+  - name: QuorateConfigurationDrift fires only for the affected installation
+    interval: 1m
+    input_series:
+      - {series: 'quorate_replicas_drifted{cluster="ops", instance="a"}', values: '1x20'}
+      - {series: 'quorate_replicas_drifted{cluster="test", instance="b"}', values: '0x20'}
+    promql_expr_test:
+      - expr: count by (cluster) (ALERTS{alertname="QuorateConfigurationDrift", alertstate="firing"})
+        eval_time: 16m
+        exp_samples:
+          - {labels: '{cluster="ops"}', value: 1}

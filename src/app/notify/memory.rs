@@ -19,13 +19,23 @@ use tokio::{
 };
 
 use quorate_domain::base::{id::ClusterName, time::Time};
+use quorate_store::postgres::Lease;
 use quorate_targets::monitoring::notify::{KINDS, Notification};
 
 /// Its file in the folder of the store.
-const FILE: &str = "notices.json";
+pub(crate) const FILE: &str = "notices.json";
 
 /// Until when after a start what still stands is found again: longer than the grace of any shipped response about etcd.
 const SETTLED: Duration = Duration::from_mins(5);
+
+/// Between two attempts to reach the database. They end with the lease.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
+
+#[derive(Clone, Debug)]
+enum Storage {
+    File(PathBuf),
+    Shared(Lease),
+}
 
 #[derive(Debug)]
 pub(super) struct Memory {
@@ -38,7 +48,7 @@ pub(super) struct Memory {
     pub(super) settled: Instant,
     /// Of all that stands: since when; none once it has stood long enough.
     since: BTreeMap<String, Option<Instant>>,
-    file: PathBuf,
+    storage: Storage,
     /// The channels and keys that the file was last given.
     written: BTreeSet<(String, String)>,
     writing: Option<JoinHandle<()>>,
@@ -63,16 +73,37 @@ impl Memory {
     pub(super) async fn open(store: &Path, started_at: Time) -> Self {
         let file = store.join(FILE);
         let kept = tokio::fs::read(&file).await.and_then(|text| Ok(serde_json::from_slice(&text)?));
-        let Kept { epoch, open } = kept.unwrap_or_else(|error| {
+        let kept = kept.unwrap_or_else(|error| {
             if error.kind() != io::ErrorKind::NotFound {
                 tracing::warn!(%error, file = %file.display(), "pages that were open before this start are not known: close them by hand");
             }
             Kept { epoch: started_at, open: Vec::new() }
         });
+        Self::new(kept, Storage::File(file))
+    }
+
+    /// Continues with the notifications of the shard's previous leader.
+    pub(super) async fn open_shared(lease: Lease, started_at: Time) -> Self {
+        let saved = loop {
+            match lease.load_notifications().await {
+                Ok(saved) => break saved,
+                Err(_) => tokio::time::sleep(RETRY_AFTER).await,
+            }
+        };
+        let kept = saved
+            .and_then(|bytes| serde_json::from_slice(&bytes).ok())
+            .filter(|kept: &Kept| !kept.open.is_empty());
+        Self::new(
+            kept.unwrap_or(Kept { epoch: started_at, open: Vec::new() }),
+            Storage::Shared(lease),
+        )
+    }
+
+    fn new(Kept { epoch, open }: Kept, storage: Storage) -> Self {
         let inherited: Vec<_> = open.into_iter().filter_map(Page::notification).collect();
         let written = inherited.iter().map(|(by, told)| (by.clone(), told.key.clone())).collect();
         let (settled, since) = (Instant::now() + SETTLED, BTreeMap::new());
-        Self { epoch, inherited, settled, since, file, written, writing: None }
+        Self { epoch, inherited, settled, since, storage, written, writing: None }
     }
 
     /// Of all that stands, each with how long it has to before anybody is called, what has.
@@ -107,13 +138,24 @@ impl Memory {
         let open: Vec<_> = open.into_iter().map(|((by, _), told)| Page::of(by, told)).collect();
         self.written = open.iter().map(|page| (page.channel.clone(), page.key.clone())).collect();
         let kept = Kept { epoch: self.epoch, open };
-        let file = self.file.clone();
-        self.writing = Some(spawn_blocking(move || {
-            if let Err(error) = kept.write(&file) {
-                tracing::warn!(%error, file = %file.display(), "a restart would leave pages open");
-                drop(fs::remove_file(&file));
-            }
-        }));
+        self.writing = Some(match self.storage.clone() {
+            Storage::File(file) => spawn_blocking(move || {
+                if let Err(error) = kept.write(&file) {
+                    tracing::warn!(%error, file = %file.display(), "a restart would leave pages open");
+                    drop(fs::remove_file(&file));
+                }
+            }),
+            Storage::Shared(lease) => tokio::spawn(async move {
+                let json = serde_json::json!(kept).to_string();
+                while lease
+                    .save_notifications(json.as_bytes())
+                    .await
+                    .is_err_and(|error| error.retryable())
+                {
+                    tokio::time::sleep(RETRY_AFTER).await;
+                }
+            }),
+        });
     }
 }
 

@@ -8,6 +8,7 @@ mod links;
 mod memory;
 mod outbox;
 mod outcome;
+pub(super) mod replica;
 mod resolution;
 mod standing;
 
@@ -19,10 +20,12 @@ use tokio::{
     time::{Instant, MissedTickBehavior},
 };
 
+pub(crate) use self::memory::FILE;
 use self::{memory::Memory, outbox::Outbox};
 use crate::config::Config;
 use quorate_engine::Handle;
 use quorate_http::ApiState;
+use quorate_store::postgres::Lease;
 use quorate_targets::monitoring::notify::{Channel, DeliveryError};
 use quorate_telemetry::metrics::Metrics;
 
@@ -54,9 +57,13 @@ pub(super) async fn run(
     metrics: Arc<Metrics>,
     settings: watch::Receiver<Settings>,
     store: PathBuf,
+    lease: Option<Lease>,
 ) {
     let (mut outboxes, mut under_way) = (Vec::<(Channel, Outbox)>::new(), FuturesUnordered::new());
-    let mut memory = Memory::open(&store, handle.state().started_at).await;
+    let mut memory = match lease {
+        Some(lease) => Memory::open_shared(lease, handle.state().started_at).await,
+        None => Memory::open(&store, handle.state().started_at).await,
+    };
     let mut known: BTreeMap<_, _> =
         standing::still_deaf(&memory.inherited, handle.state().now()).collect();
     let mut looks = tokio::time::interval(EVERY);

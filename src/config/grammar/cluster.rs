@@ -44,6 +44,7 @@ fn entry() -> Vec<Key> {
         need("name", Form::name(Names::Kebab), "The cluster's name. Must be unique."),
         key("match", Form::MATCHERS, "Selects the alerts that belong to this cluster. Required if there are several clusters."),
         key("labels", Form::map(Form::TEXT), "Custom labels, available as `cluster.labels` in expressions."),
+        key("shard", NAME, "The shard that manages this cluster. Each shard needs a replica. Ignored with the embedded store.").or(quorate_domain::inventory::DEFAULT_SHARD),
         key("mode", Form::words(&Mode::ALL.map(Mode::label)), "`observe` only reports decisions. `propose` prepares a repair and requests approval. `auto` repairs without approval, within `loss_budget`.").or(Mode::Propose.label()),
         key("loss_budget", loss_budget_form(), "The data loss that `auto` mode accepts without approval. If omitted, a repair that may lose data needs approval."),
         key("etcd", Form::Part("etcd"), "The etcd members and their settings. Omit it if you have no access to etcd, as on managed Kubernetes."),

@@ -46,6 +46,8 @@ pub(in crate::config) fn read(
         fields.get("prometheus").and_then(|node| endpoint::prometheus(node, shared, sink));
     let manager =
         fields.get("alertmanager").and_then(|node| endpoint::alertmanager(node, shared, sink));
+    let shard_name =
+        fields.get("shard").and_then(|node| Names::Kebab.read(node, sink)).map(str::to_owned);
     let words = Mode::ALL.map(Mode::label);
     let mode = fields.get("mode").and_then(|node| word(node, &words, sink)).and_then(Mode::parse);
     let budget_at = fields.get("loss_budget");
@@ -85,6 +87,7 @@ pub(in crate::config) fn read(
         schedule: schedule.unwrap_or_default(),
         maintenance: windows.unwrap_or_default(),
         probe_timeout: shared.probe_timeout,
+        shard: shard_name,
     };
     // Not where a target was written and is wrong: one mistake is one problem.
     let is_told = shared.control_targets.is_some() && sink.errors() == errors;

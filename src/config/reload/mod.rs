@@ -143,6 +143,26 @@ pub fn reload(
     Ok(Reloaded { config, rules, changes, warnings: opened.checked.found })
 }
 
+/// A short digest of the inventory and the rules, by which replicas detect that their files differ.
+pub(crate) fn digest(config: &Config, rules: &Rules) -> String {
+    use sha2::{Digest as _, Sha256};
+    let mut hash = Sha256::new();
+    for cluster in &config.clusters {
+        hash.update(format!("{} {:?}", cluster.name, parts(cluster)));
+    }
+    let overridden = rules.by_cluster().map(|(cluster, own)| (cluster.to_string(), &own.responses));
+    for (cluster, responses) in overridden.chain([(String::new(), &rules.responses)]) {
+        hash.update(cluster);
+        for response in responses.values() {
+            hash.update(&response.digest);
+        }
+    }
+    for playbook in rules.playbooks.values() {
+        hash.update(&playbook.digest);
+    }
+    format!("{:012x}", hash.finalize()[..6].iter().fold(0, |all, byte| all << 8 | u64::from(*byte)))
+}
+
 /// Things by name, each in parts that can be compared.
 type Named = BTreeMap<String, Vec<(&'static str, String)>>;
 
@@ -185,6 +205,7 @@ fn parts(cluster: &Cluster) -> Vec<(&'static str, String)> {
         schedule,
         maintenance,
         probe_timeout,
+        shard: _,
     } = cluster;
     vec![
         ("match", format!("{matches:?}")),
@@ -196,6 +217,7 @@ fn parts(cluster: &Cluster) -> Vec<(&'static str, String)> {
         ("prometheus", format!("{prometheus:?}")),
         ("alertmanager", format!("{alertmanager:?}")),
         ("control_targets", format!("{control_targets:?}")),
+        ("shard", cluster.shard().to_owned()),
         ("mode", format!("{mode:?}")),
         ("loss_budget", format!("{loss_budget:?}")),
         ("schedule", format!("{schedule:?}")),
@@ -225,6 +247,7 @@ fn values(config: &Config) -> Vec<(&'static str, String)> {
         builtin_rules: _,
         runbook_url,
         store,
+        postgres,
         retention_finished,
         tls,
         webhook: Webhook { auth, max_body, bodies_max },
@@ -255,7 +278,7 @@ fn values(config: &Config) -> Vec<(&'static str, String)> {
     let tls = tls.iter().flat_map(|tls| [&tls.cert, &tls.key].into_iter().chain(&tls.client_ca));
     vec![
         ("listen", listen.to_string()),
-        ("store", path(store)),
+        ("store", postgres.as_ref().map_or_else(|| path(store), ToString::to_string)),
         ("rules", config.rules_source()),
         ("runbook_url", runbook_url.clone()),
         ("retention.finished", format_duration(*retention_finished)),

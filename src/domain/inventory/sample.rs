@@ -39,6 +39,7 @@ pub fn cluster_of(name: &str, members: Vec<Member>) -> Cluster {
         hosting: None,
         management: None,
         api_port: None,
+        shard: None,
         node_template: None,
         prometheus: None,
         alertmanager: None,

@@ -129,6 +129,7 @@ codes! {
     BAD_ROUTING_KEY "Q427" Warning "The routing key does not have the format that `PagerDuty` requires.";
     NOT_EXPANDED "Q428" Warning "A value looks like a shell variable, command substitution or `~`, but is used literally.";
     UNSUPPORTED_KUBECONFIG "Q429" Warning "The kubeconfig needs a credential plugin, authentication provider or proxy that is missing or unsupported.";
+    REPLICAS "Q440" Error "A setting cannot be used with `store.postgres`.";
     // Scenarios.
     NOT_IN_SCENARIO "Q501" Error "A scenario names a response, playbook, action, member or node that does not exist.";
     NOTHING_TO_PLAY "Q502" Error "A timeline entry does not have exactly one event, or an expectation tests nothing.";

@@ -239,9 +239,14 @@ pub(crate) fn setup(settings: &Settings, cluster: Arc<Cluster>, target: &Arc<dyn
 }
 
 /// The alerts' owners: the clusters of the inventory.
-pub(crate) fn owners<'a>(cells: impl Iterator<Item = &'a Cell>) -> Arc<Owners> {
+pub(crate) fn owners<'a>(
+    cells: impl Iterator<Item = &'a Cell>,
+    foreign: crate::Foreign,
+) -> Arc<Owners> {
     let named = cells.filter(|cell| !cell.setup.is_retired);
-    Arc::new(Owners::new(named.map(|cell| (cell.name().clone(), cell.inventory().matches.clone()))))
+    Arc::new(Owners::new(
+        named.map(|cell| (cell.name().clone(), cell.inventory().matches.clone())).chain(foreign),
+    ))
 }
 
 /// A seed for the ids of one cell: ids of two processes must not meet.

@@ -48,5 +48,5 @@ pub(crate) enum Event {
     /// quorate is about to stop: no run takes another step.
     Halt,
     /// Works by something else from now on; with the cells of the clusters that are new.
-    Reload(Box<Reload>, Vec<Recovered>, oneshot::Sender<()>),
+    Reload(Box<Reload>, Vec<Recovered>, crate::Foreign, oneshot::Sender<()>),
 }

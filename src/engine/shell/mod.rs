@@ -101,6 +101,19 @@ impl Engine {
         metrics: Arc<Metrics>,
         clock: Clock,
     ) -> Result<(Self, Handle), StartError> {
+        Self::start_shard(settings, clusters, Vec::new(), store, metrics, clock).await
+    }
+
+    /// Like [`Self::start`], for a part of the inventory.
+    #[doc(hidden)]
+    pub async fn start_shard(
+        settings: Settings,
+        clusters: Vec<(Arc<Cluster>, Arc<dyn Target>)>,
+        foreign: crate::Foreign,
+        store: Arc<dyn Store>,
+        metrics: Arc<Metrics>,
+        clock: Clock,
+    ) -> Result<(Self, Handle), StartError> {
         let (sender, events) = mpsc::channel(super::handle::EVENTS_MAX);
         let recovered = recover::everything(&settings, clusters, &store, &clock).await?;
         if let Some(news) = clock.never_before(recovered.last_at) {
@@ -108,7 +121,7 @@ impl Engine {
         }
         let journal = Journal::measured(store.clone(), Arc::downgrade(&metrics));
         let (to_cells, handed) = mpsc::channel(super::handle::HANDED_MAX);
-        let owners = recover::owners(recovered.cells.iter().map(Recovered::cell));
+        let owners = recover::owners(recovered.cells.iter().map(Recovered::cell), foreign);
         let parts = alerts::Parts {
             journal: journal.clone(),
             owners,
@@ -225,8 +238,8 @@ impl Engine {
             Event::Halt => self.halt(),
             Event::Compacted(cluster, done) => self.compacted(&cluster, done),
             Event::Dropped(cluster, left) => self.dropped(&cluster, left),
-            Event::Reload(reload, added, done) => {
-                self.reload(*reload, added);
+            Event::Reload(reload, added, foreign, done) => {
+                self.reload(*reload, added, foreign);
                 done.send(()).unwrap_or_default(); // who asked may have gone
             }
         }

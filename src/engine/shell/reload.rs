@@ -10,7 +10,7 @@ use super::{
     event::{Event, Reload},
 };
 use crate::{
-    Handle, Settings, StartError,
+    Foreign, Handle, Settings, StartError,
     persistence::recover::{self, Recovered},
 };
 use quorate_domain::{
@@ -39,6 +39,12 @@ impl Handle {
     ///
     /// Nothing is changed.
     pub async fn reload(&self, reload: Reload) -> Result<(), ReloadError> {
+        self.reload_shard(reload, Vec::new()).await
+    }
+
+    /// Like [`Self::reload`], for a part of the inventory.
+    #[doc(hidden)]
+    pub async fn reload_shard(&self, reload: Reload, foreign: Foreign) -> Result<(), ReloadError> {
         let _one = self.reloading.lock().await;
         let is_new = |name: &ClusterName| self.state().cell(name.as_str()).is_none();
         let all = reload.clusters.iter();
@@ -51,7 +57,7 @@ impl Handle {
         }
         let added = added.map_err(ReloadError::Journal)?;
         let (done, answer) = tokio::sync::oneshot::channel();
-        let event = Event::Reload(Box::new(reload), added, done);
+        let event = Event::Reload(Box::new(reload), added, foreign, done);
         self.events.send(event).await.map_err(|_| ReloadError::Stopped)?;
         answer.await.map_err(|_| ReloadError::Stopped)
     }
@@ -59,7 +65,7 @@ impl Handle {
 
 impl Engine {
     /// Takes a reload over; `added` are the cells of the clusters that are new.
-    pub(crate) fn reload(&mut self, reload: Reload, added: Vec<Recovered>) {
+    pub(crate) fn reload(&mut self, reload: Reload, added: Vec<Recovered>, foreign: Foreign) {
         let Reload { settings, clusters } = reload;
         let settings = Arc::new(settings);
         self.settings = settings.clone();
@@ -69,7 +75,7 @@ impl Engine {
             clusters.iter().map(|(cluster, _)| cluster.name.clone()).collect();
         // from what was read: a cell that commits something steps later
         let matches = clusters.iter().map(|(c, _)| (c.name.clone(), c.matches.clone()));
-        let owners = Arc::new(Owners::new(matches));
+        let owners = Arc::new(Owners::new(matches.chain(foreign)));
         for (cluster, target) in clusters {
             let name = cluster.name.clone();
             let Some(slot) = self.slots.get_mut(&name) else { continue };

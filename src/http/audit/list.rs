@@ -11,7 +11,7 @@ use serde::Deserialize;
 use tokio::sync::Semaphore;
 
 use super::Entry;
-use crate::{ANSWER_WITHIN, ApiState, error::Refusal, views::Page};
+use crate::{ANSWER_WITHIN, ApiState, error::Refusal, replicas::SharedState, views::Page};
 
 const LIMIT_DEFAULT: usize = 100;
 const LIMIT_MAX: usize = 1000;
@@ -43,10 +43,12 @@ impl Cursor {
         let cursor = text.split_once('-').and_then(|(inode, end)| {
             Some(Self { inode: inode.parse().ok()?, end: end.parse().ok()? })
         });
-        cursor.ok_or_else(|| {
-            Refusal::Usage("`after` must be the `next` value of the previous page.".into())
-        })
+        cursor.ok_or_else(invalid_cursor)
     }
+}
+
+fn invalid_cursor() -> Refusal {
+    Refusal::Usage("`after` must be the `next` value of the previous page.".into())
 }
 
 /// The newest entries of the current and the rotated file.
@@ -58,6 +60,9 @@ pub(crate) async fn read(api: &ApiState, query: AuditQuery) -> Result<Page<Entry
         return Err(Refusal::Usage(format!(
             "limit is {limit}, but must be between 1 and {LIMIT_MAX}."
         )));
+    }
+    if let Some(replica) = api.replica() {
+        return read_shared(&*replica.fleet.shared, query, limit).await;
     }
     let after = query.after.as_deref().map(Cursor::parse).transpose()?;
     let path = api.settings().audit.clone();
@@ -73,6 +78,20 @@ pub(crate) async fn read(api: &ApiState, query: AuditQuery) -> Result<Page<Entry
         .await
         .unwrap_or_else(|elapsed| Err(elapsed.into()));
     page.map_err(|error| Refusal::Unavailable(format!("The audit log cannot be read: {error}")))
+}
+
+async fn read_shared(
+    shared: &dyn SharedState,
+    query: AuditQuery,
+    limit: usize,
+) -> Result<Page<Entry>, Refusal> {
+    let before = query.after.map(|id| id.parse().map_err(|_| invalid_cursor())).transpose()?;
+    let rows = shared.read_audit(before, query.by.filter(|by| !by.is_empty()), limit + 1).await?;
+    let next = (rows.len() > limit).then(|| rows[limit - 1].0.to_string());
+    Ok(Page {
+        items: rows.iter().take(limit).flat_map(|(_, line)| serde_json::from_str(line)).collect(),
+        next,
+    })
 }
 
 fn read_page(

@@ -2,7 +2,6 @@
 //! durable.
 
 use std::{
-    path::PathBuf,
     sync::{Arc, OnceLock},
     time::Duration,
 };
@@ -15,7 +14,7 @@ use axum::{
 };
 use serde_json::{Map, Value as Json};
 
-use super::Entry;
+use super::{Entry, Log};
 use crate::{
     ApiState,
     auth::Caller,
@@ -77,30 +76,29 @@ pub(crate) async fn refused(api: &ApiState, request: Request, refusal: &Refusal)
         *text = shown(text).into_owned();
     }
     line.write(Some(&entry.path), entry.from.map(Client), entry.reason.as_deref());
-    entry.write(api.settings().audit.clone()).await;
+    entry.write(api.audit_log()).await;
 }
 
 /// An order that has no answer yet: it is written also when its sender goes away.
 struct Open {
     entry: Option<Entry>,
     statement: Statement,
-    file: PathBuf,
+    log: Log,
 }
 
 impl Drop for Open {
     fn drop(&mut self) {
         if let Some(entry) = self.entry.take() {
-            drop(self.statement.fill(entry).send(self.file.clone()));
+            drop(self.statement.fill(entry).send(self.log.clone()));
         }
     }
 }
 
 /// Has an order answered.
 pub(crate) async fn answered(api: &ApiState, mut request: Request, next: Next) -> Response {
-    let (entry, statement, file) =
-        (entry(api, &request), Statement::default(), api.settings().audit.clone());
+    let (entry, statement, log) = (entry(api, &request), Statement::default(), api.audit_log());
     let mut open =
-        Open { entry: Some(entry.clone()), statement: statement.clone(), file: file.clone() };
+        Open { entry: Some(entry.clone()), statement: statement.clone(), log: log.clone() };
     // every order of a viewer is refused, and enough of them would push all others out of the log
     let is_viewer = request.extensions().get::<Caller>().is_some_and(|it| it.role == Role::Viewer);
     if is_viewer {
@@ -131,7 +129,7 @@ pub(crate) async fn answered(api: &ApiState, mut request: Request, next: Next) -
             told(done.unwrap_or_default()["message"].as_str().unwrap_or(text.trim())).into();
     }
     if is_due {
-        entry.write(file).await;
+        entry.write(log).await;
     }
     Response::from_parts(parts, Body::from(body))
 }

@@ -13,13 +13,14 @@ use std::{
     net::IpAddr,
     os::unix::fs::{FileExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
-    sync::{Mutex, PoisonError},
+    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
 use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 
+use crate::replicas::SharedState;
 use quorate_domain::base::time::Time;
 
 /// Its file in the folder of the store.
@@ -60,9 +61,28 @@ pub struct Entry {
     pub suppressed: u64,
 }
 
+/// Where entries are written.
+#[derive(Clone)]
+pub(crate) enum Log {
+    File(PathBuf),
+    Shared(Arc<dyn SharedState>),
+}
+
 impl Entry {
     /// Has it written, and does not wait.
-    pub(super) fn send(self, file: PathBuf) -> JoinHandle<()> {
+    pub(super) fn send(self, log: Log) -> JoinHandle<()> {
+        match log {
+            Log::File(file) => self.send_to_file(file),
+            Log::Shared(shared) => tokio::spawn(async move {
+                let line = serde_json::json!(self).to_string();
+                if let Err(error) = shared.append_audit(self.by.clone(), line).await {
+                    tracing::error!(error = &*error.message(), entry = ?self, "cannot write to the audit log");
+                }
+            }),
+        }
+    }
+
+    fn send_to_file(self, file: PathBuf) -> JoinHandle<()> {
         // on a disk that hangs they wait without a thread each: `/metrics` needs one, too
         static THREADS: tokio::sync::Semaphore = tokio::sync::Semaphore::const_new(16);
         let write = move || {
@@ -77,8 +97,8 @@ impl Entry {
     }
 
     /// Writes it.
-    pub(super) async fn write(self, file: PathBuf) {
-        drop(tokio::time::timeout(WITHIN, self.send(file)).await);
+    pub(super) async fn write(self, log: Log) {
+        drop(tokio::time::timeout(WITHIN, self.send(log)).await);
     }
 
     fn append(&self, path: &Path) -> io::Result<()> {

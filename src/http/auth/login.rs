@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use super::{
     Caller,
     identity::{AuthMethod, check_origin},
-    session::Sessions,
+    session::{LIFETIME, Sessions},
 };
 use crate::{ApiState, audit::Entry, error::Refusal, server::serve::Client};
 
@@ -64,7 +64,7 @@ pub(crate) async fn log_in(api: &ApiState, request: &Parts, token: &str) -> Resu
                 let entry = entry(api, request, refusal.status().0.as_u16(), &refusal.message());
                 let entry = Entry { suppressed: line.suppressed, ..entry };
                 line.write(Some(&entry.path), entry.from.map(Client), None);
-                entry.write(api.settings().audit.clone()).await;
+                entry.write(api.audit_log()).await;
             }
         }
     }
@@ -86,6 +86,9 @@ pub(crate) async fn log_out(api: &ApiState, request: &Parts) -> Result<String, R
     let (sessions, now) = (sessions(api)?, api.clock.wall());
     let cookie = sessions.expired_cookie(is_secure(api, request)?);
     if let Some(session) = sessions.find(&request.headers, &api.settings().access, now) {
+        if let Some(replica) = api.replica() {
+            replica.fleet.shared.end_session(session.id.clone(), LIFETIME).await?;
+        }
         sessions.end(&session, now).map_err(|error| no_randomness(&error))?;
         sessions.save().await;
         audit(api, request, &session.caller, "logged out").await;
@@ -113,7 +116,7 @@ fn address(request: &Parts) -> Option<IpAddr> {
 
 async fn audit(api: &ApiState, request: &Parts, caller: &Caller, answer: &str) {
     let entry = Entry { by: Some(caller.name.clone()), ..entry(api, request, 200, answer) };
-    entry.write(api.settings().audit.clone()).await;
+    entry.write(api.audit_log()).await;
 }
 
 fn entry(api: &ApiState, request: &Parts, status: u16, answer: &str) -> Entry {

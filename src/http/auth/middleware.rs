@@ -3,7 +3,7 @@
 //! The order matters: an unauthenticated request takes no slot, and no body is read until both checks pass. The
 //! exception is a refused command, whose first bytes are read to log its reason.
 
-use std::sync::Arc;
+use std::{ops::ControlFlow, sync::Arc};
 
 use axum::{
     body::HttpBody as _,
@@ -27,6 +27,7 @@ use crate::{
     audit::middleware,
     auth,
     error::{Refusal, shown},
+    replicas::{self, routing},
     routes::webhook,
     server::{
         request_limits::{Class, RequestPermit},
@@ -41,7 +42,8 @@ pub(crate) async fn pass(
     next: Next,
 ) -> Response {
     let is_order = matches!(class, Class::Order | Class::Reload);
-    let place = admit(&api, class, &request).and_then(|identity| {
+    let forwarded = replicas::accept_forwarded(&api, &mut request);
+    let place = forwarded.and_then(|()| admit(&api, class, &request)).and_then(|identity| {
         if let Some(identity) = identity {
             request.extensions_mut().insert(identity.caller.clone());
             request.extensions_mut().insert(identity);
@@ -54,10 +56,17 @@ pub(crate) async fn pass(
             let place = Arc::new(place);
             request.extensions_mut().insert(RequestPermit(Arc::clone(&place)));
             let is_browser = request.extensions().get().is_some_and(Identity::is_browser);
-            let mut response = if is_order {
-                middleware::answered(&api, request, next).await
-            } else {
-                next.run(request).await
+            let routed = match api.replica() {
+                Some(replica) => Box::pin(routing::route(&api, replica, class, request)).await,
+                None => Ok(ControlFlow::Continue(request)),
+            };
+            let mut response = match routed {
+                Ok(ControlFlow::Continue(request)) if is_order => {
+                    middleware::answered(&api, request, next).await
+                }
+                Ok(ControlFlow::Continue(request)) => next.run(request).await,
+                Ok(ControlFlow::Break(response)) => response,
+                Err(refusal) => refusal.into_response(),
             };
             if is_browser {
                 // Shared caches do not treat a cookie as a credential.

@@ -26,7 +26,7 @@ use quorate_domain::base::time::Time;
 
 const FILE: &str = "sessions.json";
 const FILE_BYTES_MAX: u64 = 1 << 20;
-const LIFETIME: Duration = Duration::from_hours(8);
+pub(super) const LIFETIME: Duration = Duration::from_hours(8);
 
 /// Beyond this many recorded logouts the key is replaced, which ends every session.
 const LOGOUTS_MAX: usize = 10_000;
@@ -55,9 +55,11 @@ pub(crate) struct Session {
 }
 
 /// Issues and verifies sessions.
+#[derive(Clone)]
 pub struct Sessions {
-    path: PathBuf,
-    stored: Mutex<Stored>,
+    /// `None` if the state is in the database.
+    path: Option<PathBuf>,
+    stored: Arc<Mutex<Stored>>,
     saving: Arc<tokio::sync::Mutex<()>>,
 }
 
@@ -72,7 +74,18 @@ impl Sessions {
             }
             Stored::new()
         })?;
-        Ok(Self { path, stored: Mutex::new(stored), saving: Arc::default() })
+        Ok(Self { path: Some(path), stored: Arc::new(stored.into()), saving: Arc::default() })
+    }
+
+    /// Sessions that replicas share through [`Self::synchronise`].
+    pub fn shared() -> io::Result<Self> {
+        Ok(Self { path: None, stored: Arc::new(Stored::new()?.into()), saving: Arc::default() })
+    }
+
+    /// Adopts the database's key and its logouts. The database expires them.
+    pub fn synchronise(&self, key: &str, logged_out: impl Iterator<Item = String>) {
+        let logged_out = logged_out.map(|id| (id, Time(i64::MAX))).collect();
+        *self.stored() = Stored { key: key.to_owned(), logged_out };
     }
 
     fn stored(&self) -> MutexGuard<'_, Stored> {
@@ -153,7 +166,7 @@ impl Sessions {
     pub(crate) fn end(&self, session: &Session, now: Time) -> io::Result<()> {
         let mut stored = self.stored();
         stored.logged_out.retain(|_, expires| *expires > now);
-        if stored.logged_out.len() >= LOGOUTS_MAX {
+        if stored.logged_out.len() >= LOGOUTS_MAX && self.path.is_some() {
             *stored = Stored::new()?;
         }
         stored.logged_out.insert(session.id.clone(), session.expires);
@@ -162,9 +175,10 @@ impl Sessions {
 
     /// Makes logins and logouts survive a restart. They apply to this process even if the write fails.
     pub(crate) async fn save(&self) {
+        let Some(path) = &self.path else { return };
         let save = async {
             let turn = Arc::clone(&self.saving).lock_owned().await;
-            let (path, bytes) = (self.path.clone(), serde_json::to_vec(&*self.stored())?);
+            let (path, bytes) = (path.clone(), serde_json::to_vec(&*self.stored())?);
             let write = move || {
                 let _turn = turn;
                 replace_file(&path, &bytes)
@@ -173,7 +187,7 @@ impl Sessions {
         };
         let saved = tokio::time::timeout(SAVE_WITHIN, save).await;
         if let Err(error) = saved.unwrap_or_else(|elapsed| Err(elapsed.into())) {
-            tracing::error!(%error, file = %self.path.display(), "cannot save sessions; a restart may undo recent logins and logouts");
+            tracing::error!(%error, file = %path.display(), "cannot save sessions; a restart may undo recent logins and logouts");
         }
     }
 }

@@ -10,7 +10,7 @@ use axum::http::{HeaderMap, header};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 
 use super::{bearer, secret::Secret};
-use crate::error::Refusal;
+use crate::{error::Refusal, replicas::SharedState};
 use quorate_domain::base::time::Time;
 
 /// Grafana's name for it: HMAC-SHA256 of `TIMESTAMP:BODY`, as hex.
@@ -19,6 +19,8 @@ const SIGNATURE: &str = "X-Grafana-Alerting-Signature";
 const TIMESTAMP: &str = "X-Grafana-Alerting-Timestamp";
 /// How far a signed time may be from ours, either way.
 const SKEW_MAX: Duration = Duration::from_mins(5);
+
+const REPLAYED: &str = "replayed request: this signature was already used";
 
 /// What a sender has to show.
 #[derive(Debug)]
@@ -59,7 +61,7 @@ impl Signatures {
         match self.lock().entry(signature) {
             Entry::Vacant(free) => free.insert(Taken::UnderWay),
             Entry::Occupied(taken) if *taken.get() == Taken::Kept => {
-                return Err(unauthorized("replayed request: this signature was already used"));
+                return Err(unauthorized(REPLAYED));
             }
             // the first may yet fail, and a sender does not repeat what got a 4xx
             Entry::Occupied(_) => {
@@ -79,6 +81,19 @@ pub(crate) struct Reserved {
 }
 
 impl Reserved {
+    /// Refuses a signature that another replica has acknowledged.
+    pub(crate) async fn check_shared(&self, shared: &dyn SharedState) -> Result<(), Refusal> {
+        if shared.is_signature_used(self.signature.1).await? {
+            Err(unauthorized(REPLAYED))
+        } else {
+            Ok(())
+        }
+    }
+
+    pub(crate) async fn spend_shared(&self, shared: &dyn SharedState) -> Result<(), Refusal> {
+        shared.use_signature(self.signature.1, SKEW_MAX * 2).await
+    }
+
     /// Only a delivery that is answered as kept spends its signature.
     pub(crate) fn spend(&self, now: Time) {
         let mut all = self.of.lock();

@@ -57,6 +57,9 @@ pub(crate) async fn healthy() -> &'static str {
     responses((status = OK, body = String))
 )]
 pub(crate) async fn ready(State(api): State<Arc<ApiState>>) -> Result<&'static str, Refusal> {
+    if let Some(replica) = api.replica() {
+        replica.fleet.require_database()?;
+    }
     match tokio::time::timeout(READY_WITHIN, api.handle.read(|_| ())).await {
         Ok(Some(())) if !api.handle.is_durable() => Err(Refusal::Unavailable(
             "The journal is not writable. Alerts are refused and repairs cannot proceed.".into(),

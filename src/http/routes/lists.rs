@@ -31,7 +31,7 @@ use quorate_engine::{
 };
 use quorate_telemetry::metrics::lists::{INCIDENT_OUTCOMES, PHASES, RUN_STATES};
 
-const LIMIT_DEFAULT: usize = 100;
+pub(crate) const LIMIT_DEFAULT: usize = 100;
 
 /// Items of one page.
 const LIMIT_MAX: usize = 1000;

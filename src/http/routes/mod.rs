@@ -62,6 +62,7 @@ fn reads() -> Vec<Route> {
         routes!(lists::loss),
         routes!(why::why),
         routes!(me::me),
+        routes!(crate::replicas::status::replicas),
         routes!(audit::audit),
         routes!(rules::rules),
     ]

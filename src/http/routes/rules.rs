@@ -28,7 +28,7 @@ use quorate_domain::{
 };
 
 /// Allows for JSON escapes.
-const BODY_MAX: usize = 3 * FILE_BYTES_MAX;
+pub(crate) const BODY_MAX: usize = 3 * FILE_BYTES_MAX;
 
 const WORK_WITHIN: Duration = Duration::from_secs(30);
 

@@ -16,7 +16,11 @@ use tokio::{runtime, time::Instant};
 use tokio_util::task::TaskTracker;
 
 use super::payload;
-use crate::{ANSWER_WITHIN, ApiState, error::Refusal, server::serve::Client, views::Receipt};
+use crate::{
+    ANSWER_WITHIN, ApiState, error::Refusal, replicas::alerts::distribute, server::serve::Client,
+    views::Receipt,
+};
+use quorate_domain::alert::Incoming;
 
 /// Where Alertmanager and Grafana post.
 pub(crate) const PATH: &str = "/api/v1/webhook";
@@ -114,13 +118,30 @@ async fn take(
     if accepted == 0 {
         return Ok(Receipt { accepted, unmatched: 0, unheard: 0, invalid });
     }
-    let unheard = api.alert_names.record(api.handle.state(), &delivery.alerts);
+    let guard = (held, signed.clone());
+    let receipt = if let Some(replica) = api.replica() {
+        Box::pin(distribute(api, replica, delivery.alerts, signed.as_deref(), guard)).await?
+    } else {
+        store(api, delivery.alerts, guard).await?
+    };
+    if let Some(signed) = signed {
+        signed.spend(api.clock.wall());
+    }
+    Ok(Receipt { invalid, ..receipt })
+}
+
+/// Makes alerts durable in this server's store. `guard` is held until the store answers, even if the client leaves.
+pub(crate) async fn store(
+    api: &ApiState,
+    alerts: Vec<Incoming>,
+    guard: impl Send + 'static,
+) -> Result<Receipt, Refusal> {
+    let (accepted, unheard) = (alerts.len(), api.alert_names.record(api.handle.state(), &alerts));
     api.metrics.alerts_unheard(unheard as u64);
-    // its room and its signature are taken for as long as the disk has not answered
-    let (handle, held) = (api.handle.clone(), (held, signed.clone()));
+    let handle = api.handle.clone();
     let durable = async move {
-        let _held = held;
-        handle.observe(delivery.alerts).await
+        let _guard = guard;
+        handle.observe(alerts).await
     };
     let kept = to_its_end(&api.tasks, durable).await?;
     if kept.refused > 0 {
@@ -128,10 +149,7 @@ async fn take(
             format!("alert limit reached: {} of {accepted} alerts were not stored", kept.refused);
         return Err(Refusal::Unavailable(text));
     }
-    if let Some(signed) = signed {
-        signed.spend(api.clock.wall());
-    }
-    Ok(Receipt { accepted, unmatched: kept.unmatched, unheard, invalid })
+    Ok(Receipt { accepted, unmatched: kept.unmatched, unheard, invalid: 0 })
 }
 
 /// Does it in this task; where that is dropped half-way, a task of its own does the rest.

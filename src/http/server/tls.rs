@@ -115,7 +115,7 @@ fn wrong<E: ToString>(path: &Path) -> impl Fn(E) -> TlsError {
     |why| TlsError { path: path.into(), why: why.to_string() }
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let text = read_regular(path, PEM_BYTES_MAX).map_err(wrong(path))?;
     let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
     let all = all.map_err(wrong(path))?;

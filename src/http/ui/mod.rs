@@ -29,4 +29,5 @@ pub(crate) fn router(api: &Arc<ApiState>) -> Router<Arc<ApiState>> {
         .merge(gated(api, Class::Stream, Router::new().route("/ui/events", get(events::stream))))
         .merge(login::router(api))
         .route_layer(map_response(layout::finish))
+        .merge(pages::shards::router())
 }

@@ -21,6 +21,7 @@ mod plan;
 #[doc(hidden)]
 pub mod problem;
 mod progress;
+mod replicas;
 mod run;
 mod schemas;
 #[doc(hidden)]
@@ -44,6 +45,7 @@ pub use self::{
     phases::PhaseView,
     plan::{Explanation, GuardView, PlanView},
     progress::TransferView,
+    replicas::{ReplicaView, ReplicasView},
     run::{ApprovalView, EntryView, FailureView, LeftoverView, ParkedView, RunView, StepView},
     why::{Match, Question, ResponseView, WhyView, Window},
 };

@@ -36,7 +36,7 @@ pub const NOTE: &str = "note";
 pub const FINISHED: &str = "finished";
 
 /// Each kind of notification, and what it is sent for.
-pub const KINDS: [(&str, &str); 12] = [
+pub const KINDS: [(&str, &str); 13] = [
     ("ask", "A run needs approval, or an incident needs an attestation."),
     ("park", "A run is parked and needs an operator."),
     ("loss", "A possible data loss has not been acknowledged."),
@@ -52,6 +52,10 @@ pub const KINDS: [(&str, &str); 12] = [
     (NOTE, "A playbook ran a `notify` step."),
     ("failed", "A run failed, was rolled back or was abandoned."),
     (FINISHED, "A run succeeded or was cancelled."),
+    (
+        "database",
+        "A replica has been unable to use PostgreSQL for 1m, or the database has lost records.",
+    ),
 ];
 
 /// Something that a person has to see to, for as long as it stands.

@@ -6,6 +6,7 @@
 mod labels;
 pub mod lists;
 mod process;
+mod replicas;
 mod scrape;
 mod table;
 #[cfg(test)]
@@ -19,8 +20,6 @@ use std::{
 
 use prometheus_client::{encoding::text, registry::Registry};
 
-#[doc(hidden)]
-pub use self::scrape::WithoutEtcd;
 use self::{
     labels::labels,
     lists::{BACKOFFS, CODES, INCIDENT_OUTCOMES, SOURCES, STATUSES, UNDO_OUTCOMES},
@@ -28,6 +27,8 @@ use self::{
     scrape::{Counts, Declared, Shared},
     table::Events,
 };
+#[doc(hidden)]
+pub use self::{replicas::ReplicaScrape, scrape::WithoutEtcd};
 use quorate_domain::{
     base::{
         id::{ClusterName, PlaybookName, ResponseName},

@@ -86,6 +86,9 @@ pub struct Scrape {
     pub store_bytes: u64,
     /// Clusters that this process owns.
     pub store_owned_clusters: u64,
+    /// Set if the store is shared with other replicas.
+    #[doc(hidden)]
+    pub replica: Option<super::ReplicaScrape>,
 }
 
 /// Where the counts come from.
@@ -128,7 +131,11 @@ impl Collector for Counts {
         let source = self.source.read().unwrap_or_else(PoisonError::into_inner);
         if let Some(source) = &*source {
             zeros(&mut scraped, &self.declared.read().unwrap_or_else(PoisonError::into_inner));
-            fill(&mut scraped, source());
+            let scrape = source();
+            if let Some(replica) = &scrape.replica {
+                replica.fill(&mut scraped);
+            }
+            fill(&mut scraped, scrape);
         }
         scraped.encode(&mut to)
     }

@@ -301,6 +301,20 @@ scraped! {
     store_bytes: gauge;
     /// Clusters managed by this process
     store_owned_clusters: gauge;
+    /// Whether this replica can use its database (1) or not (0)
+    database_up: gauge;
+    /// Whether the database provides the configured durability mode (1) or not (0)
+    database_durable: gauge;
+    /// Whether this replica leads a shard (1) or stands by (0)
+    replica_leader: gauge;
+    /// Replicas that could take over a shard
+    replicas_standby: gauge;
+    /// Replicas whose inventory or rules differ from this replica's
+    replicas_drifted: gauge;
+    /// Whether a running replica holds the shard's lease (1) or not (0)
+    shard_has_leader: gauge;
+    /// Epoch of the shard's lease, which increases at every takeover
+    shard_epoch: gauge;
     /// Always 1, labelled with the version and revision of quorate
     build_info: gauge;
 }

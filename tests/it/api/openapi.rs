@@ -170,6 +170,7 @@ async fn every_operation_matches_its_schema() {
         "reload_put",
         "me",
         "audit",
+        "replicas",
         "rules",
         "stream",
         "metrics",

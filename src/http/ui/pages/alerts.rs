@@ -5,10 +5,14 @@ use std::sync::Arc;
 use axum::extract::State;
 use maud::{Markup, html};
 
-use super::{Filters, PageResult, ROWS_MAX, invalid, non_empty, runbooks};
+use super::{
+    Filters, PageResult, ROWS_MAX, invalid, non_empty, runbooks,
+    shards::{self, List, Part, Rows},
+};
 use crate::{
     ApiState,
     auth::identity::Identity,
+    error::Refusal,
     ui::{
         layout::{Section, live_page},
         widgets::{ago, badge, card, cluster_link, empty, labels, link, next_page, table},
@@ -29,11 +33,7 @@ const STATES: [(&str, &str); 5] = [
     ("all", "All"),
 ];
 
-pub(super) async fn page(
-    State(api): State<Arc<ApiState>>,
-    identity: Identity,
-    filters: Filters,
-) -> PageResult {
+pub(super) async fn part(api: &ApiState, filters: Filters) -> Result<Part, Refusal> {
     let cluster = non_empty(&filters.cluster);
     let mut filter =
         Filter { owner: cluster.map(|name| Belongs::To(name.into())), ..Filter::default() };
@@ -45,13 +45,33 @@ pub(super) async fn page(
         "all" => {}
         other => return Err(invalid("state", other)),
     }
-    let after = filters.after(|after| after.parse().ok())?;
-    let found = api.handle.state().alerts.page(after, ROWS_MAX, &filter).await;
-    let (alerts, next) = (found.alerts, found.next);
-    let rows: Vec<_> =
-        api.look_long(move |state| alerts.iter().map(|alert| row(state, alert)).collect()).await?;
+    // Each shard numbers its own alerts, so the cursor interleaves the shards' numbers.
+    let (index, count) = api.replica().map_or((0, 1), crate::replicas::Replica::position);
+    let [index, count] = [index, count].map(|n| (n as u64).cast_signed());
+    let after = filters
+        .after(|after| Some(after.parse::<i64>().ok()?.checked_sub(index)?.div_euclid(count)))?;
+    let alerts = api.handle.state().alerts.page(after, ROWS_MAX + 1, &filter).await.alerts;
+    api.look_long(move |state| {
+        let rows = alerts
+            .iter()
+            .map(|alert| (format!("{:015}", alert.id * count + index), row(state, alert)));
+        Rows::new(0, alerts.len(), rows).into()
+    })
+    .await
+}
+
+pub(super) async fn page(
+    State(api): State<Arc<ApiState>>,
+    identity: Identity,
+    filters: Filters,
+) -> PageResult {
+    let (part, missing) =
+        shards::collect(&api, List::Alerts, &filters, part(&api, filters.clone())).await?;
+    let (cluster, rows, next) =
+        (non_empty(&filters.cluster), part.rows.page(0), part.rows.cursor());
     let body = html! {
         header.title { h1 { "Alerts" } p { "The alerts that quorate has received, and the result of each." } }
+        (missing)
         section.card {
             form.filters role="search" {
                 input type="search" name="cluster" value=(filters.cluster) aria-label="Cluster" placeholder="Cluster name";
@@ -60,7 +80,7 @@ pub(super) async fn page(
                 }
                 button { "Filter" }
             }
-            @if rows.is_empty() {
+            @if part.rows.total == 0 {
                 (empty("No alerts match", "If you expected one, change the filter or check Alertmanager's route to quorate."))
             } @else {
                 (table(["Alert", "State", "Cluster", "Result"], rows))

@@ -1,11 +1,14 @@
 //! The latest preflight results. Opening the page contacts no host; only its button runs the checks again.
 
-use std::sync::Arc;
+use std::{ops::Range, sync::Arc};
 
 use axum::extract::State;
 use maud::{Markup, Render as _, html};
 
-use super::{Filters, PageResult, ROWS_MAX, non_empty, not_found};
+use super::{
+    Filters, PageResult, ROWS_MAX, non_empty, not_found,
+    shards::{self, List, Part, Rows},
+};
 use crate::{
     ApiState,
     auth::identity::Identity,
@@ -27,23 +30,31 @@ pub(super) async fn page(
     identity: Identity,
     filters: Filters,
 ) -> PageResult {
-    let offset = filters.after(|after| after.parse().ok())?.unwrap_or(0);
-    let reload_error = reload_error(&api);
-    api.look_long(move |state| {
-        let cluster = non_empty(&filters.cluster);
-        let body = match cluster {
-            Some(name) => findings(state, name)?,
-            None => overview(state, offset),
-        };
-        Ok(live_page(
-            &identity,
-            Section::Doctor,
-            "Doctor",
-            cluster,
-            html! { (reload_error) (body) },
-        ))
-    })
-    .await?
+    let (offset, cluster) = (filters.offset()?, non_empty(&filters.cluster));
+    let body = if let Some(name) = cluster.map(str::to_owned) {
+        api.look_long(move |state| findings(state, &name)).await??
+    } else {
+        let (part, missing) =
+            shards::collect(&api, List::Doctor, &filters, part(&api, filters.clone())).await?;
+        let replicas = api.replica().map(|replica| replica.fleet.findings()).unwrap_or_default();
+        html! {
+            (missing)
+            @for check in replicas.iter().filter(|check| !check.ok) { p.notice.bad { strong { (check.of) } ": " (check.text) } }
+            (overview(&part.rows, offset))
+        }
+    };
+    Ok(live_page(
+        &identity,
+        Section::Doctor,
+        "Doctor",
+        cluster,
+        html! { (reload_error(&api)) (body) },
+    ))
+}
+
+pub(super) async fn part(api: &ApiState, filters: Filters) -> Result<Part, Refusal> {
+    let window = shards::window(api, filters.offset()?);
+    api.look_long(move |state| rows(state, window).into()).await
 }
 
 pub(super) fn reload_error(api: &ApiState) -> Markup {
@@ -63,15 +74,14 @@ fn result(cell: &Cell) -> &'static str {
     }
 }
 
-fn overview(state: &Engine, offset: usize) -> Markup {
+fn rows(state: &Engine, window: Range<usize>) -> Rows {
     let mut cells = state.cells();
     cells.sort_by_cached_key(|cell| result(cell));
-    let end = offset.saturating_add(ROWS_MAX);
-    let rows = cells.iter().take(end).skip(offset).map(|cell| {
+    let rows = cells.iter().take(window.end).skip(window.start).map(|cell| {
         let (at, checks) = cell.findings().unzip();
         let checks = checks.unwrap_or_default();
         let failed: Vec<_> = checks.iter().filter(|check| !check.ok).collect();
-        [
+        let row = [
             html! { a href={ "?cluster=" (encode(cell.name().as_str())) } { (cell.name()) } },
             badge(result(cell)),
             html! {
@@ -79,16 +89,22 @@ fn overview(state: &Engine, offset: usize) -> Markup {
                 @if at.is_some() { small { (checks.len() - failed.len()) " of " (text::count(checks.len(), "check")) " passed" } }
             },
             at.map(|at| ago(at, state.now())).unwrap_or_default(),
-        ]
+        ];
+        (format!("{} {}", result(cell), cell.name()), row)
     });
+    Rows::new(window.start, cells.len(), rows)
+}
+
+fn overview(rows: &Rows, offset: usize) -> Markup {
+    let end = offset.saturating_add(ROWS_MAX);
     html! {
         header.title { h1 { "Doctor" } p { "Checks that quorate has the access and tools to repair each cluster." } }
         section.card {
-            @if offset >= cells.len() {
+            @if offset >= rows.total {
                 (empty("No clusters to show", "Clusters appear here once they are in quorate.yaml."))
             } @else {
-                (table(["Cluster", "Result", "Findings", "Checked"], rows))
-                (next_page(&[], (end < cells.len()).then_some(end)))
+                (table(["Cluster", "Result", "Findings", "Checked"], rows.page(offset)))
+                (next_page(&[], (end < rows.total).then_some(end)))
             }
         }
     }

@@ -1,6 +1,7 @@
 //! The fleet: everything that needs an operator, then all clusters, worst first.
 
 use std::{
+    ops::Range,
     sync::{Arc, Mutex, PoisonError},
     time::{Duration, Instant},
 };
@@ -12,10 +13,12 @@ use super::{
     Filters, PageResult, ROWS_MAX,
     condition::{Condition, Severity},
     invalid, non_empty,
+    shards::{self, List, Part, Rows},
 };
 use crate::{
     ApiState,
     auth::identity::Identity,
+    error::Refusal,
     ui::{
         layout::{Section, live_page},
         widgets::{ago, badge, card, cluster_link, empty, encode, labels, link, next_page, table},
@@ -40,21 +43,19 @@ const REUSE_MAX: Duration = Duration::from_secs(1);
 
 /// The unfiltered fleet and its expiry. It is the same for all users, so open pages share one pass over the clusters.
 #[derive(Clone, Default)]
-pub(super) struct Cache(Arc<Mutex<Option<(Markup, Instant)>>>);
+pub(super) struct Cache(Arc<Mutex<Option<(Part, Instant)>>>);
 
 impl Cache {
-    fn get_or(&self, render: impl FnOnce() -> Markup) -> Markup {
+    fn get_or(&self, render: impl FnOnce() -> Part) -> Part {
         let mut entry = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let started = Instant::now();
-        if let Some((markup, _)) = entry.as_ref().filter(|(_, expiry)| started < *expiry) {
-            return markup.clone();
+        if let Some((part, _)) = entry.as_ref().filter(|(_, expiry)| started < *expiry) {
+            return part.clone();
         }
-        let markup = render();
-        *entry = Some((
-            markup.clone(),
-            Instant::now() + REUSE_MAX.min(started.elapsed() * REUSE_FACTOR),
-        ));
-        markup
+        let part = render();
+        *entry =
+            Some((part.clone(), Instant::now() + REUSE_MAX.min(started.elapsed() * REUSE_FACTOR)));
+        part
     }
 }
 
@@ -64,49 +65,84 @@ pub(super) async fn page(
     identity: Identity,
     filters: Filters,
 ) -> PageResult {
-    let offset = filters.after(|after| after.parse().ok())?.unwrap_or(0);
-    let severity = non_empty(&filters.state).map(|name| {
-        let known = Severity::ALL.into_iter().find(|one| one.name().eq_ignore_ascii_case(name));
-        known.ok_or_else(|| invalid("state", name))
-    });
-    let severity = severity.transpose()?;
-    let fleet = api.look_long(move |state| {
-        let fresh = || render(state, &filters, severity, offset);
-        if filters == Filters::default() { cache.get_or(fresh) } else { fresh() }
-    });
-    let fleet = fleet.await?;
+    let (part, missing) =
+        shards::collect(&api, List::Fleet, &filters, part(&api, filters.clone(), cache)).await?;
+    let has_no_clusters = part.clusters == 0 && missing.0.is_empty();
+    let fleet = render(&part, &filters, severity(&filters)?, filters.offset()?, has_no_clusters);
     let body = html! {
         header.title { h1 { "Fleet" } }
         @if !api.handle.state().is_journal_healthy() {
             p.notice.bad { "quorate cannot write to its store, so it repairs nothing. Check the store's disk." }
         }
         (super::doctor::reload_error(&api))
+        (missing)
         (fleet)
     };
     Ok(live_page(&identity, Section::Fleet, "Fleet", None, body))
 }
 
-fn render(state: &Engine, filters: &Filters, severity: Option<Severity>, offset: usize) -> Markup {
+fn severity(filters: &Filters) -> Result<Option<Severity>, Refusal> {
+    let severity = non_empty(&filters.state).map(|name| {
+        let known = Severity::ALL.into_iter().find(|one| one.name().eq_ignore_ascii_case(name));
+        known.ok_or_else(|| invalid("state", name))
+    });
+    severity.transpose()
+}
+
+pub(super) async fn part(api: &ApiState, filters: Filters, cache: Cache) -> Result<Part, Refusal> {
+    let (window, severity) = (shards::window(api, filters.offset()?), severity(&filters)?);
+    api.look_long(move |state| {
+        let fresh = || select(state, &filters, severity, window);
+        if filters == Filters::default() { cache.get_or(fresh) } else { fresh() }
+    })
+    .await
+}
+
+/// Worst first, and within a severity the clusters with incidents.
+fn rank(condition: Condition, cell: &Cell) -> u8 {
+    condition.0 as u8 * 2 + u8::from(cell.state.open_incidents().next().is_none())
+}
+
+fn select(
+    state: &Engine,
+    filters: &Filters,
+    severity: Option<Severity>,
+    window: Range<usize>,
+) -> Part {
     let (cells, search) = (state.cells(), filters.q.to_lowercase());
     let found = cells.iter().filter(|cell| matches(cell, &search));
     let mut rated: Vec<_> = found.map(|cell| (Condition::of(state, cell), cell.as_ref())).collect();
-    rated.sort_by_cached_key(|(condition, cell)| {
-        (condition.0, cell.state.open_incidents().next().is_none())
-    });
+    rated.sort_by_cached_key(|(condition, cell)| rank(*condition, cell));
     let with = |severity: Option<Severity>| {
         rated
             .iter()
             .filter(move |(condition, _)| severity.is_none_or(|wanted| wanted == condition.0))
     };
-    let total = with(severity).count();
+    let rows = with(severity).take(window.end).skip(window.start).map(|&(condition, cell)| {
+        (format!("{}{}", rank(condition, cell), cell.name()), row(state, condition, cell))
+    });
+    Part {
+        rows: Rows::new(window.start, with(severity).count(), rows),
+        tasks: task_rows(rated.iter().map(|(_, cell)| *cell), state.now()),
+        severities: Severity::ALL.map(|severity| with(Some(severity)).count()),
+        clusters: cells.len(),
+    }
+}
+
+fn render(
+    part: &Part,
+    filters: &Filters,
+    severity: Option<Severity>,
+    offset: usize,
+    has_no_clusters: bool,
+) -> Markup {
+    let (total, rows) = (part.rows.total, part.rows.page(offset));
     let end = offset.saturating_add(ROWS_MAX).min(total);
-    let rows =
-        with(severity).take(end).skip(offset).map(|(condition, cell)| row(state, *condition, cell));
     html! {
-        (tasks(rated.iter().map(|(_, cell)| *cell), state.now()))
+        (task_card(&part.tasks))
         nav #totals .totals aria-label="Filter by status" {
             @for one in [None].into_iter().chain(Severity::ALL.map(Some)) {
-                @let count = with(one).count();
+                @let count = one.map_or(part.severities.iter().sum(), |one| part.severities[one as usize]);
                 a.card.(one.filter(|_| count > 0).map_or("neutral", Severity::tone))
                     href={ "/ui?q=" (encode(&filters.q)) "&state=" (one.map_or("", Severity::name).to_lowercase()) }
                     aria-current=[(one == severity).then_some("true")] {
@@ -120,7 +156,7 @@ fn render(state: &Engine, filters: &Filters, severity: Option<Severity>, offset:
                 input type="hidden" name="state" value=(filters.state);
                 button { "Search" }
             }
-            @if cells.is_empty() {
+            @if has_no_clusters {
                 (empty("No clusters yet", "Add a cluster to quorate.yaml. quorate reloads the file within seconds."))
             } @else if offset >= total {
                 (empty("No clusters match", "Change the search or the status filter."))
@@ -201,15 +237,27 @@ fn tasks_of(cell: &Cell) -> impl Iterator<Item = Task<'_>> {
 
 /// The "Needs attention" card, or nothing. Runs come first, because approval requests expire.
 pub(super) fn tasks<'a>(cells: impl Iterator<Item = &'a Cell>, now: Time) -> Markup {
+    task_card(&task_rows(cells, now))
+}
+
+fn task_rows<'a>(cells: impl Iterator<Item = &'a Cell>, now: Time) -> Rows {
+    let rank = |task: &Task<'_>| u8::from(!matches!(task, Task::Run(_)));
     let mut all: Vec<_> =
         cells.flat_map(|cell| tasks_of(cell).map(move |task| (cell, task))).collect();
-    if all.is_empty() {
+    all.sort_by_key(|(_, task)| rank(task));
+    let rows = all.iter().take(TASKS_MAX).map(|(cell, task)| {
+        (format!("{}{}", rank(task), cell.name()), [task_row(cell, task, now)])
+    });
+    Rows::new(0, all.len(), rows)
+}
+
+fn task_card(tasks: &Rows) -> Markup {
+    if tasks.total == 0 {
         return html! {};
     }
-    all.sort_by_key(|(_, task)| !matches!(task, Task::Run(_)));
     let body = html! {
-        ul.rows { @for (cell, task) in all.iter().take(TASKS_MAX) { (task_row(cell, task, now)) } }
-        @if all.len() > TASKS_MAX { p.muted { (all.len() - TASKS_MAX) " more will appear as these are resolved." } }
+        ul.rows { @for [row] in tasks.page(0).take(TASKS_MAX) { (row) } }
+        @if tasks.total > TASKS_MAX { p.muted { (tasks.total - TASKS_MAX) " more will appear as these are resolved." } }
     };
     card("Needs attention", body)
 }

@@ -5,10 +5,14 @@ use std::sync::Arc;
 use axum::extract::{Path, State};
 use maud::{Markup, Render as _, html};
 
-use super::{Filters, PageResult, ROWS_MAX, non_empty, not_found};
+use super::{
+    Filters, PageResult, ROWS_MAX, non_empty, not_found,
+    shards::{self, List, Part, Rows},
+};
 use crate::{
     ApiState,
     auth::identity::Identity,
+    error::Refusal,
     ui::{
         commands,
         layout::{Section, live_page},
@@ -21,37 +25,52 @@ use crate::{
 };
 use quorate_domain::base::{id::LossId, text, time::Time};
 
+pub(super) async fn part(api: &ApiState, filters: Filters) -> Result<Part, Refusal> {
+    let after = filters.after(LossId::parse)?;
+    api.look_long(move |state| {
+        let cluster = non_empty(&filters.cluster);
+        let losses =
+            state.losses(after, cluster, |_, loss| Some(LossView::new(loss)), ROWS_MAX + 1);
+        let rows = losses.iter().map(|loss| {
+            let record = link("losses", loss.id, loss.id.short());
+            let cells = [
+                record,
+                cluster_link(&loss.cluster),
+                badge(&loss.state),
+                headline(&loss.bounds, state.now()).render(),
+                ago(loss.at, state.now()),
+            ];
+            (loss.id.to_string(), cells)
+        });
+        Rows::new(0, losses.len(), rows).into()
+    })
+    .await
+}
+
 pub(super) async fn list(
     State(api): State<Arc<ApiState>>,
     identity: Identity,
     filters: Filters,
 ) -> PageResult {
-    let after = filters.after(LossId::parse)?;
-    api.look_long(move |state| {
-        let cluster = non_empty(&filters.cluster);
-        let losses = state.losses(after, cluster, |_, loss| Some(LossView::new(loss)), ROWS_MAX + 1);
-        let next = (losses.len() > ROWS_MAX).then(|| losses[ROWS_MAX - 1].id);
-        let rows = losses.iter().take(ROWS_MAX).map(|loss| {
-            let record = link("losses", loss.id, loss.id.short());
-            [record, cluster_link(&loss.cluster), badge(&loss.state), headline(&loss.bounds, state.now()).render(), ago(loss.at, state.now())]
-        });
-        let body = html! {
-            header.title {
-                h1 { "Losses" @if let Some(cluster) = cluster { " in " (cluster) } }
-                p { "Writes that an etcd rebuild or restore may have lost." }
+    let (Part { rows, .. }, missing) =
+        shards::collect(&api, List::Losses, &filters, part(&api, filters.clone())).await?;
+    let cluster = non_empty(&filters.cluster);
+    let body = html! {
+        header.title {
+            h1 { "Losses" @if let Some(cluster) = cluster { " in " (cluster) } }
+            p { "Writes that an etcd rebuild or restore may have lost." }
+        }
+        (missing)
+        section.card {
+            @if rows.total == 0 {
+                (empty("No data loss recorded", "A record appears here after a rebuild or restore."))
+            } @else {
+                (table(["Record", "Cluster", "State", "Data loss", "Recorded"], rows.page(0)))
+                (next_page(&[("cluster", &filters.cluster)], rows.cursor()))
             }
-            section.card {
-                @if losses.is_empty() {
-                    (empty("No data loss recorded", "A record appears here after a rebuild or restore."))
-                } @else {
-                    (table(["Record", "Cluster", "State", "Data loss", "Recorded"], rows))
-                    (next_page(&[("cluster", &filters.cluster)], next))
-                }
-            }
-        };
-        live_page(&identity, Section::Losses, "Losses", cluster, body)
-    })
-    .await
+        }
+    };
+    Ok(live_page(&identity, Section::Losses, "Losses", cluster, body))
 }
 
 pub(super) async fn page(

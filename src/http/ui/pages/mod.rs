@@ -13,6 +13,7 @@ mod members;
 mod progress;
 mod run;
 mod runbooks;
+pub(super) mod shards;
 
 use std::sync::Arc;
 
@@ -55,7 +56,7 @@ pub(super) fn router() -> Router<Arc<ApiState>> {
 }
 
 /// The query of a list. Empty means unset, because that is how a form sends a blank field.
-#[derive(Default, PartialEq, Deserialize)]
+#[derive(Clone, Default, PartialEq, Deserialize)]
 #[serde(default)]
 struct Filters {
     q: String,
@@ -79,6 +80,10 @@ impl<S: Sync> FromRequestParts<S> for Filters {
 }
 
 impl Filters {
+    fn offset(&self) -> Result<usize, Refusal> {
+        Ok(self.after(|after| after.parse().ok())?.unwrap_or(0))
+    }
+
     fn after<T>(&self, parse: impl Fn(&str) -> Option<T>) -> Result<Option<T>, Refusal> {
         let parsed =
             non_empty(&self.after).map(|after| parse(after).ok_or_else(|| invalid("after", after)));

@@ -1,0 +1,105 @@
+//! Connects the lease to the targets, and pauses clusters whose journal the database has rolled back.
+
+use std::{
+    collections::BTreeMap,
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
+
+use futures::{StreamExt as _, future::BoxFuture, stream};
+use tokio::time::{Instant, sleep};
+
+use quorate_domain::{base::id::ClusterName, cell::Cell, journal::record::Attribution};
+use quorate_engine::{
+    Handle,
+    commands::{CommandError, Order},
+};
+use quorate_store::postgres::Lease;
+use quorate_targets::epoch::{Leader, Stamp};
+
+const CHECK_EVERY: Duration = Duration::from_secs(1);
+const PAUSES_AT_ONCE: usize = 256;
+
+/// The author of the pause. No API token can have this name.
+const PAUSED_BY: &str = "quorate (database rollback)";
+const REASON: &str = "the database has lost recent records, so quorate may not know what it did to this cluster. \
+    Inspect the members, then run `quorate unpause`";
+
+pub(super) struct Leadership {
+    lease: Lease,
+    installation: String,
+    engine: Handle,
+    /// The length of each cluster's journal at the takeover, or the maximum once a rollback has been handled.
+    recovered: BTreeMap<ClusterName, AtomicU64>,
+}
+
+impl Leadership {
+    pub(super) fn new(lease: Lease, installation: String, engine: Handle) -> Self {
+        let cells = engine.state().cells();
+        let recovered =
+            cells.iter().map(|cell| (cell.name().clone(), cell.state.next.into())).collect();
+        Self { lease, installation, engine, recovered }
+    }
+}
+
+impl Leader for Leadership {
+    fn holds_lease(&self) -> bool {
+        self.lease.check().is_ok()
+    }
+
+    fn stamp(&self, cluster: &ClusterName) -> Stamp {
+        let position = self.engine.state().cell(cluster.as_str()).map_or(0, |cell| cell.state.next);
+        Stamp { installation: self.installation.clone(), epoch: self.lease.epoch(), position }
+    }
+
+    fn runs_start_at(&self) -> Instant {
+        Instant::now() + self.lease.run_delay()
+    }
+
+    fn detect_rollback<'a>(&'a self, cluster: &'a ClusterName, seen: u64) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            if let Some(recovered) = self.recovered.get(cluster)
+                && seen > recovered.load(Ordering::Relaxed)
+            {
+                pause(&self.engine, cluster.clone()).await;
+                recovered.store(u64::MAX, Ordering::Relaxed);
+            }
+        })
+    }
+
+    fn rollback(&self, cluster: &ClusterName) -> Option<String> {
+        is_rolled_back(&*self.engine.state().cell(cluster.as_str())?).then(|| REASON.to_owned())
+    }
+}
+
+pub(in crate::app) fn is_rolled_back(cell: &Cell) -> bool {
+    cell.state.paused.as_ref().is_some_and(|pause| pause.said.by == PAUSED_BY)
+}
+
+/// Retries until the pause is durable or the cluster needs none. The loss of the lease ends the process.
+async fn pause(engine: &Handle, cluster: ClusterName) {
+    tracing::error!(%cluster, "pausing repairs: {REASON}");
+    let said = Attribution { by: PAUSED_BY.into(), reason: REASON.into() };
+    let order = Order::Pause { cluster, said, lasts: None };
+    while let Err(CommandError::Store(_) | CommandError::Unanswered | CommandError::Stopped) =
+        engine.command(order.clone()).await
+    {
+        sleep(CHECK_EVERY).await;
+    }
+}
+
+/// Pauses the whole shard when a replica has seen the database lose confirmed commits.
+pub(super) async fn watch_for_rollback(lease: Lease, engine: Handle) {
+    loop {
+        let shards = lease.database().shards().await.unwrap_or_default();
+        if shards.iter().any(|shard| shard.name == lease.shard() && shard.rolled_back) {
+            let names: Vec<_> =
+                engine.state().cells().iter().map(|cell| cell.name().clone()).collect();
+            stream::iter(names)
+                .for_each_concurrent(PAUSES_AT_ONCE, |name| pause(&engine, name))
+                .await;
+            lease.clear_rollback().await.ok();
+        }
+        sleep(CHECK_EVERY).await;
+    }
+}

@@ -1,0 +1,129 @@
+//! Runs the server as one of several replicas on a shared database.
+//!
+//! A process starts as a standby: an [`App`] without clusters, which forwards requests. When it acquires a shard's
+//! lease, a second `App` recovers that shard and takes over the listener. When the lease is lost, the process replaces
+//! itself with a new standby, so that none of its work can continue.
+
+mod isolation;
+pub(super) mod leader;
+pub(super) mod process;
+mod restart;
+mod roster;
+mod shared;
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::{sleep, timeout};
+
+use self::process::{Process, Role};
+use super::{App, Origin, Threads, notify, signals::Signals};
+use crate::config::{Config, Postgres};
+use quorate_domain::rules::Rules;
+use quorate_store::postgres::{Lease, Standby};
+
+/// How long a leader that hands over its shard leaves the lease to the others.
+const HANDOVER: Duration = Duration::from_secs(2);
+const DEREGISTER_WITHIN: Duration = Duration::from_secs(1);
+
+/// What the process does after it has served.
+enum Next {
+    Exit,
+    Restart,
+}
+
+pub(super) async fn serve(
+    origin: Origin,
+    (config, rules): (Config, Rules),
+    postgres: Postgres,
+    threads: Threads<'_>,
+    signals: &mut Signals,
+) -> anyhow::Result<()> {
+    restart::reap_inherited_children();
+    let process = Process::new(origin, config, rules, postgres).await?;
+    let mut roster = tokio::spawn(roster::maintain(process.clone()));
+    tokio::spawn(isolation::watch(process.clone()));
+    tokio::spawn(notify::replica::run(process.clone()));
+    let next = tokio::select! {
+        next = Box::pin(stand_by_then_lead(&process, threads, signals)) => next,
+        error = &mut roster => Err(error?),
+    };
+    roster.abort();
+    timeout(DEREGISTER_WITHIN, process.database.deregister(&process.id)).await.ok();
+    match next? {
+        Next::Exit => Ok(()),
+        Next::Restart => Err(restart::as_standby()),
+    }
+}
+
+async fn stand_by_then_lead(
+    process: &Arc<Process>,
+    threads: Threads<'_>,
+    signals: &mut Signals,
+) -> anyhow::Result<Next> {
+    let mut standby = start(Role { process: process.clone(), lease: None }, threads).await?;
+    tracing::info!(address = process.address, "standing by");
+    let Some(lease) = signals.serve_until(&mut standby, acquire(process)).await? else {
+        return signals.stop(standby).await.map(|()| Next::Exit);
+    };
+    let lease = lease?;
+    let (shard, epoch) = (lease.shard(), lease.epoch());
+    tracing::info!(shard, epoch, "acquired the lease");
+    let led = tokio::select! {
+        led = Box::pin(lead(process, &lease, standby, threads, signals)) => led,
+        reason = lease.ended() => Err(reason.into()),
+    };
+    if let Err(reason) = lease.check() {
+        tracing::error!(shard, epoch, %reason, "lost the lease");
+        return Ok(if signals.is_stopping() { Next::Exit } else { Next::Restart });
+    }
+    // After an error, steps may still be running. The lease then expires, which makes the next leader wait for them.
+    let next = led?;
+    lease.release().await?;
+    tracing::info!(shard, epoch, "released the lease");
+    if matches!(next, Next::Restart) {
+        sleep(HANDOVER).await;
+    }
+    Ok(next)
+}
+
+async fn start(role: Role, threads: Threads<'_>) -> anyhow::Result<App> {
+    App::start_with(role.parts().await?, threads, Some(role)).await
+}
+
+async fn acquire(process: &Process) -> anyhow::Result<Lease> {
+    let mut standby = process.database.standby(&process.id);
+    let mut last_error = String::new();
+    loop {
+        if process.fleet.roster().error.is_none() && !isolation::should_yield(process) {
+            let placement = process.fleet.placement();
+            match standby.try_acquire(&placement.shards().collect::<Vec<_>>()).await {
+                Ok(Some(lease)) => return Ok(lease),
+                Ok(None) => last_error.clear(),
+                Err(error) if !error.retryable() => return Err(error.into()),
+                Err(error) => {
+                    if std::mem::replace(&mut last_error, error.to_string()) != last_error {
+                        tracing::warn!(%error, "cannot acquire a lease; retrying");
+                    }
+                }
+            }
+        }
+        sleep(Standby::POLL_EVERY).await;
+    }
+}
+
+async fn lead(
+    process: &Arc<Process>,
+    lease: &Lease,
+    standby: App,
+    threads: Threads<'_>,
+    signals: &mut Signals,
+) -> anyhow::Result<Next> {
+    let mut app =
+        start(Role { process: process.clone(), lease: Some(lease.clone()) }, threads).await?;
+    process.close_listener();
+    tokio::spawn(standby.stop());
+    tokio::spawn(leader::watch_for_rollback(lease.clone(), app.handle().clone()));
+    let yielded = signals.serve_until(&mut app, isolation::until_yield(process, lease)).await?;
+    signals.stop(app).await?;
+    Ok(if yielded.is_some() { Next::Restart } else { Next::Exit })
+}

@@ -1,0 +1,201 @@
+//! The state that a replica keeps in both of its roles, and what differs between them.
+
+use std::{
+    collections::BTreeMap,
+    net::SocketAddr,
+    sync::{Arc, OnceLock, atomic::AtomicBool},
+};
+
+use anyhow::{Context as _, bail};
+use tokio::{net::TcpListener, sync::watch, task::spawn_blocking};
+
+use super::{leader::Leadership, shared::Tables};
+use crate::{
+    app::{Origin, Parts, VERSION},
+    config::{Config, Postgres, Sources, reload::digest},
+};
+use quorate_domain::{
+    alert::labels::Matchers, base::id::ClusterName, inventory::Cluster, rules::Rules,
+};
+use quorate_engine::Handle;
+use quorate_http::{
+    auth::session::Sessions,
+    replicas::{Fleet, Placement, Replica},
+};
+use quorate_store::{
+    Store, memory,
+    postgres::{Database, Lease},
+};
+use quorate_targets::epoch;
+
+/// Overrides `store.postgres.advertise`, so that replicas can share one configuration file.
+const ADVERTISE: &str = "QUORATE_ADVERTISE";
+
+#[derive(Debug)]
+pub(in crate::app) struct Process {
+    /// New at every start.
+    pub(in crate::app) id: String,
+    /// Where other replicas reach this one.
+    pub(in crate::app) address: String,
+    pub(super) database: Database,
+    pub(in crate::app) fleet: Arc<Fleet>,
+    pub(in crate::app) sessions: Sessions,
+    pub(super) is_isolated: AtomicBool,
+    /// The shard's engine, once this process leads.
+    pub(in crate::app) engine: OnceLock<Handle>,
+    origin: Origin,
+    loaded: watch::Sender<(Arc<Config>, Arc<Rules>)>,
+    /// Both roles accept on this socket, so that a takeover refuses no connection.
+    listener: watch::Sender<Option<std::net::TcpListener>>,
+}
+
+impl Process {
+    pub(super) async fn new(
+        origin: Origin,
+        config: Config,
+        rules: Rules,
+        postgres: Postgres,
+    ) -> anyhow::Result<Arc<Self>> {
+        let listener = TcpListener::bind(config.listen).await;
+        let listener = listener.with_context(|| format!("cannot listen on {}", config.listen))?;
+        let address = advertised(&postgres, listener.local_addr()?)?;
+        let durability = postgres.options.durability.as_str();
+        let database = Database::new(postgres.options, VERSION)?;
+        let placement = Placement::new(&config.clusters, digest(&config, &rules));
+        Ok(Arc::new(Self {
+            id: format!("{address}/{}", uuid::Uuid::now_v7()),
+            address,
+            fleet: Arc::new(Fleet::new(placement, durability, Arc::new(Tables(database.clone())))?),
+            database,
+            sessions: Sessions::shared()?,
+            is_isolated: AtomicBool::new(false),
+            engine: OnceLock::new(),
+            origin,
+            loaded: watch::Sender::new((config.into(), rules.into())),
+            listener: watch::Sender::new(Some(listener.into_std()?)),
+        }))
+    }
+
+    /// The configuration in effect.
+    pub(in crate::app) fn config(&self) -> Arc<Config> {
+        self.loaded.borrow().0.clone()
+    }
+
+    pub(in crate::app) async fn reloaded(self: Arc<Self>, config: Config, rules: Arc<Rules>) {
+        let publish = move || {
+            self.fleet.set_placement(Placement::new(&config.clusters, digest(&config, &rules)));
+            self.loaded.send_replace((config.into(), rules));
+        };
+        spawn_blocking(publish).await.ok();
+    }
+
+    pub(in crate::app) fn listener(&self) -> std::io::Result<TcpListener> {
+        let listener = self.listener.borrow();
+        TcpListener::from_std(
+            listener.as_ref().ok_or(std::io::ErrorKind::NotConnected)?.try_clone()?,
+        )
+    }
+
+    /// Leaves the socket to the running server, so that connections are refused once it stops.
+    pub(super) fn close_listener(&self) {
+        self.listener.send_replace(None);
+    }
+}
+
+fn advertised(postgres: &Postgres, listen: SocketAddr) -> anyhow::Result<String> {
+    let host = match std::env::var(ADVERTISE).ok().or_else(|| postgres.advertise.clone()) {
+        Some(host) => host,
+        None if listen.ip().is_unspecified() => {
+            std::fs::read_to_string("/proc/sys/kernel/hostname")?.trim().to_owned()
+        }
+        None => listen.ip().to_string(),
+    };
+    Postgres::address(&host, listen.port())
+        .with_context(|| format!("cannot advertise {host:?}: set {ADVERTISE} to HOST or HOST:PORT"))
+}
+
+/// Fails if the configuration puts a cluster into a shard that does not hold its history.
+pub(super) fn check_bindings(
+    config: &Config,
+    bindings: &BTreeMap<ClusterName, String>,
+) -> anyhow::Result<()> {
+    for cluster in &config.clusters {
+        let (name, configured) = (&cluster.name, cluster.shard());
+        if let Some(bound) = bindings.get(name).filter(|bound| *bound != configured) {
+            bail!(
+                "cluster {name} is configured for shard {configured}, but its history is in shard {bound}. \
+                 Restore `shard: {bound}`, or stop all replicas and run `quorate store move`"
+            );
+        }
+    }
+    Ok(())
+}
+
+/// A leader if it has a lease, and otherwise a standby.
+#[derive(Clone, Debug)]
+pub(in crate::app) struct Role {
+    pub(in crate::app) process: Arc<Process>,
+    pub(in crate::app) lease: Option<Lease>,
+}
+
+impl Role {
+    pub(in crate::app) fn owns(&self, cluster: &Cluster) -> bool {
+        self.lease.as_ref().is_some_and(|lease| lease.shard() == cluster.shard())
+    }
+
+    /// The clusters of other shards.
+    pub(in crate::app) fn foreign(&self, config: &Config) -> Vec<(ClusterName, Matchers)> {
+        let foreign = config.clusters.iter().filter(|cluster| !self.owns(cluster));
+        foreign.map(|cluster| (cluster.name.clone(), cluster.matches.clone())).collect()
+    }
+
+    pub(in crate::app) fn replica(&self) -> Replica {
+        Replica {
+            fleet: self.process.fleet.clone(),
+            shard: self.lease.as_ref().map(|lease| lease.shard().to_owned()),
+        }
+    }
+
+    /// Binds new clusters to this shard. Fails if the configuration changes a cluster's shard.
+    pub(in crate::app) async fn bind(&self, config: &Config) -> anyhow::Result<()> {
+        check_bindings(config, &self.process.database.bindings().await?)?;
+        let Some(lease) = &self.lease else { return Ok(()) };
+        let own = config.clusters.iter().filter(|cluster| self.owns(cluster));
+        let names: Vec<_> = own.map(|cluster| cluster.name.clone()).collect();
+        check_bindings(config, &lease.bind(&names).await?)
+    }
+
+    pub(super) async fn parts(&self) -> anyhow::Result<Parts> {
+        let (config, rules) = self.process.loaded.borrow().clone();
+        let store: Arc<dyn Store> = match &self.lease {
+            Some(lease) => {
+                self.bind(&config).await?;
+                lease.open_store().await?
+            }
+            None => memory(),
+        };
+        let (role, origin) = (self.clone(), self.process.origin.clone());
+        let assemble = move || {
+            let sources = Sources::of(origin.file.as_deref(), &config);
+            Parts::assemble(
+                origin,
+                sources,
+                (*config).clone(),
+                (*rules).clone(),
+                store,
+                |cluster| role.owns(cluster),
+            )
+        };
+        Ok(spawn_blocking(assemble).await?)
+    }
+
+    /// Puts a leader's effects under its lease. Call it after recovery and before the engine runs.
+    pub(in crate::app) async fn fence(&self, engine: &Handle) -> anyhow::Result<()> {
+        if let Some(lease) = &self.lease {
+            let installation = self.process.database.installation_id().await?;
+            epoch::install(Arc::new(Leadership::new(lease.clone(), installation, engine.clone())));
+            self.process.engine.get_or_init(|| engine.clone());
+        }
+        Ok(())
+    }
+}

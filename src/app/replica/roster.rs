@@ -1,0 +1,106 @@
+//! Publishes this replica in the database, and keeps its view of the others current.
+
+use std::{
+    convert::Infallible,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
+
+use tokio::time::{Instant, sleep};
+
+use super::{
+    process::{Process, check_bindings},
+    shared::LOGOUTS,
+};
+use crate::app::VERSION;
+use quorate_http::{
+    auth::local_token::random_hex,
+    replicas::{Peer, PeerInfo, Roster, certificate_digest},
+};
+use quorate_store::postgres::{Error, Replica};
+
+const READ_EVERY: Duration = Duration::from_millis(500);
+const PRUNE_EVERY: Duration = Duration::from_mins(1);
+
+/// Reconnects after every outage. Returns only an error that retrying cannot fix.
+pub(super) async fn maintain(process: Arc<Process>) -> anyhow::Error {
+    loop {
+        let Err(error) = follow(&process).await;
+        if !error.downcast_ref().is_some_and(Error::retryable) {
+            return error;
+        }
+        let (last, error) = (process.fleet.roster(), Some(error.to_string()));
+        if last.error != error {
+            tracing::error!(error, "the database is unavailable; retrying");
+        }
+        // The last known leaders may still reach the database.
+        process.fleet.set_roster(Roster { error, ..(*last).clone() });
+        sleep(READ_EVERY).await;
+    }
+}
+
+async fn follow(process: &Process) -> anyhow::Result<Infallible> {
+    let database = &process.database;
+    database.migrate().await?;
+    if process.engine.get().is_none() {
+        check_bindings(&process.config(), &database.bindings().await?)?;
+    }
+    let key =
+        String::from_utf8(database.secret("sessions", random_hex::<32>()?.as_bytes()).await?)?;
+    tracing::info!(url = %database.options().url, "connected to the database");
+    let (mut publish_at, mut prune_at, mut durability_error) =
+        (Instant::now(), Instant::now(), None);
+    loop {
+        if Instant::now() >= publish_at {
+            publish_at = Instant::now() + database.options().timing.renew_every;
+            let details = serde_json::to_string(&describe(process))?;
+            database.register(&Replica { id: process.id.clone(), details }).await?;
+            durability_error = database.status().await?.durability_problem;
+        }
+        if Instant::now() >= prune_at {
+            prune_at = Instant::now() + PRUNE_EVERY;
+            database.prune().await?;
+        }
+        let logouts = database.expiring_set(LOGOUTS).keys().await?;
+        process.sessions.synchronise(&key, logouts.into_iter().flat_map(String::from_utf8));
+        process.fleet.set_roster(Roster {
+            durability_error: durability_error.clone(),
+            ..read(process).await?
+        });
+        sleep(READ_EVERY).await;
+    }
+}
+
+fn describe(process: &Process) -> PeerInfo {
+    PeerInfo {
+        address: process.address.clone(),
+        // An unreadable certificate must not make the others fall back to plain HTTP.
+        certificate: process
+            .config()
+            .tls
+            .as_ref()
+            .map(|tls| certificate_digest(&tls.cert).unwrap_or_default()),
+        token: process.fleet.token.clone(),
+        version: VERSION.into(),
+        configuration: process.fleet.placement().digest.clone(),
+        is_isolated: process.is_isolated.load(Ordering::Relaxed),
+    }
+}
+
+async fn read(process: &Process) -> anyhow::Result<Roster> {
+    let shards = process.database.shards().await?;
+    let leases = shards
+        .into_iter()
+        .filter_map(|shard| Some((shard.name, (shard.holder?, shard.epoch))))
+        .collect();
+    let (last, mut roster) = (process.fleet.roster(), Roster { leases, ..Roster::default() });
+    for Replica { id, details } in process.database.replicas().await? {
+        let Ok(info) = serde_json::from_str::<PeerInfo>(&details) else { continue };
+        let peer = match last.peers.get(&id) {
+            Some(peer) if peer.info == info => peer.clone(),
+            _ => Arc::new(Peer::new(info)?),
+        };
+        roster.peers.insert(id, peer);
+    }
+    Ok(roster)
+}

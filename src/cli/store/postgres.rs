@@ -1,0 +1,229 @@
+//! `store copy` and `store move`, which work on the database while no replica runs.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fs::{self, File},
+    io::{self, Write as _},
+    os::unix::fs::OpenOptionsExt as _,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, bail, ensure};
+use clap::{ArgGroup, Args};
+
+use crate::{
+    app::{NOTIFICATIONS_FILE, VERSION},
+    cli::{Failed, out::Out},
+    config::{self, Config, builtin},
+};
+use quorate_domain::{
+    alert::Alert,
+    base::{id::ClusterName, text::count, time::Time},
+    incident::owners::{Owner, Owners},
+    inventory::DEFAULT_SHARD,
+    rules::yaml::read::Names,
+};
+use quorate_engine::fold_journal;
+use quorate_http::audit;
+use quorate_store::{
+    Store,
+    postgres::{Database, Lease, Summary, copy_from_embedded, copy_to_embedded, move_clusters},
+};
+use quorate_targets::dispatch::catalogue::catalogue;
+
+const AUDIT_PAGE: u32 = 1000;
+
+#[derive(Debug, Args)]
+#[command(group(ArgGroup::new("direction").required(true)))]
+pub(crate) struct CopyArgs {
+    /// The configuration file that has `store.postgres`.
+    #[arg(long, value_name = "FILE", default_value = "quorate.yaml")]
+    config: PathBuf,
+    /// Copy this embedded store into the database.
+    #[arg(long, value_name = "FOLDER", group = "direction")]
+    from: Option<PathBuf>,
+    /// Copy the database into this new directory.
+    #[arg(long, value_name = "FOLDER", group = "direction")]
+    to: Option<PathBuf>,
+    /// The shard to read or write.
+    #[arg(long, default_value = DEFAULT_SHARD)]
+    shard: String,
+}
+
+fn with_database(
+    file: &Path,
+    work: impl AsyncFnOnce(&Config, &Database) -> anyhow::Result<()>,
+) -> Result<(), Failed> {
+    let run = || {
+        let name = file.display();
+        let opened = config::open_without_secrets(Some(file), Path::new(""), &catalogue()).valid;
+        let (config, _) = opened
+            .with_context(|| format!("{name} cannot be loaded. Run `quorate check {name}`"))?;
+        let postgres = config
+            .postgres
+            .clone()
+            .with_context(|| format!("{name} has no `store.postgres` section"))?;
+        tokio::runtime::Runtime::new()?.block_on(async {
+            let database = Database::new(postgres.options, VERSION)?;
+            database.migrate().await?;
+            work(&config, &database).await
+        })
+    };
+    run().map_err(|error: anyhow::Error| Failed::No(format!("{error:#}")))
+}
+
+async fn with_lease<T>(
+    database: &Database,
+    shard: &str,
+    work: impl AsyncFnOnce(&Lease) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    let lease = database.acquire_idle(shard, "quorate store").await?;
+    let result = work(&lease).await;
+    // A lease that cannot be released expires.
+    lease.release().await.ok();
+    result
+}
+
+pub(in crate::cli) fn copy(args: &CopyArgs, out: &mut Out) -> Result<(), Failed> {
+    with_database(&args.config, async |_, database| {
+        let shard = &args.shard;
+        ensure!(Names::Kebab.fits(shard), "{shard:?} is not a valid shard name");
+        let summary = match (&args.from, &args.to) {
+            (Some(folder), _) => {
+                with_lease(database, shard, async |lease| import(folder, lease).await).await?
+            }
+            (_, Some(folder))
+                if database.shards().await?.iter().any(|known| known.name == *shard) =>
+            {
+                with_lease(database, shard, async |lease| export(lease, folder).await).await?
+            }
+            _ => bail!("the database has no shard {shard}"),
+        };
+        let (records, alerts) =
+            (count(summary.entries, "journal record"), count(summary.alerts, "alert"));
+        out.line(format!("Copied and verified {records} and {alerts}."));
+        Ok(())
+    })
+}
+
+fn read_optional(path: &Path) -> anyhow::Result<Vec<u8>> {
+    match fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(Vec::new()),
+        read => read.with_context(|| format!("cannot read {}", path.display())),
+    }
+}
+
+async fn import(folder: &Path, lease: &Lease) -> anyhow::Result<Summary> {
+    let notifications = read_optional(&folder.join(NOTIFICATIONS_FILE))?;
+    let log = folder.join(audit::FILE);
+    let log = [read_optional(&log.with_added_extension("1"))?, read_optional(&log)?].join(&b'\n');
+    let summary = copy_from_embedded(folder, lease).await?;
+    if !notifications.is_empty() {
+        lease.save_notifications(&notifications).await?;
+    }
+    for line in String::from_utf8_lossy(&log).lines() {
+        // A crash can leave a partial line.
+        if let Ok(entry) = serde_json::from_str::<audit::Entry>(line) {
+            let appended = lease.database().append_audit(entry.by.as_deref(), line).await;
+            appended.context("the journal was copied, but the audit log is incomplete")?;
+        }
+    }
+    Ok(summary)
+}
+
+async fn export(lease: &Lease, folder: &Path) -> anyhow::Result<Summary> {
+    let (notifications, mut log, mut before) =
+        (lease.load_notifications().await?, Vec::new(), None);
+    loop {
+        let page = lease.database().audit(None, before, AUDIT_PAGE).await?;
+        let Some(last) = page.last() else { break };
+        before = Some(last.id);
+        log.extend(page.into_iter().map(|row| row.body + "\n"));
+    }
+    log.reverse();
+    let summary = copy_to_embedded(lease, folder).await?;
+    builtin::mark_new_store(folder)?;
+    let write = |name, bytes: &[u8]| {
+        let mut file =
+            File::options().write(true).create_new(true).mode(0o600).open(folder.join(name))?;
+        file.write_all(bytes).and_then(|()| file.sync_all())
+    };
+    write(audit::FILE, log.concat().as_bytes())?;
+    if let Some(notifications) = notifications {
+        write(NOTIFICATIONS_FILE, &notifications)?;
+    }
+    Ok(summary)
+}
+
+/// Moves each cluster's history to the shard that the configuration names.
+pub(in crate::cli) fn move_to_shards(file: &Path, out: &mut Out) -> Result<(), Failed> {
+    with_database(file, async |config, database| {
+        let bindings = database.bindings().await?;
+        let mut moves = BTreeMap::<_, Vec<_>>::new();
+        for cluster in &config.clusters {
+            if let Some(bound) =
+                bindings.get(&cluster.name).filter(|bound| *bound != cluster.shard())
+            {
+                moves.entry((bound, cluster.shard())).or_default().push(cluster.name.clone());
+            }
+        }
+        if moves.is_empty() {
+            out.line("Every cluster is already in its configured shard.");
+        }
+        for ((from, to), clusters) in moves {
+            let work = async |source: &Lease| {
+                with_lease(database, to, async |target| {
+                    let alerts = prepare_move(config, source, target, &clusters).await?;
+                    Ok(move_clusters(source, target, &clusters, &alerts).await?)
+                })
+                .await
+            };
+            with_lease(database, from, work).await?;
+            out.line(format!(
+                "Moved {} from shard {from} to {to}.",
+                count(clusters.len(), "cluster")
+            ));
+        }
+        Ok(())
+    })
+}
+
+/// Refuses clusters with an open run. Returns the ids of the clusters' alerts that the target does not have yet.
+async fn prepare_move(
+    config: &Config,
+    source: &Lease,
+    target: &Lease,
+    clusters: &[ClusterName],
+) -> anyhow::Result<Vec<i64>> {
+    let store = source.open_store().await?;
+    let journals = fold_journal(&store).await?;
+    for name in clusters {
+        if let Some(run) = journals.get(name).and_then(|journal| journal.state.open_run()) {
+            bail!(
+                "cluster {name} has an open run, {}. Finish or abandon it before the move",
+                run.id.short()
+            );
+        }
+    }
+    let owners = Owners::new(
+        config.clusters.iter().map(|cluster| (cluster.name.clone(), cluster.matches.clone())),
+    );
+    let known: BTreeSet<_> =
+        read_alerts(&*target.open_store().await?).await?.iter().map(Alert::fingerprint).collect();
+    let mut alerts = read_alerts(&*store).await?;
+    alerts.retain(|alert| matches!(owners.owner(&alert.labels), Owner::Cluster(name) if clusters.contains(&name)));
+    Ok(alerts
+        .iter()
+        .filter(|alert| !known.contains(&alert.fingerprint()))
+        .map(|alert| alert.id)
+        .collect())
+}
+
+/// Reads all alerts, and closes the store.
+async fn read_alerts(store: &dyn Store) -> anyhow::Result<Vec<Alert>> {
+    let rows = store.alerts().await?;
+    store.close().await?;
+    rows.into_iter()
+        .map(|row| Ok(Alert::from_row(row.id, &row.body.unwrap_or_default(), Time(0))?))
+        .collect()
+}

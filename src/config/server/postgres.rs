@@ -1,0 +1,146 @@
+//! Reads `store.postgres`, and checks that the rest of the configuration suits replicas.
+
+use std::{
+    fmt,
+    net::{IpAddr, SocketAddr},
+};
+
+use crate::config::{
+    Config,
+    values::field::{Folder, host_of},
+};
+use quorate_domain::{
+    inventory::{Cluster, Transport},
+    rules::{
+        codes,
+        yaml::{
+            Node,
+            read::{Fields, Sink, head, text, word},
+        },
+    },
+};
+use quorate_store::postgres::{Durability, Options, Url};
+
+/// The settings of a shared store.
+#[derive(Clone, Debug)]
+pub struct Postgres {
+    pub(crate) options: Options,
+    /// The host, and optionally the port, at which other replicas reach this one.
+    pub(crate) advertise: Option<String>,
+}
+
+impl fmt::Display for Postgres {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Options { url, password_file, ca_file, schema, durability, .. } = &self.options;
+        write!(f, "{url} (schema {schema}, {}", durability.as_str())?;
+        let files = password_file.iter().chain(ca_file).map(|file| file.display().to_string());
+        files.chain(self.advertise.clone()).try_for_each(|detail| write!(f, ", {detail}"))?;
+        f.write_str(")")
+    }
+}
+
+impl Postgres {
+    /// Turns `HOST` or `HOST:PORT` into `HOST:PORT`.
+    pub(crate) fn address(text: &str, default_port: u16) -> Option<String> {
+        let literal =
+            text.parse().or_else(|_| text.parse().map(|ip| SocketAddr::new(ip, default_port)));
+        if let Ok(address) = literal {
+            return (!address.ip().is_unspecified()).then(|| address.to_string());
+        }
+        let (host, port) = match text.split_once(':') {
+            Some((host, port)) => (host, port.parse().ok()?),
+            None => (text, default_port),
+        };
+        let is_name = !host.is_empty()
+            && host.chars().all(|c| c.is_ascii_alphanumeric() || "-._".contains(c));
+        is_name.then(|| format!("{host}:{port}"))
+    }
+}
+
+pub(in crate::config) fn read(
+    node: &Node,
+    folder: &Folder<'_>,
+    sink: &mut Sink<'_>,
+) -> Option<Postgres> {
+    let mut fields = Fields::of(node, sink)?;
+    let url = fields.need("url", sink).and_then(|node| {
+        let url = text(node, sink)?.parse::<Url>();
+        url.map_err(|error| sink.add(&codes::BAD_URL, &node.span, error.to_string())).ok()
+    });
+    let password_file = fields.get("password_file").and_then(|node| folder.file(node, sink));
+    let ca_file = fields.get("ca_file").and_then(|node| folder.file(node, sink));
+    let schema = fields.get("schema").and_then(|node| text(node, sink));
+    let mode = fields
+        .get("durability")
+        .and_then(|node| word(node, &Durability::ALL.map(Durability::as_str), sink));
+    let durability =
+        Durability::ALL.into_iter().find(|one| Some(one.as_str()) == mode).unwrap_or_default();
+    let advertise = fields.get("advertise").and_then(|node| {
+        let host = text(node, sink)?;
+        if Postgres::address(host, 0).is_none() {
+            sink.add(
+                &codes::BAD_URL,
+                &node.span,
+                "`advertise` must be this replica's HOST or HOST:PORT",
+            );
+        }
+        Some(host.to_owned())
+    });
+    fields.finish(sink);
+    let mut options = Options { password_file, ca_file, durability, ..Options::new(url?) };
+    options.schema = schema.map_or(options.schema, str::to_owned);
+    if let Err(error) = options.validate() {
+        sink.add(&codes::REPLICAS, &head(sink.text(), &node.span), error.to_string());
+    }
+    Some(Postgres { options, advertise })
+}
+
+pub(in crate::config) fn check(root: &Node, config: &Config, sink: &mut Sink<'_>) {
+    let Some(postgres) = &config.postgres else { return };
+    let span = root.get("store").map_or(0..0, |node| head(sink.text(), &node.span));
+    if config.tokens.is_empty() && config.proxy.is_none() {
+        let help = "add `api: {tokens: [{name: …, role: approver, file: …}]}`";
+        sink.add_help(
+            &codes::REPLICAS,
+            &span,
+            "replicas have no local token, so they need `api.tokens` or `api.proxy`",
+            help,
+        );
+    }
+    let has_local_host =
+        |cluster: &Cluster| cluster.hosts.values().any(|host| host.transport == Transport::Local);
+    if let Some(cluster) = config.clusters.iter().find(|cluster| has_local_host(cluster)) {
+        let message = format!(
+            "cluster {} uses `transport: local`, which would mean another machine after a failover",
+            cluster.name
+        );
+        sink.add_help(&codes::REPLICAS, &span, message, "reach its hosts with `transport: ssh`");
+    }
+    for (server, _) in postgres.options.url.hosts() {
+        if let Some(cluster) = config.clusters.iter().find(|cluster| manages(cluster, &server)) {
+            let message = format!(
+                "the database server {server} is a host of cluster {}, and would fail together with it",
+                cluster.name
+            );
+            sink.add_help(
+                &codes::REPLICAS,
+                &span,
+                message,
+                "run PostgreSQL outside the clusters that quorate repairs",
+            );
+        }
+    }
+}
+
+/// A loopback address is a tunnel or a pooler, and says nothing about where the server runs.
+fn manages(cluster: &Cluster, server: &str) -> bool {
+    if server == "localhost" || server.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback()) {
+        return false;
+    }
+    let hosts = cluster
+        .hosts
+        .iter()
+        .map(|(name, host)| host.address.clone().unwrap_or_else(|| name.to_string()));
+    let members = cluster.etcd.members.iter().filter_map(|member| host_of(&member.peer));
+    hosts.chain(members).any(|host| host.eq_ignore_ascii_case(server))
+}

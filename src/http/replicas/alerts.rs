@@ -1,0 +1,127 @@
+//! Divides a webhook's alerts among the shards. It is acknowledged only when every part is durable.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use axum::{
+    Json,
+    body::Bytes,
+    extract::{Request, State},
+};
+use futures::future::join_all;
+use serde::{Deserialize, Serialize};
+
+use super::{Placement, Replica, peer, require_peer};
+use crate::{
+    ANSWER_WITHIN, ApiState, auth::webhook::Reserved, error::Refusal, routes::webhook,
+    server::request_limits::Class, views::Receipt,
+};
+use quorate_domain::{
+    alert::{Incoming, labels::Labels},
+    base::time::Time,
+    incident::owners::{Owner, Owners},
+};
+
+pub(crate) const PATH: &str = "/-/replica/alerts";
+
+/// A parsed alert: labels, whether it fires, start and end in milliseconds, and whether it is silenced.
+#[derive(Serialize, Deserialize)]
+struct Encoded<S>(Vec<(S, S)>, bool, i64, Option<i64>, Option<bool>);
+
+fn encode(alert: &Incoming) -> Encoded<&str> {
+    let Incoming { labels, firing, starts_at, ends_at, silenced } = alert;
+    Encoded(labels.iter().collect(), *firing, starts_at.0, ends_at.map(|end| end.0), *silenced)
+}
+
+fn decode(Encoded(labels, firing, start, end, silenced): Encoded<String>) -> Incoming {
+    Incoming {
+        labels: Labels::new(labels),
+        firing,
+        starts_at: Time(start),
+        ends_at: end.map(Time),
+        silenced,
+    }
+}
+
+fn shard_of<'p>(placement: &'p Placement, owners: &Owners, alert: &Incoming) -> &'p str {
+    match (placement.shards().len() > 1).then(|| owners.owner(&alert.labels)) {
+        Some(Owner::Cluster(name)) => placement.shard_of(name.as_str()),
+        _ => placement.fallback(),
+    }
+}
+
+/// Stores each alert in its shard. Available shards keep their parts even if another fails.
+pub(crate) async fn distribute(
+    api: &ApiState,
+    replica: &Replica,
+    alerts: Vec<Incoming>,
+    signature: Option<&Reserved>,
+    guard: impl Send + Sync + 'static,
+) -> Result<Receipt, Refusal> {
+    if let Some(signature) = signature {
+        signature.check_shared(&*replica.fleet.shared).await?;
+    }
+    let (placement, owners) = (replica.fleet.placement(), api.handle.state().alerts.owners());
+    let mut parts = BTreeMap::<&str, Vec<Incoming>>::new();
+    for alert in alerts {
+        parts.entry(shard_of(&placement, &owners, &alert)).or_default().push(alert);
+    }
+    let (guard, mut storing) = (&Arc::new(guard), Vec::new());
+    for (shard, alerts) in parts {
+        storing.push(async move {
+            if replica.leads(shard) {
+                webhook::store(api, alerts, guard.clone()).await
+            } else {
+                forward(replica, shard, &alerts).await
+            }
+        });
+    }
+    let mut total = Receipt { accepted: 0, unmatched: 0, unheard: 0, invalid: 0 };
+    for receipt in join_all(storing).await {
+        // A 4xx would make the sender drop the alerts.
+        let receipt = receipt.map_err(|refusal| Refusal::Unavailable(refusal.message().into()))?;
+        total.accepted += receipt.accepted;
+        total.unmatched += receipt.unmatched;
+        total.unheard += receipt.unheard;
+    }
+    if let Some(signature) = signature {
+        signature.spend_shared(&*replica.fleet.shared).await?;
+    }
+    Ok(total)
+}
+
+async fn forward(replica: &Replica, shard: &str, alerts: &[Incoming]) -> Result<Receipt, Refusal> {
+    let leader = replica.fleet.leader(shard)?;
+    let body = serde_json::to_vec(&alerts.iter().map(encode).collect::<Vec<_>>());
+    let body = Bytes::from(body.map_err(|error| Refusal::unusable(error.to_string()))?);
+    let request =
+        Request::post(PATH).body(body).map_err(|error| Refusal::unusable(error.to_string()))?;
+    peer::json(leader.send(shard, request, ANSWER_WITHIN).await?).await
+}
+
+/// Receives this shard's part from another replica.
+pub(crate) async fn receive(
+    State(api): State<Arc<ApiState>>,
+    mut request: Request,
+) -> Result<Json<Receipt>, Refusal> {
+    require_peer(&api, &mut request)?;
+    let _permit = api.request_limits.take(Class::Webhook)?;
+    let (parts, body) = request.into_parts();
+    let body = api
+        .body_budget
+        .read(&parts.headers, body, api.settings().webhook_bodies_max, &mut 0)
+        .await?;
+    let alerts: Vec<_> = serde_json::from_slice(&body.bytes)
+        .map_err(|error| Refusal::unusable(error.to_string()))?;
+    let alerts: Vec<_> = alerts.into_iter().map(decode).collect();
+    let is_ours = api.replica().is_some_and(|replica| {
+        let (placement, owners) = (replica.fleet.placement(), api.handle.state().alerts.owners());
+        alerts.iter().all(|alert| replica.leads(shard_of(&placement, &owners, alert)))
+    });
+    if !is_ours {
+        return Err(Refusal::Unavailable(
+            "The replicas disagree about an alert's shard. Give all replicas the same inventory."
+                .into(),
+        ));
+    }
+    webhook::store(&api, alerts, body).await.map(Json)
+}

@@ -1,0 +1,104 @@
+//! Reports leases, durability and configuration drift, for the API, `doctor` and the metrics.
+
+use std::sync::Arc;
+
+use axum::{Json, extract::State};
+
+use super::{Fleet, Replica, Roster};
+use crate::{
+    ApiState,
+    auth::Caller,
+    views::{ReplicaView, ReplicasView, Tried},
+};
+use quorate_telemetry::metrics::ReplicaScrape;
+
+/// List the replicas and check their health.
+///
+/// Both lists are empty with the embedded store.
+#[utoipa::path(
+    get, path = "/api/v1/replicas", security(("token" = ["viewer"])),
+    responses((status = OK, body = ReplicasView))
+)]
+pub(crate) async fn replicas(State(api): State<Arc<ApiState>>, _: Caller) -> Json<ReplicasView> {
+    let Some(Replica { fleet, .. }) = api.replica() else { return Json(ReplicasView::default()) };
+    let roster = fleet.roster();
+    let replicas = roster.peers.iter().map(|(id, peer)| {
+        let lease = roster.leases.iter().find(|(_, (holder, _))| holder == id);
+        ReplicaView {
+            address: peer.info.address.clone(),
+            shard: lease.map(|(shard, _)| shard.clone()),
+            epoch: lease.map(|(_, (_, epoch))| *epoch),
+            version: peer.info.version.clone(),
+            configuration: peer.info.configuration.clone(),
+        }
+    });
+    Json(ReplicasView { replicas: replicas.collect(), findings: fleet.findings() })
+}
+
+fn finding(what: &str, of: &str, result: Result<String, String>) -> Tried {
+    Tried {
+        what: what.into(),
+        of: of.into(),
+        ok: result.is_ok(),
+        text: result.unwrap_or_else(|problem| problem),
+    }
+}
+
+impl Fleet {
+    /// The addresses of the replicas whose inventory or rules differ from this one's.
+    fn drifted<'r>(&self, roster: &'r Roster) -> Vec<&'r str> {
+        let own = &self.placement().digest;
+        let others =
+            roster.peers.values().map(|peer| &peer.info).filter(|info| info.token != self.token);
+        others.filter(|info| info.configuration != *own).map(|info| info.address.as_str()).collect()
+    }
+
+    pub(crate) fn findings(&self) -> Vec<Tried> {
+        let roster = self.roster();
+        if let Some(error) = &roster.error {
+            return vec![finding("database", "PostgreSQL", Err(error.clone()))];
+        }
+        let durability =
+            roster.durability_error.clone().map_or_else(|| Ok(self.durability.to_owned()), Err);
+        let mut findings = vec![finding("durability", "PostgreSQL", durability)];
+        for shard in self.placement().shards() {
+            let leader =
+                roster.leader(shard).map(|leader| format!("held by {}", leader.info.address));
+            let missing =
+                || "the shard has no leader. Run at least one replica for each shard".to_owned();
+            findings.push(finding("lease", shard, leader.ok_or_else(missing)));
+        }
+        let standbys = match roster.standbys().count() {
+            0 => Err("no replica can take over. Start another one".to_owned()),
+            count => Ok(format!("{count} available")),
+        };
+        let configuration = match &self.drifted(&roster)[..] {
+            [] => Ok("all have the same inventory and rules".to_owned()),
+            drifted => Err(format!(
+                "the inventory or rules differ on {}. Deploy the same files everywhere",
+                drifted.join(", ")
+            )),
+        };
+        findings.extend([
+            finding("standby", "replicas", standbys),
+            finding("configuration", "replicas", configuration),
+        ]);
+        findings
+    }
+}
+
+impl Replica {
+    pub(crate) fn scrape(&self) -> ReplicaScrape {
+        let (roster, placement) = (self.fleet.roster(), self.fleet.placement());
+        let epoch =
+            |shard| roster.leader(shard).and(roster.leases.get(shard)).map(|(_, epoch)| *epoch);
+        ReplicaScrape {
+            leads: self.shard.clone(),
+            epochs: placement.shards().map(|shard| (shard.to_owned(), epoch(shard))).collect(),
+            standbys: roster.standbys().count(),
+            drifted: self.fleet.drifted(&roster).len(),
+            is_connected: roster.error.is_none(),
+            durability: (self.fleet.durability, roster.durability_error.is_none()),
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! Collects a list's rows from all shards. Each leader renders its own rows, and the page merges them by sort key.
+
+use std::{ops::Range, sync::Arc};
+
+use axum::{
+    Extension, Json, Router,
+    extract::{Path, Request, State},
+    routing::get,
+};
+use futures::future::join;
+use maud::{Markup, PreEscaped, html};
+use serde::{Deserialize, Serialize};
+
+use super::{Filters, ROWS_MAX, alerts, doctor, fleet, losses};
+use crate::{
+    ApiState, error::Refusal, replicas::require_peer, server::request_limits::Class,
+    ui::widgets::encode,
+};
+
+pub(in crate::ui) fn router() -> Router<Arc<ApiState>> {
+    Router::new()
+        .route("/-/replica/rows/{list}", get(serve).route_layer(Extension(fleet::Cache::default())))
+}
+
+#[derive(Clone, Copy, Debug, Deserialize)]
+pub(super) enum List {
+    Fleet,
+    Alerts,
+    Losses,
+    Doctor,
+}
+
+/// Rendered rows, each with its sort key.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct Rows {
+    rendered: Vec<(String, Vec<String>)>,
+    /// The rows that precede the rendered ones.
+    skipped: usize,
+    pub(super) total: usize,
+}
+
+impl Rows {
+    pub(super) fn new<const N: usize>(
+        skipped: usize,
+        total: usize,
+        rows: impl Iterator<Item = (String, [Markup; N])>,
+    ) -> Self {
+        Self {
+            rendered: rows
+                .map(|(key, cells)| (key, cells.map(Markup::into_string).into()))
+                .collect(),
+            skipped,
+            total,
+        }
+    }
+
+    fn merge(&mut self, other: Self, is_descending: bool) {
+        self.total += other.total;
+        self.rendered.extend(other.rendered);
+        self.rendered.sort_by(|(a, _), (b, _)| if is_descending { b.cmp(a) } else { a.cmp(b) });
+    }
+
+    pub(super) fn page<const N: usize>(&self, offset: usize) -> impl Iterator<Item = [Markup; N]> {
+        let rows = self.rendered.iter().skip(offset - self.skipped).take(ROWS_MAX);
+        rows.map(|(_, cells)| {
+            std::array::from_fn(|n| PreEscaped(cells.get(n).cloned().unwrap_or_default()))
+        })
+    }
+
+    /// The key of the first page's last row, if more rows follow.
+    pub(super) fn cursor(&self) -> Option<&str> {
+        self.rendered
+            .get(ROWS_MAX - 1)
+            .filter(|_| self.total > ROWS_MAX)
+            .map(|(key, _)| key.as_str())
+    }
+}
+
+/// One shard's part of a list. Only the fleet page uses more than `rows`.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(super) struct Part {
+    pub(super) rows: Rows,
+    pub(super) tasks: Rows,
+    /// The matching clusters of each severity.
+    pub(super) severities: [usize; 4],
+    pub(super) clusters: usize,
+}
+
+impl From<Rows> for Part {
+    fn from(rows: Rows) -> Self {
+        Self { rows, ..Self::default() }
+    }
+}
+
+/// The rows to render for the page at an offset. After a merge, any of a shard's earlier rows could be on that page.
+pub(super) fn window(api: &ApiState, offset: usize) -> Range<usize> {
+    (if api.replica().is_some() { 0 } else { offset })..offset.saturating_add(ROWS_MAX)
+}
+
+/// Returns the merged list, and a notice that names the shards that it lacks.
+pub(super) async fn collect(
+    api: &ApiState,
+    list: List,
+    filters: &Filters,
+    own: impl Future<Output = Result<Part, Refusal>>,
+) -> Result<(Part, Markup), Refusal> {
+    let Some(replica) = api.replica() else { return Ok((own.await?, html! {})) };
+    let [q, cluster, state, after] =
+        [&filters.q, &filters.cluster, &filters.state, &filters.after].map(|value| encode(value));
+    let target =
+        format!("/-/replica/rows/{list:?}?q={q}&cluster={cluster}&state={state}&after={after}");
+    let (own, (others, missing)) = join(own, replica.gather::<Part>(&target)).await;
+    let mut all = own?;
+    for part in others {
+        all.rows.merge(part.rows, matches!(list, List::Losses));
+        all.tasks.merge(part.tasks, false);
+        all.severities = std::array::from_fn(|n| all.severities[n] + part.severities[n]);
+        all.clusters += part.clusters;
+    }
+    let notice = html! {
+        @if !missing.is_empty() {
+            p #missing-shards .notice.bad {
+                "This page is incomplete. Missing shards: " (missing.join(", ")) ". Run " code { "quorate replicas" } " for details."
+            }
+        }
+    };
+    Ok((all, notice))
+}
+
+/// Gives another replica this shard's part.
+async fn serve(
+    Extension(cache): Extension<fleet::Cache>,
+    State(api): State<Arc<ApiState>>,
+    Path(list): Path<List>,
+    filters: Filters,
+    mut request: Request,
+) -> Result<Json<Part>, Refusal> {
+    require_peer(&api, &mut request)?;
+    let _permit = api.request_limits.take(Class::Read)?;
+    let part = match list {
+        List::Fleet => fleet::part(&api, filters, cache).await,
+        List::Alerts => alerts::part(&api, filters).await,
+        List::Losses => losses::part(&api, filters).await,
+        List::Doctor => doctor::part(&api, filters).await,
+    };
+    part.map(Json)
+}
