@@ -18,6 +18,11 @@ cluster:
   kubernetes:
     in_cluster: true
 
+# More than one needs `postgres.url`. Run one for each shard, and at least one standby.
+replicas: 1
+# The keys of `store.postgres` in quorate.yaml. With a `url`, the pods have no volume. See docs/replicas.md.
+postgres: {}
+
 # Top-level keys of quorate.yaml, such as `notify` or more `clusters`. The chart sets `listen` and `store`.
 config: {}
 
@@ -126,6 +131,8 @@ priorityClassName: ""
 nodeSelector: {}
 tolerations: []
 affinity: {}
+# By default, replicas are spread over zones and nodes where possible.
+topologySpreadConstraints: []
 extraEnv: []
 extraVolumes: []
 extraVolumeMounts: []

@@ -1,7 +1,9 @@
 {{/* quorate.yaml: the value `config`, completed with the settings that depend on the chart. */}}
 {{- define "quorate.config" -}}
 {{- $config := deepCopy .Values.config -}}
-{{- range $key, $value := dict "listen" "[::]:9912" "store" (dict "embedded" (dict "path" "/var/lib/quorate")) -}}
+{{- $store := dict "embedded" (dict "path" "/var/lib/quorate") -}}
+{{- if .Values.postgres }}{{ $store = dict "postgres" .Values.postgres }}{{ end -}}
+{{- range $key, $value := dict "listen" "[::]:9912" "store" $store -}}
   {{- if hasKey $config $key }}{{ fail (printf "Remove config.%s: the chart sets it to match the pod." $key) }}{{ end -}}
   {{- $_ := set $config $key $value -}}
 {{- end -}}

@@ -13,6 +13,12 @@ spec:
             matchLabels: {kubernetes.io/metadata.name: {{ quote . }}}
       ports: [{port: http}]
     {{- end }}
+    {{- if .Values.postgres }}
+    - from:
+        - podSelector:
+            matchLabels: {{- include "quorate.selector" . | nindent 14 }}
+      ports: [{port: http}]
+    {{- end }}
     {{- with .Values.networkPolicy.extraIngress }}
     {{- toYaml . | nindent 4 }}
     {{- end }}
@@ -29,6 +35,17 @@ spec:
         {{- if or (include "quorate.inCluster" .) (.Values.config.notify).webhook (.Values.config.notify).pagerduty }}
         - {port: 443}                      # the `kubernetes` Service, Slack and PagerDuty
         {{- end }}
+    {{- if .Values.postgres }}
+    - to:
+        - podSelector:
+            matchLabels: {{- include "quorate.selector" . | nindent 14 }}
+      ports: [{port: http}]
+    - ports:
+        - {port: 5432}
+        {{- range regexFindAll ":[0-9]+[,/]" (toString .Values.postgres.url) -1 }}
+        - {port: {{ trimAll ":,/" . }}}
+        {{- end }}
+    {{- end }}
     {{- with .Values.networkPolicy.extraEgress }}
     {{- toYaml . | nindent 4 }}
     {{- end }}

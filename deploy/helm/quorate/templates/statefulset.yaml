@@ -1,9 +1,13 @@
-# The journal has a single writer. A StatefulSet never starts a second pod while the first may still be running.
+# The embedded store has a single writer. A StatefulSet never starts a second pod while the first may still be running.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata: {{- include "quorate.metadata" . | nindent 2 }}
 spec:
-  replicas: 1
+  replicas: {{ .Values.replicas }}
+  {{- if .Values.postgres }}
+  # A pod on a lost node must not keep the others from starting.
+  podManagementPolicy: Parallel
+  {{- end }}
   serviceName: {{ include "quorate.fullname" . }}
   selector:
     matchLabels: {{- include "quorate.selector" . | nindent 6 }}
@@ -19,17 +23,31 @@ spec:
       enableServiceLinks: false
       terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
       securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
-      {{- range $key, $value := pick .Values "imagePullSecrets" "priorityClassName" "nodeSelector" "tolerations" "affinity" }}
+      {{- range $key, $value := pick .Values "imagePullSecrets" "priorityClassName" "nodeSelector" "tolerations" "affinity" "topologySpreadConstraints" }}
       {{- if $value }}
       {{- dict $key $value | toYaml | nindent 6 }}
       {{- end }}
+      {{- end }}
+      {{- if and .Values.postgres (not .Values.topologySpreadConstraints) }}
+      topologySpreadConstraints:
+        {{- range list "topology.kubernetes.io/zone" "kubernetes.io/hostname" }}
+        - topologyKey: {{ . }}
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {{- include "quorate.selector" $ | nindent 14 }}
+        {{- end }}
       {{- end }}
       containers:
         - name: quorate
           image: {{ include "quorate.image" . | quote }}
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           args: [serve, --config, /etc/quorate/config/quorate.yaml, --log-format, json]
-          {{- with .Values.extraEnv }}
+          {{- $env := .Values.extraEnv }}
+          {{- if .Values.postgres }}
+          {{- $env = prepend $env (fromYaml "{name: QUORATE_ADVERTISE, valueFrom: {fieldRef: {fieldPath: status.podIP}}}") }}
+          {{- end }}
+          {{- with $env }}
           env: {{- toYaml . | nindent 12 }}
           {{- end }}
           ports:
@@ -44,7 +62,9 @@ spec:
             periodSeconds: 5
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
+            {{- if not .Values.postgres }}
             - {name: journal, mountPath: /var/lib/quorate}
+            {{- end }}
             - {name: config, mountPath: /etc/quorate/config, readOnly: true}
             - {name: rules, mountPath: /etc/quorate/rules, readOnly: true}
             - {name: tokens, mountPath: /etc/quorate/tokens, readOnly: true}
@@ -78,6 +98,7 @@ spec:
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
+  {{- if not .Values.postgres }}
   volumeClaimTemplates:
     - metadata: {name: journal}
       spec:
@@ -87,3 +108,4 @@ spec:
         {{- end }}
         resources:
           requests: {storage: {{ .Values.persistence.size }}}
+  {{- end }}

@@ -11,3 +11,6 @@
 {{- if and .Values.monitoring.alertmanagerConfig.enabled (.Values.config.webhook).auth }}
   {{- fail "monitoring.alertmanagerConfig sends the chart's webhook token. Remove config.webhook.auth, or configure the receiver yourself." }}
 {{- end }}
+{{- if and (or (gt (int .Values.replicas) 1) .Values.postgres) (not .Values.postgres.url) }}
+  {{- fail "Set postgres.url: replicas share a PostgreSQL database. See docs/replicas.md." }}
+{{- end }}

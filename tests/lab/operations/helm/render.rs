@@ -250,3 +250,21 @@ fn bad_values_are_refused_by_name() {
         assert!(!output.status.success() && error.contains(expected), "{setting}: {error}");
     }
 }
+
+#[test]
+#[ignore = "tier: ci"]
+fn replicas_are_spread_and_reach_each_other_and_the_database() {
+    let terminal = Terminal::new();
+    let chart =
+        terminal.render("--set replicas=3,postgres.url=postgres://quorate@db.example:6432/quorate");
+    let (set, pod) = (&chart.only("StatefulSet")["spec"], chart.pod("StatefulSet"));
+    assert!(set["replicas"] == 3 && set["volumeClaimTemplates"].is_null());
+    assert_eq!(chart.only("PodDisruptionBudget")["spec"]["selector"], set["selector"]);
+    assert_eq!(pod["topologySpreadConstraints"][0]["labelSelector"], set["selector"]);
+    assert_eq!(pod["containers"][0]["env"][0]["name"], "QUORATE_ADVERTISE");
+    let policy = &chart.only("NetworkPolicy")["spec"];
+    assert_eq!(policy["ingress"][1]["from"][0]["podSelector"], set["selector"]);
+    assert!(policy["egress"].to_string().contains(r#"{"port":6432}"#));
+    pod::mount_volumes(&terminal, &chart, 9912);
+    terminal.run("quorate check --strict etc/quorate/config/quorate.yaml");
+}

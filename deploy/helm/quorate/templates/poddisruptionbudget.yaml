@@ -1,0 +1,11 @@
+{{- if gt (int .Values.replicas) 1 }}
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata: {{- include "quorate.metadata" . | nindent 2 }}
+spec:
+  maxUnavailable: 1
+  # No replica is ready during a database outage, which must not block node drains.
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels: {{- include "quorate.selector" . | nindent 6 }}
+{{- end }}
