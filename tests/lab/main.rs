@@ -17,6 +17,7 @@ mod monitoring;
 mod operations;
 mod platforms;
 mod rebuild;
+mod replicas;
 mod steps;
 #[path = "../support/seed.rs"]
 mod test_seed;

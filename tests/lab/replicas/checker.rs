@@ -1,0 +1,75 @@
+//! Checks a failover's guarantees. It reads the tables with `psql` and the hosts with SSH, and uses no code of quorate.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::postgres::Postgres;
+use crate::harness::Shell;
+
+#[derive(Clone, Debug)]
+pub(super) struct Evidence {
+    acknowledged: BTreeSet<String>,
+    stored: BTreeSet<String>,
+    /// `RUN|KIND` for each change of a run's state, in journal order.
+    runs: String,
+    /// Each host's accepted requests, in order: `EPOCH POSITION REQUEST`.
+    hosts: Vec<String>,
+}
+
+impl Evidence {
+    pub(super) fn read(acknowledged: BTreeSet<String>, database: &Postgres, shell: &Shell) -> Self {
+        let stored = database.sql(
+            r"SELECT substring(encode(body, 'escape') FROM 'storm-\d+-\d+-\d') FROM quorate.alerts",
+        );
+        let runs = database.sql(
+            "SELECT convert_from(body, 'UTF8')::json->>'run', kind FROM quorate.journal
+             WHERE kind IN ('run_started', 'run_resumed', 'run_parked', 'run_finished') ORDER BY seq",
+        );
+        let hosts = (1..=3).map(|n| shell.run(n, "cat /var/backups/etcd/.epochs/*.log")).collect();
+        Self { acknowledged, stored: stored.lines().map(str::to_owned).collect(), runs, hosts }
+    }
+
+    pub(super) fn violations(&self) -> Vec<String> {
+        let lost = self
+            .acknowledged
+            .difference(&self.stored)
+            .map(|id| format!("acknowledged alert {id} is lost"));
+        let states: BTreeMap<_, _> =
+            self.runs.lines().map(|line| line.split_once('|').unwrap()).collect();
+        assert!(!states.is_empty() && !self.acknowledged.is_empty(), "there is nothing to check");
+        let open = states.iter().filter(|(_, kind)| !["run_finished", "run_parked"].contains(kind));
+        let open = open.map(|(run, _)| format!("{run} is neither finished nor parked"));
+        let stale = self.hosts.iter().filter(|log| !log.lines().map(epoch).is_sorted());
+        lost.chain(open)
+            .chain(stale.map(|log| format!("a host accepted a superseded epoch:\n{log}")))
+            .collect()
+    }
+
+    /// How many leaders performed actions on the hosts.
+    pub(super) fn acting_leaders(&self) -> usize {
+        let actions =
+            self.hosts.iter().flat_map(|log| log.lines()).filter(|line| line.ends_with(" act"));
+        actions.map(epoch).collect::<BTreeSet<_>>().len()
+    }
+}
+
+fn epoch(line: &str) -> u64 {
+    line.split(' ').next().unwrap().parse().unwrap()
+}
+
+#[test]
+fn checker_detects_each_violation() {
+    let good = Evidence {
+        acknowledged: ["a".to_owned()].into(),
+        stored: ["a".to_owned()].into(),
+        runs: "r|run_started\nr|run_parked".into(),
+        hosts: vec!["9 1 act\n10 2 act".into()],
+    };
+    assert!(good.violations().is_empty());
+    for bad in [
+        Evidence { stored: BTreeSet::new(), ..good.clone() },
+        Evidence { runs: "r|run_parked\nr|run_resumed".into(), ..good.clone() },
+        Evidence { hosts: vec!["10 2 act\n9 3 act".into()], ..good },
+    ] {
+        assert_eq!(bad.violations().len(), 1, "{bad:?}");
+    }
+}

@@ -1,0 +1,154 @@
+//! Two shards and one view of the fleet.
+
+use reqwest::Method;
+use serde_json::{Value, json};
+
+use super::{
+    TOKEN, await_leading, command, gauge, items, on_database, page, postgres::Postgres, start,
+    start_leader,
+};
+use crate::{
+    harness::{Etcd, GENEROUS, Layout, Quorate, Setup, eventually, traffic::http, wait_for},
+    steps::{automatic, cli},
+};
+
+/// `lab` is in shard `main`. `alpha` and `zulu` are in `east`, which the first replica acquires.
+fn setup(etcd: &Etcd, database: &Postgres) -> Setup {
+    let setup = automatic(etcd)
+        .by_agents()
+        .and_another("alpha", |cluster| cluster["shard"] = json!("east"));
+    let setup = setup.and_another("zulu", |cluster| {
+        (cluster["shard"], cluster["match"]) = (json!("east"), json!(r#"{site="zulu"}"#));
+    });
+    on_database(setup, database)
+}
+
+fn send(replica: &Quorate, labels: &[Value]) -> http::Answer {
+    let alerts = labels.iter().cloned().map(|mut labels| {
+        labels["alertname"] = json!("etcdInsufficientMembers");
+        json!({"labels": labels, "startsAt": "2026-11-21T03:00:00Z"})
+    });
+    http::post(&format!("{}/api/v2/alerts", replica.url()), &alerts.collect())
+}
+
+/// One field of every item, read with the smallest pages.
+fn paged(replica: &Quorate, list: &str, field: &str) -> Value {
+    let first = replica.get(&format!("{list}?limit=1")).json();
+    let pages = std::iter::successors(Some(first), |page| {
+        Some(replica.get(&format!("{list}?limit=1&after={}", page["next"].as_str()?)).json())
+    });
+    pages
+        .flat_map(|page| page["items"].as_array().unwrap().clone())
+        .map(|item| item[field].clone())
+        .collect()
+}
+
+/// Reads the event stream until it contains all of `expected`.
+fn stream(replica: &Quorate, last_id: &str, expected: &[&str]) -> String {
+    let request = http::request(Method::GET, &format!("{}/api/v1/stream", replica.url()));
+    wait_for(async {
+        let mut response =
+            request.bearer_auth(TOKEN).header("last-event-id", last_id).send().await.unwrap();
+        let mut text = String::new();
+        while !expected.iter().all(|part| text.contains(part)) {
+            text += &String::from_utf8_lossy(&response.chunk().await.expect(&text).expect(&text));
+        }
+        text
+    })
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn every_replica_shows_the_whole_fleet_and_names_missing_shards() {
+    let (etcd, database) = (Layout::of(1).start(), Postgres::start());
+    let [mut east, main] = [(); 2].map(|()| start_leader(setup(&etcd, &database)));
+    let mut standby = start(setup(&etcd, &database));
+    eventually(GENEROUS, "all replicas are known", || east.cli(&["replicas"]).code == 0);
+
+    let ambiguous = json!({"cluster": "lab", "site": "zulu"});
+    let receipt =
+        send(&standby, &[json!({"cluster": "alpha"}), json!({"cluster": "lab"}), ambiguous]).json();
+    assert_eq!([&receipt["accepted"], &receipt["unmatched"]], [3, 1]);
+    eventually(GENEROUS, "both shards open an incident", || {
+        ["alpha", "lab"]
+            .iter()
+            .all(|name| !items(&standby, &format!("incidents?cluster={name}")).is_empty())
+    });
+
+    for replica in [&east, &main, &standby] {
+        assert_eq!(paged(replica, "clusters", "name"), json!(["alpha", "lab", "zulu"]));
+        assert_eq!(paged(replica, "alerts", "cluster"), json!(["alpha", "lab", null]));
+        for id in paged(replica, "incidents", "id").as_array().unwrap() {
+            assert_eq!(page(replica, &format!("/ui/incidents/{}", id.as_str().unwrap())).code, 200);
+        }
+        for path in ["/ui", "/ui/alerts", "/ui/doctor"] {
+            let html = page(replica, path).text;
+            assert!(
+                html.contains(">alpha<") && html.contains(">lab<") && !html.contains("Missing"),
+                "{html}"
+            );
+        }
+        assert_eq!(
+            ["runs/run_unknown", "runs?limit=0", "alerts?after=x"]
+                .map(|path| replica.get(path).code),
+            [404, 400, 400]
+        );
+    }
+    let opening = stream(&standby, "", &[",main="]);
+    let cursor = opening.lines().rev().find_map(|line| line.strip_prefix("id: ")).unwrap();
+    command(&main, "clusters/zulu/pause");
+    command(&east, "clusters/lab/pause");
+    assert!(!stream(&main, cursor, &["\"zulu\"", "\"lab\""]).contains("resync"));
+    assert_eq!(east.get("clusters/zulu").json()["paused"]["by"], "oncall");
+
+    standby.sigterm();
+    east.sigterm();
+    assert_eq!(main.get("clusters").json()["missing_shards"], json!(["east"]));
+    let list = main.cli(&["clusters"]);
+    assert!(
+        list.code != 0
+            && list.stdout.contains("lab")
+            && list.stderr.contains("Missing shards: east"),
+        "{list:?}"
+    );
+    assert!(page(&main, "/ui").text.contains("Missing shards: east"));
+    stream(&main, "", &[r#"{"shards":["east"]}"#]);
+    assert_eq!(main.get("runs/run_unknown").code, 503);
+    assert_eq!(
+        send(&main, &[json!({"site": "zulu"}), json!({"cluster": "lab", "n": "2"})]).code,
+        503
+    );
+    assert_eq!(items(&main, "alerts?cluster=lab").len(), 2, "the available shard keeps its part");
+    eventually(GENEROUS, "the metric names the shard", || {
+        main.metric("quorate_shard_has_leader", &[("shard", "east")]) == Some(0.0)
+    });
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn cluster_changes_its_shard_only_through_store_move() {
+    let (etcd, database) = (Layout::of(1).start(), Postgres::start());
+    let mut replicas = [(); 2].map(|()| start_leader(setup(&etcd, &database)));
+    command(&replicas[0], "clusters/alpha/pause");
+    assert_eq!(send(&replicas[0], &[json!({"cluster": "alpha"})]).code, 200);
+    replicas[0].edit(|config| config["clusters"][1]["mode"] = json!("observe"));
+    replicas[0].hang_up("the configuration was reloaded");
+    eventually(GENEROUS, "the drift is reported", || {
+        gauge(&replicas[1], "quorate_replicas_drifted") == Some(1.0)
+    });
+    for replica in &mut replicas {
+        replica.edit(|config| config["clusters"][1]["shard"] = json!("main"));
+        replica.hang_up("its history is in shard east");
+        replica.sigterm();
+    }
+    replicas[0].daemon().start();
+    assert!(!replicas[0].daemon().wait().success());
+
+    assert!(cli(&replicas[0], &["store", "move"]).contains("1 cluster from shard east to main"));
+    for replica in &mut replicas {
+        replica.start();
+        await_leading(replica);
+    }
+    assert!(replicas[1].get("clusters/alpha").json()["paused"].is_object());
+    assert_eq!(items(&replicas[1], "alerts?cluster=alpha").len(), 1);
+}

@@ -1,0 +1,70 @@
+//! A steady stream of new alerts from two Alertmanagers, with a record of those that quorate acknowledged.
+
+use std::{
+    collections::BTreeSet,
+    sync::mpsc::{self, RecvTimeoutError},
+    thread::{self, JoinHandle},
+    time::Duration,
+};
+
+use serde_json::json;
+
+use crate::{
+    harness::{Alertmanager, Quorate, Relay},
+    steps::CLUSTER,
+};
+
+const BATCH_EVERY: Duration = Duration::from_millis(500);
+const BATCH_SIZE: usize = 20;
+
+pub(super) struct Storm {
+    relays: [Relay; 2],
+    stop: mpsc::Sender<()>,
+    sender: JoinHandle<()>,
+}
+
+impl Storm {
+    /// Each Alertmanager posts to one replica. A batch is a group, so nothing is sent again once it is acknowledged.
+    pub(super) fn start(replicas: [&Quorate; 2]) -> Self {
+        let relays = replicas.map(|replica| {
+            let relay = Relay::start();
+            relay.forward_to(&replica.webhook());
+            relay
+        });
+        let pair = relays
+            .each_ref()
+            .map(|relay| Alertmanager::posting_to(&relay.url()).group_by(&["batch"]).start());
+        let (stop, stopped) = mpsc::channel();
+        let sender = thread::spawn(move || {
+            let mut batch = 0;
+            while stopped.recv_timeout(BATCH_EVERY) == Err(RecvTimeoutError::Timeout) {
+                batch += 1;
+                for (index, alertmanager) in pair.iter().enumerate() {
+                    // Half of the alerts reach only one of the pair, so that the other's copy cannot hide a loss.
+                    let alerts = (0..BATCH_SIZE).map(|n| {
+                        let id = format!("storm-{batch}-{n}-{}", index * (n % 2));
+                        json!({"labels": {"alertname": "Storm", "cluster": CLUSTER, "batch": batch.to_string(), "id": id}})
+                    });
+                    alertmanager.post_alerts(&alerts.collect());
+                }
+            }
+        });
+        Self { relays, stop, sender }
+    }
+
+    pub(super) fn acknowledged(&self) -> BTreeSet<String> {
+        let accepted =
+            self.relays.iter().flat_map(Relay::seen).filter(|request| request.code == 200);
+        let alerts =
+            accepted.flat_map(|request| request.body["alerts"].as_array().unwrap().clone());
+        alerts.map(|alert| alert["labels"]["id"].as_str().unwrap().to_owned()).collect()
+    }
+
+    /// Returns the ids of the acknowledged alerts.
+    pub(super) fn stop(self) -> BTreeSet<String> {
+        let acknowledged = self.acknowledged();
+        drop(self.stop);
+        self.sender.join().unwrap();
+        acknowledged
+    }
+}
