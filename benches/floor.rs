@@ -60,7 +60,7 @@ async fn main() -> Result<()> {
         let mut writer = BareWriter::create(Database::new(options, "floor")?).await?;
         let runtime = Handle::current();
         thread::spawn(move || {
-            write(&waiting, |group| Ok(runtime.block_on(writer.insert(rows(group)))?))
+            write(&waiting, |group| Ok(runtime.block_on(writer.insert(rows(group)))?));
         });
     } else {
         let mut file = File::create(target)?;

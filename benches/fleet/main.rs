@@ -10,6 +10,8 @@
 //! fleet storm DIR CLUSTERS INCIDENTS           so many incidents at once, and other webhooks meanwhile
 //! fleet served DIR PROGRAM CLUSTERS            the real server: the same, gaps of open incidents, probes alone
 //! fleet pages DIR PROGRAM CLUSTERS             the real server: the fleet page, and webhooks beside open pages
+//! fleet failover DIR PROGRAM URL CLUSTERS      replicas: seconds until intake resumes
+//! fleet shards DIR PROGRAM URL CLUSTERS SHARDS replicas: CPU per probe round
 //! fleet history DIR CLUSTERS INCIDENTS RUNS    fills a folder with what is over, cut from one modelled repair
 //! fleet restart DIR CLUSTERS                   milliseconds to start on a folder, and what no snapshot stood for
 //! fleet settle DIR CLUSTERS                    starts and waits until snapshots stand for all that is worth one
@@ -23,6 +25,7 @@ mod history;
 mod house;
 mod member;
 mod pages;
+mod replicas;
 mod served;
 
 use std::path::Path;
@@ -49,6 +52,16 @@ fn main() -> Result<()> {
         ["pages", dir, program, clusters] => {
             runtime()?.block_on(pages::pages(Path::new(dir), program, clusters.parse()?))
         }
+        ["failover", dir, program, url, clusters] => {
+            runtime()?.block_on(replicas::failover(Path::new(dir), program, url, clusters.parse()?))
+        }
+        ["shards", dir, program, url, clusters, shards] => runtime()?.block_on(replicas::shards(
+            Path::new(dir),
+            program,
+            url,
+            clusters.parse()?,
+            shards.parse()?,
+        )),
         ["probes", dir] => runtime()?.block_on(served::probes(Path::new(dir))),
         ["history", dir, clusters, incidents, runs] => {
             let template = history::Template::make()?;

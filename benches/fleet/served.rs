@@ -60,7 +60,7 @@ const SCRAPE_EVERY: Duration = Duration::from_secs(15);
 /// Clusters of one file.
 const CLUSTERS_EACH: usize = 100;
 
-const CONFIG: &str = "quorate.yaml";
+pub(super) const CONFIG: &str = "quorate.yaml";
 
 /// Nobody listens there.
 const REFUSES: u16 = 1;
@@ -77,11 +77,23 @@ pub(super) fn write(dir: &Path, clusters: usize, ports: &Ports) -> Result<()> {
          store: {{embedded: {{path: {at}/journal}}}}\nclusters: [clusters.d]\n"
     );
     fs::write(dir.join(CONFIG), head)?;
+    write_clusters(dir, clusters, &[ports.answers, REFUSES, ports.silent], "local", 1)
+}
+
+/// Writes `clusters.d`. The clusters take the ports and the shards in turn.
+pub(super) fn write_clusters(
+    dir: &Path,
+    clusters: usize,
+    ports: &[u16],
+    transport: &str,
+    shards: usize,
+) -> Result<()> {
+    let at = dir.display();
     fs::create_dir_all(dir.join("clusters.d"))?;
     for first in (0..clusters).step_by(CLUSTERS_EACH) {
         let mut text = "clusters:\n".to_owned();
         for number in first..clusters.min(first + CLUSTERS_EACH) {
-            let port = [ports.answers, REFUSES, ports.silent][number % 3];
+            let port = ports[number % ports.len()];
             let name = name(number);
             let members = [1, 2, 3].map(|id| {
                 let [client, peer, metrics] = [0, 1, 2].map(|what| url(what, id, port));
@@ -94,9 +106,12 @@ pub(super) fn write(dir: &Path, clusters: usize, ports: &Ports) -> Result<()> {
                  tls: {{ca_file: {at}/ca.crt, cert_file: {at}/client.crt, key_file: {at}/client.key}}\n      \
                  args: command\n      backups: {{dir: {at}}}\n      service: {{command: {{start: \
                  [/bin/false], stop: [/bin/true], status: [/bin/true]}}}}\n    \
-                 hosts: {{h1: {{transport: local}}, h2: {{transport: local}}, h3: {{transport: local}}}}",
+                 hosts: {{h1: {{transport: {transport}}}, h2: {{transport: {transport}}}, h3: {{transport: {transport}}}}}",
                 members.join(", ")
             )?;
+            if shards > 1 {
+                writeln!(text, "    shard: s{}", number % shards)?;
+            }
         }
         fs::write(dir.join(format!("clusters.d/{first:05}.yaml")), text)?;
     }
@@ -105,7 +120,7 @@ pub(super) fn write(dir: &Path, clusters: usize, ports: &Ports) -> Result<()> {
 
 /// The server.
 pub(super) struct Server {
-    child: Child,
+    pub(super) child: Child,
     pub(super) base: String,
     client: Client,
     token: String,
@@ -146,7 +161,7 @@ impl Server {
     }
 
     /// Readings of client ports so far: known, refused, and all others; and whole looks that answered.
-    async fn looks(&self) -> Result<[f64; 4]> {
+    pub(super) async fn looks(&self) -> Result<[f64; 4]> {
         let page = self.get("/metrics").await?;
         let mut counts = [0.0; 4];
         for line in page.lines() {
@@ -173,7 +188,7 @@ impl Server {
     }
 
     /// The processor time that it took itself, and that of its commands.
-    fn spent(&self) -> Result<(f64, f64)> {
+    pub(super) fn spent(&self) -> Result<(f64, f64)> {
         processor_of(&self.child.id().to_string())
     }
 

@@ -5,7 +5,7 @@
 # show_login PATH: the token is valid only for this demo's server, which listens on loopback.
 show_login() {
     say "  Web UI        $quorate_url$1"
-    say "  Log in with   $(cat "$work/journal/local.token")"
+    say "  Log in with   $(cat "${token_file:-$work/journal/local.token}")"
 }
 
 awaits_approval() { [ -n "$run" ] && [ "$(api "/api/v1/runs/$run" | jq -r .state)" = awaiting_approval ]; }

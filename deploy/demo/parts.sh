@@ -1,5 +1,7 @@
 # The parts of the demo: folder, ports, rules, configurations, processes. Sourced by deploy/demo/run.
 
+. "$root/deploy/demo/postgres.sh"
+
 # The waits of the shipped rules are made for production. These are for somebody who watches.
 alert_for=2s
 grace='{for: 6s, samples: 4, max_gap: 3s}'
@@ -16,9 +18,9 @@ metrics_of() { printf '127.0.0.1:%s' $((base + (${1#m} - 1) * 3 + 2)); }
 if_verbose() { [ "${verbose-}" = no ] || "$@"; }
 
 service() { "$root/deploy/demo/etcd-service" "$work/etcd" "$@"; }
-cli() { "$quorate" --server "$quorate_url" "$@"; }
+cli() { "$quorate" --server "$quorate_url" ${token_file:+--token-file "$token_file"} "$@"; }
 short_id() { printf '%s_%s' "${1%%_*}" "${1: -8}"; }
-api() { curl --silent --fail --max-time 5 "$quorate_url$1"; }
+api() { curl --silent --fail --max-time 5 ${token_file:+--header "Authorization: Bearer $(<"$token_file")"} "$quorate_url$1"; }
 
 # The demo's rules: the shipped files through sed, which changes `for` of the etcd alerts and the response's `grace`.
 make_copies() {
@@ -267,10 +269,11 @@ clean_up() {
     [ "$status" != 130 ] || [ -z "${healed_at-}" ] || status=0
     [ "$status" = 0 ] || [ "$status" = 130 ] || show_logs
     if_verbose say "Stopping the processes …"
-    for name in load quorate prometheus alertmanager; do
+    for name in load quorate leader prometheus alertmanager; do
         [ -z "${parts[$name]-}" ] || end "${parts[$name]}"
     done
     for pid in $(leftovers); do end "$pid"; done
+    stop_postgres
     wait 2>/dev/null
     if [ "$status" = 0 ]; then rm -rf "$work"; else say "Logs and data are kept in $work"; fi
     exit "$status"
@@ -278,7 +281,7 @@ clean_up() {
 
 show_logs() {
     local log
-    for log in "$work"/logs/{quorate,prometheus,alertmanager} "$work"/etcd/m?/etcd.log; do
+    for log in "$work"/logs/{leader,quorate,prometheus,alertmanager} "$work"/etcd/m?/etcd.log; do
         [ -s "$log" ] || continue
         heading "the end of ${log#"$work"/}"
         tail -n 10 "$log" | cut -c 1-300
@@ -286,3 +289,5 @@ show_logs() {
 }
 
 declare -A parts=()
+# Set if the API needs a token.
+token_file=''

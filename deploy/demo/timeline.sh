@@ -159,6 +159,7 @@ follow() {
         [ "$SECONDS" -lt "$until" ] || die "not repaired within $1 s; waiting for: $(waits_for)"
         look || die "quorate is gone"
         tell_new
+        [ "${replicas-}" != yes ] || kill_leader_when_due
         if [ "${demo_mode-}" = propose ] && awaits_approval; then
             wait_for_approval
             until=$((SECONDS + $1))

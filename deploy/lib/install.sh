@@ -1,7 +1,7 @@
 #!/bin/bash
 # Installs what the demo needs, and with --tests what the tests need too. Says what and how long.
 #
-#   deploy/lib/install.sh [--tests | --hosts | --image | --control-plane | --javascript | --integrations]
+#   deploy/lib/install.sh [--tests | --hosts | --postgres | --image | --control-plane | --javascript | --integrations]
 #
 # Made for Debian 12 and newer; as root in a container without systemd is enough. Works a second time at once.
 # Never touches /etc/apt, starts no service, and fetches only through apt, cargo, Go, npm and micromamba, from where they
@@ -11,6 +11,7 @@
 #   --tests          CARGO_DENY and GRAFANA_PYTHON, a Python that also has ruff and mypy
 #   --hosts          the same, namespace tools, PostgreSQL, PgBouncer, and HOST_ROOT, the image of the systemd test hosts
 #   --image          the same, and buildah
+#   --postgres       nothing, but installs PostgreSQL
 #   --control-plane  only KUBERNETES, CRDS (folders) and KWOK; needs Go
 #   --javascript     only NODE and BROWSER_MODULES, the node_modules folder for tests/browser
 #   --integrations   the same, HELM, WEED, OAUTH2_PROXY, CHROMIUM and MONITORING_CRDS; needs Go
@@ -30,13 +31,14 @@ etcd_dir="$QUORATE_CACHE/etcd-$newer_suite"
 alertmanager_dir="$QUORATE_CACHE/alertmanager-$newer_suite"
 deny_dir="$QUORATE_CACHE/cargo-deny"
 
-tests=no hosts=no image=no
+tests=no hosts=no image=no postgres=no
 case "${1-}" in
     --tests) tests=yes ;;
     --hosts) tests=yes hosts=yes ;;
+    --postgres) postgres=yes ;;
     --image) tests=yes hosts=yes image=yes ;;
     --control-plane | --javascript | --integrations | '') ;;
-    *) die "usage: deploy/lib/install.sh [--tests | --hosts | --image | --control-plane | --javascript | --integrations]" ;;
+    *) die "usage: deploy/lib/install.sh [--tests | --hosts | --postgres | --image | --control-plane | --javascript | --integrations]" ;;
 esac
 
 did_something=no
@@ -106,6 +108,8 @@ wanted_packages() {
             mmdebstrap=mmdebstrap /usr/sbin/pgbouncer=pgbouncer; do
             command -v "${pair%%=*}" >/dev/null || printf '%s\n' "${pair#*=}"
         done
+    fi
+    if [ "$hosts" = yes ] || [ "$postgres" = yes ]; then
         compgen -G '/usr/lib/postgresql/*/bin/postgres' >/dev/null || say postgresql
     fi
     [ "$image" = no ] || command -v buildah >/dev/null || say buildah
