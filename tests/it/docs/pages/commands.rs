@@ -57,6 +57,10 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
 /// Verbs that would not end, or would write where the test runs: they are only parsed.
 const PARSED: [&str; 3] = ["serve", "agent", "man"];
 
+/// Files that `quorate init` opens while it parses its arguments.
+const INIT_FILES: [&str; 6] =
+    ["kubeconfig", "ca.crt", "client.crt", "client.key", "id_ed25519", "known_hosts"];
+
 /// The commands of a block, without comments, and without what a here-document holds.
 fn commands(text: &str) -> Vec<String> {
     let text = text.replace("\\\n", " ");
@@ -101,6 +105,10 @@ async fn every_command_of_a_block_runs_here_or_in_the_test_that_is_named() {
         ("RUN", run),
     ];
     let filled = |word: &str| {
+        if INIT_FILES.contains(&word) {
+            std::fs::File::options().create(true).append(true).open(here(word)).unwrap();
+            return here(word);
+        }
         let known = stand_ins.iter().find(|(written, _)| *written == word);
         known.map_or_else(|| word.to_owned(), |(_, here)| here.clone())
     };
