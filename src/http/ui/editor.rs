@@ -122,6 +122,7 @@ fn editor(file: Option<&str>, text: &str) -> Markup {
                         "\n" (text)
                     }
                 }
+                p #invalid .notice.bad hidden { "This draft has errors, so quorate would refuse to load it. See " a href="#problems" { "Problems" } "." }
                 div.actions {
                     button #download .primary type="button" { "Download file" }
                     button #patch type="button" disabled { "Download patch" }

@@ -55,6 +55,10 @@ pub(crate) fn of_alert(alert: &AlertView, is_matched: bool) -> String {
         &format!("matches several clusters ({})", text::list(&alert.ambiguous))
     } else if alert.cluster.is_none() {
         "matches no cluster"
+    } else if !is_matched
+        && alert.labels.get("alertname").is_some_and(|name| name == crate::HEARTBEAT)
+    {
+        "is the heartbeat, which always fires to show that alerts arrive"
     } else if !is_matched {
         "matches no response"
     } else if alert.state == "resolved" {

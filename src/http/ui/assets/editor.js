@@ -93,6 +93,7 @@ function showDiff(diff) {
 
 /** @param {{valid: boolean, problems: number, diagnostics: Diagnostic[], playbooks: Playbook[], diff: string}} result */
 function showCheck({ valid, problems, diagnostics, playbooks, diff }) {
+  byId("invalid").hidden = valid;
   byId("problems").replaceChildren(...diagnostics.map(problem));
   const empty = element("p", "muted", valid ? "This file defines no playbook." : "Fix the errors to see the phases.");
   byId("outline").replaceChildren(...(playbooks.length ? playbooks.map(outline) : [empty]));

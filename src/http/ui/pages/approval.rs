@@ -36,8 +36,9 @@ impl Approval<'_> {
                 (guarded(identity, self.role, "approve", self.form()))
                 @if identity.caller.role >= Role::Operator {
                     @if identity.caller.role < self.role { (opener("Deny")) }
-                    (dialog("Deny", "primary", &format!("runs/{}/deny", run.id), html! { p { "The run stops and is rolled back." } }))
+                    (dialog("Deny", "primary", &format!("runs/{}/deny", run.id), html! { p { "The run stops and is rolled back. The problem remains until you or a later run repair it." } }))
                 }
+                @if self.destroys_data { small { "Afterwards, restart the clients that cache etcd data, such as API servers. The loss record has the details." } }
                 small { "Without an answer, the run is rolled back at " (timestamp(ask.until)) "." }
                 (self.evidence())
             }

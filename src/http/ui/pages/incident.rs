@@ -40,10 +40,11 @@ pub(super) async fn page(
             div.actions { @if is_open { (commands::pause(&identity, cluster)) } }
             p { @if !is_open { "Now: " } (why.problem) }
         }
-        p.notice.info { (why.summary) }
-        @if why.runs.iter().any(|run| run.finished_at.is_none()) || !why.losses.is_empty() {
+        // The run that needs an operator may belong to another incident of this outage.
+        @if cell.state.open_run().is_some() || !why.losses.is_empty() {
             (fleet::tasks([cell.as_ref()].into_iter(), now))
         }
+        p.notice.info { (why.summary) }
         div #overview .columns {
             div.stack {
                 (grace(&cell, incident))

@@ -90,7 +90,7 @@ pub(super) async fn page(
             p.notice.ok { "Acknowledged by " (ack.by) " at " (timestamp(ack.at)) ": " (ack.reason) }
         }
         div #overview .columns {
-            div.stack { (extent(&identity, &loss)) (next_steps(&advice::for_loss(&loss))) }
+            div.stack { (extent(&identity, &loss)) (next_steps(advice::for_loss(&loss).pop().as_slice())) }
             (details(&loss))
         }
     };
@@ -121,6 +121,7 @@ fn extent(identity: &Identity, loss: &LossView) -> Markup {
             (fact("Unread data", paragraphs(&bounds.locations)))
             (fact("Clients", paragraphs(&loss.clients)))
         }
+        @if let Some(restart) = paragraphs(loss.restart.as_slice()).filter(|_| loss.state != "none") { div.notice.warn { (restart) } }
         @if is_open { (commands::acknowledge(identity, loss)) }
     };
     card("Extent of the loss", body)

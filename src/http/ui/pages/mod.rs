@@ -103,7 +103,12 @@ fn invalid(name: &str, value: &str) -> Refusal {
 }
 
 fn not_found(kind: &str, id: &str) -> Refusal {
-    Refusal::NotFound(format!("there is no {kind} {}", shown(id)))
+    let hint = if kind == "cluster" {
+        ""
+    } else {
+        ". Links need the full ID, and finished records expire"
+    };
+    Refusal::NotFound(format!("there is no {kind} {}{hint}", shown(id)))
 }
 
 /// Explains an incident or run, reading it from the journal if it has ended. Also returns the state that was used.
