@@ -170,6 +170,28 @@ fn bucket_failures_are_reported_and_newer_local_backups_win() {
 
 #[test]
 #[ignore = "tier: full"]
+fn restore_after_a_reset_needs_an_explicit_backup() {
+    let (s3, old, reset) = (S3::start(), Layout::of(3).start(), Layout::of(3).start());
+    let observing = with_bucket(&old, &s3).set("/clusters/0/mode", json!("observe")).start();
+    let full = back_up(&old, &observing, old.put_many("m1", "k", 20));
+    let mut quorate = with_bucket(&reset, &s3).start();
+    back_up(&reset, &quorate, reset.put_many("m1", "new", 1));
+    quorate.kill9();
+    reset.names().for_each(|name| reset.destroy(name));
+    fs::remove_dir_all(reset.dir().join("backups")).unwrap();
+    start_without_store(&mut quorate);
+    attest(&quorate, &["m1", "m2", "m3"]);
+
+    let choice = format!("backup={}", short(&full));
+    assert_contains(&run_until(&quorate, &[RESTORE], "failed")["failure"], &choice);
+    assert!(!cli(&quorate, &["why", CLUSTER]).contains("No action is needed"));
+    approve(&quorate, &run_until(&quorate, &[RESTORE, "--set", &choice], "awaiting_approval"));
+    await_run(&quorate, &["succeeded"]);
+    assert_rebuilt(&reset, &quorate, 20);
+}
+
+#[test]
+#[ignore = "tier: full"]
 fn upload_uses_ambient_credentials_and_a_private_ca() {
     let (s3, etcd) = (S3::start(), Layout::of(3).start());
     let setup = automatic(&etcd).set(SETTINGS, s3.tls_settings());

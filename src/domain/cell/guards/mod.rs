@@ -389,6 +389,10 @@ pub(super) fn by_hand(
     let mut of_domain = if only_reads { Vec::new() } else { aim.guards(cell, true) };
     of_domain
         .retain(|guard| !(ignores(Reason::Maintenance) && matches!(guard, Guard::LeftAlone(_))));
+    // Backups and drills do not change the cluster, so `observe` mode allows them, as it does on a schedule.
+    let only_reads = only_reads
+        || (playbook.may_be_scheduled()
+            && playbook.calls().iter().any(|call| call.traits.measures));
     let despite_maintenance = ignores(Reason::Maintenance).then_some(Time::MAX);
     let declares =
         Declares { despite_pause, despite_maintenance, only_reads, of_domain, ..declares };

@@ -30,6 +30,6 @@ impl Cell {
             format!("{member} may still have newer data than the backup. That data is moved aside and not used.")
         });
         let no_record = self.sight.observed.is_none().then(|| NO_RECORD.to_owned());
-        notes.chain(with_data).chain(no_record).collect()
+        no_record.into_iter().chain(notes).chain(with_data).collect()
     }
 }

@@ -28,7 +28,8 @@ pub(crate) struct Downloaded {
 
 /// Downloads the backup of the run `wanted`, or the newest intact one if `wanted` is empty.
 ///
-/// Only proven damage leads to an older backup. A failed request fails the download.
+/// Only proven damage leads to an older backup. A failed request fails the download. If the revision has fallen, the
+/// operator must choose.
 pub(crate) async fn download(host: HostBackups<'_>, wanted: &str) -> Result<Downloaded, Failure> {
     let bucket = Bucket::of(host.cluster).await?;
     let (entries, mut warnings) = (bucket.list(usize::MAX).await?, Vec::new());
@@ -39,9 +40,19 @@ pub(crate) async fn download(host: HostBackups<'_>, wanted: &str) -> Result<Down
         let url = bucket.snapshot_url(*run);
         let damage = match manifest {
             Ok(manifest) => {
+                let reset = higher_revision(&entries, manifest);
+                if let Some(reset) = reset.as_ref().filter(|_| wanted.is_empty()) {
+                    let message =
+                        format!("{reset} For the newest, use `--set backup={}`.", run.short());
+                    return Err(Failure::new(ErrorKind::Conflict, message).before_any_change());
+                }
                 let changed = host.verified(*run).await?.is_none();
                 if !changed || fetch(&bucket, host, manifest).await? {
-                    warnings.extend(higher_revision(&entries, manifest));
+                    warnings.push(format!(
+                        "The backup on {} is a verified copy of {url}.",
+                        host.member.name
+                    ));
+                    warnings.extend(reset);
                     warnings.extend(unknown_members(host.cluster, manifest));
                     return Ok(Downloaded { url, changed, warnings });
                 }
