@@ -32,6 +32,8 @@ spec:
           ${size(steps.drain.output.stuck)} evicted pod(s) are still on ${params.node}, because its kubelet is
           unresponsive. They terminate when the kubelet returns or the machine is confirmed to be off. In the second
           case, run node-replace with `--override maintenance`, because the node is now cordoned.
+    - name: reminder
+      record: {note: "To schedule pods on the node again: kubectl uncordon ${params.node}"}
   verify:
     that: 'nodes[params.node].cordoned'
     message: "${params.node} is not cordoned. Check whether someone has uncordoned it."

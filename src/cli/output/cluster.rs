@@ -42,6 +42,14 @@ pub(in crate::cli) fn without_incident(view: &ClusterView, full: bool) -> String
         Some(run) => format!("A run is open. See its status: quorate why {}", run.short()),
         None if is_healthy && view.warnings.is_empty() => "No action is needed.".into(),
         None if is_healthy => "Deal with the warnings below.".into(),
+        None if view.verdict == "lost" && view.last_seen.is_none() => format!(
+            "Restore a backup (for pods, with etcd-restore-statefulset): quorate run etcd-restore-backup --cluster \
+             {name} --reason '…'"
+        ),
+        None if view.verdict == "forming" => format!(
+            "Check that quorate can read the cluster with `quorate doctor {name}`. If all its data is lost, prepare a \
+             restore by attesting every member: quorate attest {name} MEMBER --gone --despite-data --reason '…'"
+        ),
         None => "No repair starts without an alert. See which alerts have arrived: quorate alerts"
             .into(),
     };

@@ -65,6 +65,13 @@ impl<'i> Inventory<'i> {
             self.written(ty.and_then(of_param), param.get("default"), sink);
         }
         self.walk("", spec, sink);
+        if let Some((query, _)) = pairs(spec.get("queries")).first()
+            && self.clusters.values().all(|cluster| cluster.prometheus.is_none())
+        {
+            let message = "no configured cluster has a Prometheus to run this query";
+            let help = "add `prometheus: {url: URL}` to the cluster's entry";
+            sink.add_help(&codes::UNKNOWN_NAME, &query.span, message, help);
+        }
     }
 
     fn walk(&self, key: &str, node: &Node, sink: &mut Sink<'_>) {

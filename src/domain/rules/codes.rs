@@ -91,7 +91,7 @@ codes! {
     DEAD_SIGNAL "Q309" Warning "No alerting rule in the given Prometheus files can produce a signal.";
     LATE_SIGNAL "Q310" Warning "An alerting rule's `for` is longer than the response's `memory`, so other signals may \
         expire before it fires.";
-    UNKNOWN_NAME "Q311" Warning "A cluster, member or host is not in the configuration.";
+    UNKNOWN_NAME "Q311" Warning "A cluster, member, host or Prometheus is not in the configuration.";
     UNKNOWN_OVERRIDE "Q312" Error "An override names a response that is not loaded.";
     // The configuration.
     UNKNOWN_HOST "Q401" Error "A member's host is not among the cluster's hosts.";

@@ -61,7 +61,9 @@ pub fn when_idle(view: &WhyView) -> String {
     let reason = open.and_then(|incident| incident.decision.as_ref()?.reason.as_deref());
     match view.runs.last() {
         Some(run) if run.finished_at.is_none() => when_run_is_idle(run),
-        Some(run) if open.is_some() && run.state == "failed" => fix_the_cause(run),
+        Some(run) if (open.is_some() || view.incident.is_none()) && run.state == "failed" => {
+            fix_the_cause(run)
+        }
         _ if open.is_some() && reason != Some("not_confirmed") => {
             "No action is needed yet. quorate keeps probing and continues by itself.".into()
         }

@@ -17,6 +17,12 @@ pub fn summary(view: &WhyView) -> String {
             (Some(incident), _) if incident.awaits_evidence() && is_healthy => {
                 "Waiting (grace): probes do not confirm the alert at present.".into()
             }
+            (Some(incident), _)
+                if incident.grace_until.is_some() && incident.decision.as_ref().is_some_and(|it| it.reason.as_deref() == Some("grace"))
+                    && view.response.as_ref().is_some_and(|response| response.own_alert) =>
+            {
+                "Waiting (grace): the alert is confirmed so far, and must stay so for the grace period.".into()
+            }
             (Some(incident), _) => of_incident(incident),
             (None, Some(alert)) => of_alert(alert, !view.matched.is_empty()),
             (None, None) => "There is no incident.".into(),

@@ -146,7 +146,13 @@ async fn swept(cluster: &Cluster, member: &Member) -> Option<String> {
 
 async fn runs(member: &Member, left: Option<String>, limit: Duration) -> Result<String, String> {
     let (process, more) = join(service::status(member, limit), service::fits(member, limit)).await;
-    let (process, more) = (process.map_err(|f| f.message)?, more.map_err(|f| f.message)?);
+    let advise = |failure: Failure| {
+        format!(
+            "{} Check that `etcd.service` describes how the member is run.",
+            text::sentence(&failure.message)
+        )
+    };
+    let (process, more) = (process.map_err(advise)?, more.map_err(|f| f.message)?);
     let more = more + &left.map_or_else(String::new, |left| format!("; {left}"));
     let Some(process) = process else { return Ok(format!("not running{more}")) };
     let pid = process.pid;

@@ -21,6 +21,7 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
     // the model has no hosts to examine
     ("quorate doctor", "tests/lab/operations/package.rs", "quorate doctor"),
     ("quorate init ", "tests/lab/init/mod.rs", r#"&["init"]"#),
+    ("quorate run etcd-backup ", "tests/lab/rebuild/bucket.rs", r#"&["etcd-backup"]"#),
     ("quorate run node-drain ", "tests/lab/kubernetes/managed.rs", r#"&["node-drain", "#),
     ("quorate approve RUN --reason \"reviewed\"", "tests/lab/kubernetes/managed.rs", "approve("),
     ("quorate test rules", "tests/support/stages.sh", r#""$program" test "#),
