@@ -24,6 +24,8 @@ const ELSEWHERE: &[(&str, &str, &str)] = &[
     ("quorate run etcd-backup ", "tests/lab/rebuild/bucket.rs", r#"&["etcd-backup"]"#),
     ("quorate run node-drain ", "tests/lab/kubernetes/managed.rs", r#"&["node-drain", "#),
     ("quorate approve RUN --reason \"reviewed\"", "tests/lab/kubernetes/managed.rs", "approve("),
+    ("quorate store copy ", "tests/lab/replicas/store.rs", r#""store", "copy""#),
+    ("quorate store move ", "tests/lab/replicas/shards.rs", r#""store", "move""#),
     ("quorate test rules", "tests/support/stages.sh", r#""$program" test "#),
     ("tests/run", ".ci/run", "tests/run"),
     ("cargo install --locked ", "tests/support/stages.sh", "cargo install --locked"),
