@@ -18,7 +18,11 @@ use crate::{
 };
 use quorate_domain::{
     alert::Alert,
-    base::{id::ClusterName, text::count, time::Time},
+    base::{
+        id::ClusterName,
+        text::{count, list},
+        time::Time,
+    },
     incident::owners::{Owner, Owners},
     inventory::DEFAULT_SHARD,
     rules::yaml::read::Names,
@@ -45,9 +49,9 @@ pub(crate) struct CopyArgs {
     /// Copy the database into this new directory.
     #[arg(long, value_name = "FOLDER", group = "direction")]
     to: Option<PathBuf>,
-    /// The shard to read or write.
-    #[arg(long, default_value = DEFAULT_SHARD)]
-    shard: String,
+    /// The shard to read or write. Required if there are several.
+    #[arg(long)]
+    shard: Option<String>,
 }
 
 fn with_database(
@@ -85,23 +89,32 @@ async fn with_lease<T>(
 }
 
 pub(in crate::cli) fn copy(args: &CopyArgs, out: &mut Out) -> Result<(), Failed> {
-    with_database(&args.config, async |_, database| {
-        let shard = &args.shard;
+    with_database(&args.config, async |config, database| {
+        let stored = database.shards().await?;
+        let configured = config.clusters.iter().map(|cluster| cluster.shard());
+        let known: BTreeSet<&str> =
+            stored.iter().map(|one| one.name.as_str()).chain(configured).collect();
+        ensure!(
+            args.shard.is_some() || known.len() <= 1,
+            "an embedded store holds one shard, but there are several: {}. Select one with --shard",
+            list(&known)
+        );
+        let shard = args.shard.as_deref().or(known.first().copied()).unwrap_or(DEFAULT_SHARD);
         ensure!(Names::Kebab.fits(shard), "{shard:?} is not a valid shard name");
         let summary = match (&args.from, &args.to) {
             (Some(folder), _) => {
                 with_lease(database, shard, async |lease| import(folder, lease).await).await?
             }
-            (_, Some(folder))
-                if database.shards().await?.iter().any(|known| known.name == *shard) =>
-            {
+            (_, Some(folder)) if stored.iter().any(|one| one.name == shard) => {
                 with_lease(database, shard, async |lease| export(lease, folder).await).await?
             }
-            _ => bail!("the database has no shard {shard}"),
+            _ => {
+                bail!("the database has no data for shard {shard}. Known shards: {}", list(&known))
+            }
         };
         let (records, alerts) =
             (count(summary.entries, "journal record"), count(summary.alerts, "alert"));
-        out.line(format!("Copied and verified {records} and {alerts}."));
+        out.line(format!("Copied and verified {records} and {alerts} of shard {shard}."));
         Ok(())
     })
 }

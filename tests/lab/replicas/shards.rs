@@ -144,6 +144,8 @@ fn cluster_changes_its_shard_only_through_store_move() {
     replicas[0].daemon().start();
     assert!(!replicas[0].daemon().wait().success());
 
+    let partial = replicas[0].cli(&["store", "copy", "--to", "copy"]);
+    assert!(partial.stderr.contains("--shard"), "{}", partial.stderr);
     assert!(cli(&replicas[0], &["store", "move"]).contains("1 cluster from shard east to main"));
     for replica in &mut replicas {
         replica.start();
