@@ -33,7 +33,7 @@ impl App {
     fn start(metrics: String) -> Self {
         let (sender, calls) = mpsc::channel();
         let record = move |uri: Uri, Json(body): Json<Value>| async move {
-            sender.send((uri.to_string(), body)).unwrap()
+            sender.send((uri.to_string(), body)).unwrap();
         };
         let router = Router::new()
             .route("/metrics", get(move || async move { metrics }))

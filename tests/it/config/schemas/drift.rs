@@ -150,7 +150,7 @@ impl<'w> Walk<'w> {
                 self.bounds(&own, at, json!(-1), bounds.start(), bounds.end());
             }
             Form::Number(bounds) => {
-                self.bounds(&own, at, json!(i64::MIN / 2), bounds.start(), bounds.end())
+                self.bounds(&own, at, json!(i64::MIN / 2), bounds.start(), bounds.end());
             }
             Form::Duration(bounds) => {
                 let [low, high] = [*bounds.start(), *bounds.end()].map(format_duration);
