@@ -89,6 +89,7 @@ async fn read_shared(
     let rows = shared.read_audit(before, query.by.filter(|by| !by.is_empty()), limit + 1).await?;
     let next = (rows.len() > limit).then(|| rows[limit - 1].0.to_string());
     Ok(Page {
+        missing_shards: Vec::new(),
         items: rows.iter().take(limit).flat_map(|(_, line)| serde_json::from_str(line)).collect(),
         next,
     })
@@ -118,7 +119,11 @@ fn read_page(
                     && (by.is_none() || by == entry.by.as_deref())
                 {
                     if items.len() == limit {
-                        return Ok(Page { items, next: Some(format!("{}-{end}", metadata.ino())) });
+                        return Ok(Page {
+                            missing_shards: Vec::new(),
+                            items,
+                            next: Some(format!("{}-{end}", metadata.ino())),
+                        });
                     }
                     items.push(entry);
                 }
@@ -126,7 +131,7 @@ fn read_page(
             }
         }
     }
-    Ok(Page { items, next: None })
+    Ok(Page { missing_shards: Vec::new(), items, next: None })
 }
 
 /// At least one byte before `end`, starting at a line boundary if the block has one.

@@ -138,6 +138,7 @@ pub(crate) fn accept_forwarded(api: &ApiState, request: &mut Request) -> Result<
     let is_genuine: bool = token.as_bytes().ct_eq(replica.fleet.token.as_bytes()).into();
     // A restarted replica has a new token. A 4xx would make the original sender give up.
     if !is_genuine || !header(SHARD).is_some_and(|shard| replica.leads(shard)) {
+        replica.fleet.require_database()?;
         return Err(Refusal::Unavailable(
             "The shard's leader is changing. Try again in a few seconds.".into(),
         ));

@@ -93,7 +93,7 @@ impl Peer {
             let effect = if was_sent && !parts.method.is_safe() {
                 " The request may have been applied."
             } else {
-                ""
+                " Nothing was changed. Try again in 20s, when a standby has had time to take over."
             };
             Refusal::Unavailable(format!(
                 "The leader of shard {shard} at {address} did not answer: {cause}.{effect}"

@@ -126,7 +126,11 @@ impl Paging {
             last = Some(key(&item));
             page.push(view(item));
         }
-        Page { items: page, next: last.filter(|_| items.peek().is_some()) }
+        Page {
+            missing_shards: Vec::new(),
+            items: page,
+            next: last.filter(|_| items.peek().is_some()),
+        }
     }
 }
 
@@ -201,7 +205,7 @@ pub(crate) async fn alerts(
     let found = state.alerts.page(after, paging.limit(), &filter).await;
     let items = found.alerts.iter().map(|alert| AlertView::new(state, alert)).collect();
     let next = found.next.map(|id| id.to_string());
-    Ok(Json(Page { items, next }))
+    Ok(Json(Page { items, next, missing_shards: Vec::new() }))
 }
 
 /// Get an alert by its fingerprint or a unique prefix.

@@ -63,6 +63,9 @@ pub struct Page<T> {
     pub items: Vec<T>,
     /// The value of `after` for the next page.
     pub next: Option<String>,
+    /// The shards that did not answer, so that their items are missing.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub missing_shards: Vec<String>,
 }
 
 /// The body of every error response.

@@ -122,5 +122,8 @@ pub(super) fn describe(error: &tokio_postgres::Error) -> String {
     for cause in std::iter::successors(error.source(), |&cause| cause.source()) {
         write!(text, ": {cause}").ok();
     }
+    if text.ends_with("server does not support TLS") {
+        text.push_str(" (enable it there, or add `?sslmode=disable` to the URL)");
+    }
     text
 }

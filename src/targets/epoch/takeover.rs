@@ -49,6 +49,10 @@ pub async fn prepare(cluster: &Cluster) -> bool {
     if !prepared().contains(&cluster.name) {
         Box::pin(raise(leader, cluster)).await;
     }
+    let seconds = leader.runs_start_at().duration_since(tokio::time::Instant::now()).as_secs();
+    if seconds > 0 {
+        tracing::info!(cluster = %cluster.name, seconds, "the run waits until the former leader's agents have stopped");
+    }
     tokio::time::sleep_until(leader.runs_start_at()).await;
     // An operator may still abandon a run during the pause.
     was_paused || leader.rollback(&cluster.name).is_none()

@@ -76,7 +76,7 @@ pub(super) async fn page(
         }
         (super::doctor::reload_error(&api))
         (missing)
-        (fleet)
+        @if part.clusters > 0 || has_no_clusters { (fleet) }
     };
     Ok(live_page(&identity, Section::Fleet, "Fleet", None, body))
 }
