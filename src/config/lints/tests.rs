@@ -369,7 +369,7 @@ fn replicas_refuse_settings_that_fail_with_one_machine() {
     let text = "store: {postgres: {url: 'postgres://q@192.0.2.1/q'}}
 clusters: [{name: c, hosts: {h: {address: 192.0.2.1, transport: local}}}]
 ";
-    let found = check("quorate.yaml", text, &rules::Rules::default(), None, None);
+    let found = crate::config::load::load("quorate.yaml", text, "".as_ref()).found;
     for cause in ["`api.tokens`", "`transport: local`", "is a host of cluster c"] {
         assert!(
             found.iter().any(|one| one.id == "Q440" && one.message.contains(cause)),
