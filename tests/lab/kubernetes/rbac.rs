@@ -205,7 +205,10 @@ fn these_are_all_that_need_more_than_a_look_does() {
     let tried =
         ["network-apply", "network-restart", "node-drain", "node-replace", "node-restart-kubelet"];
     // `joins` and `stateful_sets` run these with their roles alone; the first takes away the one verb that joins add
-    let elsewhere = ["etcd-rebuild-statefulset", "node-join", "node-join-revert"];
+    let elsewhere =
+        ["etcd-rebuild-statefulset", "etcd-restore-statefulset", "node-join", "node-join-revert"];
+    // The restore is tested with the rebuild's role, so it must need no more.
+    assert_eq!(Kubernetes::role_for(&elsewhere[..2]), Kubernetes::role_for(&elsewhere[..1]));
     let is_other = |name: &&str| !tried.contains(name) && !elsewhere.contains(name);
     let others: Vec<_> = names.iter().map(String::as_str).filter(is_other).collect();
     assert_eq!(Kubernetes::role_for(&others), least);

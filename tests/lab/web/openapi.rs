@@ -13,13 +13,11 @@ fn real_findings_and_probes_match_their_schemas() {
     await_seen(&quorate, etcd.put_many("m1", "k", 1));
     let (mut compiler, mut schemas) = (boon::Compiler::new(), boon::Schemas::new());
     compiler.enable_format_assertions();
-    compiler
-        .add_resource("urn:quorate:openapi", quorate.get("/api/v1/openapi.json").json())
-        .unwrap();
+    compiler.add_resource("urn:quorate:openapi", quorate.get("openapi.json").json()).unwrap();
     for (route, name, list) in
         [("doctor", "DoctorView", "findings"), ("clusters", "ClusterView", "members")]
     {
-        let response = quorate.get(&format!("/api/v1/{route}/{CLUSTER}")).json();
+        let response = quorate.get(&format!("{route}/{CLUSTER}")).json();
         assert!(response[list][0].is_object(), "{response}");
         let schema = compiler
             .compile(&format!("urn:quorate:openapi#/components/schemas/{name}"), &mut schemas)
