@@ -31,6 +31,14 @@ fn version_2_reads_back_unchanged() {
     for (kind, body) in [
         ("run_started", include_str!("../../../../tests/fixtures/journal/v2/run_started.json")),
         ("loss_recorded", include_str!("../../../../tests/fixtures/journal/v2/loss_recorded.json")),
+        (
+            "approval_asked",
+            include_str!("../../../../tests/fixtures/journal/v2/own_alert_approval_asked.json"),
+        ),
+        (
+            "run_started",
+            include_str!("../../../../tests/fixtures/journal/v2/own_alert_run_started.json"),
+        ),
     ] {
         assert_eq!(Record::decode(kind, 2, body).unwrap().encode().unwrap(), body.trim_end());
     }

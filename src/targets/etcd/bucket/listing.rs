@@ -95,3 +95,16 @@ impl Bucket<'_> {
         Ok(Entry { run, manifest })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn manifest_version_1_is_readable() {
+        let text = include_str!("../../../../tests/fixtures/backup-manifest-v1.json");
+        let manifest: Manifest = serde_json::from_str(text).unwrap();
+        assert_eq!((manifest.format, manifest.members.len()), (FORMAT, 3));
+        assert_eq!((manifest.revision(), manifest.bytes()), (1_000_000_000, 20_512));
+    }
+}
