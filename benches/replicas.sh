@@ -19,7 +19,7 @@ bench_failover() {
 }
 
 bench_shards() {
-    local count=$((600 / scale)) shards costs=()
+    local count=$((240 / scale)) shards costs=()
     heading "$count healthy clusters in one shard and in four"
     with_postgres
     for shards in 1 4; do

@@ -19,8 +19,10 @@ use super::{
 const POLL: Duration = Duration::from_millis(50);
 const TAKEOVER_MAX: Duration = Duration::from_mins(2);
 const WARM_UP: Duration = Duration::from_secs(20);
-/// Three intervals between routine probes.
-const MEASURED: Duration = Duration::from_secs(30);
+/// A new leader runs preflight checks and extra full probes in its first minute.
+const SETTLE: Duration = Duration::from_secs(70);
+/// One cycle of routine probes, which includes one full probe of each cluster.
+const MEASURED: Duration = Duration::from_mins(1);
 
 /// The files that a set of replicas shares.
 struct Installation<'a> {
@@ -108,7 +110,7 @@ pub(crate) async fn shards(
     for server in &servers {
         server.await_verdicts(clusters / shards).await?;
     }
-    sleep(WARM_UP).await;
+    sleep(SETTLE).await;
     let before = totals(&servers).await?;
     sleep(MEASURED).await;
     let after = totals(&servers).await?;
