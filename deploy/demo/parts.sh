@@ -264,7 +264,7 @@ clean_up() {
     local status=$? name pid
     trap - EXIT
     trap '' INT TERM HUP
-    [ -n "${work-}" ] || exit "$status"
+    [ -n "${work-}" ] || { stop_postgres; exit "$status"; }
     # Whoever interrupts what was kept running has seen all of it.
     [ "$status" != 130 ] || [ -z "${healed_at-}" ] || status=0
     [ "$status" = 0 ] || [ "$status" = 130 ] || show_logs
