@@ -168,7 +168,7 @@ pub(crate) enum Verb {
         #[command(flatten)]
         because: Because,
     },
-    /// Check, export or back up a store, even one that the server refuses to open.
+    /// Check, export, back up or convert a store, or move clusters between shards.
     #[command(subcommand)]
     Store(StoreVerb),
     /// Show the audit log of operator requests, including refused ones.

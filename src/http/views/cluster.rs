@@ -213,7 +213,7 @@ pub struct MemberView {
 pub struct ReadingView {
     /// The probe's name.
     pub probe: String,
-    /// The source.
+    /// The source of the probe result.
     pub vantage: String,
     /// A summary of the result.
     pub value: Option<String>,
