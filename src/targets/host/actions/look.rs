@@ -16,8 +16,8 @@ use crate::{
         process::{self, HangCause, member_flags},
         service::{
             ConfirmedServiceState, EARLY_EXIT_WINDOW, STATUS_TIMEOUT, ServiceStartSettings,
-            confirmed_state, data_dir_mismatch, exits_again_soon, read_start_settings,
-            start_obstacle, state_ignoring_blocked_start, state_journal_fields, systemd,
+            confirmed_state, data_dir_mismatch, exits_again_soon, platform_of, read_start_settings,
+            start_obstacle, state_ignoring_blocked_start, state_journal_fields,
         },
         storage::{
             database,
@@ -35,7 +35,7 @@ use crate::{
 use quorate_domain::{
     base::id::EtcdId,
     etcd::probe::reading::UnknownReadingCause,
-    inventory::{Member, Service, Tls},
+    inventory::{Member, Tls},
     rules::{
         action::{ActionSpec, CallSuccess, ChangeScope, Failure, OnResume},
         expr::{Type, Value},
@@ -231,9 +231,8 @@ async fn probe_member_service(on: ActionContext<'_>) -> Result<CallSuccess, Fail
     let is_settled = matches!(&found, ConfirmedServiceState::Runs(one) if process::age(one.pid) >= Some(EARLY_EXIT_WINDOW));
     let has_log = data.iter().any(|(name, _)| *name == "owner");
     let elsewhere = is_settled && has_log && !answers && !crashing;
-    let on_demand = matches!(member.service, Service::Systemd(_)) && masked == Some(false);
-    let maskable =
-        on_demand || (matches!(member.service, Service::Command(_)) && masked == Some(false));
+    let on_demand = platform_of(&member.service).starts_on_demand() && masked == Some(false);
+    let maskable = platform_of(&member.service).enforces_masks() && masked == Some(false);
     let fields = state_journal_fields(&found)
         .chain([("maskable", Value::Bool(maskable))])
         .chain([("elsewhere", Value::Bool(elsewhere)), ("on_demand", Value::Bool(on_demand))])
@@ -263,12 +262,10 @@ async fn find_force_source(
     let forces = match (found, hangs) {
         (ConfirmedServiceState::Runs(process), None | Some(HangCause::Signal)) => {
             let process = process.clone();
-            match (
-                run_blocking(move |_| Ok(member_flags::with_force_source(process).forces)).await?,
-                &member.service,
-            ) {
-                (None, Service::Systemd(unit)) => systemd::unloaded_force_source(unit).await?,
-                (forces, _) => forces,
+            let own = run_blocking(move |_| Ok(member_flags::with_force_source(process).forces));
+            match own.await? {
+                None => platform_of(&member.service).unloaded_force_source().await?,
+                forces @ Some(_) => forces,
             }
         }
         (

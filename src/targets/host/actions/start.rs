@@ -21,7 +21,7 @@ use crate::{
         service::{
             self, ConfirmedServiceState, EARLY_EXIT_WINDOW, POLL_INTERVAL, ReportedServiceState,
             START_STOP_TIMEOUT, STATUS_TIMEOUT, ServiceOperation, confirmed_state,
-            ensure_database_unused, invisible_process_failure, process_journal_fields,
+            ensure_database_unused, invisible_process_failure, platform_of, process_journal_fields,
             query_service_manager, running_process,
         },
         storage::{
@@ -38,7 +38,7 @@ use quorate_domain::{
         time::Time,
     },
     etcd::probe::evidence::{DataState, Process},
-    inventory::{Member, Service},
+    inventory::Member,
     rules::{
         action::{
             ActionSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure,
@@ -171,7 +171,7 @@ fn should_unmask(on: ActionContext<'_>) -> bool {
 /// Whether the member was already crash-looping when it was stopped. If so, the start succeeds even if the process
 /// exits again. Always false for custom commands, where `ended_by: crash` only means that the stop command failed.
 fn was_crash_looping(on: ActionContext<'_>) -> Result<bool, Failure> {
-    let is_managed = !matches!(on.member()?.service, Service::Command(_));
+    let is_managed = platform_of(&on.member()?.service).reports_crashes();
     Ok(is_managed && on.call.text("ended_by") == Some("crash"))
 }
 
@@ -399,7 +399,7 @@ async fn unmask_and_start(on: ActionContext<'_>) -> Result<CallSuccess, Failure>
 async fn mask_again(member: &Member, run: RunId) -> Result<bool, Failure> {
     let is_up = matches!(query_service_manager(member, STATUS_TIMEOUT).await?, ReportedServiceState::Runs(one) if process_if_still_up(member, &one).await?.is_some());
     // The kubelet ignores masks.
-    if is_up || matches!(member.service, Service::StaticPod(_)) {
+    if is_up || !platform_of(&member.service).enforces_masks() {
         return Ok(false);
     }
     service::mask(member, None, run).await
@@ -485,7 +485,7 @@ async fn start(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
 async fn await_stable_process(member: &Member, first: &Process) -> Result<Process, Failure> {
     let mut found = process_if_still_up(member, first).await?;
     if found.is_none()
-        && matches!(member.service, Service::Systemd(_))
+        && platform_of(&member.service).retries_failed_start()
         && let Ok(ConfirmedServiceState::Runs(next)) = await_settled_state(member).await
     {
         found = process_if_still_up(member, &next).await?;

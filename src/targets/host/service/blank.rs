@@ -13,7 +13,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::{STATUS_TIMEOUT, ServiceOperation, is_masked_or_blocked, manual_command, systemd};
+use super::{STATUS_TIMEOUT, ServiceOperation, manual_command, platform_of};
 use crate::{
     dispatch::action::ActionContext,
     host::storage::files,
@@ -21,7 +21,7 @@ use crate::{
 };
 use quorate_domain::{
     etcd::probe::evidence::DataState,
-    inventory::{Member, Service},
+    inventory::Member,
     rules::{
         action::{ErrorKind, Failure},
         expr::Value,
@@ -94,7 +94,7 @@ pub(in crate::host) async fn wait_for_peer_response(
     heard: PeerResponseKind,
 ) -> Result<(), Failure> {
     let began = Instant::now();
-    while is_blocked(&on.member()?.service).await? && has_no_data(on).await? {
+    while platform_of(&on.member()?.service).is_blocked().await? && has_no_data(on).await? {
         let now = best_peer_response(on).await?;
         if now.is_as_good_as(heard)
             && (now != PeerResponseKind::Refuses || has_peer_loaded_database(on).await?)
@@ -149,16 +149,6 @@ async fn has_peer_loaded_database(on: ActionContext<'_>) -> Result<bool, Failure
     Ok(false)
 }
 
-async fn is_blocked(service: &Service) -> Result<bool, Failure> {
-    match service {
-        Service::Systemd(unit) => systemd::is_blocked(unit).await,
-        Service::Command(_) => {
-            Ok(is_masked_or_blocked(service, STATUS_TIMEOUT).await? == Some(true))
-        }
-        Service::StaticPod(_) | Service::StatefulSet(_) => Ok(false),
-    }
-}
-
 async fn has_no_data(on: ActionContext<'_>) -> Result<bool, Failure> {
     let places = on.data_paths()?;
     let state =
@@ -171,10 +161,7 @@ async fn has_no_data(on: ActionContext<'_>) -> Result<bool, Failure> {
 /// Queries all other members and returns the best response.
 async fn best_peer_response(on: ActionContext<'_>) -> Result<PeerResponseKind, Failure> {
     let member = on.member()?;
-    let own = match &member.service {
-        Service::Systemd(unit) => systemd::peer_cert_and_key(unit, member).await?,
-        _ => None,
-    };
+    let own = platform_of(&member.service).peer_cert_and_key(member).await?;
     let others = on.cluster.etcd.members.iter().filter(|other| other.name != member.name);
     let hung = on.call.args.get("hung").and_then(Value::as_list).unwrap_or_default();
     let asked = others.map(|other| {
@@ -241,7 +228,7 @@ mod tests {
 
     use super::*;
     use crate::testing::{missing_tools, mk_call, mk_cluster, run_action_with_before};
-    use quorate_domain::inventory::sample;
+    use quorate_domain::inventory::{Service, sample};
 
     const FOREIGN_CLUSTER_RESPONSE: &str = "HTTP/1.0 200 OK\r\n\r\n[{\"peerURLs\":[]}]";
 

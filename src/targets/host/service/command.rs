@@ -1,20 +1,120 @@
 //! Manages a member through the custom commands in the inventory.
 
-use std::{path::Path, time::Duration};
+use std::{collections::BTreeMap, path::Path, time::Duration};
 
-use super::{ReportedServiceState, START_STOP_TIMEOUT};
-use crate::host::{
-    process::{self, PidState, child::ChildLifetime, command::run},
-    storage::files,
+use super::{
+    ReportedServiceState, START_STOP_TIMEOUT, STATUS_TIMEOUT, ServiceOperation,
+    platform::{Platform, ready},
+};
+use crate::{
+    dispatch::action::ActionFuture,
+    host::{
+        process::{self, PidState, child::ChildLifetime, command::run},
+        storage::files,
+    },
 };
 use quorate_domain::{
-    base::id::MemberName,
-    inventory::Commands,
+    base::id::{MemberName, RunId},
+    inventory::{Commands, Member},
     rules::action::{ErrorKind, Failure},
 };
 
+impl Platform for Commands {
+    fn enforces_masks(&self) -> bool {
+        true
+    }
+
+    fn reports_crashes(&self) -> bool {
+        false
+    }
+
+    fn query_status<'a>(
+        &'a self,
+        member: &'a Member,
+        limit: Duration,
+    ) -> ActionFuture<'a, ReportedServiceState> {
+        Box::pin(query_status(&member.name, self, limit))
+    }
+
+    fn start<'a>(
+        &'a self,
+        _member: &'a Member,
+        args: &'a BTreeMap<String, String>,
+        limit: Duration,
+    ) -> ActionFuture<'a, ()> {
+        let flags = args.iter().map(|(name, value)| format!("--{name}={value}"));
+        Box::pin(start(self, flags.collect(), limit))
+    }
+
+    fn stop<'a>(&'a self, _member: &'a Member) -> ActionFuture<'a, bool> {
+        Box::pin(stop(self))
+    }
+
+    fn set_args<'a>(
+        &'a self,
+        _member: &'a Member,
+        _args: &'a BTreeMap<String, String>,
+    ) -> ActionFuture<'a, bool> {
+        ready(false)
+    }
+
+    fn mask<'a>(
+        &'a self,
+        _member: &'a Member,
+        masked: Option<bool>,
+        _run: RunId,
+    ) -> ActionFuture<'a, bool> {
+        if masked == Some(true) { ready(false) } else { Box::pin(mask(self.mask.as_ref())) }
+    }
+
+    fn unmask<'a>(&'a self, _member: &'a Member, masked: Option<bool>) -> ActionFuture<'a, bool> {
+        if masked == Some(false) { ready(false) } else { Box::pin(mask(self.unmask.as_ref())) }
+    }
+
+    fn is_masked_or_blocked(&self, limit: Duration) -> ActionFuture<'_, Option<bool>> {
+        Box::pin(is_masked(self, limit))
+    }
+
+    fn is_blocked(&self) -> ActionFuture<'_, bool> {
+        Box::pin(async move { Ok(is_masked(self, STATUS_TIMEOUT).await? == Some(true)) })
+    }
+
+    fn manual_command(&self, verb: ServiceOperation) -> Option<String> {
+        let argv = match verb {
+            ServiceOperation::Start => Some(&self.start),
+            ServiceOperation::Stop => Some(&self.stop),
+            ServiceOperation::Mask => self.mask.as_ref(),
+            ServiceOperation::Unmask => self.unmask.as_ref(),
+            ServiceOperation::SetArgs | ServiceOperation::ResetArgs => None,
+        };
+        argv.map(|argv| process::command::format_shell_command(argv))
+    }
+
+    fn pid_source(&self, name: &MemberName) -> (String, &'static str) {
+        (
+            format!("the status command of {name}"),
+            " If the process has exited (a stale pid file), make the command print nothing in that case.",
+        )
+    }
+
+    fn foreign_process_message(&self, name: &MemberName, pid: u32) -> String {
+        format!(
+            "the status command of {name} prints process {pid}, which does not use the data of {name}. The pid file \
+             may be stale. Make the command print nothing when etcd is not running"
+        )
+    }
+
+    fn hidden_process_message(&self, name: &MemberName) -> String {
+        format!(
+            "the status command of {name} shows no process, but a process holds the lock on its database. The member \
+             is running but hidden from quorate (another pid namespace, as in a container, or /proc mounted with \
+             hidepid). Run quorate where the process is visible"
+        )
+    }
+}
+
 /// Runs the `status` command once.
-pub(super) async fn query_status(
+async fn query_status(
     name: &MemberName,
     commands: &Commands,
     limit: Duration,
@@ -55,31 +155,24 @@ fn truncate_word(word: &str) -> String {
 }
 
 /// Runs the `start` command with these arguments appended.
-pub(super) async fn start(
-    commands: &Commands,
-    flags: impl Iterator<Item = String>,
-    limit: Duration,
-) -> Result<(), Failure> {
+async fn start(commands: &Commands, flags: Vec<String>, limit: Duration) -> Result<(), Failure> {
     let argv: Vec<String> = commands.start.iter().cloned().chain(flags).collect();
     run(&argv, ChildLifetime::Command, limit).await?.require_success(&argv).map(drop)
 }
 
 /// Runs the `stop` command; whether it succeeded.
-pub(super) async fn stop(commands: &Commands) -> Result<bool, Failure> {
+async fn stop(commands: &Commands) -> Result<bool, Failure> {
     Ok(run(&commands.stop, ChildLifetime::Command, START_STOP_TIMEOUT).await?.code == Some(0))
 }
 
 /// Runs the `mask` or `unmask` command. Returns false if none is configured.
-pub(super) async fn mask(argv: Option<&Vec<String>>) -> Result<bool, Failure> {
+async fn mask(argv: Option<&Vec<String>>) -> Result<bool, Failure> {
     let Some(argv) = argv else { return Ok(false) };
     run(argv, ChildLifetime::Command, START_STOP_TIMEOUT).await?.require_success(argv).map(|_| true)
 }
 
 /// Whether the member is masked; `None` without an `is_masked` command.
-pub(super) async fn is_masked(
-    commands: &Commands,
-    limit: Duration,
-) -> Result<Option<bool>, Failure> {
+async fn is_masked(commands: &Commands, limit: Duration) -> Result<Option<bool>, Failure> {
     let Some(argv) = &commands.is_masked else { return Ok(None) };
     let ran = run(argv, ChildLifetime::Read, limit).await?;
     match ran.code {

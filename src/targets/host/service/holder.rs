@@ -2,7 +2,7 @@
 
 use std::{path::Path, time::Duration};
 
-use super::STATUS_TIMEOUT;
+use super::{STATUS_TIMEOUT, platform_of};
 use crate::host::{process, storage::files};
 use quorate_domain::{
     base::id::MemberName,
@@ -29,22 +29,8 @@ pub(crate) async fn foreign_process_message(
             || process::read(pid).is_some_and(|one| !may_belong_to_service(&service, &one));
         Ok(is_database_locked(&database).map_or_else(|_| is_unlike(), |used| !used))
     });
-    let name = &member.name;
-    is_other.await.unwrap_or(false).then(|| match &member.service {
-        Service::Command(_) => format!(
-            "the status command of {name} prints process {pid}, which does not use the data of {name}. The pid file \
-             may be stale. Make the command print nothing when etcd is not running"
-        ),
-        Service::Systemd(unit) => format!(
-            "{} runs process {pid}, which does not use the data of {name}. If etcd has exited and its wrapper is still \
-             running, stop the unit. Otherwise, correct `service` or `data_dir` in the inventory",
-            unit.name
-        ),
-        Service::StaticPod(_) | Service::StatefulSet(_) => format!(
-            "the pod of {name} runs process {pid}, which does not use the data of {name}. Set `data_dir` in the \
-             inventory to the directory on the host (the `hostPath` in the manifest)"
-        ),
-    })
+    let is_other = is_other.await.unwrap_or(false);
+    is_other.then(|| platform_of(&member.service).foreign_process_message(&member.name, pid))
 }
 
 /// Whether a process could be the member's. systemd tracks its processes, but a status command may print a pid that was
@@ -52,7 +38,7 @@ pub(crate) async fn foreign_process_message(
 fn may_belong_to_service(service: &Service, process: &Process) -> bool {
     // A starting or exiting process shows no arguments.
     let is_like = process.argv.is_empty() || process.argv.iter().any(|word| word.contains("etcd"));
-    matches!(service, Service::Systemd(_)) || is_like
+    platform_of(service).tracks_processes() || is_like
 }
 
 /// Fails if the process is not the member's and so must not be signalled. An attestation that the member is lost does
@@ -79,23 +65,8 @@ pub(crate) async fn hidden_process_message(member: &Member, limit: Duration) -> 
     let is_held = files::blocking_read_with_timeout(&at, limit, move |_| {
         Ok(is_database_locked(&database).unwrap_or(false))
     });
-    let name = &member.name;
-    is_held.await.unwrap_or(false).then(|| match &member.service {
-        Service::Command(_) => format!(
-            "the status command of {name} shows no process, but a process holds the lock on its database. The member \
-             is running but hidden from quorate (another pid namespace, as in a container, or /proc mounted with \
-             hidepid). Run quorate where the process is visible"
-        ),
-        Service::Systemd(unit) => format!(
-            "{} has no process, but a process started outside the unit holds the lock on the database of {name}. Stop \
-             that process, or correct `service` in the inventory",
-            unit.name
-        ),
-        Service::StaticPod(_) | Service::StatefulSet(_) => format!(
-            "no pod runs {name}, but a process started outside the pod holds the lock on its database. Stop that \
-             process, or correct `service` in the inventory"
-        ),
-    })
+    let is_held = is_held.await.unwrap_or(false);
+    is_held.then(|| platform_of(&member.service).hidden_process_message(&member.name))
 }
 
 /// Whether a process has a member's database open. etcd takes an exclusive lock, and readers such as quorate take a

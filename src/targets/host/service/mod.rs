@@ -1,11 +1,13 @@
 //! Starts, stops, masks and inspects a member's service.
 //!
-//! This module hides which service manager is in use, and knows nothing about the steps of a run.
+//! This module hides the service manager behind the trait in `platform`, and knows nothing about the steps of a run.
 
 pub(super) mod blank;
 mod command;
 mod holder;
 pub(super) mod joiner;
+mod platform;
+mod stateful_set;
 mod static_pod;
 pub(super) mod systemd;
 
@@ -17,6 +19,7 @@ use std::{
 
 pub(super) use self::holder::{ensure_database_unused, ensure_member_process};
 pub(crate) use self::holder::{foreign_process_message, hidden_process_message};
+pub(super) use self::platform::platform_of;
 use super::{process, storage::files};
 use quorate_domain::{
     base::id::RunId,
@@ -96,14 +99,10 @@ pub(super) async fn confirmed_state(
 pub(super) async fn state_ignoring_blocked_start(
     member: &Member,
 ) -> Result<ConfirmedServiceState, Failure> {
-    Ok(match (confirmed_state(member, STATUS_TIMEOUT).await?, &member.service) {
-        (ConfirmedServiceState::Changes, Service::Systemd(unit))
-            if systemd::is_stopped_and_blocked(unit).await? =>
-        {
-            ConfirmedServiceState::Down
-        }
-        (found, _) => found,
-    })
+    let found = confirmed_state(member, STATUS_TIMEOUT).await?;
+    let is_refused = matches!(found, ConfirmedServiceState::Changes)
+        && platform_of(&member.service).is_stopped_and_blocked().await?;
+    Ok(if is_refused { ConfirmedServiceState::Down } else { found })
 }
 
 /// Like [`running_process`], for periodic probes. It may use cached systemd properties.
@@ -111,12 +110,8 @@ pub(crate) async fn running_process_cached(
     member: &Member,
     limit: Duration,
 ) -> Result<Option<Process>, Failure> {
-    let Service::Systemd(unit) = &member.service else {
-        return running_process(member, limit).await;
-    };
-    confirm_reported_state(member, limit, systemd::query_status_cached(unit, limit))
-        .await
-        .map(ConfirmedServiceState::process)
+    let first = platform_of(&member.service).query_status_cached(member, limit);
+    confirm_reported_state(member, limit, first).await.map(ConfirmedServiceState::process)
 }
 
 async fn confirm_reported_state(
@@ -149,29 +144,12 @@ async fn confirm_reported_state(
 /// The error for a process that the service manager names but `/proc` does not show.
 pub(super) fn invisible_process_failure(member: &Member, when: &str, pid: u32) -> Failure {
     let name = &member.name;
-    let (who, stale) = match &member.service {
-        Service::Command(_) => (
-            format!("the status command of {name} reports"),
-            " If the process has exited (a stale pid file), make the command print nothing in that case.",
-        ),
-        Service::Systemd(unit) => (format!("systemd unit {} of {name} reports", unit.name), ""),
-        Service::StaticPod(_) | Service::StatefulSet(_) => {
-            (format!("the pod of {name} reports"), "")
-        }
-    };
+    let (who, stale) = platform_of(&member.service).pid_source(name);
     let message = format!(
-        "{who} process {pid} {when}, but it is not in /proc, so the member's state is unknown.{stale} If the process \
-         is hidden (another pid namespace, or /proc mounted with hidepid), run quorate where it is visible"
+        "{who} reports process {pid} {when}, but it is not in /proc, so the member's state is unknown.{stale} If the \
+         process is hidden (another pid namespace, or /proc mounted with hidepid), run quorate where it is visible"
     );
     Failure::new(ErrorKind::Tool, message)
-}
-
-/// The error for a service action on a `StatefulSet` member. With access only to the pod's volume, quorate can test the
-/// database lock, but cannot start or stop the pod.
-fn statefulset_unsupported_failure(member: &Member) -> Failure {
-    let message =
-        format!("{} is a StatefulSet pod, so host service actions do not apply to it", member.name);
-    Failure::new(ErrorKind::Invalid, message).before_any_change()
 }
 
 /// Queries the service manager once.
@@ -179,12 +157,7 @@ pub(super) async fn query_service_manager(
     member: &Member,
     limit: Duration,
 ) -> Result<ReportedServiceState, Failure> {
-    match &member.service {
-        Service::Command(commands) => command::query_status(&member.name, commands, limit).await,
-        Service::Systemd(unit) => systemd::query_status(unit, limit).await,
-        Service::StatefulSet(_) => Ok(ReportedServiceState::Nothing),
-        Service::StaticPod(home) => static_pod::query_status(member, home, limit).await,
-    }
+    platform_of(&member.service).query_status(member, limit).await
 }
 
 /// Requests a start with these argument overrides. Success does not prove that a process runs, and failure does not
@@ -194,25 +167,13 @@ pub(super) async fn start(
     args: &BTreeMap<String, String>,
     limit: Duration,
 ) -> Result<(), Failure> {
-    match &member.service {
-        Service::Command(commands) => {
-            let flags = args.iter().map(|(name, value)| format!("--{name}={value}"));
-            command::start(commands, flags, limit).await
-        }
-        Service::Systemd(unit) => systemd::start(unit, args, limit).await,
-        Service::StatefulSet(_) => Err(statefulset_unsupported_failure(member)),
-        Service::StaticPod(home) => static_pod::start(member, home, args).await,
-    }
+    platform_of(&member.service).start(member, args, limit).await
 }
 
 /// Where the next start would get `--force-new-cluster` from. Always `None` for custom commands, which cannot be
 /// inspected.
 pub(super) async fn force_new_cluster_source(member: &Member) -> Result<Option<String>, Failure> {
-    match &member.service {
-        Service::Command(_) | Service::StatefulSet(_) => Ok(None),
-        Service::Systemd(unit) => systemd::force_new_cluster_source(unit).await,
-        Service::StaticPod(home) => static_pod::force_new_cluster_source(home).await,
-    }
+    platform_of(&member.service).force_new_cluster_source().await
 }
 
 /// A message if a start would use other directories than the inventory names, or a broken symlink.
@@ -228,8 +189,7 @@ pub(super) async fn data_dir_mismatch(member: &Member) -> Result<Option<String>,
             link.display()
         )));
     }
-    let Service::Systemd(unit) = &member.service else { return Ok(None) };
-    systemd::data_dir_mismatch(unit, member).await
+    platform_of(&member.service).data_dir_mismatch(member).await
 }
 
 fn find_broken_symlink(path: &Path) -> Option<PathBuf> {
@@ -240,21 +200,13 @@ fn find_broken_symlink(path: &Path) -> Option<PathBuf> {
 /// Requests a stop, never with SIGKILL, and returns whether the command succeeded. Only a timeout error leaves it
 /// unknown whether the request was sent.
 pub(super) async fn stop(member: &Member) -> Result<bool, Failure> {
-    match &member.service {
-        Service::Command(commands) => command::stop(commands).await,
-        Service::Systemd(unit) => systemd::stop(unit).await.map(|()| true),
-        Service::StatefulSet(_) => Err(statefulset_unsupported_failure(member)),
-        Service::StaticPod(home) => static_pod::stop(member, home).await.map(|()| true),
-    }
+    platform_of(&member.service).stop(member).await
 }
 
 /// The pids that a stop request signals, including `pid`. All of them must be watched, because a wrapper script may
 /// exit before the member that it started.
 pub(super) async fn pids_signalled_by_stop(member: &Member, pid: u32) -> Result<Vec<u32>, Failure> {
-    let mut pids = match &member.service {
-        Service::Command(_) | Service::StaticPod(_) | Service::StatefulSet(_) => Vec::new(),
-        Service::Systemd(unit) => systemd::processes(unit).await?,
-    };
+    let mut pids = platform_of(&member.service).processes().await?;
     if !pids.contains(&pid) {
         pids.push(pid);
     }
@@ -268,13 +220,7 @@ pub(super) async fn mask(
     masked: Option<bool>,
     run: RunId,
 ) -> Result<bool, Failure> {
-    match &member.service {
-        Service::Command(_) if masked == Some(true) => Ok(false),
-        Service::Command(commands) => command::mask(commands.mask.as_ref()).await,
-        Service::Systemd(unit) => Ok(systemd::mask(unit, run).await? && masked != Some(true)),
-        Service::StatefulSet(_) => Err(statefulset_unsupported_failure(member)),
-        Service::StaticPod(home) => Ok(static_pod::mask(home, run).await? && masked != Some(true)),
-    }
+    platform_of(&member.service).mask(member, masked, run).await
 }
 
 /// The ID of another run that has masked the member, if any. A cluster has only one run at a time, so such a mask is a
@@ -283,11 +229,7 @@ pub(super) async fn other_blocking_run(
     member: &Member,
     run: RunId,
 ) -> Result<Option<String>, Failure> {
-    let by = match &member.service {
-        Service::Command(_) | Service::StatefulSet(_) => None,
-        Service::Systemd(unit) => systemd::blocking_run(unit).await?,
-        Service::StaticPod(home) => static_pod::blocking_run(home).await?,
-    };
+    let by = platform_of(&member.service).blocking_run().await?;
     Ok(by.filter(|by| *by != run.to_string()))
 }
 
@@ -299,41 +241,25 @@ fn shorten_run_id(run: String) -> String {
 /// Removes the masks and argument overrides that a run left on a running member. Returns a description of what was
 /// removed.
 pub(crate) async fn remove_run_leftovers(member: &Member) -> Result<Option<String>, Failure> {
-    match &member.service {
-        Service::Command(_) | Service::StatefulSet(_) => Ok(None),
-        Service::Systemd(unit) => systemd::remove_run_leftovers(unit).await,
-        Service::StaticPod(home) => static_pod::remove_leftover_mask(home).await,
-    }
+    platform_of(&member.service).remove_run_leftovers().await
 }
 
 /// Allows the member to start again, and returns whether that changed anything. `masked` is whether the member was
 /// masked when it was last read, and is trusted only for custom commands. systemd reports only what it has loaded, so a
 /// unit that seems unmasked may have a start-blocking drop-in that takes effect at the next reload.
 pub(super) async fn unmask(member: &Member, masked: Option<bool>) -> Result<bool, Failure> {
-    match &member.service {
-        Service::Command(_) if masked == Some(false) => Ok(false),
-        Service::Command(commands) => command::mask(commands.unmask.as_ref()).await,
-        Service::Systemd(unit) => systemd::unmask(unit).await,
-        Service::StatefulSet(_) => Err(statefulset_unsupported_failure(member)),
-        Service::StaticPod(home) => static_pod::unmask(home).await,
-    }
+    platform_of(&member.service).unmask(member, masked).await
 }
 
 /// Whether an operator masked the member's systemd unit. Always false for other service managers.
 pub(super) async fn is_manually_masked(member: &Member) -> Result<bool, Failure> {
-    match &member.service {
-        Service::Command(_) | Service::StaticPod(_) | Service::StatefulSet(_) => Ok(false),
-        Service::Systemd(unit) => systemd::is_manually_masked(unit).await,
-    }
+    platform_of(&member.service).is_manually_masked().await
 }
 
 /// Replaces an operator's `systemctl mask` with quorate's start-blocking drop-in. The member still cannot start, but
 /// systemd loads its unit again.
 pub(super) async fn replace_mask_with_block(member: &Member, run: RunId) -> Result<(), Failure> {
-    match &member.service {
-        Service::Command(_) | Service::StaticPod(_) | Service::StatefulSet(_) => Ok(()),
-        Service::Systemd(unit) => systemd::replace_mask_with_block(unit, run).await,
-    }
+    platform_of(&member.service).replace_mask_with_block(run).await
 }
 
 /// Restores an operator's `systemctl mask`. If `and_ours` names a run, that run's start-blocking drop-in is kept too.
@@ -341,10 +267,7 @@ pub(super) async fn restore_manual_mask(
     member: &Member,
     and_ours: Option<RunId>,
 ) -> Result<(), Failure> {
-    match &member.service {
-        Service::Command(_) | Service::StaticPod(_) | Service::StatefulSet(_) => Ok(()),
-        Service::Systemd(unit) => systemd::mask_persistently(unit, and_ours).await,
-    }
+    platform_of(&member.service).restore_manual_mask(and_ours).await
 }
 
 /// Whether the member is blocked from starting; `None` if that cannot be determined.
@@ -352,12 +275,7 @@ pub(crate) async fn is_masked_or_blocked(
     service: &Service,
     limit: Duration,
 ) -> Result<Option<bool>, Failure> {
-    match service {
-        Service::Command(commands) => command::is_masked(commands, limit).await,
-        Service::Systemd(unit) => systemd::is_masked_or_blocked(unit, limit).await.map(Some),
-        Service::StatefulSet(_) => Ok(None),
-        Service::StaticPod(home) => static_pod::is_masked(home, limit).await.map(Some),
-    }
+    platform_of(service).is_masked_or_blocked(limit).await
 }
 
 /// The service settings that affect a member's next start. Fields that the manager cannot report keep their defaults.
@@ -387,25 +305,20 @@ pub(super) async fn read_start_settings(
     member: &Member,
     run: RunId,
 ) -> Result<ServiceStartSettings, Failure> {
-    if let Service::Systemd(unit) = &member.service {
-        return systemd::read_start_settings(unit, member, run).await;
-    }
-    let (masked, left_by) = (
-        is_masked_or_blocked(&member.service, STATUS_TIMEOUT).await?,
-        other_blocking_run(member, run).await?,
-    );
-    Ok(ServiceStartSettings {
-        masked,
-        left_by,
-        ..static_pod::read_start_settings(member).await.unwrap_or_default()
-    })
+    platform_of(&member.service).read_start_settings(member, run).await
+}
+
+/// The settings that every platform can report: whether the member is masked, and by which other run.
+async fn read_mask_settings(member: &Member, run: RunId) -> Result<ServiceStartSettings, Failure> {
+    let masked = is_masked_or_blocked(&member.service, STATUS_TIMEOUT).await?;
+    let left_by = other_blocking_run(member, run).await?;
+    Ok(ServiceStartSettings { masked, left_by, ..ServiceStartSettings::default() })
 }
 
 /// Whether systemd has just started this process to replace one that exited.
 pub(super) async fn has_just_crashed(member: &Member, process: &Process) -> bool {
-    let Service::Systemd(unit) = &member.service else { return false };
     process::age(process.pid).is_none_or(|age| age < EARLY_EXIT_WINDOW)
-        && systemd::was_restarted(unit).await
+        && platform_of(&member.service).was_restarted().await.unwrap_or(false)
 }
 
 /// Whether a just-restarted process exits again soon, waiting to find out. One restart does not prove a crash loop,
@@ -425,31 +338,18 @@ pub(super) async fn exits_again_soon(member: &Member, process: &Process) -> Resu
 
 /// Why the service manager could not start the member now, if that is known.
 pub(super) async fn start_obstacle(member: &Member) -> Option<String> {
-    match &member.service {
-        Service::Command(_) | Service::Systemd(_) | Service::StatefulSet(_) => None,
-        Service::StaticPod(_) => static_pod::start_obstacle().await,
-    }
+    platform_of(&member.service).start_obstacle().await.ok().flatten()
 }
 
 /// Checks that a repair could manage the member's service, and fails with a remedy if not. Returns any caveats as a
 /// message suffix.
 pub(crate) async fn check_manageable(member: &Member, limit: Duration) -> Result<String, Failure> {
-    match &member.service {
-        Service::Command(_) | Service::StatefulSet(_) => Ok(String::new()),
-        Service::Systemd(unit) => systemd::check_manageable(unit, member, limit).await,
-        Service::StaticPod(home) => {
-            static_pod::check_manageable(home, limit).await.map(|()| String::new())
-        }
-    }
+    platform_of(&member.service).check_manageable(member, limit).await
 }
 
 /// A message suffix that explains why the member is not running. Empty if the cause is unknown.
 pub(super) async fn not_running_suffix(member: &Member) -> String {
-    match &member.service {
-        Service::Command(_) | Service::StatefulSet(_) => String::new(),
-        Service::Systemd(unit) => systemd::not_running_suffix(unit).await,
-        Service::StaticPod(_) => static_pod::not_running_suffix().await,
-    }
+    platform_of(&member.service).not_running_suffix().await.unwrap_or_default()
 }
 
 /// Sets the argument overrides for future starts, and returns whether that changed anything. Custom commands get them
@@ -458,35 +358,13 @@ pub(super) async fn set_args(
     member: &Member,
     args: &BTreeMap<String, String>,
 ) -> Result<bool, Failure> {
-    match &member.service {
-        Service::Command(_) => Ok(false),
-        Service::Systemd(unit) => systemd::set_args(unit, args).await,
-        Service::StatefulSet(_) => Err(statefulset_unsupported_failure(member)),
-        Service::StaticPod(home) => static_pod::set_args(member, home, args).await,
-    }
+    platform_of(&member.service).set_args(member, args).await
 }
 
 /// Creates the data directory, and the parent of a separate WAL directory, owned by the user of the systemd unit. An
 /// existing directory is changed only if it is empty and is either a mount point or a data directory that root created.
 pub(crate) async fn make_data_dir(member: &Member) -> Result<(), Failure> {
-    let Service::Systemd(unit) = &member.service else { return Ok(()) };
-    // etcd creates a WAL directory beside its final path and then renames it, so it needs to write to the parent.
-    // Handle that parent first. An existing mount point changes owner only while it is empty, and the data directory
-    // may be created on the same volume.
-    let above_log = member.wal_dir.as_deref().and_then(Path::parent);
-    let above_log = above_log.filter(|dir| !dir.starts_with(&member.data_dir));
-    for dir in above_log.into_iter().chain([member.data_dir.as_path()]) {
-        let (at, is_own) = (dir.to_owned(), dir == member.data_dir);
-        if files::run_blocking(move |_| {
-            Ok(!files::exists(&at)?
-                || super::storage::mounts::is_empty_mount_or_root_dir(&at, is_own))
-        })
-        .await?
-        {
-            systemd::create_dir_for_unit_user(unit, dir).await?;
-        }
-    }
-    Ok(())
+    platform_of(&member.service).make_data_dir(member).await
 }
 
 /// An operation on a member's service.
@@ -502,20 +380,7 @@ pub(super) enum ServiceOperation {
 
 /// The equivalent shell command for an operation, for display. `None` if the operation does nothing.
 pub(super) fn manual_command(member: &Member, verb: ServiceOperation) -> Option<String> {
-    let commands = match &member.service {
-        Service::Command(commands) => commands,
-        Service::Systemd(unit) => return Some(systemd::manual_command(unit, verb)),
-        Service::StatefulSet(_) => return None,
-        Service::StaticPod(home) => return Some(static_pod::manual_command(home, verb)),
-    };
-    let argv = match verb {
-        ServiceOperation::Start => Some(&commands.start),
-        ServiceOperation::Stop => Some(&commands.stop),
-        ServiceOperation::Mask => commands.mask.as_ref(),
-        ServiceOperation::Unmask => commands.unmask.as_ref(),
-        ServiceOperation::SetArgs | ServiceOperation::ResetArgs => None,
-    };
-    argv.map(|argv| process::command::format_shell_command(argv))
+    platform_of(&member.service).manual_command(verb)
 }
 
 /// Fails unless the member is down with no start pending, according to both its service manager and its database lock.
@@ -523,11 +388,13 @@ pub(crate) async fn ensure_stopped(member: &Member) -> Result<(), Failure> {
     /// How long to wait for the end of a start that another unit triggered. systemd briefly shows such a start as in
     /// progress even if quorate's start-blocking drop-in refuses it.
     const TRIGGERED_START_WAIT: Duration = Duration::from_secs(3);
-    let (began, is_unit) = (Instant::now(), matches!(member.service, Service::Systemd(_)));
+    let (began, on_demand) = (Instant::now(), platform_of(&member.service).starts_on_demand());
     let how = loop {
         match state_ignoring_blocked_start(member).await? {
             ConfirmedServiceState::Down => return ensure_database_unused(member).await,
-            ConfirmedServiceState::Changes if is_unit && began.elapsed() < TRIGGERED_START_WAIT => {
+            ConfirmedServiceState::Changes
+                if on_demand && began.elapsed() < TRIGGERED_START_WAIT =>
+            {
                 tokio::time::sleep(TRIGGERED_START_WAIT / 30).await;
             }
             ConfirmedServiceState::Changes => break "is starting or stopping".to_owned(),

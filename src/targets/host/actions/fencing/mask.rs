@@ -11,7 +11,7 @@ use crate::{
         service::{
             self, STATUS_TIMEOUT, ServiceOperation,
             blank::{self, PeerResponseKind},
-            systemd,
+            platform_of,
         },
         storage::{
             files::{self, run_blocking},
@@ -21,7 +21,6 @@ use crate::{
 };
 use quorate_domain::{
     etcd::probe::evidence::DataState,
-    inventory::Service,
     rules::{
         action::{ActionSpec, ArgSpec, ArgType, CallSuccess, ChangeScope, Failure, OnResume},
         expr::{Type, Value},
@@ -103,18 +102,16 @@ impl MaskMember {
             (is_free && restore_operator_mask(on).await?)
                 || service::mask(member, masked, on.call.run).await?
         } else if on.call.text("whose") == Some("ours") {
-            matches!(&member.service, Service::Systemd(unit) if systemd::remove_own_block(unit, on.call.run).await?)
+            platform_of(&member.service).remove_own_block(on.call.run).await?
         } else {
             remove_any_mask(on, masked).await?
         };
         let put = self.is_mask_action().then_some(("put", Value::Bool(changed || was_left)));
-        let heard = match &member.service {
-            Service::Systemd(_) | Service::Command(_)
-                if self.is_mask_action() && masked.is_some() =>
-            {
-                Box::pin(blank::peer_response_if_no_data(on)).await
-            }
-            _ => None,
+        let is_enforced = platform_of(&member.service).enforces_masks();
+        let heard = if is_enforced && self.is_mask_action() && masked.is_some() {
+            Box::pin(blank::peer_response_if_no_data(on)).await
+        } else {
+            None
         };
         let heard = PEER_RESPONSE_VALUES.into_iter().find(|(_, peer)| Some(*peer) == heard);
         let blank = heard.map(|(word, _)| ("blank", Value::str(word)));

@@ -12,6 +12,7 @@
 
 mod folder;
 mod manifest;
+mod platform;
 
 use std::{
     collections::BTreeMap,
@@ -41,7 +42,7 @@ use crate::host::{
 use quorate_domain::{
     base::id::RunId,
     etcd::probe::evidence::Process,
-    inventory::{Member, Service},
+    inventory::Member,
     rules::action::{ErrorKind, Failure},
 };
 
@@ -144,9 +145,11 @@ pub(super) async fn force_new_cluster_source(home: &Path) -> Result<Option<Strin
         .force_new_cluster_source(home))
 }
 
-/// The settings that affect a join, if the member is a static pod with a readable manifest.
-pub(super) async fn read_start_settings(member: &Member) -> Option<super::ServiceStartSettings> {
-    let Service::StaticPod(home) = &member.service else { return None };
+/// The settings that affect a join, if the manifest is readable.
+pub(super) async fn read_start_settings(
+    member: &Member,
+    home: &Path,
+) -> Option<super::ServiceStartSettings> {
     let own =
         read_manifest_folder(home, STATUS_TIMEOUT, ManifestPaths::read_original).await.ok()?;
     let unjoinable =

@@ -12,6 +12,7 @@
 mod arguments;
 mod drop_in;
 mod next_start;
+mod platform;
 mod running;
 mod shown;
 mod text;
@@ -96,9 +97,7 @@ pub(super) async fn force_new_cluster_source(
 
 /// Like `force_new_cluster_source`, but returns `None` unless the unit has changed files that systemd has not loaded.
 /// Those matter because a repair reloads systemd when it stops the member.
-pub(in crate::host) async fn unloaded_force_source(
-    unit: &SystemdUnit,
-) -> Result<Option<String>, Failure> {
+pub(super) async fn unloaded_force_source(unit: &SystemdUnit) -> Result<Option<String>, Failure> {
     let is_unread =
         read_unit_properties(unit, STATUS_TIMEOUT).await?.get("NeedDaemonReload") == "yes";
     if is_unread { force_new_cluster_source(unit).await } else { Ok(None) }
@@ -364,10 +363,7 @@ async fn unblock(unit: &SystemdUnit) -> Result<bool, Failure> {
 
 /// Removes quorate's start-blocking drop-in unless another run wrote it, and returns whether it did. This also works
 /// while an operator has masked the unit.
-pub(in crate::host) async fn remove_own_block(
-    unit: &SystemdUnit,
-    run: RunId,
-) -> Result<bool, Failure> {
+pub(super) async fn remove_own_block(unit: &SystemdUnit, run: RunId) -> Result<bool, Failure> {
     let by = drop_in::blocking_run(&read_unit_properties(unit, STATUS_TIMEOUT).await?).await?;
     Ok(by.is_none_or(|by| by == run.to_string()) && unblock(unit).await?)
 }
