@@ -2,6 +2,7 @@
 //!
 //! `${member}` has already been substituted in each member's paths and command arguments.
 
+pub mod platform;
 #[doc(hidden)]
 pub mod power;
 pub mod s3;
@@ -225,11 +226,6 @@ impl Etcd {
         }
     }
 
-    /// The name of the deployment layout, as used in YAML and expressions.
-    pub fn layout(&self) -> &'static str {
-        self.members.first().map_or("hosts", |member| member.service.layout())
-    }
-
     /// The `StatefulSet` that runs the members, if there is one.
     pub fn stateful_set(&self) -> Option<&StatefulSet> {
         match &self.members.first()?.service {
@@ -308,11 +304,7 @@ impl StatefulSet {
 impl Service {
     /// The name of the deployment layout that uses this kind of service.
     pub fn layout(&self) -> &'static str {
-        match self {
-            Self::Command(_) | Self::Systemd(_) => "hosts",
-            Self::StaticPod(_) => "static_pods",
-            Self::StatefulSet(_) => "statefulset",
-        }
+        self.platform().layout
     }
 
     /// The settings that identify the process to a status probe: the status command, unit, manifest or `StatefulSet`.

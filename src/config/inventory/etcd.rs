@@ -268,7 +268,7 @@ fn check_member_unique(
 
 /// Whether the member's service is a unit or manifest, which must be unique on its host.
 fn has_unit_or_manifest(member: &Member) -> bool {
-    matches!(member.service, Service::Systemd(_) | Service::StaticPod(_))
+    member.service.platform().has_service_file
 }
 
 /// Whether one path is the other or lies inside it.

@@ -155,8 +155,9 @@ impl<'a> SafetyCheckInput<'a> {
         self.subject.member.as_deref().unwrap_or_default()
     }
 
+    /// Whether the members' hosts can be read. Otherwise a check may rely only on etcd's API and on the run's own steps.
     pub(super) fn is_on_hosts(&self) -> bool {
-        self.cluster.etcd.stateful_set().is_none()
+        self.cluster.etcd.has_host_access()
     }
 
     /// An inconclusive result, with the command that shows what is missing.

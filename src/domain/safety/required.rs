@@ -43,7 +43,7 @@ pub(crate) fn checks_before_action(
         ..CheckSubject::from_args(&call.args)
     };
     let StepKind::Action(action) = &at.step.kind else { return (Vec::new(), subject) };
-    let on_hosts = cluster.etcd.stateful_set().is_none();
+    let on_hosts = cluster.etcd.has_host_access();
     let step = PendingAction { run, history, step: at.step, action, call, role, on_hosts };
     let mut checks = step.action_checks();
     if step.activates_restored_member() {

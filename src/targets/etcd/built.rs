@@ -69,8 +69,8 @@ pub(crate) async fn built_cluster_id(
     if let Some(id) = call.text("built").and_then(EtcdId::parse) {
         return Ok(Some(id));
     }
-    if cluster.hosting.is_some() {
-        return Ok(None); // Pod volumes are not accessible here.
+    if !cluster.etcd.has_host_access() {
+        return Ok(None); // The members' data is not accessible here.
     }
     let asked = cluster.etcd.members.iter().map(|member| {
         let question = ReadBuiltClusterId(member.name.clone(), call.run);

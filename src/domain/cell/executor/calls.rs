@@ -59,7 +59,7 @@ impl RunExecutor<'_> {
             // If only one voter has ever started and etcd runs directly on hosts, pass that voter alone. For a
             // StatefulSet, pass all voters: Kubernetes starts the pod of an unstarted voter by itself, so that pod must
             // be fenced like any other.
-            let on_hosts = self.draft.cell.inventory().hosting.is_none();
+            let on_hosts = self.draft.cell.inventory().etcd.has_host_access();
             let stalled = observed.voters.sole_voter_without_quorum().filter(|_| on_hosts);
             let voters = observed.voters.voters().map(|(name, _)| name);
             let voters = voters.filter(|name| stalled.is_none_or(|only| only == *name));
@@ -93,7 +93,7 @@ impl RunExecutor<'_> {
                 .voters
                 .members
                 .iter()
-                .filter(|_| self.draft.cell.inventory().hosting.is_none());
+                .filter(|_| self.draft.cell.inventory().etcd.has_host_access());
             let unshown = all
                 .filter(|(name, listed)| !observed.is_process_source_trusted(name, Some(listed)));
             let unshown: Vec<_> = unshown.map(|(name, _)| Value::str(name.as_str())).collect();

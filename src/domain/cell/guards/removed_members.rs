@@ -101,7 +101,7 @@ impl Cell {
     }
 
     fn removals<'a>(&'a self, judgement: &'a Judgement) -> impl Iterator<Item = RemovedMember<'a>> {
-        let applies = judgement.voters_current && self.inventory().hosting.is_none();
+        let applies = judgement.voters_current && self.inventory().etcd.has_host_access();
         let missing =
             judgement.members.iter().filter(move |(_, one)| applies && one.started.is_none());
         missing.filter_map(move |(member, _)| {

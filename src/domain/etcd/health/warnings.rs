@@ -14,7 +14,7 @@ use crate::{
         },
         verdict::{Quorum, describe_never_started},
     },
-    inventory::{Etcd, Member, Service},
+    inventory::{Etcd, Member},
 };
 
 /// The kind of a warning. The values are a label of `quorate_cluster_warnings`.
@@ -324,7 +324,7 @@ fn peer_url_mismatch_warning(
 /// the ones for k3s do.
 fn name_mismatch_warning(member: &Member, listed: &ListedMember) -> Option<String> {
     let (name, own) = (&member.name, &listed.name);
-    let keeps_its_own = matches!(member.service, Service::Systemd(_) | Service::StaticPod(_));
+    let keeps_its_own = member.service.platform().has_service_file;
     (keeps_its_own && !own.is_empty() && own != name.as_str()).then(|| {
         format!(
             "{name} runs with --name={own} and cannot rejoin under a different name. Set `name: {own}` in \

@@ -109,12 +109,12 @@ fn needs_start(cell: &Cell, member: &MemberView) -> bool {
     display_state(cell, member) == STOPPED_INTACT_STATE && member.role == "voter"
 }
 
-/// Whether to offer the start button. It is not offered for a `StatefulSet`, whose members Kubernetes starts, or while
-/// a run that may change the control plane is open, because such runs take turns.
+/// Whether to offer the start button. It is not offered without access to the hosts, or while a run
+/// that may change the control plane is open, because such runs take turns.
 fn can_start(identity: &CallerIdentity, cell: &Cell) -> bool {
     identity.caller.role >= Role::Operator
         && cell.setup.rules.playbooks.contains_key(commands::START_PLAYBOOK)
-        && cell.inventory().etcd.stateful_set().is_none()
+        && cell.inventory().etcd.has_host_access()
         && cell.state.control_plane_run().is_none()
 }
 

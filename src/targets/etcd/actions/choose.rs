@@ -172,7 +172,7 @@ async fn choose_survivor(on: ActionContext<'_>) -> Result<CallSuccess, Failure> 
 
 /// Advice for the operator if a reachable host has a backup with a higher revision than the best survivor.
 async fn newer_backup_advice(cluster: &Cluster, all: &[SurvivorCandidate]) -> Option<String> {
-    let is_on_hosts = cluster.etcd.stateful_set().is_none();
+    let is_on_hosts = cluster.etcd.has_host_access();
     let best =
         choose::best_candidate(all).filter(|best| best.backup_of.is_none() && is_on_hosts)?;
     let asked = cluster.etcd.members.iter().map(async |member| {

@@ -104,7 +104,8 @@ impl Action for DataCopy {
             // The member must be stopped before its current data is copied. A disposable (`scratch`) copy of a
             // `StatefulSet` member is exempt, because one pod cannot be stopped on its own. If the pod writes during
             // the copy, the copy's verification fails.
-            if from.is_none() && (on.cluster.etcd.stateful_set().is_none() || to != "scratch") {
+            let can_stop = on.member()?.service.platform().stops_any_member;
+            if from.is_none() && (can_stop || to != "scratch") {
                 ensure_stopped(on.member()?).await?;
             }
             run_blocking(move |stop| copy_data(&places, from, to, stop)).await

@@ -79,11 +79,9 @@ impl RunExecutor<'_> {
                 "{name} has a leader in a cluster that this run did not add it to"
             ));
         }
-        // The checks below apply only to members that the run took down, and not to pods, whose volumes a probe cannot
-        // read.
-        if !run.quiesced.contains_key(name)
-            || self.draft.cell.inventory().etcd.stateful_set().is_some()
-        {
+        // The checks below apply only to members that the run took down, and only on hosts, because a probe cannot
+        // read data elsewhere.
+        if !run.quiesced.contains_key(name) || !self.draft.cell.inventory().etcd.has_host_access() {
             return None;
         }
         if readings.data.is_other_members_data()

@@ -152,7 +152,7 @@ fn name_warning_exempts_custom_commands() {
     let listed = Arc::make_mut(&mut case.evidence.voters.as_mut().unwrap().members);
     listed.get_mut("m3").unwrap().name = "etcd3".into();
     assert_eq!(warning_texts(&inventory, &case), Vec::<String>::new());
-    inventory.members[2].service = Service::StaticPod("/etcd.yaml".into());
+    inventory.members[2].service = crate::inventory::Service::StaticPod("/etcd.yaml".into());
     assert!(warning_texts(&inventory, &case)[0].contains("Set `name: etcd3`"));
 }
 

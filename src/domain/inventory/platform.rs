@@ -1,0 +1,104 @@
+//! What quorate can do on each platform that runs etcd members.
+//!
+//! Code outside a platform's own modules asks for a capability or property, not for the platform's name.
+
+use std::fmt;
+
+use super::{Etcd, Service};
+
+/// Something that a platform lets quorate do, beyond using etcd's API.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum PlatformCapability {
+    /// Start, stop and block members, and set their join arguments.
+    ControlMembers,
+    /// Inspect, copy and move data directories.
+    ReadData,
+    /// Run commands and edit files on the members' hosts.
+    HostAccess,
+}
+
+impl PlatformCapability {
+    /// All capabilities.
+    pub const ALL: [Self; 3] = [Self::ControlMembers, Self::ReadData, Self::HostAccess];
+
+    /// The name used in expressions and messages.
+    pub const fn label(self) -> &'static str {
+        match self {
+            Self::ControlMembers => "control_members",
+            Self::ReadData => "read_data",
+            Self::HostAccess => "host_access",
+        }
+    }
+}
+
+impl fmt::Display for PlatformCapability {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.label())
+    }
+}
+
+/// The fixed properties of a platform.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PlatformProperties {
+    /// The value of `etcd.layout`.
+    pub layout: &'static str,
+    /// What quorate can do on the platform.
+    pub capabilities: &'static [PlatformCapability],
+    /// Whether each member has its own unit or manifest on its host, which fixes the member's name.
+    pub has_service_file: bool,
+    /// Whether any one member can be stopped while the others keep running.
+    pub stops_any_member: bool,
+}
+
+const COMMANDS: PlatformProperties = PlatformProperties {
+    layout: "hosts",
+    capabilities: &PlatformCapability::ALL,
+    has_service_file: false,
+    stops_any_member: true,
+};
+const SYSTEMD: PlatformProperties = PlatformProperties { has_service_file: true, ..COMMANDS };
+const STATIC_PODS: PlatformProperties = PlatformProperties { layout: "static_pods", ..SYSTEMD };
+const STATEFUL_SET: PlatformProperties = PlatformProperties {
+    layout: "statefulset",
+    capabilities: &[PlatformCapability::ControlMembers, PlatformCapability::ReadData],
+    has_service_file: false,
+    stops_any_member: false,
+};
+
+impl Service {
+    /// The properties of the platform that runs this kind of service.
+    #[doc(hidden)]
+    pub fn platform(&self) -> PlatformProperties {
+        match self {
+            Self::Command(_) => COMMANDS,
+            Self::Systemd(_) => SYSTEMD,
+            Self::StaticPod(_) => STATIC_PODS,
+            Self::StatefulSet(_) => STATEFUL_SET,
+        }
+    }
+}
+
+impl Etcd {
+    /// The first member's platform. All members have the same layout and capabilities. A cluster without etcd counts as
+    /// one on hosts.
+    fn platform(&self) -> PlatformProperties {
+        self.members.first().map_or(COMMANDS, |member| member.service.platform())
+    }
+
+    /// The name of the deployment layout, as used in YAML and expressions.
+    pub fn layout(&self) -> &'static str {
+        self.platform().layout
+    }
+
+    /// What the members' platform lets quorate do.
+    pub fn capabilities(&self) -> &'static [PlatformCapability] {
+        self.platform().capabilities
+    }
+
+    /// Whether the members run on hosts that quorate can reach.
+    #[doc(hidden)]
+    pub fn has_host_access(&self) -> bool {
+        self.capabilities().contains(&PlatformCapability::HostAccess)
+    }
+}
