@@ -34,6 +34,6 @@ spec:
     # would count towards the grace period before a rebuild.
     - playbook: etcd-start-members
       let:
-        may_start: 'cluster.etcd.layout != "statefulset" && cluster.mode != "observe"'
+        may_start: '"host_access" in cluster.etcd.capabilities && cluster.mode != "observe"'
       when: 'may_start && etcd.verdict == "leaderless_alive" && size(etcd.exited) > 0'
     - {playbook: etcd-leaderless, mode: auto}   # read-only

@@ -49,7 +49,7 @@ spec:
     - playbook: etcd-start-members
       mode: auto
       let:
-        on_hosts: 'cluster.etcd.layout != "statefulset"'
+        on_hosts: '"host_access" in cluster.etcd.capabilities'
         # A member serves from an emptied directory. The writes that it accepted would be overwritten.
         emptied_serves: 'etcd.voters.exists(m, etcd.members[m].serving && !etcd.members[m].alive)'
         # Members outside the cluster serve. An operator may have stopped a sole voter in order to return to them.
@@ -68,6 +68,6 @@ spec:
         emptied_serves: 'etcd.voters.exists(m, etcd.members[m].serving && !etcd.members[m].alive)'
       when: 'cluster.has_power && size(etcd.silent) > 0 && !emptied_serves'
     # A rebuild also repairs a cluster of one whose second voter never started. That always needs approval.
-    - {playbook: etcd-rebuild-hosts, after: 0s, when: 'cluster.etcd.layout in ["hosts", "static_pods"] && etcd.verdict != "single"'}
+    - {playbook: etcd-rebuild-hosts, after: 0s, when: '"host_access" in cluster.etcd.capabilities && etcd.verdict != "single"'}
     - {playbook: etcd-rebuild-statefulset, when: 'cluster.etcd.layout == "statefulset" && etcd.verdict != "single"'}
   approval: {role: approver, timeout: 15m}

@@ -145,11 +145,16 @@ async fn preflight_cluster(cluster: &Arc<Cluster>, rules: &Rules) -> DoctorView 
         ok,
         text,
     };
+    let repairs = PreflightCheckView::for_repairs(
+        cluster,
+        rules.for_cluster_ref(&cluster.name),
+        &catalogue(),
+    );
     DoctorView {
         cluster: cluster.name.to_string(),
         at: clock.now(),
         ok: findings.iter().all(|finding| finding.ok),
-        findings: findings.into_iter().map(row).collect(),
+        findings: findings.into_iter().map(row).chain(repairs).collect(),
     }
 }
 

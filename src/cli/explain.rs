@@ -10,6 +10,7 @@ use super::{
 };
 use quorate_domain::{
     incident::decision::Reason,
+    inventory::platform::describe_capabilities,
     rules::{
         action::{ActionSpec, OnResume},
         codes,
@@ -123,6 +124,9 @@ fn action_help(spec: &ActionSpec) -> String {
         let names: Vec<String> = fields.keys().map(|name| format!("`{name}`")).collect();
         lines.push(format!("Output: {}.", names.join(", ")));
     }
+    if !spec.capabilities.is_empty() {
+        lines.push(format!("Needs {}.", describe_capabilities(spec.capabilities)));
+    }
     let resumed = match spec.on_resume {
         OnResume::Rerun => "the action is run again",
         OnResume::Probe => "quorate first checks whether the action took effect",
@@ -231,7 +235,8 @@ fn reason_help(reason: Reason) -> &'static str {
             Set `store` to another location."
         }
         Reason::NoPlaybook => {
-            "No playbook in the response's ladder applies. An operator must handle the incident."
+            "No playbook in the response's ladder applies, or the platform lacks a capability that they need. \
+             An operator must handle the incident."
         }
         Reason::Removed => {
             "A member of the inventory is not in the cluster, and may have been removed on purpose. To add it, run \

@@ -38,6 +38,24 @@ fn shipped_rules() -> rules::Rules {
 }
 
 #[test]
+fn shipped_playbooks_derive_their_needs() {
+    let rules = shipped_rules();
+    for (playbook, expected) in [
+        ("etcd-leaderless", ""),
+        ("etcd-promote-member", ""),
+        ("node-restart-kubelet", ""),
+        ("etcd-rebuild-statefulset", "control_members read_data"),
+        ("etcd-restore-statefulset", "control_members read_data"),
+        ("etcd-rebuild-hosts", "control_members read_data host_access"),
+        ("etcd-start-members", "control_members read_data host_access"),
+    ] {
+        let needs = rules.playbooks[playbook].needed_capabilities(&catalogue());
+        let labels: Vec<_> = needs.iter().map(ToString::to_string).collect();
+        assert_eq!(labels.join(" "), expected, "{playbook}");
+    }
+}
+
+#[test]
 fn the_shipped_rules_have_no_problem() {
     let rules = shipped_rules();
     assert!(rules.responses.contains_key("etcd-quorum-lost"));

@@ -49,19 +49,22 @@ pub(in crate::config) fn check_scheduled_playbooks(
     rules: &Rules,
     files: &[(&str, &str)],
 ) -> Vec<Diagnostic> {
-    let mut wrong: Vec<(&PlaybookName, &ClusterName, &str)> = Vec::new();
+    let mut wrong: Vec<(&PlaybookName, &ClusterName, String)> = Vec::new();
     for cluster in clusters {
         for (name, _) in &cluster.schedule {
             let why = match rules.playbooks.get(name) {
-                None => "is not loaded",
+                None => Some("is not loaded".to_owned()),
                 Some(playbook) if !playbook.may_be_scheduled() => {
-                    "changes the cluster, needs approval or requires parameters"
+                    Some("changes the cluster, needs approval or requires parameters".to_owned())
                 }
                 Some(playbook) if cluster.hosting.is_some() && !opens_volumes(playbook) => {
-                    "cannot access the volumes of a StatefulSet"
+                    Some("cannot access the volumes of a StatefulSet".to_owned())
                 }
-                Some(_) => continue,
+                Some(playbook) => {
+                    cluster.etcd.why_incapable(&playbook.needed_capabilities(&catalogue()))
+                }
             };
+            let Some(why) = why else { continue };
             if wrong.iter().all(|(known, ..)| *known != name) {
                 wrong.push((name, &cluster.name, why));
             }

@@ -38,6 +38,8 @@ mod own_alerts;
 mod planning;
 mod reload;
 mod setup;
+#[doc(hidden)]
+pub mod suitability;
 #[cfg(test)]
 mod tests;
 mod variables;

@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use super::Cell;
+use super::{Cell, suitability::why_unsuitable};
 use crate::{
     rules::{
-        expr::{Expr, Value},
+        expr::Value,
         playbook::{
             escaping::{EscapingPolicy, literal_value},
-            model::{ActionCall, Playbook, Step, StepKind},
+            model::Playbook,
         },
     },
-    run::plan::{Plan, nested_steps},
+    run::plan::Plan,
 };
 
 impl Cell {
@@ -21,35 +21,13 @@ impl Cell {
         playbook: &Playbook,
         given: BTreeMap<String, Value>,
     ) -> Result<Plan, Vec<String>> {
-        if let Some(why) = self.why_unsuitable(playbook) {
+        if let Some(why) = why_unsuitable(playbook, self.inventory(), &self.setup.catalogue) {
             return Err(vec![format!("{} {why}", playbook.name)]);
         }
         let nodes = self.last_nodes_observation().and_then(|seen| seen.nodes.as_ref());
         let mut plan = Plan::new(playbook, given, self.inventory(), nodes)?;
         self.escaping_for_playbook(playbook, &plan.params).mark_steps(&mut plan.steps);
         Ok(plan)
-    }
-
-    /// Why the playbook cannot work on a cluster of this kind.
-    fn why_unsuitable(&self, playbook: &Playbook) -> Option<String> {
-        let (cluster, calls) = (self.name(), playbook.action_calls());
-        if !self.inventory().has_etcd() && calls.iter().any(|call| call.action.starts_with("etcd."))
-        {
-            return Some(format!("needs etcd, but {cluster} has no `etcd` section"));
-        }
-        let is_for_pods = |call: &ActionCall| call.action.starts_with("statefulset.");
-        let is_for_hosts = |call: &ActionCall| {
-            call.action.starts_with("host.") && call.args.contains_key("member")
-        };
-        if self.inventory().etcd.stateful_set().is_none() {
-            let why = format!("is for etcd in a StatefulSet, but {cluster} has another layout");
-            return calls_without_layout_check(&playbook.steps, is_for_pods).then_some(why);
-        }
-        // Host actions can reach a pod's volume once a step has opened it.
-        let opens_volumes = calls.into_iter().any(is_for_pods);
-        let why =
-            format!("needs the hosts of the members, but {cluster} runs etcd in a StatefulSet");
-        (!opens_volumes && calls_without_layout_check(&playbook.steps, is_for_hosts)).then_some(why)
     }
 
     fn escaping_for_playbook(
@@ -74,21 +52,4 @@ impl Cell {
             written.collect(),
         )
     }
-}
-
-/// Whether the steps make a call that matches `is_meant` without first testing `etcd.layout` in an `expect` or a
-/// `when`.
-fn calls_without_layout_check(steps: &[Step], is_meant: fn(&ActionCall) -> bool) -> bool {
-    let tests_layout = |condition: &Expr| condition.source().contains("etcd.layout");
-    steps
-        .iter()
-        .take_while(
-            |step| !matches!(&step.kind, StepKind::Expect { that, .. } if tests_layout(that)),
-        )
-        .filter(|step| !step.when.as_ref().is_some_and(tests_layout))
-        .any(|step| {
-            matches!(&step.kind, StepKind::Action(call) if is_meant(call))
-                || nested_steps(step)
-                    .is_some_and(|inner| calls_without_layout_check(inner, is_meant))
-        })
 }

@@ -5,6 +5,7 @@
 use std::fmt;
 
 use super::{Etcd, Service};
+use crate::base::text;
 
 /// Something that a platform lets quorate do, beyond using etcd's API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -21,6 +22,10 @@ impl PlatformCapability {
     /// All capabilities.
     pub const ALL: [Self; 3] = [Self::ControlMembers, Self::ReadData, Self::HostAccess];
 
+    /// The labels of all capabilities.
+    pub(crate) const LABELS: &'static [&'static str] =
+        &[Self::ControlMembers.label(), Self::ReadData.label(), Self::HostAccess.label()];
+
     /// The name used in expressions and messages.
     pub const fn label(self) -> &'static str {
         match self {
@@ -35,6 +40,13 @@ impl fmt::Display for PlatformCapability {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.label())
     }
+}
+
+/// Names capabilities in a sentence, such as "the capability `read_data`".
+#[doc(hidden)]
+pub fn describe_capabilities(capabilities: &[PlatformCapability]) -> String {
+    let noun = if capabilities.len() == 1 { "capability" } else { "capabilities" };
+    format!("the {noun} {}", text::list(capabilities.iter().map(|one| format!("`{one}`"))))
 }
 
 /// The fixed properties of a platform.
@@ -66,6 +78,11 @@ const STATEFUL_SET: PlatformProperties = PlatformProperties {
     stops_any_member: false,
 };
 
+/// The capabilities of a layout, for records from before 0.3.0, which store only the layout.
+pub(crate) fn capabilities_of_stored_layout(layout: &str) -> &'static [PlatformCapability] {
+    if layout == STATEFUL_SET.layout { STATEFUL_SET.capabilities } else { COMMANDS.capabilities }
+}
+
 impl Service {
     /// The properties of the platform that runs this kind of service.
     #[doc(hidden)]
@@ -94,6 +111,20 @@ impl Etcd {
     /// What the members' platform lets quorate do.
     pub fn capabilities(&self) -> &'static [PlatformCapability] {
         self.platform().capabilities
+    }
+
+    /// A message such as "needs the capability `read_data`, which …" if the platform lacks any of `needs`.
+    #[doc(hidden)]
+    pub fn why_incapable(&self, needs: &[PlatformCapability]) -> Option<String> {
+        let mut missing = needs.to_vec();
+        missing.retain(|need| !self.capabilities().contains(need));
+        (!missing.is_empty()).then(|| {
+            format!(
+                "needs {}, which the layout `{}` lacks",
+                describe_capabilities(&missing),
+                self.layout()
+            )
+        })
     }
 
     /// Whether the members run on hosts that quorate can reach.

@@ -13,9 +13,12 @@ use super::expr::{
     Type, Value,
     stored::{exact, exact_map},
 };
-use crate::base::{
-    id::{MemberName, RunId},
-    time::Time,
+use crate::{
+    base::{
+        id::{MemberName, RunId},
+        time::Time,
+    },
+    inventory::platform::PlatformCapability,
 };
 
 /// The part of the cluster that an action changes.
@@ -225,6 +228,8 @@ pub struct ActionSpec {
     pub role: Option<crate::safety::Role>,
     /// The Kubernetes permissions that the action may need.
     pub verbs: &'static [RequiredRbacRule],
+    /// The capabilities that the etcd members' platform must have.
+    pub capabilities: &'static [PlatformCapability],
     /// The default timeout of one attempt.
     pub timeout: Duration,
 }
@@ -273,6 +278,7 @@ impl ActionSpec {
             disrupts: false,
             keeps: None,
             verbs: &[],
+            capabilities: &[],
             timeout: if changes == ChangeScope::Nothing { READ_TIMEOUT } else { WRITE_TIMEOUT },
         }
     }

@@ -16,7 +16,7 @@ use crate::{
     },
     host::evidence::HostReadings,
     incident::backoff::Ledger,
-    inventory::Cluster,
+    inventory::{Cluster, platform::PlatformCapability},
     node::{
         conditions::NodeCondition,
         verdict::{Judgement as Nodes, NodeState, NodeVerdict},
@@ -114,14 +114,23 @@ pub fn cluster_value(cluster: &Cluster) -> Value {
     });
     let bucket =
         cluster.etcd.backups.s3.iter().map(|s3| ("bucket", Value::str(s3.bucket.as_str())));
+    let platform = [
+        ("layout", Value::str(cluster.etcd.layout())),
+        ("capabilities", capabilities_value(cluster.etcd.capabilities())),
+    ];
     Value::map([
         ("name", Value::str(cluster.name.as_str())),
         ("labels", Value::map(labels)),
         ("mode", Value::str(cluster.mode.label())),
         ("has_power", Value::Bool(cluster.has_power())),
-        ("etcd", Value::map(bucket.chain([("layout", Value::str(cluster.etcd.layout()))]))),
+        ("etcd", Value::map(bucket.chain(platform))),
         ("hosts", Value::map(hosts)),
     ])
+}
+
+/// Builds the value of `cluster.etcd.capabilities`.
+pub(super) fn capabilities_value(capabilities: &[PlatformCapability]) -> Value {
+    Value::list(capabilities.iter().map(|one| Value::str(one.label())).collect())
 }
 
 /// Builds the variable `etcd` from the verdict, the survivor and the expected loss.

@@ -7,7 +7,11 @@
 
 use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 
-use super::expr::{Type, Value};
+use super::{
+    bindings::capabilities_value,
+    expr::{Type, Value},
+};
+use crate::inventory::platform::capabilities_of_stored_layout;
 
 #[cfg(test)]
 mod tests;
@@ -166,7 +170,20 @@ pub(crate) fn completed(stored: &BTreeMap<String, Value>) -> Cow<'_, BTreeMap<St
     if stored.get("etcd").and_then(|etcd| etcd.get("operational")).is_none() {
         add_to(variables.to_mut());
     }
+    if let Some(cluster) = stored.get("cluster").and_then(add_capabilities) {
+        variables.to_mut().insert("cluster".into(), cluster);
+    }
     variables
+}
+
+/// A stored `cluster` with `etcd.capabilities` added, or `None` if it already has them.
+fn add_capabilities(cluster: &Value) -> Option<Value> {
+    let old = cluster.get("etcd").filter(|etcd| etcd.get("capabilities").is_none())?;
+    let capabilities = capabilities_of_stored_layout(old.get("layout")?.as_str()?);
+    let (mut fields, mut etcd) = (cluster.as_map()?.clone(), old.as_map()?.clone());
+    etcd.insert("capabilities".into(), capabilities_value(capabilities));
+    fields.insert("etcd".into(), Value::map(etcd));
+    Some(Value::map(fields))
 }
 
 fn etcd_fields(etcd: &Value, hosts: Option<&Value>) -> Option<Vec<(&'static str, Value)>> {

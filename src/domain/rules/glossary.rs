@@ -21,6 +21,7 @@ const VARIABLES: &[(&str, &str)] = &[
     ("cluster.mode", "The cluster's `mode`, which determines what runs without approval."),
     ("cluster.has_power", "Whether a host or the node template has `power`."),
     ("cluster.etcd.bucket", "The S3 bucket for backups, if one is configured."),
+    ("cluster.etcd.capabilities", "What the members' platform lets quorate do. `control_members`: start, stop and block members, and set their join arguments. `read_data`: inspect, copy and move data directories. `host_access`: run commands and edit files on the members' hosts."),
     ("cluster.etcd.layout", "How the etcd members are deployed."),
     ("cluster.hosts[NAME].address", "The host's `address`."),
     ("cluster.hosts[NAME].zone", "The host's `zone`."),

@@ -51,6 +51,11 @@ pub fn load(files: &[(String, String)], catalogue: &Catalogue) -> (Rules, Vec<Di
     loader.parse_playbooks(catalogue, &mut sinks);
     for (file, response, places) in &mut loader.responses {
         drop_mismatched_optional_rungs(response, places, &loader.callees.read, &mut sinks[*file]);
+        for rung in &mut response.ladder {
+            if let Some(playbook) = loader.callees.read.get(&rung.playbook) {
+                rung.needs = playbook.needed_capabilities(catalogue);
+            }
+        }
     }
     for (file, response, places) in &loader.responses {
         loader.check_response_references(response, places, &mut sinks[*file]);

@@ -12,7 +12,7 @@ use super::{
 use crate::{
     alert::labels::{Labels, Matchers},
     base::id::{PlaybookName, ResponseName},
-    inventory::Mode,
+    inventory::{Mode, platform::PlatformCapability},
 };
 
 mod definitions;
@@ -330,6 +330,8 @@ pub struct Rung {
     pub with: BTreeMap<String, Arg>,
     /// The named expressions that `when` and `with` can use, in order (`let` in YAML).
     pub(crate) definitions: Vec<Definition>,
+    /// The platform capabilities that the playbook needs. The loader sets them once it has parsed the playbooks.
+    pub(crate) needs: Vec<PlatformCapability>,
 }
 
 impl Rung {
@@ -339,10 +341,25 @@ impl Rung {
         RungVariables::new(&self.definitions, known)
     }
 
-    /// Whether `when` is true or omitted. An optional rung never applies in `observe` mode, in which it would block the
-    /// rest of the ladder.
+    /// The capabilities that the playbook needs and `cluster.etcd.capabilities` lacks.
+    pub(crate) fn missing_capabilities(&self, known: &dyn Variables) -> Vec<PlatformCapability> {
+        let cluster = known.root("cluster");
+        let etcd = cluster.as_ref().and_then(|cluster| cluster.get("etcd"));
+        let Some(present) = etcd.and_then(|etcd| etcd.get("capabilities")?.as_list()) else {
+            return Vec::new();
+        };
+        let mut missing = self.needs.clone();
+        missing.retain(|need| present.iter().all(|one| one.as_str() != Some(need.label())));
+        missing
+    }
+
+    /// Whether `when` is true or omitted, and the platform has the capabilities that the playbook needs. An optional
+    /// rung never applies in `observe` mode, in which it would block the rest of the ladder.
     pub(crate) fn applies(&self, known: &dyn Variables) -> bool {
         if self.is_optional && self.mode == Some(Mode::Observe) {
+            return false;
+        }
+        if !self.missing_capabilities(known).is_empty() {
             return false;
         }
         let Some(when) = &self.when else { return true };

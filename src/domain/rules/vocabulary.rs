@@ -9,6 +9,7 @@ use super::{
     derived,
     expr::{Schema, Type},
 };
+use crate::inventory::platform::PlatformCapability;
 
 /// Verdicts on quorum.
 pub const QUORUM_VERDICTS: &[&str] = &[
@@ -108,7 +109,14 @@ fn cluster_type() -> Type {
         ("labels", Type::map(Type::Str)),
         ("mode", Type::Word(MODES)),
         ("has_power", Type::Bool),
-        ("etcd", Type::record([("bucket", Type::Str), ("layout", Type::Word(LAYOUTS))])),
+        (
+            "etcd",
+            Type::record([
+                ("bucket", Type::Str),
+                ("layout", Type::Word(LAYOUTS)),
+                ("capabilities", Type::list(Type::Word(PlatformCapability::LABELS))),
+            ]),
+        ),
         ("hosts", Type::map(host)),
     ])
 }

@@ -5,7 +5,10 @@ use utoipa::ToSchema;
 
 use quorate_domain::{
     base::{id::ClusterName, time::Time},
+    cell::suitability::describe_etcd_repairs,
     etcd::health::preflight::{Capability, Finding},
+    inventory::Cluster,
+    rules::{Rules, action::Catalogue},
 };
 use quorate_engine::state::EngineState;
 
@@ -37,6 +40,15 @@ pub struct PreflightCheckView {
     pub text: String,
 }
 
+impl PreflightCheckView {
+    /// The row that lists the etcd repairs that the cluster's platform allows. It never fails.
+    #[doc(hidden)]
+    pub fn for_repairs(cluster: &Cluster, rules: &Rules, catalogue: &Catalogue) -> Option<Self> {
+        let text = describe_etcd_repairs(cluster, rules, catalogue)?;
+        Some(Self { what: "repairs".into(), of: cluster.name.to_string(), ok: true, text })
+    }
+}
+
 impl DoctorView {
     /// Adds a failed check if the last reload failed. `why` is its error.
     pub(crate) fn with_reload_error(mut self, why: Option<String>) -> Self {
@@ -61,11 +73,14 @@ impl DoctorView {
             ok: found.ok,
             text: found.text.clone(),
         };
+        let setup = &cell.setup;
+        let repairs =
+            PreflightCheckView::for_repairs(&setup.cluster, &setup.rules, &setup.catalogue);
         Some(Self {
             cluster: cluster.to_string(),
             at,
             ok: found.iter().all(|found| found.ok),
-            findings: found.iter().map(tried).collect(),
+            findings: found.iter().map(tried).chain(repairs).collect(),
         })
     }
 }

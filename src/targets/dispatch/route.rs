@@ -255,9 +255,14 @@ async fn probe_locally(
     action.probe_effect(on, before).await
 }
 
-/// The host on which the call must run, if it is remote.
+/// The host on which the call must run, if it is remote. Fails if the platform lacks a capability that the call needs.
 fn remote_host(on: ActionContext<'_>) -> Result<Option<&HostName>, Failure> {
-    if !find_action(on.call)?.runs_on_member_host() {
+    let action = find_action(on.call)?;
+    if let Some(why) = on.cluster.etcd.why_incapable(action.spec().capabilities) {
+        let message = format!("{} {why}", on.call.action);
+        return Err(Failure::new(ErrorKind::Invalid, message).before_any_change());
+    }
+    if !action.runs_on_member_host() {
         return Ok(None);
     }
     let host = on.host()?;

@@ -286,7 +286,11 @@ async fn backtest_reports_only_changed_decisions() {
             "confirm: 'size(etcd.voters) > 3 && etcd.verdict",
             Some("skip (not_confirmed)"),
         ),
-        (r#"["hosts", "static_pods"]"#, r#"["static_pods"]"#, Some("skip (no_playbook)")),
+        (
+            "capabilities && etcd.verdict !=",
+            "capabilities && etcd.verdict ==",
+            Some("skip (no_playbook)"),
+        ),
         ("quorum.firing > 0", "quorum.firing > 1", Some("`when` is false")),
         (
             r#"="etcdInsufficientMembers", pod"#,

@@ -14,6 +14,7 @@ use super::{
     Cell,
     fault::{FaultDomain, domain_of},
     incidents::{quarantine::inhibition_reason, subject::RunSubject},
+    suitability::skipped_rungs_note,
     variables::{missing_reading_or_error, no_value_reason, response_bindings, subject_signals},
 };
 use crate::{
@@ -113,7 +114,13 @@ pub(super) fn decision_with_conflict(
         .filter(|_| !playbook.is_some_and(|playbook| playbook.only_reads()))
         .or_else(|| observed.map(|(_, rung)| rung.playbook.to_string())),
     };
-    let decision = decision::decide(&facts);
+    let mut decision = decision::decide(&facts);
+    let remaining = response.ladder.get(incident.rung..).unwrap_or_default();
+    if decision.reason == Some(Reason::NoPlaybook)
+        && let Some(note) = skipped_rungs_note(remaining, &bindings, cell.inventory())
+    {
+        decision.text = format!("{} {note}", decision.text);
+    }
     (rung, decision)
 }
 

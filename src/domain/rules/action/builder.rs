@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{ActionSpec, ArgSpec, RequiredRbacRule, RetainedFileKind};
-use crate::{rules::expr::Type, safety::Role};
+use crate::{inventory::platform::PlatformCapability, rules::expr::Type, safety::Role};
 
 impl ActionSpec {
     /// Sets the arguments that the action accepts.
@@ -34,6 +34,13 @@ impl ActionSpec {
     #[must_use]
     pub fn needs_permissions(self, verbs: &'static [RequiredRbacRule]) -> Self {
         Self { verbs, ..self }
+    }
+
+    /// Sets the capabilities that the etcd members' platform must have. An action that uses only etcd's API needs none.
+    /// Nor does one that works on any host of the inventory, because that host need not run a member.
+    #[must_use]
+    pub fn needs_capabilities(self, capabilities: &'static [PlatformCapability]) -> Self {
+        Self { capabilities, ..self }
     }
 
     /// Names the action that rolls this one back.

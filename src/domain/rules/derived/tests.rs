@@ -153,3 +153,15 @@ fn stored_variables_are_completed() {
     stored.remove("hosts");
     assert_eq!(completed(&stored)["etcd"].to_json()["reachable"], json!(["m"]));
 }
+
+#[test]
+fn old_records_gain_capabilities() {
+    for (layout, expected) in [
+        ("static_pods", json!(["control_members", "read_data", "host_access"])),
+        ("statefulset", json!(["control_members", "read_data"])),
+    ] {
+        let cluster = Value::from_json(&json!({"etcd": {"layout": layout}})).unwrap();
+        let stored = BTreeMap::from([("cluster".to_owned(), cluster)]);
+        assert_eq!(completed(&stored)["cluster"].to_json()["etcd"]["capabilities"], expected);
+    }
+}

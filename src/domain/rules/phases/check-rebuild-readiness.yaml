@@ -2,7 +2,7 @@ title: Check that each host could be rebuilt
 before: [rehearse-rebuild]
 steps:
     - name: on_hosts
-      expect: {that: 'cluster.etcd.layout != "statefulset"', message: "This playbook does not support StatefulSets."}
+      expect: {that: '"host_access" in cluster.etcd.capabilities', message: "This playbook does not support StatefulSets."}
     - name: all_there
       expect:
         that: 'etcd.verdict in ["healthy", "single"] && etcd.has_quorum'

@@ -1,7 +1,7 @@
 title: Find the backups
 steps:
     - name: on_hosts
-      expect: {that: 'cluster.etcd.layout != "statefulset"', message: "For a StatefulSet, run etcd-restore-statefulset."}
+      expect: {that: '"host_access" in cluster.etcd.capabilities', message: "For a StatefulSet, run etcd-restore-statefulset."}
     - name: evidence
       etcd.assess: {}
     - name: no_survivor

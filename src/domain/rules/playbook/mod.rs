@@ -3,6 +3,7 @@
 pub mod arguments;
 pub(crate) mod escaping;
 pub mod model;
+pub(crate) mod needs;
 pub mod params;
 pub mod parse;
 #[doc(hidden)]

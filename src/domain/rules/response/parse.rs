@@ -427,7 +427,16 @@ fn parse_rung(
     let after = after.unwrap_or(Duration::ZERO);
     let definitions = definitions.unwrap_or_default();
     let playbook = PlaybookName::from(name);
-    Some(Rung { playbook, after, when, mode, is_optional, with: params, definitions })
+    Some(Rung {
+        playbook,
+        after,
+        when,
+        mode,
+        is_optional,
+        with: params,
+        definitions,
+        needs: Vec::new(),
+    })
 }
 
 fn parse_rung_param(node: &Node, schema: &Schema, sink: &mut DiagnosticSink<'_>) -> Option<Arg> {

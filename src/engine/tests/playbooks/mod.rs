@@ -1,5 +1,6 @@
 //! Custom playbooks and manual runs.
 
+mod capabilities;
 mod compatibility;
 mod continue_on_error;
 mod expression_types;

@@ -15,6 +15,7 @@ use crate::{
 };
 use quorate_domain::{
     base::{id::RunId, text},
+    inventory::platform::PlatformCapability,
     rules::{
         action::{
             ActionSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume,
@@ -46,6 +47,7 @@ impl KeepBackup {
                  the oldest ones until a repair has enough disk space (1.5 times `min_free`). The last backup before a \
                  rebuild is kept while that rebuild's loss record is open or the rebuild is still being watched.",
             )
+            .needs_capabilities(&[PlatformCapability::ReadData])
             .with_args(vec![member_arg(), required_arg("snapshot", ArgType::Any, "The output of etcd.snapshot.")])
             .with_output(Type::record([
                 ("path", Type::Str),
@@ -130,6 +132,7 @@ impl TakeBackup {
                 OnResume::Rerun,
                 "Verifies the checksum of a backup on the member's host, and uses that backup as this run's snapshot.",
             )
+            .needs_capabilities(&[PlatformCapability::ReadData])
             .with_args(vec![member_arg(), optional_arg("backup", ArgType::Text, help)])
             .with_output(snapshot::snapshot_output_type())
             .supplies_backup_as_survivor()

@@ -11,9 +11,12 @@ use crate::{
     },
     kubernetes::statefulset::volume,
 };
-use quorate_domain::rules::{
-    action::{ActionSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume},
-    expr::{Type, Value},
+use quorate_domain::{
+    inventory::platform::PlatformCapability,
+    rules::{
+        action::{ActionSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume},
+        expr::{Type, Value},
+    },
 };
 
 const TRANSFER_TIMEOUT: Duration = Duration::from_mins(30);
@@ -43,6 +46,7 @@ impl UploadBackup {
                  then deletes the bucket's expired backups. An older backup that cannot be read or deleted \
                  causes only a warning.",
             )
+            .needs_capabilities(&[PlatformCapability::ReadData])
             .with_args(vec![member_arg()])
             .with_output(Type::record([
                 ("url", Type::Str),
@@ -115,6 +119,7 @@ impl DownloadBackup {
                 "Copies a backup from the bucket in `etcd.backups.s3` to the member's host, where `etcd.take_backup` \
                  finds it. Refuses an object with the wrong size or checksum.",
             )
+            .needs_capabilities(&[PlatformCapability::ReadData])
             .with_args(vec![member_arg(), optional_arg("backup", ArgType::Text, help)])
             .with_output(Type::record([("url", Type::Str), ("warnings", Type::list(Type::Str))]))
             .with_timeout(TRANSFER_TIMEOUT),

@@ -7,9 +7,12 @@ use crate::{
     dispatch::action::{Action, ActionContext, ActionFuture, done_without_output, optional_arg},
     etcd::claims,
 };
-use quorate_domain::rules::{
-    action::{ActionSpec, ArgType, CallSuccess, ChangeScope, OnResume},
-    expr::Value,
+use quorate_domain::{
+    inventory::platform::PlatformCapability,
+    rules::{
+        action::{ActionSpec, ArgType, CallSuccess, ChangeScope, OnResume},
+        expr::Value,
+    },
 };
 
 /// The `etcd.claim` action.
@@ -26,6 +29,7 @@ impl ClaimCluster {
                 "Claims the cluster for this run by writing a claim file next to each member's data. Fails if another \
                  run holds a claim, including a run of another quorate server.",
             )
+            .needs_capabilities(&[PlatformCapability::ReadData])
             .with_args(vec![optional_arg(
                 "given_up",
                 ArgType::List(Box::new(ArgType::Text)),
@@ -62,12 +66,15 @@ pub(super) struct UnclaimCluster(ActionSpec);
 
 impl UnclaimCluster {
     pub(super) fn new() -> Self {
-        Self(ActionSpec::new(
-            "etcd.unclaim",
-            ChangeScope::OwnFiles,
-            OnResume::Rerun,
-            "Removes the claim that this run made with `etcd.claim`.",
-        ))
+        Self(
+            ActionSpec::new(
+                "etcd.unclaim",
+                ChangeScope::OwnFiles,
+                OnResume::Rerun,
+                "Removes the claim that this run made with `etcd.claim`.",
+            )
+            .needs_capabilities(&[PlatformCapability::ReadData]),
+        )
     }
 }
 

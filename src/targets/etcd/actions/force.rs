@@ -35,7 +35,7 @@ use crate::{
 use quorate_domain::{
     base::id::EtcdId,
     etcd::probe::evidence::{ListedMember, MemberStatus},
-    inventory::Cluster,
+    inventory::{Cluster, platform::PlatformCapability},
     rules::{
         action::{ActionSpec, Call, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume},
         expr::Value,
@@ -56,6 +56,7 @@ impl CheckMayForce {
                 "Fails if the etcd version on the member's host has a known --force-new-cluster bug, or if the member \
                  itself is started with that flag.",
             )
+            .needs_capabilities(&[PlatformCapability::ReadData])
             .with_args(vec![member_arg()]),
         )
     }

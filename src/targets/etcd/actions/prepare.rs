@@ -31,7 +31,7 @@ use crate::{
     },
 };
 use quorate_domain::{
-    inventory::Cluster,
+    inventory::{Cluster, platform::PlatformCapability},
     rules::{
         action::{
             ActionSpec, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume, RetainedFileKind,
@@ -64,6 +64,7 @@ impl PrepareRestore {
                 OnResume::Rerun,
                 "Starts restoring a snapshot in the background at low priority, if that leaves `etcd.backups.min_free` available. A later `etcd.restore` with the same arguments uses the result. It never fails a run.",
             )
+            .needs_capabilities(&[PlatformCapability::ReadData])
             .with_args(vec![member_arg(), snapshot_arg(), bump_arg(), peers_arg()])
             .with_output(Type::record([("started", Type::Bool)]))
             .undone_by("etcd.discard_prepared")
@@ -107,6 +108,7 @@ impl DiscardPreparedRestore {
                 OnResume::Rerun,
                 "Stops the work of `etcd.prepare_restore` and removes its files, unless a restore has used them. It never fails a run.",
             )
+            .needs_capabilities(&[PlatformCapability::ReadData])
             .with_args(vec![member_arg()])
             .affects_only_notifications(),
         )

@@ -36,7 +36,7 @@ use crate::{
     },
 };
 use quorate_domain::{
-    inventory::Cluster,
+    inventory::{Cluster, platform::PlatformCapability},
     rules::{
         action::{ActionSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume},
         expr::{Type, Value},
@@ -153,6 +153,7 @@ impl VerifySnapshot {
                 "Restores this run's snapshot to a temporary directory on the member's host and starts etcd on it. \
                  Fails if the restored data differs from the member's.",
             )
+            .needs_capabilities(&[PlatformCapability::ReadData])
             .with_args(vec![member_arg(), required_arg("snapshot", ArgType::Any, "The output of etcd.snapshot.")])
             .with_timeout(DATA_DIR_TIMEOUT),
         )
@@ -216,6 +217,7 @@ impl RunDrill {
                 "Rehearses a rebuild: builds a disposable cluster from this run's snapshot on the member's host, \
                  compares its members, and removes it.",
             )
+            .needs_capabilities(&[PlatformCapability::ReadData])
             .with_args(vec![
                 member_arg(),
                 required_arg("voters", ArgType::Int, "The number of voters in the test cluster."),

@@ -24,7 +24,7 @@ use crate::{
 };
 use quorate_domain::{
     base::id::EtcdId,
-    inventory::{Cluster, Member},
+    inventory::{Cluster, Member, platform::PlatformCapability},
     rules::{
         action::{
             ActionSpec, ArgSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume,
@@ -49,6 +49,7 @@ impl RestoreSnapshot {
                 "Builds a single-member data directory next to the old one, from a snapshot or from the member's data. \
                  The cluster token is the run ID.",
             )
+            .needs_capabilities(&[PlatformCapability::ReadData])
             .with_args(vec![
                 member_arg(),
                 snapshot_arg(),

@@ -21,7 +21,7 @@ use crate::{
 };
 use quorate_domain::{
     etcd::probe::evidence::{MemberStatus, Process},
-    inventory::Cluster,
+    inventory::{Cluster, platform::PlatformCapability},
     rules::{
         action::{ActionSpec, CallSuccess, ChangeScope, Failure, InterruptedCallStatus, OnResume},
         expr::{Type, Value},
@@ -46,6 +46,7 @@ impl ScratchStart {
                 "Starts etcd on a disposable copy of the member's data, in an isolated network namespace, so that the \
                  data can be read.",
             )
+            .needs_capabilities(&[PlatformCapability::ReadData])
             .with_args(vec![member_arg()])
             .with_output(Type::record([
                 ("pid", Type::Int),
@@ -107,6 +108,7 @@ impl ScratchStop {
                 "Stops etcd processes that run on copies of the member's data, and removes the scratch copy unless its \
                  disk has become read-only.",
             )
+            .needs_capabilities(&[PlatformCapability::ReadData])
             .with_args(vec![member_arg()]),
         )
     }

@@ -32,7 +32,7 @@ use quorate_domain::{
         health::alarm::{Alarm, CORRUPT, alarms},
         probe::{evidence::MemberStatus, reading::UnknownReadingCause},
     },
-    inventory::{Cluster, Member},
+    inventory::{Cluster, Member, platform::PlatformCapability},
     rules::{
         action::{
             ActionSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume,
@@ -61,6 +61,7 @@ impl TakeSnapshot {
                 OnResume::Rerun,
                 "Takes a snapshot through the member's API, without needing a leader, and verifies it.",
             )
+            .needs_capabilities(&[PlatformCapability::ReadData])
             .with_args(vec![
                 member_arg(),
                 optional_arg(

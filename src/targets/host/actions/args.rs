@@ -19,9 +19,14 @@ use crate::{
         },
     },
 };
-use quorate_domain::rules::{
-    action::{ActionSpec, ArgType, Call, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume},
-    expr::{Type, Value},
+use quorate_domain::{
+    inventory::platform::PlatformCapability,
+    rules::{
+        action::{
+            ActionSpec, ArgType, Call, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume,
+        },
+        expr::{Type, Value},
+    },
 };
 
 /// The flag that turns the member into a one-member cluster at every start.
@@ -40,6 +45,10 @@ impl SetArgs {
                 OnResume::Rerun,
                 "Overrides the member's etcd arguments for future starts, until they are reset.",
             )
+            .needs_capabilities(&[
+                PlatformCapability::ControlMembers,
+                PlatformCapability::HostAccess,
+            ])
             .with_args(vec![
                 member_arg(),
                 required_arg(
@@ -108,6 +117,7 @@ impl ResetArgs {
                 "Restores the member's original etcd arguments. A static pod that is running with overrides is \
                  restarted.",
             )
+            .needs_capabilities(&[PlatformCapability::ControlMembers, PlatformCapability::HostAccess])
             .with_args(vec![member_arg()]),
         )
     }

@@ -23,6 +23,7 @@ use crate::{
 };
 use quorate_domain::{
     etcd::probe::evidence::DataState,
+    inventory::platform::PlatformCapability,
     rules::{
         action::{
             ActionSpec, ArgSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure,
@@ -62,6 +63,7 @@ impl DataCopy {
                 OnResume::Rerun,
                 "Copies the whole data directory of a stopped member and verifies the copy.",
             )
+            .needs_capabilities(&[PlatformCapability::ReadData])
             .with_args(vec![
                 member_arg(),
                 run_dir_argument("to", "The destination: scratch or backup."),
@@ -134,6 +136,7 @@ impl MoveDataOut {
                 OnResume::Probe,
                 "Moves a stopped member's data aside, into a directory of this run. Nothing is deleted.",
             )
+            .needs_capabilities(&[PlatformCapability::ReadData])
             .with_args(vec![
                 member_arg(),
                 run_dir_argument("to", "The run's directory for the data: old, new or failed."),
@@ -229,6 +232,7 @@ impl MoveDataIn {
                 OnResume::Probe,
                 "Moves data from a directory of this run into the member's data directory.",
             )
+            .needs_capabilities(&[PlatformCapability::ReadData])
             .with_args(vec![
                 member_arg(),
                 run_dir_argument("from", "The run's directory for the data: old, new or failed."),

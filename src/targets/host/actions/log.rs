@@ -9,11 +9,14 @@ use crate::{
         wal_tail::{self, WalPosition},
     },
 };
-use quorate_domain::rules::{
-    action::{ActionSpec, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume},
-    expr::{Type, Value},
-};
 use quorate_domain::safety::Role;
+use quorate_domain::{
+    inventory::platform::PlatformCapability,
+    rules::{
+        action::{ActionSpec, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume},
+        expr::{Type, Value},
+    },
+};
 
 /// `etcd.log`.
 #[derive(Debug)]
@@ -29,6 +32,7 @@ impl ReadMemberWal {
                 "Reads the index and term of the last entry in the member's WAL, and the ID of the member that wrote \
                  the WAL. Also finds a WAL that this run moved to `old`.",
             )
+            .needs_capabilities(&[PlatformCapability::ReadData])
             .with_args(vec![member_arg()])
             .with_output(Type::record([
                 ("index", Type::Int),

@@ -35,7 +35,7 @@ use crate::{
 use quorate_domain::{
     base::id::EtcdId,
     etcd::probe::reading::UnknownReadingCause,
-    inventory::{Member, Tls},
+    inventory::{Member, Tls, platform::PlatformCapability},
     rules::{
         action::{ActionSpec, CallSuccess, ChangeScope, Failure, OnResume},
         expr::{Type, Value},
@@ -72,6 +72,7 @@ impl ProbeMemberService {
                  absent: `unstartable`, `unjoinable`, `unwritable`, `failed` (the last exit was an error), `forces` \
                  (where --force-new-cluster is set) and `repointed` (the service would use a different directory).",
             )
+            .needs_capabilities(&[PlatformCapability::ReadData])
             .with_args(vec![member_arg()])
             .with_output(Type::record([
                 ("running", Type::Bool),

@@ -1,6 +1,6 @@
 //! `host.file.free_space`.
 
-use quorate_domain::{base::text, safety::Role};
+use quorate_domain::{base::text, inventory::platform::PlatformCapability, safety::Role};
 use std::path::Path;
 
 use crate::{
@@ -34,6 +34,7 @@ impl FreeSpace {
                  disk, which counts as full if it is read-only. If the data disk is too small for `database`, `lacks` \
                  describes the shortfall.",
             )
+            .needs_capabilities(&[PlatformCapability::ReadData])
             .with_args(vec![
                 member_arg(),
                 optional_arg(

@@ -38,7 +38,7 @@ use quorate_domain::{
         time::Time,
     },
     etcd::probe::evidence::{DataState, Process},
-    inventory::Member,
+    inventory::{Member, platform::PlatformCapability},
     rules::{
         action::{
             ActionSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure,
@@ -78,6 +78,7 @@ impl StartMember {
                 "Starts the member with any argument overrides. Refuses to start a member without data unless it is \
                  joining an existing cluster.",
             )
+            .needs_capabilities(&[PlatformCapability::ControlMembers, PlatformCapability::HostAccess])
             .with_args(vec![
                 member_arg(),
                 optional_arg(

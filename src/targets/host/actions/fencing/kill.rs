@@ -3,7 +3,7 @@
 //! SIGKILL can lose a recently acknowledged entry. It is used only on a member that the repair does not need, and never
 //! on one that is still making progress.
 
-use quorate_domain::safety::Role;
+use quorate_domain::{inventory::platform::PlatformCapability, safety::Role};
 use std::time::{Duration, Instant};
 
 use rustix::process::Signal;
@@ -41,6 +41,7 @@ impl KillMember {
                 "Kills a hung member with SIGKILL. A member that is not hung is left for host.service.stop and \
                  reported as `spared`.",
             )
+            .needs_capabilities(&[PlatformCapability::ControlMembers, PlatformCapability::HostAccess])
             .with_args(vec![member_arg()])
             .with_output(Type::record([("spared", Type::Bool)]))
             .undone_by("host.service.start")

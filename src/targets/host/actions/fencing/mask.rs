@@ -21,6 +21,7 @@ use crate::{
 };
 use quorate_domain::{
     etcd::probe::evidence::DataState,
+    inventory::platform::PlatformCapability,
     rules::{
         action::{ActionSpec, ArgSpec, ArgType, CallSuccess, ChangeScope, Failure, OnResume},
         expr::{Type, Value},
@@ -46,6 +47,7 @@ impl MaskMember {
              requires a certificate that is not in the member's service settings. `unlisted`: a peer answers but \
              does not list the member. `silent`: a peer is still loading. `closed`: no peer is listening.",
         )
+        .needs_capabilities(&[PlatformCapability::ControlMembers, PlatformCapability::HostAccess])
         .with_args(vec![member_arg(), hung_members_arg()])
         .with_output(Type::record([("put", Type::Bool), ("blank", Type::Str)]))
         .undone_by("host.service.unmask")
@@ -62,6 +64,7 @@ impl MaskMember {
             OnResume::Rerun,
             "Unmasks the member so that it can be started.",
         )
+        .needs_capabilities(&[PlatformCapability::ControlMembers, PlatformCapability::HostAccess])
         .with_args(vec![
             member_arg(),
             optional_arg(

@@ -21,7 +21,7 @@ use crate::{
 };
 use quorate_domain::{
     etcd::probe::evidence::Process,
-    inventory::Member,
+    inventory::{Member, platform::PlatformCapability},
     rules::{
         action::{
             ActionSpec, CallSuccess, ChangeScope, ErrorKind, Failure, InterruptedCallStatus,
@@ -52,6 +52,7 @@ impl StopMember {
                 "Stops the member with SIGTERM, never SIGKILL. Closes connections that block its shutdown and verifies \
                  that its process has exited.",
             )
+            .needs_capabilities(&[PlatformCapability::ControlMembers, PlatformCapability::HostAccess])
             .with_args(vec![member_arg()])
             .with_output(Type::record([("pid", Type::Int), ("ended_by", Type::Word(ENDED_BY_VALUES))]))
             .undone_by("host.service.start")

@@ -12,9 +12,12 @@ use crate::{
     dispatch::action::{Action, ActionContext, ActionFuture},
     kubernetes::actions::nodes::subject::format_kubectl_command,
 };
-use quorate_domain::rules::{
-    action::{ActionSpec, CallSuccess, ChangeScope, Failure, OnResume},
-    expr::Value,
+use quorate_domain::{
+    inventory::platform::PlatformCapability,
+    rules::{
+        action::{ActionSpec, CallSuccess, ChangeScope, Failure, OnResume},
+        expr::Value,
+    },
 };
 
 /// All actions of this module.
@@ -35,7 +38,15 @@ struct StatefulSetAction {
 /// An action spec whose timeout allows for pulling images and attaching volumes.
 fn action_spec(name: &'static str, changes: ChangeScope, help: &'static str) -> ActionSpec {
     let timeout = Duration::from_mins(5);
-    ActionSpec::new(name, changes, OnResume::Rerun, help).with_timeout(timeout)
+    // The actions that change only quorate's own objects manage the helper pods on the volumes.
+    let needs: &'static [PlatformCapability] = if changes == ChangeScope::OwnFiles {
+        &[PlatformCapability::ReadData]
+    } else {
+        &[PlatformCapability::ControlMembers]
+    };
+    ActionSpec::new(name, changes, OnResume::Rerun, help)
+        .with_timeout(timeout)
+        .needs_capabilities(needs)
 }
 
 impl fmt::Debug for StatefulSetAction {

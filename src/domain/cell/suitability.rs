@@ -1,0 +1,133 @@
+//! Decides which playbooks can work on a cluster's platform, and explains why others cannot.
+
+use std::collections::BTreeSet;
+
+use crate::{
+    base::text,
+    inventory::{Cluster, platform::describe_capabilities},
+    rules::{
+        Rules,
+        action::Catalogue,
+        expr::Variables,
+        playbook::{
+            model::{ActionCall, DestructionLevel, Playbook, Step, StepKind},
+            needs::{is_for_pods, tests_platform},
+        },
+        response::{RepairComponent, Rung},
+    },
+    run::plan::nested_steps,
+    safety::Role,
+};
+
+/// Why the playbook cannot work on a cluster of this kind, as the rest of a sentence that starts with its name.
+pub(super) fn why_unsuitable(
+    playbook: &Playbook,
+    cluster: &Cluster,
+    catalogue: &Catalogue,
+) -> Option<String> {
+    why_layout_is_unsuitable(playbook, cluster).or_else(|| {
+        let why = cluster.etcd.why_incapable(&playbook.needed_capabilities(catalogue))?;
+        let advice = if cluster.etcd.stateful_set().is_some() {
+            "The playbooks for a StatefulSet have names that end in `-statefulset`".to_owned()
+        } else {
+            doctor_advice(cluster)
+        };
+        Some(format!("{why}. {advice}"))
+    })
+}
+
+fn why_layout_is_unsuitable(playbook: &Playbook, cluster: &Cluster) -> Option<String> {
+    let (name, calls) = (&cluster.name, playbook.action_calls());
+    if !cluster.has_etcd() && calls.iter().any(|call| call.action.starts_with("etcd.")) {
+        return Some(format!("needs etcd, but {name} has no `etcd` section"));
+    }
+    if cluster.etcd.stateful_set().is_none() {
+        let why = format!("is for etcd in a StatefulSet, but {name} has another layout");
+        return calls_without_layout_check(&playbook.steps, is_for_pods).then_some(why);
+    }
+    // Host actions can reach a pod's volume once a step has opened it.
+    let opens_volumes = calls.into_iter().any(is_for_pods);
+    let why = format!("needs the hosts of the members, but {name} runs etcd in a StatefulSet");
+    (!opens_volumes && calls_without_layout_check(&playbook.steps, is_for_hosts)).then_some(why)
+}
+
+fn is_for_hosts(call: &ActionCall) -> bool {
+    call.action.starts_with("host.") && call.args.contains_key("member")
+}
+
+/// Whether the steps make a call that matches `is_meant` without first testing the platform in an `expect` or a
+/// `when`.
+fn calls_without_layout_check(steps: &[Step], is_meant: fn(&ActionCall) -> bool) -> bool {
+    steps
+        .iter()
+        .take_while(
+            |step| !matches!(&step.kind, StepKind::Expect { that, .. } if tests_platform(that)),
+        )
+        .filter(|step| !step.when.as_ref().is_some_and(tests_platform))
+        .any(|step| {
+            matches!(&step.kind, StepKind::Action(call) if is_meant(call))
+                || nested_steps(step)
+                    .is_some_and(|inner| calls_without_layout_check(inner, is_meant))
+        })
+}
+
+/// Sentences that name the capabilities that any of these rungs needs and the cluster lacks.
+pub(super) fn skipped_rungs_note(
+    rungs: &[Rung],
+    known: &dyn Variables,
+    cluster: &Cluster,
+) -> Option<String> {
+    let missing: BTreeSet<_> =
+        rungs.iter().flat_map(|rung| rung.missing_capabilities(known)).collect();
+    let missing: Vec<_> = missing.into_iter().collect();
+    (!missing.is_empty()).then(|| {
+        format!(
+            "The layout `{}` lacks {}, so some playbooks were skipped. {}.",
+            cluster.etcd.layout(),
+            describe_capabilities(&missing),
+            doctor_advice(cluster)
+        )
+    })
+}
+
+fn doctor_advice(cluster: &Cluster) -> String {
+    format!("Run `quorate doctor {}` to see which repairs are available", cluster.name)
+}
+
+/// Lists the playbooks of the etcd responses that can work on the cluster, and those that host access would add.
+/// Playbooks that repair by switching power are left out unless it is configured. `None` for a cluster without etcd.
+pub fn describe_etcd_repairs(
+    cluster: &Cluster,
+    rules: &Rules,
+    catalogue: &Catalogue,
+) -> Option<String> {
+    if !cluster.has_etcd() {
+        return None;
+    }
+    let responses = rules.responses.values().filter(|one| one.about == RepairComponent::Etcd);
+    let names: BTreeSet<_> =
+        responses.flat_map(|one| &one.ladder).map(|rung| &rung.playbook).collect();
+    let switches_power = |call: &ActionCall| {
+        let role = catalogue.get(call.action.as_str()).and_then(|spec| spec.role);
+        matches!(role, Some(Role::PowerOn))
+    };
+    let (mut available, mut with_hosts) = (Vec::new(), Vec::new());
+    for playbook in names.into_iter().filter_map(|name| rules.playbooks.get(name)) {
+        let is_about_power = playbook.destroys == DestructionLevel::Nothing
+            && playbook.action_calls().into_iter().any(switches_power);
+        if is_about_power && !cluster.has_power() {
+            continue;
+        }
+        if why_unsuitable(playbook, cluster, catalogue).is_none() {
+            available.push(&playbook.name);
+        } else if !calls_without_layout_check(&playbook.steps, is_for_pods) {
+            with_hosts.push(&playbook.name);
+        }
+    }
+    let available = format!("Available: {}.", text::list(available));
+    Some(if with_hosts.is_empty() {
+        available
+    } else {
+        format!("{available} Host access would add {}.", text::list(with_hosts))
+    })
+}
