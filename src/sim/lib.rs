@@ -162,6 +162,12 @@ impl FakeTarget {
         self.with_model_change(|world| world.diverge_member_data(member))
     }
 
+    /// Corrupts a member's data, and raises the `CORRUPT` alarm.
+    #[doc(hidden)]
+    pub fn corrupt_member(&self, member: &str) {
+        self.lock_model().raise_corrupt_alarm(member, true);
+    }
+
     /// Makes a member's service start it with `--force-new-cluster`.
     #[must_use]
     pub fn with_force_new_cluster(self, member: &str) -> Self {
@@ -266,6 +272,9 @@ impl FakeTarget {
                         alarm: *filled != QuotaFullCause::No,
                     },
                 );
+            }
+            SimulatedChange::Corrupt(member, is) => {
+                self.lock_model().raise_corrupt_alarm(member, *is)
             }
             SimulatedChange::Tools(version) => self.set_tools_version(version),
             SimulatedChange::Node(node, state) => self.set_node(node, *state),

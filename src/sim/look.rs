@@ -205,7 +205,11 @@ fn member_status(world: &SimClusterModel, data: &SimMemberData) -> MemberStatus 
 
 fn status_errors(world: &SimClusterModel, data: &SimMemberData, has_leader: bool) -> Vec<String> {
     let alarm = world.rooms.get(&data.cluster_id).is_some_and(|room| room.alarm);
-    let all = [(!has_leader, "etcdserver: no leader"), (alarm, "memberID:161 alarm:NOSPACE ")];
+    let all = [
+        (!has_leader, "etcdserver: no leader"),
+        (alarm, "memberID:161 alarm:NOSPACE "),
+        (world.corrupt_alarms.contains(&data.cluster_id), "alarm:CORRUPT "),
+    ];
     all.into_iter().filter(|(holds, _)| *holds).map(|(_, text)| text.into()).collect()
 }
 

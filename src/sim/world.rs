@@ -124,6 +124,10 @@ pub(super) struct SimClusterModel {
     pub(super) bucket: Option<SimMemberData>,
     /// The space usage of each cluster whose database was ever full.
     pub(super) rooms: BTreeMap<EtcdId, SimDatabaseSpace>,
+    /// The members whose data is corrupt. A replaced member has a new ID.
+    pub(super) corrupt_members: BTreeSet<EtcdId>,
+    /// The clusters whose `CORRUPT` alarm is raised.
+    pub(super) corrupt_alarms: BTreeSet<EtcdId>,
     /// The revision at which each restored cluster's log began.
     pub(super) restored_at: BTreeMap<EtcdId, i64>,
     /// The member that transferred its leadership. It leads again only if no other voter can.
@@ -189,6 +193,8 @@ impl SimClusterModel {
             unstarted: BTreeSet::new(),
             bucket: None,
             rooms: BTreeMap::new(),
+            corrupt_members: BTreeSet::new(),
+            corrupt_alarms: BTreeSet::new(),
             restored_at: BTreeMap::new(),
             gave_up_the_lead: None,
             blind: false,
@@ -277,6 +283,18 @@ impl SimClusterModel {
         let data = self.machines.get_mut(member).and_then(|machine| machine.data.as_mut());
         if let Some(data) = data {
             data.history += 1;
+        }
+    }
+
+    /// Raises the `CORRUPT` alarm of a member's cluster, and sets whether that member's data is corrupt.
+    pub(super) fn raise_corrupt_alarm(&mut self, member: &str, is_corrupt: bool) {
+        let data = self.machines.get(member).and_then(|machine| machine.data.as_ref());
+        let Some(data) = data else { return };
+        self.corrupt_alarms.insert(data.cluster_id);
+        if is_corrupt {
+            self.corrupt_members.insert(data.id);
+        } else {
+            self.corrupt_members.remove(&data.id);
         }
     }
 
@@ -377,7 +395,7 @@ impl SimClusterModel {
         members.filter(|(_, entry)| !entry.learner).map(|(_, entry)| entry.name.clone()).collect()
     }
 
-    fn is_member_serving(&self, name: &MemberName, cluster: EtcdId) -> bool {
+    pub(super) fn is_member_serving(&self, name: &MemberName, cluster: EtcdId) -> bool {
         self.machines.get(name).is_some_and(|machine| {
             machine.reachable
                 && machine.process.as_ref().is_some_and(|process| !process.hung)
@@ -438,6 +456,9 @@ impl SimClusterModel {
 
     /// Whether a cluster with a leader accepts a write. A write to a full database raises the alarm.
     pub(super) fn try_accept_write(&mut self, cluster: EtcdId) -> bool {
+        if self.corrupt_alarms.contains(&cluster) {
+            return false;
+        }
         let Some(room) = self.rooms.get_mut(&cluster) else { return true };
         room.alarm |= room.filled != QuotaFullCause::No;
         !room.alarm

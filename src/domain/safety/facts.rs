@@ -66,6 +66,8 @@ pub(crate) enum SafetyRead {
     Database,
     /// A comparison of the voters of this cluster.
     Comparison(EtcdId),
+    /// The voter whose hash differs from a majority, if any.
+    Hashes,
     /// A host's power state and system UUID, from its controller.
     Power(String),
     /// Whether quorate or its database runs on a host.
@@ -88,6 +90,7 @@ impl SafetyRead {
                 (Role::ReadProtection, vec![("host", Value::str(host.as_str()))])
             }
             Self::Database => (Role::ReadDatabase, Vec::new()),
+            Self::Hashes => (Role::FindCorrupt, Vec::new()),
             Self::Comparison(id) => {
                 (Role::Compare, vec![("cluster_id", Value::str(id.to_string()))])
             }

@@ -4,6 +4,7 @@
 //! these, it asks the executor for it. Missing evidence never passes. Which checks apply follows from the action that
 //! a step is about to perform, so deleting a step from a playbook cannot remove a check.
 
+mod corruption;
 mod data;
 mod facts;
 mod fencing;
@@ -72,6 +73,10 @@ checks! {
         "Before a voter is started or restarted: its data is the data that it last served with.";
     MembersAgree "members-agree" data::check_members_agree,
         "Before a rebuild succeeds: all voters have the same data.";
+    HashMajority "hash-majority" corruption::check_hash_majority,
+        "Before a voter is removed during a `CORRUPT` alarm or after `etcd.find_corrupt`: it alone differs from a majority of the voters, and has no higher revision. A voter that is permanently lost or never started is exempt.";
+    NoCorruptVoter "no-corrupt-voter" corruption::check_no_corrupt_voter,
+        "Before a `CORRUPT` alarm is disarmed, or a member is added during one: there are at least two voters, and all have the same data. A cluster that the run has rebuilt is exempt.";
     Restartable "restartable" services::check_restartable,
         "Before a member that must return is taken down: its service can start again.";
     NoEmptyBootstrap "no-empty-bootstrap" services::check_no_empty_bootstrap,
@@ -129,6 +134,7 @@ impl Check {
             | Self::Restartable
             | Self::QuorumPreserved
             | Self::NotAVoter
+            | Self::HashMajority
             | Self::JoinerEmpty => &["member"],
             Self::OthersFenced
             | Self::QuorumStillLost
@@ -138,6 +144,7 @@ impl Check {
             | Self::DataInPlace
             | Self::DataAccountedFor
             | Self::MembersAgree
+            | Self::NoCorruptVoter
             | Self::NoEmptyBootstrap
             | Self::SingleCluster
             | Self::NoForceFlag => &[],

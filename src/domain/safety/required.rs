@@ -2,6 +2,7 @@
 
 use super::{ActionHistory, Check, CheckSubject, Role};
 use crate::{
+    etcd::health::alarm::CORRUPT,
     host::machines::OUT_OF_SERVICE_TAINT,
     inventory::Cluster,
     rules::{
@@ -17,7 +18,7 @@ use crate::{
 
 /// The only safety checks that are repeated before an action is retried, if its earlier attempt may have had an effect.
 /// The other checks could mistake that effect for a problem.
-const CHECKS_ON_RETRY: [Check; 10] = [
+const CHECKS_ON_RETRY: [Check; 11] = [
     Check::FencedNodeDown,
     Check::RightMachine,
     Check::HostExpendable,
@@ -28,6 +29,7 @@ const CHECKS_ON_RETRY: [Check; 10] = [
     Check::QuorumPreserved,
     Check::NoForceFlag,
     Check::JoinerEmpty,
+    Check::NoCorruptVoter,
 ];
 
 /// The checks that must pass before a step performs its call, and their subject.
@@ -123,6 +125,11 @@ impl PendingAction<'_> {
             && last.is_some_and(|one| one.role == Some(Role::MoveOut))
     }
 
+    fn has_copied_data(&self) -> bool {
+        let copies = [Role::Snapshot, Role::CopyData];
+        copies.into_iter().any(|copy| self.history.has_done(copy, self.member()))
+    }
+
     fn activation_checks(&self) -> Vec<Check> {
         applicable_checks([
             (Check::StartIsFinal, self.action.traits.releases),
@@ -138,10 +145,7 @@ impl PendingAction<'_> {
         let Some(role) = self.role else { return Vec::new() };
         match role {
             Role::Snapshot | Role::CopyData => {
-                let has_copy = [Role::Snapshot, Role::CopyData]
-                    .into_iter()
-                    .any(|copy| history.has_done(copy, member));
-                applicable_checks([(Check::EnoughSpace, !has_copy)])
+                applicable_checks([(Check::EnoughSpace, !self.has_copied_data())])
             }
             Role::Restore => {
                 let prepared = history.output(Role::PrepareRestore, member);
@@ -163,7 +167,12 @@ impl PendingAction<'_> {
                 (Check::JoinerEmpty, self.on_hosts),
                 (Check::NoForceFlag, true),
                 (Check::JoinerFits, self.on_hosts),
+                (Check::NoCorruptVoter, true),
             ]),
+            Role::RemoveMember => vec![Check::HashMajority],
+            Role::DisarmAlarm if self.call.text("alarm") == Some(CORRUPT) => {
+                vec![Check::NoCorruptVoter]
+            }
             Role::Promote => vec![Check::SingleCluster, Check::NoForceFlag],
             Role::Start => {
                 let is_new =
@@ -191,6 +200,8 @@ impl PendingAction<'_> {
             | Role::ReadSpace
             | Role::ReadDatabase
             | Role::Compare
+            | Role::FindCorrupt
+            | Role::DisarmAlarm
             | Role::TakeBackup
             | Role::PrepareRestore
             | Role::Unmask

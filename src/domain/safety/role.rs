@@ -57,6 +57,12 @@ pub enum Role {
     Reboot,
     /// Adds a taint to a node.
     Taint,
+    /// Finds the voter whose data differs from a majority.
+    FindCorrupt,
+    /// Removes a member from the cluster.
+    RemoveMember,
+    /// Disarms an alarm.
+    DisarmAlarm,
 }
 
 impl Role {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{
-    action_failure, call_machine_mut, call_member_name, done_with_fields, etcd::data_hash,
+    action_failure, call_machine_mut, call_member_name, corruption::served_hash, done_with_fields,
 };
 use crate::{
     look,
@@ -204,7 +204,9 @@ pub(super) fn compare_members(
         .filter_map(|name| Some((name, world.machines.get(name)?.data.as_ref()?)))
         .collect();
     let same = held.len() == voters.len()
-        && held.windows(2).all(|pair| data_hash(pair[0].1) == data_hash(pair[1].1));
+        && held
+            .windows(2)
+            .all(|pair| served_hash(world, pair[0].1) == served_hash(world, pair[1].1));
     let members = world.memberships.get(&cluster).into_iter().flatten();
     let ids: BTreeSet<EtcdId> =
         members.filter(|(_, entry)| !entry.learner).map(|(id, _)| *id).collect();
@@ -214,7 +216,8 @@ pub(super) fn compare_members(
     let are_ids = expected.is_none_or(|list| {
         list.iter().map(parse).collect::<Option<BTreeSet<_>>>().is_some_and(|list| list == ids)
     });
-    let hashes = held.iter().map(|(name, data)| (name.as_str(), Value::Int(data_hash(data))));
+    let hashes =
+        held.iter().map(|(name, data)| (name.as_str(), Value::Int(served_hash(world, data))));
     let fields = [
         ("equal", Value::Bool(same && is_cluster && are_ids)),
         ("revision", Value::Int(held.first().map_or(0, |(_, data)| data.revision))),

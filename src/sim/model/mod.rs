@@ -6,6 +6,7 @@
 //! happen.
 
 mod backups;
+mod corruption;
 mod etcd;
 mod host;
 mod membership;
@@ -69,6 +70,7 @@ pub(super) const ACTION_MODELS: &[ActionModel] = &[
     rerunnable_action("etcd.discard_prepared", |_, _| Ok(done_with_fields([], false))),
     rerunnable_action("etcd.download_backup", backups::download),
     rerunnable_action("etcd.drill", backups::run_drill),
+    rerunnable_action("etcd.find_corrupt", |world, _| corruption::find_corrupt_member(world)),
     rerunnable_action("etcd.keep_backup", backups::keep_backup),
     rerunnable_action("etcd.log", etcd::read_last_wal_entry),
     rerunnable_action("etcd.may_force", etcd::check_may_force),

@@ -46,8 +46,10 @@ pub(super) fn disarm_alarm(
     call: &Call,
 ) -> Result<CallSuccess, Failure> {
     let cluster = require_cluster_with_leader(world)?;
-    let is_meant = call.text("alarm") == Some("NOSPACE");
-    let room = world.rooms.get_mut(&cluster).filter(|room| is_meant && room.alarm);
+    if call.text("alarm") == Some("CORRUPT") {
+        return Ok(done_with_fields([], world.corrupt_alarms.remove(&cluster)));
+    }
+    let room = world.rooms.get_mut(&cluster).filter(|room| room.alarm);
     Ok(done_with_fields([], room.map(|room| room.alarm = false).is_some()))
 }
 

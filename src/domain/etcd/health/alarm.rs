@@ -1,7 +1,7 @@
 //! The alarms that etcd raises about its own store.
 //!
-//! Every member reports all alarms of its cluster. NOSPACE blocks writes and CORRUPT blocks all requests. Snapshots
-//! preserve both.
+//! Every member reports all alarms of its cluster. NOSPACE and CORRUPT both block writes, and snapshots preserve
+//! both. Under CORRUPT, members still serve reads, hashes and membership changes.
 
 use std::collections::BTreeSet;
 
@@ -50,7 +50,7 @@ pub fn describe_effect(kind: &str) -> String {
     match kind {
         NOSPACE => "a NOSPACE alarm is raised, so etcd rejects writes".into(),
         CORRUPT => {
-            "a CORRUPT alarm is raised (a member's data differs), so etcd rejects requests".into()
+            "a CORRUPT alarm is raised (a member's data differs), so etcd rejects writes".into()
         }
         other => format!("an alarm is raised: {other}"),
     }

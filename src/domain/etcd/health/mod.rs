@@ -2,6 +2,8 @@
 
 pub mod alarm;
 pub mod certificate;
+#[doc(hidden)]
+pub mod corruption;
 pub mod diagnosis;
 pub mod preflight;
 pub mod versions;

@@ -140,6 +140,9 @@ pub enum SimulatedChange {
     /// Sets whether a node has a condition.
     #[doc(hidden)]
     Condition(String, String, bool),
+    /// Raises the `CORRUPT` alarm, and sets whether a member's data is corrupt.
+    #[doc(hidden)]
+    Corrupt(String, bool),
 }
 
 /// The values of `etcd.members` in a scenario, apart from `laggard(N)`.

@@ -118,6 +118,11 @@ fn parse_state_event(
     changes.extend(partitioned.map(SimulatedChange::Partitioned));
     let full = fields.get("etcd.full").and_then(|node| read_keyword_value(node, &FULL_WORDS, sink));
     changes.extend(full.map(SimulatedChange::Full));
+    for (name, node) in
+        read_component_map(fields.get("etcd.corrupt"), "member", &cluster.members, sink)
+    {
+        changes.extend(boolean(node, sink).map(|is| SimulatedChange::Corrupt(name, is)));
+    }
     let tools = fields.get("etcd.tools").and_then(|node| text(node, sink));
     changes.extend(tools.map(|version| SimulatedChange::Tools(version.to_owned())));
     for (name, node) in read_component_map(fields.get("nodes"), "node", &cluster.nodes, sink) {

@@ -76,6 +76,9 @@ const STOP_STEP: &str =
     "{name: stop, host.service.stop: {member: m3}, undo: [{host.service.start: {member: m3}}]}";
 const START_STEP: &str = "{name: start, host.service.start: {member: m3}}";
 const ADD_LEARNER_STEP: &str = "{name: add, etcd.member_add_learner: {member: m3}, undo: [{etcd.member_remove: {id: '${self.output.id}'}}]}";
+const REMOVE_M3_STEP: &str =
+    "{name: remove, irreversible: true, etcd.member_remove: {id: '${etcd.members[\"m3\"].id}'}}";
+const DISARM_CORRUPT_STEP: &str = "{name: disarm, etcd.disarm_alarm: {alarm: CORRUPT}}";
 
 /// Approves the run if it asks, and asserts that `check` then stops it.
 async fn assert_refused_by(check: Check, bed: &EngineHarness) -> Run {
@@ -321,5 +324,55 @@ async fn joiner_empty_refuses_member_with_data() {
     )
     .await;
     assert_rolled_back(Check::JoinerEmpty, &bed).await;
+    assert_eq!(bed.target.effect_count("etcd.member_add_learner"), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn hash_majority_keeps_voter_that_is_not_outvoted() {
+    for corrupt in [&["m2"][..], &["m2", "m3"]] {
+        let damage = |target: &FakeTarget| {
+            for member in corrupt {
+                target.corrupt_member(member);
+            }
+        };
+        let bed = run_manual_steps(three_member_cluster(), damage, &[REMOVE_M3_STEP]).await;
+        assert_rolled_back(Check::HashMajority, &bed).await;
+        assert_eq!(bed.target.voters().len(), 3, "{corrupt:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn hash_majority_keeps_voter_without_hash() {
+    let damage = |target: &FakeTarget| {
+        target.corrupt_member("m3");
+        target.set_member_state("m3", SimulatedMemberState::Stopped);
+    };
+    let bed = run_manual_steps(three_member_cluster(), damage, &[REMOVE_M3_STEP]).await;
+    assert_rolled_back(Check::HashMajority, &bed).await;
+    assert_eq!(bed.target.voters().len(), 3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn no_corrupt_voter_keeps_alarm() {
+    let bed = run_manual_steps(
+        three_member_cluster(),
+        |target| target.corrupt_member("m3"),
+        &[DISARM_CORRUPT_STEP],
+    )
+    .await;
+    assert_rolled_back(Check::NoCorruptVoter, &bed).await;
+    assert!(!bed.target.write_as_client(1));
+}
+
+/// The new member would copy the corrupt leader, and the two would outvote the only good member.
+#[tokio::test(start_paused = true)]
+async fn no_corrupt_voter_refuses_join() {
+    let damage = |target: &FakeTarget| {
+        target.corrupt_member("m1");
+        target.set_member_state("m3", SimulatedMemberState::LeftOut);
+        target.set_member_state("m3", SimulatedMemberState::Gone);
+    };
+    let bed = run_manual_steps(three_member_cluster(), damage, &[ADD_LEARNER_STEP]).await;
+    assert_rolled_back(Check::NoCorruptVoter, &bed).await;
     assert_eq!(bed.target.effect_count("etcd.member_add_learner"), 0);
 }

@@ -40,6 +40,7 @@ const EXPECTED_SPECS: &[&str] = &[
     "etcd.discard_prepared(member) own files; Rerun",
     "etcd.download_backup(member, backup?) own files; Rerun",
     "etcd.drill(member, voters) own files; Rerun",
+    "etcd.find_corrupt() nothing; Rerun",
     "etcd.keep_backup(member, snapshot) own files; Rerun",
     "etcd.log(member) nothing; Rerun",
     "etcd.may_force(member) nothing; Rerun",

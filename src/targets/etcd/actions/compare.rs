@@ -184,7 +184,7 @@ async fn read_member_hash(
     Ok(MemberHashResult { name: name.clone(), status, hash, compact_revision, lacks })
 }
 
-fn member_client_url(
+pub(super) fn member_client_url(
     cluster: &Cluster,
     name: &MemberName,
     listed: &ListedMember,

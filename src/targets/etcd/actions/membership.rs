@@ -198,7 +198,8 @@ impl RemoveMember {
                 "Removes a member by ID. Refuses to remove a voter if that would break quorum.",
             )
             .with_args([id_argument(), vec![optional_arg("live", live, LIVE_ARG_HELP)]].concat())
-            .cannot_be_undone(),
+            .cannot_be_undone()
+            .with_role(Role::RemoveMember),
         )
     }
 }

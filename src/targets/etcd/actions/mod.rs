@@ -6,6 +6,7 @@ mod bucket;
 mod choose;
 mod claim;
 mod compare;
+mod corruption;
 mod diagnose;
 pub mod force;
 mod leader;
@@ -35,6 +36,7 @@ pub(crate) fn all() -> Vec<Box<dyn Action>> {
         Box::new(claim::UnclaimCluster::new()),
         Box::new(choose::ChooseSurvivor::new()),
         Box::new(compare::CompareMembers::new()),
+        Box::new(corruption::FindCorruptMember::new()),
         Box::new(diagnose::DiagnoseEtcd::new()),
         Box::new(snapshot::TakeSnapshot::new()),
         Box::new(scratch::ScratchStart::new()),

@@ -26,6 +26,7 @@ use quorate_domain::{
         action::{ActionSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume},
         expr::{Type, Value},
     },
+    safety::Role,
 };
 
 /// A background compaction counts as finished once the space in use has not fallen for this long. While it runs, etcd
@@ -262,7 +263,8 @@ impl DisarmAlarm {
                 "alarm",
                 ArgType::Word(&[NOSPACE, CORRUPT]),
                 "The kind of alarm.",
-            )]),
+            )])
+            .with_role(Role::DisarmAlarm),
         )
     }
 }

@@ -1,0 +1,29 @@
+//! Simulated corruption of members' data, and the action that finds it.
+
+use super::{action_failure, etcd::data_hash};
+use crate::world::{SimClusterModel, SimMemberData};
+use quorate_domain::{
+    etcd::health::corruption::{StoreHash, VoterHashes, judge_hashes},
+    rules::action::{CallSuccess, ErrorKind, Failure},
+};
+
+/// The hash that a running member reports. Every corrupt member has a different one.
+pub(super) fn served_hash(world: &SimClusterModel, data: &SimMemberData) -> i64 {
+    let damage = world.corrupt_members.iter().zip(1_i64..).find(|(id, _)| **id == data.id);
+    data_hash(data) + damage.map_or(0, |(_, nth)| nth << 32)
+}
+
+pub(super) fn find_corrupt_member(world: &SimClusterModel) -> Result<CallSuccess, Failure> {
+    let unavailable = |message: &str| action_failure(ErrorKind::Unavailable, message);
+    let cluster =
+        world.cluster_with_leader().ok_or_else(|| unavailable("the cluster has no leader"))?;
+    let mut hashes = VoterHashes::new();
+    for name in world.voters(cluster) {
+        let machine = world.machines.get(&name).filter(|_| world.is_member_serving(&name, cluster));
+        let data = machine.and_then(|machine| machine.data.as_ref());
+        let data = data.ok_or_else(|| unavailable(&format!("{name} is not responding")))?;
+        let hash = served_hash(world, data);
+        hashes.insert(name, StoreHash { revision: data.revision, compact_revision: -1, hash });
+    }
+    judge_hashes(&hashes, &hashes)
+}
