@@ -89,6 +89,26 @@ groups:
             quota. At the quota, the whole cluster rejects writes. Unless quorate is already doing so, compact the
             history and defragment one member at a time. Find the source of the growth, or raise --quota-backend-bytes.
 
+      # etcd 3.5 exports no metric for its alarms. etcd_debugging_server_alarms of 3.6 is lost on a restart, and stays
+      # above zero after a disarm if the alarm was raised twice. So this counts rejected writes and failed /readyz checks.
+      - alert: etcdCorruptAlarm
+        expr: |
+          sum without (instance, pod, grpc_type, grpc_service, grpc_method, grpc_code) (
+            rate(grpc_server_handled_total{job=~".*etcd.*", grpc_code="DataLoss"}[5m])
+          ) > 0
+          or
+          sum without (instance, pod, name, type, status) (
+            rate(etcd_server_healthchecks_total{job=~".*etcd.*", name="data_corruption", status="error"}[5m])
+          ) > 0
+        labels: {severity: critical}
+        annotations:
+          runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#etcdcorruptalarm
+          summary: etcd rejects writes because its members hold different data.
+          description: >-
+            {{ $labels.job }}: etcd has raised a CORRUPT alarm. It rejects writes, and the corrupt member serves wrong
+            reads. Run `quorate incidents` to see which member differs and to review the repair. Do not disarm the alarm
+            while the members differ.
+
   - name: quorate
     rules:
       # Always fires, once for each scraped cluster. QuorateDeaf and QuorateClusterDeaf fire when it stops arriving.

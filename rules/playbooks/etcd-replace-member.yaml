@@ -1,6 +1,7 @@
 # yaml-language-server: $schema=../schemas/playbook.schema.json
 # Replaces a permanently lost voter on its own host, while the other voters have a quorum. The loss must be proven or
-# attested. Any remaining data is moved to .quorate/<run>/old.
+# attested. Any remaining data is moved to .quorate/<run>/old. etcd-replace-corrupt-member calls this playbook for a
+# voter that is still running.
 apiVersion: quorate/v1
 kind: Playbook
 metadata:

@@ -29,7 +29,7 @@ spec:
   confirm: 'etcd.verdict == "lost" || (etcd.verdict == "single" && size(etcd.down) > 0)'
 
   # Until etcd recovers, hold back node and API server repairs, and any etcd repair that could block this one.
-  inhibits: [api-server-down, api-server-degraded, node-not-ready, network-down, etcd-member-down, etcd-no-space, node-join-failed]
+  inhibits: [api-server-down, api-server-degraded, node-not-ready, network-down, etcd-member-down, etcd-no-space, etcd-corrupt, node-join-failed]
   # Node status is stale after an outage. Wait until each node's lease has been renewed or has expired. This does not
   # apply without Kubernetes.
   quarantine:

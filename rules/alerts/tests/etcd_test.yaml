@@ -120,6 +120,30 @@ tests:
           - labels: 'ALERTS{alertname="etcdDatabaseQuotaLowSpace", alertstate="firing", job="etcd", instance="b", severity="critical"}'
             value: 1
 
+  - name: etcdCorruptAlarm fires once for each cluster that rejects writes or fails its corruption check, then resolves
+    interval: 30s
+    input_series:
+      - {series: 'grpc_server_handled_total{job="etcd", cluster="prod", instance="a", grpc_method="Put", grpc_code="DataLoss"}', values: '0x10 1+1x9 10x30'}
+      - {series: 'grpc_server_handled_total{job="etcd", cluster="prod", instance="b", grpc_method="Txn", grpc_code="DataLoss"}', values: '0x10 1+1x9 10x30'}
+      - {series: 'etcd_server_healthchecks_total{job="etcd", cluster="prod", instance="a", name="data_corruption", type="readyz", status="error"}', values: '_x11 1+1x9 10x30'}
+      - {series: 'etcd_server_healthchecks_total{job="etcd", cluster="idle", instance="c", name="data_corruption", type="readyz", status="error"}', values: '_x11 1+1x9 10x30'}
+      - {series: 'grpc_server_handled_total{job="etcd", cluster="test", instance="d", grpc_method="Put", grpc_code="Unavailable"}', values: '0+1x50'}
+      - {series: 'etcd_server_healthchecks_total{job="etcd", cluster="test", instance="d", name="data_corruption", type="readyz", status="success"}', values: '0+1x50'}
+    promql_expr_test:
+      - expr: ALERTS{alertname="etcdCorruptAlarm"}
+        eval_time: 4m
+        exp_samples: []
+      - expr: ALERTS{alertname="etcdCorruptAlarm"}
+        eval_time: 7m
+        exp_samples:
+          - labels: 'ALERTS{alertname="etcdCorruptAlarm", alertstate="firing", job="etcd", cluster="prod", severity="critical"}'
+            value: 1
+          - labels: 'ALERTS{alertname="etcdCorruptAlarm", alertstate="firing", job="etcd", cluster="idle", severity="critical"}'
+            value: 1
+      - expr: ALERTS{alertname="etcdCorruptAlarm"}
+        eval_time: 20m
+        exp_samples: []
+
   - name: a parked run, a pending approval and a possible data loss each fire an alert
     interval: 30s
     input_series:

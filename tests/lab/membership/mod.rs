@@ -1,6 +1,7 @@
 //! Repairs of single members while the cluster has a quorum.
 
 mod automatic_actions;
+mod corruption;
 mod degraded;
 mod disks;
 mod joins;

@@ -13,6 +13,25 @@ steps:
               playbook: etcd-check-place
               with: {member: "${m}", database: "${(steps.leader.output.map(v, steps.leader.output[v].save.bytes) + [0])[0]}"}
 
+    # A corrupt member is still running, and may be the leader. The new member must copy the majority's data, and the
+    # earlier snapshot was not of that data.
+    - name: corrupt_leader
+      when: 'has(etcd.alarms) && "CORRUPT" in etcd.alarms && params.member in etcd.leaders'
+      etcd.move_leader: {member: "${params.member}"}
+      retry: {attempts: 5, delay: 1s, on: [timeout, unavailable, other]}
+    - name: majority_leads
+      when: 'has(steps.corrupt_leader.output)'
+      wait:
+        until: 'size(etcd.not_following) == 0 && size(etcd.leaders) > 0 && !(params.member in etcd.leaders)'
+        timeout: 1m
+        poll: 500ms
+        message: "The voters do not all follow a leader other than ${params.member}. No member was removed. Check their logs."
+    - name: majority_snapshot
+      when: 'has(steps.corrupt_leader.output)'
+      etcd.snapshot: {member: "${steps.corrupt_leader.output.leader}"}
+      timeout: 10m
+      retry: {attempts: 2, delay: 1s, on: [timeout, unavailable, moved]}
+
     # With an empty directory it would start as a separate cluster. If it cannot be masked, nothing is removed.
     - name: hold
       when: '!(params.member in etcd.voters && has(etcd.members[params.member].follows) && etcd.members[params.member].follows)'
@@ -20,9 +39,12 @@ steps:
       undo: [{host.service.unmask: {member: "${params.member}"}}]
 
     # The point of no return. The member is removed by the ID that it was seen with, unless that would cost the quorum.
+    # One that follows the leader is removed only during a CORRUPT alarm, when the engine enforces `hash-majority`.
     - name: remove
       irreversible: true
-      etcd.member_remove: {id: "${etcd.members[params.member].id}", live: refuse}
+      etcd.member_remove:
+        id: "${etcd.members[params.member].id}"
+        live: '${has(etcd.alarms) && "CORRUPT" in etcd.alarms && params.member in etcd.following ? "remove" : "refuse"}'
       retry: {attempts: 10, delay: 500ms, on: [unhealthy_cluster, unavailable, timeout]}
 
     # Other lost voters must go too before etcd accepts a new member. One that has come back stays.
@@ -44,7 +66,7 @@ steps:
           - name: still_out
             require: {check: not-a-voter, member: "${m}"}
           - name: hold_also
-            when: 'm != params.member && ((!has(etcd.voters) && !etcd.members[m].follows) || !(m in etcd.voters))'
+            when: '(m != params.member || !has(steps.hold.output)) && ((!has(etcd.voters) && !etcd.members[m].follows) || !(m in etcd.voters))'
             host.service.mask: {member: "${m}"}
           - name: stop
             when: '(!has(etcd.voters) && !etcd.members[m].follows) || !(m in etcd.voters)'

@@ -32,6 +32,7 @@ pub(super) const REBUILD_FROM_UNRESPONSIVE: PlaybookCase = PlaybookCase { silent
 pub(super) const REBUILD_AFTER_APPROVAL: PlaybookCase = proposed("etcd-rebuild-hosts");
 pub(super) const START_MEMBERS: PlaybookCase = proposed("etcd-start-members");
 pub(super) const REPLACE_MEMBER: PlaybookCase = automatic("etcd-replace-member");
+pub(super) const REPLACE_CORRUPT_MEMBER: PlaybookCase = automatic("etcd-replace-corrupt-member");
 pub(super) const REJOIN_MEMBER: PlaybookCase = automatic("etcd-rejoin-member");
 pub(super) const PROMOTE_MEMBER: PlaybookCase = automatic("etcd-promote-member");
 pub(super) const RESTART_MEMBER: PlaybookCase = automatic("etcd-restart-member");
@@ -61,12 +62,13 @@ pub(super) const NODE_DIAGNOSE: PlaybookCase = automatic("node-diagnose");
 pub(super) const POWER_ON: PlaybookCase = automatic("etcd-power-on");
 pub(super) const POWER_CYCLE: PlaybookCase = automatic("etcd-power-cycle");
 
-pub(super) const CASES: [PlaybookCase; 33] = [
+pub(super) const CASES: [PlaybookCase; 34] = [
     REBUILD,
     REBUILD_FROM_UNRESPONSIVE,
     REBUILD_AFTER_APPROVAL,
     START_MEMBERS,
     REPLACE_MEMBER,
+    REPLACE_CORRUPT_MEMBER,
     REJOIN_MEMBER,
     PROMOTE_MEMBER,
     RESTART_MEMBER,
@@ -167,6 +169,7 @@ impl PlaybookCase {
                 QUORUM_ALERT,
             ),
             "etcd-replace-member" => (&[("m3", SimulatedMemberState::Gone)], "etcdMembersDown"),
+            "etcd-replace-corrupt-member" => (&[], "etcdCorruptAlarm"),
             "etcd-promote-member" => (&[("m3", SimulatedMemberState::Learner)], "etcdMembersDown"),
             "etcd-restart-member" => (&[("m3", SimulatedMemberState::Hung)], "etcdMembersDown"),
             "etcd-move-member" | "etcd-power-cycle" => (&[], "etcdMembersDown"),
@@ -254,6 +257,9 @@ impl PlaybookCase {
         }
         if self.playbook == "etcd-free-space" {
             drop(bed.target.clone().with_full_database(QuotaFullCause::History));
+        }
+        if self.playbook == "etcd-replace-corrupt-member" {
+            bed.target.corrupt_member("m1");
         }
         if self.playbook == "etcd-move-member" {
             bed.target.set_member_state("m3", SimulatedMemberState::Unreachable);

@@ -120,6 +120,12 @@ async fn replacement_survives_any_kill() {
     assert_survives_kills(cases::REPLACE_MEMBER, KillTiming::Both).await;
 }
 
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn corruption_repair_survives_any_kill() {
+    assert_survives_kills(cases::REPLACE_CORRUPT_MEMBER, KillTiming::InTurns).await;
+}
+
 /// Covers requirements B12, E22 (tests/README.md).
 #[tokio::test(start_paused = true)]
 #[ignore = "tier: full"]

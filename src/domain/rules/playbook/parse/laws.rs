@@ -35,6 +35,8 @@ pub(super) struct PlaybookSafetyFacts {
     /// Whether a phase has an error. Later problems in phases would only be its consequences.
     pub(super) has_phase_error: bool,
     pub(super) chose_survivor: bool,
+    /// Whether a step finds the corrupt member, so that no parameter has to name the member that is destroyed.
+    pub(super) finds_corrupt_member: bool,
     pub(super) recorded_loss: bool,
     /// The maximum nesting depth of loops, including those of called playbooks.
     pub(super) loops: usize,
@@ -88,8 +90,10 @@ impl PlaybookSafetyFacts {
             sink.add_help(&codes::VERIFY_MISSING, span, message, help);
         }
         match kind {
-            DestructionLevel::Nothing => {}
-            DestructionLevel::Member => check_member_param(params, span, sink),
+            DestructionLevel::Member if !self.finds_corrupt_member && !self.has_gap => {
+                check_member_param(params, span, sink);
+            }
+            DestructionLevel::Nothing | DestructionLevel::Member => {}
             DestructionLevel::Data => self.check_data_destruction(span, sink),
         }
     }

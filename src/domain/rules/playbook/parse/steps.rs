@@ -243,6 +243,7 @@ impl StepParser<'_, '_> {
             self.sink.add_help(&codes::FINAL_FORWARD, &key.span, message, help);
         }
         self.laws.chose_survivor |= spec.chooses;
+        self.laws.finds_corrupt_member |= spec.role == Some(crate::safety::Role::FindCorrupt);
         let fences = spec.fences && !self.laws.has_gap;
         if fences && self.laws.irreversible.is_empty() && beside.undo.is_none() {
             let message =
