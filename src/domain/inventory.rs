@@ -127,6 +127,9 @@ pub struct Cluster {
     pub disruption_budget: DisruptionBudget,
     /// The scheduled playbooks, each with its interval.
     pub schedule: Vec<(PlaybookName, Duration)>,
+    /// The scheduled playbooks that may start only at certain times, each with those windows.
+    #[doc(hidden)]
+    pub schedule_windows: Vec<(PlaybookName, Vec<Window>)>,
     /// The maintenance windows, during which no repair starts.
     pub maintenance: Vec<Window>,
     /// The timeout of one probe.
@@ -501,6 +504,7 @@ impl Cluster {
             loss_budget: None,
             disruption_budget: DisruptionBudget::default(),
             schedule: Vec::new(),
+            schedule_windows: Vec::new(),
             maintenance: Vec::new(),
             probe_timeout: Duration::from_secs(1),
         }

@@ -18,6 +18,7 @@ mod planes;
 mod power;
 mod queries;
 mod services;
+mod storage;
 mod target;
 #[cfg(test)]
 #[path = "../../tests/support/seed.rs"]
@@ -275,6 +276,16 @@ impl FakeTarget {
             }
             SimulatedChange::Corrupt(member, is) => {
                 self.lock_model().raise_corrupt_alarm(member, *is)
+;}
+            SimulatedChange::NearlyFull(cause) => {
+                let mut world = self.lock_model();
+                world.storage.nearly_full = *cause;
+                world.storage.defragmented.clear();
+            }
+            SimulatedChange::SlowDisk(member, is_slow) => {
+                let mut world = self.lock_model();
+                world.storage.slow_disks.remove(member.as_str());
+                world.storage.slow_disks.extend(is_slow.then(|| MemberName::from(member.as_str())));
             }
             SimulatedChange::Tools(version) => self.set_tools_version(version),
             SimulatedChange::Node(node, state) => self.set_node(node, *state),

@@ -2,9 +2,12 @@
 
 use std::sync::Arc;
 
-use super::world::{
-    ETCD_VERSION, FORKED_HISTORY, SimClusterModel, SimMachine, SimMemberData, SimProcess,
-    UNMOUNTED_DATA_KEY,
+use super::{
+    storage::DB_QUOTA_BYTES,
+    world::{
+        ETCD_VERSION, FORKED_HISTORY, SimClusterModel, SimMachine, SimMemberData, SimProcess,
+        UNMOUNTED_DATA_KEY,
+    },
 };
 use quorate_domain::{
     base::{
@@ -57,6 +60,7 @@ pub(super) fn probe_cluster(world: &SimClusterModel, at: Time) -> EtcdEvidence {
         rivals,
         claims: world.claim_at(at).into_iter().collect(),
         local_lists: SmallMap::default(),
+        client_metrics: SmallMap::default(),
     }
 }
 
@@ -150,13 +154,13 @@ fn probe_member(
     MemberEvidence {
         host: host_name_of(name),
         client: reading_or_unknown(network(speaks.is_some()), at, || {
-            speaks.map(|(_, data)| member_status(world, data))
+            speaks.map(|(_, data)| member_status(world, name, data))
         }),
         peer: reading_or_unknown(network(runs.is_some()), at, || {
             runs.map(|(_, data)| peer_view(world, data))
         }),
         metrics: reading_or_unknown(network(runs.is_some()), at, || {
-            runs.map(|(_, data)| metrics_view(world, data))
+            runs.map(|(_, data)| metrics_view(world, name, data, at))
         }),
         process: reading_or_unknown(host_silence.map_or(Ok(()), Err), at, || {
             let found = machine.process.as_ref().map(|running| process_reading(machine, running));
@@ -183,7 +187,8 @@ fn reading_or_unknown<T>(
     }
 }
 
-fn member_status(world: &SimClusterModel, data: &SimMemberData) -> MemberStatus {
+fn member_status(world: &SimClusterModel, name: &MemberName, data: &SimMemberData) -> MemberStatus {
+    let sizes = world.database_sizes(data.cluster_id, name.as_str());
     let leader = world.leader(data.cluster_id).map(|(_, id)| id);
     let entry = world.memberships.get(&data.cluster_id).and_then(|members| members.get(&data.id));
     let index = simulated_raft_index(world, data.cluster_id, data.revision)
@@ -198,7 +203,9 @@ fn member_status(world: &SimClusterModel, data: &SimMemberData) -> MemberStatus 
         raft_index: index,
         applied_index: index,
         version: ETCD_VERSION.into(),
-        db_size: 20_480,
+        db_size: sizes.file,
+        db_used: Some(sizes.used),
+        db_quota: None,
         errors: status_errors(world, data, leader.is_some()),
     }
 }
@@ -218,14 +225,23 @@ fn peer_view(world: &SimClusterModel, data: &SimMemberData) -> PeerPortReading {
     PeerPortReading { version: ETCD_VERSION.into(), members }
 }
 
-fn metrics_view(world: &SimClusterModel, data: &SimMemberData) -> MetricsView {
-    let status = member_status(world, data);
+fn metrics_view(
+    world: &SimClusterModel,
+    name: &MemberName,
+    data: &SimMemberData,
+    at: Time,
+) -> MetricsView {
+    let totals = Some(world.storage.latency_totals(name, at));
+    let status = member_status(world, name, data);
     MetricsView {
         member_id: Some(data.id),
         revision: Some(data.revision),
         has_leader: Some(status.leader.is_some()),
         learner: Some(status.learner),
         elections: None,
+        quota: Some(DB_QUOTA_BYTES),
+        fsyncs: totals,
+        commits: totals,
     }
 }
 

@@ -128,10 +128,13 @@ pub(super) struct SimClusterModel {
     pub(super) corrupt_members: BTreeSet<EtcdId>,
     /// The clusters whose `CORRUPT` alarm is raised.
     pub(super) corrupt_alarms: BTreeSet<EtcdId>,
+    pub(super) storage: crate::storage::SimStorage,
     /// The revision at which each restored cluster's log began.
     pub(super) restored_at: BTreeMap<EtcdId, i64>,
     /// The member that transferred its leadership. It leads again only if no other voter can.
     pub(super) gave_up_the_lead: Option<MemberName>,
+    /// The member that a transfer chose. It leads whenever it can.
+    pub(super) chosen_leader: Option<MemberName>,
     /// Whether quorate is isolated from the network, so that the endpoints with which it tests its own network (its
     /// control targets) do not answer.
     pub(super) blind: bool,
@@ -195,8 +198,10 @@ impl SimClusterModel {
             rooms: BTreeMap::new(),
             corrupt_members: BTreeSet::new(),
             corrupt_alarms: BTreeSet::new(),
+            storage: crate::storage::SimStorage::default(),
             restored_at: BTreeMap::new(),
             gave_up_the_lead: None,
+            chosen_leader: None,
             blind: false,
             kubernetes: SimKubernetes::default(),
             claim: None,
@@ -384,8 +389,9 @@ impl SimClusterModel {
             .iter()
             .filter(|name| voters.contains(name) && self.is_member_serving(name, cluster));
         let last = may_lead.clone().next()?;
+        let chosen = may_lead.clone().find(|name| self.chosen_leader.as_ref() == Some(*name));
         let name = may_lead.find(|name| self.gave_up_the_lead.as_ref() != Some(*name));
-        let name = name.unwrap_or(last);
+        let name = chosen.or(name).unwrap_or(last);
         let id = self.machines.get(name)?.data.as_ref()?.id;
         self.cluster_has_leader(cluster).then(|| (name.clone(), id))
     }

@@ -155,6 +155,7 @@ pub(super) fn write_members(view: &ClusterView, page: &mut TextPage) {
         page.optional_field("Power", member.power.as_ref().map(PowerView::describe));
         page.field("Role", format_member_role(member));
         page.optional_field("Revision", member.revision.map(|revision| revision.to_string()));
+        page.optional_field("Database", member.describe_database());
         page.optional_field("Data", member.data.as_ref());
         page.optional_field(
             "Lost",

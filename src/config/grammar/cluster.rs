@@ -61,8 +61,18 @@ fn cluster_keys() -> Vec<KeySchema> {
         optional_key("prometheus", ValueSchema::Part("prometheus"), "The Prometheus server that monitors this cluster."),
         optional_key("alertmanager", ValueSchema::Part("alertmanager"), "The cluster's Alertmanager, which quorate queries for firing alerts and silences."),
         optional_key("maintenance", ValueSchema::list(maintenance_window_form()), "Maintenance windows, during which no repair starts. Each is a one-off period, or recurs in the format of Alertmanager's `time_intervals`."),
-        optional_key("schedule", ValueSchema::map_with_named_keys(NamingConvention::Kebab, ValueSchema::Duration(schedule::INTERVAL_RANGE)), "Playbooks to run periodically, each with its interval. A scheduled playbook must not change the cluster."),
+        optional_key("schedule", ValueSchema::map_with_named_keys(NamingConvention::Kebab, schedule_entry_form()), "Playbooks to run periodically, each with its interval. A scheduled playbook may only read, or maintain etcd's database as `etcd-defragment` does."),
     ]
+}
+
+#[rustfmt::skip]
+fn schedule_entry_form() -> ValueSchema {
+    let interval = || ValueSchema::Duration(schedule::INTERVAL_RANGE);
+    let keys = vec![
+        required_key("every", interval(), "The interval between runs."),
+        optional_key("windows", ValueSchema::non_empty_list(maintenance_window_form()), "The times at which a run may start, in the format of `maintenance`. Defaults to any time."),
+    ];
+    ValueSchema::Either(vec![interval(), ValueSchema::Keys(keys)])
 }
 
 #[rustfmt::skip]

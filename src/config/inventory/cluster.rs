@@ -41,7 +41,7 @@ pub(in crate::config) fn read(
     };
     let labels = fields.get("labels").map(|node| labels(node, sink)).unwrap_or_default();
     let infrastructure = read_infrastructure(node, &mut fields, shared, sink);
-    let schedule = fields.get("schedule").map(|node| schedule::read(node, sink));
+    let schedule = schedule::read(fields.get("schedule"), sink);
     let prometheus =
         fields.get("prometheus").and_then(|node| endpoint::read_prometheus(node, shared, sink));
     let manager =
@@ -87,7 +87,8 @@ pub(in crate::config) fn read(
         mode: mode.unwrap_or(Mode::Propose),
         loss_budget: budget,
         disruption_budget: disruptions.unwrap_or_default(),
-        schedule: schedule.unwrap_or_default(),
+        schedule: schedule.intervals,
+        schedule_windows: schedule.windows,
         maintenance: windows.unwrap_or_default(),
         probe_timeout: shared.probe_timeout,
         shard: shard_name,

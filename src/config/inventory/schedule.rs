@@ -5,12 +5,13 @@ use std::{ops::RangeInclusive, sync::Arc, time::Duration};
 use quorate_domain::{
     base::id::{ClusterName, PlaybookName},
     inventory::Cluster,
+    maintenance::Window,
     rules::{
         Rules, codes,
         diagnostic::Diagnostic,
         playbook::model::Playbook,
         yaml::{
-            Node,
+            Node, YamlValue,
             read::{DiagnosticSink, MapReader, NamingConvention, duration},
         },
     },
@@ -22,17 +23,43 @@ use quorate_targets::dispatch::catalogue::catalogue;
 pub(in crate::config) const INTERVAL_RANGE: RangeInclusive<Duration> =
     Duration::from_secs(10)..=Duration::from_hours(24 * 366);
 
-/// Reads `{etcd-backup: 6h, etcd-drill: 7d}`.
-pub(in crate::config) fn read(
-    node: &Node,
-    sink: &mut DiagnosticSink<'_>,
-) -> Vec<(PlaybookName, Duration)> {
-    let Some(mut fields) = MapReader::of(node, sink) else { return Vec::new() };
-    let each = fields.take_remaining().into_iter().filter_map(|(key, value)| {
+/// A cluster's scheduled playbooks.
+#[derive(Debug, Default)]
+pub(in crate::config) struct Schedule {
+    pub(in crate::config) intervals: Vec<(PlaybookName, Duration)>,
+    pub(in crate::config) windows: Vec<(PlaybookName, Vec<Window>)>,
+}
+
+/// Reads `{etcd-backup: 6h, etcd-defragment: {every: 7d, windows: [{weekdays: [sunday]}]}}`.
+pub(in crate::config) fn read(node: Option<&Node>, sink: &mut DiagnosticSink<'_>) -> Schedule {
+    let mut schedule = Schedule::default();
+    let Some(mut entries) = node.and_then(|node| MapReader::of(node, sink)) else {
+        return schedule;
+    };
+    for (key, value) in entries.take_remaining() {
         NamingConvention::Kebab.check(&key.name, &key.span, sink);
-        Some((key.name.as_str().into(), duration(value, &INTERVAL_RANGE, sink)?))
-    });
-    each.collect()
+        let name = PlaybookName::from(key.name.as_str());
+        let mut interval = Some(value);
+        if matches!(value.kind, YamlValue::Map(_))
+            && let Some(mut fields) = MapReader::of(value, sink)
+        {
+            interval = fields.require("every", sink);
+            let windows = fields.get("windows").map(|node| read_windows(node, sink));
+            schedule.windows.extend(windows.map(|windows| (name.clone(), windows)));
+            fields.finish(sink);
+        }
+        let interval = interval.and_then(|node| duration(node, &INTERVAL_RANGE, sink));
+        schedule.intervals.extend(interval.map(|interval| (name, interval)));
+    }
+    schedule
+}
+
+fn read_windows(node: &Node, sink: &mut DiagnosticSink<'_>) -> Vec<Window> {
+    if matches!(&node.kind, YamlValue::Seq(items) if items.is_empty()) {
+        let help = "add a window, or remove the key to allow any time";
+        sink.add_help(&codes::OUT_OF_RANGE, &node.span, "the list is empty", help);
+    }
+    super::maintenance::read(node, sink)
 }
 
 fn opens_volumes(playbook: &Playbook) -> bool {
@@ -54,6 +81,9 @@ pub(in crate::config) fn check_scheduled_playbooks(
         for (name, _) in &cluster.schedule {
             let why = match rules.playbooks.get(name) {
                 None => Some("is not loaded".to_owned()),
+                Some(playbook) if playbook.is_upkeep() => {
+                    cluster.etcd.why_incapable(&playbook.needed_capabilities(&catalogue()))
+                }
                 Some(playbook) if !playbook.may_be_scheduled() => {
                     Some("changes the cluster, needs approval or requires parameters".to_owned())
                 }
@@ -79,9 +109,32 @@ pub(in crate::config) fn check_scheduled_playbooks(
         let mut sink = DiagnosticSink::new(file, text);
         let message = format!("the schedule of {cluster} names the playbook {name}, which {why}");
         let help =
-            "`etcd-backup` can always be scheduled, and `etcd-drill` if the members run on hosts";
+            "`etcd-backup` and `etcd-defragment` can always be scheduled, and `etcd-drill` if the members run on hosts";
         sink.add_help(&codes::NOT_SUPPORTED, &span, message, help);
         sink.finish()
     });
     told.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::files;
+
+    fn parse_schedule(text: &str) -> (Schedule, Vec<&'static str>) {
+        let mut sink = DiagnosticSink::new("schedule.yaml", text);
+        let root = files::parse_single_document(&mut sink, "schedule").unwrap();
+        let schedule = read(Some(&root), &mut sink);
+        (schedule, sink.finish().iter().map(|found| found.id).collect())
+    }
+
+    #[test]
+    fn entry_is_interval_or_map() {
+        let (schedule, found) =
+            parse_schedule("{a: 6h, b: {every: 7d, windows: [{weekdays: [sunday]}]}}");
+        assert_eq!((schedule.intervals.len(), schedule.windows.len(), found.len()), (2, 1, 0));
+        assert_eq!(schedule.windows[0].0.as_str(), "b");
+        assert_eq!(parse_schedule("{a: {every: 7d, windows: []}}").1, ["Q107"]);
+        assert_eq!(parse_schedule("{a: {windows: [{weekdays: [sunday]}]}}").1, ["Q102"]);
+    }
 }

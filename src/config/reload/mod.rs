@@ -212,6 +212,7 @@ fn cluster_settings(cluster: &Cluster) -> Vec<(&'static str, String)> {
         loss_budget,
         disruption_budget,
         schedule,
+        schedule_windows,
         maintenance,
         probe_timeout,
         shard: _,
@@ -231,7 +232,7 @@ fn cluster_settings(cluster: &Cluster) -> Vec<(&'static str, String)> {
         ("mode", format!("{mode:?}")),
         ("loss_budget", format!("{loss_budget:?}")),
         ("disruption_budget", format!("{disruption_budget:?}")),
-        ("schedule", format!("{schedule:?}")),
+        ("schedule", format!("{schedule:?} {schedule_windows:?}")),
         ("maintenance", format!("{maintenance:?}")),
         ("watch.timeout", format!("{probe_timeout:?}")),
     ]

@@ -50,6 +50,7 @@ pub fn cluster_with_members(name: &str, members: Vec<Member>) -> Cluster {
         loss_budget: Some(LossBudget::Revisions(100)),
         disruption_budget: super::DisruptionBudget::default(),
         schedule: Vec::new(),
+        schedule_windows: Vec::new(),
         maintenance: Vec::new(),
         probe_timeout: Duration::from_secs(2),
     }

@@ -214,6 +214,13 @@ fn member_value(state: &MemberState) -> Value {
     fields.extend(state.taken.as_ref().map(|by| ("taken", Value::str(by.as_str()))));
     fields.extend(state.replaced.as_ref().map(|why| ("replaced", Value::str(why.as_str()))));
     fields.extend(state.permanence.map(|class| ("permanence", Value::str(class.label()))));
+    if let Some(storage) = state.storage {
+        fields.push(("size_bytes", Value::Int(storage.size_bytes)));
+        fields.extend(storage.used_bytes.map(|bytes| ("used_bytes", Value::Int(bytes))));
+        fields.extend(storage.quota_bytes.map(|bytes| ("quota_bytes", Value::Int(bytes))));
+        fields.extend(storage.fsync.mean_ms.map(|ms| ("fsync_ms", Value::Int(ms))));
+        fields.extend(storage.commit.mean_ms.map(|ms| ("commit_ms", Value::Int(ms))));
+    }
     Value::map(fields)
 }
 

@@ -16,6 +16,15 @@ use crate::inventory::platform::capabilities_of_stored_layout;
 #[cfg(test)]
 mod tests;
 
+/// A database is fragmented if this many bytes and this share of its file are free.
+const FRAGMENTED_BYTES: i64 = 100 << 20;
+const FRAGMENTED_PERCENT: i64 = 45;
+/// A database file above this share of the quota is near it.
+const NEAR_QUOTA_PERCENT: i64 = 80;
+/// The mean latencies from which a disk is slow. It is fast below half of each, so that similar disks are never told
+/// apart.
+const SLOW_DISK_MS: [(&str, i64); 2] = [("fsync_ms", 50), ("commit_ms", 100)];
+
 /// The members that a list is chosen from.
 #[derive(Clone, Copy)]
 enum Among {
@@ -44,6 +53,10 @@ const LISTS: &[(&str, Among, Test)] = &[
     ("not_lost", Among::Voters, |m| !m.has("permanence")),
     ("powered_off", Among::Voters, |m| m.awaits_power("off")),
     ("silent", Among::Voters, |m| m.awaits_power("on")),
+    ("fragmented", Among::Voters, |m| m.is_fragmented()),
+    ("near_quota", Among::Voters, |m| m.is_near_quota()),
+    ("slow_disks", Among::Voters, |m| m.has_slow_disk()),
+    ("fast_disks", Among::Voters, |m| m.has_fast_disk()),
     ("reachable", Among::Inventory, |m| m.is_reachable()),
     ("promotable", Among::Inventory, |m| m.is("learner") && m.is("serving")),
     ("non_voters", Among::InventoryIfVotersKnown, |m| !m.is_voter()),
@@ -102,6 +115,30 @@ impl Member<'_> {
     /// Whether the reading is known to be false.
     fn is_not(&self, field: &str) -> bool {
         self.get(field).and_then(Value::as_bool) == Some(false)
+    }
+
+    fn int(&self, field: &str) -> Option<i64> {
+        self.get(field)?.as_int()
+    }
+
+    fn is_fragmented(&self) -> bool {
+        self.int("size_bytes").zip(self.int("used_bytes")).is_some_and(|(size, used)| {
+            let free = size.saturating_sub(used);
+            free >= FRAGMENTED_BYTES && free >= size / 100 * FRAGMENTED_PERCENT
+        })
+    }
+
+    fn is_near_quota(&self) -> bool {
+        let sizes = self.int("size_bytes").zip(self.int("quota_bytes"));
+        sizes.is_some_and(|(size, quota)| size > quota / 100 * NEAR_QUOTA_PERCENT)
+    }
+
+    fn has_slow_disk(&self) -> bool {
+        SLOW_DISK_MS.iter().any(|(field, slow)| self.int(field).is_some_and(|ms| ms >= *slow))
+    }
+
+    fn has_fast_disk(&self) -> bool {
+        SLOW_DISK_MS.iter().all(|(field, slow)| self.int(field).is_some_and(|ms| ms < slow / 2))
     }
 
     fn has_data(&self) -> bool {

@@ -234,6 +234,12 @@ impl Plan {
         collect_action_calls(&self.steps).iter().any(|call| call.traits.builds)
     }
 
+    /// Whether the run is a scheduled routine that changes etcd's database. Unlike a backup, it obeys pauses and
+    /// maintenance windows.
+    pub(crate) fn is_scheduled_upkeep(&self) -> bool {
+        self.is_routine() && crate::rules::playbook::model::changes_only_store(&self.steps)
+    }
+
     /// Whether the run is one of the cluster's scheduled routines.
     pub fn is_routine(&self) -> bool {
         self.ordered.as_ref().is_some_and(|ordered| ordered.is_routine)

@@ -199,6 +199,7 @@ impl PendingAction<'_> {
             | Role::ReadWal
             | Role::ReadSpace
             | Role::ReadDatabase
+            | Role::Defragment
             | Role::Compare
             | Role::FindCorrupt
             | Role::DisarmAlarm

@@ -13,6 +13,8 @@ pub enum Role {
     ReadSpace,
     /// Reads the size of the live database.
     ReadDatabase,
+    /// Defragments a member's database.
+    Defragment,
     /// Compares the voters' data.
     Compare,
     /// Takes a snapshot of a member.

@@ -79,6 +79,11 @@ fn scrape_inventory_gauges(cell: &Cell, scrape: &mut Scrape) {
         if look.judgement.is_only_voter_down() {
             scrape.sole_voter_down.push(name.clone());
         }
+        scrape.databases.extend(look.judgement.members.iter().filter_map(|(member, one)| {
+            let storage = one.storage?;
+            let sizes = [Some(storage.size_bytes), storage.used_bytes, storage.quota_bytes];
+            Some((name.clone(), member.clone(), sizes))
+        }));
     }
     scrape_nodes(cell, scrape);
     if let Some(found) = cell.preflight_outcomes() {

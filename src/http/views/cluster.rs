@@ -215,6 +215,15 @@ pub struct MemberView {
     pub leader: Option<bool>,
     /// Its revision.
     pub revision: Option<i64>,
+    /// The size of its database file, which is what the quota limits.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub size_bytes: Option<i64>,
+    /// The part of that file that is in use.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub used_bytes: Option<i64>,
+    /// Its quota.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quota_bytes: Option<i64>,
     /// The state of its data directory.
     pub data: Option<String>,
     /// Why it will not come back.
@@ -394,6 +403,15 @@ impl ClusterView {
 }
 
 impl MemberView {
+    /// Describes the database, as in `1.5 GiB, 700 MiB in use, quota 2 GiB`.
+    #[doc(hidden)]
+    pub fn describe_database(&self) -> Option<String> {
+        let format = |bytes: i64| quorate_domain::base::text::bytes(bytes.unsigned_abs());
+        let [used, quota] = [self.used_bytes, self.quota_bytes]
+            .map(|bytes| bytes.map_or_else(|| "unknown".to_owned(), format));
+        Some(format!("{}, {used} in use, quota {quota}", format(self.size_bytes?)))
+    }
+
     fn new(name: &MemberName, member: &MemberState, evidence: Option<&MemberEvidence>) -> Self {
         let role = match (member.voter, member.learner) {
             (true, _) => "voter",
@@ -414,6 +432,9 @@ impl MemberView {
             state: state.into(),
             leader: member.leader,
             revision: member.revision,
+            size_bytes: member.storage.map(|storage| storage.size_bytes),
+            used_bytes: member.storage.and_then(|storage| storage.used_bytes),
+            quota_bytes: member.storage.and_then(|storage| storage.quota_bytes),
             data: member.data.map(|data| data.label().into()),
             permanence: member.permanence.map(|class| class.label().into()),
             quiesced: member.quiesced,

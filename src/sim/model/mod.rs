@@ -72,6 +72,7 @@ pub(super) const ACTION_MODELS: &[ActionModel] = &[
     rerunnable_action("etcd.drill", backups::run_drill),
     rerunnable_action("etcd.find_corrupt", |world, _| corruption::find_corrupt_member(world)),
     rerunnable_action("etcd.keep_backup", backups::keep_backup),
+    rerunnable_action("etcd.key_usage", upkeep::read_key_usage),
     rerunnable_action("etcd.log", etcd::read_last_wal_entry),
     rerunnable_action("etcd.may_force", etcd::check_may_force),
     rerunnable_action("etcd.may_start", |_, call| turn::evaluate_may_start(call)),

@@ -1,21 +1,29 @@
 //! Simulated maintenance actions: compaction, defragmentation, alarms, leader transfer and test writes.
 
-use super::{action_failure, call_machine_mut, done_with_fields};
-use crate::{QuotaFullCause, world::SimClusterModel};
+use super::{action_failure, call_machine_mut, call_member_name, done_with_fields};
+use crate::{QuotaFullCause, storage::DB_QUOTA_BYTES, world::SimClusterModel};
 use quorate_domain::{
-    base::id::EtcdId,
+    base::id::{EtcdId, MemberName},
     rules::{
         action::{Call, CallSuccess, ErrorKind, Failure},
         expr::Value,
     },
 };
 
-const DB_QUOTA_BYTES: i64 = 1 << 31;
-
 fn require_cluster_with_leader(world: &SimClusterModel) -> Result<EtcdId, Failure> {
     world
         .cluster_with_leader()
         .ok_or_else(|| action_failure(ErrorKind::Unavailable, "the cluster has no leader"))
+}
+
+/// Enforces the argument `wait_for: voters`.
+fn require_voters_in_sync(world: &SimClusterModel, call: &Call) -> Result<(), Failure> {
+    let cluster = require_cluster_with_leader(world)?;
+    let is_whole = world.voters(cluster).iter().all(|name| world.is_member_serving(name, cluster));
+    if is_whole || call.text("wait_for") != Some("voters") {
+        return Ok(());
+    }
+    Err(action_failure(ErrorKind::NotInSync, "a voter is down or behind the leader"))
 }
 
 /// Changes the reason why the serving cluster's database is full from `from` to `to`. Returns false, and changes
@@ -31,13 +39,21 @@ fn change_fill_state(
 }
 
 pub(super) fn compact(world: &mut SimClusterModel, _call: &Call) -> Result<CallSuccess, Failure> {
-    let changed = change_fill_state(world, QuotaFullCause::History, QuotaFullCause::Pages)?;
+    let mut changed = change_fill_state(world, QuotaFullCause::History, QuotaFullCause::Pages)?;
+    if world.storage.nearly_full == QuotaFullCause::History {
+        world.storage.nearly_full = QuotaFullCause::Pages;
+        changed = true;
+    }
     Ok(done_with_fields([("revision", Value::Int(1))], changed))
 }
 
 pub(super) fn defragment(world: &mut SimClusterModel, call: &Call) -> Result<CallSuccess, Failure> {
     call_machine_mut(world, call)?;
-    let changed = change_fill_state(world, QuotaFullCause::Pages, QuotaFullCause::No)?;
+    require_voters_in_sync(world, call)?;
+    let mut changed = change_fill_state(world, QuotaFullCause::Pages, QuotaFullCause::No)?;
+    if world.storage.nearly_full == QuotaFullCause::Pages {
+        changed |= world.storage.defragmented.insert(call_member_name(call));
+    }
     Ok(done_with_fields([("bytes", Value::Int(20_480))], changed))
 }
 
@@ -61,6 +77,9 @@ pub(super) fn move_leader(
     let leads = |world: &SimClusterModel| world.leader(cluster).map(|(name, _)| name);
     let before = leads(world);
     if before.as_ref().is_some_and(|name| Some(name.as_str()) == call.text("member")) {
+        require_voters_in_sync(world, call)?;
+        let among = call.args.get("among").and_then(Value::as_list).unwrap_or_default();
+        world.chosen_leader = among.first().and_then(Value::as_str).map(MemberName::from);
         world.gave_up_the_lead.clone_from(&before);
     }
     let now = leads(world);
@@ -73,15 +92,27 @@ pub(super) fn read_space_usage(
     _call: &Call,
 ) -> Result<CallSuccess, Failure> {
     let cluster = require_cluster_with_leader(world)?;
-    let filled = world.rooms.get(&cluster).map(|room| room.filled).unwrap_or_default();
-    let is_used = matches!(filled, QuotaFullCause::History | QuotaFullCause::Keys);
-    let bytes = if filled == QuotaFullCause::No { 20_480 } else { DB_QUOTA_BYTES };
+    let leader = world.leader(cluster);
+    let sizes =
+        world.database_sizes(cluster, leader.as_ref().map_or("", |(name, _)| name.as_str()));
     let fields = [
-        ("bytes", Value::Int(bytes)),
-        ("used", Value::Int(if is_used { DB_QUOTA_BYTES } else { 20_480 })),
+        ("bytes", Value::Int(sizes.file)),
+        ("used", Value::Int(sizes.used)),
         ("quota", Value::Int(DB_QUOTA_BYTES)),
     ];
     Ok(done_with_fields(fields, false))
+}
+
+pub(super) fn read_key_usage(
+    world: &mut SimClusterModel,
+    call: &Call,
+) -> Result<CallSuccess, Failure> {
+    call_machine_mut(world, call)?;
+    let cluster = require_cluster_with_leader(world)?;
+    let live = world.database_sizes(cluster, call_member_name(call).as_str()).live;
+    let largest =
+        format!("/registry/events/ ({})", quorate_domain::base::text::bytes(live.unsigned_abs()));
+    Ok(done_with_fields([("bytes", Value::Int(live)), ("largest", Value::str(largest))], false))
 }
 
 pub(super) fn try_write(world: &mut SimClusterModel, _call: &Call) -> Result<CallSuccess, Failure> {

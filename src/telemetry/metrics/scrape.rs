@@ -86,6 +86,9 @@ pub struct Scrape {
     pub blocked: Vec<(ClusterName, ResponseName, &'static str)>,
     /// Failed member probes, by cluster, member, probe and cause.
     pub probes_failed: Vec<(ClusterName, MemberName, &'static str, &'static str)>,
+    /// The size, used bytes and quota of each member's database, where they are known.
+    #[doc(hidden)]
+    pub databases: Vec<(ClusterName, MemberName, [Option<i64>; 3])>,
     /// When the last heartbeat alert was received, for each cluster that has had one.
     pub heartbeats: Vec<(ClusterName, Time)>,
     /// The time left in each incident's grace period.
@@ -302,11 +305,28 @@ fn fill_nodes(to: &mut Scraped, from: &Scrape) {
     }
 }
 
+fn fill_databases(to: &mut Scraped, from: &Scrape) {
+    let families = [
+        &mut to.member_database_size_bytes,
+        &mut to.member_database_used_bytes,
+        &mut to.member_database_quota_bytes,
+    ];
+    for (index, series) in families.into_iter().enumerate() {
+        series.add_lazily(from.databases.clone().into_iter().filter_map(
+            move |(cluster, member, sizes)| {
+                let bytes = count_as_f64(sizes[index]?.unsigned_abs());
+                Some((labels!(cluster: cluster, member: member.to_string()), bytes))
+            },
+        ));
+    }
+}
+
 fn fill_all_series(to: &mut Scraped, from: Scrape) {
     fill_schedule(to, &from);
     fill_paging_series(to, &from);
     fill_losses(to, &from);
     fill_nodes(to, &from);
+    fill_databases(to, &from);
     to.alerts_active.insert(Vec::new(), count_as_f64(from.alerts_active));
     for (cluster, response, phase, count) in from.incidents_open {
         let labels = labels!(cluster: cluster, response: response, phase: phase);

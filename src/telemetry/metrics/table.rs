@@ -311,6 +311,12 @@ scraped! {
     incidents_blocked: gauge;
     /// 1 for each probe of a member that failed in the last round, labelled with the cause
     probe_failed: gauge;
+    /// Size of an etcd member's database file, which is what the quota limits
+    member_database_size_bytes: gauge;
+    /// Part of an etcd member's database file that is in use
+    member_database_used_bytes: gauge;
+    /// Quota of an etcd member's database
+    member_database_quota_bytes: gauge;
     /// Unix timestamp of the last heartbeat alert received for the cluster
     last_heartbeat_timestamp_seconds: gauge;
     /// Time left in an incident's grace period, in seconds; 0 if there is none

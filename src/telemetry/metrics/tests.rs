@@ -143,6 +143,20 @@ fn unbounded_loss_is_infinite() {
 }
 
 #[test]
+fn database_sizes_are_reported_by_member() {
+    let metrics = metrics();
+    record_every_metric(&metrics);
+    let page = metrics.render();
+    for line in [
+        r#"quorate_member_database_size_bytes{cluster="prod",member="m1"} 30.0"#,
+        r#"quorate_member_database_used_bytes{cluster="prod",member="m1"} 20.0"#,
+        r#"quorate_member_database_quota_bytes{cluster="prod",member="m1"} 40.0"#,
+    ] {
+        assert_has_line(&page, line);
+    }
+}
+
+#[test]
 fn problems_and_power_omit_zero_series() {
     let metrics = metrics();
     let page = metrics.render();
@@ -246,6 +260,7 @@ fn record_every_metric(metrics: &Metrics) {
         alerts_missing_label: vec![("KubeNodeNotReady".into(), "cluster".into())],
         heartbeats: vec![(prod_cluster(), Time(1))],
         sole_voter_down: vec![prod_cluster()],
+        databases: vec![(prod_cluster(), "m1".into(), [Some(30), Some(20), Some(40)])],
         node_problems: vec![(prod_cluster(), "reboot", 2)],
         unreachable_hosts_power: vec![(prod_cluster(), "off", 1)],
         replica: Some(ReplicaScrape {

@@ -73,7 +73,7 @@ impl Cell {
             return false;
         }
         if run.plan.is_routine() {
-            return true; // A backup or drill touches only quorate's own files.
+            return true; // A scheduled run leaves nothing that an operator must undo.
         }
         let doubted =
             run.steps.iter().filter(|(_, row)| matches!(row.stage, StepStatus::Doubted { .. }));

@@ -93,7 +93,8 @@ impl Cell {
         let continues = if is_of_kubernetes {
             self.has_called_hook(run)
         } else {
-            is_harmless && (run.plan.is_routine() || run.has_changed(ChangeScope::affects_cluster))
+            let is_read_only = run.plan.is_routine() && !run.plan.is_scheduled_upkeep();
+            is_harmless && (is_read_only || run.has_changed(ChangeScope::affects_cluster))
         };
         if continues {
             format!("{name} continues during the pause. You can stop it separately.")
@@ -178,6 +179,8 @@ impl RunExecutor<'_> {
                 let why =
                     "A repair takes priority. If this playbook is scheduled, it runs again later.";
                 self.cancel(id, why);
+            } else if let Some(why) = self.draft.cell.missed_window_reason(run, self.draft.now) {
+                self.cancel(id, &why);
             }
             return;
         }

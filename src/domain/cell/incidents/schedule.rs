@@ -1,19 +1,19 @@
-//! Starts scheduled playbooks, such as backups and drills.
+//! Starts scheduled playbooks, such as backups, drills and defragmentations.
 //!
-//! A scheduled run does not change the cluster, so the repair guards do not apply. It locks the control plane,
-//! and gives way to any repair that needs that lock.
+//! A scheduled run locks the control plane, and gives way to any repair that needs that lock. The repair guards and
+//! the cluster's mode apply only to upkeep, because the other playbooks do not change the cluster.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use super::IncidentHandler;
 use crate::{
     base::{
-        id::RunId,
+        id::{PlaybookName, RunId},
         time::{Time, format_duration},
     },
     cell::{
         Cell,
-        guards::{decision_with_conflict, pause_text},
+        guards::{decision_with_conflict, manual_run_decision, pause_text},
     },
     incident::{
         Incident,
@@ -21,9 +21,12 @@ use crate::{
     },
     inventory::Mode,
     journal::record::Record,
+    maintenance::current_window_end,
+    rules::{action::ChangeScope, playbook::model::Playbook},
     run::{
-        event::{RunEvent, RunRecord},
-        plan::RequestedRunSettings,
+        event::{Outcome, RunEvent, RunRecord},
+        plan::{Plan, RequestedRunSettings},
+        state::Run,
     },
 };
 
@@ -46,6 +49,65 @@ impl Cell {
             || self.state.open_incidents().any(would_ask)
             || self.last_observation().is_none_or(|look| look.judgement.lacks_quorum())
     }
+
+    /// Why scheduled upkeep that has not changed anything yet is too late to do so, as after a late approval.
+    pub(in crate::cell) fn missed_window_reason(&self, run: &Run, now: Time) -> Option<String> {
+        let is_late = run.plan.is_scheduled_upkeep()
+            && !run.has_changed(ChangeScope::affects_cluster)
+            && !self.is_in_schedule_window(&run.plan.playbook, now);
+        is_late.then(|| {
+            "The schedule's time window has ended. The playbook runs again in the next one."
+                .to_owned()
+        })
+    }
+
+    fn is_in_schedule_window(&self, playbook: &PlaybookName, now: Time) -> bool {
+        let windows = self.inventory().schedule_windows.iter().find(|(name, _)| name == playbook);
+        windows.is_none_or(|(_, windows)| current_window_end(windows, now).is_some())
+    }
+
+    /// Plans a backup or drill. `None` while another run is in its way.
+    fn plan_routine(&self, playbook: &Playbook, now: Time) -> Option<(Plan, Mode)> {
+        let mut plan = self.plan(playbook, BTreeMap::new()).ok()?;
+        plan.ordered =
+            Some(RequestedRunSettings { is_routine: true, ..RequestedRunSettings::default() });
+        let aim = self.subject_from_plan_nodes(&plan);
+        plan.scope = self.run_scope(&plan, &aim, now);
+        let is_free = self.blocking_run(&self.plan_request(&aim, &plan, Mode::Auto)).is_none();
+        is_free.then_some((plan, Mode::Auto))
+    }
+
+    /// Plans upkeep, with the guards, parameters and mode of the response that uses the playbook. `None` while a guard
+    /// blocks it or a voter is missing.
+    fn plan_upkeep(&self, playbook: &Playbook, every: Duration, now: Time) -> Option<(Plan, Mode)> {
+        // A denied, unanswered or failed run is not repeated within the interval, since each would ask again.
+        let was_tried = self.state.runs.values().any(|run| {
+            let has_yielded = matches!(run.finished, Some((Outcome::Cancelled, ..)))
+                && run.approval_failure().is_none();
+            run.plan.is_routine()
+                && run.plan.playbook == playbook.name
+                && now.since(run.started_at) < every
+                && !has_yielded
+        });
+        let mut members = self.last_observation()?.judgement.members.values();
+        if was_tried || members.any(|member| member.voter && member.follows != Some(true)) {
+            return None;
+        }
+        let params = self.setup.rules.manual_params(&playbook.name, BTreeMap::new());
+        let mut plan = self.plan(playbook, params).ok()?;
+        let aim = self.manual_plan_subject(&plan, now);
+        plan.ordered = Some(RequestedRunSettings {
+            response: aim.response.map(|response| response.name.clone()),
+            labels: aim.subject.labels.clone(),
+            is_routine: true,
+            ..RequestedRunSettings::default()
+        });
+        plan.scope = self.run_scope(&plan, &aim, now);
+        let of_rung = Mode::ALL.into_iter().find(|mode| aim.has_rung_with_mode(&plan, *mode));
+        let mode = of_rung.unwrap_or(self.inventory().mode);
+        let decision = manual_run_decision(self, (playbook, &plan, &aim), &[], now);
+        (mode != Mode::Observe && decision.action == DecisionAction::Run).then_some((plan, mode))
+    }
 }
 
 impl IncidentHandler<'_> {
@@ -64,26 +126,27 @@ impl IncidentHandler<'_> {
             return;
         }
         let rebuilt = cell.state.rebuild_losses().map(|loss| loss.at).max();
+        let now = self.draft.now;
         let due = cell.inventory().schedule.iter().find_map(|(name, every)| {
             let last = cell.state.routines.get(name);
-            let playbook = cell.setup.rules.playbooks.get(name).filter(|playbook| {
-                last.is_none_or(|last| last.next_due_time(*every, rebuilt) <= self.draft.now)
-                    && playbook.may_be_scheduled()
+            let playbook = cell.setup.rules.playbooks.get(name).filter(|_| {
+                last.is_none_or(|last| last.next_due_time(*every, rebuilt) <= now)
+                    && cell.is_in_schedule_window(name, now)
             })?;
-            Some((cell.plan(playbook, BTreeMap::new()).ok()?, *every))
+            let planned = if playbook.may_be_scheduled() {
+                cell.plan_routine(playbook, now)
+            } else if playbook.is_upkeep() {
+                cell.plan_upkeep(playbook, *every, now)
+            } else {
+                None
+            };
+            Some((planned?, *every))
         });
-        let Some((mut plan, every)) = due else { return };
-        plan.ordered =
-            Some(RequestedRunSettings { is_routine: true, ..RequestedRunSettings::default() });
-        let aim = cell.subject_from_plan_nodes(&plan);
-        plan.scope = cell.run_scope(&plan, &aim, self.draft.now);
-        if cell.blocking_run(&cell.plan_request(&aim, &plan, Mode::Auto)).is_some() {
-            return;
-        }
+        let Some(((plan, mode), every)) = due else { return };
         let event = RunEvent::RunStarted {
             incident: None,
             plan: Arc::new(plan),
-            mode: Mode::Auto.into(),
+            mode: mode.into(),
             by: format!("the schedule, every {}", format_duration(every)),
         };
         let run = RunId(self.draft.cell.ids.next_id(self.draft.now));

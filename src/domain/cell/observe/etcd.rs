@@ -16,7 +16,10 @@ use crate::{
         input::EtcdProbeResult,
     },
     etcd::{
-        health::warnings::{Warning, WarningKind, divergence_warnings, warnings},
+        health::{
+            storage::add_storage,
+            warnings::{Warning, WarningKind, divergence_warnings, warnings},
+        },
         probe::{
             evidence::{EtcdEvidence, LastKnownState, QuorumRead},
             observation::Observation,
@@ -312,12 +315,14 @@ impl Observer<'_> {
 
     /// Computes the verdict, allowing for the members that the open run has taken down.
     pub(in crate::cell) fn assess_evidence(&self, evidence: EtcdEvidence) -> Observation {
-        Observation::from_evidence(
+        let mut look = Observation::from_evidence(
             evidence,
             &self.draft.cell.quiesced_members(),
             self.draft.cell.verdict_context(),
             self.draft.now,
-        )
+        );
+        add_storage(&mut look, self.draft.cell.last_observation());
+        look
     }
 
     /// Stores a changed member list from a run's own probe at once.

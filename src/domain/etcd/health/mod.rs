@@ -6,5 +6,7 @@ pub mod certificate;
 pub mod corruption;
 pub mod diagnosis;
 pub mod preflight;
+#[doc(hidden)]
+pub mod storage;
 pub mod versions;
 pub mod warnings;

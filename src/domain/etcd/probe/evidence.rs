@@ -21,7 +21,7 @@ use crate::{
         time::Time,
     },
     etcd::{
-        health::certificate::CertificateValidity,
+        health::{certificate::CertificateValidity, storage::LatencyTotals},
         recovery::{
             claim::Claim,
             write_cutoff::{ObservationGaps, WriteCutoff},
@@ -52,6 +52,14 @@ pub struct MemberStatus {
     pub version: String,
     /// Database size in bytes.
     pub db_size: i64,
+    /// The bytes of the database that are in use.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub db_used: Option<i64>,
+    /// The quota in bytes, which etcd reports here since 3.6.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub db_quota: Option<i64>,
     /// The errors that the member reports, such as `etcdserver: no leader` or an alarm.
     pub errors: Vec<String>,
 }
@@ -101,6 +109,18 @@ pub struct MetricsView {
     /// `etcd_server_leader_changes_seen_total`, since the process began.
     #[serde(default)]
     pub elections: Option<i64>,
+    /// `etcd_server_quota_backend_bytes`.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub quota: Option<i64>,
+    /// `etcd_disk_wal_fsync_duration_seconds`.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub fsyncs: Option<LatencyTotals>,
+    /// `etcd_disk_backend_commit_duration_seconds`.
+    #[doc(hidden)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub commits: Option<LatencyTotals>,
 }
 
 /// A member's process as its host sees it.
@@ -330,6 +350,10 @@ pub struct EtcdEvidence {
     #[doc(hidden)]
     #[serde(skip)]
     pub local_lists: SmallMap<MemberName, Vec<ListedMember>>,
+    /// The metrics of members that have no metrics listener, read at the client port. The verdict does not use them.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub client_metrics: SmallMap<MemberName, MetricsView>,
 }
 
 impl EtcdEvidence {

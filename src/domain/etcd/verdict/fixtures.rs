@@ -85,6 +85,8 @@ pub fn running_member(revision: i64) -> MemberReadingsBuilder {
         applied_index: 500,
         version: "3.5.16".into(),
         db_size: 20_480,
+        db_used: None,
+        db_quota: None,
         errors: Vec::new(),
     };
     let mut readings = unresponsive_member();
@@ -213,6 +215,9 @@ impl MemberReadingsBuilder {
             has_leader: Some(has_leader),
             learner: Some(false),
             elections: None,
+            quota: None,
+            fsyncs: None,
+            commits: None,
         });
         self
     }
@@ -329,6 +334,7 @@ pub fn empty_case() -> VerdictCase {
             rivals: Vec::new(),
             claims: Vec::new(),
             local_lists: SmallMap::default(),
+            client_metrics: SmallMap::default(),
         },
         observed: Some(last_known_state(&["m1", "m2", "m3"], 100)),
         attested: BTreeMap::new(),

@@ -162,6 +162,10 @@ pub struct MemberState {
     pub follows: Option<bool>,
     /// The store revision that the member reports.
     pub revision: Option<i64>,
+    /// Its database and disk, if it answered. The cell sets this after the verdict.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub storage: Option<super::health::storage::MemberStorage>,
     /// The state of its data directory.
     pub data: Option<DataState>,
     /// Why the data directory is not on the volume that held the data, if so. That volume may still be mounted later.

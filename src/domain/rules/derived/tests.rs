@@ -54,6 +54,30 @@ fn voters_are_classified() {
 }
 
 #[test]
+fn databases_and_disks_are_classified() {
+    let mib = |count: i64| count << 20;
+    for (member, expected) in [
+        (json!({"size_bytes": mib(1000), "used_bytes": mib(550)}), " fragmented"),
+        (json!({"size_bytes": mib(1000), "used_bytes": mib(551)}), ""),
+        (json!({"size_bytes": mib(100), "used_bytes": mib(1)}), ""),
+        (json!({"size_bytes": mib(1000)}), ""),
+        (json!({"size_bytes": 801, "quota_bytes": 1000}), " near_quota"),
+        (json!({"size_bytes": 800, "quota_bytes": 1000}), ""),
+        (json!({"fsync_ms": 50}), " slow_disks"),
+        (json!({"fsync_ms": 1, "commit_ms": 100}), " slow_disks"),
+        (json!({"fsync_ms": 25, "commit_ms": 1}), ""),
+        (json!({"fsync_ms": 24, "commit_ms": 49}), " fast_disks"),
+        (json!({"fsync_ms": 1}), ""),
+    ] {
+        assert_eq!(
+            lists_of(true, &member),
+            format!("not_following not_lost{expected}"),
+            "{member}"
+        );
+    }
+}
+
+#[test]
 fn non_voters_are_classified() {
     for (member, expected) in [
         (json!({"host": "up"}), "reachable non_voters joinable"),

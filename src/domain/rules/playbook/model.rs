@@ -95,6 +95,16 @@ impl Playbook {
             && self.params.iter().all(|param| !param.required)
     }
 
+    /// Whether the playbook only maintains etcd's database, and needs no parameters. It can run on a schedule too, but
+    /// under the guards and the approval of a repair.
+    #[doc(hidden)]
+    pub fn is_upkeep(&self) -> bool {
+        changes_only_store(&self.steps)
+            && self.destroys == DestructionLevel::Nothing
+            && !self.outline.irreversible
+            && self.params.iter().all(|param| !param.required)
+    }
+
     /// The members that a run with these parameters may destroy. Empty unless `destroys` is `member`.
     pub fn members_at_risk(&self, params: &BTreeMap<String, Value>) -> Vec<MemberName> {
         let named = self.params.iter().filter(|param| {
@@ -125,6 +135,14 @@ pub fn collect_action_calls(steps: &[Step]) -> Vec<&ActionCall> {
         }
     }
     all
+}
+
+/// Whether these steps change etcd's store, and nothing else in the cluster.
+pub(crate) fn changes_only_store(steps: &[Step]) -> bool {
+    let calls = collect_action_calls(steps);
+    let changes = calls.iter().map(|call| call.traits.changes);
+    let mut changes = changes.filter(|scope| scope.affects_cluster()).peekable();
+    changes.peek().is_some() && changes.all(|scope| scope == ChangeScope::Store)
 }
 
 /// Whether these steps start from a backup, and not from a member's data.

@@ -75,6 +75,8 @@ fn event_keys() -> Vec<KeySchema> {
             Any value but `nothing` raises the `NOSPACE` alarm."),
         optional_key("etcd.corrupt", ValueSchema::map(ValueSchema::Bool), "Whether each member's data is corrupt. Either value raises \
             the `CORRUPT` alarm."),
+        optional_key("etcd.nearly_full", keyword_form(&FULL_WORDS), "What takes up 85% of the storage quota. No alarm is raised."),
+        optional_key("etcd.slow_disks", ValueSchema::map(ValueSchema::Bool), "Whether each member's disk is slow."),
         optional_key("etcd.tools", ValueSchema::TEXT, "The version of etcd's tools on the hosts."),
         optional_key("nodes", ValueSchema::map(keyword_form(&NODE_WORDS)), "The new state of each node."),
         optional_key("api", keyword_form(&API_WORDS), "The new state of the API endpoint in the kubeconfig."),

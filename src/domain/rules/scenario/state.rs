@@ -143,6 +143,12 @@ pub enum SimulatedChange {
     /// Raises the `CORRUPT` alarm, and sets whether a member's data is corrupt.
     #[doc(hidden)]
     Corrupt(String, bool),
+    /// Sets what takes up 85% of the storage quota, without an alarm.
+    #[doc(hidden)]
+    NearlyFull(QuotaFullCause),
+    /// Sets whether a member's disk is slow.
+    #[doc(hidden)]
+    SlowDisk(String, bool),
 }
 
 /// The values of `etcd.members` in a scenario, apart from `laggard(N)`.

@@ -122,6 +122,14 @@ fn parse_state_event(
         read_component_map(fields.get("etcd.corrupt"), "member", &cluster.members, sink)
     {
         changes.extend(boolean(node, sink).map(|is| SimulatedChange::Corrupt(name, is)));
+}
+    let nearly = fields.get("etcd.nearly_full");
+    let nearly = nearly.and_then(|node| read_keyword_value(node, &FULL_WORDS, sink));
+    changes.extend(nearly.map(SimulatedChange::NearlyFull));
+    for (name, node) in
+        read_component_map(fields.get("etcd.slow_disks"), "member", &cluster.members, sink)
+    {
+        changes.extend(boolean(node, sink).map(|is| SimulatedChange::SlowDisk(name, is)));
     }
     let tools = fields.get("etcd.tools").and_then(|node| text(node, sink));
     changes.extend(tools.map(|version| SimulatedChange::Tools(version.to_owned())));

@@ -11,7 +11,8 @@ use quorate_domain::{
 use quorate_store::{Append, Batch, Fence, NewEntry, Store, StreamName};
 
 /// The kinds that version 3 added or changed. Their fixtures have one record on each line.
-const VERSION_3_KINDS: [&str; 6] = [
+const VERSION_3_KINDS: [&str; 7] = [
+    "step_started",
     "incident_closed",
     "run_started",
     "incident_linked",

@@ -178,6 +178,7 @@ fn member_row(
                 }
             }
             p { (member.why) }
+            @if let Some(database) = member.describe_database() { p.muted { "Database: " (database) } }
             @if let Some(power) = &member.power { (render_power(power)) }
             @if needs_start { (start_or_attest_controls(identity, cell, cluster, member, short)) }
             @if let Some(attested) = attested {

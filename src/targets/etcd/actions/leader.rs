@@ -2,8 +2,9 @@
 //!
 //! An election would have the same result a second later, but a transfer loses no in-flight write.
 
+use super::in_sync::{ensure_voters_in_sync, wait_for_arg};
 use crate::{
-    dispatch::action::{Action, ActionContext, ActionFuture, member_arg},
+    dispatch::action::{Action, ActionContext, ActionFuture, member_arg, optional_arg},
     etcd::{
         client::{
             RAFT_CALL_TIMEOUT, call_with_timeout, endpoint_choice::connect_to_leader_or_voter,
@@ -14,7 +15,7 @@ use crate::{
 use quorate_domain::{
     base::id::EtcdId,
     rules::{
-        action::{ActionSpec, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume},
+        action::{ActionSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume},
         expr::{Type, Value},
     },
 };
@@ -25,6 +26,11 @@ pub(super) struct MoveLeader(ActionSpec);
 
 impl MoveLeader {
     pub(super) fn new() -> Self {
+        let among = optional_arg(
+            "among",
+            ArgType::List(Box::new(ArgType::Member)),
+            "The members that may become the leader. Defaults to all voters.",
+        );
         Self(
             ActionSpec::new(
                 "etcd.move_leader",
@@ -33,7 +39,7 @@ impl MoveLeader {
                 "If the member is the leader, transfers leadership to the most up-to-date other voter. Otherwise does \
                  nothing.",
             )
-            .with_args(vec![member_arg()])
+            .with_args(vec![member_arg(), among, wait_for_arg()])
             .with_output(Type::record([("leader", Type::Str)])),
         )
     }
@@ -74,10 +80,15 @@ async fn move_leader(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     if voice.name != own.name.as_str() || leader != Some(voice.status.member_id) {
         return Ok(named(&voice.name, false));
     }
+    Box::pin(ensure_voters_in_sync(on)).await?;
     let listed = voice.members().await?;
     let voters: Vec<EtcdId> = listed.iter().filter(|one| !one.learner).map(|one| one.id).collect();
     let mut furthest: Option<(u64, EtcdId, &str)> = None;
+    let among = on.call.args.get("among").and_then(Value::as_list);
     for other in on.cluster.etcd.members.iter().filter(|other| other.name != own.name) {
+        if among.is_some_and(|names| !names.contains(&Value::str(other.name.as_str()))) {
+            continue;
+        }
         let Ok(found) =
             fetch_member_status(on.cluster, &other.client, on.cluster.probe_timeout).await
         else {

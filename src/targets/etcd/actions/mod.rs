@@ -9,6 +9,8 @@ mod compare;
 mod corruption;
 mod diagnose;
 pub mod force;
+mod in_sync;
+mod key_usage;
 mod leader;
 pub(crate) mod membership;
 mod prepare;
@@ -55,6 +57,7 @@ pub(crate) fn all() -> Vec<Box<dyn Action>> {
         Box::new(membership::AddLearner::new()),
         Box::new(membership::PromoteLearner::new()),
         Box::new(membership::RemoveMember::new()),
+        Box::new(key_usage::ReadKeyUsage::new()),
         Box::new(leader::MoveLeader::new()),
         Box::new(space::ReadDatabaseSpace::new()),
         Box::new(upkeep::CompactHistory::new()),

@@ -1,16 +1,13 @@
 //! `etcd.space`, which reads the database's size, the space in use and the quota.
 
-use std::time::Duration;
-
 use crate::{
     dispatch::action::{Action, ActionContext, ActionFuture},
     etcd::{
         client::{
             RAFT_CALL_TIMEOUT, call_with_timeout, endpoint_choice::connect_to_leader_or_voter,
         },
-        probe::metrics::parse_integer,
+        probe::http_endpoints::{ProbeHttpClients, fetch_metrics_view},
     },
-    net::http::{self, TrustedCas},
 };
 use quorate_domain::{
     inventory::Cluster,
@@ -20,9 +17,6 @@ use quorate_domain::{
     },
     safety::Role,
 };
-
-/// The timeout for reading a member's metrics.
-const METRICS_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The `etcd.space` action.
 #[derive(Debug)]
@@ -72,31 +66,10 @@ impl Action for ReadDatabaseSpace {
     }
 }
 
-/// Reads the quota from the member's metrics.
+/// Reads the quota from the member's metrics, which its client port serves too.
 async fn fetch_backend_quota(cluster: &Cluster, member: &str) -> Option<i64> {
-    let url = cluster.member(member)?.metrics.as_ref()?;
-    let files = cluster.etcd.tls.as_ref().filter(|_| url.starts_with("https://"));
-    let client = http::client(files.map_or(TrustedCas::Nobody, TrustedCas::Files), METRICS_TIMEOUT)
-        .await
-        .ok()?;
-    let page = http::get(&client, &format!("{url}/metrics"), &[]).await.ok()?;
-    parse_backend_quota(&String::from_utf8_lossy(&page))
-}
-
-fn parse_backend_quota(page: &str) -> Option<i64> {
-    let value = page.lines().find_map(|line| line.strip_prefix("etcd_server_quota_backend_bytes "));
-    value.and_then(parse_integer)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn parses_quota_from_metrics() {
-        let page = "# TYPE etcd_server_quota_backend_bytes gauge\n\
-                    etcd_server_quota_backend_bytes 2.147483648e+09\n";
-        assert_eq!(parse_backend_quota(page), Some(2_147_483_648));
-        assert_eq!(parse_backend_quota("go_goroutines 9\n"), None);
-    }
+    let member = cluster.member(member)?;
+    let url = member.metrics.as_ref().unwrap_or(&member.client);
+    let clients = ProbeHttpClients::for_cluster(cluster).await;
+    Box::pin(fetch_metrics_view(&clients, url)).await.ok()?.quota.filter(|bytes| *bytes > 0)
 }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, CompactionOptions};
 
+use super::in_sync::{ensure_voters_in_sync, wait_for_arg};
 use crate::{
     dispatch::action::{
         Action, ActionContext, ActionFuture, done_without_output, member_arg, optional_arg,
@@ -20,7 +21,7 @@ use crate::{
     host::process::command::DATA_DIR_TIMEOUT,
 };
 use quorate_domain::{
-    base::id::MemberName,
+    base::id::{EtcdId, MemberName},
     etcd::health::alarm::{CORRUPT, NOSPACE},
     rules::{
         action::{ActionSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume},
@@ -34,9 +35,9 @@ use quorate_domain::{
 const COMPACTION_SETTLE_TIME: Duration = Duration::from_secs(1);
 /// How long to wait for a member to apply the committed entries before it is defragmented. A member that needs longer
 /// may be receiving a snapshot or be cut off from the leader, and is not defragmented.
-const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
+pub(super) const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval between checks of whether a member has caught up.
-const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const CATCH_UP_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The timeout of a status request to another member during a defragmentation, and the interval between rounds.
 const LEADER_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// How long the other members may be without a leader during a defragmentation. This is far longer than an election.
@@ -135,6 +136,7 @@ pub(super) struct Defragment(ActionSpec);
 
 impl Defragment {
     pub(super) fn new() -> Self {
+        let id = "The member's ID. The action fails if another member answers, as can happen behind a load balancer.";
         Self(
             ActionSpec::new(
                 "etcd.defragment",
@@ -143,8 +145,9 @@ impl Defragment {
                 "Waits for the member to catch up, then defragments its database to release free space. The member \
                  does not respond during defragmentation.",
             )
-            .with_args(vec![member_arg()])
+            .with_args(vec![member_arg(), optional_arg("id", ArgType::Id, id), wait_for_arg()])
             .with_output(Type::record([("bytes", Type::Int)]))
+            .with_role(Role::Defragment)
             .with_timeout(DATA_DIR_TIMEOUT),
         )
     }
@@ -168,8 +171,10 @@ impl Action for Defragment {
                 EtcdConnection::connect(&on.cluster.etcd, &member.client, true, RAFT_CALL_TIMEOUT)
                     .await;
             let mut api = api.map_err(failed)?;
+            Box::pin(ensure_voters_in_sync(on)).await?;
             ensure_caught_up(on, &mut api, &member.name).await?;
             let before = api.status().await.map_err(failed)?;
+            ensure_expected_member(on, &member.name, before.member_id)?;
             let is_led = before.leader.is_some_and(|leader| leader != before.member_id);
             tokio::select! {
                 answer = call_with_timeout(DATA_DIR_TIMEOUT, api.client().defragment()) => answer.map(drop).map_err(failed)?,
@@ -191,6 +196,21 @@ impl Action for Defragment {
         let Ok(member) = on.member() else { return Vec::new() };
         vec![format!("etcdctl --endpoints {} defrag", member.client)]
     }
+}
+
+/// Fails if the call has an `id`, and a different member answered.
+fn ensure_expected_member(
+    on: ActionContext<'_>,
+    member: &MemberName,
+    answered: EtcdId,
+) -> Result<(), Failure> {
+    let expected = on.call.text("id").and_then(EtcdId::parse);
+    let Some(expected) = expected.filter(|id| *id != answered) else { return Ok(()) };
+    let message = format!(
+        "{member} was not defragmented: its ID is {expected}, but member {answered} answered at its client URL. If that \
+         URL is a load balancer, configure the member's own address instead"
+    );
+    Err(Failure::new(ErrorKind::Conflict, message))
 }
 
 /// Returns once the other members have had no leader for `MAX_LEADERLESS_TIME` while `member` is being defragmented.

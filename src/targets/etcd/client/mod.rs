@@ -354,6 +354,8 @@ impl EtcdConnection {
             applied_index: answer.raft_applied_index(),
             version: answer.version().into(),
             db_size: answer.db_size(),
+            db_used: Some(answer.raft_used_db_size()).filter(|bytes| *bytes > 0),
+            db_quota: Some(answer.db_size_quota()).filter(|bytes| *bytes > 0),
             errors: answer.errors().to_vec(),
         })
     }

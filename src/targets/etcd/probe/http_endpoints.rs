@@ -150,7 +150,7 @@ pub(crate) fn parse_member_list(answer: &[u8]) -> serde_json::Result<Vec<ListedM
 }
 
 /// Reads and parses a member's metrics.
-pub(super) async fn fetch_metrics_view(
+pub(in crate::etcd) async fn fetch_metrics_view(
     clients: &ProbeHttpClients<'_>,
     url: &str,
 ) -> Result<MetricsView, RequestFailure> {

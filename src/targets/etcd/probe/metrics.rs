@@ -1,6 +1,11 @@
 //! Parses the required series from a member's metrics page.
 
-use quorate_domain::{base::id::EtcdId, etcd::probe::evidence::MetricsView};
+use std::time::Duration;
+
+use quorate_domain::{
+    base::id::EtcdId,
+    etcd::{health::storage::LatencyTotals, probe::evidence::MetricsView},
+};
 
 /// Parses a metrics page. Missing series are `None`.
 pub(crate) fn parse_metrics_page(page: &str) -> MetricsView {
@@ -10,7 +15,11 @@ pub(crate) fn parse_metrics_page(page: &str) -> MetricsView {
         has_leader: None,
         learner: None,
         elections: None,
+        quota: None,
+        fsyncs: None,
+        commits: None,
     };
+    let (mut fsyncs, mut commits) = (("", ""), ("", ""));
     for line in page.lines().filter(|line| line.starts_with("etcd_")) {
         let Some((series, value)) = line.rsplit_once(' ') else { continue };
         let name = series.split('{').next().unwrap_or(series);
@@ -22,10 +31,22 @@ pub(crate) fn parse_metrics_page(page: &str) -> MetricsView {
             "etcd_server_has_leader" => view.has_leader = Some(value == "1"),
             "etcd_server_is_learner" => view.learner = Some(value == "1"),
             "etcd_server_leader_changes_seen_total" => view.elections = parse_integer(value),
+            "etcd_server_quota_backend_bytes" => view.quota = parse_integer(value),
+            "etcd_disk_wal_fsync_duration_seconds_count" => fsyncs.0 = value,
+            "etcd_disk_wal_fsync_duration_seconds_sum" => fsyncs.1 = value,
+            "etcd_disk_backend_commit_duration_seconds_count" => commits.0 = value,
+            "etcd_disk_backend_commit_duration_seconds_sum" => commits.1 = value,
             _ => {}
         }
     }
-    view
+    MetricsView { fsyncs: parse_totals(fsyncs), commits: parse_totals(commits), ..view }
+}
+
+/// Parses a histogram's count and its sum in seconds.
+fn parse_totals((count, sum): (&str, &str)) -> Option<LatencyTotals> {
+    let sum = Duration::try_from_secs_f64(sum.parse().ok()?).ok()?;
+    let count = parse_integer(count).filter(|count| *count >= 0)?;
+    Some(LatencyTotals { count, millis: sum.as_millis().try_into().ok()? })
 }
 
 fn label_value<'s>(series: &'s str, name: &str) -> Option<&'s str> {
@@ -60,6 +81,17 @@ mod tests {
             (view.revision, view.has_leader, view.learner),
             (Some(1_000_501), Some(false), Some(false))
         );
+    }
+
+    #[test]
+    fn parses_quota_and_disk_totals() {
+        let page = "etcd_server_quota_backend_bytes 2.147483648e+09\n\
+            etcd_disk_wal_fsync_duration_seconds_sum 1.5\netcd_disk_wal_fsync_duration_seconds_count 30\n\
+            etcd_disk_backend_commit_duration_seconds_sum NaN\netcd_disk_backend_commit_duration_seconds_count 2\n";
+        let view = parse_metrics_page(page);
+        assert_eq!(view.quota, Some(2_147_483_648));
+        assert_eq!(view.fsyncs, Some(LatencyTotals { count: 30, millis: 1500 }));
+        assert_eq!(view.commits, None);
     }
 
     #[test]

@@ -16,7 +16,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use futures::future::{join, join_all, join3, join4};
+use futures::future::{join, join_all, join4};
 
 use self::{
     control_targets::probe_control_targets,
@@ -44,7 +44,10 @@ use crate::{
     },
 };
 use quorate_domain::{
-    base::id::{HostName, MemberName},
+    base::{
+        id::{HostName, MemberName},
+        small::SmallMap,
+    },
     etcd::probe::{
         evidence::{
             DataState, EtcdEvidence, EvidenceByMember, HostEvidence, MemberEvidence, MemberStatus,
@@ -92,13 +95,14 @@ pub(crate) async fn probe_cluster(
         let (members, pods) = join(join_all(looks), pods).await;
         let mut members: EvidenceByMember = members.into_iter().collect();
         statefulset::look::merge_pod_readings(cluster, pods, &mut members).await;
-        let (read, lists, ()) = join3(
+        let (read, lists, metrics, ()) = join4(
             voters::read_voter_sets(cluster, &members, now),
             Box::pin(voters::read_local_member_lists(cluster, &members)),
+            Box::pin(read_client_metrics(cluster, depth, &members, &clients)),
             keep_tokens_alive(cluster, &members),
         )
         .await;
-        (members, read, lists)
+        (members, read, lists, metrics)
     };
     let up = probe_prometheus(cluster, depth, now);
     let claims = async {
@@ -110,7 +114,7 @@ pub(crate) async fn probe_cluster(
     };
     let control = probe_control_targets(cluster, &clients.plain);
     let all = join4(members, up, control, join(free_bytes_by_host(cluster, &limit), claims)).await;
-    let ((mut members, read, local_lists), up, control, (free, claims)) = all;
+    let ((mut members, read, local_lists, client_metrics), up, control, (free, claims)) = all;
     if let Some(up) = up {
         assign_up_readings(&mut members, &up);
     }
@@ -130,7 +134,26 @@ pub(crate) async fn probe_cluster(
         rivals,
         claims,
         local_lists,
+        client_metrics,
     }
+}
+
+/// Reads the metrics of each serving member that has no metrics listener from its client port. Only full probes do.
+async fn read_client_metrics(
+    cluster: &Cluster,
+    depth: Depth,
+    members: &EvidenceByMember,
+    clients: &ProbeHttpClients<'_>,
+) -> SmallMap<MemberName, MetricsView> {
+    let asked = cluster.etcd.members.iter().filter(|member| {
+        let is_serving = members.get(&member.name).is_some_and(|one| one.client.value().is_some());
+        depth == Depth::Full && member.metrics.is_none() && is_serving
+    });
+    let reads = asked.map(async |member| {
+        Some((member.name.clone(), fetch_metrics_view(clients, &member.client).await.ok()?))
+    });
+    let reads: Vec<_> = reads.collect();
+    join_all(reads).await.into_iter().flatten().collect()
 }
 
 /// Asks Prometheus which members are up. `None` if the probe covers only the client ports, or the cluster has no

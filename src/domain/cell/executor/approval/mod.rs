@@ -1,6 +1,7 @@
 //! Requests approval, and checks that it still applies before the point of no return.
 
 pub mod command_preview;
+mod defragmentation;
 pub mod dry_run;
 mod power;
 mod summary;
@@ -146,7 +147,8 @@ impl RunExecutor<'_> {
     /// Decides whether an operator must approve. `None` lets the run proceed without one.
     ///
     /// In `auto` mode, approval is needed if a guard such as the loss budget objects, a backup is newer than the
-    /// survivor, an earlier request was denied, the disruption budget has no room, or a power-off may hit the wrong machine.
+    /// survivor, an earlier request was denied, the disruption budget has no room, a power-off may hit the wrong machine,
+    /// or a defragmentation is risky.
     /// A guard that no approval can satisfy fails the run at once.
     fn needs_operator_approval(
         &mut self,
@@ -158,14 +160,17 @@ impl RunExecutor<'_> {
         if is_auto || is_cancellable_rebuild(run) {
             self.recheck_guards(run, look, chosen, true)?;
         }
-        let of_power = self.draft.cell.reason_to_ask_for_power(run, self.draft.now);
+        let risks = join_reasons(
+            self.draft.cell.reason_to_ask_for_power(run, self.draft.now),
+            self.draft.cell.reason_to_ask_for_defragmentation(run, &look.judgement),
+        );
         if !is_auto {
             let shortage = self.draft.cell.budget_warning(run, self.draft.now);
             let why = join_reasons(self.guard_objections(run, false), shortage);
-            let why = join_reasons(why, of_power);
+            let why = join_reasons(why, risks);
             return Ok(Some(OperatorApprovalNeeded { why }));
         }
-        let of_engine = join_reasons(self.draft.reason_to_ask_for_disruption(run), of_power);
+        let of_engine = join_reasons(self.draft.reason_to_ask_for_disruption(run), risks);
         let decision = self.guard_decision(run, look, chosen, false);
         let Some(reason) = decision.reason else {
             let backup = chosen.filter(|chosen| chosen.has_better_backup);

@@ -124,9 +124,12 @@ impl StepGates<'_, '_> {
             })
         };
         let begins = action.traits.changes.affects_cluster()
-            && !run.has_changed(ChangeScope::affects_cluster)
-            && !run.plan.is_routine();
-        let halted = || self.executor.why_paused_or_observing(run).filter(|_| begins);
+            && !run.has_changed(ChangeScope::affects_cluster);
+        let halted = || {
+            let draft = &self.executor.draft;
+            let late = || draft.cell.missed_window_reason(run, draft.now);
+            self.executor.why_paused_or_observing(run).or_else(late).filter(|_| begins)
+        };
         let Some(why) = self.executor.why_run_is_unwanted(run).or_else(asks).or_else(halted) else {
             return Ok(());
         };
