@@ -107,6 +107,69 @@ spec:
               reads. Run `quorate incidents` to see which member differs and to review the repair. Do not disarm the alarm
               while the members differ.
 
+        # Not in the mixin. It leaves time for an approval before the alert above fires.
+        - alert: etcdDatabaseNearQuota
+          expr: |
+            last_over_time(etcd_mvcc_db_total_size_in_bytes{job=~".*etcd.*"}[5m])
+            /
+            last_over_time(etcd_server_quota_backend_bytes{job=~".*etcd.*"}[5m])
+            > 0.8
+          for: 10m
+          labels: {severity: warning}
+          annotations:
+            runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#etcddatabasenearquota
+            summary: An etcd member's database is over 80% of its quota.
+            description: >-
+              {{ $labels.job }}: the database of {{ $labels.instance }} takes {{ $value | humanizePercentage }} of its
+              quota. At the quota, the whole cluster rejects writes. Run `quorate incidents` to see the proposed repair.
+
+        # The thresholds are those with which quorate confirms fragmentation: 45% of the file and 100 MiB are free.
+        - alert: etcdDatabaseHighFragmentationRatio
+          expr: |
+            last_over_time(etcd_mvcc_db_total_size_in_use_in_bytes{job=~".*etcd.*"}[5m])
+            /
+            last_over_time(etcd_mvcc_db_total_size_in_bytes{job=~".*etcd.*"}[5m])
+            <= 0.55
+            and
+            last_over_time(etcd_mvcc_db_total_size_in_bytes{job=~".*etcd.*"}[5m])
+            -
+            last_over_time(etcd_mvcc_db_total_size_in_use_in_bytes{job=~".*etcd.*"}[5m])
+            >= 104857600
+          for: 10m
+          labels: {severity: warning}
+          annotations:
+            runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#etcddatabasehighfragmentationratio
+            summary: Much of an etcd member's database file is unused.
+            description: >-
+              {{ $labels.job }}: only {{ $value | humanizePercentage }} of the database file of {{ $labels.instance }} is in
+              use, but all of it counts towards the quota. Run `quorate incidents` to see the proposed defragmentation.
+
+        - alert: etcdHighFsyncDurations
+          expr: |
+            histogram_quantile(0.99, rate(etcd_disk_wal_fsync_duration_seconds_bucket{job=~".*etcd.*"}[5m])) > 0.5
+          for: 10m
+          labels: {severity: warning}
+          annotations:
+            runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#etcdhighfsyncdurations
+            summary: An etcd member's WAL syncs are slow.
+            description: >-
+              {{ $labels.job }}: 1% of the WAL syncs of {{ $labels.instance }} take over
+              {{ $value | humanizeDuration }}. On the leader, this delays every write. Run `quorate incidents` to see whether
+              the leadership can move to a faster disk.
+
+        - alert: etcdHighCommitDurations
+          expr: |
+            histogram_quantile(0.99, rate(etcd_disk_backend_commit_duration_seconds_bucket{job=~".*etcd.*"}[5m])) > 0.25
+          for: 10m
+          labels: {severity: warning}
+          annotations:
+            runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#etcdhighcommitdurations
+            summary: An etcd member's database commits are slow.
+            description: >-
+              {{ $labels.job }}: 1% of the database commits of {{ $labels.instance }} take over
+              {{ $value | humanizeDuration }}. On the leader, this delays every write. Run `quorate incidents` to see whether
+              the leadership can move to a faster disk.
+
     - name: quorate
       rules:
         # Always fires, once for each scraped cluster. QuorateDeaf and QuorateClusterDeaf fire when it stops arriving.

@@ -21,6 +21,17 @@ spec:
 
     # Defragment one member at a time, the leader last. The quota counts the file size, so disarm the alarm only then.
     - use: defragment-members
+
+    # Warn early: once the keys alone fill the quota, this playbook cannot help.
+    - name: soon
+      when: 'has(steps.live.output.quota) && steps.live.output.used > steps.live.output.quota / 2'
+      record:
+        note: >-
+          etcd accepts writes again, but may soon fill up: ${has(steps.compact_all.output)
+          ? "live keys use" : "live keys and recent history (which `--set keep=0` discards) use"}
+          ${steps.live.output.used} of ${steps.live.output.quota} bytes. After this run, find the source of the growth
+          and delete unneeded keys, or restart the members one at a time with a larger --quota-backend-bytes (at most
+          8 GiB).
   verify:
     that: '!("NOSPACE" in etcd.alarms)'
     message: "The NOSPACE alarm is back. Raise --quota-backend-bytes, or delete keys."

@@ -1,6 +1,6 @@
 # yaml-language-server: $schema=../schemas/response.schema.json
-# At its quota, etcd keeps its quorum but rejects every write. The alert fires earlier, at 95%, but no repair starts
-# until etcd raises the NOSPACE alarm.
+# At its quota, etcd keeps its quorum but rejects every write. The alert fires earlier, at 95%, but this response waits
+# for the NOSPACE alarm. Until then, `etcd-database-bloated` applies.
 apiVersion: quorate/v1
 kind: Response
 metadata:

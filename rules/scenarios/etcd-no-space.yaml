@@ -111,3 +111,20 @@ spec:
   expect:
     - {by: 15m, decision: wait, reason: backoff}
     - {by: 45m, decision: escalate, reason: attempts}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-no-space-statefulset
+  description: The free disk space of pods is unknown, so the repair requests approval in auto mode too.
+spec:
+  response: etcd-no-space
+  cluster: {mode: auto, etcd: {layout: statefulset}}
+  timeline:
+    - {at: 0s, state: {etcd.full: history}}
+    - {at: 0s, alert: {labels: {alertname: etcdDatabaseQuotaLowSpace}}}
+    - {at: 2m, approve: true}
+    - {at: 5m, write: 1}
+  expect:
+    - {at: 1m50s, run: awaiting_approval, playbook: etcd-free-space}
+    - {by: 5m, run: succeeded}

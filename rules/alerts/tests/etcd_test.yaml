@@ -144,6 +144,69 @@ tests:
         eval_time: 20m
         exp_samples: []
 
+  - name: a nearly full and a fragmented database each fire an alert, and a small one does not
+    interval: 30s
+    input_series:
+      - {series: 'etcd_mvcc_db_total_size_in_bytes{job="etcd", cluster="prod", instance="full"}', values: '1.7e9x60'}
+      - {series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="etcd", cluster="prod", instance="full"}', values: '1.6e9x60'}
+      - {series: 'etcd_server_quota_backend_bytes{job="etcd", cluster="prod", instance="full"}', values: '2e9x60'}
+      - {series: 'etcd_mvcc_db_total_size_in_bytes{job="etcd", cluster="prod", instance="sparse"}', values: '1e9x60'}
+      - {series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="etcd", cluster="prod", instance="sparse"}', values: '5e8x60'}
+      - {series: 'etcd_server_quota_backend_bytes{job="etcd", cluster="prod", instance="sparse"}', values: '2e9x60'}
+      - {series: 'etcd_mvcc_db_total_size_in_bytes{job="etcd", cluster="prod", instance="small"}', values: '1e8x60'}
+      - {series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="etcd", cluster="prod", instance="small"}', values: '1e6x60'}
+      - {series: 'etcd_server_quota_backend_bytes{job="etcd", cluster="prod", instance="small"}', values: '2e9x60'}
+    promql_expr_test:
+      - expr: ALERTS{alertname="etcdDatabaseNearQuota", alertstate="firing"}
+        eval_time: 9m
+        exp_samples: []
+      - expr: ALERTS{alertname="etcdDatabaseNearQuota", alertstate="firing"}
+        eval_time: 15m
+        exp_samples:
+          - labels: 'ALERTS{alertname="etcdDatabaseNearQuota", alertstate="firing", job="etcd", cluster="prod", instance="full", severity="warning"}'
+            value: 1
+      - expr: ALERTS{alertname="etcdDatabaseHighFragmentationRatio", alertstate="firing"}
+        eval_time: 9m
+        exp_samples: []
+      - expr: ALERTS{alertname="etcdDatabaseHighFragmentationRatio", alertstate="firing"}
+        eval_time: 15m
+        exp_samples:
+          - labels: 'ALERTS{alertname="etcdDatabaseHighFragmentationRatio", alertstate="firing", job="etcd", cluster="prod", instance="sparse", severity="warning"}'
+            value: 1
+
+  - name: slow syncs and slow commits each fire an alert
+    interval: 30s
+    input_series:
+      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{job="etcd", cluster="prod", instance="a", le="0.008"}', values: '0+90x60'}
+      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{job="etcd", cluster="prod", instance="a", le="1.024"}', values: '0+100x60'}
+      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{job="etcd", cluster="prod", instance="a", le="+Inf"}', values: '0+100x60'}
+      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{job="etcd", cluster="prod", instance="b", le="0.008"}', values: '0+100x60'}
+      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{job="etcd", cluster="prod", instance="b", le="1.024"}', values: '0+100x60'}
+      - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{job="etcd", cluster="prod", instance="b", le="+Inf"}', values: '0+100x60'}
+      - {series: 'etcd_disk_backend_commit_duration_seconds_bucket{job="etcd", cluster="prod", instance="a", le="0.008"}', values: '0+100x60'}
+      - {series: 'etcd_disk_backend_commit_duration_seconds_bucket{job="etcd", cluster="prod", instance="a", le="1.024"}', values: '0+100x60'}
+      - {series: 'etcd_disk_backend_commit_duration_seconds_bucket{job="etcd", cluster="prod", instance="a", le="+Inf"}', values: '0+100x60'}
+      - {series: 'etcd_disk_backend_commit_duration_seconds_bucket{job="etcd", cluster="prod", instance="b", le="0.008"}', values: '0+90x60'}
+      - {series: 'etcd_disk_backend_commit_duration_seconds_bucket{job="etcd", cluster="prod", instance="b", le="1.024"}', values: '0+100x60'}
+      - {series: 'etcd_disk_backend_commit_duration_seconds_bucket{job="etcd", cluster="prod", instance="b", le="+Inf"}', values: '0+100x60'}
+    promql_expr_test:
+      - expr: ALERTS{alertname="etcdHighFsyncDurations", alertstate="firing"}
+        eval_time: 9m
+        exp_samples: []
+      - expr: ALERTS{alertname="etcdHighFsyncDurations", alertstate="firing"}
+        eval_time: 15m
+        exp_samples:
+          - labels: 'ALERTS{alertname="etcdHighFsyncDurations", alertstate="firing", job="etcd", cluster="prod", instance="a", severity="warning"}'
+            value: 1
+      - expr: ALERTS{alertname="etcdHighCommitDurations", alertstate="firing"}
+        eval_time: 9m
+        exp_samples: []
+      - expr: ALERTS{alertname="etcdHighCommitDurations", alertstate="firing"}
+        eval_time: 15m
+        exp_samples:
+          - labels: 'ALERTS{alertname="etcdHighCommitDurations", alertstate="firing", job="etcd", cluster="prod", instance="b", severity="warning"}'
+            value: 1
+
   - name: a parked run, a pending approval and a possible data loss each fire an alert
     interval: 30s
     input_series:

@@ -18,3 +18,4 @@ mod reload;
 mod safety;
 #[path = "../../../tests/support/seed.rs"]
 mod test_seed;
+mod upkeep;

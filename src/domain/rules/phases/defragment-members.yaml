@@ -1,8 +1,10 @@
-title: Defragment the members and disarm the alarm
-after: [compact-history]
+title: Defragment the members
+after: [check-defragmentation, compact-history]
 steps:
-    # Defragmenting writes a new file beside the old one. Check every member before changing the first.
+    # Defragmenting writes a new file beside the old one. Check every member before changing the first. Without
+    # hosts, the free space is unknown, and the engine has asked an operator to check it.
     - name: room
+      when: 'cluster.etcd.layout in ["hosts", "static_pods"]'
       foreach:
         in: 'etcd.following'
         as: m
@@ -14,21 +16,26 @@ steps:
               that: 'steps.disk.output.data_free_bytes > steps.live.output.used / 10 * 11'
               message: >-
                 The disk of ${m} is too full to defragment: ${steps.disk.output.data_free_bytes} bytes are free, and the
-                defragmented copy needs ${steps.live.output.used} bytes. The history was compacted, but nothing else was
-                changed. Free space on that disk without deleting anything in `member/`.
+                defragmented copy needs ${steps.live.output.used} bytes. No member was defragmented.
+                Free space on that disk without deleting anything in `member/`.
 
     # A member that is being defragmented is slow. Alerts about members that are down stay active.
     - name: quiet
       alertmanager.silence:
         alerts: [etcdGRPCRequestsSlow, etcdMemberCommunicationSlow, etcdHighCommitDurations, etcdHighFsyncDurations]
       finally: [{alertmanager.expire: {}}]
+
+    # Stop if any voter falls behind, unless the cluster already rejects writes.
     - name: followers
       foreach:
         in: 'etcd.following.filter(m, !etcd.members[m].leader)'
         as: m
         do:
           - name: defragment
-            etcd.defragment: {member: "${m}"}
+            etcd.defragment:
+              member: "${m}"
+              id: "${etcd.members[m].id}"
+              wait_for: "${'NOSPACE' in etcd.alarms ? 'member' : 'voters'}"
           # Continue only when this member is back.
           - name: follows
             wait:
@@ -44,10 +51,15 @@ steps:
         as: m
         do:
           - name: move
-            etcd.move_leader: {member: "${m}"}
+            etcd.move_leader:
+              member: "${m}"
+              wait_for: "${'NOSPACE' in etcd.alarms ? 'member' : 'voters'}"
             retry: {attempts: 5, delay: 1s, on: [timeout, unavailable, other]}
           - name: defragment_last
-            etcd.defragment: {member: "${m}"}
+            etcd.defragment:
+              member: "${m}"
+              id: "${etcd.members[m].id}"
+              wait_for: "${'NOSPACE' in etcd.alarms ? 'member' : 'voters'}"
           - name: follows_again
             wait:
               until: 'etcd.members[m].serving && etcd.members[m].follows'
@@ -59,17 +71,6 @@ steps:
     - name: writable
       etcd.try_write: {}
       retry: {attempts: 20, delay: 500ms, on: [timeout, unavailable]}
-
-    # Warn early: once the keys alone fill the quota, this playbook cannot help.
-    - name: soon
-      when: 'has(steps.live.output.quota) && steps.live.output.used > steps.live.output.quota / 2'
-      record:
-        note: >-
-          etcd accepts writes again, but may soon fill up: ${has(steps.compact_all.output)
-          ? "live keys use" : "live keys and recent history (which `--set keep=0` discards) use"}
-          ${steps.live.output.used} of ${steps.live.output.quota} bytes. After this run, find the source of the growth
-          and delete unneeded keys, or restart the members one at a time with a larger --quota-backend-bytes (at most
-          8 GiB).
     - name: left_out
       foreach:
         in: 'etcd.voters.filter(m, !(m in steps.followers.output) && !(m in steps.leader.output))'

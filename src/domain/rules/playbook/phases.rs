@@ -13,7 +13,8 @@ macro_rules! sources {
 #[rustfmt::skip]
 const PHASE_SOURCES: &[(&str, &str)] = sources![
     "add-cleared-member", "add-learner", "add-learner-pod", "add-member", "add-new-member", "apply-manifest",
-    "back-up-members", "back-up-old-data", "check-drain", "check-failed-join", "check-fencing", "check-held-set",
+    "back-up-members", "back-up-old-data", "check-defragmentation",
+    "check-drain", "check-failed-join", "check-fencing", "check-held-set",
     "check-join", "check-logs", "check-manifest", "check-move", "check-place", "check-power-cycle", "check-reboot",
     "check-rebuild-readiness", "check-rejoin", "check-replacement", "check-restart", "choose-backup",
     "choose-corrupt-member", "choose-pod",

@@ -25,6 +25,7 @@ const NOT_MODELLED: &[(&str, &[&str])] = &[
     ("node-restart-kubelet", &["runtime"]),
     // These run only if the first compaction frees too little, or the database is corrupt.
     ("etcd-free-space", &["compact_all"]),
+    ("etcd-compact", &["compact_all"]),
     ("etcd-make-writable", &["disarm_corrupt"]),
     // These run only if a member exits in the middle of a join.
     ("etcd-join-member", &["start_voter"]),

@@ -1,0 +1,114 @@
+//! When a defragmentation asks, and when it stops.
+
+use std::time::Duration;
+
+use super::{called_members, fragmented_cluster, nearly_full, unattended};
+use crate::{
+    harness::{EngineHarness, HarnessConfig, three_member_cluster},
+    playbooks::manual_runs::start_manual_run_with,
+};
+use quorate_domain::{inventory::Mode, run::state::Run};
+use quorate_sim::{
+    FakeTarget, Fault, FaultBehavior, FaultedRequestKind, QuotaFullCause, SimulatedMemberState,
+};
+
+const RESPONSE: &str = "etcd-database-bloated";
+
+async fn start_alerted(target: FakeTarget, setup: HarnessConfig) -> EngineHarness {
+    let bed = EngineHarness::start_probed(target, setup).await;
+    bed.send_alert("etcdDatabaseQuotaLowSpace", &[], true).await;
+    bed
+}
+
+fn reason_for_asking(run: &Run) -> String {
+    run.ask.as_ref().unwrap().1.why.clone().unwrap_or_default()
+}
+
+fn failure_message(run: Run) -> String {
+    run.finished.unwrap().1.unwrap().message
+}
+
+#[tokio::test(start_paused = true)]
+async fn leader_is_defragmented_last() {
+    let bed = start_alerted(fragmented_cluster(), unattended(RESPONSE)).await;
+    assert_eq!(bed.wait_until_finished_or_parked(300).await.state(), "succeeded");
+    assert_eq!(called_members(&bed, "etcd.defragment"), ["m2", "m3", "m1"]);
+    assert_eq!(called_members(&bed, "etcd.compact"), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn unknown_free_space_always_asks() {
+    let setup = HarnessConfig { on_pods: true, ..unattended(RESPONSE) };
+    let bed = start_alerted(fragmented_cluster(), setup).await;
+    let run = bed.wait_for_approval_request().await;
+    assert!(reason_for_asking(&run).contains("free space"), "{:?}", run.ask);
+    assert_eq!(bed.target.effects(), []);
+    bed.approve(&run, None).await.unwrap();
+    assert_eq!(bed.wait_until_finished_or_parked(300).await.state(), "succeeded");
+}
+
+#[tokio::test(start_paused = true)]
+async fn two_voters_always_ask() {
+    let target = FakeTarget::new(["m1", "m2"]).with_cluster_name("c1").revision(100);
+    let setup = HarnessConfig { members: vec!["m1", "m2"], ..unattended(RESPONSE) };
+    let bed = start_alerted(nearly_full(target, QuotaFullCause::Pages), setup).await;
+    let run = bed.wait_for_approval_request().await;
+    assert!(reason_for_asking(&run).contains("fewer than three voters"), "{:?}", run.ask);
+}
+
+#[tokio::test(start_paused = true)]
+async fn full_statefulset_asks_until_overridden() {
+    let full = || three_member_cluster().with_full_database(QuotaFullCause::History);
+    let shipped = HarnessConfig { on_pods: true, ..HarnessConfig::new(Mode::Auto) };
+    let bed = start_alerted(full(), shipped).await;
+    assert_eq!(bed.wait_for_approval_request().await.plan.playbook.as_str(), "etcd-free-space");
+    assert_eq!(bed.target.effects(), []);
+
+    let overridden = HarnessConfig { on_pods: true, ..unattended("etcd-no-space") };
+    let bed = start_alerted(full(), overridden).await;
+    assert_eq!(bed.wait_until_finished_or_parked(300).await.state(), "succeeded");
+}
+
+#[tokio::test(start_paused = true)]
+async fn missing_voter_refuses_defragmentation() {
+    let bed = EngineHarness::start_probed(fragmented_cluster(), unattended(RESPONSE)).await;
+    bed.target.set_member_state("m3", SimulatedMemberState::Stopped);
+    bed.advance_secs(30).await;
+    start_manual_run_with(&bed, "etcd-defragment", &[], &[]).await.unwrap();
+    let message = failure_message(bed.wait_until_finished_or_parked(300).await);
+    assert!(message.contains("Bring back m3"), "{message}");
+    assert_eq!(bed.target.effects(), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn voter_failing_midway_stops_run() {
+    let slow = FaultBehavior::Late(Duration::from_secs(5));
+    let slow = Fault::new(FaultedRequestKind::Act, "etcd.defragment", slow).from_nth_call(1);
+    let bed = start_alerted(fragmented_cluster().fault(slow), unattended(RESPONSE)).await;
+    let has_begun = async |bed: &EngineHarness| !called_members(bed, "etcd.defragment").is_empty();
+    bed.wait_until(300, "m2 is defragmented", has_begun).await;
+    // Another member takes over, and m3 is next.
+    bed.target.set_member_state("m1", SimulatedMemberState::Stopped);
+    let message = failure_message(bed.wait_until_finished_or_parked(300).await);
+    assert!(message.contains("down or behind"), "{message}");
+    let effects = bed.target.effects();
+    assert_eq!(effects.iter().filter(|(action, _)| action == "etcd.defragment").count(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn live_keys_are_named_not_compacted() {
+    let target = nearly_full(three_member_cluster(), QuotaFullCause::Keys);
+    let bed = start_alerted(target, unattended(RESPONSE)).await;
+    let message = failure_message(bed.wait_until_finished_or_parked(300).await);
+    assert!(message.contains("/registry/events/"), "{message}");
+    assert_eq!(bed.target.effects(), []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn database_sizes_are_scraped() {
+    let bed =
+        EngineHarness::start_probed(three_member_cluster(), HarnessConfig::new(Mode::Auto)).await;
+    let databases = bed.handle.state().scrape(0).databases;
+    let sizes: Vec<_> = databases.into_iter().map(|(.., sizes)| sizes).collect();
+    assert_eq!(sizes, [[Some(20_480), Some(20_480), Some(1 << 31)]; 3]);
+}
