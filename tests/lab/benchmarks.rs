@@ -34,6 +34,7 @@ use crate::{
     },
 };
 
+mod defrag;
 mod failed_nodes;
 mod fencing;
 mod upload;

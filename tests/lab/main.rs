@@ -22,5 +22,6 @@ mod replicas;
 mod steps;
 #[path = "../support/seed.rs"]
 mod test_seed;
+mod upkeep;
 mod verdicts;
 mod web;

@@ -366,6 +366,19 @@ fn membership_changes_are_idempotent() {
     assert_eq!(bench.probe_cluster().voters.unwrap().voters().count(), 3);
 }
 
+/// Behind a load balancer, another member than the intended one can answer.
+#[test]
+#[ignore = "tier: full"]
+fn defragmentation_refuses_other_member() {
+    let bench = EtcdActionHarness::from_layout(LabEtcdBuilder::with_members(3));
+    let id_of =
+        |name: &str| [("id", Value::str(format!("{:016x}", bench.etcd.status(name).unwrap().id)))];
+    let refused = bench.try_on_member("etcd.defragment", "m3", &id_of("m2")).unwrap_err();
+    assert_eq!(refused.kind, ErrorKind::Conflict, "{refused}");
+    assert!(!bench.etcd.log("m3").contains("starting defrag"));
+    bench.act_on_member("etcd.defragment", "m3", &id_of("m3"));
+}
+
 /// A lagging member can receive a full snapshot at any moment. Together with a defragmentation, that corrupts its data.
 /// Covers requirements E13, E14 (tests/README.md).
 #[test]

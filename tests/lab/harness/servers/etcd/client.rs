@@ -242,14 +242,45 @@ impl LabEtcd {
         (0..megabytes).map(batch).max().unwrap()
     }
 
+    /// The size of the member's database file, and the bytes of it that are in use.
+    #[track_caller]
+    pub(crate) fn database_bytes(&self, name: &str) -> (i64, i64) {
+        let status = self.with_client(name, async |mut client| client.status().await).unwrap();
+        (status.db_size(), status.raft_used_db_size())
+    }
+
+    /// Adds this many megabytes, then deletes and compacts every other one, so that half of each database is free.
+    #[track_caller]
+    pub(crate) fn fragment_database(&self, name: &str, megabytes: u32) {
+        self.put_megabytes(name, megabytes);
+        for batch in (0..megabytes).step_by(2) {
+            let options = etcd_client::DeleteOptions::new().with_prefix();
+            let prefix = format!("bulk{batch}/");
+            self.with_client(name, async |mut client| client.delete(prefix, Some(options)).await)
+                .unwrap();
+        }
+        self.compact(name, self.status(name).unwrap().revision);
+        // etcd counts freed pages only when it commits, so keep writing.
+        eventually_some(GENEROUS_TIMEOUT * 5, "half of each database is free", || {
+            self.put(name, "fragmented", "v").ok()?;
+            let mut sizes = self.member_names().map(|member| self.database_bytes(member));
+            sizes.all(|(size, used)| used < size / 100 * 54).then_some(())
+        });
+    }
+
     /// Raises a CORRUPT alarm for a member.
     #[track_caller]
     pub(crate) fn raise_corrupt_alarm(&self, name: &str) {
+        self.raise_alarm(name, AlarmType::Corrupt);
+    }
+
+    /// Raises an alarm for a member.
+    #[track_caller]
+    pub(crate) fn raise_alarm(&self, name: &str, kind: AlarmType) {
         let mut about = AlarmOptions::new();
         about.with_member(self.status(name).unwrap().id);
-        let raise = async |mut client: Client| {
-            client.alarm(AlarmAction::Activate, AlarmType::Corrupt, Some(about)).await
-        };
+        let raise =
+            async |mut client: Client| client.alarm(AlarmAction::Activate, kind, Some(about)).await;
         self.with_client(name, raise).unwrap();
     }
 
