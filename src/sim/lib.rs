@@ -275,8 +275,8 @@ impl FakeTarget {
                 );
             }
             SimulatedChange::Corrupt(member, is) => {
-                self.lock_model().raise_corrupt_alarm(member, *is)
-;}
+                self.lock_model().raise_corrupt_alarm(member, *is);
+            }
             SimulatedChange::NearlyFull(cause) => {
                 let mut world = self.lock_model();
                 world.storage.nearly_full = *cause;

@@ -4,7 +4,7 @@ steps:
     # Defragmenting writes a new file beside the old one. Check every member before changing the first. Without
     # hosts, the free space is unknown, and the engine has asked an operator to check it.
     - name: room
-      when: 'cluster.etcd.layout in ["hosts", "static_pods"]'
+      when: '"host_access" in cluster.etcd.capabilities'
       foreach:
         in: 'etcd.following'
         as: m

@@ -122,7 +122,7 @@ fn parse_state_event(
         read_component_map(fields.get("etcd.corrupt"), "member", &cluster.members, sink)
     {
         changes.extend(boolean(node, sink).map(|is| SimulatedChange::Corrupt(name, is)));
-}
+    }
     let nearly = fields.get("etcd.nearly_full");
     let nearly = nearly.and_then(|node| read_keyword_value(node, &FULL_WORDS, sink));
     changes.extend(nearly.map(SimulatedChange::NearlyFull));

@@ -34,7 +34,7 @@ impl Cell {
         let is_full = judgement.alarms.as_ref().is_some_and(|alarms| alarms.contains(NOSPACE));
         let is_accepted =
             is_full && self.subject_of_run(run).has_rung_with_mode(&run.plan, Mode::Auto);
-        let reads_disks = matches!(self.inventory().etcd.layout(), "hosts" | "static_pods");
+        let reads_disks = self.inventory().etcd.has_host_access();
         super::join_reasons(
             (!reads_disks && !is_accepted).then(|| UNKNOWN_SPACE_MESSAGE.to_owned()),
             (!is_full && judgement.voters.len() < 3).then(|| FEW_VOTERS_MESSAGE.to_owned()),
