@@ -393,7 +393,7 @@ pub struct EtcdToolPaths {
 /// The location and retention of data copies and snapshots.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Backups {
-    /// Directory on the member's host.
+    /// Directory on the member's host, or on the server if quorate cannot reach the members' data.
     pub dir: PathBuf,
     /// The free space that a repair needs in `dir`, as a multiple of the size of the member's data.
     pub min_free_factor: f64,

@@ -31,6 +31,26 @@ pub(super) fn keep_backup(
     Ok(done_with_fields([("path", Value::str(BACKUP_PATH)), bytes, removed], true))
 }
 
+/// The model has no server disk, so the backup is stored with the member, where `upload` finds it.
+pub(super) fn save_backup(
+    world: &mut SimClusterModel,
+    call: &Call,
+) -> Result<CallSuccess, Failure> {
+    let machine = call_machine_mut(world, call)?;
+    let is_serving = machine.process.as_ref().is_some_and(|process| !process.silent);
+    let data = machine.data.clone().filter(|_| is_serving);
+    let data =
+        data.ok_or_else(|| action_failure(ErrorKind::Unavailable, "etcd is not responding"))?;
+    let fields = [
+        ("path", Value::str(BACKUP_PATH)),
+        ("revision", Value::Int(data.revision)),
+        ("backup_bytes", Value::Int(20_480)),
+        ("removed_runs", Value::list(Vec::new())),
+    ];
+    machine.places.insert(BACKUP_PATH.to_owned(), data);
+    Ok(done_with_fields(fields, true))
+}
+
 pub(super) fn take_backup(
     world: &mut SimClusterModel,
     call: &Call,

@@ -88,6 +88,7 @@ pub(super) const ACTION_MODELS: &[ActionModel] = &[
         Ok(done_with_fields([("started", Value::Bool(false))], false))
     }),
     rerunnable_action("etcd.restore", etcd::restore_snapshot),
+    rerunnable_action("etcd.save_backup", backups::save_backup),
     probed_action("etcd.scratch_start", etcd::scratch_start, etcd::probe_scratch_start),
     rerunnable_action("etcd.scratch_stop", etcd::scratch_stop),
     rerunnable_action("etcd.snapshot", etcd::take_snapshot),

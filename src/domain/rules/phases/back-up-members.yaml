@@ -5,7 +5,7 @@ steps:
       on_error: continue
       foreach:
         in: >-
-          etcd.following.filter(m, etcd.members[m].host != ""
+          etcd.following.filter(m, "read_data" in cluster.etcd.capabilities && etcd.members[m].host != ""
             && (!has(etcd.members[m].replaced) || etcd.voters.all(v, has(etcd.members[v].replaced)))
             && (cluster.etcd.layout == "statefulset" || hosts[etcd.members[m].host].reachable))
         as: m
@@ -28,12 +28,28 @@ steps:
             etcd.verify_snapshot: {member: "${m}", snapshot: "${steps.snapshot.output}"}
           - name: keep
             etcd.keep_backup: {member: "${m}", snapshot: "${steps.snapshot.output}"}
+    # Without access to the data, one voter's snapshot is streamed to the server. Followers go first, to spare the leader.
+    - name: to_server
+      on_error: continue
+      foreach:
+        in: >-
+          "read_data" in cluster.etcd.capabilities ? [] :
+            (etcd.following.filter(m, !(m in etcd.leaders)) + etcd.following.filter(m, m in etcd.leaders))
+            .filter(m, !has(etcd.members[m].replaced) || etcd.voters.all(v, has(etcd.members[v].replaced)))
+        as: m
+        until: 'size(steps.to_server.output) > 0'
+        do:
+          - name: save
+            etcd.save_backup: {member: "${m}"}
+            retry: {attempts: 2, delay: 1s, on: [unavailable, moved]}
     - name: any
       expect:
-        that: 'size(steps.each.output) > 0'
+        that: 'size(steps.each.output) + size(steps.to_server.output) > 0'
         message: >-
-          No backup was made. ${size(steps.each.failed) == 0 ? "No voter follows a leader and has a reachable host." :
-          steps.each.failed.map(m, m + ": " + steps.each.why[m]).join(" | ")}
+          No backup was made. ${size(steps.each.failed) + size(steps.to_server.failed) == 0 ?
+          "No voter follows a leader and has a reachable host." :
+          (steps.each.failed.map(m, m + ": " + steps.each.why[m])
+          + steps.to_server.failed.map(m, m + ": " + steps.to_server.why[m])).join(" | ")}
     - name: missing
       when: 'size(steps.each.failed) > 0'
       record:
@@ -46,6 +62,7 @@ steps:
         in: >-
           steps.each.output.filter(m, has(cluster.etcd.bucket)
             && steps.each.output.all(v, steps.each.output[v].snapshot.revision <= steps.each.output[m].snapshot.revision))
+            + steps.to_server.output.filter(m, has(cluster.etcd.bucket))
         as: m
         until: 'size(steps.to_bucket.output) > 0'
         do:

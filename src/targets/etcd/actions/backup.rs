@@ -32,6 +32,17 @@ pub(super) fn open_rebuild_runs(on: ActionContext<'_>) -> Vec<RunId> {
     listed.iter().filter_map(|id| RunId::parse(id.as_str()?)).collect()
 }
 
+/// Multiplies a size by a factor.
+#[expect(
+    clippy::cast_precision_loss,
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "a rough size"
+)]
+pub(super) fn scale_bytes(bytes: u64, factor: f64) -> u64 {
+    (bytes as f64 * factor) as u64
+}
+
 /// The `etcd.keep_backup` action.
 #[derive(Debug)]
 pub(super) struct KeepBackup(ActionSpec);
@@ -89,13 +100,7 @@ impl Action for KeepBackup {
                 backups.put(&places.snapshot(), &note)?;
                 remove_run_files(&places)?;
                 let mut gone = backups.apply_retention(run, &rebuilds, at)?;
-                #[expect(
-                    clippy::cast_precision_loss,
-                    clippy::cast_possible_truncation,
-                    clippy::cast_sign_loss,
-                    reason = "a rough size"
-                )]
-                let needed = (files::directory_bytes(&places.data_dir)? as f64 * factor) as u64;
+                let needed = scale_bytes(files::directory_bytes(&places.data_dir)?, factor);
                 gone.extend(backups.free_disk_space(run, &rebuilds, needed)?);
                 let removed = i64::try_from(gone.len()).unwrap_or(i64::MAX);
                 let gone = gone.iter().map(|run| Value::str(run.to_string()));

@@ -42,11 +42,10 @@ impl UploadBackup {
                 "etcd.upload_backup",
                 ChangeScope::OwnFiles,
                 OnResume::Rerun,
-                "Uploads the backup that this run kept with `etcd.keep_backup` to the bucket in `etcd.backups.s3`, \
-                 then deletes the bucket's expired backups. An older backup that cannot be read or deleted \
-                 causes only a warning.",
+                "Uploads the backup that this run kept with `etcd.keep_backup` or `etcd.save_backup` to the bucket in \
+                 `etcd.backups.s3`, then deletes the bucket's expired backups. An older backup that cannot be read or \
+                 deleted causes only a warning.",
             )
-            .needs_capabilities(&[PlatformCapability::ReadData])
             .with_args(vec![member_arg()])
             .with_output(Type::record([
                 ("url", Type::Str),

@@ -16,6 +16,7 @@ pub(crate) mod membership;
 mod prepare;
 mod rehearse;
 mod restore;
+mod save;
 mod scratch;
 mod snapshot;
 mod space;
@@ -45,6 +46,7 @@ pub(crate) fn all() -> Vec<Box<dyn Action>> {
         Box::new(scratch::ScratchStop::new()),
         Box::new(backup::KeepBackup::new()),
         Box::new(backup::TakeBackup::new()),
+        Box::new(save::SaveBackup::new()),
         Box::new(bucket::UploadBackup::new()),
         Box::new(bucket::DownloadBackup::new()),
         Box::new(rehearse::VerifySnapshot::new()),

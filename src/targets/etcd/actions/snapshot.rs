@@ -200,7 +200,7 @@ async fn take_snapshot(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
 }
 
 /// Creates the backup directory, and removes the partial file of an earlier attempt.
-async fn prepare_partial_file(backup_dir: &Path, partial: &Path) -> Result<(), Failure> {
+pub(super) async fn prepare_partial_file(backup_dir: &Path, partial: &Path) -> Result<(), Failure> {
     let (dir, stale) = (backup_dir.to_owned(), partial.to_owned());
     run_blocking(move |_| {
         files::make_dir(&dir)?;
@@ -212,7 +212,7 @@ async fn prepare_partial_file(backup_dir: &Path, partial: &Path) -> Result<(), F
 }
 
 /// The hash of the member's keys at the snapshot's revision, and its compaction revision.
-async fn hash_keys_at_revision(
+pub(super) async fn hash_keys_at_revision(
     api: &mut EtcdConnection,
     revision: i64,
     status: &MemberStatus,
@@ -250,7 +250,7 @@ fn access_denied_advice(cluster: &Cluster, member: &Member, scratch: bool) -> St
 
 /// Why this member's data must not be used for a rebuild. Every member reports a CORRUPT alarm, but it excludes only
 /// the member that it names, or all if it names none.
-fn unusable_data_reason(status: &MemberStatus, scratch: bool) -> Option<&'static str> {
+pub(super) fn unusable_data_reason(status: &MemberStatus, scratch: bool) -> Option<&'static str> {
     let corrupt = |alarm: Alarm| {
         alarm.kind == CORRUPT && alarm.about.is_none_or(|about| about == status.member_id)
     };
@@ -261,7 +261,7 @@ fn unusable_data_reason(status: &MemberStatus, scratch: bool) -> Option<&'static
 }
 
 /// Streams the snapshot to a file and checks its checksum. Returns the file's SHA-256 and length.
-async fn stream_snapshot_to_file(
+pub(super) async fn stream_snapshot_to_file(
     api: &mut EtcdConnection,
     to: &Path,
     what: &str,

@@ -1,4 +1,4 @@
-//! Streams a backup from a member's host to the bucket, then applies the retention.
+//! Streams a backup from a member's host, or from the server's disk, to the bucket, then applies the retention.
 
 use futures::{StreamExt as _, TryStreamExt as _, future::try_join, stream};
 use object_store::{MultipartUpload, ObjectStoreExt as _, PutPayload};
@@ -122,8 +122,7 @@ async fn read_part(
 }
 
 fn missing_or_corrupt_failure(host: HostBackups<'_>) -> Failure {
-    let message =
-        format!("this run's backup of {} is missing or corrupt on its host", host.member.name);
+    let message = format!("this run's backup of {} is missing or corrupt", host.member.name);
     Failure::new(ErrorKind::NotFound, message)
 }
 

@@ -2,6 +2,9 @@
 //!
 //! Only a snapshot with a metadata file counts as a backup. The metadata is written first and removed last, so no
 //! snapshot is orphaned.
+//!
+//! If quorate cannot reach the members' data, the backups are on the server, as `<backups.dir>/kept/<cluster>/<run>.db`.
+//! All members share that folder, because each run backs up only one of them.
 
 use std::{
     fs::{self, File},
@@ -31,7 +34,7 @@ use quorate_domain::{
         id::{EtcdId, MemberName, RunId},
         time::Time,
     },
-    inventory::{Backups, Cluster, Member},
+    inventory::{Backups, Cluster, Member, platform::PlatformCapability},
     rules::action::{ErrorKind, Failure},
 };
 
@@ -46,7 +49,12 @@ pub(crate) struct BackupMetadata {
     pub(crate) snapshot: Json,
 }
 
-/// The backups of one member.
+/// Whether a cluster's backups are on the server instead of its members' hosts or volumes.
+pub(crate) fn are_kept_on_server(cluster: &Cluster) -> bool {
+    !cluster.etcd.capabilities().contains(&PlatformCapability::ReadData)
+}
+
+/// The backups of one member, or all those of a cluster on the server.
 #[derive(Clone, Debug)]
 pub(crate) struct MemberBackupStore {
     pub(crate) dir: PathBuf,
@@ -56,7 +64,10 @@ pub(crate) struct MemberBackupStore {
 impl MemberBackupStore {
     pub(crate) fn for_member(cluster: &Cluster, member: &Member) -> Self {
         let limits = cluster.etcd.backups.clone();
-        let dir = limits.dir.join("kept").join(cluster.name.as_str()).join(member.name.as_str());
+        let mut dir = limits.dir.join("kept").join(cluster.name.as_str());
+        if !are_kept_on_server(cluster) {
+            dir.push(member.name.as_str());
+        }
         Self { dir, limits }
     }
 
@@ -99,6 +110,16 @@ impl MemberBackupStore {
             self.backup_path(*run).exists() && notes.iter().all(|note| note.run != *run)
         })
         .collect()
+    }
+
+    /// The runs whose backup has a lower revision than the one before it, as after the cluster restarted empty. The
+    /// retention can treat them as rebuilds, to spare what may be the last copy of the old data.
+    pub(crate) fn runs_after_revision_drops(&self) -> Result<Vec<RunId>, Failure> {
+        let mut notes = self.list_metadata()?;
+        notes.retain(|note| self.backup_path(note.run).exists());
+        let revision = |note: &BackupMetadata| note.snapshot["revision"].as_i64();
+        let drops = notes.windows(2).filter(|pair| revision(&pair[0]) < revision(&pair[1]));
+        Ok(drops.map(|pair| pair[0].run).collect())
     }
 
     /// Removes the backups beyond `keep` and `max_age`, and returns their runs. The backup of the current run, `own`,
@@ -228,6 +249,24 @@ impl HostRequest for NewestBackup {
 mod tests {
     use super::*;
     use crate::testing::{missing_tools, mk_cluster};
+
+    #[test]
+    fn backup_before_reset_is_spared() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut cluster = mk_cluster(dir.path(), &[1, 2, 3], missing_tools());
+        cluster.etcd.backups.keep = 1;
+        let store = MemberBackupStore::for_member(&cluster, &cluster.etcd.members[0]);
+        for (number, revision) in [(1, 800), (2, 900), (3, 1), (4, 5)] {
+            let (run, from) = (RunId(uuid::Uuid::from_u128(number)), dir.path().join("snapshot"));
+            fs::write(&from, "keys").unwrap();
+            let snapshot = serde_json::json!({"revision": revision});
+            store.put(&from, &BackupMetadata { run, at: Time(0), snapshot }).unwrap();
+            let drops = store.runs_after_revision_drops().unwrap();
+            store.apply_retention(run, &drops, Time(0)).unwrap();
+        }
+        let left = store.list_metadata().unwrap();
+        assert_eq!(left.iter().map(|note| note.run.0.as_u128()).collect::<Vec<_>>(), [4, 2]);
+    }
 
     #[test]
     fn retention_applies_count_age_and_space() {

@@ -14,7 +14,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use rustix::fs::OFlags;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
-use super::backups::{BackupMetadata, MemberBackupStore, matches_checksum};
+use super::backups::{BackupMetadata, MemberBackupStore, are_kept_on_server, matches_checksum};
 use crate::host::{
     process::command::DATA_DIR_TIMEOUT,
     questions::find_member,
@@ -41,31 +41,39 @@ pub(crate) struct HostBackups<'c> {
 }
 
 impl HostBackups<'_> {
+    /// Performs a request where the backups are.
+    async fn send<Q: HostRequest>(self, request: Q, limit: Duration) -> Result<Q::Answer, Failure> {
+        if are_kept_on_server(self.cluster) {
+            return request.execute_locally(self.cluster, limit).await;
+        }
+        request_on_host(self.cluster, &self.member.host, request, limit).await
+    }
+
     /// A backup's metadata, if the backup exists and matches its checksum.
     pub(crate) async fn verified_metadata(
         self,
         run: RunId,
     ) -> Result<Option<BackupMetadata>, Failure> {
         let request = VerifyBackup { member: self.member.name.clone(), run };
-        request_on_host(self.cluster, &self.member.host, request, DATA_DIR_TIMEOUT).await
+        self.send(request, DATA_DIR_TIMEOUT).await
     }
 
     /// Reads one chunk of a backup.
     pub(crate) async fn read(self, run: RunId, offset: u64) -> Result<Vec<u8>, Failure> {
         let request = ReadBackup { member: self.member.name.clone(), run, offset };
-        Ok(request_on_host(self.cluster, &self.member.host, request, CHUNK_TIMEOUT).await?.0)
+        Ok(self.send(request, CHUNK_TIMEOUT).await?.0)
     }
 
     /// Writes one chunk of a download. Offset 0 starts a new download.
     pub(crate) async fn write(self, offset: u64, bytes: Vec<u8>) -> Result<(), Failure> {
         let request = WriteBackup { member: self.member.name.clone(), offset, chunk: Chunk(bytes) };
-        request_on_host(self.cluster, &self.member.host, request, CHUNK_TIMEOUT).await
+        self.send(request, CHUNK_TIMEOUT).await
     }
 
     /// Keeps the download as a backup if it matches its checksum, and deletes it otherwise. Returns whether it matched.
     pub(crate) async fn commit_download(self, note: BackupMetadata) -> Result<bool, Failure> {
         let request = CommitBackup { member: self.member.name.clone(), note };
-        request_on_host(self.cluster, &self.member.host, request, DATA_DIR_TIMEOUT).await
+        self.send(request, DATA_DIR_TIMEOUT).await
     }
 }
 

@@ -1,4 +1,5 @@
-//! Reads the revision, members and applied index from a stopped member's database, without changing it.
+//! Reads the revision, members and applied index from a stopped member's database, without changing it. Also checks
+//! the structure of a snapshot, which is a copy of that database.
 //!
 //! The database lags behind the WAL, so its revision is a lower bound. Each WAL entry that it has not applied adds at
 //! most one revision, which gives an upper bound. These bounds are only displayed. A recovery reads the data through
@@ -6,7 +7,12 @@
 //!
 //! The format is bbolt's: a tree of pages whose root is named by the newer of two meta pages.
 
-use std::{fs::File, os::unix::fs::FileExt as _, sync::atomic::AtomicBool};
+use std::{
+    fs::File,
+    os::unix::fs::FileExt as _,
+    path::Path,
+    sync::atomic::{AtomicBool, Ordering},
+};
 
 use super::{files, paths::MemberRunPaths, wal_tail};
 use quorate_domain::{base::id::EtcdId, rules::action::Failure};
@@ -81,6 +87,41 @@ pub(crate) fn is_ahead_of_wal(places: &MemberRunPaths, stop: &AtomicBool) -> Res
         > Some(wal_tail::commit_index(&places.wal(), stop)?))
 }
 
+/// A summary of a snapshot, as `etcdutl snapshot status` 3.5 reports it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct SnapshotContents {
+    /// The revision of the last write, or 0 if there is none.
+    pub(crate) revision: i64,
+    /// The number of entries in all buckets.
+    pub(crate) entries: u64,
+}
+
+/// Reads every entry of a snapshot, with only one path through the tree in memory. `None` if a page is unreadable or
+/// misplaced, keys are out of order, etcd's buckets are missing, or `stop` is set.
+pub(crate) fn read_snapshot(path: &Path, stop: &AtomicBool) -> Option<SnapshotContents> {
+    let store = BoltDatabase::from_file(File::open(path).ok()?)?;
+    store.bucket_root_page(b"key").and(store.bucket_root_page(b"meta"))?;
+    let mut contents = SnapshotContents::default();
+    store.visit_entries(&store.read_page(store.root)?, 0, stop, &mut |name| {
+        let mut previous: Vec<u8> = Vec::new();
+        store.visit_entries(&store.bucket_root_page(name)?, 0, stop, &mut |key| {
+            if key <= previous.as_slice() {
+                return None;
+            }
+            key.clone_into(&mut previous);
+            contents.entries += 1;
+            if name == b"key" {
+                contents.revision = i64::from_be_bytes(*key.first_chunk()?);
+            }
+            Some(())
+        })
+    })?;
+    Some(contents)
+}
+
+/// Receives an entry's key. Returns `None` to end the traversal as failed.
+type EntryVisitor<'a> = dyn FnMut(&[u8]) -> Option<()> + 'a;
+
 struct BoltDatabase {
     file: File,
     page: u64,
@@ -120,6 +161,31 @@ impl BoltDatabase {
         Some(true)
     }
 
+    /// Visits all entries under a page, in order. `None` if the tree is damaged or `stop` is set.
+    fn visit_entries(
+        &self,
+        page: &[u8],
+        depth: usize,
+        stop: &AtomicBool,
+        visit: &mut EntryVisitor<'_>,
+    ) -> Option<()> {
+        let is_tree_page = is_leaf(page) || (is_branch(page) && element_count(page)? > 0);
+        if !is_tree_page || depth == DEPTH_MAX || stop.load(Ordering::Relaxed) {
+            return None;
+        }
+        for at in 0..element_count(page)? {
+            if is_leaf(page) {
+                element_value(page, at)?;
+                visit(element_key(page, at)?)?;
+            } else {
+                let id = child_page_id(page, at)?;
+                let child = self.read_page(id).filter(|child| read_u64_le(child, 0) == Some(id))?;
+                self.visit_entries(&child, depth + 1, stop, visit)?;
+            }
+        }
+        Some(())
+    }
+
     fn read_page(&self, id: u64) -> Option<Vec<u8>> {
         let at = id.checked_mul(self.page)?;
         let mut head = [0; HEADER_BYTES];
@@ -155,7 +221,7 @@ impl BoltDatabase {
                 let is_it = wanted.is_none_or(|wanted| element_key(&page, at) == Some(wanted));
                 return is_it.then_some((page, at));
             }
-            page = self.read_page(read_u64_le(&page, HEADER_BYTES + at * HEADER_BYTES + 8)?)?;
+            page = self.read_page(child_page_id(&page, at)?)?;
         }
         None
     }
@@ -194,6 +260,15 @@ fn is_leaf(page: &[u8]) -> bool {
     page.get(8).is_some_and(|kind| kind & 2 != 0)
 }
 
+fn is_branch(page: &[u8]) -> bool {
+    page.get(8) == Some(&1)
+}
+
+/// The ID of the page that an element of a branch page points to.
+fn child_page_id(page: &[u8], at: usize) -> Option<u64> {
+    read_u64_le(page, HEADER_BYTES + at * HEADER_BYTES + 8)
+}
+
 /// The offset and length of an element's key. In a leaf, the value follows the key.
 fn key_offset_and_length(page: &[u8], at: usize) -> Option<(usize, usize)> {
     let element = HEADER_BYTES + at * HEADER_BYTES;
@@ -219,4 +294,36 @@ fn read_u32_le(bytes: &[u8], at: usize) -> Option<u32> {
 
 fn read_u64_le(bytes: &[u8], at: usize) -> Option<u64> {
     bytes.get(at..)?.first_chunk().copied().map(u64::from_le_bytes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A snapshot of etcd 3.5 after eight writes. Its keys are in the leaf pages 5, 2 and 6, under the branch page 7.
+    const SNAPSHOT: &[u8] = include_bytes!("../../../../tests/fixtures/etcd-snapshot.db");
+    const PAGE: usize = 4096;
+
+    fn read_edited(edit: impl FnOnce(&mut Vec<u8>)) -> Option<SnapshotContents> {
+        let (mut bytes, file) = (SNAPSHOT.to_vec(), tempfile::NamedTempFile::new().unwrap());
+        edit(&mut bytes);
+        std::fs::write(file.path(), bytes).unwrap();
+        read_snapshot(file.path(), &AtomicBool::new(false))
+    }
+
+    #[test]
+    fn snapshot_contents_match_etcdutl() {
+        assert_eq!(read_edited(|_| {}), Some(SnapshotContents { revision: 9, entries: 16 }));
+    }
+
+    #[test]
+    fn damaged_snapshot_is_refused() {
+        let second_child = 7 * PAGE + 2 * HEADER_BYTES + 8;
+        assert_eq!(read_edited(|bytes| bytes.truncate(7 * PAGE)), None, "truncated");
+        assert_eq!(read_edited(|bytes| bytes[..2 * PAGE].fill(0)), None, "no meta page");
+        assert_eq!(read_edited(|bytes| bytes[2 * PAGE..3 * PAGE].fill(0)), None, "a zeroed leaf");
+        assert_eq!(read_edited(|bytes| bytes[2 * PAGE] = 3), None, "a misplaced leaf");
+        assert_eq!(read_edited(|bytes| bytes[second_child] = 5), None, "a repeated leaf");
+        assert_eq!(read_edited(|bytes| bytes[second_child] = 7), None, "a cycle");
+    }
 }
