@@ -70,4 +70,12 @@ spec:
     # A rebuild also repairs a cluster of one whose second voter never started. That always needs approval.
     - {playbook: etcd-rebuild-hosts, after: 0s, when: '"host_access" in cluster.etcd.capabilities && etcd.verdict != "single"'}
     - {playbook: etcd-rebuild-statefulset, when: 'cluster.etcd.layout == "statefulset" && etcd.verdict != "single"'}
+    # Without access to the members, quorate cannot rebuild. It saves the best reachable survivor's data, once per incident.
+    - playbook: etcd-save-survivor
+      mode: auto
+      let:
+        serving: 'etcd.alive.filter(m, etcd.members[m].serving && has(etcd.members[m].revision))'
+        best: 'serving.filter(m, serving.all(v, etcd.members[v].revision <= etcd.members[m].revision))'
+      when: '!("read_data" in cluster.etcd.capabilities) && ledger.incident_attempts == 0 && size(best) > 0'
+      with: {member: "${best[0]}"}
   approval: {role: approver, timeout: 15m}

@@ -41,6 +41,8 @@ fn shipped_rules() -> rules::Rules {
 fn shipped_playbooks_derive_their_needs() {
     let rules = shipped_rules();
     for (playbook, expected) in [
+        ("etcd-backup", ""),
+        ("etcd-save-survivor", ""),
         ("etcd-leaderless", ""),
         ("etcd-promote-member", ""),
         ("node-restart-kubelet", ""),

@@ -95,7 +95,8 @@ fn doctor_advice(cluster: &Cluster) -> String {
 }
 
 /// Lists the playbooks of the etcd responses that can work on the cluster, and those that host access would add.
-/// Playbooks that repair by switching power are left out unless it is configured. `None` for a cluster without etcd.
+/// Playbooks that repair by switching power are left out unless it is configured, and so are those that only take a
+/// backup. `None` for a cluster without etcd.
 pub fn describe_etcd_repairs(
     cluster: &Cluster,
     rules: &Rules,
@@ -115,7 +116,9 @@ pub fn describe_etcd_repairs(
     for playbook in names.into_iter().filter_map(|name| rules.playbooks.get(name)) {
         let is_about_power = playbook.destroys == DestructionLevel::Nothing
             && playbook.action_calls().into_iter().any(switches_power);
-        if is_about_power && !cluster.has_power() {
+        let is_backup = playbook.destroys == DestructionLevel::Nothing
+            && playbook.action_calls().iter().any(|call| call.traits.measures);
+        if is_backup || (is_about_power && !cluster.has_power()) {
             continue;
         }
         if why_unsuitable(playbook, cluster, catalogue).is_none() {

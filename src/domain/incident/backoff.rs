@@ -111,6 +111,13 @@ impl Ledger {
         self.total.values().sum()
     }
 
+    /// The attempts that ended since the subject became unhealthy, except cancelled ones.
+    pub(crate) fn attempts_since_unhealthy(&self) -> usize {
+        let Some(since) = self.unhealthy_since else { return 0 };
+        let counts = |one: &&Attempt| one.at >= since && one.outcome != Outcome::Cancelled;
+        self.recent.iter().filter(counts).count()
+    }
+
     /// When the last successful attempt ended.
     pub fn last_success(&self) -> Option<Time> {
         self.last_matching(|one| one.outcome == Outcome::Succeeded).map(|one| one.at)

@@ -325,8 +325,10 @@ fn condition_value(condition: &NodeCondition) -> Value {
 
 /// Builds the variable `ledger` from a subject's repair history.
 pub fn ledger_value(ledger: &Ledger, open_loss: bool, now: Time) -> Value {
+    let in_incident = ledger.attempts_since_unhealthy();
     let mut fields = vec![
         ("attempts", saturating_int_value(ledger.total_attempts())),
+        ("incident_attempts", Value::Int(i64::try_from(in_incident).unwrap_or(i64::MAX))),
         ("open_loss", Value::Bool(open_loss)),
     ];
     fields.extend(ledger.last_success().map(|at| ("last_success", Value::Time(at.0))));

@@ -36,6 +36,7 @@ const VARIABLES: &[(&str, &str)] = &[
     ("signals.NAME.labels[NAME]", "A label of the signal's alerts."),
     ("ledger", "In responses: the repair history of the incident's subject."),
     ("ledger.attempts", "The number of repair attempts."),
+    ("ledger.incident_attempts", "The number of attempts in the open incident, except cancelled ones."),
     ("ledger.last_success", "When the last repair succeeded."),
     ("ledger.unhealthy_for", "How long the subject has been unhealthy."),
     ("ledger.open_loss", "Whether the cluster has an unacknowledged loss record."),

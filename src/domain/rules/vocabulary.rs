@@ -125,6 +125,7 @@ fn ledger_type() -> Type {
     Type::record([
         ("attempts", Type::Int),
         ("last_success", Type::Time),
+        ("incident_attempts", Type::Int),
         ("unhealthy_for", Type::Duration),
         ("open_loss", Type::Bool),
     ])

@@ -8,4 +8,5 @@ mod incidental;
 pub(crate) mod manual_runs;
 mod preemption;
 mod scripts;
+mod survivor_backup;
 mod unknown_arguments;

@@ -375,7 +375,12 @@ fn every_playbook_has_its_cases() {
         let Some(name) = name.strip_prefix("playbooks/") else { continue };
         let is_of = |playbook: &str| name == format!("{playbook}.yaml");
         let has_case = CASES.iter().any(|case| is_of(case.playbook));
-        assert!(has_case || CALLEE_PLAYBOOKS.into_iter().any(is_of), "no case of {name}");
+        // These properties expect a repaired cluster. `playbooks::survivor_backup` tests the playbook that repairs nothing.
+        let is_exempt = is_of("etcd-save-survivor");
+        assert!(
+            has_case || is_exempt || CALLEE_PLAYBOOKS.into_iter().any(is_of),
+            "no case of {name}"
+        );
     }
 }
 

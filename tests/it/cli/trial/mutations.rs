@@ -39,6 +39,9 @@ const NOT_MODELLED: &[(&str, &[&str])] = &[
     // These run only if an earlier run left the member masked.
     ("etcd-restart-member", &["unblock"]),
     ("etcd-start-members", &["unblock"]),
+    // These run only on a cluster that has nothing but endpoints.
+    ("etcd-backup", &["save"]),
+    ("etcd-save-survivor", &["save", "s3_upload"]),
     // These need the parameters of a manual run.
     ("node-replace", &["out_of_service", "in_service", "replace"]),
 ];
