@@ -13,5 +13,6 @@ mod forced;
 pub(crate) mod losses;
 mod lost_majority;
 mod prepared;
+pub(crate) mod server_backups;
 mod survivors;
 mod unsettled_version;

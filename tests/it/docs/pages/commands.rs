@@ -28,6 +28,11 @@ const TESTED_ELSEWHERE: &[(&str, &str, &str)] = &[
     ("quorate doctor", "tests/lab/operations/package.rs", "quorate doctor"),
     ("quorate init ", "tests/lab/init/mod.rs", r#"&["init"]"#),
     ("quorate run etcd-backup ", "tests/lab/rebuild/bucket.rs", r#"&["etcd-backup"]"#),
+    (
+        "quorate run etcd-save-survivor ",
+        "tests/lab/rebuild/server_backups.rs",
+        r#"["etcd-save-survivor", "#,
+    ),
     ("quorate run node-drain ", "tests/lab/kubernetes/managed.rs", r#"&["node-drain", "#),
     ("quorate approve RUN --reason \"reviewed\"", "tests/lab/kubernetes/managed.rs", "approve("),
     ("quorate store copy ", "tests/lab/replicas/store.rs", r#""store", "copy""#),

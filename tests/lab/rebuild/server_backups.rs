@@ -1,0 +1,123 @@
+//! Backups of a cluster that has only endpoints, which are streamed to the server.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use serde_json::{Value, json};
+
+use super::bucket::{S3_SETTINGS_POINTER, await_all_lost, run_until};
+use crate::{
+    harness::{
+        GENEROUS_TIMEOUT, LabEtcd, LabEtcdBuilder, LabS3Server, LabTools, QuorateSetup,
+        eventually_some,
+    },
+    kubernetes::rbac::approve,
+    steps::{
+        CLUSTER, SHORT_GRACE, attest, auto_mode_setup, await_decision_reason,
+        await_healthy_at_revision, await_member_at, await_run, await_verdict, incidents, runs,
+        send_quorum_alert,
+    },
+};
+
+/// A configuration with only the members' client URLs, and a backup directory that does not exist yet.
+pub(crate) fn endpoints_setup(etcd: &LabEtcd) -> QuorateSetup {
+    let endpoints: Vec<_> = etcd.members().iter().map(|member| &member.client).collect();
+    let setup = QuorateSetup::for_cluster(etcd, CLUSTER);
+    let section = json!({"endpoints": endpoints, "backups": {"dir": setup.dir().join("backups")}});
+    setup.set("/clusters/0/etcd", section).unset("/clusters/0/hosts")
+}
+
+/// The file on the server with a run's backup.
+fn backup_path(backups: &Path, run: &Value) -> PathBuf {
+    backups.join("kept").join(CLUSTER).join(format!("{}.db", run["id"].as_str().unwrap()))
+}
+
+/// Asserts that etcdutl and the backup's metadata both report this revision.
+#[track_caller]
+fn assert_holds_revision(backup: &Path, revision: i64) {
+    let mut etcdutl = Command::new(&LabTools::find().etcdutl);
+    let output = etcdutl.args(["snapshot", "status", "-w", "json"]).arg(backup).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let status: Value = serde_json::from_slice(&output.stdout).unwrap();
+    let metadata = fs::read(backup.with_extension("json")).unwrap();
+    let metadata: Value = serde_json::from_slice(&metadata).unwrap();
+    assert_eq!(status["revision"], revision);
+    assert_eq!(metadata["snapshot"]["revision"], revision);
+}
+
+#[test]
+#[ignore = "tier: full, versions"]
+fn server_backup_restores_on_hosts() {
+    let (s3, etcd) = (LabS3Server::start(), LabEtcdBuilder::with_members(3).start());
+    let mut server = endpoints_setup(&etcd)
+        .set("/clusters/0/etcd/backups/keep", json!(1))
+        .set(S3_SETTINGS_POINTER, s3.settings())
+        .set("/clusters/0/schedule", json!({"etcd-backup": "6h"}))
+        .start();
+    let backups = server.path("backups");
+    let scheduled = backup_path(&backups, &await_run(&server, &["succeeded"]));
+    assert!(scheduled.exists());
+
+    // The second backup is taken with a member down, and replaces the first.
+    etcd.put_many("m1", "k", 100);
+    let revision = etcd.put_megabytes("m1", 9); // Large enough for a multipart upload.
+    await_healthy_at_revision(&server, revision);
+    etcd.kill9("m3");
+    etcd.wait_leader();
+    await_verdict(&server, "degraded");
+    let run = run_until(&server, &["etcd-backup"], "succeeded");
+    let backup = backup_path(&backups, &run);
+    assert_holds_revision(&backup, revision);
+    assert!(!scheduled.exists());
+    let uploaded = s3.get(&format!("etcd/{CLUSTER}/{}.db", run["id"].as_str().unwrap()));
+    assert!(uploaded.eq(&fs::read(&backup).unwrap()), "the bucket's copy differs");
+    let bytes = server.metric("quorate_backup_bytes", &[("cluster", CLUSTER)]);
+    assert_eq!(bytes, Some(f64::from(u32::try_from(uploaded.len()).unwrap())));
+    server.sigterm();
+
+    etcd.destroy("m1");
+    etcd.destroy("m2");
+    etcd.wipe("m3");
+    let with_hosts = auto_mode_setup(&etcd).set(S3_SETTINGS_POINTER, s3.settings()).start();
+    await_verdict(&with_hosts, "forming");
+    attest(&with_hosts, &["m1", "m2", "m3"]);
+    await_all_lost(&with_hosts);
+    approve(&with_hosts, &run_until(&with_hosts, &["etcd-restore-backup"], "awaiting_approval"));
+    await_run(&with_hosts, &["succeeded"]);
+    assert_eq!(etcd.count_keys("m2", "k"), Some(100));
+}
+
+#[test]
+#[ignore = "tier: full, versions"]
+fn survivor_is_saved_without_leader() {
+    let etcd = LabEtcdBuilder::with_members(3).start();
+    let quorate = endpoints_setup(&etcd).with_grace_period(SHORT_GRACE).start();
+    let revision = etcd.put_many("m1", "k", 100);
+    await_member_at(&etcd, "m2", revision);
+    await_healthy_at_revision(&quorate, revision);
+    etcd.kill9("m1");
+    etcd.kill9("m3");
+    etcd.wait_leaderless("m2");
+    await_verdict(&quorate, "lost");
+    send_quorum_alert(&quorate);
+
+    let run = eventually_some(GENEROUS_TIMEOUT, "the run ends", || {
+        runs(&quorate).into_iter().find(|run| !run["outcome"].is_null())
+    });
+    assert_eq!(run["playbook"], "etcd-save-survivor");
+    assert_eq!(run["state"], "failed", "{run:#}");
+    let backup = backup_path(&quorate.path("backups"), &run);
+    assert_holds_revision(&backup, revision);
+    let message = run["failure"]["message"].as_str().unwrap();
+    assert!(message.contains(backup.to_str().unwrap()), "{message}");
+    await_decision_reason(&quorate, "no_playbook");
+    assert!(incidents(&quorate, "etcd-quorum-lost")[0]["outcome"].is_null());
+
+    let again = ["etcd-save-survivor", "--set", "member=m2", "--override", "backoff"];
+    let manual = run_until(&quorate, &again, "failed");
+    assert_ne!(manual["id"], run["id"]);
+    assert_holds_revision(&backup_path(&quorate.path("backups"), &manual), revision);
+}
