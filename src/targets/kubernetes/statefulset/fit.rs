@@ -192,6 +192,13 @@ pub(crate) async fn run_preflight_checks(cluster: &Cluster) -> Vec<Finding> {
             None => {
                 Ok("the StatefulSet can be scaled, and its pods can be configured to join".into())
             }
+            Some(HoldAnnotation { run, only: Some(member), .. }) => Err(format!(
+                "The StatefulSet is held by {}. Do not scale it or apply manifests to it. If that run has ended, run \
+                 `quorate run etcd-rejoin-pod --cluster {} --set member={member} --reason '…'`, or \
+                 etcd-grow-statefulset if {member} is already a voter.",
+                run.short(),
+                cluster.name
+            )),
             Some(held) => Err(format!(
                 "The StatefulSet is held by {}. Do not scale it or apply manifests to it. If that run has ended and \
                  the cluster has a leader, {GROW_ADVICE}.",

@@ -54,6 +54,9 @@ pub(super) struct HoldAnnotation {
     pub(super) container: Json,
     /// How new pods are currently started.
     start: PodStartMode,
+    /// The one member that the run repairs, if the set is held without scaling.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) only: Option<String>,
 }
 
 impl HoldAnnotation {
@@ -121,8 +124,9 @@ impl LiveStatefulSet<'_> {
     }
 
     /// Takes control of the `StatefulSet` for a run: saves its settings in an annotation and switches it to `OnDelete`,
-    /// so that template changes replace no pods. Original settings that an earlier run saved are kept.
-    pub(super) async fn acquire_hold(&self, run: RunId) -> Result<(), Failure> {
+    /// so that template changes replace no pods. Original settings that an earlier run saved are kept. With `only`,
+    /// the run may stop and start just that member, in place.
+    pub(super) async fn acquire_hold(&self, run: RunId, only: Option<&str>) -> Result<(), Failure> {
         if let Some(druid) = self.druid_owner().await? {
             set_pause_markers(&druid, &DRUID_PAUSE_ANNOTATIONS, &run.to_string()).await?;
         }
@@ -140,7 +144,9 @@ impl LiveStatefulSet<'_> {
                     .collect(),
                 name: own["name"].clone(),
                 start: PodStartMode::Own,
+                only: None,
             });
+            held.only = only.map(str::to_owned);
             held.earlier.extend(Some(held.run).filter(|earlier| *earlier != run));
             let spec = json!({"updateStrategy": {"type": "OnDelete", "rollingUpdate": null}});
             self.hold_patch(
@@ -213,6 +219,17 @@ impl LiveStatefulSet<'_> {
             )));
         }
         Ok(held)
+    }
+
+    /// Whether the run stops and starts `member` in place instead of by scaling. Fails unless the run holds the set, or
+    /// if it holds the set for another member.
+    pub(super) fn is_held_in_place(&self, run: RunId, member: &str) -> Result<bool, Failure> {
+        match self.require_own_hold(&self.object, run)?.only {
+            Some(only) if only != member => Err(conflict(format!(
+                "the StatefulSet is held to repair {only}, so {member} is left alone"
+            ))),
+            only => Ok(only.is_some()),
+        }
     }
 
     /// Scales the set to the ordinals that `to` computes from the current ones. Returns whether anything changed.

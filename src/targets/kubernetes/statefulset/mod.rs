@@ -10,11 +10,14 @@
 //! its data to ordinal 0 would need two volumes in one pod, and they may be in different zones. Binding its volume to
 //! another claim would need permission to change volumes, and a failed step would lose the data under the `Delete`
 //! reclaim policy.
+//!
+//! The repair of a single member does not scale the set at all; see the `in_place` module.
 
 pub(crate) mod actions;
 mod entry_point;
 pub(crate) mod fit;
 mod hold;
+mod in_place;
 pub(crate) mod lease;
 pub(crate) mod look;
 pub(crate) mod patience;

@@ -12,6 +12,9 @@ use quorate_domain::inventory::Member;
 /// The container fields that determine how etcd is started.
 pub(super) const STARTUP_FIELDS: [&str; 3] = ["command", "args", "env"];
 
+/// The invalid `initial-cluster-state` that keeps etcd from starting.
+const SHUT_STATE: &str = "held-by-quorate";
+
 fn command_and_args(container: &Json) -> impl Iterator<Item = &str> {
     array_items(&container["command"])
         .chain(array_items(&container["args"]))
@@ -46,6 +49,24 @@ pub(super) fn lists_peer_urls(container: &Json, members: &[Member]) -> bool {
     command_and_args(container).chain(values).any(names)
 }
 
+/// Whether a container was created in the mode [`PodStartMode::Shut`].
+pub(super) fn is_shut(container: &Json) -> bool {
+    let values = array_items(&container["env"]).filter_map(|one| one["value"].as_str());
+    command_and_args(container).chain(values).any(|word| word.ends_with(SHUT_STATE))
+}
+
+/// An `initial-cluster` value with which only `joiner` can start without data.
+///
+/// etcd must find its own name in the value, but matches the other members by their peer URLs. With their real names, a
+/// voter that lost its volume during the join would start under its old ID and vote without its data.
+pub(super) fn admitting_only(joiner: &str, initial_cluster: &str) -> String {
+    let entries = initial_cluster.split(',').map(|entry| match entry.split_once('=') {
+        Some((name, _)) if name == joiner => entry.to_owned(),
+        Some(_) | None => format!("other-{entry}"),
+    });
+    entries.collect::<Vec<_>>().join(",")
+}
+
 /// How new pods are started.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -67,7 +88,7 @@ impl PodStartMode {
         let (state, members) = match self {
             Self::Own => return Ok(own.clone()),
             Self::Barred => ("existing", PLACEHOLDER_INITIAL_CLUSTER),
-            Self::Shut => ("held-by-quorate", PLACEHOLDER_INITIAL_CLUSTER),
+            Self::Shut => (SHUT_STATE, PLACEHOLDER_INITIAL_CLUSTER),
             Self::Joining(members) => ("existing", members.as_str()),
         };
         if has_flag(own, "config-file") {
@@ -193,6 +214,24 @@ mod tests {
         ] {
             assert!(script(own).is_err(), "{own}");
         }
+    }
+
+    #[test]
+    fn shut_container_is_recognised() {
+        for own in [json!({"args": ["--initial-cluster-state=new"]}), json!({"command": ["etcd"]})]
+        {
+            let modes = [PodStartMode::Own, PodStartMode::Barred, PodStartMode::Shut];
+            let shut = modes.map(|mode| is_shut(&mode.apply_to_container(&own).unwrap()));
+            assert_eq!(shut, [false, false, true], "{own}");
+        }
+    }
+
+    #[test]
+    fn only_joiner_keeps_its_name() {
+        assert_eq!(
+            admitting_only("etcd-1", "etcd-0=http://a,etcd-1=http://b,etcd-10=http://c"),
+            "other-etcd-0=http://a,etcd-1=http://b,other-etcd-10=http://c"
+        );
     }
 
     /// Covers requirement E18 (tests/README.md).

@@ -79,12 +79,17 @@ impl LiveStatefulSet<'_> {
         json!({"metadata": {"name": helper_pod_name(member.name.as_str()), "labels": labels}, "spec": spec})
     }
 
-    /// Ensures that the member's helper pod is running. Returns `false` if the member has no volume.
-    async fn ensure_helper_pod(&self, member: &Member, run: RunId) -> Result<bool, Failure> {
+    /// Whether the member's `PersistentVolumeClaim` exists and is bound.
+    pub(super) async fn has_bound_volume(&self, member: &Member) -> Result<bool, Failure> {
         let claim =
             self.volume_claim_name(member).map_err(|why| Failure::new(ErrorKind::Invalid, why))?;
         let claim = self.find_object("persistentvolumeclaims", &claim).await?;
-        if claim.is_none_or(|claim| claim["status"]["phase"] != "Bound") {
+        Ok(claim.is_some_and(|claim| claim["status"]["phase"] == "Bound"))
+    }
+
+    /// Ensures that the member's helper pod is running. Returns `false` if the member has no volume.
+    async fn ensure_helper_pod(&self, member: &Member, run: RunId) -> Result<bool, Failure> {
+        if !self.has_bound_volume(member).await? {
             return Ok(false);
         }
         let own = helper_pod_name(member.name.as_str());

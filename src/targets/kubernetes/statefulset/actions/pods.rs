@@ -3,13 +3,14 @@
 //! With `OrderedReady`, a `StatefulSet` removes no pod while another is unready. quorate therefore deletes each pod
 //! itself after scaling down.
 
-use std::{ops::Range, time::Duration};
+use std::ops::Range;
 
 use super::{StatefulSetAction, action_spec};
 use crate::{
     dispatch::action::{ActionContext, done_without_output, member_arg, optional_arg},
     etcd::probe::http_endpoints::check_peer_port,
     kubernetes::statefulset::{
+        in_place,
         set::{
             LiveStatefulSet, container_status, ordinal_range, wait_until_unblocked, why_not_running,
         },
@@ -26,9 +27,6 @@ use quorate_domain::{
     safety::Role,
 };
 
-/// How long to wait for the `StatefulSet` to create a pod.
-const POD_CREATION_TIMEOUT: Duration = Duration::from_secs(10);
-
 pub(super) fn pod_actions() -> Vec<StatefulSetAction> {
     let open = action_spec(
         "statefulset.open",
@@ -44,7 +42,8 @@ pub(super) fn pod_actions() -> Vec<StatefulSetAction> {
         "statefulset.stop",
         ChangeScope::Service,
         "Scales the StatefulSet down by this member, which must have the lowest or highest running ordinal, and \
-         waits until its pod is gone.",
+         waits until its pod is gone. If the StatefulSet is held for this member alone, replaces its pod with one in \
+         which etcd cannot start instead.",
     )
     .with_args(vec![member_arg()])
     .undone_by("statefulset.start")
@@ -56,7 +55,8 @@ pub(super) fn pod_actions() -> Vec<StatefulSetAction> {
     let start = action_spec(
         "statefulset.start",
         ChangeScope::Service,
-        "Scales the StatefulSet up by this member, whose ordinal must be adjacent to the running ones.",
+        "Scales the StatefulSet up by this member, whose ordinal must be adjacent to the running ones. If the \
+         StatefulSet is held for this member alone, replaces its pod instead.",
     )
     .with_args(vec![
         member_arg(),
@@ -80,12 +80,12 @@ pub(super) fn pod_actions() -> Vec<StatefulSetAction> {
         StatefulSetAction {
             spec: stop,
             act: |on| Box::pin(self::stop(on)),
-            typed: &["patch SET [replicas and ordinals.start without POD]", "delete pod POD"],
+            typed: &["patch SET [so that POD does not run etcd]", "delete pod POD"],
         },
         StatefulSetAction {
             spec: start,
             act: |on| Box::pin(self::start(on)),
-            typed: &["patch SET [replicas and ordinals.start with POD]"],
+            typed: &["patch SET [so that POD runs etcd; a stopped pod is replaced]"],
         },
         StatefulSetAction {
             spec: renew,
@@ -122,6 +122,10 @@ fn range_with_ordinal(all: Range<u64>, ordinal: u64) -> Option<Range<u64>> {
 
 async fn stop(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     let (set, member) = (LiveStatefulSet::fetch(on.cluster).await?, on.member()?);
+    if set.is_held_in_place(on.call.run, member.name.as_str())? {
+        let stopped = Box::pin(in_place::stop_pod(on.cluster, on.call.run, member));
+        return stopped.await.map(done_without_output);
+    }
     let between = || {
         format!("{} cannot be stopped because its ordinal is between two running pods", member.name)
     };
@@ -138,7 +142,8 @@ async fn stop(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
 
 async fn start(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     let (set, member) = (LiveStatefulSet::fetch(on.cluster).await?, on.member()?);
-    set.require_own_hold(&set.object, on.call.run)?; // Check the hold before any waiting.
+    // This also checks the hold before any waiting.
+    let is_in_place = set.is_held_in_place(on.call.run, member.name.as_str())?;
     let beside = on.call.text("beside").and_then(|name| on.cluster.member(name));
     if let Some(other) = beside {
         // Wait until the running member `other` answers on its peer port. A pod without data exits only if an existing
@@ -153,15 +158,21 @@ async fn start(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
         )
     };
     let to = |all| range_with_ordinal(all, set.ordinal(member)).ok_or_else(apart);
-    let scale = async |set: &LiveStatefulSet<'_>| set.scale(on.call.run, to).await;
+    let create = async |set: &LiveStatefulSet<'_>| {
+        if is_in_place {
+            set.delete_outdated_pod(member).await
+        } else {
+            set.scale(on.call.run, to).await
+        }
+    };
     if on.call.text("state") == Some("down") {
         set.set_pod_start_mode(on.call.run, PodStartMode::Barred).await?;
-        return scale(&LiveStatefulSet::fetch(on.cluster).await?).await.map(done_without_output);
+        return create(&LiveStatefulSet::fetch(on.cluster).await?).await.map(done_without_output);
     }
     let changed = if set.is_joining() {
-        scale(&set).await?
+        create(&set).await?
     } else {
-        with_original_template(on, scale).await?
+        with_original_template(on, create).await?
     };
     if beside.is_none() {
         wait_for_peer_port(on, &set, member).await?;
@@ -180,15 +191,7 @@ async fn with_original_template(
     let made = async {
         let set = LiveStatefulSet::fetch(on.cluster).await?;
         let changed = work(&set).await?;
-        let is_there = || async {
-            let pod = set.find_object("pods", member.name.as_str()).await?;
-            Ok(pod.is_none().then(String::new))
-        };
-        // With `OrderedReady`, the pod is not created while a lower ordinal is unready, so a timeout is not an error.
-        tokio::time::timeout(POD_CREATION_TIMEOUT, wait_until_unblocked(is_there))
-            .await
-            .unwrap_or(Ok(()))
-            .map(|()| changed)
+        set.wait_for_pod_creation(member).await.map(|()| changed)
     };
     let made: Result<bool, Failure> = made.await;
     let barred = async {
@@ -227,13 +230,8 @@ async fn wait_for_peer_port(
 }
 
 async fn recreate_pod(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
-    let own = on.member()?.name.as_str();
-    let replace = async |set: &LiveStatefulSet<'_>| {
-        let now = set.wait_until_observed().await?;
-        let Some(pod) = set.find_object("pods", own).await? else { return Ok(false) };
-        let revision = &pod["metadata"]["labels"]["controller-revision-hash"];
-        Ok(*revision != now["status"]["updateRevision"] && set.delete_pod(own).await?)
-    };
+    let member = on.member()?;
+    let replace = async |set: &LiveStatefulSet<'_>| set.delete_outdated_pod(member).await;
     with_original_template(on, replace).await.map(done_without_output)
 }
 

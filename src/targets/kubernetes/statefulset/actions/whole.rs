@@ -5,7 +5,12 @@ use crate::{
     dispatch::action::{ActionContext, done_without_output, optional_arg, required_arg},
     kubernetes::{
         actions::controllers::gitops,
-        statefulset::{fit, hold::HoldAnnotation, set::LiveStatefulSet, template::PodStartMode},
+        statefulset::{
+            fit,
+            hold::HoldAnnotation,
+            set::LiveStatefulSet,
+            template::{self, PodStartMode},
+        },
     },
 };
 use quorate_domain::rules::{
@@ -21,11 +26,14 @@ fn probe_action_spec() -> ActionSpec {
         "Fails if the StatefulSet cannot be rebuilt. Returns the order in which its pods can be stopped and \
          started.",
     )
-    .with_args(vec![optional_arg(
-        "around",
-        ArgType::Member,
-        "The member whose ordinal the stop and start order is measured from.",
-    )])
+    .with_args(vec![
+        optional_arg(
+            "around",
+            ArgType::Member,
+            "The member whose ordinal the stop and start order is measured from.",
+        ),
+        optional_arg("member", ArgType::Member, "Also fail if this member's pod cannot be replaced on its own."),
+    ])
     .with_output(Type::record([
         ("namespace", Type::Str),
         ("name", Type::Str),
@@ -35,13 +43,21 @@ fn probe_action_spec() -> ActionSpec {
     ]))
 }
 
-pub(super) fn set_level_actions() -> Vec<StatefulSetAction> {
-    let hold = action_spec(
+fn hold_action_spec() -> ActionSpec {
+    action_spec(
         "statefulset.hold",
         ChangeScope::Service,
         "Saves the StatefulSet's settings in an annotation, and prevents it from replacing pods or starting pods \
          without data. Suspends etcd-druid if it owns the StatefulSet.",
-    );
+    )
+    .with_args(vec![optional_arg(
+        "member",
+        ArgType::Member,
+        "Hold it for this member alone. Later steps then replace that pod, and never scale the StatefulSet.",
+    )])
+}
+
+pub(super) fn set_level_actions() -> Vec<StatefulSetAction> {
     let release = action_spec(
         "statefulset.release",
         ChangeScope::Service,
@@ -75,7 +91,7 @@ pub(super) fn set_level_actions() -> Vec<StatefulSetAction> {
             typed: &[],
         },
         StatefulSetAction {
-            spec: hold,
+            spec: hold_action_spec(),
             act: |on| Box::pin(hold_stateful_set(on)),
             typed: &[
                 "patch SET [updateStrategy: OnDelete; original settings saved in an annotation]",
@@ -114,6 +130,12 @@ async fn probe_stateful_set(on: ActionContext<'_>) -> Result<CallSuccess, Failur
     if let Some(why) = fit::rebuild_refusal_message(&set, on.cluster).await? {
         return Err(Failure::new(ErrorKind::RefusedByGuard, why));
     }
+    if let Some(member) = on.call.text("member").and_then(|name| on.cluster.member(name))
+        && let Some(why) = set.replacement_obstacle(on.cluster, member).await?
+    {
+        let message = format!("StatefulSet {}: {why}", set.named.name);
+        return Err(Failure::new(ErrorKind::RefusedByGuard, message));
+    }
     let around = on.call.text("around").and_then(|name| on.cluster.member(name));
     let middle = around.map(|member| set.ordinal(member));
     let others = on.cluster.etcd.members.iter().filter(|one| Some(set.ordinal(one)) != middle);
@@ -142,14 +164,19 @@ async fn set_pod_start_mode(
     joining: Option<&str>,
 ) -> Result<CallSuccess, Failure> {
     let set = LiveStatefulSet::fetch(on.cluster).await?;
-    let how = joining.map_or(PodStartMode::Barred, |all| PodStartMode::Joining(all.into()));
+    let only = HoldAnnotation::from_object(&set.object).and_then(|held| held.only);
+    let how = match (joining, only) {
+        (None, _) => PodStartMode::Barred,
+        (Some(all), None) => PodStartMode::Joining(all.into()),
+        (Some(all), Some(joiner)) => PodStartMode::Joining(template::admitting_only(&joiner, all)),
+    };
     set.set_pod_start_mode(on.call.run, how).await.map(done_without_output)
 }
 
 async fn hold_stateful_set(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     LiveStatefulSet::fetch(on.cluster)
         .await?
-        .acquire_hold(on.call.run)
+        .acquire_hold(on.call.run, on.call.text("member"))
         .await
         .map(|()| done_without_output(true))
 }
