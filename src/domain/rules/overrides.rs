@@ -223,18 +223,23 @@ impl<'d> RungChange<'d> {
     ) {
         let Some(node) = self.mode else { return };
         let mode = read_keyword(node, &Mode::ALL.map(Mode::label), sink).and_then(Mode::parse);
-        let destructive =
-            playbooks.iter().find(|playbook| playbook.destroys != DestructionLevel::Nothing);
-        if let Some(playbook) = destructive.filter(|_| mode == Some(Mode::Auto)) {
-            let message = format!("an override cannot remove the approval of {}", playbook.name);
+        let destroys = |rung: &Rung| {
+            let playbook = playbooks.iter().find(|playbook| playbook.name == rung.playbook);
+            playbook.is_some_and(|playbook| playbook.destroys != DestructionLevel::Nothing)
+        };
+        let is_auto = mode == Some(Mode::Auto);
+        if let Some(rung) = rungs.iter().find(|rung| is_auto && !rung.is_optional && destroys(rung))
+        {
+            let message = format!("an override cannot remove the approval of {}", rung.playbook);
             let help = "only `mode: auto` on the cluster runs a destructive playbook without approval; \
                         use `playbook` to select one that destroys nothing";
             return sink.add_help(&codes::UNASKED_DESTROYS, &node.span, message, help);
         }
         let is_named = self.playbook.is_some();
         for rung in rungs {
-            if is_named || !rung.is_optional || mode != Some(Mode::Auto) {
-                rung.mode = mode;
+            if is_named || !rung.is_optional || !is_auto {
+                // A destructive optional rung falls back to the cluster's mode, which may still request approval.
+                rung.mode = if is_auto && destroys(rung) { None } else { mode };
             }
         }
     }
