@@ -1,10 +1,10 @@
 # yaml-language-server: $schema=../schemas/playbook.schema.json
-# Grows a StatefulSet by one pod. The playbooks that hold the StatefulSet call this one.
+# Adds a stopped StatefulSet pod whose volume is empty. The playbooks that hold the StatefulSet call this one.
 apiVersion: quorate/v1
 kind: Playbook
 metadata:
   name: etcd-join-pod
-  description: Add the next StatefulSet pod as a learner and promote it.
+  description: Add an empty StatefulSet pod as a learner and promote it.
 spec:
   destroys: nothing
   params:

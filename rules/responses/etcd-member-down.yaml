@@ -11,7 +11,7 @@ spec:
   subject: [cluster]
   signals:
     members: '{alertname=~"etcdMembersDown|[eE]tcdNoLeader|KubeEtcd3MainNoLeader"}'      # etcdNoLeader fires per member
-  when: 'signals.members.firing > 0 && cluster.etcd.layout != "statefulset"'    # every rung needs a host
+  when: 'signals.members.firing > 0'
   memory: 30m
   stale_after: 8h5m
 
@@ -89,7 +89,7 @@ spec:
 
     # The member is a learner that was never promoted. etcd allows one learner at a time, so this precedes a rejoin.
     - playbook: etcd-promote-member
-      when: 'size(etcd.promotable) > 0'
+      when: 'size(etcd.promotable) > 0 && cluster.etcd.layout != "statefulset"'      # see etcd-rejoin-pod
       with:
         member: "${etcd.promotable[0]}"
 
@@ -106,5 +106,31 @@ spec:
       when: 'size(candidates) > 0'
       with:
         # The others take turns, so that one that fails does not block the rest.
+        member: "${size(learners) > 0 ? learners[0] : candidates[ledger.attempts % size(candidates)]}"
+
+    # A StatefulSet pod has lost its volume, or an operator has attested that its data is lost.
+    - playbook: etcd-replace-pod
+      mode: propose
+      optional: true
+      let:
+        # A voter that never started is left to etcd-rejoin-pod.
+        lost: 'etcd.lost.filter(m, etcd.members[m].started && m in etcd.reachable)'
+      when: 'cluster.etcd.layout == "statefulset" && size(lost) > 0'
+      with:
+        member: "${lost[0]}"
+
+    # A StatefulSet pod is not in the cluster, never started, or was left as a learner. A learner joins again instead of
+    # being promoted, because its pod may not match the template. A cluster of one is left to etcd-grow-statefulset.
+    - playbook: etcd-rejoin-pod
+      mode: propose
+      optional: true
+      let:
+        missing: 'etcd.promotable + etcd.joinable'
+        # As for etcd-rejoin-member, one of `removed_members` is chosen only to show why it stays out.
+        wanted: 'missing.filter(m, !(m in removed_members))'
+        candidates: 'size(wanted) > 0 ? wanted : missing'
+        learners: 'candidates.filter(m, etcd.members[m].learner)'
+      when: 'cluster.etcd.layout == "statefulset" && etcd.verdict != "single" && size(candidates) > 0'
+      with:
         member: "${size(learners) > 0 ? learners[0] : candidates[ledger.attempts % size(candidates)]}"
   approval: {role: operator, timeout: 1h}

@@ -240,7 +240,8 @@ fn reason_help(reason: Reason) -> &'static str {
         }
         Reason::Removed => {
             "A member of the inventory is not in the cluster, and may have been removed on purpose. To add it, run \
-             `quorate run etcd-rejoin-member --cluster CLUSTER --set member=MEMBER --reason '…'`."
+             `quorate run etcd-rejoin-member --cluster CLUSTER --set member=MEMBER --reason '…'`, or \
+             `etcd-rejoin-pod` for a StatefulSet."
         }
     }
 }

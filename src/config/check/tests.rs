@@ -48,6 +48,8 @@ fn shipped_playbooks_derive_their_needs() {
         ("node-restart-kubelet", ""),
         ("etcd-rebuild-statefulset", "control_members read_data"),
         ("etcd-restore-statefulset", "control_members read_data"),
+        ("etcd-replace-pod", "control_members read_data"),
+        ("etcd-rejoin-pod", "control_members read_data"),
         ("etcd-rebuild-hosts", "control_members read_data host_access"),
         ("etcd-start-members", "control_members read_data host_access"),
     ] {

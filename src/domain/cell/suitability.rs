@@ -28,7 +28,8 @@ pub(super) fn why_unsuitable(
     why_layout_is_unsuitable(playbook, cluster).or_else(|| {
         let why = cluster.etcd.why_incapable(&playbook.needed_capabilities(catalogue))?;
         let advice = if cluster.etcd.stateful_set().is_some() {
-            "The playbooks for a StatefulSet have names that end in `-statefulset`".to_owned()
+            "The playbooks for a StatefulSet have names that end in `-statefulset` or `-pod`"
+                .to_owned()
         } else {
             doctor_advice(cluster)
         };

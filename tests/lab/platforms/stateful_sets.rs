@@ -20,6 +20,7 @@ use crate::{
 };
 
 mod backups;
+mod single_pod;
 mod templates;
 
 const PLAYBOOK: &str = "etcd-rebuild-statefulset";

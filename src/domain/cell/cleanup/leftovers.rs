@@ -107,14 +107,7 @@ impl Cell {
         if self.inventory().etcd.stateful_set().is_some()
             && !self.is_in_rebuilt_cluster(run, member)
         {
-            // Advise a playbook instead of commands. Joining by hand would need a helper pod on each volume and a
-            // change to the pod template for each step.
-            let grow =
-                format!("quorate run etcd-grow-statefulset --cluster {} --reason '…'", self.name());
-            let what = format!(
-                "{what} Do not scale its StatefulSet, apply changes to it, or resume its owner or GitOps controller."
-            );
-            return ManualWorkItem { what, commands: vec![grow] };
+            return self.missing_pod_advice(run, member, &what);
         }
         if !self.is_in_rebuilt_cluster(run, member) {
             return ManualWorkItem {
@@ -167,6 +160,23 @@ impl Cell {
         }
         let what = format!("{what} It has the cluster's data. Start it, and do not move its data.");
         ManualWorkItem { what, commands: start_commands(run, self, member.as_str()) }
+    }
+
+    /// Advice for a `StatefulSet` pod that has yet to join. It names a playbook instead of commands, because joining by
+    /// hand would need a helper pod on each volume and a change to the pod template for each step.
+    fn missing_pod_advice(&self, run: &Run, member: &MemberName, what: &str) -> ManualWorkItem {
+        let cluster = self.name();
+        let command = if run.plan.params.contains_key("member") {
+            format!(
+                "quorate run etcd-rejoin-pod --cluster {cluster} --set member={member} --reason '…'"
+            )
+        } else {
+            format!("quorate run etcd-grow-statefulset --cluster {cluster} --reason '…'")
+        };
+        let what = format!(
+            "{what} Do not scale its StatefulSet, apply changes to it, or resume its owner or GitOps controller."
+        );
+        ManualWorkItem { what, commands: vec![command] }
     }
 
     /// Whether `member` is the run's survivor, but a later probe found a cluster other than the one that the run built

@@ -13,6 +13,7 @@ use crate::{
         verdict::Judgement,
     },
     incident::guard::Guard,
+    inventory::platform::PlatformCapability,
     journal::departures::adds_members,
     rules::{
         expr::Value,
@@ -68,11 +69,13 @@ impl Cell {
         let is_moving =
             judgement.members.values().any(|one| one.voter && one.host.as_str().is_empty());
         let removals = self.removals(judgement).filter(|one| one.by.is_some() || !is_moving);
+        let has_pods = self.inventory().etcd.stateful_set().is_some();
+        let playbook = if has_pods { "etcd-rejoin-pod" } else { "etcd-rejoin-member" };
         let warn = |removal: RemovedMember<'_>| {
             let (member, cluster) = (removal.member, self.name());
             let text = format!(
                 "{} If {member} is no longer wanted, delete it from `etcd.members`. To add it, run \
-                 `quorate run etcd-rejoin-member --cluster {cluster} --set member={member} --reason '…'`.",
+                 `quorate run {playbook} --cluster {cluster} --set member={member} --reason '…'`.",
                 removal.describe_cause()
             );
             Warning { about: WarningKind::Removed, text }
@@ -101,7 +104,9 @@ impl Cell {
     }
 
     fn removals<'a>(&'a self, judgement: &'a Judgement) -> impl Iterator<Item = RemovedMember<'a>> {
-        let applies = judgement.voters_current && self.inventory().etcd.has_host_access();
+        let capabilities = self.inventory().etcd.capabilities();
+        let applies =
+            judgement.voters_current && capabilities.contains(&PlatformCapability::ControlMembers);
         let missing =
             judgement.members.iter().filter(move |(_, one)| applies && one.started.is_none());
         missing.filter_map(move |(member, _)| {

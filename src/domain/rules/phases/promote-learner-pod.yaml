@@ -42,7 +42,7 @@ steps:
         that: '!has(steps.make_way.output)'
         message: >-
           ${params.source}, which was replicating to ${params.member}, has been down for 30s. quorate is stopping
-          ${params.member} so that the StatefulSet can recreate the failed pod.
+          ${params.member}. Check that the pod ${params.source} comes back, then resume the run.
     - name: promote
       etcd.member_promote: {id: "${steps.add.output.id}"}
       retry: {attempts: 60, delay: 500ms, on: [not_in_sync, timeout, unavailable]}

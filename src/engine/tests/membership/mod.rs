@@ -3,4 +3,5 @@
 mod degraded;
 mod moved;
 mod parked_runs;
+mod pods;
 mod removed;

@@ -54,6 +54,8 @@ pub(super) const NODE_JOIN: PlaybookCase = automatic("node-join");
 pub(super) const RESTORE_BACKUP: PlaybookCase = automatic("etcd-restore-backup");
 pub(super) const REBUILD_STATEFULSET: PlaybookCase = automatic("etcd-rebuild-statefulset");
 pub(super) const GROW_STATEFULSET: PlaybookCase = automatic("etcd-grow-statefulset");
+pub(super) const REPLACE_POD: PlaybookCase = automatic("etcd-replace-pod");
+pub(super) const REJOIN_POD: PlaybookCase = automatic("etcd-rejoin-pod");
 pub(super) const K3S_CLUSTER_RESET: PlaybookCase = automatic("k3s-cluster-reset");
 pub(super) const RESTORE_STATEFULSET: PlaybookCase = automatic("etcd-restore-statefulset");
 pub(super) const NODE_FENCE: PlaybookCase = automatic("node-fence");
@@ -62,7 +64,7 @@ pub(super) const NODE_DIAGNOSE: PlaybookCase = automatic("node-diagnose");
 pub(super) const POWER_ON: PlaybookCase = automatic("etcd-power-on");
 pub(super) const POWER_CYCLE: PlaybookCase = automatic("etcd-power-cycle");
 
-pub(super) const CASES: [PlaybookCase; 34] = [
+pub(super) const CASES: [PlaybookCase; 36] = [
     REBUILD,
     REBUILD_FROM_UNRESPONSIVE,
     REBUILD_AFTER_APPROVAL,
@@ -90,6 +92,8 @@ pub(super) const CASES: [PlaybookCase; 34] = [
     RESTORE_BACKUP,
     REBUILD_STATEFULSET,
     GROW_STATEFULSET,
+    REPLACE_POD,
+    REJOIN_POD,
     K3S_CLUSTER_RESET,
     RESTORE_STATEFULSET,
     NODE_FENCE,
@@ -157,7 +161,7 @@ impl PlaybookCase {
             "node-join" => {
                 (&[("m3", SimulatedMemberState::LeftOut), ("m3", SimulatedMemberState::Gone)], "")
             }
-            "etcd-grow-statefulset" | "etcd-rejoin-member" => {
+            "etcd-grow-statefulset" | "etcd-rejoin-member" | "etcd-rejoin-pod" => {
                 (&[("m3", SimulatedMemberState::LeftOut)], "")
             }
             "node-join-revert" => (&[("m3", SimulatedMemberState::Learner)], ""),
@@ -168,7 +172,9 @@ impl PlaybookCase {
                 &[("m2", SimulatedMemberState::Stopped), ("m3", SimulatedMemberState::Stopped)],
                 QUORUM_ALERT,
             ),
-            "etcd-replace-member" => (&[("m3", SimulatedMemberState::Gone)], "etcdMembersDown"),
+            "etcd-replace-member" | "etcd-replace-pod" => {
+                (&[("m3", SimulatedMemberState::Gone)], "etcdMembersDown")
+            }
             "etcd-replace-corrupt-member" => (&[], "etcdCorruptAlarm"),
             "etcd-promote-member" => (&[("m3", SimulatedMemberState::Learner)], "etcdMembersDown"),
             "etcd-restart-member" => (&[("m3", SimulatedMemberState::Hung)], "etcdMembersDown"),
@@ -218,7 +224,7 @@ impl PlaybookCase {
         target: FakeTarget,
         others: Vec<FakeTarget>,
     ) -> RepairSimulation {
-        let on_pods = self.playbook.ends_with("-statefulset");
+        let on_pods = self.playbook.ends_with("-statefulset") || self.playbook.ends_with("-pod");
         let setup = HarnessConfig { others, on_pods, ..HarnessConfig::new(self.mode) };
         let target = if NODE_PLAYBOOKS.contains(&self.playbook) {
             target.nodes(["n1", "n2", "n3"]).with_control_planes(["h-m1", "h-m2"])
@@ -288,7 +294,7 @@ impl PlaybookCase {
     pub(super) fn manual_run_params(self) -> BTreeMap<String, Value> {
         let given: &[(&str, &str)] = match self.playbook {
             "node-join" | "node-join-revert" => &[("node", "n3"), ("host", "h-m3")],
-            "etcd-rejoin-member" => &[("member", "m3")],
+            "etcd-rejoin-member" | "etcd-rejoin-pod" => &[("member", "m3")],
             "node-drain" | "node-replace" | "node-fence" | "node-reboot" | "node-diagnose" => {
                 &[("node", "n3")]
             }

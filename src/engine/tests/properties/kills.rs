@@ -189,6 +189,12 @@ async fn statefulset_rebuild_survives_any_kill() {
     assert_survives_kills(cases::REBUILD_STATEFULSET, KillTiming::InTurns).await;
 }
 
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn pod_replacement_survives_any_kill() {
+    assert_survives_kills(cases::REPLACE_POD, KillTiming::InTurns).await;
+}
+
 /// Covers requirements B12, E22 (tests/README.md).
 #[tokio::test(start_paused = true)]
 #[ignore = "tier: full"]
