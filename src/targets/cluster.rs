@@ -264,7 +264,8 @@ impl Target for InventoryTarget {
                 evidence
             };
             if depth != Depth::Full {
-                return look.await;
+                let evidence = look.await;
+                return EtcdEvidence { certificates: self.certificates.last_read(), ..evidence };
             }
             let (evidence, certificates) =
                 join(look, self.with_member_access(self.certificates.for_cluster(&self.cluster)))

@@ -71,7 +71,13 @@ pub fn response_bindings(
 
 /// Adds the variables `etcd` and `hosts` from a probe.
 pub(super) fn add_etcd_variables(values: &mut BTreeMap<String, Value>, look: &Observation) {
-    let etcd = bindings::etcd_value(&look.judgement, look.survivor.as_deref(), look.loss.as_ref());
+    let mut etcd =
+        bindings::etcd_value(&look.judgement, look.survivor.as_deref(), look.loss.as_ref());
+    if let (Value::Map(fields), Some(certificates)) =
+        (&mut etcd, bindings::certificates_value(&look.evidence))
+    {
+        Arc::make_mut(fields).insert("certificates".into(), certificates);
+    }
     values.insert("etcd".into(), etcd);
     values.insert("hosts".into(), bindings::hosts_value(&look.evidence));
     derived::add_to(values);

@@ -10,6 +10,7 @@ use crate::{
     api_server::verdict::{self as servers, Judgement as Servers},
     base::{id::EtcdId, time::Time},
     etcd::{
+        health::certificate::{CertificateHolder, renewal_due_by_member},
         probe::evidence::EtcdEvidence,
         recovery::loss::Loss,
         verdict::{Judgement, MemberState},
@@ -179,6 +180,26 @@ pub fn etcd_value(judgement: &Judgement, survivor: Option<&str>, loss: Option<&L
         fields.push(("loss", Value::map(loss_bounds(loss).chain(window))));
     }
     Value::map(fields)
+}
+
+/// Builds the field `etcd.certificates`. `None` if no certificate was read.
+pub(crate) fn certificates_value(evidence: &EtcdEvidence) -> Option<Value> {
+    let all = &evidence.certificates;
+    if all.is_empty() {
+        return None;
+    }
+    let by_member = renewal_due_by_member(all, evidence.at);
+    let members = |wanted: bool| {
+        let found = by_member.iter().filter(|(_, is_due)| **is_due == wanted);
+        Value::list(found.map(|(name, _)| Value::str(name.as_str())).collect())
+    };
+    let expired = || all.iter().filter(|one| one.until <= evidence.at).map(|one| &one.holder);
+    Some(Value::map([
+        ("due", members(true)),
+        ("current", members(false)),
+        ("expired", Value::Bool(expired().any(|holder| *holder != CertificateHolder::Other))),
+        ("own_expired", Value::Bool(expired().any(|holder| *holder == CertificateHolder::Quorate))),
+    ]))
 }
 
 /// The fields `lower` and, if it is known, `upper`.

@@ -76,6 +76,12 @@ const VARIABLES: &[(&str, &str)] = &[
     ("etcd.has_quorum", "Whether a linearizable read succeeds. \
         Use this for a cluster with one voter, whose verdict stays `single` while that voter is down."),
     ("etcd.alarms", "The types of the active alarms."),
+    ("etcd.certificates.due", "The members whose client or peer port serves a certificate that has expired or is due for \
+        renewal: it expires within 30 days, or within a tenth of its lifetime if that is shorter. A port that does not answer \
+        keeps its last reading. Without TLS, `etcd.certificates` is absent."),
+    ("etcd.certificates.current", "The members whose certificates were read and are not due for renewal."),
+    ("etcd.certificates.expired", "Whether a member's certificate, or quorate's own client certificate, has expired."),
+    ("etcd.certificates.own_expired", "Whether quorate's own client certificate has expired."),
     ("etcd.committed.revision", "The revision at the last linearizable read."),
     ("etcd.committed.index", "The raft index at the last linearizable read. \
         The WALs of a majority of the voters had reached it."),

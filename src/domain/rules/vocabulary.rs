@@ -132,7 +132,14 @@ fn ledger_type() -> Type {
 }
 
 fn etcd_type() -> Type {
-    Type::record_of(etcd_fields().into_iter().chain(derived::etcd_types()))
+    let certificates = Type::record([
+        ("due", Type::list(Type::Str)),
+        ("current", Type::list(Type::Str)),
+        ("expired", Type::Bool),
+        ("own_expired", Type::Bool),
+    ]);
+    let fields = etcd_fields().into_iter().chain(derived::etcd_types());
+    Type::record_of(fields.chain([(Arc::from("certificates"), certificates)]))
 }
 
 /// The fields of `etcd` that hold readings. The output of `etcd.assess` has them too.

@@ -7,7 +7,9 @@ use quorate_domain::{
     base::{id::ClusterName, time::Time},
     cell::Cell,
     etcd::{
-        health::{preflight::Capability, warnings::WarningKind},
+        health::{
+            certificate::renewal_due_by_member, preflight::Capability, warnings::WarningKind,
+        },
         probe::reading::UnknownReadingCause,
         recovery::loss::{LossRecord, LossState},
     },
@@ -84,6 +86,9 @@ fn scrape_inventory_gauges(cell: &Cell, scrape: &mut Scrape) {
             let sizes = [Some(storage.size_bytes), storage.used_bytes, storage.quota_bytes];
             Some((name.clone(), member.clone(), sizes))
         }));
+        let members = renewal_due_by_member(&look.evidence.certificates, look.evidence.at);
+        let due = members.values().filter(|is_due| **is_due).count();
+        scrape.certificates_due.extend((due > 0).then(|| (name.clone(), due as u64)));
     }
     scrape_nodes(cell, scrape);
     if let Some(found) = cell.preflight_outcomes() {

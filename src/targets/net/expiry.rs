@@ -23,11 +23,17 @@ use super::{
     certificate::Validity,
     tls_files::{self, TlsFiles},
 };
-use quorate_domain::{etcd::health::certificate::CertificateValidity, inventory::Cluster};
+use quorate_domain::{
+    base::time::Time,
+    etcd::health::certificate::{CertificateHolder, CertificateValidity},
+    inventory::Cluster,
+};
 
 /// How often the certificates are read again. A long interval delays only the detection of a renewal, because an expiry
 /// date is known in advance.
 const REFRESH_INTERVAL: Duration = Duration::from_mins(10);
+/// How often they are read while one is due for renewal. A run that renews it waits for the new reading.
+const DUE_REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 /// A cache of a cluster's certificate dates.
 #[derive(Clone, Debug, Default)]
@@ -40,7 +46,10 @@ impl CertificateExpiryCache {
     pub(crate) async fn for_cluster(&self, cluster: &Cluster) -> Vec<CertificateValidity> {
         {
             let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-            if known.0.is_some_and(|at| at.elapsed() < REFRESH_INTERVAL) {
+            let now = Time(jiff::Timestamp::now().as_millisecond());
+            let is_due = known.1.iter().any(|one| one.is_renewal_due(now));
+            let interval = if is_due { DUE_REFRESH_INTERVAL } else { REFRESH_INTERVAL };
+            if known.0.is_some_and(|at| at.elapsed() < interval) {
                 return known.1.clone();
             }
             known.0 = Some(Instant::now());
@@ -50,6 +59,11 @@ impl CertificateExpiryCache {
         known.1.retain(|old| read.iter().all(|new| new.whose != old.whose));
         known.1.extend(read);
         known.1.clone()
+    }
+
+    /// The last readings, however old they are.
+    pub(crate) fn last_read(&self) -> Vec<CertificateValidity> {
+        self.known.lock().unwrap_or_else(PoisonError::into_inner).1.clone()
     }
 }
 
@@ -66,16 +80,25 @@ async fn read_cluster_certificates(cluster: &Cluster) -> Vec<CertificateValidity
     };
     let ports = cluster.etcd.members.iter().flat_map(|member| {
         let name = &member.name;
-        let port = |url: &String, port: &str| (url.clone(), format!("the {port} port of {name}"));
+        let port = |url: &String, port: &str| {
+            (url.clone(), format!("the {port} port of {name}"), name.clone())
+        };
         [port(&member.client, "client"), port(&member.peer, "peer")]
     });
-    let ports = ports.filter(|(url, _)| url.starts_with("https://")).map(async |(url, whose)| {
-        let der = timeout(cluster.probe_timeout, fetch_server_certificate(&url, config.clone()))
-            .await
-            .ok()??;
-        let Validity { from, until } = Validity::of_der(&der)?;
-        Some(CertificateValidity { whose, from, until })
-    });
+    let ports =
+        ports.filter(|(url, ..)| url.starts_with("https://")).map(async |(url, whose, name)| {
+            let der =
+                timeout(cluster.probe_timeout, fetch_server_certificate(&url, config.clone()))
+                    .await
+                    .ok()??;
+            let Validity { from, until } = Validity::of_der(&der)?;
+            Some(CertificateValidity {
+                whose,
+                from,
+                until,
+                holder: CertificateHolder::Member(name),
+            })
+        });
     all.extend(join_all(ports).await.into_iter().flatten());
     all
 }
@@ -83,11 +106,13 @@ async fn read_cluster_certificates(cluster: &Cluster) -> Vec<CertificateValidity
 /// The certificates in quorate's own TLS files.
 fn own_certificates(papers: &TlsFiles) -> Vec<CertificateValidity> {
     let own = papers.files.cert_file.iter().zip(papers.own.iter().map(|(cert, _)| cert));
-    let all = own.chain([(&papers.files.ca_file, &papers.authorities)]);
     let read = |(path, pem): (&PathBuf, &Vec<u8>)| {
         first_certificate_in_pem(pem, &format!("{} (quorate's file)", path.display()))
     };
-    all.filter_map(read).collect()
+    let own = own
+        .filter_map(read)
+        .map(|one| CertificateValidity { holder: CertificateHolder::Quorate, ..one });
+    own.chain(read((&papers.files.ca_file, &papers.authorities))).collect()
 }
 
 /// The certificate that a port presents, whoever signed it.
@@ -160,7 +185,12 @@ pub fn first_certificate_in_file(path: &Path, whose: &str) -> Option<Certificate
 
 fn first_certificate_in_pem(pem: &[u8], whose: &str) -> Option<CertificateValidity> {
     let Validity { from, until } = Validity::of_pem(pem)?;
-    Some(CertificateValidity { whose: whose.to_owned(), from, until })
+    Some(CertificateValidity {
+        whose: whose.to_owned(),
+        from,
+        until,
+        holder: CertificateHolder::Other,
+    })
 }
 
 #[cfg(test)]
@@ -175,7 +205,6 @@ mod tests {
 
     use super::*;
     use crate::testing::{missing_tools, mk_cluster};
-    use quorate_domain::base::time::Time;
 
     /// Serves a port that requires a client certificate and presents an expired, untrusted one.
     async fn serve_expired_certificate(version: &'static rustls::SupportedProtocolVersion) -> u16 {

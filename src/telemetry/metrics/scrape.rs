@@ -55,6 +55,9 @@ pub struct Scrape {
     pub cluster_stopped: Vec<ClusterName>,
     /// Clusters whose only etcd voter is down.
     pub sole_voter_down: Vec<ClusterName>,
+    /// The number of members that serve a certificate that is due for renewal.
+    #[doc(hidden)]
+    pub certificates_due: Vec<(ClusterName, u64)>,
     /// The number of manual cleanup tasks that abandoned repairs left.
     pub repair_leftovers: Vec<(ClusterName, u64)>,
     /// The number of warnings about each cluster, by topic.
@@ -269,6 +272,9 @@ fn fill_paging_series(to: &mut Scraped, from: &Scrape) {
     for (cluster, response, reason) in &from.blocked {
         let labels = labels!(cluster: cluster, response: response, reason: *reason);
         to.incidents_blocked.increment(labels);
+    }
+    for (cluster, count) in &from.certificates_due {
+        to.certificates_due.insert(labels!(cluster: cluster), count_as_f64(*count));
     }
     for (cluster, at) in &from.heartbeats {
         to.last_heartbeat_timestamp_seconds.insert(labels!(cluster: cluster), unix_seconds(*at));

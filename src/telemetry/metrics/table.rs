@@ -261,6 +261,8 @@ scraped! {
     cluster_stopped: gauge;
     /// 1 for each cluster whose only etcd voter is down; its verdict stays `single`
     sole_voter_down: gauge;
+    /// etcd members that serve a certificate that is due for renewal; absent if there are none
+    certificates_due: gauge;
     /// Manual cleanup tasks left by repairs that were abandoned after their point of no return
     repair_leftovers: gauge;
     /// Warnings about a cluster or its configuration that do not affect the verdict, by topic

@@ -50,7 +50,7 @@ use quorate_domain::{
         time::Time,
     },
     etcd::{
-        health::certificate::CertificateValidity,
+        health::certificate::{CertificateHolder, CertificateValidity},
         probe::{
             evidence::{DataState, Process},
             host_report::{
@@ -174,7 +174,12 @@ fn read_peer_tls_files(process: &Process) -> Result<PeerTls, String> {
     };
     let dated = |(text, file): &(String, String)| {
         let Validity { from, until } = Validity::of_pem(text.as_bytes())?;
-        Some(CertificateValidity { whose: file.clone(), from, until })
+        Some(CertificateValidity {
+            whose: file.clone(),
+            from,
+            until,
+            holder: CertificateHolder::Other,
+        })
     };
     let (own, key) = (text("cert-file")?, text("key-file")?);
     let (certificate, authorities) = (own.as_ref().and_then(dated), text("trusted-ca-file")?);

@@ -23,6 +23,7 @@ fn healthy_reports() -> HostReportsFixture {
             whose: whose.into(),
             from: days_from_now(-9),
             until: days_from_now(9),
+            holder: crate::etcd::health::certificate::CertificateHolder::Other,
         };
         let seen = HostReport {
             runs: Some(true),

@@ -138,7 +138,8 @@ fn certificate_is_due_near_expiry() {
     let day = Duration::from_hours(24);
     let due = |life: u32, left: u32| {
         let until = Time(0).after(day * life);
-        let one = CertificateValidity { whose: String::new(), from: Time(0), until };
+        let holder = crate::etcd::health::certificate::CertificateHolder::Other;
+        let one = CertificateValidity { whose: String::new(), from: Time(0), until, holder };
         one.is_renewal_overdue(until.before(day * left))
     };
     assert!(due(365, 13) && !due(365, 15));
