@@ -5,6 +5,7 @@
 //! catalogue declares, and effects show up in later probes and outcome checks. It records every effect, and tests can
 //! make chosen calls fail or hang. No configuration can select it.
 
+mod certificates;
 mod faults;
 mod former_names;
 mod hardware;
@@ -40,7 +41,9 @@ pub use quorate_domain::rules::scenario::state::{
     ControlPlaneState, QuotaFullCause, SimulatedApiState, SimulatedMemberState, SimulatedNodeState,
 };
 #[doc(hidden)]
-pub use quorate_domain::rules::scenario::state::{SimulatedControllerState, SimulatedMachineState};
+pub use quorate_domain::rules::scenario::state::{
+    SimulatedCertificateState, SimulatedControllerState, SimulatedMachineState,
+};
 use quorate_domain::{
     base::{
         id::{MemberName, RunId},
@@ -296,6 +299,12 @@ impl FakeTarget {
                     look::host_name_of(&member.as_str().into()).as_str(),
                     *state,
                 );
+            }
+            SimulatedChange::Certificates(member, state) => {
+                self.lock_model().certificates.members.insert(member.as_str().into(), *state);
+            }
+            SimulatedChange::OwnCertificateExpired(is) => {
+                self.lock_model().certificates.is_own_expired = *is;
             }
             SimulatedChange::Blind(is) => self.set_network_isolated(*is),
             SimulatedChange::Machine(name, state) => self.set_machine_state(name, *state),

@@ -42,7 +42,7 @@ pub(super) fn probe_cluster(world: &SimClusterModel, at: Time) -> EtcdEvidence {
     let led = world.memberships.keys().filter(|id| !world.blind && world.cluster_has_leader(**id));
     let mut rivals: Vec<_> = led.filter_map(|id| voter_set(world, *id, at)).collect();
     let voters = if rivals.len() == 1 { rivals.pop() } else { None };
-    EtcdEvidence {
+    let evidence = EtcdEvidence {
         cluster: world.cluster.clone(),
         at,
         control: vec![ControlReading {
@@ -61,7 +61,8 @@ pub(super) fn probe_cluster(world: &SimClusterModel, at: Time) -> EtcdEvidence {
         claims: world.claim_at(at).into_iter().collect(),
         local_lists: SmallMap::default(),
         client_metrics: SmallMap::default(),
-    }
+    };
+    world.certificates.apply_to(evidence)
 }
 
 /// The result of a probe in which every source times out.

@@ -16,7 +16,7 @@ use quorate_domain::{
         evidence::{HostObservation, HostReadings, MainProcess, ServiceObservation},
         trouble::ServiceFailureCause,
     },
-    inventory::{Cluster, Host, Transport},
+    inventory::{Cluster, Host, Service, Transport},
 };
 
 fn probe_host(world: &SimClusterModel, host: &HostName, now: Time) -> HostObservation {
@@ -70,9 +70,15 @@ impl FakeTarget {
     }
 
     /// Updates an inventory entry to match the model: sets each host's address, control plane flag and power
-    /// control, and adds hosts for the remaining nodes (`h-n4` for `n4`).
+    /// control, and adds hosts for the remaining nodes (`h-n4` for `n4`). Members with kubeadm's certificates become
+    /// static pods.
     pub fn sync_inventory_hosts(&self, cluster: &mut Cluster) {
         let world = self.lock_model();
+        for member in &mut cluster.etcd.members {
+            if world.certificates.members.contains_key(&member.name) {
+                member.service = Service::StaticPod("/etc/kubernetes/manifests/etcd.yaml".into());
+            }
+        }
         let hosts = cluster.hosts.iter_mut().filter(|_| !world.kubernetes.nodes.is_empty());
         for (name, host) in hosts {
             host.address.get_or_insert_with(|| node_address(name.as_str()));

@@ -10,7 +10,7 @@ use std::{
 
 use tokio::{sync::oneshot, time::Instant};
 
-use super::{faults::FaultInjector, kubernetes::SimKubernetes};
+use super::{certificates::SimCertificates, faults::FaultInjector, kubernetes::SimKubernetes};
 use quorate_domain::{
     base::{
         id::{ClusterName, EtcdId, MemberName, RunId},
@@ -139,6 +139,7 @@ pub(super) struct SimClusterModel {
     /// control targets) do not answer.
     pub(super) blind: bool,
     pub(super) kubernetes: SimKubernetes,
+    pub(super) certificates: SimCertificates,
     /// The run that has claimed the cluster.
     pub(super) claim: Option<Claim>,
     /// How long a cluster probe takes.
@@ -204,6 +205,7 @@ impl SimClusterModel {
             chosen_leader: None,
             blind: false,
             kubernetes: SimKubernetes::default(),
+            certificates: SimCertificates::default(),
             claim: None,
             slow: Duration::ZERO,
             partitioned: false,

@@ -12,6 +12,7 @@ pub struct Certificate<'d> {
     /// Whether it has no version field.
     pub is_v1: bool,
     pub issuer: &'d [u8],
+    pub subject: &'d [u8],
     /// The `SubjectPublicKeyInfo`.
     pub key_info: &'d [u8],
     /// The `SubjectPublicKeyInfo`, including its tag and length.
@@ -32,12 +33,13 @@ impl<'d> Certificate<'d> {
         if !is_v1 {
             take_element(&mut fields)?; // the serial number
         }
-        let [algorithm, issuer, validity, _subject, key_info] =
+        let [algorithm, issuer, validity, subject, key_info] =
             [(); 5].map(|()| take_element(&mut fields));
         let [_algorithm, signature] = [(); 2].map(|()| take_element(&mut outer));
         Some(Self {
             is_v1,
             issuer: issuer?.content,
+            subject: subject?.content,
             key_info: key_info?.content,
             encoded_key_info: key_info?.encoded,
             signed: signed.encoded,

@@ -7,6 +7,7 @@
 
 mod backups;
 mod corruption;
+mod certificates;
 mod etcd;
 mod host;
 mod membership;
@@ -102,11 +103,14 @@ pub(super) const ACTION_MODELS: &[ActionModel] = &[
     rerunnable_action("etcd.verify_snapshot", |world, call| {
         call_machine_mut(world, call).map(|_| done_with_fields([], false))
     }),
+    rerunnable_action("host.certificates.inspect", certificates::inspect),
+    rerunnable_action("host.certificates.renew", certificates::renew),
     rerunnable_action("host.file.free_space", |_, _| Ok(host::free_space_output())),
     rerunnable_action("host.logs", |world, call| power::read_logs(world, call)),
     rerunnable_action("host.protection", |world, call| Ok(power::read_protection(world, call))),
     rerunnable_action("host.reboot", power::reboot),
     rerunnable_action("host.run", |_, _| Ok(host::host_run_output())),
+    rerunnable_action("host.service.await_ready", services::await_ready),
     rerunnable_action("host.service.diagnose", |world, call| {
         services::diagnose_service(world, call)
     }),

@@ -98,6 +98,17 @@ fn start_api_server(plane: &mut SimApiServer) {
     }
 }
 
+pub(super) fn await_ready(
+    world: &mut SimClusterModel,
+    call: &Call,
+) -> Result<CallSuccess, Failure> {
+    let (host, service) = call_host_and_service(call);
+    if service == API_SERVER && !api_server_mut(world, &host)?.is_running() {
+        return Err(action_failure(ErrorKind::Timeout, "the API server did not become ready"));
+    }
+    Ok(done_with_fields([], false))
+}
+
 pub(super) fn move_manifest(
     world: &mut SimClusterModel,
     call: &Call,

@@ -92,6 +92,11 @@ pub(crate) trait Action: Send + Sync + Debug {
         Vec::new()
     }
 
+    /// The paths that the action uses, apart from its member's. If the host has an `agent.yaml`, it must allow them.
+    fn named_paths(&self) -> Vec<PathBuf> {
+        Vec::new()
+    }
+
     /// The names of the etcd settings that the call applies to a member.
     fn etcd_setting_names(&self, _call: &Call) -> Vec<String> {
         Vec::new()

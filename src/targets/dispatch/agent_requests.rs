@@ -24,7 +24,7 @@ use crate::{
         },
     },
     host::{
-        actions::{reboot::RebootRequest, system_logs::SystemLogsRequest},
+        actions::{OPTIONAL_ACTIONS, reboot::RebootRequest, system_logs::SystemLogsRequest},
         detect::DetectInstallation,
         identity::ReadIdentity,
         node::look::HostProbeRequest,
@@ -104,6 +104,7 @@ const OPTIONAL_REQUESTS: [&str; 3] =
 pub(crate) fn needed_features() -> BTreeSet<String> {
     let mut features = supported_features();
     features.retain(|feature| !OPTIONAL_REQUESTS.contains(&feature.as_str()));
+    features.retain(|feature| !OPTIONAL_ACTIONS.iter().any(|name| feature.starts_with(name)));
     if epoch::leader().is_none() {
         features.retain(|feature| {
             ![epoch::EPOCH_REQUEST_NAME, RaiseEpoch::NAME].contains(&feature.as_str())
@@ -201,6 +202,7 @@ fn enforce_host_limits<Q: HostRequest>(
     } else {
         limits.check_members(cluster, &question.affected_members())?;
         question.programs_to_run().iter().try_for_each(|program| limits.check_program(program))?;
+        question.paths_to_use().iter().try_for_each(|path| limits.check_path(path))?;
         question.etcd_flags_to_set().iter().try_for_each(|name| limits.check_etcd_flag(name))?;
     }
     Ok(limits.without_disallowed_services(cluster))
@@ -222,6 +224,38 @@ mod tests {
         let (supported, needed) = (supported_features(), needed_features());
         for name in ["identity", "system_logs", "reboot"] {
             assert!(supported.contains(name) && !needed.contains(name), "{name}");
+        }
+    }
+
+    #[test]
+    fn older_agent_may_lack_certificate_actions() {
+        let (supported, needed) = (supported_features(), needed_features());
+        for name in OPTIONAL_ACTIONS {
+            assert!(supported.contains(name), "{name}");
+            assert!(!needed.iter().any(|feature| feature.starts_with(name)), "{name}");
+        }
+    }
+
+    /// Only the restrictions are checked. The request is never executed.
+    #[test]
+    fn restricted_host_must_allow_kubeadm_files() {
+        use quorate_domain::{
+            inventory::{Etcd, sample},
+            rules::expr::Value,
+        };
+        let cluster = Cluster { etcd: Etcd::unconfigured(), ..sample::cluster(["m1"]) };
+        for action in ["host.certificates.inspect", "host.certificates.renew"] {
+            let call = crate::testing::mk_call(action, &[("member", Value::str("m1"))]);
+            let request = ActRequest::new(call, Value::Null, Vec::new());
+            let check = |path: &str| {
+                let (paths, programs) = (vec![path.into()], request.programs_to_run());
+                let limits = HostAllowlists { paths, programs, ..HostAllowlists::default() };
+                enforce_host_limits(&limits, &cluster, &request)
+                    .map(drop)
+                    .map_err(|error| error.kind)
+            };
+            assert_eq!(check("/etc/kubernetes/manifests"), Err(ErrorKind::Denied));
+            assert_eq!(check("/etc/kubernetes"), Ok(()));
         }
     }
 

@@ -167,6 +167,10 @@ impl HostRequest for ActRequest {
         required_features(&self.0)
     }
 
+    fn paths_to_use(&self) -> Vec<PathBuf> {
+        find_action(&self.0).map(Action::named_paths).unwrap_or_default()
+    }
+
     fn etcd_flags_to_set(&self) -> Vec<String> {
         find_action(&self.0).map(|action| action.etcd_setting_names(&self.0)).unwrap_or_default()
     }

@@ -7,8 +7,8 @@ use super::{
     parse::DEFAULT_HEALTHY_FOR,
     query,
     state::{
-        API_WORDS, CONTROLLER_WORDS, FULL_WORDS, MACHINE_WORDS, MEMBER_WORDS, NODE_WORDS,
-        PLANE_WORDS,
+        API_WORDS, CERTIFICATE_WORDS, CONTROLLER_WORDS, FULL_WORDS, MACHINE_WORDS, MEMBER_WORDS,
+        NODE_WORDS, PLANE_WORDS,
     },
     timeline::{ALERT_COPIES_RANGE, FAIL_TIMES_RANGE, REVISIONS_MAX},
 };
@@ -82,6 +82,9 @@ fn event_keys() -> Vec<KeySchema> {
         optional_key("api", keyword_form(&API_WORDS), "The new state of the API endpoint in the kubeconfig."),
         optional_key("control_planes", ValueSchema::map(keyword_form(&PLANE_WORDS)), "The new state of each API server, by the name of the \
             member on its host."),
+        optional_key("certificates", ValueSchema::map(keyword_form(&CERTIFICATE_WORDS)), "The new state of kubeadm's certificates on the host \
+            of each member. A member has none until this is set."),
+        optional_key("own_certificate_expired", ValueSchema::Bool, "Whether quorate's own client certificate has expired."),
         optional_key("blind", ValueSchema::Bool, "Whether quorate itself is network-isolated."),
         optional_key("machines", ValueSchema::map(keyword_form(&MACHINE_WORDS)), "The new state of each machine, by the name of its member \
             or node. `m1` and `n1` share the host `h-m1`. A `hung` machine recovers when it is switched off and on, and a `broken` one does not."),

@@ -110,6 +110,18 @@ pub enum SimulatedControllerState {
     Unreachable,
 }
 
+/// The simulated state of kubeadm's certificates on a member's host.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub enum SimulatedCertificateState {
+    /// They were just issued.
+    Valid,
+    /// They expire in ten days.
+    Expiring,
+    /// They have expired, so quorate cannot query the member. Its open peer connections still work.
+    Expired,
+}
+
 /// A change to one component of the simulated cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SimulatedChange {
@@ -149,6 +161,12 @@ pub enum SimulatedChange {
     /// Sets whether a member's disk is slow.
     #[doc(hidden)]
     SlowDisk(String, bool),
+    /// Sets the state of the certificates on a member's host.
+    #[doc(hidden)]
+    Certificates(String, SimulatedCertificateState),
+    /// Sets whether quorate's own client certificate has expired.
+    #[doc(hidden)]
+    OwnCertificateExpired(bool),
 }
 
 /// The values of `etcd.members` in a scenario, apart from `laggard(N)`.
@@ -211,4 +229,11 @@ pub(super) const CONTROLLER_WORDS: [(&str, SimulatedControllerState); 3] = [
     ("up", SimulatedControllerState::Up),
     ("unidentified", SimulatedControllerState::Unidentified),
     ("unreachable", SimulatedControllerState::Unreachable),
+];
+
+/// The values of `certificates` in a scenario.
+pub(super) const CERTIFICATE_WORDS: [(&str, SimulatedCertificateState); 3] = [
+    ("valid", SimulatedCertificateState::Valid),
+    ("expiring", SimulatedCertificateState::Expiring),
+    ("expired", SimulatedCertificateState::Expired),
 ];

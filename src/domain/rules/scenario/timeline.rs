@@ -5,8 +5,8 @@ use super::{
     names::{SCENARIO_TIME_RANGE, check_known_name, read_keyword_value, read_known_name},
     query,
     state::{
-        API_WORDS, CONTROLLER_WORDS, FULL_WORDS, MACHINE_WORDS, MEMBER_WORDS, NODE_WORDS,
-        PLANE_WORDS, SimulatedChange, SimulatedMemberState,
+        API_WORDS, CERTIFICATE_WORDS, CONTROLLER_WORDS, FULL_WORDS, MACHINE_WORDS, MEMBER_WORDS,
+        NODE_WORDS, PLANE_WORDS, SimulatedChange, SimulatedMemberState,
     },
 };
 use crate::{
@@ -154,6 +154,7 @@ fn parse_state_event(
         fields.get("blind").and_then(|node| boolean(node, sink)).map(SimulatedChange::Blind),
     );
     changes.extend(parse_machine_changes(&mut fields, cluster, sink));
+    changes.extend(parse_certificate_changes(&mut fields, cluster, sink));
     fields.finish(sink);
     Some(ScenarioEventKind::State(changes))
 }
@@ -183,6 +184,24 @@ fn parse_machine_changes(
             changes.extend(boolean(status, sink).map(change));
         }
     }
+    changes
+}
+
+/// Reads the changes to the members' certificates and to quorate's own.
+fn parse_certificate_changes(
+    fields: &mut MapReader<'_>,
+    cluster: &ScenarioCluster,
+    sink: &mut DiagnosticSink<'_>,
+) -> Vec<SimulatedChange> {
+    let mut changes = Vec::new();
+    for (name, node) in
+        read_component_map(fields.get("certificates"), "member", &cluster.members, sink)
+    {
+        let state = read_keyword_value(node, &CERTIFICATE_WORDS, sink);
+        changes.extend(state.map(|state| SimulatedChange::Certificates(name, state)));
+    }
+    let own = fields.get("own_certificate_expired").and_then(|node| boolean(node, sink));
+    changes.extend(own.map(SimulatedChange::OwnCertificateExpired));
     changes
 }
 

@@ -1,6 +1,7 @@
 //! The actions that run on a host, for members and for other services. Each family has its own file.
 
 mod args;
+mod certificates;
 mod data;
 mod diagnose;
 pub(super) mod fencing;
@@ -9,6 +10,7 @@ mod log;
 mod look;
 mod manifest;
 pub(crate) mod protection;
+mod ready;
 pub(crate) mod reboot;
 mod restart;
 mod script;
@@ -19,6 +21,10 @@ pub(crate) mod system_logs;
 mod tests;
 
 use crate::dispatch::action::Action;
+
+/// The actions that an agent may lack without counting as outdated, because only kubeadm's hosts need them.
+pub(crate) const OPTIONAL_ACTIONS: [&str; 3] =
+    ["host.certificates.inspect", "host.certificates.renew", "host.service.await_ready"];
 
 /// All host actions.
 pub(crate) fn all_actions() -> Vec<Box<dyn Action>> {
@@ -35,6 +41,9 @@ pub(crate) fn all_actions() -> Vec<Box<dyn Action>> {
         Box::new(restart::RestartService::new()),
         Box::new(halt::HaltService::new()),
         Box::new(diagnose::DiagnoseService::new()),
+        Box::new(ready::AwaitServiceReady::new()),
+        Box::new(certificates::InspectCertificates::new()),
+        Box::new(certificates::RenewCertificates::new()),
         Box::new(manifest::MoveStaticPodManifest::move_out_action()),
         Box::new(manifest::MoveStaticPodManifest::move_in_action()),
         Box::new(log::ReadMemberWal::new()),

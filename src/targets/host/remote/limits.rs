@@ -89,7 +89,8 @@ impl HostAllowlists {
         }
     }
 
-    fn check_path(&self, path: &Path) -> Result<(), Failure> {
+    /// Checks that a file or directory may be used.
+    pub(crate) fn check_path(&self, path: &Path) -> Result<(), Failure> {
         let is_plain = path.components().all(|part| part != Component::ParentDir);
         let is_within = is_plain && self.paths.iter().any(|known| path.starts_with(known));
         self.deny_unless(is_within, "paths", &path.display())

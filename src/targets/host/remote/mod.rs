@@ -56,6 +56,11 @@ pub(crate) trait HostRequest: Serialize + DeserializeOwned + Send + Sync + 'stat
         Vec::new()
     }
 
+    /// The paths that the request uses, apart from those of the members and the backups.
+    fn paths_to_use(&self) -> Vec<PathBuf> {
+        Vec::new()
+    }
+
     /// The etcd flags that the request sets on a member.
     fn etcd_flags_to_set(&self) -> Vec<String> {
         Vec::new()

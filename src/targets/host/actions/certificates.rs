@@ -1,0 +1,249 @@
+//! `host.certificates.inspect` and `host.certificates.renew` read and renew kubeadm's certificates on a member's host.
+//!
+//! Neither connects to etcd or needs an API server, so both work after the certificates have expired.
+
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use crate::{
+    dispatch::action::{Action, ActionContext, ActionFuture, member_arg},
+    host::{
+        kubeadm_pki,
+        node::pod,
+        process::{self, command::format_shell_command},
+        storage::files::run_blocking,
+    },
+};
+use quorate_domain::{
+    base::{id::HostName, text},
+    inventory::{Cluster, HostService},
+    rules::{
+        action::{ActionSpec, Call, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume},
+        expr::{Type, Value},
+    },
+};
+
+/// kubeadm's directory, which it does not let users change.
+const KUBERNETES_DIR: &str = "/etc/kubernetes";
+/// Where kubeadm is looked for. It is not an argument, because a run's parameters must not select a program.
+const KUBEADM_PATHS: [&str; 3] = ["/usr/bin/kubeadm", "/usr/local/bin/kubeadm", "/opt/bin/kubeadm"];
+/// The static pods that must restart to use renewed certificates, in that order. etcd rereads its files for each
+/// connection.
+const CONTROL_PLANE_PODS: [&str; 3] =
+    ["kube-apiserver", "kube-controller-manager", "kube-scheduler"];
+
+/// `host.certificates.inspect`.
+#[derive(Debug)]
+pub(super) struct InspectCertificates(ActionSpec);
+
+impl InspectCertificates {
+    pub(super) fn new() -> Self {
+        Self(
+            ActionSpec::new(
+                "host.certificates.inspect",
+                ChangeScope::Nothing,
+                OnResume::Rerun,
+                "Reads when the first of kubeadm's certificates on the member's host expires, which services must \
+                 restart after a renewal, and whether a kubelet runs. Fails if kubeadm is missing, or a CA has expired \
+                 or is external.",
+            )
+            .with_args(vec![member_arg()])
+            .with_output(Type::record([
+                ("expires", Type::Time),
+                ("summary", Type::Str),
+                ("services", Type::list(Type::Str)),
+                ("kubelet", Type::Bool),
+            ])),
+        )
+    }
+}
+
+impl Action for InspectCertificates {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    fn runs_on_member_host(&self) -> bool {
+        true
+    }
+
+    /// kubeadm is not run, but a host that forbids it must refuse before an approval is requested.
+    fn named_programs(&self, _: &Call) -> Vec<PathBuf> {
+        find_kubeadm().into_iter().collect()
+    }
+
+    fn named_paths(&self) -> Vec<PathBuf> {
+        vec![KUBERNETES_DIR.into()]
+    }
+
+    fn act<'a>(
+        &'a self,
+        on: ActionContext<'a>,
+        _before: &'a Value,
+    ) -> ActionFuture<'a, CallSuccess> {
+        Box::pin(inspect(on))
+    }
+}
+
+async fn inspect(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let (host, dir) = (on.host()?, Path::new(KUBERNETES_DIR));
+    let read = run_blocking(move |_| {
+        let all = kubeadm_pki::read_renewable(dir)?;
+        find_kubeadm()?;
+        Ok((all, !process::find_by_program("kubelet").is_empty()))
+    });
+    let (all, has_kubelet) = read.await.map_err(|failure| with_host_name(host, failure))?;
+    let services = services_to_restart(on.cluster, host, dir).await?;
+    let Some(first) = all.iter().min_by_key(|one| one.until) else {
+        return Err(Failure::new(ErrorKind::NotFound, format!("{host} has no certificates")));
+    };
+    let summary = format!(
+        "{host} has {}. The earliest expiry is {}, of {}. Services to restart: {}.",
+        text::count(all.len(), "certificate"),
+        text::time(first.until),
+        first.path.display(),
+        text::list(&services)
+    );
+    let output = Value::map([
+        ("expires", Value::Time(first.until.0)),
+        ("summary", Value::str(summary)),
+        ("services", Value::list(services.into_iter().map(Value::str).collect())),
+        ("kubelet", Value::Bool(has_kubelet)),
+    ]);
+    Ok(CallSuccess { output, changed: false })
+}
+
+/// The inventory names of the control plane pods on this host. Fails if one is not in the inventory, because it would
+/// keep its old certificate until that expires.
+async fn services_to_restart(
+    cluster: &Cluster,
+    host: &HostName,
+    dir: &Path,
+) -> Result<Vec<String>, Failure> {
+    let mut names = Vec::new();
+    for program in CONTROL_PLANE_PODS {
+        let manifest = dir.join(format!("manifests/{program}.yaml"));
+        if pod::manifest_presence(&manifest).await? == (false, false) {
+            continue;
+        }
+        let wanted = HostService::Pod(manifest);
+        let mut services = cluster.hosts.get(host).into_iter().flat_map(|one| &one.services);
+        let Some((name, _)) = services.find(|(_, service)| **service == wanted) else {
+            let message = format!(
+                "{program} on {host} must restart after a renewal, but it is not one of the host's services. List its \
+                 manifest in the host's `services`, or add a `kubernetes` section and set `control_plane: true`"
+            );
+            return Err(Failure::new(ErrorKind::Invalid, message));
+        };
+        names.push(name.clone());
+    }
+    Ok(names)
+}
+
+/// `host.certificates.renew`.
+#[derive(Debug)]
+pub(super) struct RenewCertificates(ActionSpec);
+
+impl RenewCertificates {
+    pub(super) fn new() -> Self {
+        Self(
+            ActionSpec::new(
+                "host.certificates.renew",
+                ChangeScope::Service,
+                OnResume::Rerun,
+                "Copies kubeadm's certificates on the member's host, runs `kubeadm certs renew all`, and checks that \
+                 each was renewed. If not, it puts the old files back, unless one has expired. It refuses an expired \
+                 or external CA, and restarts nothing.",
+            )
+            .with_args(vec![member_arg()])
+            .with_output(Type::record([("old_files", Type::Str)]))
+            .with_timeout(Duration::from_mins(5))
+            .writes_survive_rollback(),
+        )
+    }
+}
+
+impl Action for RenewCertificates {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    fn named_programs(&self, _: &Call) -> Vec<PathBuf> {
+        find_kubeadm().into_iter().collect()
+    }
+
+    fn named_paths(&self) -> Vec<PathBuf> {
+        vec![KUBERNETES_DIR.into()]
+    }
+
+    fn act<'a>(
+        &'a self,
+        on: ActionContext<'a>,
+        _before: &'a Value,
+    ) -> ActionFuture<'a, CallSuccess> {
+        Box::pin(async move {
+            let host = on.host()?;
+            let renewed = async {
+                let command = renew_command(&run_blocking(|_| find_kubeadm()).await?);
+                kubeadm_pki::renew(Path::new(KUBERNETES_DIR), &command, on.call.run).await
+            };
+            let kept = renewed.await.map_err(|failure| with_host_name(host, failure))?;
+            let output = Value::map([("old_files", Value::str(kept.display().to_string()))]);
+            Ok(CallSuccess { output, changed: true })
+        })
+    }
+
+    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
+        let host = on.host().map_or("<host>", HostName::as_str);
+        let kept = kubeadm_pki::old_files_dir(Path::new(KUBERNETES_DIR), on.call.run);
+        vec![
+            format!("copy the certificates and their keys to {} [on {host}]", kept.display()),
+            format!("{} [on {host}]", format_shell_command(&renew_command(Path::new("kubeadm")))),
+        ]
+    }
+}
+
+fn renew_command(kubeadm: &Path) -> Vec<String> {
+    vec![kubeadm.display().to_string(), "certs".into(), "renew".into(), "all".into()]
+}
+
+fn find_kubeadm() -> Result<PathBuf, Failure> {
+    KUBEADM_PATHS.into_iter().map(PathBuf::from).find(|path| path.is_file()).ok_or_else(|| {
+        let message =
+            format!("kubeadm is not installed. quorate looked for {}", text::list(KUBEADM_PATHS));
+        Failure::new(ErrorKind::NotFound, message)
+    })
+}
+
+/// Names the host in a failure, because the paths are the same on all hosts.
+fn with_host_name(host: &HostName, failure: Failure) -> Failure {
+    Failure { message: format!("on {host}, {}", failure.message), ..failure }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+    use quorate_domain::inventory::sample;
+
+    #[tokio::test]
+    async fn unlisted_control_plane_pod_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut cluster = sample::cluster(["m1"]);
+        let host = cluster.etcd.members[0].host.clone();
+        assert_eq!(services_to_restart(&cluster, &host, dir.path()).await, Ok(Vec::new()));
+
+        let manifest = dir.path().join("manifests/kube-scheduler.yaml");
+        fs::create_dir(dir.path().join("manifests")).unwrap();
+        fs::write(&manifest, "kind: Pod").unwrap();
+        let failure = services_to_restart(&cluster, &host, dir.path()).await.unwrap_err();
+        assert!(failure.message.contains("kube-scheduler"), "{failure}");
+
+        let services = &mut cluster.hosts.get_mut(&host).unwrap().services;
+        services.insert("scheduler".into(), HostService::Pod(manifest));
+        assert_eq!(services_to_restart(&cluster, &host, dir.path()).await.unwrap(), ["scheduler"]);
+    }
+}
