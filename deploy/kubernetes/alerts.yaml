@@ -444,6 +444,18 @@ spec:
               time, then renew it. With an expired peer certificate, a restarted member finds no leader. With an expired
               client certificate, quorate cannot read any member.
 
+        - alert: etcdCertificateRenewalDue
+          # Named like the etcd alerts, so that the same route delivers it to quorate.
+          expr: max by (cluster) (quorate_certificates_due) > 0
+          for: 5m
+          labels: {severity: warning}
+          annotations:
+            runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#etcdcertificaterenewaldue
+            summary: The certificates of an etcd cluster are due for renewal.
+            description: >-
+              {{ $labels.cluster }}: the certificates of {{ $value }} member(s) expire within 30 days or have expired. On
+              kubeadm, approve the renewal that `quorate runs` shows. Otherwise, renew them with your own tools.
+
         - alert: QuorateRepairLeftovers
           expr: quorate_repair_leftovers > 0
           for: 5m

@@ -87,7 +87,8 @@ stage_alerts() {
     "$PROMTOOL" check config --syntax-only deploy/examples/prometheus.yml || return 1
     amtool check-config deploy/examples/alertmanager.yml || return 1
     for routed in etcdInsufficientMembers:quorate,oncall KubeNodeNotReady:quorate,oncall NoLeader:quorate,oncall \
-        KubeNodeHeartbeatLost:quorate KubeNodeProblem:quorate,oncall QuorateHeartbeat:quorate QuorateNotice:oncall; do
+        KubeNodeHeartbeatLost:quorate KubeNodeProblem:quorate,oncall QuorateHeartbeat:quorate QuorateNotice:oncall \
+        etcdCertificateRenewalDue:quorate,oncall; do
         amtool config routes test --config.file deploy/examples/alertmanager.yml \
             --verify.receivers="${routed#*:}" "alertname=${routed%:*}" || return 1
     done

@@ -670,3 +670,20 @@ tests:
         eval_time: 16m
         exp_samples:
           - {labels: '{cluster="ops"}', value: 1}
+
+  - name: etcdCertificateRenewalDue fires once for a cluster, until its certificates are renewed
+    interval: 1m
+    input_series:
+      - {series: 'quorate_certificates_due{cluster="prod", instance="a"}', values: '3x10 1x5 stale'}
+      - {series: 'quorate_certificates_due{cluster="prod", instance="b"}', values: '3x10 stale'}
+    promql_expr_test:
+      - expr: ALERTS{alertname="etcdCertificateRenewalDue", alertstate="firing"}
+        eval_time: 4m
+        exp_samples: []
+      - expr: count by (cluster) (ALERTS{alertname="etcdCertificateRenewalDue", alertstate="firing"})
+        eval_time: 6m
+        exp_samples:
+          - {labels: '{cluster="prod"}', value: 1}
+      - expr: ALERTS{alertname="etcdCertificateRenewalDue"}
+        eval_time: 19m
+        exp_samples: []

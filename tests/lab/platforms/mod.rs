@@ -2,6 +2,7 @@
 
 mod actions;
 pub(crate) mod agents;
+mod certificates;
 mod environments;
 mod k3s;
 mod scripts;

@@ -13,19 +13,20 @@ macro_rules! sources {
 #[rustfmt::skip]
 const PHASE_SOURCES: &[(&str, &str)] = sources![
     "add-cleared-member", "add-cleared-pod", "add-learner", "add-learner-pod", "add-member", "add-new-member",
-    "apply-manifest", "back-up-members", "back-up-old-data", "check-defragmentation", "check-drain",
-    "check-failed-join", "check-fencing", "check-held-set", "check-join", "check-logs", "check-manifest", "check-move",
-    "check-place", "check-pod", "check-power-cycle", "check-reboot", "check-rebuild-readiness", "check-rejoin",
-    "check-replacement", "check-restart", "choose-backup", "choose-corrupt-member", "choose-pod", "choose-survivor",
-    "clean-up-node", "clear-member", "clear-pod", "compact-history", "confirm-restored", "defragment-members",
-    "diagnose-api-servers", "diagnose-kubelet", "disarm-corrupt-alarm", "drain-node", "fence-all", "fence-all-pods",
-    "fence-node", "fence-others", "fence-pods", "find-backup", "find-network", "find-pod-backup", "grow-set",
-    "inspect-members", "inspect-pods", "join-node", "power-cycle-members", "power-on-members", "power-on-node",
-    "promote-learner", "promote-learner-pod", "reboot-node", "rehearse-rebuild", "rejoin-members", "rejoin-pods",
-    "release-volumes", "remove-joined-member", "replace-machine", "restart-api-servers", "restart-kubelet",
-    "restart-member", "restart-network", "restore-backup", "restore-pod", "restore-pod-backup", "restore-survivor",
-    "retire-member", "retire-old-member", "retire-pod", "snapshot-pods", "snapshot-survivors", "start-in-order",
-    "start-restored", "start-restored-pod", "stop-blank-members", "swap-data", "verify-cluster",
+    "apply-manifest", "back-up-members", "back-up-old-data", "check-certificates", "check-defragmentation",
+    "check-drain", "check-failed-join", "check-fencing", "check-held-set", "check-join", "check-logs", "check-manifest",
+    "check-move", "check-place", "check-pod", "check-power-cycle", "check-reboot", "check-rebuild-readiness",
+    "check-rejoin", "check-replacement", "check-restart", "choose-backup", "choose-corrupt-member", "choose-pod",
+    "choose-survivor", "clean-up-node", "clear-member", "clear-pod", "compact-history", "confirm-restored",
+    "defragment-members", "diagnose-api-servers", "diagnose-kubelet", "disarm-corrupt-alarm", "drain-node", "fence-all",
+    "fence-all-pods", "fence-node", "fence-others", "fence-pods", "find-backup", "find-network", "find-pod-backup",
+    "grow-set", "inspect-members", "inspect-pods", "join-node", "power-cycle-members", "power-on-members",
+    "power-on-node", "promote-learner", "promote-learner-pod", "reboot-node", "rehearse-rebuild", "rejoin-members",
+    "rejoin-pods", "release-volumes", "remove-joined-member", "renew-certificates", "replace-machine",
+    "restart-api-servers", "restart-kubelet", "restart-member", "restart-network", "restore-backup", "restore-pod",
+    "restore-pod-backup", "restore-survivor", "retire-member", "retire-old-member", "retire-pod", "snapshot-pods",
+    "snapshot-survivors", "start-in-order", "start-restored", "start-restored-pod", "stop-blank-members", "swap-data",
+    "verify-cluster",
 ];
 
 static PHASES: LazyLock<Vec<Phase>> =

@@ -1,6 +1,7 @@
 //! Repairs of nodes, API servers and the pod network.
 
 mod api_servers;
+mod certificates;
 mod concurrent_changes;
 mod known_failures;
 mod marks;

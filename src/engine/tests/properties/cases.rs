@@ -6,8 +6,8 @@ use super::{RepairSimulation, member_states, probe_cluster_now};
 use crate::harness::{EngineHarness, HarnessConfig, QUORUM_ALERT};
 use quorate_domain::{inventory::Mode, rules::expr::Value};
 use quorate_sim::{
-    ControlPlaneState, FakeTarget, QuotaFullCause, SimulatedMachineState, SimulatedMemberState,
-    SimulatedNodeState,
+    ControlPlaneState, FakeTarget, QuotaFullCause, SimulatedCertificateState,
+    SimulatedMachineState, SimulatedMemberState, SimulatedNodeState,
 };
 
 /// One playbook, with the conditions under which it is tested.
@@ -63,8 +63,9 @@ pub(super) const NODE_REBOOT: PlaybookCase = automatic("node-reboot");
 pub(super) const NODE_DIAGNOSE: PlaybookCase = automatic("node-diagnose");
 pub(super) const POWER_ON: PlaybookCase = automatic("etcd-power-on");
 pub(super) const POWER_CYCLE: PlaybookCase = automatic("etcd-power-cycle");
+const RENEW_CERTIFICATES: PlaybookCase = automatic("kubeadm-renew-certificates");
 
-pub(super) const CASES: [PlaybookCase; 36] = [
+pub(super) const CASES: [PlaybookCase; 37] = [
     REBUILD,
     REBUILD_FROM_UNRESPONSIVE,
     REBUILD_AFTER_APPROVAL,
@@ -101,10 +102,12 @@ pub(super) const CASES: [PlaybookCase; 36] = [
     NODE_DIAGNOSE,
     POWER_ON,
     POWER_CYCLE,
+    RENEW_CERTIFICATES,
 ];
 
 /// Playbooks about nodes and API servers.
-const NODE_PLAYBOOKS: [&str; 12] = [
+const NODE_PLAYBOOKS: [&str; 13] = [
+    "kubeadm-renew-certificates",
     "control-plane-restart",
     "node-join",
     "node-join-revert",
@@ -193,6 +196,7 @@ impl PlaybookCase {
             | "etcd-drill"
             | "control-plane-restart" => (&[], ""),
             "node-restart-kubelet" => (&[], "KubeNodeNotReady"),
+            "kubeadm-renew-certificates" => (&[], "etcdCertificateRenewalDue"),
             "api-server-restart" => (&[], "KubeAPIDown"),
             other => panic!("what calls for {other}?"),
         }
@@ -228,6 +232,11 @@ impl PlaybookCase {
         let setup = HarnessConfig { others, on_pods, ..HarnessConfig::new(self.mode) };
         let target = if NODE_PLAYBOOKS.contains(&self.playbook) {
             target.nodes(["n1", "n2", "n3"]).with_control_planes(["h-m1", "h-m2"])
+        } else {
+            target
+        };
+        let target = if self.playbook == RENEW_CERTIFICATES.playbook {
+            target.with_kubeadm_certificates(SimulatedCertificateState::Expiring)
         } else {
             target
         };

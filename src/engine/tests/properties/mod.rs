@@ -31,7 +31,8 @@ use quorate_sim::FakeTarget;
 use quorate_store::{Store, StreamName};
 
 /// Actions that may take effect again when they are repeated, because they clean up after themselves.
-const REPEATABLE_ACTIONS: [&str; 23] = [
+const REPEATABLE_ACTIONS: [&str; 24] = [
+    "host.certificates.renew",
     "host.run", // Repeated only when an operator resumes the run.
     "etcd.keep_backup",
     "etcd.take_backup",
@@ -307,8 +308,14 @@ async fn drive_run_to_end(bed: &EngineHarness, parks: &mut usize, mends: &[Strin
 /// Whether the run called an action that cannot be rolled back. Even a failed call may have changed some objects.
 fn has_called_irreversible_action(run: &Run) -> bool {
     run.has_called(|action, _| {
-        ["kubernetes.apply", "kubernetes.drain", "kubernetes.rollout_restart", "power.off"]
-            .contains(&action)
+        [
+            "host.certificates.renew",
+            "kubernetes.apply",
+            "kubernetes.drain",
+            "kubernetes.rollout_restart",
+            "power.off",
+        ]
+        .contains(&action)
     })
 }
 
