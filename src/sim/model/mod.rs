@@ -6,8 +6,8 @@
 //! happen.
 
 mod backups;
-mod corruption;
 mod certificates;
+mod corruption;
 mod etcd;
 mod host;
 mod membership;

@@ -18,6 +18,7 @@ use crate::{
 };
 use quorate_domain::{
     base::{id::HostName, text},
+    inventory::platform::PlatformCapability,
     inventory::{Cluster, HostService},
     rules::{
         action::{ActionSpec, Call, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume},
@@ -50,6 +51,7 @@ impl InspectCertificates {
                  or is external.",
             )
             .with_args(vec![member_arg()])
+            .needs_capabilities(&[PlatformCapability::HostAccess])
             .with_output(Type::record([
                 ("expires", Type::Time),
                 ("summary", Type::Str),
@@ -158,6 +160,7 @@ impl RenewCertificates {
                  or external CA, and restarts nothing.",
             )
             .with_args(vec![member_arg()])
+            .needs_capabilities(&[PlatformCapability::HostAccess])
             .with_output(Type::record([("old_files", Type::Str)]))
             .with_timeout(Duration::from_mins(5))
             .writes_survive_rollback(),
