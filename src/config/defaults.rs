@@ -21,8 +21,15 @@ pub(crate) const DEFAULTS_KEY: &str = "cluster_defaults";
 /// The key of the settings for each of a cluster's `hosts`.
 const HOST_KEY: &str = "host";
 /// Keys that identify one cluster or host, and so cannot be shared.
-const UNSHAREABLE_KEYS: [&str; 6] =
-    ["name", "match", "hosts", "etcd.members", "host.address", "host.provider_id"];
+const UNSHAREABLE_KEYS: [&str; 7] = [
+    "name",
+    "match",
+    "hosts",
+    "etcd.members",
+    "etcd.endpoints",
+    "host.address",
+    "host.provider_id",
+];
 /// Sections that a cluster may lack altogether. An entry inherits their defaults only if it has the section itself.
 const OPT_IN_SECTIONS: [&str; 2] = ["etcd", "kubernetes"];
 

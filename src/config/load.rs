@@ -230,6 +230,7 @@ fn read_root<'t>(
         names,
         certificates: &CertificateCache::default(),
         store: &canonicalize_existing(&config.store),
+        backups_root: &inventory::discovery::server_backups_root(config),
         alone: true,
         defaults: defaults.as_ref(),
         retained,

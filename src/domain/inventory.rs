@@ -2,6 +2,8 @@
 //!
 //! `${member}` has already been substituted in each member's paths and command arguments.
 
+#[doc(hidden)]
+pub mod discovery;
 pub mod platform;
 #[doc(hidden)]
 pub mod power;
@@ -197,8 +199,13 @@ pub enum Credentials {
 /// A cluster's etcd settings.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Etcd {
-    /// The members, in inventory order.
+    /// The members, in inventory order. With `etcd.endpoints`, the configuration has none, and cells and actions see
+    /// those that were discovered.
     pub members: Vec<Member>,
+    /// How to find the members, if the entry has `etcd.endpoints`. Agents do not need it.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub discovery: Option<Box<discovery::Discovery>>,
     /// Client certificates for the client and peer ports.
     pub tls: Option<Tls>,
     /// The etcd user, if RBAC is enabled.
@@ -220,6 +227,7 @@ impl Etcd {
     pub fn unconfigured() -> Self {
         Self {
             members: Vec::new(),
+            discovery: None,
             tls: None,
             auth: None,
             tools: EtcdToolPaths { etcdutl: PathBuf::new(), etcd: PathBuf::new() },
@@ -233,7 +241,10 @@ impl Etcd {
     pub fn stateful_set(&self) -> Option<&StatefulSet> {
         match &self.members.first()?.service {
             Service::StatefulSet(set) => Some(set),
-            Service::Command(_) | Service::Systemd(_) | Service::StaticPod(_) => None,
+            Service::Command(_)
+            | Service::Systemd(_)
+            | Service::StaticPod(_)
+            | Service::External => None,
         }
     }
 }
@@ -252,7 +263,7 @@ pub struct Member {
     /// Its `instance` label in Prometheus, if that is not the address of `client` or `metrics`. Agents do not need it.
     #[serde(skip)]
     pub instance: Option<String>,
-    /// The host that the member runs on.
+    /// The host that the member runs on. Empty for [`Service::External`].
     pub host: HostName,
     /// The data directory.
     pub data_dir: PathBuf,
@@ -281,6 +292,8 @@ pub enum Service {
     StaticPod(PathBuf),
     /// A `StatefulSet` pod with the same name as the member.
     StatefulSet(Box<StatefulSet>),
+    /// Unknown, because quorate reaches the member only through etcd's API. It has no host and no data directory.
+    External,
 }
 
 /// A `StatefulSet` that runs etcd.
@@ -317,6 +330,7 @@ impl Service {
             Self::Systemd(unit) => vec![unit.name.clone()],
             Self::StaticPod(manifest) => vec![manifest.display().to_string()],
             Self::StatefulSet(set) => vec![set.namespace.clone(), set.name.clone()],
+            Self::External => Vec::new(),
         }
     }
 }
@@ -393,7 +407,7 @@ pub struct EtcdToolPaths {
 /// The location and retention of data copies and snapshots.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Backups {
-    /// Directory on the member's host, or on the server if quorate cannot reach the members' data.
+    /// Directory on the member's host, or on the server for a cluster with only `etcd.endpoints`.
     pub dir: PathBuf,
     /// The free space that a repair needs in `dir`, as a multiple of the size of the member's data.
     pub min_free_factor: f64,
@@ -512,7 +526,7 @@ impl Cluster {
 
     /// Whether quorate watches this cluster's etcd.
     pub fn has_etcd(&self) -> bool {
-        !self.etcd.members.is_empty()
+        !self.etcd.members.is_empty() || self.etcd.discovery.is_some()
     }
 
     /// Whether a listed host or the node template has power control.

@@ -6,6 +6,7 @@
 //! make chosen calls fail or hang. No configuration can select it.
 
 mod certificates;
+mod discovery;
 mod faults;
 mod former_names;
 mod hardware;

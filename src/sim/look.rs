@@ -58,6 +58,7 @@ pub(super) fn probe_cluster(world: &SimClusterModel, at: Time) -> EtcdEvidence {
             .map(|_| "the members form two clusters, each with its own leader".into()),
         refused: false,
         rivals,
+        discovered: None,
         claims: world.claim_at(at).into_iter().collect(),
         local_lists: SmallMap::default(),
         client_metrics: SmallMap::default(),

@@ -1,12 +1,16 @@
 //! Implements the engine's `Target` trait on the model, and applies the injected faults.
 
-use std::time::Duration;
+use std::{
+    sync::{Arc, PoisonError},
+    time::Duration,
+};
 
 use futures::future::BoxFuture;
 use tokio::{sync::oneshot, time::Instant};
 
 use super::{
     FakeTarget,
+    discovery::limit_to_endpoints,
     faults::{FaultBehavior, FaultTiming, FaultedRequestKind, injected_failure},
     look, model, work,
     world::{DelayedSimAction, call_subject},
@@ -20,6 +24,7 @@ use quorate_domain::{
     cell::effect::NamedPrometheusQuery,
     etcd::probe::evidence::EtcdEvidence,
     host::{evidence::HostReadings, power::PowerReading},
+    inventory::discovery::DiscoveredMembers,
     journal::kept::RetainedMemberFiles,
     node::evidence::NodesEvidence,
     rules::{
@@ -185,8 +190,20 @@ impl Target for FakeTarget {
                     look::probe_cluster(&self.lock_model(), now())
                 })
                 .await;
-            seen.unwrap_or_else(|_| look::timed_out_evidence(&self.lock_model(), now()))
+            let world = self.lock_model();
+            limit_to_endpoints(
+                &world,
+                seen.unwrap_or_else(|_| look::timed_out_evidence(&world, now())),
+            )
         })
+    }
+
+    fn set_discovered_members(&self, known: &Arc<DiscoveredMembers>) {
+        // Do not use `lock_model`, which would apply delayed effects at a step instead of at a request.
+        let mut world = self.world.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(discovery) = &mut world.discovery {
+            discovery.known = Arc::clone(known);
+        }
     }
 
     fn follow(&self) -> BoxFuture<'_, ()> {

@@ -10,7 +10,7 @@ use std::{
 
 use tokio::{sync::oneshot, time::Instant};
 
-use super::{certificates::SimCertificates, faults::FaultInjector, kubernetes::SimKubernetes};
+use super::{certificates::SimCertificates, discovery::SimDiscovery, faults::FaultInjector, kubernetes::SimKubernetes};
 use quorate_domain::{
     base::{
         id::{ClusterName, EtcdId, MemberName, RunId},
@@ -145,6 +145,8 @@ pub(super) struct SimClusterModel {
     /// How long a cluster probe takes.
     pub(super) slow: Duration,
     pub(super) partitioned: bool,
+    /// Set if quorate has only endpoints for this cluster.
+    pub(super) discovery: Option<SimDiscovery>,
     pub(super) alerts: Option<Vec<AlertState>>,
     pub(super) queries: Vec<ScriptedQuery>,
     pub(super) revision_max: Option<i64>,
@@ -209,6 +211,7 @@ impl SimClusterModel {
             claim: None,
             slow: Duration::ZERO,
             partitioned: false,
+            discovery: None,
             alerts: None,
             queries: Vec::new(),
             revision_max: None,

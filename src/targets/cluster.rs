@@ -2,7 +2,7 @@
 //!
 //! It dispatches each call to its action. Retry policy, journaling and decisions belong to the caller.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use futures::{
     TryFutureExt as _,
@@ -15,7 +15,10 @@ use super::{
         action::{Action, ActionContext},
         agent_requests, deadline, route,
     },
-    etcd::{self, claims, client::auth::EtcdTokenCache, probe::unresponsive::UnresponsiveTracker},
+    etcd::{
+        self, claims, client::auth::EtcdTokenCache, discovery::Survey,
+        probe::unresponsive::UnresponsiveTracker,
+    },
     host::{node::look::probe_host, remote, storage::cleanup::RemoveRetainedFiles},
     kubernetes::{
         self, KubernetesTarget,
@@ -43,7 +46,10 @@ use quorate_domain::{
         probe::evidence::EtcdEvidence,
     },
     host::{evidence::HostReadings, power::PowerReading},
-    inventory::Cluster,
+    inventory::{
+        Cluster,
+        discovery::{DiscoveredMembers, Discovery},
+    },
     journal::kept::RetainedMemberFiles,
     node::evidence::NodesEvidence,
     rules::{
@@ -58,7 +64,10 @@ use quorate_domain::{
 /// The `Target` for one cluster of the inventory.
 #[derive(Debug)]
 pub struct InventoryTarget {
+    /// The entry as it is configured. Use `entry` for anything that needs the members.
     cluster: Arc<Cluster>,
+    /// The journaled members, if the entry has only `etcd.endpoints`.
+    discovered: Mutex<Arc<DiscoveredMembers>>,
     kubernetes: Option<KubernetesTarget>,
     certificates: CertificateExpiryCache,
     /// The hosts and processes that timed out in the last full probe. Unrelated to Alertmanager's silences.
@@ -85,6 +94,7 @@ pub fn target_factory() -> impl Fn(Arc<Cluster>) -> Arc<dyn Target> + Send + Syn
         let silences = UnresponsiveTracker::default();
         Arc::new(InventoryTarget {
             cluster,
+            discovered: Mutex::default(),
             kubernetes,
             certificates,
             silences,
@@ -96,6 +106,84 @@ pub fn target_factory() -> impl Fn(Arc<Cluster>) -> Arc<dyn Target> + Send + Syn
 }
 
 impl InventoryTarget {
+    fn known_members(&self) -> Arc<DiscoveredMembers> {
+        self.discovered.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// The inventory entry, including any discovered members.
+    fn entry(&self) -> Arc<Cluster> {
+        if self.cluster.etcd.discovery.is_none() {
+            return self.cluster.clone();
+        }
+        Arc::new(self.cluster.with_discovered_members(&self.known_members()))
+    }
+
+    /// Probes the members of `entry`.
+    async fn probe_members(
+        &self,
+        entry: &Cluster,
+        depth: Depth,
+        now: &(dyn Fn() -> Time + Send + Sync),
+    ) -> EtcdEvidence {
+        let look = async {
+            let silent = self.silences.current_set();
+            let look = etcd::probe::probe_cluster(entry, depth, &silent, now);
+            let evidence = self.with_member_access(look).await;
+            self.silences.update_from_probe(&evidence, depth);
+            evidence
+        };
+        // The certificates are cached, so do not read them before the members are known.
+        let is_undiscovered = entry.etcd.discovery.is_some() && entry.etcd.members.is_empty();
+        if depth != Depth::Full || is_undiscovered {
+            let evidence = look.await;
+            return EtcdEvidence { certificates: self.certificates.last_read(), ..evidence };
+        }
+        let (evidence, certificates) =
+            join(look, self.with_member_access(self.certificates.for_cluster(entry))).await;
+        EtcdEvidence { certificates, ..evidence }
+    }
+
+    /// Probes the known members. A full probe also reads the member list, and is repeated if the members have changed.
+    async fn discover_and_probe(
+        &self,
+        discovery: &Discovery,
+        depth: Depth,
+        now: &(dyn Fn() -> Time + Send + Sync),
+    ) -> EtcdEvidence {
+        let known = self.known_members();
+        let entry = self.cluster.with_discovered_members(&known);
+        let probe = Box::pin(self.probe_members(&entry, depth, now));
+        let has_members = !entry.etcd.members.is_empty();
+        if has_members && depth != Depth::Full {
+            return probe.await;
+        }
+        let discover =
+            Box::pin(async { Survey::ask_all(&entry, discovery, &known).await.members().await });
+        let (evidence, found) = join(probe, self.with_member_access(discover)).await;
+        match found {
+            Ok(found) if found != *known => {
+                let changed = self.cluster.with_discovered_members(&found);
+                let evidence = Box::pin(self.probe_members(&changed, depth, now)).await;
+                EtcdEvidence { discovered: Some(Arc::new(found)), ..evidence }
+            }
+            Err(error) if !has_members => {
+                EtcdEvidence { unread: Some(error.to_string()), ..evidence }
+            }
+            Ok(_) | Err(_) => evidence,
+        }
+    }
+
+    /// Runs the `doctor` checks of the endpoints, if the entry has any. Also returns the entry with the members that
+    /// they lead to, since `quorate doctor --config` has no journal.
+    async fn check_endpoints(&self) -> (Arc<Cluster>, Vec<Finding>) {
+        let (entry, known) = (self.entry(), self.known_members());
+        let Some(discovery) = self.cluster.etcd.discovery.as_deref() else {
+            return (entry, Vec::new());
+        };
+        let (found, findings) = Survey::ask_all(&entry, discovery, &known).await.check().await;
+        (Arc::new(self.cluster.with_discovered_members(&found)), findings)
+    }
+
     /// Runs `work` with the port forwards and auth tokens needed to reach the members.
     fn with_member_access<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
         self.forward.scope(self.tokens.scope(work))
@@ -108,7 +196,7 @@ impl InventoryTarget {
             Some((api, node)) => {
                 Box::pin(api.connect_to_node(&self.cluster, node)).await.map(Arc::new)
             }
-            None => Ok(self.cluster.clone()),
+            None => Ok(self.entry()),
         }
     }
 
@@ -118,7 +206,7 @@ impl InventoryTarget {
         host: Option<&str>,
     ) -> Result<Arc<Cluster>, Failure> {
         let Some((api, node)) = self.as_discovered_node(host) else {
-            return Ok(self.cluster.clone());
+            return Ok(self.entry());
         };
         if api.node_inventory_entry(&self.cluster, node).is_none() {
             // Just after a restart, the nodes have not been listed yet.
@@ -165,13 +253,15 @@ impl InventoryTarget {
 
     /// Runs the `doctor` checks of etcd, Kubernetes and the hosts.
     async fn check_systems(&self, at_rest: &[MemberName]) -> Vec<Finding> {
-        let certificates = self.certificates.for_cluster(&self.cluster).await;
+        let (entry, of_endpoints) = Box::pin(self.check_endpoints()).await;
+        let certificates = self.certificates.for_cluster(&entry).await;
         let of_etcd =
-            Box::pin(etcd::preflight::run_preflight_checks(&self.cluster, &certificates, at_rest));
+            Box::pin(etcd::preflight::run_preflight_checks(&entry, &certificates, at_rest));
         let epochs = Box::pin(crate::epoch::takeover::failed_epoch_checks(&self.cluster));
         let (mut all, api, epochs) =
             futures::join!(of_etcd, Box::pin(kubernetes::check_api_access(&self.cluster)), epochs);
         all.extend(api);
+        all.extend(of_endpoints);
         if let Some(api) = &self.kubernetes {
             all.extend(Box::pin(api.preflight_sample_nodes(&self.cluster)).await);
         }
@@ -255,23 +345,14 @@ impl Target for InventoryTarget {
         depth: Depth,
         now: &'a (dyn Fn() -> Time + Send + Sync),
     ) -> BoxFuture<'a, EtcdEvidence> {
-        Box::pin(async move {
-            let look = async {
-                let silent = self.silences.current_set();
-                let look = etcd::probe::probe_cluster(&self.cluster, depth, &silent, now);
-                let evidence = self.with_member_access(look).await;
-                self.silences.update_from_probe(&evidence, depth);
-                evidence
-            };
-            if depth != Depth::Full {
-                let evidence = look.await;
-                return EtcdEvidence { certificates: self.certificates.last_read(), ..evidence };
-            }
-            let (evidence, certificates) =
-                join(look, self.with_member_access(self.certificates.for_cluster(&self.cluster)))
-                    .await;
-            EtcdEvidence { certificates, ..evidence }
-        })
+        match self.cluster.etcd.discovery.as_deref() {
+            Some(discovery) => Box::pin(self.discover_and_probe(discovery, depth, now)),
+            None => Box::pin(self.probe_members(&self.cluster, depth, now)),
+        }
+    }
+
+    fn set_discovered_members(&self, known: &Arc<DiscoveredMembers>) {
+        *self.discovered.lock().unwrap_or_else(PoisonError::into_inner) = Arc::clone(known);
     }
 
     fn follow(&self) -> BoxFuture<'_, ()> {
@@ -396,7 +477,8 @@ impl Target for InventoryTarget {
         let discovered = self.as_discovered_node(host_of(call));
         let entry =
             discovered.and_then(|(api, node)| api.node_inventory_entry(&self.cluster, node));
-        let cluster = entry.as_ref().unwrap_or(&self.cluster);
+        let own = self.entry();
+        let cluster = entry.as_ref().unwrap_or(&own);
         let (spec, on) = (action.spec(), ActionContext { cluster, call });
         let names_member = spec.args.iter().any(|arg| arg.required && arg.ty == ArgType::Member);
         if names_member && on.member().is_err() && spec.changes != ChangeScope::Nothing {
@@ -414,11 +496,15 @@ impl Target for InventoryTarget {
         Box::pin(async move {
             let endpoint = self.cluster.prometheus.as_ref()?;
             let client = http::client_for(endpoint, self.cluster.probe_timeout).await.ok()?;
-            prometheus::revision_max(&client, endpoint, &self.cluster, from, until).await
+            let entry = self.entry();
+            prometheus::revision_max(&client, endpoint, &entry, from, until).await
         })
     }
 
     fn tools(&self) -> BoxFuture<'_, Result<Toolsets, String>> {
+        if self.cluster.etcd.discovery.is_some() {
+            return Box::pin(std::future::ready(Ok(Toolsets::new())));
+        }
         if self.cluster.hosting.is_some() {
             return Box::pin(
                 statefulset::fit::read_repair_toolsets(&self.cluster)

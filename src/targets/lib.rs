@@ -39,7 +39,7 @@ pub use self::{
 pub use self::host::actions::protection::set_database_hosts;
 pub use self::kubernetes::{permissions, validate_kubeconfig as inspect_kubeconfig};
 
-use std::{collections::BTreeSet, fmt::Debug, time::Duration};
+use std::{collections::BTreeSet, fmt::Debug, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
 
@@ -54,6 +54,7 @@ use quorate_domain::{
     cell::effect::NamedPrometheusQuery,
     etcd::{health::preflight::Finding, probe::evidence::EtcdEvidence},
     host::evidence::HostReadings,
+    inventory::discovery::DiscoveredMembers,
     journal::kept::RetainedMemberFiles,
     node::evidence::NodesEvidence,
     rules::{
@@ -100,6 +101,10 @@ pub trait Target: Send + Sync + Debug {
         depth: Depth,
         now: &'a (dyn Fn() -> Time + Send + Sync),
     ) -> BoxFuture<'a, EtcdEvidence>;
+
+    /// Sets the journaled members of a cluster with only `etcd.endpoints`, which later probes and calls work on.
+    #[doc(hidden)]
+    fn set_discovered_members(&self, _known: &Arc<DiscoveredMembers>) {}
 
     /// Reads the state that a call is about to change. The result is journaled before the call acts.
     fn before<'a>(&'a self, call: &'a Call) -> BoxFuture<'a, Result<Value, Failure>>;

@@ -73,7 +73,10 @@ pub fn simulate(
     let Some(((first, ..), _)) = changes.first_key_value() else {
         return Ok(SimulationResult::default());
     };
-    let members: Vec<String> = entry.etcd.members.iter().map(|one| one.name.to_string()).collect();
+    let members: Vec<String> = match entry.etcd.discovery {
+        Some(_) => ScenarioCluster::named("c1").members,
+        None => entry.etcd.members.iter().map(|one| one.name.to_string()).collect(),
+    };
     let like = ScenarioCluster {
         layout: entry.etcd.layout(),
         members: members.clone(),

@@ -9,7 +9,10 @@ use quorate_domain::{
     alert::{Incoming, labels::Matchers},
     base::{id::ClusterName, time::Time},
     cell::Cell,
-    inventory::{Cluster, Host, Kubernetes, Service, StatefulSet, Transport, sample},
+    inventory::{
+        Cluster, Host, Kubernetes, Service, StatefulSet, Transport, platform::ENDPOINTS_LAYOUT,
+        sample,
+    },
     journal::{cluster::ClusterState, record::Record},
     rules::{
         Rules,
@@ -94,6 +97,8 @@ pub fn inventory(modelled: &ScenarioCluster) -> Cluster {
     (cluster.mode, cluster.loss_budget) = (modelled.mode, modelled.loss_budget);
     cluster.disruption_budget = modelled.disruption_budget;
     cluster.etcd.write_rate_max = modelled.write_rate_max;
+    // The members stay until `TrialHarness::new` has built the model from them.
+    cluster.etcd.discovery = (modelled.layout == ENDPOINTS_LAYOUT).then(Box::default);
     for (name, address) in &modelled.hosts {
         let host =
             Host { address: Some(address.clone()), ..Host::with_transport(Transport::Local) };
@@ -170,6 +175,9 @@ impl TrialHarness {
         }
         if cluster.node_template.is_some() || !cluster.hosts.is_empty() {
             model.sync_inventory_hosts(&mut cluster);
+        }
+        if cluster.etcd.discovery.is_some() {
+            model.use_endpoints_only(&mut cluster);
         }
         cluster.kubernetes = model.has_nodes().then_some(Kubernetes::InCluster);
         // the defaults of a server

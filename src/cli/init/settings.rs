@@ -138,7 +138,7 @@ fn service_value(service: &Service) -> Option<SettingValue> {
             Some(SettingValue { inner_key: Some("systemd"), text: unit.name.clone() })
         }
         Service::StaticPod(manifest) => Some(SettingValue::from_path(Some("static_pod"), manifest)),
-        Service::Command(_) | Service::StatefulSet(_) => None,
+        Service::Command(_) | Service::StatefulSet(_) | Service::External => None,
     }
 }
 

@@ -151,7 +151,7 @@ pub(super) fn write_members(view: &ClusterView, page: &mut TextPage) {
     for member in &view.members {
         page.heading(&format!("Member {}: {}", member.name, member.state));
         page.field("Reason", &member.why);
-        page.field("Host", member.host.to_string());
+        page.optional_field("Host", Some(member.host.to_string()).filter(|host| !host.is_empty()));
         page.optional_field("Power", member.power.as_ref().map(PowerView::describe));
         page.field("Role", format_member_role(member));
         page.optional_field("Revision", member.revision.map(|revision| revision.to_string()));

@@ -5,7 +5,7 @@ use super::values::{
 };
 use crate::config::inventory::{conditions, etcd, hosts, schedule};
 use quorate_domain::{
-    inventory::{Backups, Mode},
+    inventory::{Backups, Mode, discovery::DISTRIBUTIONS},
     node::conditions::Remedy,
     rules::{
         entry::{disruption_budget_schema, loss_budget_schema},
@@ -53,7 +53,7 @@ fn cluster_keys() -> Vec<KeySchema> {
         optional_key("mode", ValueSchema::one_of_strings(&Mode::ALL.map(Mode::label)), "`observe` only reports decisions. `propose` prepares a repair and requests approval. `auto` repairs without approval, within `loss_budget`.").with_default(Mode::Propose.label()),
         optional_key("loss_budget", loss_budget_schema(), "The data loss that `auto` mode accepts without approval. If omitted, a repair that may lose data needs approval."),
         optional_key("etcd", ValueSchema::Part("etcd"), "The etcd members and their settings. Omit it if you have no access to etcd, as on managed Kubernetes."),
-        optional_key("hosts", ValueSchema::Map(Some(NAME_PATTERN), Box::new(ValueSchema::Part("host"))), "The cluster's hosts, by name. Required with `etcd`, except with layout `statefulset`, which has no hosts."),
+        optional_key("hosts", ValueSchema::Map(Some(NAME_PATTERN), Box::new(ValueSchema::Part("host"))), "The cluster's hosts, by name. Required with `etcd.members`, except with layout `statefulset`, which has no hosts."),
         optional_key("ssh", ValueSchema::Keys(ssh), "How hosts with `transport: ssh` are reached."),
         optional_key("agent", ValueSchema::one_of_strings(&["installed", "push"]), "Whether quorate is already installed on SSH hosts (`installed`) or copies itself to them (`push`).").with_default("installed"),
         optional_key("kubernetes", ValueSchema::Keys(kubernetes), "Access to the Kubernetes API, through `kubeconfig` or `in_cluster`. Required with layout `statefulset`, where it is the cluster that runs the etcd pods."),
@@ -191,15 +191,18 @@ fn etcd_keys() -> Vec<KeySchema> {
     ];
     let usual = Backups::defaults_for_dir("");
     let backups = vec![
-        optional_key("dir", HOST_PATH, "The directory for snapshots and data copies. Defaults to `/var/backups/etcd`, or `.quorate/copies` under `data_dir` in a StatefulSet."),
+        optional_key("dir", HOST_PATH, "The directory for snapshots and data copies. Defaults to `/var/backups/etcd`, or `.quorate/copies` under `data_dir` in a StatefulSet. With `endpoints` it is on the server, and defaults to `backups/CLUSTER` beside the store, or `/var/lib/quorate/backups/CLUSTER` if the store is `/var/lib/quorate` or PostgreSQL."),
         optional_key("min_free", ValueSchema::Text("a factor, 1x to 100x", Some("^[0-9.]+x$")), "The free disk space that a repair needs in `dir`, as a multiple of the data size.").with_default(format!("{}x", usual.min_free_factor)),
         optional_key("keep", ValueSchema::unsigned_int(etcd::BACKUP_COUNT_RANGE), "The number of backups to keep per member, and the number of repairs whose old data is kept.").with_default(usual.keep),
         optional_key("max_age", ValueSchema::Duration(etcd::BACKUP_AGE_RANGE), "Backups older than this are deleted, except for the newest one."),
         optional_key("s3", super::s3::form(), "An S3-compatible bucket to which `etcd-backup` uploads each verified backup."),
     ];
     vec![
-        required_key("layout", ValueSchema::one_of_strings(LAYOUTS), "How the members are deployed. Each member's `service` must match this layout."),
-        required_key("members", ValueSchema::non_empty_list(ValueSchema::Part("member")), "All members of the etcd cluster."),
+        optional_key("layout", ValueSchema::one_of_strings(LAYOUTS), "How the members are deployed. Required with `members`, and each member's `service` must match it."),
+        alternative_key("members", ValueSchema::non_empty_list(ValueSchema::Part("member")), "All members of the etcd cluster."),
+        alternative_key("endpoints", ValueSchema::non_empty_list(ADDRESS), "Client URLs of members or of a load balancer. quorate reads the members from etcd and uses only its API, so `data_dir`, `wal_dir`, `service`, `args` and `tools` do not apply."),
+        optional_key("distribution", ValueSchema::one_of_strings(DISTRIBUTIONS), "With `endpoints`, the platform whose manual recovery procedure `quorate why` links to."),
+        optional_key("scrape_port", ValueSchema::unsigned_int(crate::config::inventory::kubernetes::PORT_RANGE), "With `endpoints`, the port on which Prometheus scrapes the members. Defaults to their client port."),
         optional_key("data_dir", HOST_PATH, "The default data directory of the members. `${member}` is replaced with the member's name."),
         optional_key("wal_dir", HOST_PATH, "The default WAL directory of the members, if the WAL is not in `data_dir`."),
         optional_key("service", ValueSchema::Part("service"), "The default way to start and stop the members."),
@@ -207,7 +210,7 @@ fn etcd_keys() -> Vec<KeySchema> {
         optional_key("tls", tls_form(), "TLS settings for quorate's connections to the members."),
         optional_key("auth", ValueSchema::Keys(auth), "Credentials for etcd, if it uses password authentication."),
         optional_key("tools", ValueSchema::Keys(tools), "Programs on the members' hosts."),
-        optional_key("backups", ValueSchema::Keys(backups), "Snapshots and data copies, which are stored on each member's own host."),
+        optional_key("backups", ValueSchema::Keys(backups), "Snapshots and data copies, which are stored on each member's own host, or on the server with `endpoints`."),
         optional_key("write_rate_max", ValueSchema::Int(etcd::WRITE_RATE_RANGE), "The maximum number of revisions per second that clients can write. Used to calculate an upper bound on lost revisions."),
         optional_key("allow", ValueSchema::list(ValueSchema::one_of_strings(etcd::ALLOWABLE_RISKS)), "Risks that you accept. `restore_without_bump` allows a restore with an `etcdutl` that cannot bump the revision. `force_new_cluster_below_fix` allows `--force-new-cluster` with an etcd version in which it has known bugs."),
         optional_key("scratch_ports", ValueSchema::Anything, "Has no effect. Remove this key."),

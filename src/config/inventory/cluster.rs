@@ -94,9 +94,10 @@ pub(in crate::config) fn read(
         shard: shard_name,
     };
     // Warn if quorate has no endpoint outside the cluster with which to test its own network. Skip the warning after an
-    // error in this entry, because the invalid setting may have been such an endpoint.
+    // error in this entry, because the invalid setting may have been such an endpoint. With only `etcd.endpoints`, no
+    // repair acts on members that do not answer, so a mistaken outage does no harm.
     let is_told = shared.control_targets.is_some() && sink.error_count() == errors;
-    if is_told && cluster.has_etcd() && !has_external_control_target(&cluster) {
+    if is_told && !cluster.etcd.members.is_empty() && !has_external_control_target(&cluster) {
         let message = format!(
             "quorate cannot distinguish an outage of {} from its own network isolation",
             cluster.name
@@ -149,8 +150,8 @@ fn read_infrastructure(
     let etcd_at = fields.get("etcd");
     let hosts_at = match etcd_at {
         Some(_) if has_pods => None,
-        Some(_) => fields.require("hosts", sink),
-        None => fields.get("hosts"),
+        Some(etcd) if etcd.get("endpoints").is_none() => fields.require("hosts", sink),
+        Some(_) | None => fields.get("hosts"),
     };
     reject_empty_entry(node, sink);
     let template_at = node.get("kubernetes").and_then(|section| section.get("nodes"));
@@ -166,8 +167,9 @@ fn read_infrastructure(
     if let Some(node) = hosts_at.filter(|_| sink.error_count() > errors) {
         hosts::add_invalid_host_placeholders(node, &mut hosts);
     }
+    let name = node.get("name").and_then(Node::as_str).unwrap_or_default();
     let etcd = match etcd_at {
-        Some(node) => etcd::read(node, &hosts, shared, sink),
+        Some(node) => etcd::read(node, name, &hosts, shared, sink),
         None => Some(Etcd::unconfigured()),
     };
     if let Some(common) = &common {

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use super::{s3, service::read_service, shared::ClusterReadContext, stateful_set};
+use super::{discovery, s3, service::read_service, shared::ClusterReadContext, stateful_set};
 use crate::config::{
     lints::local_checks,
     values::{
@@ -72,13 +72,15 @@ impl<'n> MemberSettingNodes<'n> {
 
 pub(in crate::config) fn read(
     node: &Node,
+    cluster: &str,
     hosts: &BTreeMap<HostName, Host>,
     shared: &ClusterReadContext<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Etcd> {
     let mut fields = MapReader::of(node, sink)?;
-    let layout = fields.require("layout", sink);
-    let listed = fields.require("members", sink);
+    let discovery = discovery::read(node, &mut fields, sink).map(Box::new);
+    let [layout, listed] = ["layout", "members"]
+        .map(|key| if discovery.is_some() { fields.get(key) } else { fields.require(key, sink) });
     let tls = fields.get("tls").and_then(|node| read_tls(node, shared, sink));
     let auth = fields.get("auth").and_then(|node| read_auth(node, shared.folder, sink));
     let common = MemberSettingNodes::read(&mut fields);
@@ -95,6 +97,20 @@ pub(in crate::config) fn read(
         .filter_map(|item| read_keyword(item, ALLOWABLE_RISKS, sink))
         .map(str::to_owned)
         .collect();
+    let write_rate_max = rate.and_then(|rate| u64::try_from(rate).ok());
+    if discovery.is_some() {
+        let backups =
+            read_backups(backups_at, shared.backups_root.join(cluster), shared.folder, sink);
+        return Some(Etcd {
+            discovery,
+            tls,
+            auth,
+            write_rate_max,
+            backups,
+            allow,
+            ..Etcd::unconfigured()
+        });
+    }
 
     let layout = layout.and_then(|node| Some((node, read_keyword(node, LAYOUTS, sink)?)));
     let listed = listed?;
@@ -106,21 +122,21 @@ pub(in crate::config) fn read(
         let member = read_member(item, common, hosts, sink)?;
         let machine = match &member.service {
             Service::StatefulSet(_) => Transport::Pod(vec![member.name.to_string()]),
-            Service::Command(_) | Service::Systemd(_) | Service::StaticPod(_) => {
-                hosts.get(&member.host)?.transport.clone()
-            }
+            Service::Command(_)
+            | Service::Systemd(_)
+            | Service::StaticPod(_)
+            | Service::External => hosts.get(&member.host)?.transport.clone(),
         };
         Some((item, machine, member))
     });
     let members = check_member_placement(read.collect(), shared, sink);
-    let write_rate_max = rate.and_then(|rate| u64::try_from(rate).ok());
     if let Some((node, layout)) = layout {
         check_layout(&members, node, layout, sink);
     }
     stateful_set::check_members_are_pods(&members, listed, sink);
     let tools = read_tools(tools_at, &members, sink);
-    let backups = read_backups(backups_at, &members, shared.folder, sink);
-    Some(Etcd { members, tls, auth, tools, write_rate_max, backups, allow })
+    let backups = read_backups(backups_at, default_backup_dir(&members), shared.folder, sink);
+    Some(Etcd { members, discovery, tls, auth, tools, write_rate_max, backups, allow })
 }
 
 /// Returns the members, after checking that none collides with another member or with quorate's store.
@@ -164,7 +180,7 @@ fn check_layout(members: &[Member], node: &Node, layout: &str, sink: &mut Diagno
         let message = format!("the service of {} does not match layout `{layout}`", other.name);
         let help = "for all members, `layout: static_pods` requires `service: {static_pod: FILE}`, \
             `layout: statefulset` requires `service: {statefulset: {…}}`, and `layout: hosts` \
-            requires `systemd` or `command`";
+            requires `systemd` or `command`; `layout: endpoints` has `endpoints` instead of `members`";
         sink.add_help(&codes::NOT_SUPPORTED, &node.span, message, help);
     }
 }
@@ -336,16 +352,19 @@ fn read_tools(
     tools
 }
 
-/// Reads `backups`. For pods, the default directory is on the data volume, their only persistent storage.
+/// The default of `backups.dir` for listed members. For pods, it is on the data volume, their only persistent storage.
+fn default_backup_dir(members: &[Member]) -> PathBuf {
+    let on_volume = first_pod_member(members).map(|member| member.data_dir.join(".quorate/copies"));
+    on_volume.unwrap_or_else(|| "/var/backups/etcd".into())
+}
+
 fn read_backups(
     node: Option<&Node>,
-    members: &[Member],
+    default_dir: PathBuf,
     folder: &BaseDir<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Backups {
-    let on_volume = first_pod_member(members).map(|member| member.data_dir.join(".quorate/copies"));
-    let mut backups =
-        Backups::defaults_for_dir(on_volume.unwrap_or_else(|| "/var/backups/etcd".into()));
+    let mut backups = Backups::defaults_for_dir(default_dir);
     let Some(mut fields) = node.and_then(|node| MapReader::of(node, sink)) else { return backups };
     let dir = fields.get("dir").and_then(|node| read_host_path(node, "", sink));
     let min_free = fields.get("min_free").and_then(|node| read_factor(node, sink));

@@ -82,7 +82,7 @@ pub(in crate::config) fn reject_etcd_services(
 ) {
     for member in members {
         let (own, called) = match &member.service {
-            Service::Command(_) | Service::StatefulSet(_) => continue,
+            Service::Command(_) | Service::StatefulSet(_) | Service::External => continue,
             Service::Systemd(unit) => (HostService::Unit(unit.name.clone()), unit.name.clone()),
             Service::StaticPod(file) => {
                 (HostService::Pod(file.clone()), file.display().to_string())

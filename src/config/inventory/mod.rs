@@ -8,6 +8,7 @@
 
 mod cluster;
 pub(super) mod conditions;
+pub(super) mod discovery;
 mod endpoint;
 pub(super) mod etcd;
 mod host_services;
@@ -261,6 +262,7 @@ pub(super) fn check_standalone_file(
         names,
         certificates: &CertificateCache::default(),
         store: &canonicalize_existing(&defaults.store),
+        backups_root: &discovery::server_backups_root(&defaults),
         alone: true,
         defaults: None,
         retained: None,

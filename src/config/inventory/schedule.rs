@@ -109,7 +109,7 @@ pub(in crate::config) fn check_scheduled_playbooks(
         let mut sink = DiagnosticSink::new(file, text);
         let message = format!("the schedule of {cluster} names the playbook {name}, which {why}");
         let help =
-            "`etcd-backup` and `etcd-defragment` can always be scheduled, and `etcd-drill` if the members run on hosts";
+            "`etcd-backup` and `etcd-defragment` can always be scheduled, and `etcd-drill` if quorate has access to the members' hosts";
         sink.add_help(&codes::NOT_SUPPORTED, &span, message, help);
         sink.finish()
     });

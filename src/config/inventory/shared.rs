@@ -18,6 +18,8 @@ pub(in crate::config) struct ClusterReadContext<'s> {
     pub(in crate::config) certificates: &'s CertificateCache,
     /// The path of quorate's own store, with symlinks resolved.
     pub(in crate::config) store: &'s Path,
+    /// The parent of the default backup directories of clusters with only `etcd.endpoints`.
+    pub(in crate::config) backups_root: &'s Path,
     /// True if the configuration has only one cluster, whose entry may then omit `match`.
     pub(in crate::config) alone: bool,
     pub(in crate::config) defaults: Option<&'s ClusterDefaults<'s>>,

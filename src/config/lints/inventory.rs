@@ -154,6 +154,12 @@ impl<'i> InventoryLinter<'i> {
         if known.contains(name) || name.contains("://") {
             return;
         }
+        // The members behind `etcd.endpoints` are unknown until the server runs.
+        if matches!(kind, NameKind::Member)
+            && self.clusters.values().any(|cluster| cluster.etcd.discovery.is_some())
+        {
+            return;
+        }
         let help = nearest_name(name, known.iter().copied()).map_or_else(
             || "use a name from the configuration, or pass the name as a parameter".to_owned(),
             |near| format!("did you mean `{near}`?"),

@@ -72,7 +72,10 @@ fn check_shared_stop_command(
         Service::Command(commands) => {
             Some((commands.stop.clone(), &cluster.hosts.get(&member.host)?.transport))
         }
-        Service::Systemd(_) | Service::StaticPod(_) | Service::StatefulSet(_) => None,
+        Service::Systemd(_)
+        | Service::StaticPod(_)
+        | Service::StatefulSet(_)
+        | Service::External => None,
     };
     let mut before = cluster.etcd.members.iter().take_while(|other| other.name != member.name);
     if let Some((own, name)) = stop(member).zip(node.get("name"))

@@ -149,5 +149,7 @@ fn is_cluster_host(cluster: &Cluster, server: &str) -> bool {
         .iter()
         .map(|(name, host)| host.address.clone().unwrap_or_else(|| name.to_string()));
     let members = cluster.etcd.members.iter().filter_map(|member| host_of(&member.peer));
+    let endpoints = cluster.etcd.discovery.iter().flat_map(|discovery| &discovery.endpoints);
+    let members = members.chain(endpoints.filter_map(|url| host_of(url)));
     hosts.chain(members).any(|host| host.eq_ignore_ascii_case(server))
 }

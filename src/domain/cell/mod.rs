@@ -25,6 +25,7 @@
 pub mod admission;
 mod cleanup;
 pub mod commands;
+mod discovery;
 mod draft;
 pub mod effect;
 pub mod executor;
@@ -105,6 +106,8 @@ pub struct Cell {
     pub wake: Option<Time>,
     /// Whether quorate is shutting down. The open runs then stop advancing.
     pub is_stopping: bool,
+    /// The inventory entry with its discovered members, if it has only `etcd.endpoints`.
+    completed_entry: Option<Arc<Cluster>>,
     /// See [`Input::Skew`].
     skew: i64,
     subjects_limit: CardinalityLimit,
@@ -267,9 +270,8 @@ impl Cell {
             awaited: Vec::new(),
             waiting: Vec::new(),
         };
-        sight.adopt_probe_config(&setup.cluster);
         sight.kept_at = sight.observed.as_ref().map(|row| row.at);
-        Self {
+        let mut cell = Self {
             setup,
             state,
             sight,
@@ -278,13 +280,16 @@ impl Cell {
             driving: InFlightWork::default(),
             wake: Some(now),
             is_stopping: false,
+            completed_entry: None,
             skew: 0,
             subjects_limit: CardinalityLimit::default(),
             incidents_limit: CardinalityLimit::default(),
             polls: QueryPolls::new_sync(),
             queue: RunQueue::default(),
             ids: IdGenerator::new(seed),
-        }
+        };
+        cell.refresh_inventory();
+        cell
     }
 
     /// Applies the inputs in order, then does the work that is due. Pure: the same cell, inputs and time give the same
@@ -307,9 +312,9 @@ impl Cell {
         &self.setup.cluster.name
     }
 
-    /// The cluster's inventory entry.
+    /// The cluster's inventory entry, including any discovered members.
     pub fn inventory(&self) -> &Arc<Cluster> {
-        &self.setup.cluster
+        self.completed_entry.as_ref().unwrap_or(&self.setup.cluster)
     }
 
     /// A loaded response.

@@ -71,9 +71,15 @@ impl ProbeState {
 /// load if a check never answers.
 const EARLY_PROBES_MAX: u32 = 6;
 
-/// Whether members, paths or host access have changed. Added hosts do not count, since no run has worked on them.
+/// Whether members, paths or host access have changed, or all endpoints were replaced. Added hosts do not count, since no
+/// run has worked on them.
 fn has_topology_changed(old: &Cluster, new: &Cluster) -> bool {
-    old.etcd.members != new.etcd.members
+    let shares_endpoint = match (&old.etcd.discovery, &new.etcd.discovery) {
+        (Some(old), Some(new)) => new.endpoints.iter().any(|url| old.endpoints.contains(url)),
+        (old, new) => old.is_none() && new.is_none(),
+    };
+    !shares_endpoint
+        || old.etcd.members != new.etcd.members
         || old.etcd.backups.dir != new.etcd.backups.dir
         || (old.node_template.is_some() && old.node_template != new.node_template)
         || old.hosts.iter().any(|(name, host)| new.hosts.get(name) != Some(host))
@@ -113,7 +119,7 @@ impl CellDraft {
         if !is_same || before.is_retired != setup.is_retired {
             self.cell.sight.discard_results(self.now);
             self.cell.polls = QueryPolls::new_sync();
-            self.cell.sight.adopt_probe_config(&self.cell.setup.cluster);
+            self.cell.refresh_inventory();
             for id in self.active_run_ids() {
                 self.executor(id).forget_readings();
             }

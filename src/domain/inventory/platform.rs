@@ -63,6 +63,10 @@ pub struct PlatformProperties {
     pub stops_any_member: bool,
 }
 
+/// The layout of a cluster with only `etcd.endpoints`.
+#[doc(hidden)]
+pub const ENDPOINTS_LAYOUT: &str = "endpoints";
+
 const COMMANDS: PlatformProperties = PlatformProperties {
     layout: "hosts",
     capabilities: &PlatformCapability::ALL,
@@ -74,6 +78,12 @@ const STATIC_PODS: PlatformProperties = PlatformProperties { layout: "static_pod
 const STATEFUL_SET: PlatformProperties = PlatformProperties {
     layout: "statefulset",
     capabilities: &[PlatformCapability::ControlMembers, PlatformCapability::ReadData],
+    has_service_file: false,
+    stops_any_member: false,
+};
+const ENDPOINTS: PlatformProperties = PlatformProperties {
+    layout: ENDPOINTS_LAYOUT,
+    capabilities: &[],
     has_service_file: false,
     stops_any_member: false,
 };
@@ -92,6 +102,7 @@ impl Service {
             Self::Systemd(_) => SYSTEMD,
             Self::StaticPod(_) => STATIC_PODS,
             Self::StatefulSet(_) => STATEFUL_SET,
+            Self::External => ENDPOINTS,
         }
     }
 }
@@ -100,6 +111,9 @@ impl Etcd {
     /// The first member's platform. All members have the same layout and capabilities. A cluster without etcd counts as
     /// one on hosts.
     fn platform(&self) -> PlatformProperties {
+        if self.discovery.is_some() {
+            return ENDPOINTS;
+        }
         self.members.first().map_or(COMMANDS, |member| member.service.platform())
     }
 

@@ -29,6 +29,7 @@ pub fn cluster_with_members(name: &str, members: Vec<Member>) -> Cluster {
         hosts: hosts.collect(),
         etcd: Etcd {
             members,
+            discovery: None,
             tls: None,
             auth: None,
             tools: EtcdToolPaths { etcdutl: "etcdutl".into(), etcd: "etcd".into() },
@@ -84,7 +85,10 @@ impl Member {
     pub fn commands_mut(&mut self) -> &mut Commands {
         match &mut self.service {
             Service::Command(commands) => commands,
-            other @ (Service::Systemd(_) | Service::StaticPod(_) | Service::StatefulSet(_)) => {
+            other @ (Service::Systemd(_)
+            | Service::StaticPod(_)
+            | Service::StatefulSet(_)
+            | Service::External) => {
                 panic!("{other:?} has no commands")
             }
         }

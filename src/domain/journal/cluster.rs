@@ -24,6 +24,7 @@ use crate::{
         Incident, IncidentEvent, IncidentRecord,
         backoff::{Ledger, Subject},
     },
+    inventory::discovery::DiscoveredMembers,
     rules::playbook::model::DestructionLevel,
     run::{
         apply::{Illegal, apply},
@@ -68,6 +69,9 @@ pub struct ClusterState {
     /// The members whose hosts must not be switched on.
     #[doc(hidden)]
     pub boot_risks: Arc<BootRisks>,
+    /// The members of a cluster with only `etcd.endpoints`.
+    #[doc(hidden)]
+    pub discovered: Arc<DiscoveredMembers>,
     /// The open incident of each subject.
     open: SharedMap<Subject, IncidentId>,
     /// The number of open incidents whose subject has labels, such as a node, by response.
@@ -134,6 +138,7 @@ impl ClusterState {
                     .insert(mapping.host.clone(), mapping.clone());
             }
             Record::BootRiskChanged(change) => change.apply_to(Arc::make_mut(&mut self.boot_risks)),
+            Record::MembersDiscovered(members) => self.discovered = Arc::new(members.clone()),
             Record::HealthChanged(record) => {
                 record.changes.iter().for_each(|change| self.apply_health_change(change, at));
             }

@@ -21,12 +21,13 @@ use crate::{
         IncidentEvent, IncidentRecord,
         backoff::{Attempt, Subject},
     },
+    inventory::discovery::DiscoveredMembers,
     run::event::{RunEvent, RunRecord},
 };
 
 /// The record format version that is written. Version 2 adds phases, `require` steps and timeout messages to plans, and
 /// loss records for causes other than a rebuild. Version 3 adds the incident outcome `deleted`, a plan's
-/// locks, disruptions, power mappings, boot risks, and links between incidents.
+/// locks, disruptions, power mappings, boot risks, discovered members, and links between incidents.
 pub const VERSION: u16 = 3;
 
 /// The author of an operator command, and their reason.
@@ -104,6 +105,8 @@ pub enum Record {
     PowerMappingChecked(PowerMapping),
     /// A member became unsafe to start by booting its host, or safe again.
     BootRiskChanged(BootRiskChange),
+    /// The members of a cluster with only `etcd.endpoints` were found, or have changed.
+    MembersDiscovered(DiscoveredMembers),
 }
 
 /// See [`Record::AttemptEnded`].
@@ -239,6 +242,7 @@ kinds! { Record {
     Self::DisruptionChanged(_) => "disruption_changed",
     Self::PowerMappingChecked(_) => "power_mapping_checked",
     Self::BootRiskChanged(_) => "boot_risk_changed",
+    Self::MembersDiscovered(_) => "members_discovered",
 } else {
     Self::Incident(record) => record.event.kind(),
     Self::Run(record) => record.event.kind(),
@@ -271,6 +275,7 @@ impl Record {
             Self::DisruptionChanged(record) => serde_json::to_string(record),
             Self::PowerMappingChecked(record) => serde_json::to_string(record),
             Self::BootRiskChanged(record) => serde_json::to_string(record),
+            Self::MembersDiscovered(record) => serde_json::to_string(record),
         };
         body.expect("our own records hold only text keys")
     }
@@ -306,6 +311,7 @@ impl Record {
             "disruption_changed" => serde_json::from_str(body).map(Self::DisruptionChanged),
             "power_mapping_checked" => serde_json::from_str(body).map(Self::PowerMappingChecked),
             "boot_risk_changed" => serde_json::from_str(body).map(Self::BootRiskChanged),
+            "members_discovered" => serde_json::from_str(body).map(Self::MembersDiscovered),
             kind if IncidentEvent::KINDS.contains(&kind) => {
                 serde_json::from_str(body).map(Self::Incident)
             }

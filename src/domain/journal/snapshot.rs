@@ -26,12 +26,13 @@ use crate::{
         Incident,
         backoff::{Ledger, Subject},
     },
+    inventory::discovery::DiscoveredMembers,
     run::{state::Run, summary::Summary},
 };
 
 /// The snapshot format version that is written. Version 2 adds estimated loss bounds, version 3 loss records for causes
-/// other than a rebuild, and version 4 the incident outcome `deleted`, disruptions, power mappings and boot risks. Earlier
-/// versions are still read.
+/// other than a rebuild, and version 4 the incident outcome `deleted`, disruptions, power mappings, boot risks and
+/// discovered members. Earlier versions are still read.
 pub const SNAPSHOT_VERSION: u16 = 4;
 
 /// The state produced by all records before one stream position.
@@ -63,6 +64,8 @@ pub struct Snapshot {
     power_mappings: PowerMappings,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     boot_risks: BootRisks,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    discovered: Option<DiscoveredMembers>,
 }
 
 /// Why a snapshot cannot be used.
@@ -119,6 +122,7 @@ impl Snapshot {
             disruptions: (*state.disruptions).clone(),
             power_mappings: (*state.power_mappings).clone(),
             boot_risks: (*state.boot_risks).clone(),
+            discovered: Some((*state.discovered).clone()).filter(|it| !it.members.is_empty()),
         }
     }
 
@@ -179,6 +183,7 @@ impl Snapshot {
         open.disruptions = self.disruptions.into();
         open.power_mappings = self.power_mappings.into();
         open.boot_risks = self.boot_risks.into();
+        open.discovered = self.discovered.unwrap_or_default().into();
         open.next = upto;
         open.rebuild_closed_index();
         open

@@ -96,7 +96,7 @@ const VARIABLES: &[(&str, &str)] = &[
     ("etcd.loss.upper", "The maximum number of revisions that would be lost. Requires `etcd.write_rate_max`."),
     ("etcd.loss.window", "The length of the data loss window."),
     ("etcd.members[NAME].id", "The member ID, in hex."),
-    ("etcd.members[NAME].host", "The member's host. Empty if the member is not in the inventory."),
+    ("etcd.members[NAME].host", "The member's host. Empty if the member is not in the inventory, or the layout is `endpoints`."),
     ("etcd.members[NAME].alive", "Whether the member is running. False if it is down or unreachable."),
     ("etcd.members[NAME].serving", "Whether the member's client port answered quorate. Never unknown. \
         False does not prove that other clients get no answer."),

@@ -45,7 +45,7 @@ pub const DATA_STATES: &[&str] = &["present", "empty", "missing"];
 /// The values of a cluster's `mode`.
 pub const MODES: &[&str] = &["observe", "propose", "auto"];
 /// The ways in which etcd members can be deployed.
-pub const LAYOUTS: &[&str] = &["hosts", "static_pods", "statefulset"];
+pub const LAYOUTS: &[&str] = &["hosts", "static_pods", "statefulset", "endpoints"];
 /// The named locations for a member's data, as in `etcd.data_out: {to}`.
 pub const DATA_LOCATIONS: &[&str] = &["old", "new", "failed", "scratch", "backup"];
 

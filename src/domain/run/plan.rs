@@ -161,7 +161,9 @@ impl Plan {
         let mut add = |text: &str| digest.update([text, "\0"].concat());
         add(&inventory.etcd.backups.dir.to_string_lossy());
         let named = |name: &MemberName| inventory.etcd.members.iter().find(|one| one.name == *name);
-        for member in self.members.iter().filter_map(named) {
+        // Discovered members change without a change of the configuration, and a run keeps nothing on them.
+        let listed = self.members.iter().filter(|_| inventory.etcd.discovery.is_none());
+        for member in listed.filter_map(named) {
             let address =
                 inventory.hosts.get(&member.host).and_then(|host| host.address.as_deref());
             for text in [&member.peer, member.host.as_str(), address.unwrap_or_default()] {

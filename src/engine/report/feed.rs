@@ -285,6 +285,7 @@ fn event_for_record(cluster: &ClusterName, record: &Record, at: Time, seq: u64) 
         | Record::DisruptionChanged(_)
         | Record::PowerMappingChecked(_)
         | Record::BootRiskChanged(_)
+        | Record::MembersDiscovered(_)
         | Record::HealthChanged(_) => (Topic::Cluster, Vec::new(), None),
     };
     let cluster = Some(cluster.clone());

@@ -32,6 +32,7 @@ use quorate_domain::{
         bounds::{INCIDENTS_MAX, SUBJECTS_MAX},
         decision::Reason,
     },
+    inventory::discovery::DiscoveredMembers,
     journal::{
         disruptions::DisruptionEvent,
         kept::{RetainedFilesChanged, RetainedFilesEvent},
@@ -381,6 +382,7 @@ fn log_cluster_record(cluster: &ClusterName, record: &Record) {
         Record::DisruptionChanged(event) => log_disruption_event(cluster, event),
         Record::PowerMappingChecked(mapping) => log_power_mapping(cluster, mapping),
         Record::BootRiskChanged(change) => log_boot_risk(cluster, change),
+        Record::MembersDiscovered(found) => log_discovered_members(cluster, found),
         Record::FollowUpReported(report) if !report.is_well => {
             tracing::error!(cluster = %cluster, run.id = %report.run, "{}", report.text);
         }
@@ -408,6 +410,11 @@ fn log_disruption_event(cluster: &ClusterName, event: &DisruptionEvent) {
             tracing::info!(%cluster, by = said.by, reason = said.reason, "the circuit breaker was reset");
         }
     }
+}
+
+fn log_discovered_members(cluster: &ClusterName, found: &DiscoveredMembers) {
+    let members = found.members.iter().map(|one| format!("{} at {}", one.name, one.client));
+    tracing::info!(%cluster, "the etcd members are {}", text::list(members));
 }
 
 fn log_power_mapping(

@@ -353,6 +353,8 @@ impl Engine {
         }
         let (inputs, target) = (slot.take_inputs(), slot.target.clone());
         let (cell, at) = (slot.cell.clone(), now.max(slot.last_at));
+        // A step may ask the target for commands, and a start or reload brings a target that knows no members.
+        target.set_discovered_members(&cell.state.discovered);
         match catch_unwind(AssertUnwindSafe(|| cell.step(&inputs, at))) {
             Ok(step) if step.records.is_empty() && step.observed.is_none() => {
                 self.apply_durable_step(name, UncommittedStep { step, inputs, at, target }, 0);
@@ -466,6 +468,7 @@ impl Engine {
         let (incidents, runs) = &step.forgotten;
         let dropped = before.state.record_positions(incidents, runs);
         let cell = slot.cell.clone();
+        target.set_discovered_members(&cell.state.discovered);
         slot.cell_cancel.set_urgent(cell.has_open_incident_or_run());
         let (cell_cancel, last) = (slot.cell_cancel.clone(), slot.last);
         self.state.index_records(name, &step.records);

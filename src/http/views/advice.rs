@@ -47,6 +47,7 @@ pub fn next_steps(view: &WhyView) -> Vec<String> {
             next.extend(
                 decision.map(|it| for_decision_reason(view, cluster, it)).unwrap_or_default(),
             );
+            next.extend(for_manual_recovery(cluster));
             next.extend(for_missing_members(cluster));
             let given = next.join("\n");
             next.extend(cluster.warnings.iter().filter(|one| !given.contains(*one)).cloned());
@@ -259,6 +260,24 @@ fn for_rebuilt_member(view: &WhyView) -> Option<String> {
 
 fn is_attested(member: &MemberView) -> bool {
     member.permanence.as_deref() == Some("attested")
+}
+
+/// Advice for a cluster without a quorum that quorate cannot rebuild, because it has only `etcd.endpoints`.
+fn for_manual_recovery(cluster: &ClusterView) -> Vec<String> {
+    let Some(recovery) = &cluster.manual_recovery else { return Vec::new() };
+    let survivor = match recovery.survivor.as_ref().zip(recovery.revision) {
+        Some((name, revision)) => format!(
+            "The best reachable survivor is {name}, at revision {revision}. A member that does not answer may have newer data."
+        ),
+        None => "No voter with data answers, so quorate cannot name a survivor.".into(),
+    };
+    vec![
+        "Bring the members back if you can. That loses no data. quorate cannot inspect their hosts, so their data may \
+         be intact."
+            .into(),
+        survivor,
+        format!("If a majority is permanently lost, follow the manual procedure: {}", recovery.procedure),
+    ]
 }
 
 /// Advice for a cluster that is left with one voter, when no run that could change its members is open.

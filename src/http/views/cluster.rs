@@ -21,6 +21,7 @@ use quorate_domain::{
             evidence::MemberEvidence,
             reading::{Reading, ReadingValue, SourceKind},
         },
+        recovery::manual::ManualRecovery,
         verdict::MemberState,
     },
 };
@@ -127,6 +128,9 @@ pub struct ClusterView {
     /// The one of them that cannot wait: two clusters take writes.
     #[serde(skip)]
     pub split: Option<String>,
+    /// How to recover a cluster with only `etcd.endpoints` that appears to have lost its quorum. Omitted in lists.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub manual_recovery: Option<ManualRecoveryView>,
     /// Control targets that do not answer.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub silent_controls: Vec<String>,
@@ -134,6 +138,25 @@ pub struct ClusterView {
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schema(value_type = BTreeMap<String, u64>)]
     pub free_bytes: BTreeMap<HostName, u64>,
+}
+
+/// The starting point for a manual recovery.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+pub struct ManualRecoveryView {
+    /// The answering voter with the highest revision. A voter that does not answer may have a higher one.
+    #[schema(value_type = Option<String>)]
+    pub survivor: Option<MemberName>,
+    /// That voter's revision.
+    pub revision: Option<i64>,
+    /// The page and section of the documentation that has the procedure.
+    pub procedure: String,
+}
+
+impl ManualRecoveryView {
+    fn new(ManualRecovery { survivor, procedure }: ManualRecovery) -> Self {
+        let (survivor, revision) = survivor.unzip();
+        Self { survivor, revision, procedure }
+    }
 }
 
 /// The last observation of a cluster with a leader.
@@ -345,6 +368,7 @@ impl ClusterView {
             findings: Vec::new(),
             split: cell.split_brain_description().map(str::to_owned),
             warnings: cell.sight.warnings.iter().map(|warning| warning.text.clone()).collect(),
+            manual_recovery: None,
             silent_controls: Vec::new(),
             free_bytes: BTreeMap::new(),
         }
@@ -369,6 +393,8 @@ impl ClusterView {
                     member.power = PowerView::of_host(cell, &member.host, now);
                 }
             }
+            view.manual_recovery = ManualRecovery::for_probe(&cell.inventory().etcd, look)
+                .map(ManualRecoveryView::new);
             let silent = look.evidence.control.iter().filter(|control| !control.reachable);
             view.silent_controls = silent.map(|control| control.target.clone()).collect();
             let hosts = look.evidence.hosts.iter();

@@ -38,8 +38,8 @@ use utoipa::ToSchema;
 pub use self::{
     ask::{ApprovalRequestView, DenialView},
     cluster::{
-        AttestationView, ClusterView, LastLeaderObservation, MemberView, PauseView, ReadingView,
-        RecoveryCheckView,
+        AttestationView, ClusterView, LastLeaderObservation, ManualRecoveryView, MemberView,
+        PauseView, ReadingView, RecoveryCheckView,
     },
     doctor::{DoctorView, PreflightCheckView},
     health::HealthView,

@@ -117,14 +117,15 @@ fn preferred_url<'u>(urls: impl IntoIterator<Item = &'u str>) -> Option<String> 
     http_urls(urls).min_by_key(|url| !is_routable(url)).map(str::to_owned)
 }
 
-fn is_routable(url: &str) -> bool {
+/// Whether other machines can use the host of a URL.
+pub(crate) fn is_routable(url: &str) -> bool {
     let host = http::host(url);
     host != "localhost"
         && !host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback() || ip.is_unspecified())
 }
 
 /// The scheme and port of `url` with the host of `other`.
-fn with_host_of(url: &str, other: &str) -> Option<String> {
+pub(crate) fn with_host_of(url: &str, other: &str) -> Option<String> {
     let (scheme, other) = (url.split_once("://")?.0, reqwest::Url::parse(other).ok()?);
     Some(format!("{scheme}://{}:{}", other.host_str()?, http::port(url)?))
 }

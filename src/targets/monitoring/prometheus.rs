@@ -51,7 +51,7 @@ pub(crate) async fn query_members_up(
     endpoint: &Endpoint,
     cluster: &Cluster,
 ) -> Result<BTreeMap<MemberName, Result<bool, RequestFailure>>, RequestFailure> {
-    if !cluster.has_etcd() {
+    if cluster.etcd.members.is_empty() {
         return query_server_time(client, endpoint).await.map(|_| BTreeMap::new());
     }
     let query = [("query", format!("up{}[5m]", members_selector(endpoint, cluster)))];
@@ -75,10 +75,13 @@ pub(crate) async fn query_members_up(
         let wanted = instance_label_values(member).collect::<Vec<_>>().join(" or ");
         let selector =
             if endpoint.selector.is_some() { "Check `prometheus.selector`. " } else { "" };
-        let detail = format!(
-            "Prometheus has no such target (instance {wanted}). {selector}If it is scraped under another address, \
-             set the member's `instance`"
-        );
+        let advice = if cluster.etcd.discovery.is_some() {
+            "If it is scraped on another port, set `etcd.scrape_port`"
+        } else {
+            "If it is scraped under another address, set the member's `instance`"
+        };
+        let detail =
+            format!("Prometheus has no such target (instance {wanted}). {selector}{advice}");
         let mut answer = Err(RequestFailure::new(UnknownReadingCause::Vanished, detail));
         for one in ours() {
             answer = match (answer, latest_up_if_fresh(&one.values, now)) {

@@ -83,7 +83,8 @@ async fn read_cluster_certificates(cluster: &Cluster) -> Vec<CertificateValidity
         let port = |url: &String, port: &str| {
             (url.clone(), format!("the {port} port of {name}"), name.clone())
         };
-        [port(&member.client, "client"), port(&member.peer, "peer")]
+        let peer = cluster.etcd.discovery.is_none().then(|| port(&member.peer, "peer"));
+        std::iter::once(port(&member.client, "client")).chain(peer)
     });
     let ports =
         ports.filter(|(url, ..)| url.starts_with("https://")).map(async |(url, whose, name)| {

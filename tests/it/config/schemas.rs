@@ -112,7 +112,8 @@ fn schemas_reject_common_mistakes() {
         (config, "{systemd: etcd.service}", "{systemd: etcd}"),
         (config, "{systemd: etcd.service}", "{systemd: etcd.service, static_pod: /etcd.yaml}"),
         (config, "data_dir: /var", "data_dir: var"),
-        (config, "      layout: hosts\n", ""),
+        (config, "      layout: hosts\n", "      endpoints: [https://10.0.0.1:2379]\n"),
+        (config, "ca_file: ", "ca: "),
         (config, "listen:", "webhook: {max_body: 10MB}\nlisten:"),
     ] {
         let (file, text) = (repo_path(file), fs::read_to_string(repo_path(file)).unwrap());

@@ -42,6 +42,9 @@ impl CellDraft {
     /// Gives the result of an etcd probe to the runs that wait for it.
     pub(in crate::cell) fn deliver_run_probe(&mut self, looked: &RunProbeResult) {
         self.cell.driving.probe = None;
+        if let Some(evidence) = &looked.evidence {
+            self.adopt_discovered_members(evidence);
+        }
         for id in self.active_run_ids() {
             self.executor(id).apply_run_probe(looked);
         }

@@ -213,7 +213,9 @@ impl Observer<'_> {
             // the cluster keeps its last verdict.
             return; // The probe is outdated, and the next one is already due.
         }
+        self.draft.adopt_discovered_members(&looked.evidence);
         let mut look = self.assess_evidence(looked.evidence.clone());
+        self.draft.forget_replaced_members(&look.judgement);
         let is_unsure = looked.is_shallow && !look.judgement.is_healthy();
         let sight = &mut self.draft.cell.sight;
         sight.failed = None;
@@ -221,7 +223,7 @@ impl Observer<'_> {
         sight.scraped = ended.zip(looked.prometheus_max).or(sight.scraped);
         sight.tools = looked.tools.clone().or(sight.tools.take());
         let read_before = sight.observed.as_ref().map(|row| row.voters.revision);
-        if self.draft.cell.inventory().has_etcd() {
+        if !self.draft.cell.inventory().etcd.members.is_empty() {
             self.check_for_lost_writes(&look);
             self.update_last_known_state(&mut look);
             self.check_old_majority(&look);
@@ -273,13 +275,12 @@ impl Observer<'_> {
         read_before: Option<i64>,
         late: Option<Warning>,
     ) {
-        let setup = self.draft.cell.setup.clone();
+        let inventory = self.draft.cell.inventory().clone();
         let other = self.draft.cell.foreign_claim(look).map(ToString::to_string);
         let blocked = self.draft.cell.blocking_run_advice(look);
         let removed = self.draft.cell.removal_warnings(&look.judgement);
         let sight = &mut self.draft.cell.sight;
-        let mut found =
-            warnings(&setup.cluster.etcd, look, sight.observed.as_deref(), self.draft.now);
+        let mut found = warnings(&inventory.etcd, look, sight.observed.as_deref(), self.draft.now);
         found.extend(divergence_warnings(look, read_before, &sight.warnings));
         found.extend(late);
         found.extend(removed);

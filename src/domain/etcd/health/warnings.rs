@@ -207,7 +207,8 @@ fn membership_warnings(inventory: &Etcd, look: &Observation) -> impl Iterator<It
     let all = set.into_iter().flat_map(|set| set.members.iter()).flat_map(|(name, listed)| {
         let member = inventory.members.iter().find(|member| member.name == *name);
         let spelling = member.and_then(|member| peer_url_mismatch_warning(name, &member.peer, listed));
-        let unknown = member.is_none().then(|| uninventoried_member_warning(name, listed, look));
+        let is_unlisted = member.is_none() && inventory.discovery.is_none();
+        let unknown = is_unlisted.then(|| uninventoried_member_warning(name, listed, look));
         let unstarted = listed.never_started() && !listed.learner;
         let unstarted = unstarted.then(|| {
             format!(

@@ -27,6 +27,7 @@ use crate::{
             write_cutoff::{ObservationGaps, WriteCutoff},
         },
     },
+    inventory::discovery::DiscoveredMembers,
 };
 
 /// The response to `Maintenance.Status` on a client port.
@@ -343,6 +344,10 @@ pub struct EtcdEvidence {
     /// probe then leaves `voters` empty, and `select_cluster` fills it from this list.
     #[serde(default)]
     pub rivals: Vec<QuorumRead>,
+    /// With `etcd.endpoints`, the members that this probe found and read, if they differ from the known ones.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub discovered: Option<Arc<DiscoveredMembers>>,
     /// The claims with which runs have reserved this cluster for a repair, from this quorate server or any other.
     #[serde(default)]
     pub claims: Vec<Claim>,

@@ -5,5 +5,7 @@ pub mod cutoff_detection;
 pub mod digest;
 pub mod election;
 pub mod loss;
+#[doc(hidden)]
+pub mod manual;
 pub(crate) mod total_loss;
 pub mod write_cutoff;

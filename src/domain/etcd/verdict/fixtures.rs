@@ -332,6 +332,7 @@ pub fn empty_case() -> VerdictCase {
             unread: None,
             refused: false,
             rivals: Vec::new(),
+            discovered: None,
             claims: Vec::new(),
             local_lists: SmallMap::default(),
             client_metrics: SmallMap::default(),

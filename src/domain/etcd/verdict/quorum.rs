@@ -333,7 +333,8 @@ impl VerdictTable<'_> {
         leader: Option<ConfirmedLeader>,
         isolation: Option<&str>,
     ) -> (Quorum, String) {
-        if self.members.is_empty() {
+        // With `etcd.endpoints`, `unread` says why no member is known yet.
+        if self.members.is_empty() && self.unread.is_none() {
             return (Quorum::NotConfigured, "the cluster has no `etcd` section".into());
         }
         let Some(voters) = &self.voters else {

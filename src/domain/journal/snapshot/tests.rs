@@ -38,6 +38,17 @@ fn power_records_survive_a_snapshot() {
 }
 
 #[test]
+fn discovered_members_survive_a_snapshot() {
+    let body = include_str!("../../../../tests/fixtures/journal/v3/members_discovered.json");
+    let mut state = ClusterState::default();
+    state.apply(&Record::decode("members_discovered", 3, body).unwrap(), Time(0)).unwrap();
+    let bytes = Snapshot::capture(&state, Time(0)).encode().unwrap();
+    let restored = Snapshot::decode(&bytes).unwrap().restore(ClusterState::default(), 1);
+    assert_eq!(restored.discovered.members.len(), 1);
+    assert_eq!(restored.discovered, state.discovered);
+}
+
+#[test]
 fn invalid_or_newer_snapshot_is_rejected() {
     for text in ["", "{}", "[1]", r#"{"ver":1}"#, "\u{0}\u{0}"] {
         let refused = Snapshot::decode(text.as_bytes());

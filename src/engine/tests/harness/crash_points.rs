@@ -23,6 +23,7 @@ use quorate_domain::{
     cell::effect::NamedPrometheusQuery,
     etcd::probe::evidence::EtcdEvidence,
     host::{evidence::HostReadings, power::PowerReading},
+    inventory::discovery::DiscoveredMembers,
     journal::kept::RetainedMemberFiles,
     node::evidence::NodesEvidence,
     rules::{
@@ -280,6 +281,10 @@ impl fmt::Debug for GatedTarget {
 }
 
 impl Target for GatedTarget {
+    fn set_discovered_members(&self, known: &Arc<DiscoveredMembers>) {
+        self.0.set_discovered_members(known);
+    }
+
     fn assess<'a>(
         &'a self,
         depth: Depth,

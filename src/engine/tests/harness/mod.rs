@@ -87,6 +87,7 @@ pub(super) fn three_member_cluster() -> FakeTarget {
 
 /// The configuration of an `EngineHarness`.
 #[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is an independent setting")]
 pub(super) struct HarnessConfig {
     pub(super) mode: Mode,
     /// How many revisions may be lost in mode `auto`.
@@ -105,6 +106,8 @@ pub(super) struct HarnessConfig {
     pub(super) runs_concurrent: usize,
     /// Whether the members are the pods of a `StatefulSet`.
     pub(super) on_pods: bool,
+    /// Whether the inventory has only `etcd.endpoints`.
+    pub(super) endpoints_only: bool,
     pub(super) disruption_budget: DisruptionBudget,
 }
 
@@ -127,6 +130,7 @@ impl HarnessConfig {
             names_first: true,
             runs_concurrent: 4,
             on_pods: false,
+            endpoints_only: false,
             disruption_budget: DisruptionBudget::default(),
         }
     }
@@ -215,6 +219,9 @@ impl EngineHarness {
             let [namespace, name, agent_image] = ["etcd", "etcd", "quorate"].map(String::from);
             let set = StatefulSet { namespace, name, container: None, agent_image };
             member.service = Service::StatefulSet(Box::new(set));
+        }
+        if setup.endpoints_only {
+            target.use_endpoints_only(&mut cluster);
         }
         let first = (Arc::new(cluster), gated as Arc<dyn Target>);
         let others = setup.others.iter().map(|other| {

@@ -11,7 +11,7 @@ use quorate_domain::{
 use quorate_store::{Append, Batch, Fence, NewEntry, Store, StreamName};
 
 /// The kinds that version 3 added or changed. Their fixtures have one record on each line.
-const VERSION_3_KINDS: [&str; 7] = [
+const VERSION_3_KINDS: [&str; 8] = [
     "step_started",
     "incident_closed",
     "run_started",
@@ -19,6 +19,7 @@ const VERSION_3_KINDS: [&str; 7] = [
     "disruption_changed",
     "power_mapping_checked",
     "boot_risk_changed",
+    "members_discovered",
 ];
 
 fn read_fixture(version: u16, kind: &str) -> Option<String> {

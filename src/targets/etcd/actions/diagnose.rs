@@ -32,6 +32,10 @@ const HOST_CHECKS_TIMEOUT: Duration = Duration::from_secs(30);
 /// Extra time allowed for reaching the host.
 const HOST_CONNECT_ALLOWANCE: Duration = Duration::from_secs(5);
 
+/// The result for a cluster with only `etcd.endpoints`.
+const NO_HOSTS_PAGE: &str = "quorate has no access to the members' hosts, so it cannot test the connections between them. \
+    Read the members' logs, and check their peer certificates, peer ports, DNS names, disks and clocks.";
+
 /// The `etcd.diagnose` action.
 #[derive(Debug)]
 pub(super) struct DiagnoseEtcd(ActionSpec);
@@ -63,6 +67,11 @@ impl Action for DiagnoseEtcd {
         _before: &'a Value,
     ) -> ActionFuture<'a, CallSuccess> {
         Box::pin(async move {
+            if on.cluster.etcd.discovery.is_some() {
+                let output =
+                    [("causes", Value::list(Vec::new())), ("page", Value::str(NO_HOSTS_PAGE))];
+                return Ok(CallSuccess { output: Value::map(output), changed: false });
+            }
             let asked =
                 on.cluster.etcd.members.iter().map(|member| run_host_checks(on.cluster, member));
             let heard: BTreeMap<_, _> = run_detached(join_all(asked)).await.into_iter().collect();

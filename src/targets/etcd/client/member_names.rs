@@ -34,7 +34,13 @@ pub(crate) struct MemberNameResolver {
 
 impl MemberNameResolver {
     /// Creates a mapping that matches by `ids` first, then by peer URL.
-    pub(crate) fn new(cluster: &Cluster, ids: MemberNamesById) -> Self {
+    ///
+    /// Discovered members are matched only by peer URL. Theirs comes from the member list, whereas their client URL may
+    /// be a load balancer that leads to another member.
+    pub(crate) fn new(cluster: &Cluster, mut ids: MemberNamesById) -> Self {
+        if cluster.etcd.discovery.is_some() {
+            ids.clear();
+        }
         let peers = cluster.etcd.members.iter();
         let peers = peers.map(|member| (member.name.clone(), member.peer.clone())).collect();
         Self { ids, peers }

@@ -455,6 +455,12 @@ async fn prometheus_finding(cluster: &Cluster) -> Option<Finding> {
             Ok("answers queries".to_owned())
         } else if silent.is_empty() {
             Ok("has a scrape target for every member".to_owned())
+        } else if cluster.etcd.discovery.is_some() {
+            // Pods are often scraped by IP address, which the entry cannot express. No repair depends on the match.
+            Ok(format!(
+                "answers queries, but cannot confirm that these members are down: {}",
+                silent.join("; ")
+            ))
         } else {
             Err(silent.join("; "))
         }

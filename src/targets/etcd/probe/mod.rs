@@ -132,6 +132,7 @@ pub(crate) async fn probe_cluster(
         unread,
         refused,
         rivals,
+        discovered: None,
         claims,
         local_lists,
         client_metrics,
@@ -289,9 +290,13 @@ async fn probe_member(
     // Each future is boxed, because an enclosing future stores it twice and hundreds of probes wait at once.
     let client = timed_reading(now, Box::pin(fetch_member_status(cluster, &member.client, limit)));
     let data = timed_reading(now, Box::pin(host.query_agent(ReadDataState(member.name.clone()))));
-    let (client, peer, metrics, mut process, mut data) = if depth == Depth::Shallow {
+    // A discovered member's peer port is often firewalled, and would delay every full probe by the timeout.
+    let has_only_client = cluster.etcd.discovery.is_some();
+    let (client, peer, metrics, mut process, mut data) = if depth == Depth::Shallow
+        || has_only_client
+    {
         let (client, data) = join(client, data).await;
-        let skipped = "skipped in a routine probe";
+        let skipped = "only the client port is probed";
         (
             client,
             not_configured_reading(now, skipped),
@@ -379,8 +384,8 @@ impl MemberProbeContext<'_> {
     }
 
     async fn query_agent<Q: HostRequest>(self, question: Q) -> Result<Q::Answer, RequestFailure> {
-        if self.cluster.hosting.is_some() {
-            let detail = "the member runs in a pod, so there is no host to probe";
+        if !self.cluster.etcd.has_host_access() {
+            let detail = "the member has no host that quorate can probe";
             return Err(RequestFailure::new(UnknownReadingCause::NotConfigured, detail));
         }
         let answer = request_on_host(self.cluster, &self.member.host, question, self.limit).await;

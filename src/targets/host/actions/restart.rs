@@ -216,7 +216,10 @@ async fn unit_runs_member(member: &Member, shown: &UnitProperties) -> bool {
             let own = unit::unit_properties(&own.name, STATUS_TIMEOUT).await;
             own.is_ok_and(|own| own.id() == shown.id())
         }
-        Service::Command(_) | Service::StaticPod(_) | Service::StatefulSet(_) => {
+        Service::Command(_)
+        | Service::StaticPod(_)
+        | Service::StatefulSet(_)
+        | Service::External => {
             let process = service::running_process(member, STATUS_TIMEOUT).await.ok().flatten();
             let own = shown.cgroup_pids(STATUS_TIMEOUT).await.unwrap_or_default();
             process.is_some_and(|process| own.contains(&process.pid))

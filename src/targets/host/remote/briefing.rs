@@ -4,6 +4,7 @@
 //! input, and are kept in in-memory files that never reach a disk.
 
 use std::{
+    borrow::Cow,
     collections::BTreeMap,
     fs::File,
     io::Write as _,
@@ -55,11 +56,21 @@ fn credential_paths(etcd: &mut Etcd) -> impl Iterator<Item = &mut PathBuf> {
     tls.chain(etcd.auth.iter_mut().map(|auth| &mut auth.password_file))
 }
 
+/// The etcd settings for a cluster's agents. With only `etcd.endpoints`, no agent works on a member, so none gets the
+/// members or the credentials.
+fn etcd_for_agents(cluster: &Cluster) -> Cow<'_, Etcd> {
+    if cluster.etcd.discovery.is_some() {
+        Cow::Owned(Etcd::unconfigured())
+    } else {
+        Cow::Borrowed(&cluster.etcd)
+    }
+}
+
 impl AgentClusterConfig {
     /// Builds the cluster configuration sent to an agent. An unreadable credential file is omitted, so only requests
     /// that need it fail.
     pub(crate) async fn for_cluster(cluster: &Cluster) -> Self {
-        let mut etcd = cluster.etcd.clone();
+        let mut etcd = etcd_for_agents(cluster).into_owned();
         let mut secrets = Vec::new();
         for path in credential_paths(&mut etcd) {
             let text = tls_files::read_credential_file(path)
@@ -83,7 +94,7 @@ impl AgentClusterConfig {
     pub(crate) fn matches_cluster(&self, cluster: &Cluster) -> bool {
         let told = |(name, host): (_, &Host)| (name, host.address.clone(), host.services.clone());
         let hosts = self.hosts.iter().map(told);
-        self.etcd == cluster.etcd
+        self.etcd == *etcd_for_agents(cluster)
             && self.probe_timeout == cluster.probe_timeout
             && hosts.eq(cluster.hosts.iter().map(told))
     }

@@ -78,7 +78,7 @@ impl HostAllowlists {
                 }
             }
             Service::StaticPod(manifest) => self.check_path(manifest),
-            Service::StatefulSet(_) => Ok(()),
+            Service::StatefulSet(_) | Service::External => Ok(()),
             Service::Command(Commands { start, stop, status, mask, unmask, is_masked }) => {
                 let some = [mask, unmask, is_masked].into_iter().flatten();
                 let mut programs = [start, stop, status].into_iter().chain(some);

@@ -106,6 +106,11 @@ pub(crate) async fn try_request_on_host<Q: HostRequest>(
     question: Q,
     limit: Duration,
 ) -> Result<Q::Answer, AgentRequestError> {
+    // A member without a host must not be mistaken for one on this machine.
+    if host.as_str().is_empty() {
+        let message = "quorate has no access to the member's host";
+        return Err(AgentRequestError::Unasked(Failure::new(ErrorKind::Invalid, message)));
+    }
     if remote_transport(cluster, host).is_none() {
         return question.execute_locally(cluster, limit).await.map_err(AgentRequestError::Failed);
     }

@@ -4,6 +4,7 @@
 
 pub(super) mod blank;
 mod command;
+mod external;
 mod holder;
 pub(super) mod joiner;
 mod platform;

@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, future, time::Duration};
 
-use super::{ReportedServiceState, ServiceOperation, ServiceStartSettings, read_mask_settings};
+use super::{
+    ReportedServiceState, ServiceOperation, ServiceStartSettings, external::External,
+    read_mask_settings,
+};
 use crate::dispatch::action::ActionFuture;
 use quorate_domain::{
     base::id::{MemberName, RunId},
@@ -16,6 +19,7 @@ pub(in crate::host) fn platform_of(service: &Service) -> &dyn Platform {
         Service::Systemd(unit) => unit,
         Service::StaticPod(manifest) => manifest,
         Service::StatefulSet(set) => &**set,
+        Service::External => &External,
     }
 }
 

@@ -1,0 +1,135 @@
+//! Reads the keys of an `etcd` section that has `endpoints` instead of `members`.
+
+use std::path::{Path, PathBuf};
+
+use super::kubernetes::PORT_RANGE;
+use crate::config::{
+    Config,
+    values::field::{canonicalize_existing, read_url},
+};
+use quorate_domain::{
+    inventory::{
+        discovery::{DISTRIBUTIONS, Discovery},
+        platform::ENDPOINTS_LAYOUT,
+    },
+    rules::{
+        codes,
+        yaml::{
+            Node,
+            read::{DiagnosticSink, MapReader, count, first_line_span, list, read_keyword},
+        },
+    },
+};
+
+/// The keys that describe members on hosts or in pods.
+const MEMBER_KEYS: [&str; 6] = ["members", "data_dir", "wal_dir", "service", "args", "tools"];
+
+/// The directory that the Debian package, the image and the Helm chart make writable.
+const STATE_DIR: &str = "/var/lib/quorate";
+
+/// Reads `endpoints`, `distribution` and `scrape_port` from `section`. `None` if it has no `endpoints`.
+pub(super) fn read(
+    section: &Node,
+    fields: &mut MapReader<'_>,
+    sink: &mut DiagnosticSink<'_>,
+) -> Option<Discovery> {
+    let endpoints = fields.get("endpoints");
+    let distribution =
+        fields.get("distribution").and_then(|node| read_keyword(node, DISTRIBUTIONS, sink));
+    let scrape_port = fields.get("scrape_port").and_then(|node| count(node, &PORT_RANGE, sink));
+    let Some(listed) = endpoints else {
+        let given = [distribution.map(|_| "distribution"), scrape_port.map(|_| "scrape_port")];
+        for key in given.into_iter().flatten() {
+            reject_key(section, key, "applies only with `endpoints`", sink);
+        }
+        return None;
+    };
+    let has_other_layout =
+        section.get("layout").is_some_and(|it| it.as_str() != Some(ENDPOINTS_LAYOUT));
+    for key in MEMBER_KEYS.into_iter().chain(has_other_layout.then_some("layout")) {
+        reject_key(section, key, "does not apply with `endpoints`", sink);
+    }
+    let items = list(listed, sink);
+    if items.is_some_and(<[Node]>::is_empty) {
+        sink.add(&codes::OUT_OF_RANGE, &listed.span, "expected at least one endpoint");
+    }
+    let endpoints = items.unwrap_or_default().iter().filter_map(|item| read_url(item, true, sink));
+    Some(Discovery { endpoints: endpoints.collect(), distribution, scrape_port })
+}
+
+fn reject_key(section: &Node, key: &str, why: &str, sink: &mut DiagnosticSink<'_>) {
+    if let Some(node) = section.get(key) {
+        let at = first_line_span(sink.text(), &node.span);
+        let help = "remove the key, or set it to `null` if it comes from `cluster_defaults`";
+        sink.add_help(&codes::NOT_SUPPORTED, &at, format!("`{key}` {why}"), help);
+    }
+}
+
+/// The directory that holds a backup directory for each cluster with `endpoints`.
+///
+/// It is beside the embedded store. With PostgreSQL, or with the store in `STATE_DIR`, whose parent is not writable, it
+/// is in `STATE_DIR`.
+pub(in crate::config) fn server_backups_root(config: &Config) -> PathBuf {
+    let (store, state) = (canonicalize_existing(&config.store), Path::new(STATE_DIR));
+    let is_beside = config.postgres.is_none() && config.store != state;
+    store.parent().filter(|_| is_beside).unwrap_or(state).join("backups")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{fs, path::Path};
+
+    use crate::config::{Loaded, load, open};
+    use quorate_targets::dispatch::catalogue::catalogue;
+
+    const ENTRY: &str =
+        "clusters:\n  - name: prod\n    etcd:\n      endpoints: ['http://127.0.0.1:2379']\n";
+
+    fn load_text(text: &str) -> Loaded {
+        load("quorate.yaml", text, Path::new("/nowhere"))
+    }
+
+    #[test]
+    fn endpoints_are_a_complete_entry() {
+        for (store, backups) in [
+            ("", "/nowhere/backups/prod"),
+            ("store: {embedded: {path: /var/lib/quorate}}\n", "/var/lib/quorate/backups/prod"),
+        ] {
+            let Loaded { config, found, .. } = load_text(&format!("{store}{ENTRY}"));
+            assert_eq!(found, []);
+            let cluster = config.unwrap().clusters.remove(0);
+            assert!(cluster.has_etcd() && cluster.etcd.capabilities().is_empty());
+            assert_eq!(cluster.etcd.layout(), "endpoints");
+            assert_eq!(cluster.etcd.backups.dir, Path::new(backups));
+        }
+    }
+
+    #[test]
+    fn member_keys_are_rejected() {
+        for (line, expected) in [
+            ("layout: endpoints", None),
+            ("distribution: talos", None),
+            ("layout: hosts", Some("`layout` does not apply with `endpoints`")),
+            ("data_dir: /var/lib/etcd", Some("`data_dir` does not apply with `endpoints`")),
+            ("members: []", Some("`members` does not apply with `endpoints`")),
+        ] {
+            let found = load_text(&format!("{ENTRY}      {line}\n")).found;
+            assert_eq!(found.first().map(|one| one.message.as_str()), expected, "{line}");
+        }
+        let empty = load_text(&ENTRY.replace("'http://127.0.0.1:2379'", "")).found;
+        assert_eq!(empty[0].message, "expected at least one endpoint");
+    }
+
+    #[test]
+    fn schedule_needs_capabilities() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("quorate.yaml");
+        fs::write(&file, format!("{ENTRY}    schedule: {{etcd-drill: 7d}}\n")).unwrap();
+        let found = open(Some(&file), dir.path(), &catalogue()).checked.found;
+        let refusal = found.iter().find(|one| one.message.contains("the playbook etcd-drill"));
+        assert!(
+            refusal.unwrap().message.contains("which the layout `endpoints` lacks"),
+            "{found:#?}"
+        );
+    }
+}

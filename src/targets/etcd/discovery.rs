@@ -1,0 +1,353 @@
+//! Finds the members of a cluster with only `etcd.endpoints`, and a client URL for each.
+//!
+//! Neither kind of URL can be taken at face value. An advertised one may be unreachable or shared by several members,
+//! and a configured one may be a load balancer. The member ID in each answer shows where a URL leads.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
+
+use super::{
+    client::{EtcdCallError, EtcdConnection},
+    probe::fetch_member_status,
+};
+use crate::{
+    BRIEF_PROBE_TIMEOUT,
+    detect::{is_routable, with_host_of},
+    net::http::RequestFailure,
+};
+use quorate_domain::{
+    base::{
+        id::{EtcdId, MemberName, is_name},
+        text,
+    },
+    etcd::{
+        health::preflight::{Capability, Finding},
+        probe::evidence::{ListedMember, MemberStatus},
+    },
+    inventory::{
+        Cluster,
+        discovery::{DiscoveredMember, DiscoveredMembers, Discovery},
+    },
+};
+
+/// How many more connections to an endpoint must reach the same member before it counts as that member's address.
+const CONFIRMING_CONNECTIONS: usize = 4;
+
+/// Why the member list was not read.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DiscoveryError {
+    /// No URL answered. Each entry names a URL and its failure.
+    #[error("no endpoint answers ({})", .0.join("; "))]
+    Unreachable(Vec<String>),
+    /// The list may be stale, and must not replace the known members.
+    #[error("no answering member has a leader, so the member list may be out of date")]
+    NoLeader,
+    /// The URLs lead to several clusters.
+    #[error("different etcd clusters answer at {}; list only one in `etcd.endpoints`", text::list(.0))]
+    SeveralClusters(Vec<String>),
+    /// Members answered, but did not return a usable list.
+    #[error("cannot read the member list: {0}")]
+    Unread(String),
+}
+
+/// The answers of the configured endpoints and the known members.
+pub(crate) struct Survey<'a> {
+    cluster: &'a Cluster,
+    discovery: &'a Discovery,
+    known: &'a DiscoveredMembers,
+    limit: Duration,
+    answers: BTreeMap<String, Result<MemberStatus, RequestFailure>>,
+}
+
+impl<'a> Survey<'a> {
+    /// Asks every configured endpoint and every known member for its status.
+    pub(crate) async fn ask_all(
+        cluster: &'a Cluster,
+        discovery: &'a Discovery,
+        known: &'a DiscoveredMembers,
+    ) -> Self {
+        let members = known.members_for(discovery);
+        // Once members are known, this runs beside a probe and must not outlast it by much.
+        let limit = if members.is_empty() {
+            cluster.probe_timeout
+        } else {
+            cluster.probe_timeout.min(BRIEF_PROBE_TIMEOUT)
+        };
+        let mut urls: BTreeSet<String> = members.iter().map(|one| one.client.clone()).collect();
+        urls.extend(discovery.endpoints.iter().cloned());
+        let asked: Vec<_> =
+            urls.iter().map(|url| fetch_member_status(cluster, url, limit)).collect();
+        let statuses = join_all(asked).await;
+        Self { cluster, discovery, known, limit, answers: urls.into_iter().zip(statuses).collect() }
+    }
+
+    /// The current members. One that has never started has no client URL yet, and is left out.
+    pub(crate) async fn members(&self) -> Result<DiscoveredMembers, DiscoveryError> {
+        let (cluster_id, listed) = self.read_member_list().await?;
+        let described: Vec<_> =
+            listed.iter().map(|one| self.describe_member(one, &listed, cluster_id)).collect();
+        let members: Vec<_> = join_all(described).await.into_iter().flatten().collect();
+        if members.is_empty() {
+            return Err(DiscoveryError::Unread("no member advertises an HTTP client URL".into()));
+        }
+        Ok(self.known.with_listed(self.discovery, members))
+    }
+
+    /// Reads the member list linearizably. A local list is accepted only while no member is known, so that a cluster
+    /// that is first seen during an outage is still diagnosed.
+    async fn read_member_list(&self) -> Result<(EtcdId, Vec<ListedMember>), DiscoveryError> {
+        let (sources, has_leader) = self.list_sources()?;
+        let mut reads: FuturesUnordered<_> =
+            sources.iter().map(|(url, status)| self.list_at(url, status, has_leader)).collect();
+        let mut failures = BTreeSet::new();
+        while let Some(read) = reads.next().await {
+            match read {
+                Ok(list) => return Ok(list),
+                Err(error) => failures.insert(error.detail),
+            };
+        }
+        Err(DiscoveryError::Unread(failures.pop_first().unwrap_or_default()))
+    }
+
+    /// The URLs to read the member list from, and whether their members have a leader.
+    fn list_sources(&self) -> Result<(Vec<(&str, &MemberStatus)>, bool), DiscoveryError> {
+        let answers = self.answers.iter();
+        let mut sources: Vec<(&str, &MemberStatus)> = answers
+            .filter_map(|(url, answer)| Some((url.as_str(), answer.as_ref().ok()?)))
+            .collect();
+        if sources.is_empty() {
+            let failures = self.answers.iter().filter_map(|(url, answer)| {
+                Some(format!("{url}: {}", answer.as_ref().err()?.detail))
+            });
+            return Err(DiscoveryError::Unreachable(failures.collect()));
+        }
+        let is_led = |status: &MemberStatus| status.leader.is_some() && !status.learner;
+        let has_leader = sources.iter().any(|(_, status)| is_led(status));
+        if has_leader {
+            sources.retain(|(_, status)| is_led(status));
+        } else if !self.known.members_for(self.discovery).is_empty() {
+            return Err(DiscoveryError::NoLeader);
+        }
+        let clusters: BTreeMap<EtcdId, &str> =
+            sources.iter().map(|(url, status)| (status.cluster_id, *url)).collect();
+        if clusters.len() > 1 {
+            let urls = clusters.into_values().map(str::to_owned).collect();
+            return Err(DiscoveryError::SeveralClusters(urls));
+        }
+        Ok((sources, has_leader))
+    }
+
+    async fn list_at(
+        &self,
+        url: &str,
+        status: &MemberStatus,
+        has_leader: bool,
+    ) -> Result<(EtcdId, Vec<ListedMember>), EtcdCallError> {
+        let mut api =
+            EtcdConnection::connect(&self.cluster.etcd, url, has_leader, self.limit).await?;
+        let listed =
+            if has_leader { api.linearizable_members().await? } else { api.members().await? };
+        Ok((status.cluster_id, listed))
+    }
+
+    async fn describe_member(
+        &self,
+        member: &ListedMember,
+        all: &[ListedMember],
+        cluster_id: EtcdId,
+    ) -> Option<DiscoveredMember> {
+        let peer = peer_url(member).filter(|_| !member.never_started())?.to_owned();
+        let candidates = candidate_urls(member, all, self.discovery);
+        let client = self.choose_client_url(member.id, &candidates).await?;
+        Some(DiscoveredMember {
+            name: member_name(member, all),
+            id: member.id,
+            cluster_id,
+            client,
+            peer,
+        })
+    }
+
+    /// Chooses the first of these: the URL in use if the member answers there, a candidate at which it answers, an
+    /// endpoint that always leads to it, the URL in use if nothing answers there, and the first candidate.
+    async fn choose_client_url(&self, id: EtcdId, candidates: &[String]) -> Option<String> {
+        let endpoints = &self.discovery.endpoints;
+        let known = self.known.members_for(self.discovery).iter().find(|one| one.id == id);
+        let in_use = known.map(|one| &one.client);
+        let in_use = in_use.filter(|url| candidates.contains(*url) || endpoints.contains(*url));
+        if in_use.is_some_and(|url| self.surveyed_id(url) == Some(id)) {
+            return in_use.cloned();
+        }
+        let asked: Vec<_> = candidates.iter().map(|url| self.answering_id(url)).collect();
+        if let Some(at) = join_all(asked).await.iter().position(|found| *found == Some(id)) {
+            return candidates.get(at).cloned();
+        }
+        for url in endpoints {
+            if self.surveyed_id(url) == Some(id) && self.always_leads_to(url, id).await {
+                return Some(url.clone());
+            }
+        }
+        in_use.filter(|url| self.surveyed_id(url).is_none()).or(candidates.first()).cloned()
+    }
+
+    /// The member that answered the survey at `url`.
+    fn surveyed_id(&self, url: &str) -> Option<EtcdId> {
+        Some(self.answers.get(url)?.as_ref().ok()?.member_id)
+    }
+
+    /// The member that answers at `url`, which is asked unless the survey included it.
+    async fn answering_id(&self, url: &str) -> Option<EtcdId> {
+        if self.answers.contains_key(url) {
+            self.surveyed_id(url)
+        } else {
+            self.ask_again(url).await
+        }
+    }
+
+    async fn ask_again(&self, url: &str) -> Option<EtcdId> {
+        Some(fetch_member_status(self.cluster, url, self.limit).await.ok()?.member_id)
+    }
+
+    /// Whether new connections to `url` keep reaching one member. A load balancer with session affinity passes too, so
+    /// probes and actions still compare the member ID.
+    async fn always_leads_to(&self, url: &str, id: EtcdId) -> bool {
+        for _ in 0..CONFIRMING_CONNECTIONS {
+            if self.ask_again(url).await != Some(id) {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Runs the `doctor` checks of the endpoints. Also returns the members that the other checks are to use.
+    pub(crate) async fn check(&self) -> (DiscoveredMembers, Vec<Finding>) {
+        let failed = |of: &str, text| Finding::new(Capability::Inventory, of, Err(text));
+        let mut findings = Vec::new();
+        let found = match self.members().await {
+            Ok(found) => found,
+            Err(error) => {
+                findings.push(failed(self.cluster.name.as_str(), error.to_string()));
+                return (self.known.clone(), findings);
+            }
+        };
+        for url in &self.discovery.endpoints {
+            if let Some(Err(failure)) = self.answers.get(url) {
+                let text =
+                    format!("The endpoint does not answer: {}", text::sentence(&failure.detail));
+                findings.push(failed(url, text));
+            }
+        }
+        let asked: Vec<_> =
+            found.members.iter().map(|one| self.answering_id(&one.client)).collect();
+        for (member, answering) in found.members.iter().zip(join_all(asked).await) {
+            if answering != Some(member.id) {
+                let text = format!(
+                    "The member does not answer at {}. If it is running, add an address that leads only to this member \
+                     to `etcd.endpoints`.",
+                    member.client
+                );
+                findings.push(failed(member.name.as_str(), text));
+            }
+        }
+        let names = text::list(found.members.iter().map(|one| &one.name));
+        findings.push(Finding::new(
+            Capability::Inventory,
+            &self.cluster.name,
+            Ok(format!("etcd lists {names}")),
+        ));
+        (found, findings)
+    }
+}
+
+/// The member's own name, or its ID if other members share the name, as with etcd's default, or the name is unsafe.
+fn member_name(member: &ListedMember, all: &[ListedMember]) -> MemberName {
+    let is_unique = all.iter().all(|other| other.id == member.id || other.name != member.name);
+    if is_unique && is_name(&member.name) {
+        member.name.as_str().into()
+    } else {
+        member.id.to_string().into()
+    }
+}
+
+fn peer_url(member: &ListedMember) -> Option<&str> {
+    member.peer_urls.iter().map(|url| url.trim_end_matches('/')).min_by_key(|url| !is_routable(url))
+}
+
+/// The URLs at which a member may answer, the likeliest first.
+///
+/// An advertised URL that cannot lead to this member alone, such as `localhost` or a Service shared by all members,
+/// gets the host of the peer URL. If all endpoints use TLS, so do the candidates: a password is never sent in the clear
+/// because of what a member advertises.
+fn candidate_urls(
+    member: &ListedMember,
+    all: &[ListedMember],
+    discovery: &Discovery,
+) -> Vec<String> {
+    let peer = peer_url(member).unwrap_or_default();
+    let needs_tls = discovery.endpoints.iter().all(|url| url.starts_with("https://"));
+    let advertised = member.client_urls.iter().filter(|url| url.starts_with("http"));
+    let urls = advertised.filter_map(|url| {
+        let is_shared =
+            all.iter().any(|other| other.id != member.id && other.client_urls.contains(url));
+        let is_guess = is_shared || (!is_routable(url) && is_routable(peer));
+        let url = with_host_of(url, if is_guess { peer } else { url.as_str() })?;
+        Some((is_guess, if needs_tls { url.replacen("http://", "https://", 1) } else { url }))
+    });
+    let mut urls: Vec<(bool, String)> = urls.collect();
+    urls.sort();
+    let mut urls: Vec<String> = urls.into_iter().map(|(_, url)| url).collect();
+    urls.dedup();
+    urls
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn listed(id: u64, name: &str, client_urls: &[&str]) -> ListedMember {
+        ListedMember {
+            id: EtcdId(id),
+            name: name.into(),
+            peer_urls: vec![format!("https://192.0.2.{id}:2380")],
+            client_urls: client_urls.iter().map(|url| (*url).to_owned()).collect(),
+            learner: false,
+        }
+    }
+
+    #[test]
+    fn unusable_urls_get_the_peer_host() {
+        let discovery =
+            Discovery { endpoints: vec!["https://lb:2379".into()], ..Discovery::default() };
+        let other = listed(2, "m2", &["https://all:2379"]);
+        for (advertised, expected) in [
+            (&["https://m1:2379/"][..], &["https://m1:2379"][..]),
+            (&["https://localhost:2379"], &["https://192.0.2.1:2379"]),
+            (&["https://0.0.0.0:2379"], &["https://192.0.2.1:2379"]),
+            (
+                &["https://all:2379", "https://m1:2379"],
+                &["https://m1:2379", "https://192.0.2.1:2379"],
+            ),
+            (&["http://m1:2379"], &["https://m1:2379"]),
+            (&["unix://etcd.sock:0"], &[]),
+        ] {
+            let all = [listed(1, "m1", advertised), other.clone()];
+            assert_eq!(candidate_urls(&all[0], &all, &discovery), expected, "{advertised:?}");
+        }
+    }
+
+    #[test]
+    fn ambiguous_names_become_ids() {
+        let all = [
+            listed(1, "m1", &[]),
+            listed(2, "default", &[]),
+            listed(3, "default", &[]),
+            listed(4, "../x", &[]),
+        ];
+        let names: Vec<_> = all.iter().map(|one| member_name(one, &all).to_string()).collect();
+        assert_eq!(names, ["m1", "0000000000000002", "0000000000000003", "0000000000000004"]);
+    }
+}
