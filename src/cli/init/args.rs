@@ -45,6 +45,9 @@ pub(crate) struct InitArgs {
     /// Client URLs, separated by commas. Without Kubernetes options, defaults to `$ETCDCTL_ENDPOINTS`.
     #[arg(long, value_name = "URLS", help_heading = ETCD_HEADING)]
     endpoints: Vec<String>,
+    /// Use only etcd's API, even for members on this machine. This is the default for remote members without SSH options.
+    #[arg(long, conflicts_with = "statefulset", help_heading = ETCD_HEADING)]
+    pub(super) endpoints_only: bool,
     /// The CA certificate of etcd's servers.
     #[arg(long, env = "ETCDCTL_CACERT", value_name = "FILE", value_parser = readable_file_path, help_heading = ETCD_HEADING)]
     cacert: Option<PathBuf>,
@@ -167,6 +170,9 @@ impl InitArgs {
             self.endpoints.join(",")
         };
         let given: Vec<&str> = list.split([',', ' ']).filter(|one| !one.is_empty()).collect();
+        if given.is_empty() && self.endpoints_only {
+            return Err(CliError::Usage("--endpoints-only needs --endpoints URLS.".into()));
+        }
         if given.is_empty() && !self.has_kubernetes() {
             let text = "Specify the cluster with --endpoints URLS or --kubeconfig FILE.";
             return Err(CliError::Usage(text.into()));

@@ -25,6 +25,8 @@ pub(super) struct DraftCluster {
     pub(super) name: String,
     pub(super) members: Vec<DetectedMember>,
     pub(super) hosts: Vec<DraftHost>,
+    /// The client URLs, if the entry has them instead of members and hosts.
+    pub(super) endpoints: Vec<String>,
 }
 
 pub(super) struct DraftHost {
@@ -40,6 +42,7 @@ impl ConfigDraft {
         kubeconfig: Option<(PathBuf, String)>,
         api: ApiObjects,
         membership: Option<DetectedMembership>,
+        urls: &[String],
     ) -> Self {
         let ApiObjects { control_planes, static_pods, stateful_sets, mut warnings } = api;
         let mut members = static_pods;
@@ -58,12 +61,20 @@ impl ConfigDraft {
         if args.statefulset.is_none() {
             let name = kubeconfig.as_ref().map_or("etcd", |(_, context)| context);
             let name = args.name.clone().unwrap_or_else(|| cluster_name_from_context(name));
-            let hosts =
-                if members.is_empty() { Vec::new() } else { draft_hosts(&members, control_planes) };
-            entries.push(DraftCluster { name, members, hosts });
+            let has_host_access = !args.endpoints_only
+                && (args.has_ssh() || members.iter().all(DetectedMember::is_local));
+            let endpoints = if has_host_access { Vec::new() } else { urls.to_vec() };
+            let has_hosts = endpoints.is_empty() && !members.is_empty();
+            let hosts = if has_hosts { draft_hosts(&members, control_planes) } else { Vec::new() };
+            entries.push(DraftCluster { name, members, hosts, endpoints });
         }
         for members in stateful_sets {
-            let entry = DraftCluster { name: String::new(), members, hosts: Vec::new() };
+            let entry = DraftCluster {
+                name: String::new(),
+                members,
+                hosts: Vec::new(),
+                endpoints: Vec::new(),
+            };
             let Some(set) = entry.stateful_set() else { continue };
             let given = args.name.clone().filter(|_| entries.is_empty());
             let name = given.unwrap_or_else(|| {
@@ -122,6 +133,9 @@ impl DraftCluster {
         match self.stateful_set() {
             Some(set) => format!("{members} in the StatefulSet {}/{}", set.namespace, set.name),
             None if self.members.is_empty() => "Kubernetes without etcd access".into(),
+            None if !self.endpoints.is_empty() => {
+                format!("{members}, without access to their hosts")
+            }
             None => format!("{members} and {}", count(self.hosts.len(), "host")),
         }
     }

@@ -65,7 +65,7 @@ async fn read_cluster(args: &InitArgs) -> Result<ConfigDraft, CliError> {
         kubeconfig = Some((file, context));
     }
     let membership = if etcd.urls.is_empty() { None } else { Some(etcd.membership().await?) };
-    let mut draft = ConfigDraft::new(args, kubeconfig, api, membership);
+    let mut draft = ConfigDraft::new(args, kubeconfig, api, membership, &etcd.urls);
     if args.statefulset.is_none() {
         skip_invalid_stateful_sets(&mut draft, args);
         inspect_members(&mut draft, args, &etcd).await?;

@@ -114,6 +114,14 @@ fn write_hosts(file: &mut YamlWriter, entry: &DraftCluster, args: &InitArgs) {
 
 fn write_etcd_section(file: &mut YamlWriter, entry: &DraftCluster, args: Option<&InitArgs>) {
     file.line(4, "etcd:");
+    if !entry.endpoints.is_empty() {
+        file.line(6, "# quorate uses only etcd's API; see docs/platforms/endpoints.md.");
+        file.line(6, "# To replace members and rebuild too, run `quorate init` with --ssh-user.");
+        let urls: Vec<String> = entry.endpoints.iter().map(|url| yaml_scalar(url)).collect();
+        file.line(6, format!("endpoints: [{}]", urls.join(", ")));
+        write_credentials(file, entry, args);
+        return;
+    }
     let settings = MemberSettingLines::for_cluster(entry);
     if entry.members.iter().all(|it| it.confirmed.service.is_none() && it.likely.service.is_none())
     {

@@ -7,6 +7,9 @@ use serde_json::json;
 use super::{path_str, run_doctor, run_init_on_etcd};
 use crate::harness::{EtcdInstallKind, HostNamespaces, LabEtcdBuilder, LabTools, Machines};
 
+/// A user that cannot log in, so that `init` has to guess from what etcd publishes.
+const UNKNOWN_USER: &str = "--ssh-user=unknown";
+
 /// Follows the getting started guide: nothing is typed into the configuration.
 #[test]
 #[ignore = "tier: ci"]
@@ -57,11 +60,16 @@ fn unit_variants_are_detected() {
         let (shell, member) = (machines.shell(), etcd.member("m1"));
 
         let without_ssh = run_init_on_etcd(&etcd, &[]);
-        assert_eq!(without_ssh.guessed_keys(), ["ssh", "service", "data_dir", "etcd", "etcdutl"]);
+        assert_eq!(without_ssh.guessed_keys(), [""; 0]);
         assert_eq!(
-            without_ssh.checked_clusters()[0]["etcd"]["tools"]["etcd"],
-            "/usr/local/bin/etcd"
+            without_ssh.checked_clusters()[0]["etcd"],
+            json!({"endpoints": [member.client]})
         );
+
+        let refused =
+            run_init_on_etcd(&etcd, &[UNKNOWN_USER, "--ssh-config", path_str(shell.config_path())]);
+        assert_eq!(refused.guessed_keys(), ["service", "data_dir", "etcd", "etcdutl"]);
+        assert_eq!(refused.checked_clusters()[0]["etcd"]["tools"]["etcd"], "/usr/local/bin/etcd");
 
         let config = json!({
             "name": "m1", "data-dir": "etcd", "listen-peer-urls": member.peer,
@@ -102,7 +110,11 @@ fn kubeadm_manifest_is_detected() {
         let inspected =
             run_init_on_etcd(&etcd, &["--ssh-config", path_str(machines.shell().config_path())]);
         assert_eq!(inspected.guessed_keys(), [""; 0]);
-        for output in [inspected, run_init_on_etcd(&etcd, &[])] {
+        let refused = run_init_on_etcd(
+            &etcd,
+            &[UNKNOWN_USER, "--ssh-config", path_str(machines.shell().config_path())],
+        );
+        for output in [inspected, refused] {
             let section = &output.checked_clusters()[0]["etcd"];
             assert_eq!(section["service"]["static_pod"], "/etc/kubernetes/manifests/etcd.yaml");
             assert_eq!(section["data_dir"], "/var/lib/etcd");

@@ -49,7 +49,7 @@ fn run_doctor(config: &str) -> InitCliOutput {
 impl InitCliOutput {
     /// The printed clusters, which must pass `check` and be in `observe` mode.
     #[track_caller]
-    fn checked_clusters(&self) -> Vec<Value> {
+    pub(crate) fn checked_clusters(&self) -> Vec<Value> {
         assert_eq!(self.code, 0);
         assert_eq!(run_with_config_file(&["check", "--format=concise"], &self.stdout).code, 0);
         let config: Value = serde_yaml::from_str(&self.stdout).unwrap();
