@@ -33,6 +33,7 @@ const TESTED_ELSEWHERE: &[(&str, &str, &str)] = &[
         "tests/lab/rebuild/server_backups.rs",
         r#"["etcd-save-survivor", "#,
     ),
+    ("quorate run etcd-defragment ", "tests/lab/platforms/endpoints.rs", r#""etcd-defragment""#),
     ("quorate run node-drain ", "tests/lab/kubernetes/managed.rs", r#"&["node-drain", "#),
     ("quorate approve RUN --reason \"reviewed\"", "tests/lab/kubernetes/managed.rs", "approve("),
     ("quorate store copy ", "tests/lab/replicas/store.rs", r#""store", "copy""#),
