@@ -10,7 +10,10 @@ use std::{
 
 use tokio::{sync::oneshot, time::Instant};
 
-use super::{certificates::SimCertificates, discovery::SimDiscovery, faults::FaultInjector, kubernetes::SimKubernetes};
+use super::{
+    certificates::SimCertificates, discovery::SimDiscovery, faults::FaultInjector,
+    kubernetes::SimKubernetes,
+};
 use quorate_domain::{
     base::{
         id::{ClusterName, EtcdId, MemberName, RunId},
