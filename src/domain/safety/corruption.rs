@@ -1,7 +1,10 @@
 //! Checks that keep a repair from discarding good data, or spreading bad data, after a `CORRUPT` alarm.
 
 use super::{Role, SafetyCheckInput, SafetyCheckResult, SafetyRead, UnmetCheck, refuse};
-use crate::{etcd::health::alarm::CORRUPT, rules::action::ErrorKind};
+use crate::{
+    etcd::health::alarm::CORRUPT,
+    rules::action::{Call, Catalogue, ErrorKind},
+};
 
 /// Requires a voter that is removed for corruption to be the only one that differs from a majority.
 ///
@@ -45,6 +48,14 @@ pub(super) fn check_no_corrupt_voter(facts: &SafetyCheckInput<'_>) -> SafetyChec
          `quorate run etcd-replace-corrupt-member --cluster {} --reason '…'`",
         facts.cluster.name
     ))
+}
+
+/// Why a call cannot be made from `undo` or `finally`, where no check applies. `None` if it can.
+pub(crate) fn cleanup_refusal(call: &Call, catalogue: &Catalogue) -> Option<&'static str> {
+    let role = catalogue.get(call.action.as_str()).and_then(|spec| spec.role);
+    (role == Some(Role::DisarmAlarm) && call.text("alarm") == Some(CORRUPT)).then_some(
+        "CORRUPT is not disarmed in `undo` or `finally`. Make it a step, so that the voters are compared first",
+    )
 }
 
 fn is_alarm_raised(facts: &SafetyCheckInput<'_>) -> Result<bool, UnmetCheck> {

@@ -20,6 +20,7 @@ use serde::{Deserialize, Serialize};
 
 pub use self::role::Role;
 pub(crate) use self::{
+    corruption::cleanup_refusal,
     facts::{CheckSubject, SafetyCheckInput, SafetyRead, SafetyReadResults, UnmetCheck},
     history::ActionHistory,
     required::{checks_before_action, checks_before_success, member_needing_wal_position},

@@ -20,6 +20,7 @@ use crate::{
         state::{Run, StepRun, StepStatus, Unwind},
         todo::LocatedStep,
     },
+    safety,
 };
 
 /// The most attempts of an `undo` or `finally` action whose target is unreachable. Each attempt waits for the host.
@@ -97,6 +98,10 @@ impl RunExecutor<'_> {
             return true;
         }
         let call = self.make_call(run, &entry.call, args, run.entries.get(&key));
+        if let Some(why) = safety::cleanup_refusal(&call, &self.draft.cell.setup.catalogue) {
+            self.record_entry_in_doubt(run, key, why.to_owned());
+            return true;
+        }
         self.request_call(run.id, place, &call, CallPhase::Before, entry.timeout);
         false
     }

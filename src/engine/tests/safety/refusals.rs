@@ -80,8 +80,7 @@ const REMOVE_M3_STEP: &str =
     "{name: remove, irreversible: true, etcd.member_remove: {id: '${etcd.members[\"m3\"].id}'}}";
 const DISARM_CORRUPT_STEP: &str = "{name: disarm, etcd.disarm_alarm: {alarm: CORRUPT}}";
 
-/// Approves the run if it asks, and asserts that `check` then stops it.
-async fn assert_refused_by(check: Check, bed: &EngineHarness) -> Run {
+async fn approve_if_asked(bed: &EngineHarness) {
     let rests =
         |run: &Run| run.is_awaiting_approval() || run.finished.is_some() || run.parked.is_some();
     bed.wait_until(900, "the run asks or ends", async |bed| {
@@ -92,6 +91,11 @@ async fn assert_refused_by(check: Check, bed: &EngineHarness) -> Run {
     if run.is_awaiting_approval() {
         bed.approve(&run, None).await.unwrap();
     }
+}
+
+/// Approves the run if it asks, and asserts that `check` then stops it.
+async fn assert_refused_by(check: Check, bed: &EngineHarness) -> Run {
+    approve_if_asked(bed).await;
     let run = bed.wait_until_finished_or_parked(900).await;
     let end = format!("{:?} {:?}", run.finished, run.parked);
     assert!(end.contains(&format!("(safety check `{}`)", check.name())), "{end}");
@@ -375,4 +379,16 @@ async fn no_corrupt_voter_refuses_join() {
     let bed = run_manual_steps(three_member_cluster(), damage, &[ADD_LEARNER_STEP]).await;
     assert_rolled_back(Check::NoCorruptVoter, &bed).await;
     assert_eq!(bed.target.effect_count("etcd.member_add_learner"), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn cleanup_cannot_disarm_corrupt_alarm() {
+    let step = "{name: read, etcd.space: {}, finally: [{etcd.disarm_alarm: {alarm: CORRUPT}}]}";
+    let damage = |target: &FakeTarget| target.corrupt_member("m3");
+    let bed = run_manual_steps(three_member_cluster(), damage, &[step]).await;
+    approve_if_asked(&bed).await;
+    let run = bed.wait_until_finished_or_parked(900).await;
+    assert!(format!("{:?}", run.parked).contains("Make it a step"), "{}", run.state());
+    assert_eq!(bed.target.effect_count("etcd.disarm_alarm"), 0);
+    assert!(!bed.target.write_as_client(1));
 }
