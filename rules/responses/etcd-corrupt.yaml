@@ -24,6 +24,5 @@ spec:
     attempts: {max: 3, per: 24h, then: escalate}         # for example, no majority of the voters agrees
 
   ladder:
-    # Remove `mode` to follow the cluster's mode.
-    - {playbook: etcd-replace-corrupt-member, mode: propose}
+    - {playbook: etcd-replace-corrupt-member, mode: propose, optional: true}
   approval: {role: operator, timeout: 1h}
