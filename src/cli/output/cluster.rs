@@ -46,7 +46,8 @@ pub(in crate::cli) fn render_why_without_incident(view: &ClusterView, full: bool
     };
     page.status_line(tone, &status);
     let is_idle = view.run.is_none() && is_healthy && view.warnings.is_empty();
-    let next = (!is_idle).then(|| match view.run {
+    let manual = advice::for_manual_recovery(view);
+    let next = (!is_idle && (manual.is_empty() || view.run.is_some())).then(|| match view.run {
         Some(run) => format!("A run is open. See its status: quorate why {}", run.short()),
         None if is_healthy => "Deal with the warnings below.".into(),
         None if view.verdict == "lost" && view.last_seen.is_none() => format!(
@@ -65,6 +66,7 @@ pub(in crate::cli) fn render_why_without_incident(view: &ClusterView, full: bool
         .into_iter()
         .chain(advice::for_pause(view))
         .chain(advice::for_breaker(view))
+        .chain(manual)
         .collect();
     let steps = blockers.iter().map(String::as_str).chain(next.as_deref());
     write_next_steps(&steps.collect::<Vec<_>>(), "No action is needed.", &[], full, &mut page);

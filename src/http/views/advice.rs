@@ -263,11 +263,14 @@ fn is_attested(member: &MemberView) -> bool {
 }
 
 /// Advice for a cluster without a quorum that quorate cannot rebuild, because it has only `etcd.endpoints`.
-fn for_manual_recovery(cluster: &ClusterView) -> Vec<String> {
+#[doc(hidden)]
+pub fn for_manual_recovery(cluster: &ClusterView) -> Vec<String> {
     let Some(recovery) = &cluster.manual_recovery else { return Vec::new() };
     let survivor = match recovery.survivor.as_ref().zip(recovery.revision) {
         Some((name, revision)) => format!(
-            "The best reachable survivor is {name}, at revision {revision}. A member that does not answer may have newer data."
+            "The best reachable survivor is {name}, at revision {revision}. A member that does not answer may have newer \
+             data. Save the survivor's data: quorate run etcd-save-survivor --cluster {} --set member={name} {REASON_FLAG}",
+            cluster.name
         ),
         None => "No voter with data answers, so quorate cannot name a survivor.".into(),
     };

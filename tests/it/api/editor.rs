@@ -87,8 +87,9 @@ async fn scenarios_run_against_the_draft() {
     for (steps, expected) in [("\n  steps:\n", "passed"), (stop, "failed")] {
         let draft = edited_draft(&app, "etcd-free-space.yaml", "\n  steps:\n", steps).await;
         let results = post_draft(&app, "test", &draft).await.json;
-        assert_eq!(results[0]["name"], "etcd-no-space-acts", "{results}");
-        assert_eq!(results[0]["result"], expected);
+        let mut played = results.as_array().unwrap().iter();
+        let acts = played.find(|scenario| scenario["name"] == "etcd-no-space-acts");
+        assert_eq!(acts.unwrap()["result"], expected, "{results}");
     }
     let runs = send(app.request(Method::GET, "/api/v1/runs").bearer_auth("viewer")).await;
     assert_eq!(runs.json["items"], json!([]));

@@ -11,8 +11,8 @@ use serde_json::{Value, json};
 use super::bucket::{S3_SETTINGS_POINTER, await_all_lost, run_until};
 use crate::{
     harness::{
-        GENEROUS_TIMEOUT, LabEtcd, LabEtcdBuilder, LabS3Server, LabTools, QuorateSetup,
-        eventually_some,
+        GENEROUS_TIMEOUT, LabEtcd, LabEtcdBuilder, LabPrometheus, LabS3Server, LabTools,
+        QuorateSetup, eventually, eventually_some,
     },
     kubernetes::rbac::approve,
     steps::{
@@ -94,10 +94,16 @@ fn server_backup_restores_on_hosts() {
 #[ignore = "tier: full, versions"]
 fn survivor_is_saved_without_leader() {
     let etcd = LabEtcdBuilder::with_members(3).start();
-    let quorate = endpoints_setup(&etcd).with_grace_period(SHORT_GRACE).start();
+    // Prometheus is the second source that a silent member needs to count as down.
+    let prometheus = LabPrometheus::builder().scrape_etcd(&etcd, CLUSTER).start();
+    let setup = endpoints_setup(&etcd).prometheus(&prometheus);
+    let quorate = setup.with_grace_period(SHORT_GRACE).start();
     let revision = etcd.put_many("m1", "k", 100);
     await_member_at(&etcd, "m2", revision);
     await_healthy_at_revision(&quorate, revision);
+    eventually(GENEROUS_TIMEOUT, "quorate has seen the scrapes", || {
+        quorate.cli(&["clusters", CLUSTER]).stdout.matches("prometheus  1").count() == 3
+    });
     etcd.kill9("m1");
     etcd.kill9("m3");
     etcd.wait_leaderless("m2");
