@@ -176,6 +176,8 @@ pub const FUNCTIONS: &[(&str, &str)] = &[
     ("age", "`age(time)`: the duration since the given time."),
     ("all", "`list.all(x, condition)`: whether the condition holds for every item, or for every key of a map. \
         True for an empty list."),
+    ("charAt", "`string.charAt(index)`: the character at a position, or an empty string at the end. Positions count \
+        code points from 0. One outside the string is an error."),
     ("contains", "`string.contains(part)`: whether the string contains the substring."),
     ("double", "`double(x)`: converts a number or string to a floating-point number."),
     ("duration", "`duration(\"5m\")`: a duration. The argument must be a string literal."),
@@ -184,17 +186,29 @@ pub const FUNCTIONS: &[(&str, &str)] = &[
     ("exists_one", "`list.exists_one(x, condition)`: whether the condition holds for exactly one item."),
     ("filter", "`list.filter(x, condition)`: the items for which the condition holds."),
     ("has", "`has(etcd.members[m].revision)`: whether a reading is known. Never unknown itself."),
+    ("indexOf", "`string.indexOf(part)` or `string.indexOf(part, from)`: the position of the first occurrence, or -1."),
     ("int", "`int(x)`: converts a number or string to an integer."),
-    ("join", "`list.join(\", \")`: joins the items into one string."),
+    ("join", "`list.join(\", \")`: joins the items into one string. The separator is optional."),
+    ("lastIndexOf", "`string.lastIndexOf(part)` or `string.lastIndexOf(part, from)`: the position of the last \
+        occurrence that starts no later than `from`, or -1."),
+    ("lowerAscii", "`string.lowerAscii()`: the string with its ASCII letters in lower case."),
     ("map", "`list.map(x, value)`: a list with the value computed for each item."),
     ("matches", "`string.matches(\"^a\")`: whether any part of the string matches the regular expression, which must \
         be a string literal."),
     ("of_member", "`hosts.of_member(name)`: the name of a member's host."),
     ("of_node", "`hosts.of_node(name)`: the name of a node's host."),
     ("quorum", "`quorum(n)`: the size of a majority of `n` voters."),
+    ("replace", "`string.replace(old, new)` or `string.replace(old, new, limit)`: replaces every occurrence of a \
+        substring, or the first `limit`."),
     ("size", "`size(x)` or `x.size()`: the length of a string, list or map."),
+    ("split", "`string.split(separator)` or `string.split(separator, limit)`: the list of the parts between the \
+        separators. With `limit`, the last part is the rest of the string."),
     ("startsWith", "`string.startsWith(prefix)`: whether the string starts with the prefix."),
     ("string", "`string(x)`: converts a number, boolean, duration or time to a string."),
+    ("substring", "`string.substring(start)` or `string.substring(start, end)`: the characters from `start` up to, \
+        but not including, `end`."),
+    ("trim", "`string.trim()`: the string without leading and trailing white space."),
+    ("upperAscii", "`string.upperAscii()`: the string with its ASCII letters in upper case."),
 ];
 
 /// Every documented variable and field: its path, its type if it is a leaf, and its description.

@@ -215,6 +215,7 @@ impl Plan {
             | ParamType::Voters
             | ParamType::String
             | ParamType::Int
+            | ParamType::Float
             | ParamType::Bool
             | ParamType::Duration
             | ParamType::List => true,

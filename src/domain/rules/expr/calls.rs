@@ -7,7 +7,8 @@ use super::{
     ast::{Ast, AstKind},
     check::{Checker, LoopVariable, TypedNode, TypedNodeKind},
     near::nearest_name,
-    tree::{ExprNodeKind, ExprRegex, Function, Loop, LoopKind},
+    strings::StringMethod,
+    tree::{ExprNode, ExprNodeKind, ExprRegex, Function, Loop, LoopKind},
 };
 use crate::base::{
     text,
@@ -18,18 +19,27 @@ use crate::base::{
 const FUNCTIONS: [&str; 8] =
     ["age", "double", "duration", "has", "int", "quorum", "size", "string"];
 /// The methods, called as `value.name(…)`.
-const METHODS: [&str; 11] = [
+const METHODS: [&str; 20] = [
     "all",
+    "charAt",
     "contains",
     "endsWith",
     "exists",
     "exists_one",
     "filter",
+    "indexOf",
     "join",
+    "lastIndexOf",
+    "lowerAscii",
     "map",
     "matches",
+    "replace",
     "size",
+    "split",
     "startsWith",
+    "substring",
+    "trim",
+    "upperAscii",
 ];
 /// The methods called as `hosts.name(…)`.
 const HOST_METHODS: [HostLookup; 2] = [HostLookup::Node, HostLookup::Member];
@@ -95,11 +105,16 @@ impl Checker<'_> {
         name: &str,
         args: &[Ast],
     ) -> TypedNodeKind {
+        if let Some(method) = StringMethod::from_name(name)
+            && let Some(types) = method.argument_types(args.len())
+        {
+            return self.check_string_method(method, target, args, types);
+        }
         let text = &[Type::Str];
         match (name, args) {
             ("size", []) => self.check_size(target),
             ("matches", [pattern]) => self.check_matches(target, pattern),
-            ("join", [between]) => {
+            ("join", [] | [_]) => {
                 let (list, ty) = self.check(target)?;
                 if !matches!(ty.widen_enum(), Type::Any | Type::List(_)) {
                     return self.fail(CompileProblem::new(
@@ -107,7 +122,12 @@ impl Checker<'_> {
                         format!("{ty} is not a list"),
                     ));
                 }
-                let between = self.expect_type(between, text)?.0;
+                let between = match args.first() {
+                    Some(between) => self.expect_type(between, text)?.0,
+                    None => {
+                        ExprNode { span: span.clone(), kind: ExprNodeKind::Literal(Value::str("")) }
+                    }
+                };
                 Some((ExprNodeKind::Call(Function::Join, vec![list, between]), Type::Str))
             }
             ("startsWith", [x]) => {
@@ -128,6 +148,20 @@ impl Checker<'_> {
                 self.report_invalid_call(span, name, args.len(), &METHODS, &FUNCTIONS)
             }
         }
+    }
+
+    fn check_string_method(
+        &mut self,
+        method: StringMethod,
+        target: &Ast,
+        args: &[Ast],
+        types: Vec<Type>,
+    ) -> TypedNodeKind {
+        let operands = std::iter::once((target, Type::Str)).chain(args.iter().zip(types));
+        let nodes: Vec<_> = operands.map(|(arg, ty)| self.expect_type(arg, &[ty])).collect();
+        let nodes = nodes.into_iter().map(|typed| typed.map(|(node, _)| node));
+        let call = ExprNodeKind::Call(Function::Text(method), nodes.collect::<Option<_>>()?);
+        Some((call, method.result_type()))
     }
 
     fn report_invalid_call(

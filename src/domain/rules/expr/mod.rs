@@ -19,6 +19,7 @@ mod near;
 mod ops;
 mod parse;
 pub mod stored;
+mod strings;
 pub mod template;
 mod trace;
 mod tree;

@@ -141,6 +141,7 @@ impl Evaluator<'_, '_> {
                 self.call_string_predicate(node, function, args, |text, part| text.contains(part))
             }
             Function::Join => self.call_join(node, args),
+            Function::Text(method) => self.call_string_method(node, method, args),
             Function::HostOf(of) => self.call_host_lookup(node, of, args),
         }
     }
@@ -306,7 +307,11 @@ fn invalid_operands_error(node: &ExprNode, op: Op, x: &Value, y: &Value) -> Eval
     EvalError::error(&node.span, message)
 }
 
-fn invalid_arguments_error(node: &ExprNode, function: Function, args: &[Value]) -> EvalError {
+pub(super) fn invalid_arguments_error(
+    node: &ExprNode,
+    function: Function,
+    args: &[Value],
+) -> EvalError {
     let types: Vec<_> = args.iter().map(Value::type_name).collect();
     EvalError::error(
         &node.span,

@@ -10,6 +10,7 @@ mod hostile;
 mod problems;
 mod semantics;
 mod storing;
+mod strings;
 mod templates;
 mod values;
 

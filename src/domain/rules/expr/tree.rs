@@ -4,7 +4,7 @@ use std::{ops::Range, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use super::{HostLookup, Value, ast::Op};
+use super::{HostLookup, Value, ast::Op, strings::StringMethod};
 
 /// One node of the checked tree.
 #[derive(Debug, PartialEq)]
@@ -140,6 +140,7 @@ pub(super) enum Function {
     EndsWith,
     Contains,
     Join,
+    Text(StringMethod),
     HostOf(HostLookup),
 }
 
@@ -157,6 +158,7 @@ impl Function {
             Self::EndsWith => "endsWith",
             Self::Contains => "contains",
             Self::Join => "join",
+            Self::Text(method) => method.name(),
             Self::HostOf(of) => of.method_name(),
         }
     }

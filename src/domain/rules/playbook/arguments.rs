@@ -119,6 +119,11 @@ fn read_argument(
             YamlValue::Scalar(ScalarValue::Int(whole), _),
             StoredArgType::Int | StoredArgType::Any,
         ) => Some(Arg::Literal(Value::Int(*whole))),
+        (YamlValue::Scalar(ScalarValue::Float(number), _), StoredArgType::Any)
+            if number.is_finite() =>
+        {
+            Some(Arg::Literal(Value::Double(*number)))
+        }
         (YamlValue::Scalar(ScalarValue::Bool(flag), _), StoredArgType::Any) => {
             Some(Arg::Literal(Value::Bool(*flag)))
         }
@@ -343,6 +348,7 @@ pub fn check_param_arg(param: &Param, arg: &Arg) -> Result<(), String> {
             // A string is converted to the parameter's type when the run is planned.
             if given == Type::Any
                 || given == wanted
+                || (given == Type::Int && param.ty == ParamType::Float)
                 || (is_text && !matches!(param.ty, ParamType::List | ParamType::Voters))
             {
                 return Ok(());

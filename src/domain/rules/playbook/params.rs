@@ -31,6 +31,8 @@ pub enum ParamType {
     Host,
     /// The name of a node in the run's plan.
     Node,
+    /// A finite floating-point number.
+    Float,
 }
 
 /// A declared parameter.
@@ -53,6 +55,12 @@ pub struct Param {
     /// Largest value of an int.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max: Option<i64>,
+    /// Smallest value of a float.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub float_min: Option<f64>,
+    /// Largest value of a float.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub float_max: Option<f64>,
     /// The regular expression that a string must match.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pattern: Option<Pattern>,
@@ -116,9 +124,10 @@ mod maybe_exact {
 
 impl ParamType {
     /// All parameter types.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::String,
         Self::Int,
+        Self::Float,
         Self::Bool,
         Self::Duration,
         Self::List,
@@ -134,6 +143,7 @@ impl ParamType {
         match self {
             Self::String => "string",
             Self::Int => "int",
+            Self::Float => "float",
             Self::Bool => "bool",
             Self::Duration => "duration",
             Self::List => "list",
@@ -160,6 +170,7 @@ impl ParamType {
     pub fn expression_type(self) -> Type {
         match self {
             Self::Int => Type::Int,
+            Self::Float => Type::Double,
             Self::Bool => Type::Bool,
             Self::Duration => Type::Duration,
             Self::List | Self::Voters => Type::list(Type::Str),
@@ -177,6 +188,11 @@ impl Param {
         let wrong = || format!("`{}` must be of type {}", self.name, self.ty.label());
         let value = match (self.ty, value) {
             (ParamType::Int, Value::Str(text)) => Value::Int(text.parse().map_err(|_| wrong())?),
+            (ParamType::Float, Value::Str(text)) => {
+                Value::Double(text.parse().map_err(|_| wrong())?)
+            }
+            #[expect(clippy::cast_precision_loss, reason = "the parameter is declared as a float")]
+            (ParamType::Float, Value::Int(whole)) => Value::Double(whole as f64),
             (ParamType::Bool, Value::Str(text)) => Value::Bool(text.parse().map_err(|_| wrong())?),
             (ParamType::Duration, Value::Str(text)) => {
                 parse_duration_value(&text).ok_or_else(wrong)?
@@ -188,6 +204,7 @@ impl Param {
         };
         let fits = match self.ty {
             ParamType::Int => value.as_int().is_some(),
+            ParamType::Float => matches!(value, Value::Double(number) if number.is_finite()),
             ParamType::Bool => value.as_bool().is_some(),
             ParamType::Duration => matches!(value, Value::Duration(_)),
             ParamType::List | ParamType::Voters => value
@@ -203,12 +220,10 @@ impl Param {
             return Err(wrong());
         }
         if let Some(whole) = value.as_int() {
-            if let Some(min) = self.min.filter(|min| whole < *min) {
-                return Err(format!("`{}` is {whole}, but the minimum is {min}", self.name));
-            }
-            if let Some(max) = self.max.filter(|max| whole > *max) {
-                return Err(format!("`{}` is {whole}, but the maximum is {max}", self.name));
-            }
+            self.check_bounds(whole, self.min, self.max)?;
+        }
+        if let Value::Double(number) = value {
+            self.check_bounds(number, self.float_min, self.float_max)?;
         }
         if let (Some(pattern), Some(text)) = (&self.pattern, value.as_str())
             && !pattern.anchored.is_match(text)
@@ -216,6 +231,21 @@ impl Param {
             return Err(format!("`{}` does not match its pattern", self.name));
         }
         Ok(value)
+    }
+
+    fn check_bounds<T: Copy + PartialOrd + std::fmt::Display>(
+        &self,
+        number: T,
+        min: Option<T>,
+        max: Option<T>,
+    ) -> Result<(), String> {
+        if let Some(min) = min.filter(|min| number < *min) {
+            return Err(format!("`{}` is {number}, but the minimum is {min}", self.name));
+        }
+        if let Some(max) = max.filter(|max| number > *max) {
+            return Err(format!("`{}` is {number}, but the maximum is {max}", self.name));
+        }
+        Ok(())
     }
 }
 

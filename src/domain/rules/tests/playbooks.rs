@@ -311,6 +311,30 @@ fn parameter_declarations_are_validated() {
 }
 
 #[test]
+fn float_declarations_are_validated() {
+    assert_param_problems("type: float, default: 0.5, min: 0, max: 1.5", &[]);
+    assert_param_problems("type: float, default: 0.5, min: 0.6", &[("Q212", 6, 38)]);
+    assert_param_problems("type: float, min: 0.3, max: 0.2", &[("Q212", 6, 34)]);
+    assert_param_problems("type: int, default: 0.5", &[("Q212", 6, 36)]);
+}
+
+#[test]
+fn float_parameter_accepts_finite_numbers() {
+    let text = playbook_with_steps("    - {name: look, etcd.look: {}}\n")
+        .replace("type: int, default: 3", "type: float, max: 2.5");
+    let rules = assert_load_problems(&text, &[]);
+    let param = &rules.playbooks["p"].params[1];
+    let coerce = |value| param.coerce_and_validate(value).map(|it| it.to_json().to_string());
+    for given in [Value::Int(2), Value::Double(2.0), Value::str("2e0")] {
+        assert_eq!(coerce(given).unwrap(), "2.0");
+    }
+    for given in [Value::str("NaN"), Value::str("-inf"), Value::str("x"), Value::Bool(true)] {
+        assert_eq!(coerce(given).unwrap_err(), "`n` must be of type float");
+    }
+    assert_eq!(coerce(Value::Int(3)).unwrap_err(), "`n` is 3, but the maximum is 2.5");
+}
+
+#[test]
 fn valid_playbook_gets_defaults() {
     let text = playbook_with_steps(
         "    - {name: a, etcd.look: {}, on_error: continue, retry: {attempts: 2, delay: 5s, on: [moved]}}\n    - {name: b, etcd.add: {member: m1}, undo: [{etcd.look: null}]}\n    - {name: c, approve: {show: [evidence, loss, commands]}}\n    - {name: d, wait: {until: 'true', timeout: 1m}}\n",

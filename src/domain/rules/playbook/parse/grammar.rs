@@ -73,13 +73,14 @@ pub(in crate::rules) fn step_list_schema() -> ValueSchema {
 
 #[rustfmt::skip]
 fn param_keys() -> Vec<KeySchema> {
+    let bound = || ValueSchema::Either(vec![ANY_INT_SCHEMA, ValueSchema::Number(super::params::FLOAT_BOUND_RANGE)]);
     vec![
         required_key("type", ValueSchema::one_of_strings(&ParamType::ALL.map(ParamType::label)), "The type of the parameter. \
             A `voter` is identified by its name, or by its peer URL if it is not in the inventory."),
         optional_key("required", ValueSchema::Bool, "Whether the parameter is required.").with_default(false),
         optional_key("default", ValueSchema::Anything, "The value that is used if none is given."),
-        optional_key("min", ANY_INT_SCHEMA, "The smallest value of an `int`."),
-        optional_key("max", ANY_INT_SCHEMA, "The largest value of an `int`."),
+        optional_key("min", bound(), "The smallest value of an `int` or a `float`."),
+        optional_key("max", bound(), "The largest value of an `int` or a `float`."),
         optional_key("pattern", ValueSchema::TEXT, "A regular expression that the whole of a `string` must match."),
     ]
 }

@@ -8,9 +8,15 @@ use crate::rules::{
     playbook::params::{Param, ParamType, Pattern},
     yaml::{
         Key, Node, ScalarValue, YamlValue,
-        read::{DiagnosticSink, MapReader, NamingConvention, boolean, int, read_keyword, text},
+        read::{
+            Bounds, DiagnosticSink, MapReader, NamingConvention, boolean, int, number,
+            read_keyword, text,
+        },
     },
 };
+
+/// The allowed range of a float's `min` and `max`.
+pub(super) const FLOAT_BOUND_RANGE: Bounds<f64> = -1e18..=1e18;
 
 /// Reads `params`: a map from name to declaration.
 pub(super) fn parse_params(node: &Node, sink: &mut DiagnosticSink<'_>) -> Vec<Param> {
@@ -46,16 +52,16 @@ fn parse_param(key: &Key, node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<
     let pattern = fields.entry("pattern");
     fields.finish(sink);
     let ty = ty?;
-    for (key, _) in bounds.iter().flatten().filter(|_| ty != ParamType::Int) {
-        sink.add(&codes::BAD_DEFAULT, &key.span, "`min` and `max` apply only to type `int`");
+    let is_numeric = matches!(ty, ParamType::Int | ParamType::Float);
+    for (key, _) in bounds.iter().flatten().filter(|_| !is_numeric) {
+        let message = "`min` and `max` apply only to the types `int` and `float`";
+        sink.add(&codes::BAD_DEFAULT, &key.span, message);
     }
-    let [min, max] = bounds.map(|bound| bound.and_then(|(_, node)| int(node, &any, sink)));
-    if let (Some(low), Some(high), Some(node)) = (min, max, bounds[0])
-        && low > high
-    {
-        let message = format!("`min` ({low}) is greater than `max` ({high})");
-        sink.add(&codes::BAD_DEFAULT, &node.1.span, message);
-    }
+    let ([min, max], [float_min, float_max]) = if ty == ParamType::Int {
+        (read_bounds(bounds, &any, int, sink), [None; 2])
+    } else {
+        ([None; 2], read_bounds(bounds, &FLOAT_BOUND_RANGE, number, sink))
+    };
     let pattern = pattern.and_then(|(key, node)| {
         if ty != ParamType::String {
             let message = "`pattern` applies only to type `string`";
@@ -63,12 +69,38 @@ fn parse_param(key: &Key, node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<
         }
         compile_pattern(node, sink)
     });
-    let mut param =
-        Param { name: key.name.clone(), ty, required, default: None, min, max, pattern };
+    let mut param = Param {
+        name: key.name.clone(),
+        ty,
+        required,
+        default: None,
+        min,
+        max,
+        float_min,
+        float_max,
+        pattern,
+    };
     if let Some(node) = default {
         param.default = parse_default(&param, node, sink);
     }
     Some(param)
+}
+
+/// Reads `min` and `max`, and reports them if they are in the wrong order.
+fn read_bounds<T: Copy + PartialOrd + std::fmt::Display>(
+    entries: [Option<(&Key, &Node)>; 2],
+    range: &Bounds<T>,
+    read: fn(&Node, &Bounds<T>, &mut DiagnosticSink<'_>) -> Option<T>,
+    sink: &mut DiagnosticSink<'_>,
+) -> [Option<T>; 2] {
+    let bounds = entries.map(|entry| entry.and_then(|(_, node)| read(node, range, sink)));
+    if let ([Some(low), Some(high)], Some((_, node))) = (bounds, entries[0])
+        && low > high
+    {
+        let message = format!("`min` ({low}) is greater than `max` ({high})");
+        sink.add(&codes::BAD_DEFAULT, &node.span, message);
+    }
+    bounds
 }
 
 fn parse_default(param: &Param, node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Value> {
@@ -83,13 +115,14 @@ fn parse_default(param: &Param, node: &Node, sink: &mut DiagnosticSink<'_>) -> O
     checked.map_err(|message| sink.add(&codes::BAD_DEFAULT, &node.span, message)).ok()
 }
 
-/// Converts a YAML node to a value. Returns `None` for null, decimal numbers and maps, which no parameter accepts.
+/// Converts a YAML node to a value. Returns `None` for null and maps, which no parameter accepts.
 pub(crate) fn literal_value(node: &Node) -> Option<Value> {
     match &node.kind {
         YamlValue::Scalar(ScalarValue::Bool(flag), _) => Some(Value::Bool(*flag)),
         YamlValue::Scalar(ScalarValue::Int(whole), _) => Some(Value::Int(*whole)),
         YamlValue::Scalar(ScalarValue::Str(text), _) => Some(Value::Str(text.as_str().into())),
-        YamlValue::Scalar(ScalarValue::Null | ScalarValue::Float(_), _) | YamlValue::Map(_) => None,
+        YamlValue::Scalar(ScalarValue::Float(decimal), _) => Some(Value::Double(*decimal)),
+        YamlValue::Scalar(ScalarValue::Null, _) | YamlValue::Map(_) => None,
         YamlValue::Seq(items) => {
             items.iter().map(literal_value).collect::<Option<Vec<_>>>().map(Value::list)
         }
