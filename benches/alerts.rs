@@ -160,7 +160,7 @@ async fn count_delivered_alerts(mut handed: mpsc::Receiver<AlertUpdateBatch>) ->
 
 fn incoming_alert(labels: Labels, firing: bool, at: i64) -> Incoming {
     let (starts_at, ends_at) = (Time(at), (!firing).then_some(Time(at + 500)));
-    Incoming { labels, firing, starts_at, ends_at, silenced: None }
+    Incoming { labels, firing, starts_at, ends_at, silenced: None, annotations: None }
 }
 
 /// Milliseconds since the epoch, far enough in the past that no alert is dated in the future.

@@ -124,6 +124,7 @@ pub(crate) fn incident_alert(handle: &Handle, cluster: &str, extra: &str) -> Inc
         starts_at: handle.state().now(),
         ends_at: None,
         silenced: None,
+        annotations: None,
     }
 }
 

@@ -20,7 +20,8 @@ use super::{
     },
 };
 use quorate_domain::{
-    alert::Incoming,
+    alert::{Incoming, labels::Labels},
+    base::time::Time,
     cell::commands::types::{AttestationOptions, OperatorCommand},
     inventory::Cluster,
     journal::{cluster::ClusterState, record::Attribution},
@@ -204,6 +205,21 @@ async fn run_timeline(
     Ok(misses.into_iter().chain(unmet).collect())
 }
 
+fn incoming_alerts(
+    all: &[Labels],
+    status: ScenarioAlertStatus,
+    annotations: Option<&Labels>,
+    now: Time,
+) -> Vec<Incoming> {
+    let is_firing = status != ScenarioAlertStatus::Resolved;
+    let incoming = |labels: &Labels| Incoming {
+        silenced: (status == ScenarioAlertStatus::Silenced).then_some(true),
+        annotations: annotations.cloned(),
+        ..Incoming::new(labels.clone(), Some(is_firing), now, None, now)
+    };
+    all.iter().map(incoming).collect()
+}
+
 fn count_action_calls(stage: &TrialHarness, action: &str) -> usize {
     stage.model.calls().iter().filter(|(name, _)| name == action).count()
 }
@@ -223,17 +239,11 @@ async fn apply_timeline_event(
             return Ok(None);
         }
         ScenarioEventKind::Alerts(all, status) => {
-            let incoming = |labels| Incoming {
-                silenced: (*status == ScenarioAlertStatus::Silenced).then_some(true),
-                ..Incoming::new(
-                    labels,
-                    Some(*status != ScenarioAlertStatus::Resolved),
-                    now,
-                    None,
-                    now,
-                )
-            };
-            return stage.deliver(all.iter().cloned().map(incoming).collect()).await.map(|()| None);
+            return stage.deliver(incoming_alerts(all, *status, None, now)).await.map(|()| None);
+        }
+        ScenarioEventKind::AnnotatedAlerts(all, status, annotations) => {
+            let alerts = incoming_alerts(all, *status, Some(annotations), now);
+            return stage.deliver(alerts).await.map(|()| None);
         }
         ScenarioEventKind::Write(count) => {
             return Ok((!stage.model.write_as_client(*count))

@@ -78,9 +78,12 @@ impl Alerts {
     pub fn observe(
         &mut self,
         delivery: &mut AlertBatch,
-        incoming: Incoming,
+        mut incoming: Incoming,
         owner: impl FnOnce(&Labels) -> OwnerId,
     ) -> Result<AlertUpdate, AlertTableFull> {
+        if !self.bounds.has_capacity_for_annotations(self.shares[0].held + self.shares[1].held) {
+            incoming.annotations = None;
+        }
         self.upsert(delivery, incoming, owner, |alert, incoming, delivery| {
             alert.apply_webhook(incoming, &mut delivery.held_back, delivery.at)
         })
@@ -244,7 +247,9 @@ impl Alerts {
     }
 
     fn update_indexes(&mut self, id: i64, before: Option<&Alert>, after: Option<&Alert>) {
-        let place = |alert: &Alert| (alert.owner, (!alert.firing).then_some(alert.changed_at));
+        let place = |alert: &Alert| {
+            (alert.owner, (!alert.firing).then_some(alert.changed_at), alert.annotation_bytes())
+        };
         if before.map(place) == after.map(place) {
             return;
         }

@@ -19,6 +19,8 @@ pub struct Incoming {
     pub ends_at: Option<Time>,
     /// Whether Alertmanager suppresses the alert. `None` for webhooks, which do not report this.
     pub silenced: Option<bool>,
+    /// The annotations, if the alert has any.
+    pub annotations: Option<Labels>,
 }
 
 impl Incoming {
@@ -34,7 +36,7 @@ impl Incoming {
         let ends_at = ends_at.filter(|end| *end != NO_TIME);
         let firing = status.unwrap_or_else(|| ends_at.is_none_or(|end| end > now));
         let ends_at = if firing { None } else { Some(ends_at.unwrap_or(now)) };
-        Self { labels, firing, starts_at, ends_at, silenced: None }
+        Self { labels, firing, starts_at, ends_at, silenced: None, annotations: None }
     }
 }
 

@@ -44,6 +44,9 @@ pub struct Alert {
     pub id: i64,
     /// The labels, which identify the alert.
     pub labels: Labels,
+    /// The first annotations that arrived while the alert was firing. Later ones are ignored, because they often
+    /// contain the current value, and every repeat would then need a write. A resolved alert has none.
+    pub annotations: Option<Labels>,
     /// The fingerprint of its labels.
     pub(super) print: u64,
     /// Whether the alert is firing.
@@ -86,6 +89,7 @@ impl Alert {
         Self {
             id,
             labels: incoming.labels,
+            annotations: incoming.annotations.filter(|_| incoming.firing),
             print,
             firing: incoming.firing,
             starts_at: incoming.starts_at,
@@ -104,6 +108,11 @@ impl Alert {
     /// The alert's fingerprint, as Prometheus and Alertmanager compute it.
     pub fn fingerprint(&self) -> u64 {
         self.print
+    }
+
+    /// The memory that the annotations use.
+    pub(super) fn annotation_bytes(&self) -> usize {
+        self.annotations.as_ref().map_or(0, Labels::bytes)
     }
 
     /// The cluster that the alert belongs to.
@@ -207,6 +216,10 @@ impl Alert {
                 self.doubted = false;
             }
         }
+        if self.firing && self.annotations.is_none() && incoming.annotations.is_some() {
+            self.annotations.clone_from(&incoming.annotations);
+            changed = true;
+        }
         if changed { AlertArrival::Changed(self.id) } else { AlertArrival::Repeat(self.id) }
     }
 
@@ -214,6 +227,7 @@ impl Alert {
         self.firing = firing;
         self.silenced &= firing; // The next list reports whether a new episode is silenced.
         self.listed &= firing;
+        self.annotations = None;
         self.changed_at = now;
         self.doubted = false;
     }

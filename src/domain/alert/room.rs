@@ -10,7 +10,7 @@ use crate::base::time::Time;
 pub struct AlertLimits {
     /// The maximum number of alerts, firing and resolved.
     pub alerts: usize,
-    /// The maximum total size, counting [`Labels::bytes`] and [`ALERT_OVERHEAD_BYTES`] for each alert.
+    /// The maximum total size, counting the labels, the annotations and [`ALERT_OVERHEAD_BYTES`] for each alert.
     pub bytes: usize,
 }
 
@@ -29,6 +29,11 @@ impl AlertLimits {
     #[must_use]
     pub fn unmatched(self) -> Self {
         Self { alerts: self.alerts / 4 * 3, bytes: self.bytes / 4 * 3 }
+    }
+
+    /// Whether more annotations may be stored. The second half of the space is reserved for the alerts themselves.
+    pub(super) fn has_capacity_for_annotations(self, held: AlertUsage) -> bool {
+        held.bytes < self.bytes / 2
     }
 
     pub(super) fn has_capacity_for(self, held: AlertUsage, labels: &Labels) -> bool {
@@ -87,7 +92,7 @@ pub(super) struct AlertClassUsage {
 impl AlertClassUsage {
     pub(super) fn add(&mut self, alert: &Alert) {
         self.held.count += 1;
-        self.held.bytes += alert_memory_bytes(&alert.labels);
+        self.held.bytes += alert_memory_bytes(&alert.labels) + alert.annotation_bytes();
         if !alert.firing {
             self.resolved.insert((alert.changed_at, alert.id));
         }
@@ -95,7 +100,7 @@ impl AlertClassUsage {
 
     pub(super) fn remove(&mut self, alert: &Alert) {
         self.held.count -= 1;
-        self.held.bytes -= alert_memory_bytes(&alert.labels);
+        self.held.bytes -= alert_memory_bytes(&alert.labels) + alert.annotation_bytes();
         if !alert.firing {
             self.resolved.remove(&(alert.changed_at, alert.id));
         }

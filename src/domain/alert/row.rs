@@ -7,8 +7,11 @@
 //! | 3 × 8 | start, end and last change: milliseconds since the epoch, little-endian |
 //! | the rest | the labels, [`packed`](super::packed) |
 //!
+//! A row with annotations has the format [`ANNOTATED_FORMAT_TAG`]. After the times, it has the size of the annotations
+//! in 8 bytes, little-endian, then the packed annotations, then the labels.
+//!
 //! Format 1 is JSON, which `quorate store export` prints for every row. The binary format is less than half the size.
-//! Its length does not change when an alert resolves, so the database can update it in place.
+//! Without annotations, its length does not change when an alert resolves, so the database can update it in place.
 
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +25,9 @@ use crate::base::time::Time;
 /// The first byte of a binary row. It cannot start a JSON document.
 const BINARY_FORMAT_TAG: u8 = 2;
 
+/// The first byte of a binary row with annotations.
+const ANNOTATED_FORMAT_TAG: u8 = 3;
+
 /// The size of the header before the labels.
 const HEADER_BYTES: usize = 26;
 
@@ -30,6 +36,8 @@ const HEADER_BYTES: usize = 26;
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 struct StoredAlertFields {
     labels: Labels,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    annotations: Option<Labels>,
     firing: bool,
     starts_at: Time,
     #[serde(default)]
@@ -50,12 +58,14 @@ fn default_true() -> bool {
 impl StoredAlertFields {
     fn read(id: i64, row: &[u8]) -> Result<Self, RowError> {
         match row {
-            [BINARY_FORMAT_TAG, rest @ ..] => Self::unpack(rest).ok_or(RowError::Damaged { id }),
+            [tag @ (BINARY_FORMAT_TAG | ANNOTATED_FORMAT_TAG), rest @ ..] => {
+                Self::unpack(*tag, rest).ok_or(RowError::Damaged { id })
+            }
             _ => serde_json::from_slice(row).map_err(|source| RowError::Unreadable { id, source }),
         }
     }
 
-    fn unpack(row: &[u8]) -> Option<Self> {
+    fn unpack(tag: u8, row: &[u8]) -> Option<Self> {
         let (flags, mut rest) = row.split_first().filter(|(flags, _)| **flags < 1 << 5)?;
         let [firing, has_ended, silenced, delivered, listed] =
             std::array::from_fn(|bit| flags >> bit & 1 == 1);
@@ -67,9 +77,27 @@ impl StoredAlertFields {
         let (starts_at, end, changed_at) = (time()?, time()?, time()?);
         let is_time = |time: &Time| (Time::MIN..=Time::MAX).contains(time);
         [starts_at, end, changed_at].iter().all(is_time).then_some(())?;
-        let labels = Labels::unpack(str::from_utf8(rest).ok()?)?;
+        let unpack = |bytes: &[u8]| Labels::unpack(str::from_utf8(bytes).ok()?);
+        let (annotations, labels) = if tag == ANNOTATED_FORMAT_TAG {
+            let (size, both) = rest.split_first_chunk::<8>()?;
+            let size = usize::try_from(u64::from_le_bytes(*size)).ok()?;
+            let (annotations, labels) = both.split_at_checked(size)?;
+            (Some(unpack(annotations)?), unpack(labels)?)
+        } else {
+            (None, unpack(rest)?)
+        };
         let ends_at = has_ended.then_some(end);
-        Some(Self { labels, firing, starts_at, ends_at, changed_at, silenced, delivered, listed })
+        Some(Self {
+            labels,
+            annotations,
+            firing,
+            starts_at,
+            ends_at,
+            changed_at,
+            silenced,
+            delivered,
+            listed,
+        })
     }
 }
 
@@ -80,10 +108,16 @@ impl Alert {
         let flags =
             [self.firing, self.ends_at.is_some(), self.silenced, self.delivered, self.listed];
         let flags = flags.into_iter().rfold(0, |flags, flag| flags << 1 | u8::from(flag));
-        let mut row = Vec::with_capacity(HEADER_BYTES + labels.len());
-        row.extend([BINARY_FORMAT_TAG, flags]);
+        let mut row = Vec::with_capacity(HEADER_BYTES + labels.len() + self.annotation_bytes());
+        let tag = if self.annotations.is_some() { ANNOTATED_FORMAT_TAG } else { BINARY_FORMAT_TAG };
+        row.extend([tag, flags]);
         for time in [self.starts_at, self.ends_at.unwrap_or_default(), self.changed_at] {
             row.extend(time.0.to_le_bytes());
+        }
+        if let Some(annotations) = &self.annotations {
+            let packed = annotations.packed().as_bytes();
+            row.extend((packed.len() as u64).to_le_bytes());
+            row.extend(packed);
         }
         row.extend(labels);
         row
@@ -103,6 +137,7 @@ impl Alert {
             id,
             print: fingerprint(&row.labels),
             labels: row.labels,
+            annotations: row.annotations,
             firing: row.firing,
             starts_at: row.starts_at,
             ends_at: row.ends_at.map(|end| end.min(now)),
@@ -161,6 +196,18 @@ mod tests {
     }
 
     #[test]
+    fn annotated_row_reads_back_unchanged() {
+        let row: &[u8] = b"\x03\x09\x01\x02\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x05\x06\0\0\0\0\0\0\
+            \x0e\0\0\0\0\0\0\0\0\x07summary\x04Full\x1a\x04Down";
+        let alert = Alert::from_row(1, row, Time::MAX).unwrap();
+        assert_eq!(alert.annotations, Some(Labels::new([("summary", "Full")])));
+        assert_eq!(alert.to_row(), row);
+        assert_eq!(Alert::row_as_json(1, row).unwrap()["annotations"]["summary"], "Full");
+        let cut = Alert::from_row(1, &row[..HEADER_BYTES + 12], Time::MAX);
+        assert!(matches!(cut, Err(RowError::Damaged { id: 1 })), "{cut:?}");
+    }
+
+    #[test]
     fn damaged_row_is_rejected() {
         let with = |at: usize, byte: u8| {
             let mut row = ENCODED_ROW.to_vec();
@@ -196,7 +243,7 @@ mod tests {
             let (labels, ends_at) = (Labels::new(labels), has_ended.then_some(end));
             let alert = Alert {
                 id: 1, print: fingerprint(&labels), labels, firing, starts_at, ends_at, seen_at: now, changed_at, silenced,
-                silenced_at: now, delivered, listed, owner: OwnerId::NONE, doubted: false,
+                silenced_at: now, delivered, listed, owner: OwnerId::NONE, doubted: false, annotations: None,
             };
             prop_assert_eq!(Alert::from_row(1, &alert.to_row(), now).unwrap(), alert);
         }

@@ -536,3 +536,33 @@ fn second_sender_fires_after_the_first_resolved() {
         assert_arrivals([steps, vec![(firing_alert(other_start), CHANGED)]].concat(), true);
     }
 }
+
+fn annotated_alert(summary: &str, starts: i64) -> Incoming {
+    Incoming { annotations: Some(Labels::new([("summary", summary)])), ..firing_alert(starts) }
+}
+
+#[test]
+fn first_annotations_last_until_resolve() {
+    let mut alerts = Alerts::default();
+    let summary =
+        |table: &Alerts| Some(table.get(1)?.annotations.as_ref()?.get("summary").to_owned());
+    deliver(&mut alerts, firing_alert(100), Time(1000));
+    let bare = alerts.counts().bytes;
+    assert!(deliver(&mut alerts, annotated_alert("4% free", 100), Time(1001)).needs_write());
+    assert!(!deliver(&mut alerts, annotated_alert("3% free", 100), Time(1002)).needs_write());
+    assert_eq!(summary(&alerts).as_deref(), Some("4% free"));
+    assert!(alerts.counts().bytes > bare);
+    deliver(&mut alerts, resolved_alert(100, 200), Time(1003));
+    assert_eq!((summary(&alerts), alerts.counts().bytes), (None, bare));
+    deliver(&mut alerts, annotated_alert("1% free", 300), Time(1004));
+    assert_eq!(summary(&alerts).as_deref(), Some("1% free"));
+}
+
+#[test]
+fn half_full_table_drops_annotations() {
+    let one = alert_labels("a").bytes() + ALERT_OVERHEAD_BYTES;
+    let mut alerts = Alerts::load([], AlertLimits { alerts: usize::MAX, bytes: one * 2 });
+    deliver(&mut alerts, firing_alert(100), Time(1000));
+    deliver(&mut alerts, annotated_alert("4% free", 100), Time(1001));
+    assert_eq!(alerts.counts().bytes, one);
+}

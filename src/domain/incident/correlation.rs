@@ -14,13 +14,13 @@ use super::{
     bounds::{SUBJECTS_MAX, is_subject_to_limits},
 };
 use crate::{
-    alert::Alert,
+    alert::{Alert, labels::Labels},
     base::{
         id::{ClusterName, ResponseName},
         shared::{SharedMap, SharedSet},
         time::Time,
     },
-    rules::{expr::Value, response::Response},
+    rules::{bindings::labels_value, expr::Value, response::Response},
 };
 
 /// Alerts by subject and signal, of one cluster.
@@ -233,6 +233,8 @@ pub struct Signal {
     pub since: Option<Time>,
     /// The labels of that alert.
     pub labels: BTreeMap<String, String>,
+    /// The annotations of that alert.
+    pub annotations: Option<Labels>,
 }
 
 impl Signal {
@@ -250,6 +252,7 @@ impl Signal {
             resolved: 0,
             since: None,
             labels: BTreeMap::new(),
+            annotations: None,
         };
         for alert in alerts {
             if !alert.firing {
@@ -263,13 +266,14 @@ impl Signal {
                     signal.since = Some(alert.starts_at);
                     let pairs = alert.labels.iter();
                     signal.labels = pairs.map(|(n, v)| (n.to_owned(), v.to_owned())).collect();
+                    signal.annotations.clone_from(&alert.annotations);
                 }
             }
         }
         signal
     }
 
-    /// The signal as an expression value: `{firing, resolved, age?, labels}`.
+    /// The signal as an expression value: `{firing, resolved, age?, labels, annotations}`.
     pub fn value(&self, now: Time) -> Value {
         let count = |n: usize| Value::Int(i64::try_from(n).unwrap_or(i64::MAX));
         let labels =
@@ -278,6 +282,10 @@ impl Signal {
             ("firing", count(self.firing)),
             ("resolved", count(self.resolved)),
             ("labels", labels),
+            (
+                "annotations",
+                self.annotations.as_ref().map_or_else(|| Value::map::<&str>([]), labels_value),
+            ),
         ];
         if let Some(since) = self.since {
             let age = i64::try_from(now.since(since).as_millis()).unwrap_or(i64::MAX);

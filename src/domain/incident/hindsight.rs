@@ -96,6 +96,7 @@ impl Basis {
                     Value::map([
                         ("firing", Value::Int(0)),
                         ("resolved", Value::Int(0)),
+                        ("annotations", labels.clone()),
                         ("labels", labels),
                     ])
                 }

@@ -7,6 +7,7 @@ use std::{cell::Cell, collections::BTreeMap, sync::Arc};
 
 use super::expr::{Expr, HostLookup, Value, Variables};
 use crate::{
+    alert::labels::Labels,
     api_server::verdict::{self as servers, Judgement as Servers},
     base::{id::EtcdId, time::Time},
     etcd::{
@@ -127,6 +128,11 @@ pub fn cluster_value(cluster: &Cluster) -> Value {
         ("etcd", Value::map(bucket.chain(platform))),
         ("hosts", Value::map(hosts)),
     ])
+}
+
+/// Builds a map from an alert's labels or annotations.
+pub(crate) fn labels_value(labels: &Labels) -> Value {
+    Value::map(labels.iter().map(|(name, value)| (name, Value::str(value))))
 }
 
 /// Builds the value of `cluster.etcd.capabilities`.

@@ -33,7 +33,8 @@ const VARIABLES: &[(&str, &str)] = &[
     ("signals.NAME.firing", "The number of the signal's alerts that are firing."),
     ("signals.NAME.resolved", "The number of the signal's alerts that were resolved within `memory`."),
     ("signals.NAME.age", "The time since the signal's first alert fired."),
-    ("signals.NAME.labels[NAME]", "A label of the signal's alerts."),
+    ("signals.NAME.labels[NAME]", "A label of the signal's oldest firing alert."),
+    ("signals.NAME.annotations[NAME]", "An annotation of the signal's oldest firing alert."),
     ("ledger", "In responses: the repair history of the incident's subject."),
     ("ledger.attempts", "The number of repair attempts."),
     ("ledger.incident_attempts", "The number of attempts in the open incident, except cancelled ones."),
@@ -162,6 +163,9 @@ const VARIABLES: &[(&str, &str)] = &[
     ("hosts[NAME].free_bytes", "The host's free disk space, in bytes."),
     ("hosts[NAME].service[NAME].running", "Whether the service is running. Unknown while it is starting or stopping."),
     ("run.id", "In playbooks: the ID of this run."),
+    ("alert.labels[NAME]", "In playbooks: a label of the incident's oldest firing alert when the run started. \
+        Unknown in a manual or scheduled run."),
+    ("alert.annotations[NAME]", "In playbooks: an annotation of that alert."),
     ("params", "In playbooks: the parameters, by name, with their declared types."),
     ("steps", "In playbooks: `steps.NAME.output` is the output of an earlier step. A call has `output.STEP`. A loop \
         has `output[ITEM].STEP`, the list `failed`, and `why[ITEM]` and `kind[ITEM]` for each failed item. \

@@ -55,6 +55,13 @@ pub const BUILTIN_VARIABLES: &[&str] = &[
     "self", "ledger", "now", "away",
 ];
 
+/// The name of the variable for the alert that started a run. Playbooks could use this name before the variable
+/// existed, so they may shadow it.
+pub(crate) const ALERT_VARIABLE: &str = "alert";
+
+/// The variables that hold probe results.
+pub(crate) const PROBE_VARIABLES: [&str; 4] = ["etcd", "hosts", "api", "nodes"];
+
 /// The variables of a response's `when`: the alerts, the inventory entry and the repair history, but no probe results.
 pub fn trigger_schema<'a>(
     signals: impl IntoIterator<Item = &'a str>,
@@ -64,6 +71,7 @@ pub fn trigger_schema<'a>(
         ("firing", Type::Int),
         ("resolved", Type::Int),
         ("age", Type::Duration),
+        ("annotations", Type::map(Type::Str)),
         ("labels", Type::map(Type::Str)),
     ]);
     let signals = signals.into_iter().map(|name| (Arc::from(name), signal.clone()));
@@ -89,6 +97,10 @@ pub fn response_schema<'a>(
 pub fn playbook_schema(params: Type) -> Schema {
     with_probe_variables(&Schema::default().with("cluster", cluster_type()))
         .with("run", Type::record([("id", Type::Str)]))
+        .with(
+            ALERT_VARIABLE,
+            Type::record([("labels", Type::map(Type::Str)), ("annotations", Type::map(Type::Str))]),
+        )
         .with("params", params)
         .with("steps", Type::record([]))
 }

@@ -20,6 +20,8 @@
 //! | [`forecast`] | The estimated duration after approval |
 //! | [`values`] | The run's variables in expressions |
 
+#[doc(hidden)]
+pub mod alert;
 pub mod apply;
 pub mod event;
 pub mod forecast;

@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 
-use super::{path::Path, scope::RunScope};
+use super::{alert::RunAlert, path::Path, scope::RunScope};
 use crate::{
     base::{
         id::{ClusterName, HostName, MemberName, NodeName, PlaybookName, ResponseName},
@@ -73,6 +73,10 @@ pub struct Plan {
     /// Parameters by name; those without a value are missing.
     #[serde(with = "exact_map")]
     pub params: BTreeMap<String, Value>,
+    /// The alert that started the run, if a response did.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[doc(hidden)]
+    pub alert: Option<RunAlert>,
     /// The members that a templated argument may name, in inventory order.
     pub members: Vec<MemberName>,
     /// The hosts that a templated argument may name, sorted.
@@ -127,6 +131,7 @@ impl Plan {
             destroyed: Vec::new(),
             timeout: playbook.timeout,
             params: BTreeMap::new(),
+            alert: None,
             members: inventory.etcd.members.iter().map(|member| member.name.clone()).collect(),
             hosts: plan_hosts(&playbook.params, &given, inventory, nodes),
             nodes: node_uids_in_params(&playbook.params, &given, nodes),

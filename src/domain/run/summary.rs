@@ -103,6 +103,7 @@ impl From<Summary> for Run {
             text: String::new(),
             timeout: Duration::ZERO,
             params: BTreeMap::new(),
+            alert: None,
             members: Vec::new(),
             hosts: Vec::new(),
             nodes: BTreeMap::new(),

@@ -98,6 +98,7 @@ fn plan_of(playbook: &Playbook) -> Plan {
         destroyed: Vec::new(),
         timeout: playbook.timeout,
         params: [].into(),
+        alert: None,
         members: vec!["m1".into(), "m2".into(), "m3".into()],
         hosts: vec!["h1".into()],
         nodes: [].into(),

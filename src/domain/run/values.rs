@@ -14,9 +14,10 @@ use crate::rules::{
     action::Failure,
     expr::Value,
     playbook::model::{OnError, Step, StepKind},
+    vocabulary::ALERT_VARIABLE,
 };
 
-/// The names that the steps of a scope see: `run`, `params`, `steps`, registers, loop variables.
+/// The names that the steps of a scope see: `run`, `alert`, `params`, `steps`, registers, loop variables.
 pub fn variables_in_scope(run: &Run, scope: &Path) -> BTreeMap<String, Value> {
     collect_variables(run, scope, &|_| true)
 }
@@ -70,11 +71,13 @@ struct VariableCollector<'r> {
     params: &'r BTreeMap<String, Value>,
     steps: BTreeMap<Arc<str>, Value>,
     out: BTreeMap<String, Value>,
+    /// Whether a step without an output registers the name `alert`, which must then have no value.
+    is_alert_shadowed: bool,
 }
 
 impl<'r> VariableCollector<'r> {
     fn new(params: &'r BTreeMap<String, Value>) -> Self {
-        Self { params, steps: BTreeMap::new(), out: BTreeMap::new() }
+        Self { params, steps: BTreeMap::new(), out: BTreeMap::new(), is_alert_shadowed: false }
     }
 
     fn add_scope_variables(
@@ -86,7 +89,10 @@ impl<'r> VariableCollector<'r> {
     ) {
         for step in steps.iter().filter(|step| is_read(step)) {
             let path = scope.step(step.name.as_str());
-            let Some(value) = step_value(run, step, &path) else { continue };
+            let Some(value) = step_value(run, step, &path) else {
+                self.is_alert_shadowed |= step.register.as_deref() == Some(ALERT_VARIABLE);
+                continue;
+            };
             if let (Some(register), Some(output)) = (&step.register, value.get("output")) {
                 self.out.insert(register.clone(), output.clone());
             }
@@ -99,6 +105,9 @@ impl<'r> VariableCollector<'r> {
         self.out.insert("run".into(), Value::map([("id", Value::str(run.id.to_string()))]));
         let params = self.params.iter().map(|(name, value)| (name.as_str(), value.clone()));
         self.out.insert("params".into(), Value::map(params));
+        if let Some(alert) = run.plan.alert.as_ref().filter(|_| !self.is_alert_shadowed) {
+            self.out.entry(ALERT_VARIABLE.into()).or_insert_with(|| alert.value());
+        }
         self.out
     }
 }

@@ -240,5 +240,6 @@ fn listed_alert_to_incoming(state: AlertState) -> Incoming {
         starts_at: state.starts_at,
         ends_at: None,
         silenced: Some(state.silenced),
+        annotations: None,
     }
 }

@@ -127,7 +127,14 @@ fn labels(cluster: &str, name: &str) -> Labels {
 
 pub(super) fn firing_alert(cluster: &str, name: &str) -> Incoming {
     let labels = labels(cluster, name);
-    Incoming { labels, firing: true, starts_at: EPOCH, ends_at: None, silenced: None }
+    Incoming {
+        labels,
+        firing: true,
+        starts_at: EPOCH,
+        ends_at: None,
+        silenced: None,
+        annotations: None,
+    }
 }
 
 pub(super) fn resolved_alert(cluster: &str, name: &str) -> Incoming {

@@ -23,23 +23,24 @@ use quorate_domain::{
 
 pub(crate) const REPLICA_ALERTS_PATH: &str = "/-/replica/alerts";
 
-/// A parsed alert: labels, whether it fires, start and end in milliseconds, and whether it is silenced.
+/// A parsed alert: labels, whether it fires, start and end in milliseconds, whether it is silenced, and annotations.
 #[derive(Serialize, Deserialize)]
-struct ForwardedAlert<S>(Vec<(S, S)>, bool, i64, Option<i64>, Option<bool>);
+struct ForwardedAlert<S>(Vec<(S, S)>, bool, i64, Option<i64>, Option<bool>, Option<Labels>);
 
 fn encode(alert: &Incoming) -> ForwardedAlert<&str> {
-    let Incoming { labels, firing, starts_at, ends_at, silenced } = alert;
+    let Incoming { labels, firing, starts_at, ends_at, silenced, annotations } = alert;
     ForwardedAlert(
         labels.iter().collect(),
         *firing,
         starts_at.0,
         ends_at.map(|end| end.0),
         *silenced,
+        annotations.clone(),
     )
 }
 
 fn decode(
-    ForwardedAlert(labels, firing, start, end, silenced): ForwardedAlert<String>,
+    ForwardedAlert(labels, firing, start, end, silenced, annotations): ForwardedAlert<String>,
 ) -> Incoming {
     Incoming {
         labels: Labels::new(labels),
@@ -47,6 +48,7 @@ fn decode(
         starts_at: Time(start),
         ends_at: end.map(Time),
         silenced,
+        annotations,
     }
 }
 

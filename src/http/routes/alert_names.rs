@@ -31,6 +31,19 @@ fn name_of(alert: &Incoming) -> &str {
     alert.labels.get("alertname")
 }
 
+/// Drops the annotations of the alerts whose name no response matches. No rule can read them, and they are often larger
+/// than the labels.
+pub(super) fn drop_unused_annotations(state: &EngineState, alerts: &mut [Incoming]) {
+    let settings = state.settings();
+    for group in alerts.chunk_by_mut(|one, next| name_of(one) == name_of(next)) {
+        if !settings.rules.may_match_alert_name(name_of(&group[0])) {
+            for alert in group {
+                alert.annotations = None;
+            }
+        }
+    }
+}
+
 impl AlertNameTracker {
     /// Records a delivery's heartbeats and logs unmatched names. Returns the number of firing alerts whose name no
     /// response matches.

@@ -201,7 +201,10 @@ impl RawAlert<'_> {
             if firing == Some(true) { None } else { parse_time_field("endsAt", self.ends_at)? };
         let at_least = firing.is_none().then(|| ends_at.map_or(now, |end| end.min(now)));
         let starts_at = starts_at.or(at_least).ok_or_else(|| missing_field_error("startsAt"))?;
-        Ok(Incoming::new(labels, firing, starts_at, ends_at, now))
+        Ok(Incoming {
+            annotations: self.annotations,
+            ..Incoming::new(labels, firing, starts_at, ends_at, now)
+        })
     }
 }
 

@@ -153,9 +153,10 @@ async fn ingest_request(
 /// It is dropped only when the store answers, even if the client disconnects earlier.
 pub(crate) async fn store_alerts(
     api: &ApiState,
-    alerts: Vec<Incoming>,
+    mut alerts: Vec<Incoming>,
     guard: impl Send + 'static,
 ) -> Result<DeliveryReceipt, Refusal> {
+    super::alert_names::drop_unused_annotations(api.handle.state(), &mut alerts);
     let (accepted, unheard) =
         (alerts.len(), api.alert_names.record_delivery(api.handle.state(), &alerts));
     api.metrics.count_alerts_without_response(unheard as u64);

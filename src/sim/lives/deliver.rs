@@ -33,6 +33,7 @@ impl FaultSimulation {
             starts_at: since,
             ends_at: (!firing).then_some(wall),
             silenced: None,
+            annotations: None,
         };
         match (fires, sender.since) {
             (true, None) => (sender.since, sender.sent, sender.owes) = (Some(now), None, None),
@@ -143,5 +144,12 @@ fn storm_alert(
 ) -> Incoming {
     let name = if part < storm.nodes { "KubeNodeNotReady" } else { "KubePodNotReady" };
     let labels = alert_labels(cluster, name, Some(part));
-    Incoming { labels, firing: ends_at.is_none(), starts_at, ends_at, silenced: None }
+    Incoming {
+        labels,
+        firing: ends_at.is_none(),
+        starts_at,
+        ends_at,
+        silenced: None,
+        annotations: None,
+    }
 }

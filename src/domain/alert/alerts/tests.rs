@@ -18,6 +18,7 @@ fn incoming_alert(name: usize, matched: bool, firing: bool, starts: i64) -> Inco
         starts_at: Time(starts),
         ends_at: (!firing).then_some(Time(starts + 1)),
         silenced: None,
+        annotations: None,
     }
 }
 

@@ -25,6 +25,7 @@ use crate::{
             arguments,
             model::{ActionCall, Arg},
         },
+        vocabulary::ALERT_VARIABLE,
     },
     run::{path::Path, state::Run, todo::LocatedStep, values},
 };
@@ -269,6 +270,11 @@ impl RunExecutor<'_> {
         let (reading, cluster) = (missing_reading_or_error(error), self.draft.cell.name());
         if !matches!(error, EvalError::Unknown { .. }) {
             reading
+        } else if reading == ALERT_VARIABLE {
+            "`alert` has no value, because no alert started this run".to_owned()
+        } else if reading.starts_with("alert.labels.") || reading.starts_with("alert.annotations.")
+        {
+            format!("the alert has no `{reading}`. Test for it with has(…)")
         } else if reads_the_cluster(&reading) || reads_nodes(&reading) {
             let cause = self.why_probe_was_inconclusive();
             format!(

@@ -29,6 +29,7 @@ use crate::{
         response::{RepairComponent, Response, Rung},
     },
     run::{
+        alert::RunAlert,
         event::{Outcome, RunEvent, RunRecord},
         plan::Plan,
         scope::RunScope,
@@ -275,6 +276,7 @@ impl IncidentHandler<'_> {
             }
         }
         let mut plan = self.draft.cell.plan(playbook, given).map_err(|wrong| wrong.join("; "))?;
+        plan.alert = RunAlert::of_incident(&signals, &incident.alert);
         let aim = RunSubject::for_response(response, subject.clone());
         plan.scope = self.draft.cell.run_scope(&plan, &aim, self.draft.now);
         Ok((aim, plan))

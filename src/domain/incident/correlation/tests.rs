@@ -59,6 +59,7 @@ impl AlertIndexFixture {
             starts_at: now,
             ends_at: (!firing).then_some(now),
             silenced: None,
+            annotations: None,
         };
         let mut delivery = AlertBatch::at(now);
         let fold = self.alerts.observe(&mut delivery, incoming, |_| OwnerId::NONE).unwrap();

@@ -10,9 +10,12 @@ use super::{
     strings::StringMethod,
     tree::{ExprNode, ExprNodeKind, ExprRegex, Function, Loop, LoopKind},
 };
-use crate::base::{
-    text,
-    time::{DURATION_MAX, DurationError, format_duration, parse_duration},
+use crate::{
+    base::{
+        text,
+        time::{DURATION_MAX, DurationError, format_duration, parse_duration},
+    },
+    rules::vocabulary::ALERT_VARIABLE,
 };
 
 /// The functions, called as `name(…)`.
@@ -273,7 +276,7 @@ impl Checker<'_> {
             ));
         };
         let is_taken = name == "now"
-            || self.schema.bindings.contains_key(name.as_str())
+            || (name != ALERT_VARIABLE && self.schema.bindings.contains_key(name.as_str()))
             || self.scope.iter().any(|bound| *bound.name == **name);
         if is_taken {
             let message = format!("{name:?} is the name of another variable");

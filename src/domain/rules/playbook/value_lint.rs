@@ -94,6 +94,14 @@ impl ValueLinter<'_, '_> {
                     "values in `body` are not escaped, so this one can change the structure of the request",
                     "use `json` or `query`, or give the parameter a `pattern`",
                 ),
+                None if expression.contains("alert.")
+                    && source.trim() != format!("${{{expression}}}") =>
+                {
+                    (
+                        "values in `body` are not escaped, so this one can change the structure of the request",
+                        "use `json` or `query`",
+                    )
+                }
                 Some(_) | None => continue,
             };
             let span = locate(self.sink.text(), node, &span);

@@ -95,6 +95,7 @@ fn event_keys() -> Vec<KeySchema> {
     ];
     let alert = vec![
         required_key("labels", ValueSchema::map(ValueSchema::TEXT), "The alert's labels. `cluster` is added if it is missing."),
+        optional_key("annotations", ValueSchema::map(ValueSchema::TEXT), "The alert's annotations."),
         optional_key("status", keyword_form(&ScenarioAlertStatus::WORDS), "The alert's status.").with_default("firing"),
         optional_key("copies", ValueSchema::unsigned_int(ALERT_COPIES_RANGE), "The number of alerts to send. They differ in the label `copy`."),
     ];

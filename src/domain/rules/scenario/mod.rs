@@ -129,6 +129,8 @@ pub enum ScenarioEventKind {
     State(Vec<SimulatedChange>),
     /// Alerts are delivered in one webhook request.
     Alerts(Vec<Labels>, ScenarioAlertStatus),
+    /// Like `Alerts`, and each alert has these annotations.
+    AnnotatedAlerts(Vec<Labels>, ScenarioAlertStatus, Labels),
     /// An operator runs a command.
     Order(ScenarioCommand),
     /// An operator attests that this member is permanently lost.

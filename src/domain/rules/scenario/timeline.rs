@@ -236,6 +236,7 @@ fn parse_alert_event(
 ) -> Option<ScenarioEventKind> {
     let mut fields = MapReader::of(node, sink)?;
     let given = fields.require("labels", sink).map(|node| labels(node, sink));
+    let annotations = fields.get("annotations").map(|node| Labels::new(labels(node, sink)));
     let status = fields
         .get("status")
         .and_then(|node| read_keyword_value(node, &ScenarioAlertStatus::WORDS, sink));
@@ -249,7 +250,11 @@ fn parse_alert_event(
         Labels::new(labels)
     };
     let all = copies.map_or_else(|| vec![Labels::new(&given)], |all| (1..=all).map(copy).collect());
-    Some(ScenarioEventKind::Alerts(all, status.unwrap_or(ScenarioAlertStatus::Firing)))
+    let status = status.unwrap_or(ScenarioAlertStatus::Firing);
+    Some(match annotations {
+        Some(annotations) => ScenarioEventKind::AnnotatedAlerts(all, status, annotations),
+        None => ScenarioEventKind::Alerts(all, status),
+    })
 }
 
 fn parse_fail_event(

@@ -323,6 +323,7 @@ async fn flood_with_alerts(bed: &EngineHarness, seconds: u64) {
             starts_at: bed.now(),
             ends_at: None,
             silenced: None,
+            annotations: None,
         };
         bed.handle.submit_alerts(vec![alert]).await.unwrap();
         advance_paused_clock(Duration::from_millis(50)).await;
@@ -346,6 +347,7 @@ fn node_alert(bed: &EngineHarness) -> Incoming {
         starts_at: bed.now(),
         ends_at: None,
         silenced: None,
+        annotations: None,
     }
 }
 

@@ -28,7 +28,7 @@ async fn start_and_lose_quorum(target: FakeTarget) -> EngineHarness {
 fn unmatched_alert(bed: &EngineHarness) -> Incoming {
     let labels = Labels::new([("alertname", "X"), ("cluster", "c1")]);
     let starts_at = bed.now();
-    Incoming { labels, firing: true, starts_at, ends_at: None, silenced: None }
+    Incoming { labels, firing: true, starts_at, ends_at: None, silenced: None, annotations: None }
 }
 
 /// Sends an alert without waiting for its answer.

@@ -24,6 +24,7 @@ async fn send_node_alerts(bed: &EngineHarness, count: usize, firing: bool) {
         starts_at: now,
         ends_at: (!firing).then_some(now),
         silenced: None,
+        annotations: None,
     };
     bed.handle.submit_alerts((0..count).map(alert).collect()).await.unwrap();
     let_cells_process_alerts().await;

@@ -348,6 +348,7 @@ impl EngineHarness {
             starts_at: now,
             ends_at: (!firing).then_some(now),
             silenced: None,
+            annotations: None,
         };
         self.handle.submit_alerts(vec![incoming]).await.unwrap();
         let_cells_process_alerts().await;

@@ -29,6 +29,7 @@ async fn refused_alert_is_stored_on_retry() {
         starts_at: bed.now(),
         ends_at: None,
         silenced: None,
+        annotations: None,
     };
     bed.store.fail_next(1);
     let refused = bed.handle.submit_alerts(vec![alert()]).await;

@@ -23,12 +23,16 @@ pub(crate) const ALERTS_MAX: usize = 10_000;
 /// The maximum number of labels of one alert. Prometheus targets have 10 to 30.
 pub(super) const LABELS_MAX: usize = 128;
 
-/// The maximum total size of one alert's label names and values. This bounds an alert's size on disk and in memory,
-/// because annotations are not stored.
+/// The maximum total size of one alert's label names and values. With [`ANNOTATIONS_BYTES_MAX`], this
+/// bounds an alert's size on disk and in memory.
 ///
 /// Real alerts have a few hundred bytes. Hosted Prometheus services allow 30 labels of 3 KiB, and this limit fits 128
 /// labels of 512 bytes.
 const LABELS_BYTES_MAX: usize = 64 << 10;
+
+/// The maximum total size of the annotation names and values that are kept of one alert. A summary, a
+/// description and a runbook URL need a few hundred bytes.
+const ANNOTATIONS_BYTES_MAX: usize = 4 << 10;
 
 #[derive(Default)]
 pub(super) struct RawWebhookBody<'a> {
@@ -53,6 +57,7 @@ pub(super) type AlertFieldError = (&'static str, String);
 pub(super) struct RawAlert<'a> {
     pub(super) status: Option<JsonScalar<'a>>,
     pub(super) labels: Option<RawLabels>,
+    pub(super) annotations: Option<Labels>,
     pub(super) starts_at: Option<JsonScalar<'a>>,
     pub(super) ends_at: Option<JsonScalar<'a>>,
     pub(super) is_no_object: bool,
@@ -173,6 +178,7 @@ enum PayloadKey {
     Alerts,
     Status,
     Labels,
+    Annotations,
     StartsAt,
     EndsAt,
     #[serde(other)]
@@ -284,6 +290,9 @@ impl<'de> Visitor<'de> for AlertVisitor {
             match key {
                 PayloadKey::Status => alert.status = Some(map.next_value()?),
                 PayloadKey::Labels => alert.labels = Some(map.next_value()?),
+                PayloadKey::Annotations => {
+                    alert.annotations = map.next_value_seed(AnnotationsVisitor)?
+                }
                 PayloadKey::StartsAt => alert.starts_at = Some(map.next_value()?),
                 PayloadKey::EndsAt => alert.ends_at = Some(map.next_value()?),
                 _ => drop(map.next_value::<IgnoredAny>()?),
@@ -372,4 +381,43 @@ impl<'de> Visitor<'de> for LabelsVisitor {
 
     pass_over!(RawLabels(Err(INVALID_LABELS_MESSAGE.into()));
         visit_bool bool, visit_i64 i64, visit_u64 u64, visit_f64 f64);
+}
+
+/// Reads an alert's annotations. They never invalidate the alert: one that is not a string or does not fit is left out.
+struct AnnotationsVisitor;
+
+impl<'de> DeserializeSeed<'de> for AnnotationsVisitor {
+    type Value = Option<Labels>;
+
+    fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<Self::Value, D::Error> {
+        from.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for AnnotationsVisitor {
+    type Value = Option<Labels>;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("annotations")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
+        let (mut kept, mut left) = (None::<Builder<Cow<'de, str>>>, ANNOTATIONS_BYTES_MAX);
+        while let Some(BorrowedLabelName(name)) = map.next_key()? {
+            if let JsonScalar::Text(text) = map.next_value()?
+                && !name.is_empty()
+                && let Some(rest) = left.checked_sub(name.len() + text.len())
+            {
+                left = rest;
+                kept.get_or_insert_with(Builder::default).push(name, &text);
+            }
+        }
+        Ok(kept.map(Builder::finish).filter(|annotations| !annotations.is_empty()))
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, seq: A) -> Result<Self::Value, A::Error> {
+        skip_seq(seq).map(|()| None)
+    }
+
+    pass_over!(None; visit_bool bool, visit_i64 i64, visit_u64 u64, visit_f64 f64, visit_str &str);
 }

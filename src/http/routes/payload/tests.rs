@@ -170,3 +170,18 @@ fn unstorable_values_are_not_accepted() {
     alert["startsAt"] = "9999-12-30T22:00:00.001Z".into();
     assert_eq!(parse_single_alert(&alert).unwrap_err().0, "startsAt");
 }
+
+#[test]
+fn unusable_annotations_are_left_out() {
+    let kept = |annotations: serde_json::Value| {
+        let mut alert =
+            json!({"status": "firing", "labels": {"a": "b"}, "startsAt": NOW.to_string()});
+        alert["annotations"] = annotations;
+        parse_single_alert(&alert).unwrap().annotations.map(|all| all.to_string())
+    };
+    let mixed = json!({"description": "x".repeat(5000), "list": [1], "summary": "Full"});
+    assert_eq!(kept(mixed).as_deref(), Some(r#"{summary="Full"}"#));
+    for nothing in [json!({}), json!({"a": ""}), json!(null), json!("x"), json!([1]), json!(1)] {
+        assert_eq!(kept(nothing), None);
+    }
+}

@@ -18,12 +18,10 @@ use crate::{
             model::{Arg, OnError, Step, StepKind},
             params::Param,
         },
+        vocabulary::PROBE_VARIABLES,
     },
     run::{path::Path, plan::Plan},
 };
-
-/// The variables that a run reads again at each step.
-const LIVE_VARIABLES: [&str; 4] = ["etcd", "hosts", "api", "nodes"];
 
 /// The most characters shown of a value: enough for a member list, but not for a whole node.
 const VALUE_CHARS_MAX: usize = 100;
@@ -124,7 +122,7 @@ impl UnboundVariables {
         match path.split('.').next().unwrap_or_default() {
             "params" => self.open.contains(path),
             root => {
-                root != "cluster" && !LIVE_VARIABLES.contains(&root) && !self.never.contains(path)
+                root != "cluster" && !PROBE_VARIABLES.contains(&root) && !self.never.contains(path)
             }
         }
     }
@@ -343,7 +341,8 @@ impl DryRunWalker {
             value: value.as_ref().ok().map(format_truncated),
             missing: value.as_ref().err().filter(|_| holes.is_empty()).map(no_value_reason),
             holes,
-            may_change: self.has_changed && LIVE_VARIABLES.iter().any(|live| roots.contains(*live)),
+            may_change: self.has_changed
+                && PROBE_VARIABLES.iter().any(|live| roots.contains(*live)),
             readings: readings.chain(is_cut.then(|| "and more".to_owned())).collect(),
         };
         (condition, value.ok())
