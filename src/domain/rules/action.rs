@@ -173,6 +173,9 @@ pub struct ActionSpec {
     /// [`ChangeScope::DECLARABLE_LABELS`]. For such an action, `changes` is the worst case, used if a call declares
     /// nothing.
     pub changes_by: Option<&'static str>,
+    /// The name of the argument that holds a Prometheus query. Its values are escaped, and `verify.query` calls this
+    /// action.
+    pub promql_in: Option<&'static str>,
     /// Whether the action cannot be rolled back. As a step, it must be at or after the point of no return. It is
     /// unrestricted in `undo` and `finally`.
     pub is_final: bool,
@@ -254,6 +257,7 @@ impl ActionSpec {
             output: Type::record([]),
             changes,
             changes_by: None,
+            promql_in: None,
             is_final: false,
             on_resume,
             undo: None,

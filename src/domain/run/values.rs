@@ -32,6 +32,22 @@ pub fn variables_for_source(run: &Run, scope: &Path, source: &str) -> BTreeMap<S
     })
 }
 
+/// Like [`variables_in_scope`] for the step at `path`, as if that step had finished with `output`.
+pub(crate) fn variables_with_output(
+    run: &Run,
+    path: &Path,
+    step: &Step,
+    output: &Value,
+) -> BTreeMap<String, Value> {
+    let mut values = variables_in_scope(run, &path.scope());
+    if let Some(Value::Map(steps)) = values.get_mut("steps") {
+        let own = Value::map([("output", output.clone())]);
+        Arc::make_mut(steps).insert(step.name.as_str().into(), own);
+    }
+    values.extend(step.register.clone().map(|name| (name, output.clone())));
+    values
+}
+
 /// The `NAME` of each `steps.NAME.` in `source`. `None` if `steps` appears in any other form, which could refer to any
 /// step.
 fn referenced_step_names(source: &str) -> Option<Vec<&str>> {

@@ -164,6 +164,7 @@ pub(super) const ACTION_MODELS: &[ActionModel] = &[
     rerunnable_action("power.off", power::switch_off),
     rerunnable_action("power.on", power::switch_on),
     rerunnable_action("power.status", |world, call| power::read_status(world, call)),
+    rerunnable_action("prometheus.query", |world, call| super::queries::run_query(world, call)),
     rerunnable_action("statefulset.close", |_, _| Ok(done_with_fields([], false))),
     rerunnable_action("statefulset.hold", |_, _| Ok(done_with_fields([], true))),
     rerunnable_action("statefulset.look", |world, call| Ok(pods::inspect_pods(world, call))),

@@ -1,6 +1,7 @@
 //! General-purpose actions that are not specific to etcd, Kubernetes or hosts.
 
 mod notify;
+mod query;
 mod request;
 mod silence;
 
@@ -11,6 +12,7 @@ pub(crate) fn all() -> Vec<Box<dyn Action>> {
     vec![
         Box::new(request::HttpRequestAction::new()),
         Box::new(notify::NotifyAction::new()),
+        Box::new(query::QueryAction::new()),
         Box::new(silence::CreateSilence::new()),
         Box::new(silence::ExpireSilences::new()),
     ]

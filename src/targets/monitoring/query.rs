@@ -1,5 +1,7 @@
-//! Evaluates the Prometheus query of a response rule. Only a complete result with exactly one finite number has a
-//! value.
+//! Evaluates the Prometheus queries of responses and playbooks. Only a complete result with exactly one finite number
+//! has a value.
+
+use std::time::Duration;
 
 use serde_json::Value as Json;
 
@@ -40,23 +42,49 @@ impl From<RequestFailure> for QueryError {
     }
 }
 
-/// Runs an instant query.
-pub(crate) async fn evaluate(cluster: &Cluster, promql: &str) -> Result<f64, QueryError> {
-    let endpoint = cluster.prometheus.as_ref().ok_or(QueryError::NotConfigured)?;
-    let client = http::client_for(endpoint, cluster.probe_timeout).await?;
-    let params = [("query", promql)];
-    single_sample_value(&query_api::instant_query(&client, endpoint, &params, BODY_MAX).await?)
+/// One series of an instant query's result.
+#[derive(Debug)]
+pub(crate) struct Sample {
+    /// The labels, as a JSON object. A scalar has none.
+    pub(crate) labels: Json,
+    /// The value, if it is a finite number.
+    pub(crate) value: Option<f64>,
 }
 
-fn single_sample_value(data: &Json) -> Result<f64, QueryError> {
-    let result = &data["result"];
-    let sample = match (data["resultType"].as_str(), result.as_array().map_or(0, Vec::len)) {
-        (Some("scalar"), _) => result,
-        (Some("vector"), 0) => return Err(QueryError::Empty),
-        (Some("vector"), 1) => &result[0]["value"],
-        (Some("vector"), count) => return Err(QueryError::SeveralSeries(count)),
-        _ => return Err(QueryError::WrongType),
+/// Runs an instant query that must have exactly one value.
+pub(crate) async fn evaluate(cluster: &Cluster, promql: &str) -> Result<f64, QueryError> {
+    match fetch_samples(cluster, promql, cluster.probe_timeout, BODY_MAX).await?.as_slice() {
+        [] => Err(QueryError::Empty),
+        [sample] => sample.value.ok_or(QueryError::NotFinite),
+        several => Err(QueryError::SeveralSeries(several.len())),
+    }
+}
+
+/// Runs an instant query whose result is smaller than `body_max`.
+pub(crate) async fn fetch_samples(
+    cluster: &Cluster,
+    promql: &str,
+    timeout: Duration,
+    body_max: usize,
+) -> Result<Vec<Sample>, QueryError> {
+    let endpoint = cluster.prometheus.as_ref().ok_or(QueryError::NotConfigured)?;
+    let client = http::client_for(endpoint, timeout).await?;
+    let params = [("query", promql)];
+    parse_samples(&query_api::instant_query(&client, endpoint, &params, body_max).await?)
+}
+
+fn parse_samples(data: &Json) -> Result<Vec<Sample>, QueryError> {
+    let sample = |labels: &Json, point: &Json| {
+        let number = point[1].as_str().and_then(|text| text.parse::<f64>().ok());
+        Sample { labels: labels.clone(), value: number.filter(|number| number.is_finite()) }
     };
-    let number = sample[1].as_str().and_then(|text| text.parse::<f64>().ok());
-    number.filter(|number| number.is_finite()).ok_or(QueryError::NotFinite)
+    let result = &data["result"];
+    match data["resultType"].as_str() {
+        Some("scalar") => Ok(vec![sample(&Json::Null, result)]),
+        Some("vector") => {
+            let series = result.as_array().into_iter().flatten();
+            Ok(series.map(|one| sample(&one["metric"], &one["value"])).collect())
+        }
+        _ => Err(QueryError::WrongType),
+    }
 }

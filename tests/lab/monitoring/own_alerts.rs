@@ -156,6 +156,46 @@ fn http_call_escapes_hostile_label() {
     assert_eq!(app.calls.try_iter().collect::<Vec<_>>(), [(path.to_owned(), body)]);
 }
 
+/// Steps that follow the one in the HTTP example.
+const QUERYING_STEPS: &str = r#"
+    - name: all
+      prometheus.query: {query: queue_depth}
+      until: size(steps.all.output.series) == 2 && !has(steps.all.output.value)
+      retry: {attempts: 3, delay: 1s}
+    - name: began
+      prometheus.query: {query: time()}
+    - name: later
+      prometheus.query: {query: time()}
+      until: steps.later.output.value > steps.began.output.value + 2.0
+      retry: {attempts: 30, delay: 500ms}
+  verify:
+    query: queue_depth{queue="${alert.annotations.spare}"}
+    that: query.value == 1.5 && query.series[0].labels.queue == alert.annotations.spare
+    message: The spare queue is not short.
+    retry: {attempts: 3, delay: 1s}
+"#;
+
+#[test]
+#[ignore = "tier: full"]
+fn playbook_polls_and_verifies_with_queries() {
+    let spare = "b\"} or '\\";
+    let app = FakeMonitoredApp::start(format!(
+        "queue_depth{{queue=\"mail\"}} 5000\nqueue_depth{{queue={}}} 1.5\n",
+        json!(spare)
+    ));
+    let (etcd, prometheus) =
+        (LabEtcdBuilder::with_members(1).start(), start_prometheus_scraping(&app.url));
+    let rules = edited_example_rules("http-call", &[("https://jobs.example.com", &app.url)]);
+    let quorate = setup_without_etcd(&etcd, &prometheus, &(rules + QUERYING_STEPS)).start();
+    let alert = LabWebhookBody::firing("QueueBacklog", "2026-11-21T03:33:52Z")
+        .label("cluster", CLUSTER)
+        .label("queue", "mail")
+        .annotation("spare", spare);
+    assert_eq!(quorate.post_webhook(&alert).code, 200);
+    approve(&quorate, "QueueBacklog", "depth = 5000 ");
+    assert_eq!(app.calls.try_iter().count(), 1);
+}
+
 #[test]
 #[ignore = "tier: ci"]
 fn unusable_results_never_confirm() {

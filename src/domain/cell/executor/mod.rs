@@ -20,6 +20,7 @@ mod observation_retry;
 mod step;
 mod undo;
 mod unreachable_hosts;
+mod until;
 mod variables;
 
 use std::time::Duration;

@@ -330,7 +330,9 @@ impl RunExecutor<'_> {
             (CallSite::Step(step), Ok(done)) => {
                 if let Some((traits, call)) = self.stored_call(run, place) {
                     let done = self.with_expected_loss(&traits, done);
-                    let event = step_done_event(step.clone(), &traits, &call, &done);
+                    let event = self
+                        .unmet_until_event(run, step, &traits, &done.output)
+                        .unwrap_or_else(|| step_done_event(step.clone(), &traits, &call, &done));
                     self.record_run_event(run, event);
                 }
             }

@@ -55,6 +55,12 @@ impl ActionSpec {
         Self { changes_by: Some(argument), ..self }
     }
 
+    /// Names the argument that holds a Prometheus query.
+    #[must_use]
+    pub fn runs_query_in(self, argument: &'static str) -> Self {
+        Self { promql_in: Some(argument), ..self }
+    }
+
     /// Names the output field that holds the size of a member's data, in bytes.
     #[must_use]
     pub fn reports_data_size_in(self, field: &'static str) -> Self {

@@ -15,7 +15,8 @@ use crate::{
     rules::{
         action::ActionSpec,
         codes,
-        expr::{Schema, Template, Type, Value},
+        expr::{Schema, Syntax, Template, Type, Value},
+        response::parse::queries::parse_query,
         vocabulary::DATA_LOCATIONS,
         yaml::{
             Key, Node, ScalarValue, YamlValue,
@@ -42,8 +43,12 @@ pub fn read(
         let mut fields = MapReader::of(node, sink)?;
         for wanted in &spec.args {
             let Some(value) = fields.get(wanted.name) else { continue };
-            if let Some(arg) = read_argument(value, &StoredArgType::from(&wanted.ty), schema, sink)
-            {
+            let arg = if spec.promql_in == Some(wanted.name) {
+                read_query(value, schema, sink)
+            } else {
+                read_argument(value, &StoredArgType::from(&wanted.ty), schema, sink)
+            };
+            if let Some(arg) = arg {
                 args.insert(wanted.name.to_owned(), arg);
             }
         }
@@ -71,6 +76,15 @@ pub fn read(
         sink.add(&codes::BAD_ARGUMENT, &action.span, format!("{message}{help}"));
     }
     (sink.count() == before).then_some(args)
+}
+
+/// Reads a Prometheus query, whose values are escaped like those in a response's queries.
+pub(super) fn read_query(
+    node: &Node,
+    schema: &Schema,
+    sink: &mut DiagnosticSink<'_>,
+) -> Option<Arg> {
+    parse_query(node, schema, sink).map(|template| Arg::Escaped(Syntax::Promql, template))
 }
 
 /// Checks that all required arguments are given. An action that accepts a member or a host needs exactly one of them.

@@ -197,6 +197,10 @@ pub struct Step {
     /// The retry policy.
     #[serde(default, skip_serializing_if = "Retry::is_default")]
     pub retry: Retry,
+    /// The condition that an action's output must satisfy. Until it does, the action is repeated as `retry` allows.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[doc(hidden)]
+    pub until: Option<Box<Until>>,
     /// An additional variable name for the step's output.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub register: Option<String>,
@@ -219,6 +223,17 @@ pub struct Step {
     /// Whether a hook added the step. It is set on the hook's own steps, not on those inside them.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_hook: bool,
+}
+
+/// The condition that ends the repetition of a read-only action. It reads no probe results.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[doc(hidden)]
+pub struct Until {
+    /// The condition. An unknown result counts as *not yet*.
+    pub that: Expr,
+    /// The reason that is reported if the condition does not hold.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub message: Option<Template>,
 }
 
 /// How a run reacts to a failed step.

@@ -15,7 +15,7 @@ use crate::{
         action::Catalogue,
         codes,
         document::DocumentHeader,
-        expr::{Expr, Schema, Template, Type, types::RETIRED_PERMANENCE},
+        expr::{Expr, Schema, Type, types::RETIRED_PERMANENCE},
         hook::Hook,
         vocabulary,
         yaml::{
@@ -33,12 +33,15 @@ mod laws;
 mod params;
 mod scope;
 mod steps;
+mod until;
+mod verify;
 
 use call::Callees;
 use laws::PlaybookSafetyFacts;
 pub(crate) use params::literal_value;
 use scope::VariableScope;
 pub(crate) use steps::FenceCondition;
+use verify::read_verify;
 
 /// The allowed range for the timeout of an attempt, a wait or a whole run.
 const TIMEOUT_RANGE: Bounds<Duration> = Duration::from_millis(1)..=Duration::from_hours(24);
@@ -102,11 +105,13 @@ pub(crate) fn parse_with_hooks(
     let steps = steps.map(|node| parser.parse_top_level_steps(&head.name, node, &mut scope, hooks));
     let StepParser { mut laws, called, included, calls_unread, .. } = parser;
     // Stop if there are no steps, because the remaining checks would only repeat that error.
-    let steps = steps?;
+    let mut steps = steps?;
     laws.check_safety_rules(destroys.as_ref(), &params, verify.is_some(), sink);
     laws.check_fencing(&steps, &head.name_span, sink);
     let verify = verify.filter(|_| !laws.has_phase_error);
-    let (verify, verify_message) = verify.and_then(|node| read_verify(node, &scope, sink)).unzip();
+    let verify =
+        verify.and_then(|node| read_verify(node, catalogue, scope.clone(), &mut steps, sink));
+    let (verify, verify_message) = verify.unzip();
     if calls_unread {
         return None;
     }
@@ -139,19 +144,6 @@ pub(crate) fn parse_with_hooks(
             refusal: laws.refusal,
         },
     })
-}
-
-/// Reads `verify`: a condition, or a map with the condition and a message.
-fn read_verify(
-    node: &Node,
-    scope: &VariableScope,
-    sink: &mut DiagnosticSink<'_>,
-) -> Option<(Expr, Option<Template>)> {
-    if matches!(node.kind, YamlValue::Map(_)) {
-        let (that, message) = control::condition_with_message(node, scope, sink)?;
-        return Some((that, Some(message)));
-    }
-    Some((compile_condition(node, &scope.schema(), sink)?, None))
 }
 
 /// The SHA-256 digest of `text`, in hex.

@@ -109,3 +109,18 @@ impl ValueLinter<'_, '_> {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::rules::yaml::documents;
+
+    #[test]
+    fn annotation_in_body_is_reported() {
+        let text = "steps: [{request: {body: 'note=${alert.annotations.summary}'}}]\n";
+        let mut sink = DiagnosticSink::new("a.yaml", text);
+        check(&documents(text).0[0].root, &mut sink);
+        let ids: Vec<_> = sink.finish().iter().map(|found| found.id).collect();
+        assert_eq!(ids, ["Q231"]);
+    }
+}

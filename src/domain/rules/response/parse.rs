@@ -31,7 +31,7 @@ pub(in crate::rules) mod concurrency;
 mod definitions;
 pub mod grammar;
 pub(in crate::rules) mod guards;
-mod queries;
+pub(in crate::rules) mod queries;
 
 /// The allowed range of most durations. More than a week is probably a mistyped unit.
 pub(in crate::rules) const DURATION_RANGE: Bounds<Duration> =

@@ -100,7 +100,8 @@ fn event_keys() -> Vec<KeySchema> {
         optional_key("copies", ValueSchema::unsigned_int(ALERT_COPIES_RANGE), "The number of alerts to send. They differ in the label `copy`."),
     ];
     let query = vec![
-        required_key("name", ValueSchema::name(NamingConvention::Snake), "The name of the query in its response."),
+        required_key("name", ValueSchema::name(NamingConvention::Snake), "The name of the query in its response. A playbook's \
+            queries have no name, and get the latest result that `containing` allows."),
         optional_key("containing", ValueSchema::TEXT, "Applies only if the query contains this text, such as a label value."),
         required_key("result", ValueSchema::Either(vec![ValueSchema::Number(query::QUERY_VALUE_RANGE), keyword_form(&query::QUERY_FAILURES)]), "The query's value, or \
             the way in which it fails."),

@@ -11,7 +11,7 @@ pub(super) const QUERY_VALUE_RANGE: Bounds<f64> = -1e18..=1e18;
 /// The results without a value, each with its reason.
 pub(super) const QUERY_FAILURES: [(&str, &str); 3] = [
     ("error", "Prometheus returned an error"),
-    ("empty", "the result is empty"),
+    ("empty", ScriptedQuery::EMPTY),
     ("partial", "the result may be partial"),
 ];
 
@@ -24,6 +24,12 @@ pub struct ScriptedQuery {
     pub containing: String,
     /// The value, or the reason why there is none.
     pub result: Result<f64, &'static str>,
+}
+
+impl ScriptedQuery {
+    /// The reason of an empty result, which is not an error for a playbook.
+    #[doc(hidden)]
+    pub const EMPTY: &'static str = "the result is empty";
 }
 
 pub(super) fn read(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<ScriptedQuery> {

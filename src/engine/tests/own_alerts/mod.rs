@@ -1,5 +1,6 @@
 //! Responses to the user's own alerts.
 
+mod annotations;
 mod confirmation;
 mod labels;
 mod runs;

@@ -10,3 +10,4 @@ mod preemption;
 mod scripts;
 mod survivor_backup;
 mod unknown_arguments;
+mod until;

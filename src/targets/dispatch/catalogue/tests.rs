@@ -109,6 +109,7 @@ const EXPECTED_SPECS: &[&str] = &[
     "power.off(host) service; Rerun",
     "power.on(host) service; Rerun",
     "power.status(host) nothing; Rerun",
+    "prometheus.query(query) nothing; Rerun",
     "statefulset.close() own files; Rerun",
     "statefulset.hold(member?) service; Rerun",
     "statefulset.look(around?, member?) nothing; Rerun",

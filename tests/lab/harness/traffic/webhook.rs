@@ -47,6 +47,14 @@ impl LabWebhookBody {
         self.with_fingerprints()
     }
 
+    /// Sets an annotation on every alert.
+    pub(crate) fn annotation(mut self, name: &str, value: &str) -> Self {
+        for alert in self.alerts() {
+            alert["annotations"][name] = json!(value);
+        }
+        self
+    }
+
     /// Marks every alert as resolved at `ends_at`.
     pub(crate) fn resolved(mut self, ends_at: &str) -> Self {
         for alert in self.alerts() {

@@ -354,7 +354,9 @@ impl<'a> CommandListing<'a> {
         let when = step.when.as_ref();
         let when =
             when.map_or(String::new(), |when| format!(" (when {})", one_line(when.source())));
-        self.push_comment(path, &format!("{}{when}", call.action));
+        let until =
+            step.until.as_ref().map(|until| format!(" until {}", one_line(until.that.source())));
+        self.push_comment(path, &format!("{}{}{when}", call.action, until.unwrap_or_default()));
         let call = Call::new(call.action.clone(), args, self.id, Time(0));
         self.out.extend(self.cell.setup.commands.commands(&call));
     }

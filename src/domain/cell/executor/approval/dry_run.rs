@@ -197,6 +197,10 @@ impl DryRunWalker {
                     told.outcome = "fails".into();
                     self.note_failure(&told, why);
                 }
+                if let Some(until) = &step.until {
+                    told.conditions.push(self.evaluate_condition("until", &until.that).0);
+                    self.has_waited = true;
+                }
                 self.has_changed |= call.traits.changes.affects_cluster();
             }
             StepKind::Wait { until, .. } => {

@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 
 use super::{
     EnclosingLoops, StepParser, control::LOOP_DEPTH_MAX, scope::VariableScope,
-    steps::ControlStepTypes,
+    steps::ControlStepTypes, verify::verify_step_name,
 };
 use crate::{
     base::id::PlaybookName,
@@ -262,10 +262,7 @@ fn steps_with_verify(callee: &Playbook) -> Vec<Step> {
 }
 
 fn verify_step(until: Expr, message: Option<Template>, steps: &[Step]) -> Step {
-    let mut name = "verify".to_owned();
-    while steps.iter().any(|step| step.name == name) {
-        name.push('_');
-    }
+    let name = verify_step_name(steps);
     let (r#for, timeout, poll) = (Duration::ZERO, VERIFY_TIMEOUT, VERIFY_POLL);
     Step {
         name,
@@ -273,6 +270,7 @@ fn verify_step(until: Expr, message: Option<Template>, steps: &[Step]) -> Step {
         when: None,
         timeout,
         retry: Retry::default(),
+        until: None,
         register: None,
         undo: Vec::new(),
         finally: Vec::new(),

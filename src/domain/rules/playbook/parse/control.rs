@@ -287,7 +287,7 @@ pub(super) fn condition_with_message(
     that.zip(message)
 }
 
-fn compile_template(
+pub(super) fn compile_template(
     node: &Node,
     scope: &VariableScope,
     sink: &mut DiagnosticSink<'_>,

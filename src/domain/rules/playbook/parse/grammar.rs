@@ -31,8 +31,8 @@ pub fn playbook_file_schema(catalogue: &Catalogue) -> FileSchema {
         required_key("steps", ValueSchema::List(Box::new(ValueSchema::Either(vec![ValueSchema::Part("step"), phase_schema()])), 1..=STEPS_MAX), "The steps \
             and phases, in order. A failure before the point of no return rolls the run back. \
             A failure after it parks the run."),
-        optional_key("verify", ValueSchema::Either(vec![ValueSchema::Condition, ValueSchema::Keys(expect_keys())]), "A condition that must become true \
-            within 1m of the last step. Every destructive playbook should have one."),
+        optional_key("verify", ValueSchema::Either(vec![ValueSchema::Condition, ValueSchema::Keys(verify_keys())]), "A condition that must become true \
+            within 1m of the last step, or on the result of a query. Every destructive playbook should have one."),
     ];
     FileSchema::for_rule_document("Playbook", spec, step_schema_parts(catalogue))
 }
@@ -67,6 +67,16 @@ fn expect_keys() -> Vec<KeySchema> {
     ]
 }
 
+#[rustfmt::skip]
+fn verify_keys() -> Vec<KeySchema> {
+    let query = [
+        optional_key("query", ValueSchema::TEMPLATE, "A PromQL query that is repeated until `that` holds. `that` and `message` read \
+            its result as `query`, which has the fields of the output of `prometheus.query`."),
+        optional_key("retry", ValueSchema::Part("retry"), "How often to run `query`. By default, every 10s for 5m."),
+    ];
+    expect_keys().into_iter().chain(query).collect()
+}
+
 pub(in crate::rules) fn step_list_schema() -> ValueSchema {
     ValueSchema::List(Box::new(ValueSchema::Part("step")), 1..=STEPS_MAX)
 }
@@ -98,6 +108,9 @@ fn common_step_keys() -> Vec<KeySchema> {
         optional_key("timeout", TIMEOUT_SCHEMA, "The time limit for one attempt of an action. By default, the action's own limit. \
             For `expect` and `require`, how long an unknown result is evaluated again."),
         optional_key("retry", ValueSchema::Part("retry"), "How to retry a failed action."),
+        optional_key("until", ValueSchema::Either(vec![ValueSchema::Condition, ValueSchema::Keys(expect_keys())]), "Repeats an action that \
+            changes nothing until this condition holds, at most `retry.attempts` times. It can read the step's own output, \
+            but no probe results. An unknown result counts as not yet true."),
         optional_key("register", ValueSchema::name(NamingConvention::Snake), "A second name for the output of an action, a loop or a call."),
         optional_key("undo", entries(), "The actions that roll this step back if the run fails before its point of no return. \
             Steps are rolled back in reverse order, and the entries of each step run in the order written."),

@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
-use super::{EnclosingLoops, StepParser, TIMEOUT_RANGE, compile_condition, scope::VariableScope};
+use super::{
+    EnclosingLoops, StepParser, TIMEOUT_RANGE, compile_condition, scope::VariableScope,
+    until::parse_until,
+};
 use crate::rules::{
     action::{ActionSpec, ErrorKind},
     codes,
@@ -40,6 +43,7 @@ struct RawStepOptions<'n> {
     when: Option<&'n Node>,
     timeout: Option<(&'n Key, &'n Node)>,
     retry: Option<(&'n Key, &'n Node)>,
+    until: Option<(&'n Key, &'n Node)>,
     register: Option<(&'n Key, &'n Node)>,
     undo: Option<(&'n Key, &'n Node)>,
     finally: Option<(&'n Key, &'n Node)>,
@@ -85,6 +89,7 @@ impl StepParser<'_, '_> {
             when: fields.get("when"),
             timeout: fields.entry("timeout"),
             retry: fields.entry("retry"),
+            until: fields.entry("until"),
             register: fields.entry("register"),
             undo: fields.entry("undo"),
             finally: fields.entry("finally"),
@@ -206,12 +211,17 @@ impl StepParser<'_, '_> {
         let entries = scope.schema_of_entry(&spec.output);
         let undo = self.parse_cleanup_entries(beside.undo, &entries);
         let finally = self.parse_cleanup_entries(beside.finally, &entries);
+        let call = args.map(|args| action_call(spec, args));
+        let until = beside
+            .until
+            .map(|entry| parse_until(entry, call.as_ref(), retry.is_some(), scope, self.sink));
         Some(Step {
             name: beside.name.clone(),
-            kind: StepKind::Action(action_call(spec, args?)),
+            kind: StepKind::Action(call?),
             when: transpose(when)?,
             timeout: timeout.unwrap_or(spec.timeout),
             retry: retry.unwrap_or_default(),
+            until: transpose(until)?,
             register,
             undo,
             finally,
@@ -330,6 +340,7 @@ impl StepParser<'_, '_> {
             when: transpose(when)?,
             timeout,
             retry: Retry::default(),
+            until: None,
             register,
             undo: Vec::new(),
             finally: Vec::new(),
@@ -342,7 +353,8 @@ impl StepParser<'_, '_> {
 
     /// Reports the options that cannot be used with this control key.
     fn report_misplaced_options(&mut self, key: &Key, beside: &RawStepOptions<'_>) {
-        let mut misplaced = vec![beside.retry, beside.undo, beside.finally, beside.irreversible];
+        let mut misplaced =
+            vec![beside.retry, beside.until, beside.undo, beside.finally, beside.irreversible];
         if !["foreach", "call"].contains(&key.name.as_str()) {
             misplaced.push(beside.register);
         }
@@ -514,14 +526,14 @@ fn may_call_action(entries: &Node, action: &str, member: Option<&str>) -> bool {
     })
 }
 
-fn action_call(spec: &ActionSpec, args: BTreeMap<String, Arg>) -> ActionCall {
+pub(super) fn action_call(spec: &ActionSpec, args: BTreeMap<String, Arg>) -> ActionCall {
     let (changes, on_resume) =
         spec.scope_and_resume_policy(|name| args.get(name).and_then(Arg::literal_text));
     let traits = ActionTraits { changes, on_resume, ..ActionTraits::from(spec) };
     ActionCall { action: spec.name.to_owned(), traits, args }
 }
 
-fn parse_retry(node: &Node, sink: &mut DiagnosticSink<'_>) -> Retry {
+pub(super) fn parse_retry(node: &Node, sink: &mut DiagnosticSink<'_>) -> Retry {
     let mut retry = Retry::default();
     let Some(mut fields) = MapReader::of(node, sink) else { return retry };
     if let Some(attempts) =

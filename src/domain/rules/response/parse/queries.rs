@@ -38,7 +38,12 @@ pub(super) fn read(
     queries.collect()
 }
 
-fn parse_query(node: &Node, schema: &Schema, sink: &mut DiagnosticSink<'_>) -> Option<Template> {
+/// Compiles a query, and checks that each `${…}` in it can be escaped.
+pub(in crate::rules) fn parse_query(
+    node: &Node,
+    schema: &Schema,
+    sink: &mut DiagnosticSink<'_>,
+) -> Option<Template> {
     let source = text(node, sink)?;
     if source.trim().is_empty() {
         sink.add(&codes::BAD_EXPRESSION, &node.span, "the query is empty");

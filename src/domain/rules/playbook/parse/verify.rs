@@ -1,0 +1,109 @@
+//! Parses a playbook's `verify`.
+
+use std::time::Duration;
+
+use super::{
+    compile_condition,
+    control::compile_template,
+    scope::VariableScope,
+    steps::{action_call, parse_retry},
+    until::reject_probe_variables,
+};
+use crate::rules::{
+    action::Catalogue,
+    codes,
+    expr::{Expr, Template, Type},
+    playbook::{
+        arguments::read_query,
+        model::{OnError, Retry, Step, StepKind, Until},
+    },
+    yaml::{
+        Node, YamlValue,
+        read::{DiagnosticSink, MapReader},
+    },
+};
+
+/// The default attempts of a query, and the delay between them. They cover five minutes, because a repair shows in
+/// Prometheus only after the next scrape and rule evaluation.
+const QUERY_ATTEMPTS: u32 = 31;
+const QUERY_DELAY: Duration = Duration::from_secs(10);
+
+/// The variable that holds the result of `verify.query`.
+const QUERY_VARIABLE: &str = "query";
+
+/// Reads `verify`: a condition, or a map with the condition and a message. With `query`, the condition becomes the
+/// `until` of a step that is appended to `steps`, and what is left to verify is that this step has succeeded.
+pub(super) fn read_verify(
+    node: &Node,
+    catalogue: &Catalogue,
+    mut scope: VariableScope,
+    steps: &mut Vec<Step>,
+    sink: &mut DiagnosticSink<'_>,
+) -> Option<(Expr, Option<Template>)> {
+    if !matches!(node.kind, YamlValue::Map(_)) {
+        return Some((compile_condition(node, &scope.schema(), sink)?, None));
+    }
+    let mut fields = MapReader::of(node, sink)?;
+    let [that, message] = ["that", "message"].map(|key| fields.require(key, sink));
+    let [query, retry] = ["query", "retry"].map(|key| fields.entry(key));
+    fields.finish(sink);
+    let Some((query_key, query)) = query else {
+        if let Some((key, _)) = retry {
+            sink.add(
+                &codes::NOT_HERE,
+                &key.span,
+                "`retry` applies only to a `verify` with `query`",
+            );
+        }
+        let (that, message) = compile_check(that, message, &scope, sink)?;
+        return Some((that, Some(message)));
+    };
+    let (spec, argument) = catalogue.values().find_map(|spec| Some((spec, spec.promql_in?)))?;
+    let query = read_query(query, &scope.schema(), sink);
+    let retry = retry.map_or_else(
+        || Retry { attempts: QUERY_ATTEMPTS, delay: QUERY_DELAY, on: Vec::new() },
+        |(_, retry)| parse_retry(retry, sink),
+    );
+    let name = verify_step_name(steps);
+    scope.declare_step_output(&name, Type::record([("output", spec.output.clone())]));
+    scope.declare_variable(QUERY_VARIABLE, &query_key.span, spec.output.clone(), sink);
+    let (that, message) = compile_check(that, message, &scope, sink)?;
+    let until = Until { that, message: Some(message) };
+    reject_probe_variables(&until, node, scope.schema(), sink);
+    let has_succeeded = Expr::compile_bool(&format!("has(steps.{name}.output)"), &scope.schema());
+    steps.push(Step {
+        name,
+        kind: StepKind::Action(action_call(spec, [(argument.to_owned(), query?)].into())),
+        when: None,
+        timeout: spec.timeout,
+        retry,
+        until: Some(Box::new(until)),
+        register: Some(QUERY_VARIABLE.to_owned()),
+        undo: Vec::new(),
+        finally: Vec::new(),
+        irreversible: false,
+        on_error: OnError::Fail,
+        phase: None,
+        is_hook: false,
+    });
+    Some((has_succeeded.expect("the step is declared"), None))
+}
+
+fn compile_check(
+    that: Option<&Node>,
+    message: Option<&Node>,
+    scope: &VariableScope,
+    sink: &mut DiagnosticSink<'_>,
+) -> Option<(Expr, Template)> {
+    let that = that.and_then(|node| compile_condition(node, &scope.schema(), sink));
+    that.zip(message.and_then(|node| compile_template(node, scope, sink)))
+}
+
+/// A name for a step that stands for `verify`, which none of `steps` has.
+pub(super) fn verify_step_name(steps: &[Step]) -> String {
+    let mut name = "verify".to_owned();
+    while steps.iter().any(|step| step.name == name) {
+        name.push('_');
+    }
+    name
+}
