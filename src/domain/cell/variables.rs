@@ -128,7 +128,9 @@ pub(super) fn add_power_variables(values: &mut BTreeMap<String, Value>, cell: &C
 pub(super) fn no_value_reason(error: &EvalError) -> String {
     match error {
         EvalError::Unknown { path, .. } => format!("{path} is not known"),
-        EvalError::Error { .. } | EvalError::Spent => missing_reading_or_error(error),
+        EvalError::Error { .. } | EvalError::Reply { .. } | EvalError::Spent => {
+            missing_reading_or_error(error)
+        }
     }
 }
 
@@ -136,7 +138,7 @@ pub(super) fn no_value_reason(error: &EvalError) -> String {
 pub(super) fn missing_reading_or_error(error: &EvalError) -> String {
     match error {
         EvalError::Unknown { path, .. } => path.clone(),
-        EvalError::Error { message, .. } => message.clone(),
+        EvalError::Error { message, .. } | EvalError::Reply { message, .. } => message.clone(),
         EvalError::Spent => "the expression is too expensive".into(),
     }
 }

@@ -208,6 +208,8 @@ pub struct ActionSpec {
     pub measures: bool,
     /// The output field that holds the size of a member's data, in bytes.
     pub size_in: Option<&'static str>,
+    /// The output field whose text expressions can read as JSON, in `output.json`.
+    pub json_in: Option<&'static str>,
     /// Whether the action verifies that all members hold the same data.
     pub proves: bool,
     /// Whether an operator must review the action. A playbook that calls it requests approval in every mode.
@@ -272,6 +274,7 @@ impl ActionSpec {
             replaces_survivor: false,
             measures: false,
             size_in: None,
+            json_in: None,
             proves: false,
             is_shown: false,
             stays: false,

@@ -7,7 +7,7 @@ use serde_json::Value as Json;
 
 use super::{
     action::ActionSpec,
-    expr::Value,
+    expr::{Value, reply::add_json_fields},
     playbook::{
         model::StepKind,
         traits::{ActionTraits, StoredArgType},
@@ -91,9 +91,10 @@ impl RebuiltMember {
 }
 
 impl ActionTraits {
-    /// Converts a stored JSON output to an expression value, restoring the fields that are times.
+    /// Converts a stored JSON output to an expression value, restoring the fields that are times and parsing a JSON
+    /// reply.
     pub fn decode_output(&self, stored: &Json) -> Option<Value> {
-        let mut output = Value::from_json(stored)?;
+        let mut output = self.output_with_reply(stored)?;
         if let Value::Map(fields) = &mut output
             && !self.times.is_empty()
         {
@@ -103,6 +104,14 @@ impl ActionTraits {
                 let time = field.as_str().and_then(|text| text.parse::<Time>().ok());
                 *field = time.map_or(Value::Null, |time| Value::Time(time.0));
             }
+        }
+        Some(output)
+    }
+
+    fn output_with_reply(&self, stored: &Json) -> Option<Value> {
+        let mut output = Value::from_json(stored)?;
+        if let Some(field) = &self.json_in {
+            add_json_fields(&mut output, field);
         }
         Some(output)
     }
@@ -134,6 +143,15 @@ impl ActionTraits {
 }
 
 impl StepKind {
+    /// The value of `self.output` in the step's `undo` and `finally`.
+    pub(crate) fn cleanup_output(&self, stored: &Json) -> Option<Value> {
+        if let Self::Action(action) = self {
+            action.traits.output_with_reply(stored)
+        } else {
+            Value::from_json(stored)
+        }
+    }
+
     /// The member that the step acts on, according to its journalled arguments.
     pub fn target_member<'a>(&self, args: &'a Json) -> Option<&'a str> {
         if let Self::Action(action) = self { action.traits.member_argument(args) } else { None }

@@ -13,6 +13,7 @@ use super::{
 mod calls;
 mod definitions;
 mod playbooks;
+mod reply_values;
 mod responses;
 
 /// A small catalogue with one action of each kind that the tests need.

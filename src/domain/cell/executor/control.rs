@@ -23,7 +23,7 @@ use crate::{
         event::RunEvent,
         next::VERIFY_TIMEOUT,
         path::Path,
-        plan::{LOOP_ITEMS_MAX, Plan},
+        plan::{LOOP_ITEMS_MAX, Plan, nested_steps},
         state::{Run, Unwind},
         todo::LocatedStep,
     },
@@ -42,6 +42,8 @@ enum ConditionPollResult {
     False,
     /// The condition did not become true in time, for this reason.
     Late(String),
+    /// The condition cannot use a step's reply, for this reason. Waiting would not help.
+    Failed(String),
 }
 
 impl RunExecutor<'_> {
@@ -136,6 +138,17 @@ impl RunExecutor<'_> {
         if truth == Ok(true) {
             let event = RunEvent::ForeachStopped { step: at.path.clone(), item: item.clone() };
             self.record_run_event(run.id, event);
+        } else if let Err(EvalError::Reply { message, .. }) = truth
+            && let Some(step) = nested_steps(at.step).unwrap_or_default().first()
+        {
+            // A started loop has no result of its own, so fail the step that would run next.
+            let path = at.path.iteration(item.clone()).step(step.name.as_str());
+            let text = format!("cannot tell whether the loop should stop: {message}");
+            self.fail_unstarted(
+                run,
+                &LocatedStep { path, step },
+                Failure::new(ErrorKind::Invalid, text),
+            );
         } else {
             self.work.checked.insert(at.path.iteration(item.clone()));
         }
@@ -159,6 +172,10 @@ impl RunExecutor<'_> {
             ConditionPollResult::Late(missed) => {
                 let reason = self.timeout_reason(run, Some(at), (until, message));
                 self.fail_unstarted(run, at, timeout_failure(timeout, &reason, &missed));
+                true
+            }
+            ConditionPollResult::Failed(why) => {
+                self.fail_unstarted(run, at, Failure::new(ErrorKind::Invalid, why));
                 true
             }
         }
@@ -188,6 +205,10 @@ impl RunExecutor<'_> {
             }
             ConditionPollResult::Late(text) => {
                 self.fail_unstarted(run, at, Failure::new(ErrorKind::Timeout, text));
+                true
+            }
+            ConditionPollResult::Failed(why) => {
+                self.fail_unstarted(run, at, Failure::new(ErrorKind::Invalid, why));
                 true
             }
         }
@@ -233,6 +254,10 @@ impl RunExecutor<'_> {
                 failure.message.insert_str(0, "`verify` ");
                 self.record_run_event(run.id, RunEvent::VerifyFailed { failure });
             }
+            ConditionPollResult::Failed(why) => {
+                let failure = Failure::new(ErrorKind::Invalid, format!("`verify` failed: {why}"));
+                self.record_run_event(run.id, RunEvent::VerifyFailed { failure });
+            }
         }
         self.work.waits.remove(&WaitKey::Verify);
         true
@@ -275,7 +300,7 @@ impl RunExecutor<'_> {
             ConditionPollResult::Later => None,
             ConditionPollResult::True => Some(Ok(true)),
             ConditionPollResult::False => Some(Ok(false)),
-            ConditionPollResult::Late(missed) => {
+            ConditionPollResult::Late(missed) | ConditionPollResult::Failed(missed) => {
                 let why = format!("cannot tell whether the step is needed: {missed}");
                 Some(Err(Failure::new(ErrorKind::Invalid, why)))
             }
@@ -335,6 +360,10 @@ impl RunExecutor<'_> {
                 is_false = true;
                 (waiting.holds, waiting.missed) = (None, CONDITION_FALSE_MESSAGE.to_owned());
             }
+            Err(EvalError::Reply { message, .. }) => {
+                self.work.waits.remove(wait);
+                return ConditionPollResult::Failed(message.clone());
+            }
             Err(error) => {
                 (waiting.holds, waiting.missed) = (None, self.explain_eval_error(error));
             }
@@ -346,7 +375,8 @@ impl RunExecutor<'_> {
             read @ (ConditionPollResult::Later
             | ConditionPollResult::True
             | ConditionPollResult::False
-            | ConditionPollResult::Late(_)) => read,
+            | ConditionPollResult::Late(_)
+            | ConditionPollResult::Failed(_)) => read,
         }
     }
 

@@ -516,11 +516,10 @@ pub(super) fn args_to_json(call: &Call) -> Json {
     Value::map(call.args.iter().map(|(name, value)| (name.as_str(), value.clone()))).to_json()
 }
 
-/// Converts journalled arguments back to values.
+/// Converts journalled arguments back to values. A `null` is kept, so that a retry sends the same JSON body.
 pub(super) fn args_from_json(args: &Json) -> BTreeMap<String, Value> {
-    let value = Value::from_json(args);
-    let fields = value.as_ref().and_then(Value::as_map).into_iter().flatten();
-    fields.map(|(name, value)| (name.to_string(), value.clone())).collect()
+    let fields = args.as_object().into_iter().flatten();
+    fields.map(|(name, json)| (name.clone(), Value::from_json_with_nulls(json))).collect()
 }
 
 fn step_done_event(step: Path, traits: &ActionTraits, call: &Call, done: &CallSuccess) -> RunEvent {

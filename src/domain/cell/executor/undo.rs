@@ -261,7 +261,7 @@ fn entry_self_value(run: &Run, at: &LocatedStep<'_>) -> Value {
     if let Some(StepStatus::Done { output, changed }) =
         run.steps.get(&at.path).map(|row| &row.stage)
     {
-        fields.extend(Value::from_json(output).map(|output| ("output", output)));
+        fields.extend(at.step.kind.cleanup_output(output).map(|output| ("output", output)));
         fields.push(("changed", Value::Bool(*changed)));
     }
     Value::map(fields)

@@ -218,7 +218,8 @@ impl RunExecutor<'_> {
         let found = read(&mut self.expression_bindings(run, Some(at), source, not_before)?);
         let waiting =
             self.work.waits.remove(&wait).unwrap_or_else(|| ConditionWaitState::starting_at(now));
-        let may_change = reads_the_cluster(source) || reads_nodes(source);
+        let may_change = (reads_the_cluster(source) || reads_nodes(source))
+            && !matches!(found, Err(EvalError::Reply { .. }));
         if found.is_ok() || !may_change || now.since(waiting.began) >= patience {
             return Some(found);
         }

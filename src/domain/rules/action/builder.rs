@@ -67,6 +67,13 @@ impl ActionSpec {
         Self { size_in: Some(field), ..self }
     }
 
+    /// Names the output field whose text expressions can read as JSON. The output's type must declare `json` and
+    /// `json_error`, which the engine adds.
+    #[must_use]
+    pub fn replies_with_json_in(self, field: &'static str) -> Self {
+        Self { json_in: Some(field), ..self }
+    }
+
     /// Sets the kind of files that the action leaves on its member's host.
     #[must_use]
     pub fn leaves_files(self, kind: RetainedFileKind) -> Self {

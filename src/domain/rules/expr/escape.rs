@@ -1,4 +1,4 @@
-//! Keeps interpolated values from changing the syntax of a query, a URL or a command.
+//! Keeps interpolated values from changing the syntax of a query, a URL, a request body or a command.
 
 use std::fmt::Write as _;
 
@@ -17,6 +17,14 @@ pub enum Syntax {
     Argument,
     /// A script, such as that of `sh -c`.
     Shell,
+    /// Like `Argument`, with a value from a reply. In a URL, each value stays within one path segment.
+    ReplyArgument,
+    /// A URL that starts with a value from a reply. That value is refused, because it would choose the server.
+    ReplyBaseUrl,
+    /// A request body with a value from a reply.
+    ReplyBody,
+    /// Plain text. Nothing is escaped, but a number or a bool becomes a string.
+    Text,
 }
 
 /// Programs that parse a quoted string as a script again.
@@ -28,7 +36,14 @@ impl Syntax {
     pub(in crate::rules) fn escape(self, before: &str, value: &str) -> Result<String, String> {
         match self {
             Self::Promql => escape_promql(before, value),
-            Self::Url => escape_url(before, value),
+            Self::ReplyBaseUrl if before.is_empty() => Err(
+                "a reply cannot choose the server. Write the URL's scheme and host in the playbook"
+                    .to_owned(),
+            ),
+            Self::Url | Self::ReplyBaseUrl => escape_url(before, value),
+            Self::ReplyArgument if is_url(before) => escape_url(before, value),
+            Self::ReplyArgument => Self::Argument.escape(before, value),
+            Self::ReplyBody => escape_body(before, value),
             Self::Argument if is_url(before) => escape_url_with_path(before, value),
             Self::Argument if before.is_empty() && value.starts_with('-') => Err(format!(
                 "the program could read {value:?} as an option. Put `--` before it, or write `--name=${{…}}`"
@@ -36,13 +51,13 @@ impl Syntax {
             Self::Shell if !is_safe_in_script(before, value) => Err(format!(
                 "{value:?} is not safe in a script. Pass it as a separate argument, which a shell reads as \"$1\""
             )),
-            Self::Argument | Self::Shell => Ok(value.to_owned()),
+            Self::Argument | Self::Shell | Self::Text => Ok(value.to_owned()),
         }
     }
 
     /// Whether a value that is written literally in the rules is inserted without escaping, like the text around it.
     pub(in crate::rules) fn trusts_literals(self) -> bool {
-        matches!(self, Self::Argument | Self::Shell)
+        matches!(self, Self::Argument | Self::Shell | Self::ReplyArgument | Self::ReplyBody)
     }
 }
 
@@ -121,6 +136,28 @@ fn percent_encode(value: &str, kept: &str) -> String {
         }
     }
     encoded
+}
+
+/// Escapes a value in a JSON string. Elsewhere the body's format is unknown, so only a plain word or number is accepted.
+fn escape_body(before: &str, value: &str) -> Result<String, String> {
+    if ends_in_json_string(before) {
+        let quoted = serde_json::Value::from(value).to_string();
+        return Ok(quoted[1..quoted.len() - 1].to_owned());
+    }
+    let is_word = !value.is_empty() && has_only_safe_chars(value, "-_.");
+    is_word.then(|| value.to_owned()).ok_or_else(|| {
+        "the value could change the structure of `body`. Use `json` or `query` instead".to_owned()
+    })
+}
+
+/// Whether a partial JSON object or list ends inside a string, and not after a backslash.
+fn ends_in_json_string(json: &str) -> bool {
+    let (mut is_open, mut is_escaped) = (false, false);
+    for c in json.chars() {
+        is_open ^= c == '"' && !is_escaped;
+        is_escaped = c == '\\' && !is_escaped;
+    }
+    json.trim_start().starts_with(['{', '[']) && is_open && !is_escaped
 }
 
 fn escape_promql(before: &str, value: &str) -> Result<String, String> {

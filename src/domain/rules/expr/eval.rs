@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use super::{
     CompiledExpr, EvalError, Value, Variables,
+    reply::selected_reply_error,
     trace::Tracer,
     tree::{ExprNode, ExprNodeKind, ExprRegex, Loop, LoopKind, PathSelector, PathStep},
 };
@@ -22,10 +23,10 @@ pub(super) fn eval(
     fuel: &mut u64,
     tracer: Option<&mut Tracer<'_>>,
 ) -> Result<Value, EvalError> {
-    let empty = LoopSlot { value: Value::Null, origin: None };
+    let empty = LoopSlot { value: Value::Null, origin: None, is_reply: false };
     let slots = vec![empty; compiled.slots];
     let source = &compiled.source;
-    Evaluator { bindings, source, slots, fuel, tracer }.eval(&compiled.root)
+    Evaluator { bindings, source, slots, fuel, tracer, reply_reads: 0 }.eval(&compiled.root)
 }
 
 /// The current value of a loop variable.
@@ -34,6 +35,8 @@ struct LoopSlot {
     value: Value,
     /// The path of the item's list and its index there, for messages.
     origin: Option<(Arc<str>, usize)>,
+    /// Whether the item comes from a JSON reply.
+    is_reply: bool,
 }
 
 pub(super) struct Evaluator<'a, 't> {
@@ -42,6 +45,8 @@ pub(super) struct Evaluator<'a, 't> {
     slots: Vec<LoopSlot>,
     fuel: &'a mut u64,
     tracer: Option<&'a mut Tracer<'t>>,
+    /// How often a JSON reply has been read. If evaluating a node raises this count, its value comes from a reply.
+    reply_reads: usize,
 }
 
 type BoolResult = Result<bool, EvalError>;
@@ -70,7 +75,10 @@ impl Evaluator<'_, '_> {
                 self.trace_reading(node, &[], &[], found.as_ref().ok());
                 found
             }
-            ExprNodeKind::Slot(slot, _) => Ok(self.slots[*slot].value.clone()),
+            ExprNodeKind::Slot(slot, _) => {
+                self.reply_reads += usize::from(self.slots[*slot].is_reply);
+                Ok(self.slots[*slot].value.clone())
+            }
             ExprNodeKind::Path(base, steps) => self.eval_path(base, steps, &mut vec![]),
             ExprNodeKind::Not(x) => self.eval_bool(x).map(|flag| Value::Bool(!flag)),
             ExprNodeKind::Negate(x) => self.negate(node, x),
@@ -84,13 +92,7 @@ impl Evaluator<'_, '_> {
                 let (x, y) = (self.eval(x)?, self.eval(y)?);
                 self.eval_binary(node, *op, &x, &y)
             }
-            ExprNodeKind::Has(path) => match self.eval(path) {
-                Ok(_) => Ok(Value::Bool(true)),
-                Err(EvalError::Unknown { path, .. }) if !self.is_known_later(&path) => {
-                    Ok(Value::Bool(false))
-                }
-                Err(stop) => Err(stop),
-            },
+            ExprNodeKind::Has(path) => self.eval_has(path).map(Value::Bool),
             ExprNodeKind::Fold(fold) => self.eval_loop(fold),
             ExprNodeKind::Call(function, args) => {
                 let args = self.eval_all(args)?;
@@ -102,6 +104,15 @@ impl Evaluator<'_, '_> {
                 let entries = entries.iter().map(|(key, x)| Ok((key.clone(), self.eval(x)?)));
                 entries.collect::<Result<_, EvalError>>().map(|map| Value::Map(Arc::new(map)))
             }
+        }
+    }
+
+    fn eval_has(&mut self, path: &ExprNode) -> BoolResult {
+        match self.eval(path) {
+            Ok(_) => Ok(true),
+            Err(EvalError::Unknown { path, .. }) if !self.is_known_later(&path) => Ok(false),
+            Err(EvalError::Reply { .. }) => Ok(false),
+            Err(stop) => Err(stop),
         }
     }
 
@@ -183,6 +194,7 @@ impl Evaluator<'_, '_> {
         steps: &[PathStep],
         indexes: &mut Vec<Value>,
     ) -> Result<Value, EvalError> {
+        let earlier_reads = self.reply_reads;
         // Report the root variable to the tracer only if it is absent. Otherwise the whole path is reported below.
         let start = if let ExprNodeKind::Root(name) = &base.kind {
             self.charge_fuel(1)?;
@@ -191,11 +203,24 @@ impl Evaluator<'_, '_> {
         } else {
             self.eval(base)?
         };
+        let mut is_reply = self.reply_reads > earlier_reads;
         let mut here = &start;
         for (done, step) in steps.iter().enumerate() {
             self.charge_fuel(1)?;
             let next = match &step.by {
+                PathSelector::Field(_) if is_reply && matches!(here, Value::Null) => None,
                 PathSelector::Field(name) => {
+                    if !is_reply && let Some(why) = selected_reply_error(here, name) {
+                        if !why.is_empty() {
+                            let path = self.format_path(base, &steps[..=done], indexes);
+                            let has_fields = done + 1 < steps.len();
+                            return Err(EvalError::unusable_reply(
+                                &path, why, &step.span, has_fields,
+                            ));
+                        }
+                        is_reply = true;
+                        self.reply_reads += 1;
+                    }
                     let Value::Map(entries) = here else {
                         let message = format!("{} has no fields", here.type_name());
                         return Err(EvalError::error(&step.span, message));
@@ -213,6 +238,9 @@ impl Evaluator<'_, '_> {
             let Some(next) = next else {
                 self.trace_reading(base, &steps[..=done], indexes, None);
                 let path = self.format_path(base, &steps[..=done], indexes);
+                if is_reply {
+                    return Err(EvalError::missing_from_reply(&path, &step.span));
+                }
                 return Err(EvalError::Unknown { path, span: step.span.clone() });
             };
             here = next;
@@ -270,13 +298,15 @@ impl Evaluator<'_, '_> {
     }
 
     fn eval_loop(&mut self, looped: &Loop) -> Result<Value, EvalError> {
+        let earlier_reads = self.reply_reads;
         let (items, path) = self.eval_loop_items(&looped.over)?;
+        let is_reply = self.reply_reads > earlier_reads;
         let mut kept = vec![];
         let mut count = 0_usize;
         let mut verdict = Ok(looped.fold == LoopKind::All);
         for (place, item) in items.iter().enumerate() {
             let origin = path.clone().map(|path| (path, place));
-            self.slots[looped.slot] = LoopSlot { value: item.clone(), origin };
+            self.slots[looped.slot] = LoopSlot { value: item.clone(), origin, is_reply };
             match looped.fold {
                 LoopKind::All | LoopKind::Exists => {
                     let decisive = looped.fold == LoopKind::Exists;
@@ -329,7 +359,7 @@ fn element_at<'v>(
 fn more_severe_result(a: BoolResult, b: BoolResult) -> BoolResult {
     let rank = |truth: &BoolResult| match truth {
         Ok(_) => 0,
-        Err(EvalError::Error { .. }) => 1,
+        Err(EvalError::Error { .. } | EvalError::Reply { .. }) => 1,
         Err(EvalError::Unknown { .. }) => 2,
         Err(EvalError::Spent) => 3,
     };

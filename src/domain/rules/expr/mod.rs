@@ -18,6 +18,8 @@ mod named;
 mod near;
 mod ops;
 mod parse;
+#[doc(hidden)]
+pub mod reply;
 pub mod stored;
 mod strings;
 pub mod template;
@@ -117,6 +119,15 @@ pub enum EvalError {
         /// The part of the source that failed.
         span: Range<usize>,
     },
+    /// A step's JSON reply is unusable, or lacks what the expression needs. Evaluating it again would not help.
+    #[doc(hidden)]
+    #[error("{message}")]
+    Reply {
+        /// A description of the error and its remedy, without a final full stop.
+        message: String,
+        /// The part of the source that failed.
+        span: Range<usize>,
+    },
     /// The evaluation exceeded its cost limit. Unlike other errors, this one is not ignored by `&&`, `||`, `all` or `exists`, even if another operand would decide the result.
     #[error("the expression exceeded its evaluation cost limit")]
     Spent,
@@ -133,6 +144,7 @@ impl EvalError {
         match self {
             Self::Unknown { path, span } => Self::Unknown { path, span: shift(span) },
             Self::Error { message, span } => Self::Error { message, span: shift(span) },
+            Self::Reply { message, span } => Self::Reply { message, span: shift(span) },
             Self::Spent => Self::Spent,
         }
     }
@@ -234,7 +246,7 @@ impl Expr {
         let value = self.eval(bindings)?;
         value.as_bool().ok_or_else(|| {
             let message = format!("expected bool, found {}", value.type_name());
-            EvalError::error(&(0..self.source().len()), message)
+            EvalError::error(&(0..self.source().len()), message).attribute_to_reply(self.source())
         })
     }
 
@@ -248,6 +260,7 @@ impl Expr {
 
     fn eval_with_fuel(&self, bindings: &dyn Variables, fuel: &mut u64) -> Result<Value, EvalError> {
         eval::eval(&self.0, bindings, fuel, None)
+            .map_err(|error| error.attribute_to_reply(self.source()))
     }
 }
 

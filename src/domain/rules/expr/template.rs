@@ -154,8 +154,10 @@ impl Template {
                 TemplatePiece::Text(text) => filled.push_str(text),
                 TemplatePiece::Expr(at, expr) => {
                     let value = eval_at_offset(expr, *at, bindings, fuel)?;
-                    let error =
-                        |why: String| EvalError::error(&(*at..*at + expr.source().len()), why);
+                    let error = |why: String| {
+                        EvalError::error(&(*at..*at + expr.source().len()), why)
+                            .attribute_to_reply(expr.source())
+                    };
                     let mut text = value.to_text().ok_or_else(|| {
                         error(format!("cannot interpolate {} into a string", value.type_name()))
                     })?;

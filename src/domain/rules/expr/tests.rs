@@ -8,6 +8,7 @@ mod drafts;
 mod grammar;
 mod hostile;
 mod problems;
+mod replies;
 mod semantics;
 mod storing;
 mod strings;
@@ -137,6 +138,7 @@ fn format_outcome(result: Result<Value, EvalError>) -> String {
         Ok(value) => value.to_json().to_string(),
         Err(EvalError::Unknown { path, .. }) => format!("? {path}"),
         Err(EvalError::Error { message, .. }) => format!("! {message}"),
+        Err(EvalError::Reply { message, .. }) => format!("reply: {message}"),
         Err(EvalError::Spent) => "spent".into(),
     }
 }

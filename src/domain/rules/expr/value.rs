@@ -67,6 +67,25 @@ impl Value {
         })
     }
 
+    /// Converts from JSON in which `null` is a value, as in a reply. Integers above `i64::MAX` become strings, because
+    /// they are usually IDs, and a `Double` would round them.
+    #[doc(hidden)]
+    pub fn from_json_with_nulls(json: &serde_json::Value) -> Self {
+        if let Some(items) = json.as_array() {
+            Self::list(items.iter().map(Self::from_json_with_nulls).collect())
+        } else if let Some(members) = json.as_object() {
+            Self::map(
+                members
+                    .iter()
+                    .map(|(key, value)| (key.as_str(), Self::from_json_with_nulls(value))),
+            )
+        } else if json.is_u64() && !json.is_i64() {
+            Self::str(json.to_string())
+        } else {
+            Self::from_json(json).unwrap_or(Self::Null)
+        }
+    }
+
     /// Converts to JSON. Durations become strings such as `"1m30s"`, times RFC 3339, and non-finite numbers `null`.
     pub fn to_json(&self) -> serde_json::Value {
         match self {

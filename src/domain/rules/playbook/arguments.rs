@@ -186,7 +186,7 @@ fn is_absolute_program_path(word: &str) -> bool {
     word.starts_with('/') && !word.ends_with('/') && !word.split('/').any(|part| part == "..")
 }
 
-fn element_shape(ty: &StoredArgType) -> &StoredArgType {
+pub(super) fn element_shape(ty: &StoredArgType) -> &StoredArgType {
     match ty {
         StoredArgType::List(inner) | StoredArgType::Map(inner) => inner,
         StoredArgType::Argv => &StoredArgType::Text,

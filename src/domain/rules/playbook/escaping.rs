@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::{
     model::{Arg, Step, StepKind},
     params::Param,
+    reply_values::ReplyValues,
 };
 use crate::rules::expr::{Syntax, Type, Value, escape::is_url, template::param_name};
 
@@ -30,6 +31,11 @@ impl EscapingPolicy {
     /// Marks the arguments of every step for escaping, including those in loops, called playbooks, `undo` and
     /// `finally`.
     pub(crate) fn mark_steps(&self, steps: &mut [Step]) {
+        self.mark_scope(steps);
+        ReplyValues::default().mark_steps(steps);
+    }
+
+    fn mark_scope(&self, steps: &mut [Step]) {
         for step in steps {
             for entry in step.undo.iter_mut().chain(&mut step.finally) {
                 self.mark_args(&mut entry.call.args);
@@ -37,9 +43,9 @@ impl EscapingPolicy {
             if let StepKind::Action(call) = &mut step.kind {
                 self.mark_args(&mut call.args);
             } else if let StepKind::Foreach { steps, .. } = &mut step.kind {
-                self.mark_steps(steps);
+                self.mark_scope(steps);
             } else if let StepKind::Call { with, params, steps, .. } = &mut step.kind {
-                self.for_callee(params, with).mark_steps(steps);
+                self.for_callee(params, with).mark_scope(steps);
                 self.mark_args(with);
             }
         }

@@ -8,6 +8,7 @@ pub mod params;
 pub mod parse;
 #[doc(hidden)]
 pub mod phases;
+mod reply_values;
 pub mod traits;
 #[doc(hidden)]
 pub mod value_lint;

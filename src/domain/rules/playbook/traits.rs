@@ -64,6 +64,9 @@ pub struct ActionTraits {
     /// The output field that holds the size of a member's data, in bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub size_in: Option<String>,
+    /// The output field whose text expressions can read as JSON.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub json_in: Option<String>,
     /// Whether the action's failure never fails or parks a run.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_incidental: bool,
@@ -97,6 +100,7 @@ impl From<&ActionSpec> for ActionTraits {
             replaces_survivor: spec.replaces_survivor,
             measures: spec.measures,
             size_in: spec.size_in.map(str::to_owned),
+            json_in: spec.json_in.map(str::to_owned),
             is_incidental: spec.is_incidental,
             takes: takes.collect(),
             times: time_field_names(&spec.output),

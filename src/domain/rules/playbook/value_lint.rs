@@ -6,6 +6,7 @@ use crate::rules::{
     codes,
     expr::{
         Syntax,
+        reply::reads_reply,
         template::{param_name, variable_parts},
     },
     yaml::{Node, YamlValue, locate, read::DiagnosticSink},
@@ -54,10 +55,24 @@ impl ValueLinter<'_, '_> {
             }
         }
         if let Some(url) = args.get("url") {
+            self.check_base_url(url);
             self.check_string(url, Some(Syntax::Url));
         }
         if let Some(body) = args.get("body") {
             self.check_string(body, None);
+        }
+    }
+
+    /// Warns if the URL starts with a value from a reply.
+    fn check_base_url(&mut self, node: &Node) {
+        let source = node.as_str().unwrap_or_default();
+        for (before, span) in variable_parts(source) {
+            if before.is_empty() && reads_reply(&source[span.clone()]) {
+                let message = "the step will fail, because a reply cannot choose the server";
+                let help = "write the scheme and host here, and take only an ID from the reply";
+                let span = locate(self.sink.text(), node, &span);
+                self.sink.add_help(&codes::UNSAFE_VALUE, &span, message, help);
+            }
         }
     }
 

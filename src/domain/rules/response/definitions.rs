@@ -62,7 +62,9 @@ impl Variables for RungVariables<'_> {
             None => self.outer.root(name),
             Some(Ok(value)) => Some(value.clone()),
             Some(Err(EvalError::Unknown { .. })) => None,
-            Some(Err(error @ (EvalError::Error { .. } | EvalError::Spent))) => {
+            Some(Err(
+                error @ (EvalError::Error { .. } | EvalError::Reply { .. } | EvalError::Spent),
+            )) => {
                 self.failure.replace(Some(error.clone()));
                 None
             }

@@ -147,7 +147,9 @@ pub(in crate::cell) fn cleanup_entry_commands(
     } else {
         let mut values = known_variables(run, &key.step.scope(), cell);
         let output = run.steps.get(&key.step).and_then(StepRun::output);
-        let output = output.and_then(Value::from_json).map(|output| ("output", output));
+        let output =
+            output.and_then(|stored| run.plan.step(&key.step)?.kind.cleanup_output(stored));
+        let output = output.map(|output| ("output", output));
         values.insert("self".into(), Value::map(output));
         let listing = CommandListing::new(cell, values, run.id, Some(run), now);
         listing.evaluate_args(&entry.call, &LoopVariableLabels::new())

@@ -220,7 +220,7 @@ fn compile_within_limits(source: &str) -> Option<Expr> {
 fn eval_with_quorate(expr: &Expr, bindings: &FixedBindings) -> Option<String> {
     match expr.eval(bindings) {
         Ok(value) => value.to_text(),
-        Err(EvalError::Unknown { .. } | EvalError::Error { .. }) => None,
+        Err(EvalError::Unknown { .. } | EvalError::Error { .. } | EvalError::Reply { .. }) => None,
         Err(EvalError::Spent) => panic!("{expr:?}: spent"),
     }
 }
