@@ -1,9 +1,9 @@
 //! The `http.request` action, which calls an external API as a step of a repair.
 //!
-//! The request is sent once, follows no redirects and trusts only the system's CAs. Secrets come from files and appear
-//! in neither the journal nor the log.
+//! The request is sent once, follows no redirects, and trusts the system's CAs unless it names its own. Secrets come
+//! from files and appear in neither the journal nor the log.
 
-use std::time::Duration;
+use std::{path::PathBuf, time::Duration};
 
 use reqwest::{
     Method, RequestBuilder, Url,
@@ -21,17 +21,23 @@ use crate::{
         tls_files,
     },
 };
-use quorate_domain::rules::{
-    action::{
-        ActionSpec, ArgType, Call, CallSuccess, ChangeScope, ErrorKind, Failure,
-        InterruptedCallStatus, OnResume,
+use quorate_domain::{
+    inventory::Tls,
+    rules::{
+        action::{
+            ActionSpec, ArgType, Call, CallSuccess, ChangeScope, ErrorKind, Failure,
+            InterruptedCallStatus, OnResume,
+        },
+        expr::{
+            Type, Value,
+            reply::{JSON_ERROR_FIELD, JSON_FIELD, REPLY_BYTES_MAX},
+        },
     },
-    expr::{Type, Value},
 };
 
 const METHODS: &[&str] = &["GET", "HEAD", "POST", "PUT", "PATCH", "DELETE"];
 /// The most bytes of a response body that are kept for operators to read.
-const RESPONSE_BYTES_KEPT_MAX: usize = 16 * 1024;
+const RESPONSE_BYTES_KEPT_MAX: usize = REPLY_BYTES_MAX;
 /// The request timeout if the step has no deadline.
 const DEFAULT_REQUEST_TIMEOUT: Duration = Duration::from_mins(1);
 /// The request times out this long before the step's deadline, so that it can report its own error.
@@ -52,7 +58,8 @@ impl HttpRequestAction {
                 "http.request",
                 ChangeScope::Data,
                 OnResume::Park,
-                "Sends one HTTP request to your own API. Up to 16 KiB of the response body is stored with the run.",
+                "Sends one HTTP request to your own API. Up to 16 KiB of the response body is stored with the run, and \
+                 the output `json` is that body parsed as JSON.",
             )
             .with_args(vec![
                 required_arg("method", ArgType::Word(METHODS), "The HTTP method."),
@@ -77,8 +84,12 @@ impl HttpRequestAction {
                     ArgType::List(Box::new(ArgType::Int)),
                     "The status codes that count as success. Defaults to 200 to 299.",
                 ),
+                optional_arg("ca_file", ArgType::Path, "A PEM file with the CAs to trust instead of the system's."),
+                optional_arg("cert_file", ArgType::Path, "A PEM client certificate. It needs `key_file` and `ca_file`."),
+                optional_arg("key_file", ArgType::Path, "The client certificate's private key."),
             ])
-            .with_output(Type::record([("code", Type::Int), ("body", Type::Str)]))
+            .with_output(Type::record([("code", Type::Int), ("body", Type::Str), (JSON_FIELD, Type::Any), (JSON_ERROR_FIELD, Type::Str)]))
+            .replies_with_json_in("body")
             .changes_declared_in("changes"),
         )
     }
@@ -115,6 +126,12 @@ impl Action for HttpRequestAction {
         let text = |name| on.call.text(name);
         let mut words: Vec<String> = ["curl", "-X"].map(str::to_owned).into();
         words.push(text("method").unwrap_or("<method>").to_owned());
+        for (name, flag) in
+            [("ca_file", "--cacert"), ("cert_file", "--cert"), ("key_file", "--key")]
+        {
+            words
+                .extend(text(name).into_iter().flat_map(|file| [flag.to_owned(), file.to_owned()]));
+        }
         for (name, value) in string_map_arg(on.call, "headers") {
             words.extend(["-H".into(), format!("{name}: {value}")]);
         }
@@ -162,6 +179,27 @@ fn request_url(call: &Call) -> Result<Url, Failure> {
     Ok(url)
 }
 
+/// The validated TLS files of a call, if it names any.
+fn tls_arguments(call: &Call, url: &Url) -> Result<Option<Tls>, Failure> {
+    let [ca_file, cert_file, key_file] =
+        ["ca_file", "cert_file", "key_file"].map(|name| call.text(name).map(PathBuf::from));
+    if cert_file.is_some() != key_file.is_some() {
+        return Err(invalid_argument(
+            "A client certificate needs both `cert_file` and `key_file`.",
+        ));
+    }
+    if cert_file.is_some() && ca_file.is_none() {
+        return Err(invalid_argument(
+            "A client certificate needs `ca_file`. For a public CA, name the system's bundle, such as \
+             /etc/ssl/certs/ca-certificates.crt.",
+        ));
+    }
+    if ca_file.is_some() && url.scheme() != "https" {
+        return Err(invalid_argument("`ca_file` needs a URL that begins with https://."));
+    }
+    Ok(ca_file.map(|ca_file| Tls { ca_file, cert_file, key_file }))
+}
+
 async fn read_secret_file(file: &str) -> Result<Vec<u8>, Failure> {
     tls_files::read_credential_file(file.as_ref())
         .await
@@ -178,8 +216,11 @@ async fn add_headers_and_body(
     };
     for (name, value) in string_map_arg(call, "headers") {
         let value = HeaderValue::from_str(value);
-        let value =
-            value.map_err(|_| invalid_argument(format!("invalid value for the header {name}")))?;
+        let value = value.map_err(|_| {
+            invalid_argument(format!(
+                "invalid value for the header {name}: it must not contain a line break or another control character"
+            ))
+        })?;
         request = request.header(named(name)?, value);
     }
     for (name, file) in string_map_arg(call, "headers_from") {
@@ -214,9 +255,13 @@ async fn send_request(call: &Call, changed: bool) -> Result<CallSuccess, Failure
     let limit = deadline::effect_time_remaining()
         .map_or(DEFAULT_REQUEST_TIMEOUT, |left| left.saturating_sub(DEADLINE_MARGIN));
     let told = |silence: http::RequestFailure| silence.to_failure(&what);
-    let client = http::client(TrustedCas::for_urls([&String::from(url.clone())]), limit)
-        .await
-        .map_err(told)?;
+    let client = if let Some(files) = tls_arguments(call, &url)? {
+        let client = http::client(TrustedCas::Files(&files), limit).await;
+        client.map_err(|unusable| invalid_argument(format!("{what}: {}", unusable.detail)))?
+    } else {
+        let trust = TrustedCas::for_urls([&String::from(url.clone())]);
+        http::client(trust, limit).await.map_err(told)?
+    };
     let request = add_headers_and_body(client.request(method, url), call).await?;
     let (code, body) =
         http::fetch_status_and_body(request, RESPONSE_BYTES_KEPT_MAX).await.map_err(told)?;
@@ -245,6 +290,9 @@ fn error_kind_for_status(code: u16) -> ErrorKind {
         _ => ErrorKind::Other,
     }
 }
+
+#[cfg(test)]
+mod tls_tests;
 
 #[cfg(test)]
 mod tests {
@@ -296,22 +344,22 @@ mod tests {
         url
     }
 
-    fn http_request_call(url: &str, more: &[(&str, Value)]) -> Call {
+    pub(super) fn http_request_call(url: &str, more: &[(&str, Value)]) -> Call {
         let given = [("method", "POST"), ("url", url), ("changes", "service")];
         let given = given.map(|(name, text)| (name, Value::str(text)));
         mk_call("http.request", &[&given, more].concat())
     }
 
-    fn sample_cluster() -> Cluster {
+    pub(super) fn sample_cluster() -> Cluster {
         mk_cluster(Path::new("/x"), &[1, 2, 3], missing_tools())
     }
 
-    async fn run_call(call: &Call, limit: Duration) -> Result<CallSuccess, Failure> {
+    pub(super) async fn run_call(call: &Call, limit: Duration) -> Result<CallSuccess, Failure> {
         let (target, nothing) = (create_target(sample_cluster().into()), Value::Null);
         target.act(call, &nothing, &Deadline::after(limit)).await
     }
 
-    const GENEROUS_TIMEOUT: Duration = Duration::from_secs(30);
+    pub(super) const GENEROUS_TIMEOUT: Duration = Duration::from_secs(30);
 
     /// Covers requirement E16 (tests/README.md).
     #[tokio::test]
@@ -335,6 +383,15 @@ mod tests {
         assert_eq!((body, done.changed), (told, true));
         let shown = create_target(sample_cluster().into()).commands(&call).concat();
         assert!(shown.contains("n1%26all") && !shown.contains("s3cret"), "{shown}");
+    }
+
+    #[tokio::test]
+    async fn value_cannot_add_a_header() {
+        let headers = Value::map([("x-run", Value::str("r1\r\nauthorization: other"))]);
+        let call = http_request_call(&start_test_server().await, &[("headers", headers)]);
+        let refused = run_call(&call, GENEROUS_TIMEOUT).await.unwrap_err();
+        assert_eq!(refused.kind, ErrorKind::Invalid);
+        assert!(refused.message.contains("x-run: it must not contain a line break"), "{refused}");
     }
 
     #[tokio::test]

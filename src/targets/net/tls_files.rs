@@ -73,7 +73,7 @@ impl fmt::Debug for TlsFiles {
 /// Each set of TLS files, with the time at which it was last read.
 type TlsFilesCache = BTreeMap<Tls, (Instant, Arc<TlsFiles>)>;
 
-/// The cache has one entry for each set of files that an inventory has named.
+/// The cache has one entry for each set of files that an inventory or a playbook has named.
 static TLS_FILES_CACHE: Mutex<TlsFilesCache> = Mutex::new(BTreeMap::new());
 
 fn lock_cache() -> MutexGuard<'static, TlsFilesCache> {

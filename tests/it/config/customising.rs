@@ -352,6 +352,13 @@ async fn check_names_refusable_values() {
         let spec = format!("{{params: {{unit: {{type: string}}}}, steps: [{{name: a, {step}}}]}}");
         assert_eq!(warnings(&rule_document("Playbook", "mine", &spec)).await, expected, "{step}");
     }
+    for (url, expected) in
+        [("${steps.a.output.json.link}", 1), ("http://api/${steps.a.output.json.id}", 0)]
+    {
+        let [first, second] = ["http://api/", url].map(|url| post(&format!("url: '{url}'")));
+        let spec = format!("{{steps: [{{name: a, {first}}}, {{name: b, {second}}}]}}");
+        assert_eq!(warnings(&rule_document("Playbook", "mine", &spec)).await, expected, "{url}");
+    }
     let hook = hook_document(
         &DRAIN_HOOK_SPEC.replace("/srv/undrain", "/bin/sh, -c, 'undrain ${chosen.notes[0]}'"),
     );

@@ -87,6 +87,34 @@ fn shell_never_runs_parameters() {
     assert!(refused.to_string().contains("is not safe in a script"), "{refused:#}");
 }
 
+const READ_JSON_PLAYBOOK: &str = r#"
+apiVersion: quorate/v1
+kind: Playbook
+metadata: {name: read-json}
+spec:
+  params: {word: {type: string, required: true}}
+  steps:
+    - {name: get, host.run: {host: h1, argv: [/bin/echo, "${params.word}"], changes: nothing}}
+    - {name: show, host.run: {host: h1, argv: [/bin/echo, "${steps.get.output.json.id}"], changes: nothing}}
+"#;
+
+#[test]
+#[ignore = "tier: full"]
+fn step_reads_json_from_stdout() {
+    let etcd = LabEtcdBuilder::with_members(1).start();
+    let quorate = auto_mode_setup(&etcd).with_rule_file(READ_JSON_PLAYBOOK).start();
+    await_verdict(&quorate, "single");
+    // `--set` parses its value as JSON, so quote the text to keep it a string.
+    let run = |stdout: &str, state: &str| {
+        run_script_playbook(&quorate, "read-json", &json!(stdout).to_string(), state)
+    };
+    let done = run(r#"{"id": 7}"#, "succeeded");
+    assert_eq!(step_output(&done, "show")["stdout"], "7");
+
+    let failed = run("{}", "failed");
+    assert!(failed.to_string().contains("has no `steps.get.output.json.id`"), "{failed:#}");
+}
+
 /// No shell interprets a script's arguments. A timeout kills the script and all of its children. Its output is shown to
 /// operators but never logged. The host's `agent.yaml` decides which programs may run.
 /// Covers requirements E2, E16, E22 (tests/README.md).

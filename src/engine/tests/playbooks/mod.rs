@@ -7,6 +7,7 @@ mod expression_types;
 mod incidental;
 pub(crate) mod manual_runs;
 mod preemption;
+mod replies;
 mod scripts;
 mod survivor_backup;
 mod unknown_arguments;

@@ -83,7 +83,7 @@ const EXPECTED_SPECS: &[&str] = &[
     "host.service.unmask(member, whose?, blank?, hung?) service; Rerun",
     "host.static_pod.move_in(host, service) service; Probe",
     "host.static_pod.move_out(host, service) service; Probe",
-    "http.request(method, url, query?, headers?, headers_from?, body?, body_from?, json?, changes, expect?) data; Park",
+    "http.request(method, url, query?, headers?, headers_from?, body?, body_from?, json?, changes, expect?, ca_file?, cert_file?, key_file?) data; Park",
     "kubernetes.apply(file, sha256, conflicts?, diff) nodes; Rerun",
     "kubernetes.await_pods_gone(node, uid?) nothing; Rerun",
     "kubernetes.check_drain(node, allow?) nothing; Rerun",

@@ -21,11 +21,14 @@ use quorate_domain::rules::{
         ActionSpec, ArgType, Call, CallSuccess, ChangeScope, ErrorKind, Failure,
         InterruptedCallStatus, OnResume,
     },
-    expr::{Type, Value},
+    expr::{
+        Type, Value,
+        reply::{JSON_ERROR_FIELD, JSON_FIELD, REPLY_BYTES_MAX},
+    },
 };
 
 /// The most bytes kept of stdout and of stderr: a quarter from the start and the rest from the end.
-const OUTPUT_BYTES_MAX: usize = 16 * 1024;
+const OUTPUT_BYTES_MAX: usize = REPLY_BYTES_MAX;
 /// A limit that exceeds any step's timeout, so that only the step's own timeout applies.
 const UNBOUNDED_TIMEOUT: Duration = Duration::from_hours(48);
 
@@ -42,8 +45,8 @@ impl RunHostCommand {
                 "host.run",
                 ChangeScope::Data,
                 OnResume::Park,
-                "Runs your own program on a host. Up to 16 KiB each of stdout and stderr is stored with the run. On \
-                 timeout, the program and all processes that it started are killed.",
+                "Runs your own program on a host. Up to 16 KiB each of stdout and stderr is stored with the run, and \
+                 `json` is stdout parsed as JSON. On timeout, the program and all processes that it started are killed.",
             )
             .with_args(vec![
                 required_arg("host", ArgType::Host, "The host to run the program on."),
@@ -60,7 +63,8 @@ impl RunHostCommand {
                     "The exit code that means success. Defaults to 0.",
                 ),
             ])
-            .with_output(Type::record([("stdout", Type::Str), ("stderr", Type::Str)]))
+            .with_output(Type::record([("stdout", Type::Str), ("stderr", Type::Str), (JSON_FIELD, Type::Any), (JSON_ERROR_FIELD, Type::Str)]))
+            .replies_with_json_in("stdout")
             .changes_declared_in("changes"),
         )
     }
@@ -182,7 +186,10 @@ mod tests {
         cluster::create_target,
         testing::{missing_tools, mk_call, mk_cluster},
     };
-    use quorate_domain::inventory::{Cluster, Host, Transport};
+    use quorate_domain::{
+        inventory::{Cluster, Host, Transport},
+        rules::playbook::traits::ActionTraits,
+    };
 
     fn sample_cluster(dir: &Path) -> Cluster {
         let mut cluster = mk_cluster(dir, &[1, 2, 3], missing_tools());
@@ -288,6 +295,19 @@ mod tests {
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         }
+    }
+
+    #[test]
+    fn truncated_stdout_is_not_parsed() {
+        let traits = ActionTraits::from(RunHostCommand::new().spec());
+        let decode = |stdout: &str| {
+            let stored = serde_json::json!({"stdout": truncate_output(stdout), "stderr": ""});
+            traits.decode_output(&stored).unwrap().to_json()
+        };
+        assert_eq!(decode("{\"free\": 7}\n")["json"]["free"], 7);
+        let long = decode(&format!("\"{}\"", "€".repeat(OUTPUT_BYTES_MAX)));
+        assert!(long["json_error"].as_str().unwrap().contains("too large"));
+        assert_eq!(long.get("json"), None);
     }
 
     #[test]
