@@ -26,3 +26,9 @@ spec:
         note: >-
           No voter is known to have a fast disk, so moving the leadership would not help. Look for a common cause, such
           as shared storage, an IOPS limit or a heavy writer.
+    - name: report
+      when: 'size(etcd.fast_disks) == 0'
+      notify:
+        text: >-
+          No etcd voter is known to have a fast disk, so quorate cannot help by moving the leadership. The latencies are
+          saved with this run.

@@ -30,8 +30,7 @@ spec:
       mode: propose
       when: 'size(etcd.fast_disks) > 0'
       with: {member: "${etcd.leaders[0]}"}
-    # Read-only.
     - playbook: etcd-compare-disks
-      mode: auto
+      diagnostic: true
       when: 'size(etcd.fast_disks) == 0'
   approval: {role: operator, timeout: 1h}

@@ -26,13 +26,11 @@ spec:
 
   # The node still runs workloads, so every repair drains it first, and needs approval.
   ladder:
-    # At most once a day, so that attempts remain for a real repair.
     - playbook: node-diagnose
+      diagnostic: true
       optional: true
       with: {node: "${subject.node}"}
-      when: >-
-        nodes[subject.node].remedy == "diagnose"
-        && (!has(ledger.last_success) || now - ledger.last_success > duration("24h"))
+      when: 'nodes[subject.node].remedy == "diagnose"'
     - playbook: node-reboot
       mode: propose
       optional: true

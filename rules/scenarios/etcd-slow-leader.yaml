@@ -46,8 +46,24 @@ spec:
     - {at: 0s, state: {etcd.slow_disks: {m1: true, m2: true, m3: true}}}
     - {at: 0s, alert: {labels: {alertname: etcdHighFsyncDurations}}}
   expect:
-    - {by: 5m, run: succeeded, playbook: etcd-compare-disks, steps: [latency, no_target]}
-    - {at: 6m, state: {'etcd.leaders[0]': m1}}
+    - {by: 5m, run: succeeded, playbook: etcd-compare-disks, steps: [latency, no_target, report]}
+    - {at: 6m, reason: no_playbook, runs: 1, state: {'etcd.leaders[0]': m1}}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-slow-leader-moves-after-diagnosis
+  description: The diagnosis starts no cooldown, so a move is proposed as soon as a disk is fast again.
+spec:
+  response: etcd-slow-leader
+  cluster: {mode: auto}
+  timeline:
+    - {at: 0s, state: {etcd.slow_disks: {m1: true, m2: true, m3: true}}}
+    - {at: 0s, alert: {labels: {alertname: etcdHighFsyncDurations}}}
+    - {at: 6m, state: {etcd.slow_disks: {m3: false}}}
+  expect:
+    - {by: 5m, run: succeeded, playbook: etcd-compare-disks}
+    - {at: 10m, run: awaiting_approval, playbook: etcd-move-leader, runs: 2}
 ---
 apiVersion: quorate/v1
 kind: Scenario

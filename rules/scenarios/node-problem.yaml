@@ -20,6 +20,21 @@ spec:
 apiVersion: quorate/v1
 kind: Scenario
 metadata:
+  name: node-problem-diagnoses-while-observing
+  description: The logs are saved in observe mode too, and no cooldown follows.
+spec:
+  response: node-problem
+  cluster: {mode: observe, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
+  timeline:
+    - {at: 0s, state: {conditions: {n4: {DiskPressure: true}}}}
+    - {at: 5s, alert: {labels: {alertname: KubeNodeDiskPressure, node: n4}}}
+  expect:
+    - {by: 3m, playbook: node-diagnose, run: succeeded}
+    - {at: 5m, incident: confirmed, reason: no_playbook, runs: 1}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
   name: node-problem-reboots
   description: A ready node with a kernel deadlock is drained and rebooted after approval.
 spec:

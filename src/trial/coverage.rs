@@ -140,7 +140,8 @@ fn element_reached_by(record: &Record, state: &ClusterState) -> Option<RuleEleme
         Record::Incident(record) => {
             let response = state.incidents.get(&record.incident)?.subject.response.to_string();
             match &record.event {
-                IncidentEvent::Dispatched { playbook, rung: index, .. } => {
+                IncidentEvent::Dispatched { playbook, rung: index, .. }
+                | IncidentEvent::DiagnosticStarted { playbook, rung: index, .. } => {
                     Some((RuleElementKind::Rung, response, rung_label(*index, playbook)))
                 }
                 IncidentEvent::Decided { reason, .. } => {

@@ -164,8 +164,10 @@ fn join_non_empty(parts: [String; 2]) -> String {
 /// with the run's start. The states in between still show the previous run, so expectations must not be checked there.
 fn is_mid_dispatch(record: &Record) -> bool {
     let Record::Incident(record) = record else { return false };
-    matches!(&record.event, IncidentEvent::Dispatched { .. })
-        || matches!(&record.event, IncidentEvent::Decided { action, .. } if action == "run")
+    matches!(
+        &record.event,
+        IncidentEvent::Dispatched { .. } | IncidentEvent::DiagnosticStarted { .. }
+    ) || matches!(&record.event, IncidentEvent::Decided { action, .. } if action == "run")
 }
 
 /// Whether the latest incident of any matching subject meets the expected facts. If none does, describes the incident
@@ -178,7 +180,10 @@ fn match_expected_facts(expected: &Expectation, state: &ClusterState) -> Expecta
     let all: Vec<&Incident> = state.incidents.values().filter(is_meant).collect();
     let last: BTreeMap<&Subject, &Incident> = all.iter().map(|one| (&one.subject, *one)).collect();
     let of = |incident: Option<&Incident>| {
-        let run = incident.and_then(|one| state.runs.get(&one.runs.last()?.0));
+        let run = incident.and_then(|one| {
+            let repair = one.runs.last().map(|(id, ..)| *id);
+            state.runs.get(&one.diagnostic_runs().chain(repair).max()?)
+        });
         let got: Vec<ExpectedFact> =
             expected.facts.iter().map(|fact| actual_fact(fact, &all, incident, run)).collect();
         let missed =
@@ -228,7 +233,9 @@ fn actual_fact(
         ExpectedFact::Outcome(_) => ExpectedFact::Outcome(word(
             incident.and_then(|one| one.closed).map(|(how, _)| how.label()),
         )),
-        ExpectedFact::Runs(_) => ExpectedFact::Runs(all.iter().map(|one| one.runs.len()).sum()),
+        ExpectedFact::Runs(_) => ExpectedFact::Runs(
+            all.iter().map(|one| one.runs.len() + one.diagnostic_runs().count()).sum(),
+        ),
         ExpectedFact::Incidents(_) => ExpectedFact::Incidents(all.len()),
     }
 }

@@ -61,7 +61,8 @@ pub(super) fn merged_timeline(state: &ClusterState) -> Vec<IncidentTimelineLine>
         let about = format!("{} {}", incident.subject.response, incident.subject);
         let line = |at: Time, text: String| IncidentTimelineLine { at, about: about.clone(), text };
         lines.extend(incident.timeline.iter().map(|(at, text)| line(*at, text.clone())));
-        for run in incident.runs.iter().filter_map(|(run, ..)| state.runs.get(run)) {
+        let ids = incident.runs.iter().map(|(id, ..)| *id).chain(incident.diagnostic_runs());
+        for run in ids.filter_map(|id| state.runs.get(&id)) {
             let failure = run.unwind.as_ref().map(|unwind| unwind.failure.message.as_str());
             let why = run.parked.as_ref().map(|parked| parked.why.as_str()).or(failure);
             lines.extend(why.map(|why| line(run.at, format!("{}: {why}", run.id.short()))));

@@ -18,7 +18,7 @@ const ANNOUNCED_FOR: Duration = Duration::from_mins(10);
 /// The minimum time that the notification of a failed run stays active, even if its incident has closed since.
 const ANNOUNCED_AT_LEAST: Duration = Duration::from_mins(1);
 
-/// The outcomes of a cluster's recent runs. Scheduled runs are announced only if they fail.
+/// The outcomes of a cluster's recent runs. Scheduled runs are announced only if they fail, and diagnostics never.
 pub(super) fn recent_outcome_notifications(
     cell: &Cell,
     now: Time,
@@ -46,7 +46,7 @@ fn outcome_notification(cell: &Cell, run: &Run) -> Option<Notification> {
         Outcome::Succeeded | Outcome::Cancelled => FINISHED,
         Outcome::Undone | Outcome::Failed | Outcome::Parked => "failed",
     };
-    if kind == FINISHED && run.plan.is_routine() {
+    if (kind == FINISHED && run.plan.is_routine()) || cell.state.is_diagnostic(run) {
         return None;
     }
     let losses = cell.state.losses.values().filter(|loss| loss.run == run.id);

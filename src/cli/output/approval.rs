@@ -2,7 +2,7 @@
 //!
 //! Every warning is always shown. `--full` adds only the readings of serving members and the commands.
 
-use super::{TextPage, loss};
+use super::{TextPage, diagnostics::write_diagnostics, loss};
 use quorate_domain::run::event::ApprovalSummary;
 use quorate_http::views::{ApprovalRequestView, RunView};
 
@@ -39,6 +39,7 @@ pub(super) fn write_approval_request(
     for line in ask.evidence.iter().filter(|_| full || ask.gist.is_none()) {
         page.field("Evidence", line);
     }
+    write_diagnostics(&ask.diagnostics, full, page);
 }
 
 fn write_request_summary(ask: &ApprovalRequestView, gist: &ApprovalSummary, page: &mut TextPage) {

@@ -1,6 +1,6 @@
 //! An incident with its timeline.
 
-use super::{TextPage, format_labels};
+use super::{TextPage, diagnostics::write_diagnostics, format_labels};
 use quorate_domain::{
     base::{id::IncidentId, text::time},
     run::event::Outcome,
@@ -14,6 +14,7 @@ pub(in crate::cli) fn render_incident(view: &IncidentView) -> String {
     let mut page = TextPage::new();
     page.heading(&format!("Incident {}", view.id.short()));
     write_fields(view, &mut page);
+    write_diagnostics(&view.diagnostics, true, &mut page);
     page.heading("Timeline");
     for line in &view.timeline {
         page.line(format!("{}  {}", time(line.at), line.text));

@@ -5,6 +5,7 @@
 
 mod approval;
 pub(super) mod cluster;
+mod diagnostics;
 pub(super) mod doctor;
 mod health;
 pub(super) mod incident;

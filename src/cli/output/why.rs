@@ -1,8 +1,8 @@
 //! `why`: the status of an incident, the next step, the evidence and the progress of its repair.
 
 use super::{
-    TextPage, Tone, approval, cluster, format_labels, incident, loss, nodes, repairs, run,
-    write_next_steps,
+    TextPage, Tone, approval, cluster, diagnostics::write_diagnostics, format_labels, incident,
+    loss, nodes, repairs, run, write_next_steps,
 };
 use quorate_domain::base::{
     id::RunId,
@@ -46,6 +46,8 @@ pub(in crate::cli) fn render_why(view: &WhyView, is_cluster: bool, full: bool) -
     );
     if let Some((run, ask)) = current.zip(request) {
         approval::write_approval_request(run, ask, full, &mut page);
+    } else if let Some(incident) = &view.incident {
+        write_diagnostics(&incident.diagnostics, full, &mut page);
     }
     page.heading("Evidence");
     write_evidence(view, request.is_some_and(|ask| ask.gist.is_some()), &mut page);

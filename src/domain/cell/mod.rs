@@ -358,7 +358,10 @@ impl Cell {
     pub fn active_repair_run(&self) -> Option<&crate::run::state::Run> {
         let mut runs = self.state.open_run().into_iter().chain(self.state.open_runs());
         runs.find(|run| {
-            !run.waits_for_operator() && !run.plan.is_routine() && !self.needs_admission(run)
+            !run.waits_for_operator()
+                && !run.plan.is_routine()
+                && !self.state.is_diagnostic(run)
+                && !self.needs_admission(run)
         })
     }
 

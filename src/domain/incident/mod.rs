@@ -8,6 +8,8 @@ pub mod basis;
 pub mod bounds;
 pub mod correlation;
 pub mod decision;
+#[doc(hidden)]
+pub mod diagnostic;
 pub mod grace;
 pub mod guard;
 pub mod guard_report;
@@ -18,7 +20,7 @@ pub mod reason;
 
 use serde::{Deserialize, Serialize};
 
-use self::{backoff::Subject, basis::Basis, grace::Streak};
+use self::{backoff::Subject, basis::Basis, diagnostic::IncidentDiagnostic, grace::Streak};
 use super::{
     alert::labels::Labels,
     base::{
@@ -147,6 +149,24 @@ pub enum IncidentEvent {
         /// Whether that was the attempt's last rung: the next attempt begins at the first.
         is_last: bool,
     },
+    /// The playbook of a diagnostic rung was dispatched.
+    DiagnosticStarted {
+        /// Its run.
+        run: RunId,
+        /// Its name.
+        playbook: PlaybookName,
+        /// Which rung of the ladder, from 0.
+        rung: usize,
+    },
+    /// A diagnostic ended, or could not be planned.
+    DiagnosticEnded {
+        /// Its playbook.
+        playbook: PlaybookName,
+        /// Its outcome.
+        outcome: Outcome,
+        /// Its output as text of a bounded size, beginning with the cause of any failure.
+        output: String,
+    },
     /// The incident was closed.
     IncidentClosed {
         /// The incident's outcome.
@@ -168,6 +188,8 @@ kinds! { IncidentEvent {
     Self::Decided { .. } => "decided",
     Self::Dispatched { .. } => "dispatched",
     Self::RungEnded { .. } => "rung_ended",
+    Self::DiagnosticStarted { .. } => "diagnostic_started",
+    Self::DiagnosticEnded { .. } => "diagnostic_ended",
     Self::IncidentClosed { .. } => "incident_closed",
 } }
 
@@ -250,6 +272,10 @@ pub struct Incident {
     pub operator_call: Option<CurrentDecision>,
     /// Its runs, oldest first, each with its outcome once it has ended.
     pub runs: Vec<(RunId, PlaybookName, Option<Outcome>)>,
+    /// Its diagnostics, oldest first. Their runs are not in `runs`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[doc(hidden)]
+    pub diagnostics: Vec<IncidentDiagnostic>,
     /// The index of the next rung.
     pub rung: usize,
     /// Its outcome and closing time, once it is closed.
@@ -321,6 +347,7 @@ impl Incident {
             standing: None,
             operator_call: None,
             runs: Vec::new(),
+            diagnostics: Vec::new(),
             rung: 0,
             closed: None,
             timeline: vec![(at, opening_text(alert))],
@@ -359,17 +386,9 @@ impl Incident {
             }
             IncidentEvent::Decided { action, reason, text, until, verdict, basis: _ } => {
                 let (action, reason) = (action.clone(), reason.clone());
-                let line = match &reason {
-                    Some(reason) => format!("{action} ({reason}): {text}"),
-                    None => format!("{action}: {text}"),
-                };
                 let text = text.clone();
                 let standing = CurrentDecision { action, reason, text, until: *until, at };
-                let call = self.operator_call.take();
-                self.operator_call =
-                    operator_call::call_after_decision(call, &standing, verdict.as_deref());
-                self.standing = Some(standing);
-                line
+                self.apply_decision(standing, verdict.as_deref())
             }
             IncidentEvent::Dispatched { run, playbook, rung } => {
                 self.runs.push((*run, playbook.clone(), None));
@@ -384,6 +403,12 @@ impl Incident {
                 hit.for_each(|(.., ended)| *ended = Some(*outcome));
                 format!("{} {}", run.short(), outcome.label())
             }
+            IncidentEvent::DiagnosticStarted { run, playbook, rung: _ } => {
+                self.start_diagnostic(playbook, *run, at)
+            }
+            IncidentEvent::DiagnosticEnded { playbook, outcome, output } => {
+                self.end_diagnostic(playbook, *outcome, output, at)
+            }
             IncidentEvent::IncidentClosed { outcome, why } => {
                 self.closed = Some((*outcome, at));
                 self.operator_call = None;
@@ -396,6 +421,19 @@ impl Incident {
             self.timeline.remove(1); // Keep the opening entry.
         }
         self.timeline.push((at, line));
+    }
+
+    /// Stores a decision, and returns the line for the timeline.
+    fn apply_decision(&mut self, standing: CurrentDecision, verdict: Option<&str>) -> String {
+        let CurrentDecision { action, reason, text, .. } = &standing;
+        let line = match reason {
+            Some(reason) => format!("{action} ({reason}): {text}"),
+            None => format!("{action}: {text}"),
+        };
+        let call = self.operator_call.take();
+        self.operator_call = operator_call::call_after_decision(call, &standing, verdict);
+        self.standing = Some(standing);
+        line
     }
 
     /// The incident's phase: `pending`, `confirmed`, `repairing`, `quarantine` or `closed`.
@@ -414,7 +452,7 @@ impl Incident {
         self.timeline.is_empty()
     }
 
-    /// A summary of the incident without its timeline, which stays in the journal.
+    /// A summary of the incident without its timeline and the output of its diagnostics, which stay in the journal.
     #[must_use]
     pub fn to_summary(&self) -> Self {
         Self {
@@ -430,6 +468,7 @@ impl Incident {
             standing: self.standing.clone(),
             operator_call: None,
             runs: self.runs.clone(),
+            diagnostics: self.diagnostics.iter().map(IncidentDiagnostic::without_output).collect(),
             rung: self.rung,
             closed: self.closed,
             timeline: Vec::new(),

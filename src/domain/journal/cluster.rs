@@ -243,7 +243,8 @@ impl ClusterState {
         // Keep an incident whose run is unfinished, because that run's attempt is still to be recorded on it.
         let has_open_run = |i: &Incident| {
             let mut runs = i.runs.iter().filter_map(|(run, ..)| self.runs.get(run));
-            runs.any(|run| run.finished.is_none() || self.has_tracked_leftovers(run))
+            i.is_diagnosing()
+                || runs.any(|run| run.finished.is_none() || self.has_tracked_leftovers(run))
         };
         let incidents = incidents.filter(|i| over(i.closed.as_ref().map(|(_, at)| *at)));
         let incidents = incidents.filter(|incident| !has_open_run(incident));
@@ -275,9 +276,18 @@ impl ClusterState {
         }
     }
 
-    /// Whether an incident is final: it is closed, and all its runs have ended.
+    /// Whether a diagnostic rung started this run.
+    #[doc(hidden)]
+    pub fn is_diagnostic(&self, run: &Run) -> bool {
+        let incident = run.incident.and_then(|id| self.incidents.get(&id));
+        incident.is_some_and(|one| one.diagnostic_runs().any(|id| id == run.id))
+    }
+
+    /// Whether an incident is final: it is closed, and all its runs and diagnostics have ended.
     pub fn is_incident_final(&self, incident: &Incident) -> bool {
-        incident.closed.is_some() && incident.runs.iter().all(|(.., outcome)| outcome.is_some())
+        incident.closed.is_some()
+            && !incident.is_diagnosing()
+            && incident.runs.iter().all(|(.., outcome)| outcome.is_some())
     }
 
     /// Whether a run can no longer change and its steps are no longer needed, so that a summary can replace it. The run

@@ -95,6 +95,7 @@ codes! {
     UNKNOWN_NAME "Q311" Warning "A cluster, member, host or Prometheus is not in the configuration.";
     UNKNOWN_OVERRIDE "Q312" Error "An override names a response that is not loaded.";
     LATE_GRACE "Q313" Warning "A grace period needs more probes than fit into its `for`, so it ends late.";
+    BAD_DIAGNOSTIC "Q314" Error "A diagnostic rung does more than read, could request approval, or repeats the playbook of another.";
     // The configuration.
     UNKNOWN_HOST "Q401" Error "A member's host is not among the cluster's hosts.";
     NOT_UNIQUE "Q402" Error "A name or URL is used twice.";

@@ -25,6 +25,7 @@ use super::{
     },
     response::{
         Response, Rung,
+        diagnostic::unsuitable_reason,
         parse::{ResponseSpans, RungSpans, response},
     },
     scenario::{Scenario, names::ScenarioNames, parse::parse_scenario},
@@ -299,6 +300,7 @@ impl<'d> Loader<'d> {
             let message = "`quarantine` has no effect because `inhibits` is empty";
             sink.add(&codes::QUARANTINE_ALONE, place, message);
         }
+        check_diagnostic_rungs(response, places, &self.callees.read, sink);
         for (rung, place) in response.ladder.iter().zip(&places.rungs) {
             if let Some(playbook) = self.callees.read.get(&rung.playbook) {
                 check_rung_params(rung, place, playbook, sink);
@@ -373,8 +375,8 @@ fn reconstruct_cycle<'n>(
     names
 }
 
-/// Drops the optional rungs whose `with` does not fit their playbook. A user's own playbook may have had that name
-/// before a release added the rung, and must keep loading.
+/// Drops the optional rungs whose `with` or `diagnostic` does not fit their playbook. A user's own playbook may have had
+/// that name before a release added the rung, and must keep loading.
 fn drop_mismatched_optional_rungs(
     response: &mut Response,
     places: &mut ResponseSpans,
@@ -386,6 +388,15 @@ fn drop_mismatched_optional_rungs(
         let Some(playbook) = playbooks.get(&rung.playbook).filter(|_| rung.is_optional) else {
             continue;
         };
+        if let Some(why) = unsuitable_reason(playbook).filter(|_| rung.is_diagnostic) {
+            let message = format!(
+                "this optional rung is skipped, because {} cannot be a diagnostic: {why}",
+                playbook.name
+            );
+            sink.add(&codes::DEAD_RUNG, &places.rungs.remove(index).playbook, message);
+            response.ladder.remove(index);
+            continue;
+        }
         let mut given = rung.with.iter();
         if call::missing_params(&playbook.params, |name| rung.with.contains_key(name)).count() == 0
             && given.all(|(name, arg)| call::check_callee_param(playbook, name, arg).is_ok())
@@ -400,6 +411,32 @@ fn drop_mismatched_optional_rungs(
             "correct `with`, or rename the playbook if it replaces a built-in one by accident";
         sink.add_help(&codes::DEAD_RUNG, &places.rungs.remove(index).playbook, message, help);
         response.ladder.remove(index);
+    }
+}
+
+/// Checks that each diagnostic rung only reads. Its playbook must also be unique among them, because an incident
+/// remembers its diagnostics by playbook.
+fn check_diagnostic_rungs(
+    response: &Response,
+    places: &ResponseSpans,
+    playbooks: &BTreeMap<PlaybookName, Arc<Playbook>>,
+    sink: &mut DiagnosticSink<'_>,
+) {
+    let mut seen = BTreeSet::new();
+    let rungs = response.ladder.iter().zip(&places.rungs);
+    for (rung, place) in rungs.filter(|(rung, _)| rung.is_diagnostic) {
+        let name = &rung.playbook;
+        if !seen.insert(name) {
+            let message =
+                format!("{name} is already a diagnostic rung, and runs only once per incident");
+            let help = "write one playbook that calls it twice";
+            sink.add_help(&codes::BAD_DIAGNOSTIC, &place.playbook, message, help);
+        } else if let Some(why) = playbooks.get(name).and_then(|one| unsuitable_reason(one)) {
+            let message = format!("{name} cannot be a diagnostic: {why}");
+            let help = "a diagnostic must only read; remove `diagnostic`, or declare `changes: nothing` for a \
+                        command or request that changes nothing";
+            sink.add_help(&codes::BAD_DIAGNOSTIC, &place.playbook, message, help);
+        }
     }
 }
 

@@ -203,7 +203,7 @@ impl<'d> RungChange<'d> {
     ) -> Option<Vec<&'r mut Rung>> {
         let mut rungs: Vec<_> = ladder.iter_mut().collect();
         if let Some(node) = self.rung {
-            rungs.retain(|rung| !rung.is_optional);
+            rungs.retain(|rung| !rung.is_optional && !rung.is_diagnostic);
             let number = count(node, &(1..=u32::try_from(rungs.len()).ok()?), sink)?;
             rungs = vec![rungs.swap_remove(number as usize - 1)];
         }
@@ -236,8 +236,21 @@ impl<'d> RungChange<'d> {
             return sink.add_help(&codes::UNASKED_DESTROYS, &node.span, message, help);
         }
         let is_named = self.playbook.is_some();
+        if is_named
+            && mode == Some(Mode::Propose)
+            && rungs.iter().all(|rung| rung.is_diagnostic)
+            && !rungs.is_empty()
+        {
+            let message = "a diagnostic rung never requests approval";
+            let help = "use `mode: observe` to turn it off";
+            return sink.add_help(&codes::BAD_DIAGNOSTIC, &node.span, message, help);
+        }
         for rung in rungs {
-            if is_named || !rung.is_optional || !is_auto {
+            if rung.is_diagnostic {
+                if is_named && mode == Some(Mode::Observe) {
+                    rung.mode = mode;
+                }
+            } else if is_named || !rung.is_optional || !is_auto {
                 // A destructive optional rung falls back to the cluster's mode, which may still request approval.
                 rung.mode = if is_auto && destroys(rung) { None } else { mode };
             }

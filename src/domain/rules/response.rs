@@ -16,6 +16,7 @@ use crate::{
 };
 
 mod definitions;
+pub(in crate::rules) mod diagnostic;
 pub mod parse;
 
 /// The component that a response repairs. It determines which verdict is used, what cancels a run, and which guards
@@ -155,14 +156,14 @@ impl Response {
         self.signals.values().flatten().any(|matchers| matchers.allows("alertname", alertname))
     }
 
-    /// The first rung in the range `rungs` whose condition holds, and its index.
+    /// The first rung in the range `rungs` whose condition holds, and its index. Diagnostic rungs are left out.
     pub fn first_eligible_rung(
         &self,
         rungs: Range<usize>,
         known: &dyn Variables,
     ) -> Option<(usize, &Rung)> {
         let mut rungs = self.ladder.iter().enumerate().skip(rungs.start).take(rungs.len());
-        rungs.find(|(_, rung)| rung.applies(known))
+        rungs.find(|(_, rung)| !rung.is_diagnostic && rung.applies(known))
     }
 
     /// The names of the signals that an alert with these labels matches.
@@ -326,6 +327,9 @@ pub struct Rung {
     /// does not change what an existing override means.
     #[doc(hidden)]
     pub is_optional: bool,
+    /// Whether the rung only collects information. It runs once per incident, and is not part of any attempt.
+    #[doc(hidden)]
+    pub is_diagnostic: bool,
     /// The playbook's parameters.
     pub with: BTreeMap<String, Arg>,
     /// The named expressions that `when` and `with` can use, in order (`let` in YAML).
@@ -354,9 +358,9 @@ impl Rung {
     }
 
     /// Whether `when` is true or omitted, and the platform has the capabilities that the playbook needs. An optional
-    /// rung never applies in `observe` mode, in which it would block the rest of the ladder.
+    /// or diagnostic rung never applies if its own mode is `observe`, in which it would block the rest of the ladder.
     pub(crate) fn applies(&self, known: &dyn Variables) -> bool {
-        if self.is_optional && self.mode == Some(Mode::Observe) {
+        if (self.is_optional || self.is_diagnostic) && self.mode == Some(Mode::Observe) {
             return false;
         }
         if !self.missing_capabilities(known).is_empty() {

@@ -18,6 +18,7 @@
 //! | [`resume`] | The steps that `quorate resume` retries |
 //! | [`summary`] | The compact form of a finished run |
 //! | [`forecast`] | The estimated duration after approval |
+//! | `transcript` | The output of a diagnostic, as text |
 //! | [`values`] | The run's variables in expressions |
 
 #[doc(hidden)]
@@ -41,6 +42,7 @@ pub mod state;
 pub(crate) mod stop;
 pub mod summary;
 pub mod todo;
+pub(crate) mod transcript;
 pub mod values;
 
 #[cfg(test)]

@@ -179,7 +179,11 @@ impl RecordReporter {
                 tracing::info!(incident.id = %id, run.id = %run, cluster = %cluster,
                     playbook = %playbook, mode = mode.label(), "starting playbook");
             }
-            IncidentEvent::RungEnded { .. } => {}
+            IncidentEvent::DiagnosticStarted { run, playbook, .. } => {
+                tracing::info!(incident.id = %id, run.id = %run, cluster = %cluster,
+                    playbook = %playbook, "starting diagnostic");
+            }
+            IncidentEvent::RungEnded { .. } | IncidentEvent::DiagnosticEnded { .. } => {}
             IncidentEvent::IncidentClosed { outcome, why } => {
                 let incident = cell.state.incidents.get(&id);
                 if let Some(incident) = incident {

@@ -155,7 +155,8 @@ pub(crate) fn notices_for_records(
     let notice = |about, (reason, is_warning), note| Notice { about, reason, note, is_warning, at };
     let told = records.iter().filter_map(|record| match record {
         Record::Run(record) => {
-            let run = cell.state.runs.get(&record.run)?;
+            let run =
+                cell.state.runs.get(&record.run).filter(|run| !cell.state.is_diagnostic(run))?;
             let (what, note) = run_notice(run, record)?;
             Some(notice(on(repaired_node(cell, run))?, what, note))
         }

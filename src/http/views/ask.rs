@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::LossBounds;
+use super::{IncidentDiagnosticView, LossBounds};
 use quorate_domain::{
     base::{
         id::{MemberName, PlaybookName, RunId},
@@ -121,6 +121,9 @@ pub struct ApprovalRequestView {
     /// The last three denials for the same subject, newest first. Set like `no_return_at`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub earlier_denials: Vec<DenialView>,
+    /// The results of the incident's diagnostic rungs, oldest first. Set like `no_return_at`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub diagnostics: Vec<IncidentDiagnosticView>,
     /// When the request expires.
     #[schema(value_type = String, format = DateTime)]
     pub until: Time,
@@ -148,6 +151,7 @@ impl ApprovalRequestView {
             takes: None,
             takes_seconds: None,
             earlier_denials: Vec::new(),
+            diagnostics: Vec::new(),
             until: ask.until,
         }
     }
@@ -178,13 +182,16 @@ impl ApprovalRequestView {
         self
     }
 
-    pub(super) fn with_forecast_and_denials(self, cell: &Cell, run: &Run) -> Self {
+    pub(super) fn with_forecast_and_history(self, cell: &Cell, run: &Run) -> Self {
         if !self.open {
             return self;
         }
         let found = forecast(run, cell.state.runs.values(), cell.state.routines.values());
         let denials = cell.earlier_denials(run).filter_map(DenialView::from_run);
+        let incident = run.incident.and_then(|id| cell.state.incidents.get(&id));
+        let diagnostics = incident.into_iter().flat_map(|one| &one.diagnostics);
         Self {
+            diagnostics: diagnostics.map(IncidentDiagnosticView::detailed).collect(),
             earlier_denials: denials.take(DENIALS_MAX).collect(),
             no_return_at: command_preview::point_of_no_return_index(&run.plan, &self.commands),
             takes: Some(found.text),

@@ -125,7 +125,7 @@ impl WhyView {
         let incident = run.incident.and_then(|id| cell.state.incidents.get(&id));
         if let Some(incident) = incident {
             let mut view = Self::of_incident(state, id, cell, incident);
-            view.runs.retain(|other| other.id == run.id);
+            view.runs = vec![RunView::detailed_with_transfers(state, cell, run)];
             view.losses.retain(|loss| loss.run == run.id);
             return view;
         }

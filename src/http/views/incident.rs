@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{QueueEntryView, labels_to_map};
+use super::{IncidentDiagnosticView, QueueEntryView, labels_to_map};
 use quorate_domain::{
     base::{
         id::{ClusterName, IncidentId, PlaybookName, ResponseName, RunId},
@@ -61,8 +61,11 @@ pub struct IncidentView {
     /// When the running grace period ends.
     #[schema(value_type = Option<String>, format = DateTime)]
     pub grace_until: Option<Time>,
-    /// Its runs.
+    /// Its runs, except those of diagnostic rungs.
     pub runs: Vec<RunLink>,
+    /// The results of its diagnostic rungs, oldest first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub diagnostics: Vec<IncidentDiagnosticView>,
     /// The labels of the alert that opened it. Omitted in lists.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub alert: BTreeMap<String, String>,
@@ -185,6 +188,7 @@ impl IncidentView {
                     },
                 })
                 .collect(),
+            diagnostics: incident.diagnostics.iter().map(IncidentDiagnosticView::summary).collect(),
             alert: BTreeMap::new(),
             signals: Vec::new(),
             timeline: Vec::new(),
@@ -198,9 +202,11 @@ impl IncidentView {
         self.phase == "pending" && reason == Some("grace") && self.grace_until.is_none()
     }
 
-    /// The full view, including the opening alert, the signals and the timeline.
+    /// The full view, including the opening alert, the signals, the timeline and the output of diagnostics.
     pub fn detailed(now: Time, cell: &Cell, incident: &Incident) -> Self {
         let mut view = Self::summary(cell, incident);
+        view.diagnostics =
+            incident.diagnostics.iter().map(IncidentDiagnosticView::detailed).collect();
         view.alert = labels_to_map(&incident.alert);
         let line = |(at, text): &(Time, String)| TimelineEntryView { at: *at, text: text.clone() };
         view.timeline = incident.timeline.iter().map(line).collect();

@@ -7,6 +7,7 @@ pub mod advice;
 mod ask;
 mod chain;
 mod cluster;
+mod diagnostic;
 mod doctor;
 #[doc(hidden)]
 pub mod draft;
@@ -41,6 +42,7 @@ pub use self::{
         AttestationView, ClusterView, LastLeaderObservation, ManualRecoveryView, MemberView,
         PauseView, ReadingView, RecoveryCheckView,
     },
+    diagnostic::IncidentDiagnosticView,
     doctor::{DoctorView, PreflightCheckView},
     health::HealthView,
     incident::{DecisionView, IncidentView, RunLink, SignalView, TimelineEntryView},

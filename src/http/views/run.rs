@@ -327,7 +327,7 @@ impl RunView {
         let mut view = Self::with_locks_and_queue(cell, run);
         view.waits = cell.describe_host_wait(run);
         view.ask = view.ask.map(|ask| {
-            ask.with_forecast_and_denials(cell, run).with_disruption_warning(cell, run, now)
+            ask.with_forecast_and_history(cell, run).with_disruption_warning(cell, run, now)
         });
         view.kept = RetainedDataView::for_run(cell, run.id, now);
         let left = cell.remaining_manual_work(run, now).into_iter();

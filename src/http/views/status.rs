@@ -47,9 +47,12 @@ pub(crate) fn incident_status(incident: &IncidentView) -> String {
     format!("Closed: the incident ended without a repair ({cause}).")
 }
 
-/// The incident's place in the queue, or else its decision.
+/// The incident's running diagnostic, or its place in the queue, or else its decision.
 #[doc(hidden)]
 pub fn current_decision_status(incident: &IncidentView) -> Option<String> {
+    if let Some(open) = incident.diagnostics.iter().find(|one| one.outcome.is_none()) {
+        return Some(format!("In progress: the diagnostic {} is running.", open.playbook));
+    }
     let queued = incident.queue.as_ref().map(QueueEntryView::describe);
     queued.or_else(|| incident.decision.as_ref().map(decision_status))
 }

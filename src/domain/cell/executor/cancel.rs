@@ -96,7 +96,7 @@ impl Cell {
             let is_read_only = run.plan.is_routine() && !run.plan.is_scheduled_upkeep();
             is_harmless && (is_read_only || run.has_changed(ChangeScope::affects_cluster))
         };
-        if continues {
+        if continues || self.state.is_diagnostic(run) {
             format!("{name} continues during the pause. You can stop it separately.")
         } else if is_harmless {
             format!("The pause cancels {name} before it changes the cluster.")
@@ -112,7 +112,11 @@ impl CellDraft {
     /// Cancels the runs that the last etcd probe shows to be needless or in the way.
     pub(in crate::cell) fn cancel_needless_runs(&mut self) {
         for id in self.active_run_ids() {
-            self.executor(id).cancel_if_recovered_or_preempted();
+            // A diagnostic holds no lock and changes nothing, so it may finish.
+            let state = &self.cell.state;
+            if !state.runs.get(&id).is_some_and(|run| state.is_diagnostic(run)) {
+                self.executor(id).cancel_if_recovered_or_preempted();
+            }
         }
         let work = self.cell.state.open_run().and_then(|run| self.cell.driving.runs.get(&run.id));
         self.cell.sight.needless = work.map_or(0, |work| work.needless);

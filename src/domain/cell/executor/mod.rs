@@ -104,6 +104,7 @@ impl CellDraft {
             executor.take_turns();
             executor.update_stall_timer();
         }
+        self.incident_handler().abandon_parked_diagnostics();
     }
 }
 

@@ -3,7 +3,7 @@
 //! No repair starts during a window, and a run before its point of no return is cancelled even if it was approved. A
 //! pending approval request is withdrawn, because its evidence predates the maintenance. An etcd run that destroys
 //! nothing and has already made a change continues, as finishing is its quickest way out. Scheduled playbooks that
-//! change nothing are not affected.
+//! change nothing are not affected, and a diagnostic that has started may finish.
 
 use crate::{
     base::{text, time::Time},
@@ -49,7 +49,8 @@ impl Cell {
         now: Time,
     ) -> Option<String> {
         let until = self.maintenance_end(run.plan.overridden_maintenance_end(), now)?;
-        let is_read_only = run.plan.is_routine() && !run.plan.is_scheduled_upkeep();
+        let is_read_only = (run.plan.is_routine() && !run.plan.is_scheduled_upkeep())
+            || self.state.is_diagnostic(run);
         let may_turn = run.past_return.is_none() && run.unwind.is_none() && !is_read_only;
         let goes_on = if self.subject_of_run(run).about.is_of_kubernetes() {
             self.has_called_hook(run) // As for a pause.

@@ -35,6 +35,7 @@ use crate::{
     incident::{
         Incident,
         backoff::Ledger,
+        correlation::Signal,
         decision::{self, Conflict, Decision, DecisionAction, Facts, GraceFacts, Reason},
         guard::Guard,
     },
@@ -79,21 +80,11 @@ pub(super) fn decision_with_conflict(
     let observed = rung.as_ref().filter(|(_, rung)| rung.mode == Some(Mode::Observe));
     let ledger = cell.state.ledgers.get(subject).cloned().unwrap_or_default();
     let facts = Facts {
-        now,
-        ever_healthy: domain_of(response.about).ever_healthy(cell),
-        blind: cell.last_observation().and_then(|look| look.judgement.blind.as_deref()),
-        paused: pause_message(cell, now, None),
-        maintenance: cell.maintenance_end(None, now),
-        silenced: signals.iter().any(|s| s.silenced > 0) && signals.iter().all(|s| s.firing == 0),
-        inhibited: inhibition_reason(cell, &subject.response, now),
-        grace: grace_facts(cell, incident, response, &bindings, now),
         has_rung: rung.is_some(),
         rung_from: rung
             .as_ref()
             .map_or(now, |(_, rung)| incident.confirmed_at.unwrap_or(now).after(rung.after)),
         conflict,
-        ledger: &ledger,
-        guards: &response.guards,
         declared: playbook.map_or_else(Vec::new, |playbook| {
             let params = params.unwrap_or_default();
             let destroyed = playbook.members_at_risk(&params);
@@ -113,6 +104,14 @@ pub(super) fn decision_with_conflict(
         )
         .filter(|_| !playbook.is_some_and(|playbook| playbook.only_reads()))
         .or_else(|| observed.map(|(_, rung)| rung.playbook.to_string())),
+        ..incident_facts(
+            cell,
+            incident,
+            response,
+            (signals.as_slice(), &bindings),
+            (&ledger, &response.guards),
+            now,
+        )
     };
     let mut decision = decision::decide(&facts);
     let remaining = response.ladder.get(incident.rung..).unwrap_or_default();
@@ -122,6 +121,70 @@ pub(super) fn decision_with_conflict(
         decision.text = format!("{} {note}", decision.text);
     }
     (rung, decision)
+}
+
+/// The facts about an incident that hold for any of its rungs.
+fn incident_facts<'a>(
+    cell: &'a Cell,
+    incident: &Incident,
+    response: &Response,
+    (signals, bindings): (&[Signal], &Bindings),
+    (ledger, guards): (&'a Ledger, &'a Guards),
+    now: Time,
+) -> Facts<'a> {
+    Facts {
+        now,
+        ever_healthy: domain_of(response.about).ever_healthy(cell),
+        blind: cell.last_observation().and_then(|look| look.judgement.blind.as_deref()),
+        paused: pause_message(cell, now, None),
+        maintenance: cell.maintenance_end(None, now),
+        silenced: signals.iter().any(|s| s.silenced > 0) && signals.iter().all(|s| s.firing == 0),
+        inhibited: inhibition_reason(cell, &incident.subject.response, now),
+        grace: grace_facts(cell, incident, response, bindings, now),
+        has_rung: true,
+        rung_from: now,
+        conflict: None,
+        ledger,
+        guards,
+        declared: Vec::new(),
+        observes: None,
+    }
+}
+
+/// The diagnostic rung that an incident should run now, and its index: the first that applies, has not run yet and
+/// precedes the next repair. It obeys the guards on the cluster's state and on the evidence, but no limit on attempts.
+pub(super) fn due_diagnostic<'r>(
+    cell: &Cell,
+    id: IncidentId,
+    response: &'r Response,
+    now: Time,
+) -> Option<(usize, &'r Rung)> {
+    let incident = cell.state.incidents.get(&id)?;
+    let confirmed_at = incident.confirmed_at?;
+    let is_pending = |rung: &Rung| {
+        rung.is_diagnostic
+            && confirmed_at.after(rung.after) <= now
+            && incident.diagnostics.iter().all(|one| one.playbook != rung.playbook)
+    };
+    if !response.ladder.iter().any(is_pending) {
+        return None;
+    }
+    let signals = subject_signals(cell, &incident.subject, response, now);
+    let bindings = response_bindings(cell, &incident.subject, &signals, now);
+    let repair = response.first_eligible_rung(incident.rung..response.ladder.len(), &bindings);
+    let before_repair = repair.map_or(response.ladder.len(), |(index, _)| index);
+    let mut rungs = response.ladder.iter().enumerate().take(before_repair);
+    let due = rungs.find(|(_, rung)| is_pending(rung) && rung.applies(&bindings))?;
+    let (ledger, limits) = (Ledger::default(), decision::no_guards());
+    let facts = incident_facts(
+        cell,
+        incident,
+        response,
+        (signals.as_slice(), &bindings),
+        (&ledger, &limits),
+        now,
+    );
+    (decision::decide(&facts).action == DecisionAction::Run).then_some(due)
 }
 
 /// A run that keeps every new repair from starting: another server's, or a parked one during a quorum loss.

@@ -64,6 +64,9 @@ impl IncidentHandler<'_> {
     /// it or records why it waits. `arrived` is the arrival time of the alert that triggered this, if any.
     pub(in crate::cell) fn decide(&mut self, id: IncidentId, arrived: Option<Time>) {
         let Some(response) = self.response_awaiting_decision(id) else { return };
+        if self.queue_diagnostic(id, &response) {
+            return;
+        }
         self.draft.arrivals.extend(arrived.map(|at| (id, at)));
         let (mut rung, mut decision) = self.decision_for(id, &response);
         let is_over = decision.reason == Some(Reason::NoPlaybook)
@@ -92,10 +95,12 @@ impl IncidentHandler<'_> {
         self.append_decision(id, &response, &decision);
     }
 
-    /// The response of an open incident that has no open run.
+    /// The response of an open incident that has no open run or diagnostic.
     fn response_awaiting_decision(&self, id: IncidentId) -> Option<Arc<Response>> {
-        let incident =
-            self.draft.incident(id).filter(|one| one.closed.is_none() && !one.is_repairing())?;
+        let incident = self
+            .draft
+            .incident(id)
+            .filter(|one| one.closed.is_none() && !one.is_repairing() && !one.is_diagnosing())?;
         self.draft.cell.response(incident.subject.response.as_str()).cloned()
     }
 
@@ -107,6 +112,9 @@ impl IncidentHandler<'_> {
         scope: &RunScope,
     ) -> bool {
         let Some(response) = self.response_awaiting_decision(id) else { return false };
+        if self.dispatch_diagnostic(id, &response) {
+            return true;
+        }
         let (rung, decision) = self.decision_for(id, &response);
         let Some((index, rung)) = rung.filter(|_| decision.action == DecisionAction::Run) else {
             return false;
@@ -255,7 +263,7 @@ impl IncidentHandler<'_> {
     }
 
     /// Resolves a rung into the subject and plan of its run. An `Err` says why that failed.
-    fn plan_rung<'r>(
+    pub(super) fn plan_rung<'r>(
         &self,
         id: IncidentId,
         response: &'r Arc<Response>,
@@ -289,7 +297,7 @@ impl IncidentHandler<'_> {
     }
 
     /// Journals the start of a run. The executor begins it in the same call of `Cell::step`.
-    fn dispatch_run(
+    pub(super) fn dispatch_run(
         &mut self,
         id: IncidentId,
         response: &Response,
@@ -298,7 +306,12 @@ impl IncidentHandler<'_> {
     ) {
         let run = RunId(self.draft.cell.ids.next_id(self.draft.now));
         let playbook = rung.playbook.clone();
-        self.write_incident_event(id, IncidentEvent::Dispatched { run, playbook, rung: index });
+        let dispatched = if rung.is_diagnostic {
+            IncidentEvent::DiagnosticStarted { run, playbook, rung: index }
+        } else {
+            IncidentEvent::Dispatched { run, playbook, rung: index }
+        };
+        self.write_incident_event(id, dispatched);
         let mode = self.rung_mode(rung, &plan);
         let event = RunEvent::RunStarted {
             incident: Some(id),
@@ -330,13 +343,20 @@ impl IncidentHandler<'_> {
         if ended.plan.is_routine() {
             return;
         }
+        if self.draft.cell.state.is_diagnostic(ended) {
+            return self.attach_diagnostic_output(run, outcome);
+        }
         if ended.incident.is_none() {
             // A manual run counts as an attempt of its response, so cooldown and backoff apply. One that failed before
-            // any change does not count.
+            // any change does not count, and nor does one of the response's diagnostics.
             if outcome == Outcome::Undone && !ended.has_changed(ChangeScope::affects_cluster) {
                 return;
             }
-            let subject = self.draft.cell.subject_of_run(ended).subject;
+            let aim = self.draft.cell.subject_of_run(ended);
+            if aim.has_diagnostic_rung(&ended.plan) {
+                return;
+            }
+            let subject = aim.subject;
             if let Some(attempt) = self.attempt_record(&subject, run, outcome) {
                 self.draft.apply_record(attempt);
             }

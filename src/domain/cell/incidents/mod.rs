@@ -3,6 +3,7 @@
 mod alerts;
 pub(super) mod decide;
 mod denials;
+mod diagnostics;
 mod lifecycle;
 pub(super) mod outages;
 mod parked_runs;

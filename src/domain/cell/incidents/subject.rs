@@ -59,6 +59,12 @@ impl<'c> RunSubject<'c> {
         rungs.any(|rung| rung.playbook == plan.playbook && rung.mode == Some(mode))
     }
 
+    /// Whether the response uses this playbook as a diagnostic.
+    pub(in crate::cell) fn has_diagnostic_rung(&self, plan: &Plan) -> bool {
+        let mut rungs = self.response.iter().flat_map(|response| &response.ladder);
+        rungs.any(|rung| rung.playbook == plan.playbook && rung.is_diagnostic)
+    }
+
     /// The guards specific to the kind of subject, such as etcd or a node. If `by_person` is true, omits the guards
     /// that are left to the operator who approves the run.
     pub(in crate::cell) fn fault_domain_guards(&self, cell: &Cell, by_person: bool) -> Vec<Guard> {

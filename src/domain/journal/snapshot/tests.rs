@@ -49,6 +49,31 @@ fn discovered_members_survive_a_snapshot() {
 }
 
 #[test]
+fn diagnostics_survive_a_snapshot_without_output() {
+    let opened = include_str!("../../../../tests/fixtures/journal/v1/incident_opened.json");
+    let started = include_str!("../../../../tests/fixtures/journal/v3/diagnostic_started.json");
+    let ended = include_str!("../../../../tests/fixtures/journal/v3/diagnostic_ended.json");
+    let closed = r#"{"incident":"inc_01a1fd77-06ef-74b3-8f59-580b4a65150a","event":"incident_closed","outcome":"deleted"}"#;
+    let mut state = ClusterState::default();
+    for (kind, records, summaries) in [
+        ("incident_opened", opened, 0),
+        ("diagnostic_started", started, 0),
+        ("incident_closed", closed, 0),
+        ("diagnostic_ended", ended, 1),
+    ] {
+        for body in records.lines() {
+            state.apply(&Record::decode(kind, 3, body).unwrap(), Time(0)).unwrap();
+        }
+        assert_eq!(Snapshot::capture(&state, Time(0)).incidents.len(), summaries, "{kind}");
+    }
+    let bytes = Snapshot::capture(&state, Time(0)).encode().unwrap();
+    let snapshot = Snapshot::decode(&bytes).unwrap();
+    let diagnostics = snapshot.incidents[0].diagnostics.iter();
+    let kept: Vec<_> = diagnostics.map(|one| (one.run.is_some(), one.output.len())).collect();
+    assert_eq!(kept, [(true, 0), (false, 0)]);
+}
+
+#[test]
 fn invalid_or_newer_snapshot_is_rejected() {
     for text in ["", "{}", "[1]", r#"{"ver":1}"#, "\u{0}\u{0}"] {
         let refused = Snapshot::decode(text.as_bytes());

@@ -405,6 +405,12 @@ fn parse_rung(
     let (written, words) = (fields.get("mode"), [Mode::Propose, Mode::Auto].map(Mode::label));
     let mode = written.and_then(|node| read_keyword(node, &words, sink)).and_then(Mode::parse);
     let is_optional = fields.get("optional").and_then(|node| boolean(node, sink)).unwrap_or(false);
+    let is_diagnostic =
+        fields.get("diagnostic").and_then(|node| boolean(node, sink)).unwrap_or(false);
+    if let Some(node) = written.filter(|_| is_diagnostic) {
+        let message = "a diagnostic rung never requests approval, so it cannot set `mode`";
+        sink.add_help(&codes::BAD_DIAGNOSTIC, &node.span, message, "remove `mode`");
+    }
     let with = fields.get("with");
     fields.finish(sink);
     let playbook = playbook?;
@@ -431,8 +437,9 @@ fn parse_rung(
         playbook,
         after,
         when,
-        mode,
+        mode: if is_diagnostic { Some(Mode::Auto) } else { mode },
         is_optional,
+        is_diagnostic,
         with: params,
         definitions,
         needs: Vec::new(),

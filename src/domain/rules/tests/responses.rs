@@ -2,8 +2,12 @@
 
 use std::time::Duration;
 
-use super::{assert_load_problems, playbooks::playbook_with_steps};
-use crate::{alert::labels::Labels, rules::response::Role};
+use super::{assert_load_problems, catalogue, playbooks::playbook_with_steps};
+use crate::{
+    alert::labels::Labels,
+    inventory::Mode,
+    rules::{Rules, load, response::Role},
+};
 
 const VALID_RESPONSE: &str = r#"apiVersion: quorate/v1
 kind: Response
@@ -111,7 +115,7 @@ fn auto_rung_must_destroy_nothing() {
     let playbook = playbook_with_steps("    - {name: look, etcd.look: {}}\n");
     let response = VALID_RESPONSE.replace("after: 3m", "after: 3m, mode: auto");
     let rules = assert_load_problems(&format!("{response}---\n{playbook}"), &[]);
-    assert_eq!(rules.responses["r"].ladder[0].mode, Some(crate::inventory::Mode::Auto));
+    assert_eq!(rules.responses["r"].ladder[0].mode, Some(Mode::Auto));
     let harmful = playbook.replace("destroys: nothing", "destroys: member\n  verify: 'true'");
     assert_load_problems(&format!("{response}---\n{harmful}"), &[("Q306", 12, 38)]);
 }
@@ -120,4 +124,82 @@ fn auto_rung_must_destroy_nothing() {
 fn an_empty_ladder_is_allowed() {
     let (head, _) = VALID_RESPONSE.split_once("  ladder:").unwrap();
     assert_load_problems(&format!("{head}  about: etcd\n  ladder: []\n"), &[]);
+}
+
+/// Loads a response whose rung has these keys, a playbook with this step, and an override with these keys, if any.
+/// Returns the rules, and each problem as its code and message.
+fn load_diagnostic(rung: &str, step: &str, change: &str) -> (Rules, Vec<String>) {
+    let response = VALID_RESPONSE.replace("after: 3m", rung);
+    let mut documents = vec![response, playbook_with_steps(&format!("    - {step}\n"))];
+    documents.extend((!change.is_empty()).then(|| {
+        format!("apiVersion: quorate/v1\nkind: Override\nmetadata: {{name: o}}\nspec: {{response: r, {change}}}\n")
+    }));
+    let (rules, found) = load(&[("a.yaml".to_owned(), documents.join("---\n"))], &catalogue());
+    (rules, found.iter().map(|one| format!("{} {}", one.id, one.message)).collect())
+}
+
+const READING_STEP: &str = "{name: s, etcd.look: {}}";
+
+#[test]
+fn diagnostic_must_only_read() {
+    for (step, fault) in [
+        ("{name: s, etcd.add: {member: m1}}", "makes changes with etcd.add"),
+        (
+            "{name: each, foreach: {in: 'etcd.voters', as: v, do: [{name: s, etcd.add: {member: m1}}]}}",
+            "makes changes with etcd.add",
+        ),
+        ("{name: s, approve: {show: [evidence]}}", "requests approval"),
+        (
+            "{name: s, etcd.look: {}, finally: [{etcd.add: {member: m1}}]}",
+            "has `undo` or `finally`",
+        ),
+    ] {
+        let (_, found) = load_diagnostic("diagnostic: true", step, "");
+        let expected = format!("Q314 p cannot be a diagnostic: its step `s` {fault}");
+        assert!(found.contains(&expected), "{found:?}");
+    }
+    assert!(load_diagnostic("diagnostic: true", READING_STEP, "").1.is_empty());
+}
+
+#[test]
+fn unsuitable_optional_diagnostic_is_dropped() {
+    let step = "{name: s, etcd.add: {member: m1}}";
+    let (rules, found) = load_diagnostic("diagnostic: true, optional: true", step, "");
+    assert!(
+        found.len() == 1 && found[0].starts_with("Q308 this optional rung is skipped"),
+        "{found:?}"
+    );
+    assert!(rules.responses["r"].ladder.is_empty());
+}
+
+#[test]
+fn diagnostic_playbook_must_be_unique() {
+    let twice = "diagnostic: true, with: {m: m1}}\n    - {playbook: p, diagnostic: true";
+    let (_, found) = load_diagnostic(twice, READING_STEP, "");
+    assert_eq!(found, ["Q314 p is already a diagnostic rung, and runs only once per incident"]);
+}
+
+#[test]
+fn diagnostic_cannot_request_approval() {
+    assert_replacement_problems(
+        "after: 3m",
+        "diagnostic: true, mode: propose",
+        &[("Q314", 12, 45)],
+    );
+    let (_, found) =
+        load_diagnostic("diagnostic: true", READING_STEP, "playbook: p, mode: propose");
+    assert_eq!(found, ["Q314 a diagnostic rung never requests approval"]);
+}
+
+#[test]
+fn override_must_name_a_diagnostic() {
+    for (change, mode) in [
+        ("mode: propose", Mode::Auto),
+        ("mode: observe", Mode::Auto),
+        ("playbook: p, mode: observe", Mode::Observe),
+    ] {
+        let (rules, found) = load_diagnostic("diagnostic: true", READING_STEP, change);
+        assert!(found.is_empty(), "{found:?}");
+        assert_eq!(rules.responses["r"].ladder[0].mode, Some(mode), "{change}");
+    }
 }

@@ -2,6 +2,7 @@
 
 mod annotations;
 mod confirmation;
+mod diagnostics;
 mod labels;
 mod runs;
 

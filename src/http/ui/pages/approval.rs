@@ -3,7 +3,7 @@
 
 use maud::{Markup, html};
 
-use super::{losses, non_empty};
+use super::{diagnostics::render_diagnostics, losses, non_empty};
 use crate::{
     auth::identity::CallerIdentity,
     ui::{
@@ -30,6 +30,7 @@ impl ApprovalCard<'_> {
             section #approval .card aria-label="Approval request" data-digest=(ask.digest) {
                 h2 { (non_empty(&run.problem).unwrap_or("Approval needed")) }
                 (self.render_summary())
+                (render_diagnostics(&ask.diagnostics))
                 p.outdated.notice.bad role="alert" hidden {
                     "The evidence has changed, so this request can no longer be approved. "
                     a href="" { "Review the new request" }

@@ -6,8 +6,8 @@ use axum::extract::{Path, State};
 use maud::{Markup, html};
 
 use super::{
-    PageResult, alerts, attention, load_explanation, members, nodes, not_found, outages, run,
-    runbooks,
+    PageResult, alerts, attention, diagnostics::render_diagnostics, load_explanation, members,
+    nodes, not_found, outages, run, runbooks,
 };
 use crate::{
     ApiState,
@@ -59,6 +59,7 @@ pub(super) async fn page(
             div.stack {
                 (render_grace_period(&cell, incident))
                 @if let Some(outage) = why.outage() { (outages::outage_card(outage)) }
+                @if !incident.diagnostics.is_empty() { (card("Diagnostics", render_diagnostics(&incident.diagnostics))) }
                 (render_timeline(&why, incident))
                 (run::runs_card(&why.runs, now))
                 (render_next_steps(&why.next))

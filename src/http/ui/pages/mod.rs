@@ -6,6 +6,7 @@ mod attention;
 mod audit;
 mod cluster;
 mod condition;
+mod diagnostics;
 mod doctor;
 mod fleet;
 mod incident;

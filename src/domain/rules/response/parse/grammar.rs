@@ -124,6 +124,8 @@ fn rung_keys() -> Vec<KeySchema> {
             `with` can use. Each can use those above it. A name is unknown if its expression is."),
         optional_key("optional", ValueSchema::Bool, "Whether the ladder continues if this rung's approval request is denied or expires. \
             An override must name the rung's playbook to remove its approval, and `rung` does not count it.").with_default(false),
+        optional_key("diagnostic", ValueSchema::Bool, "Whether this rung only collects information. Its playbook must only read. It runs \
+            once per incident, without approval, and counts as no attempt. Its output is attached to the incident.").with_default(false),
         optional_key("when", ValueSchema::Condition, "The rung is skipped if this condition is false or unknown."),
         optional_key("mode", ValueSchema::one_of_strings(&[Mode::Propose, Mode::Auto].map(Mode::label)), "Replaces the cluster's mode. \
             `propose` always requests approval. `auto` does not, and is only for playbooks that destroy nothing."),
