@@ -1,5 +1,6 @@
 //! Notifications reach operators without blocking a run.
 
+mod diagnostics;
 mod operators;
 mod outages;
 

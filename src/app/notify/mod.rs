@@ -99,8 +99,9 @@ pub(super) async fn run(
                     memory.update_groups(handle.state());
                     let standing = standing::active_notifications(handle.state(), &memory, &api.heartbeats(), &mut known);
                     let standing = memory.due_notifications(standing, &unprobed, Instant::now());
-                    for (_, outbox) in &mut outboxes {
-                        outbox.set_active(&standing, Instant::now());
+                    for (channel, outbox) in &mut outboxes {
+                        let own = standing.iter().filter(|one| standing::is_for_channel(one, channel));
+                        outbox.set_active(own, Instant::now());
                     }
                 }
                 save_open_notifications(&outboxes, &mut memory);

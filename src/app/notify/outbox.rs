@@ -105,7 +105,11 @@ impl Outbox {
     }
 
     /// Replaces the set of active notifications.
-    pub(super) fn set_active(&mut self, standing: &[Notification], now: Instant) {
+    pub(super) fn set_active<'n>(
+        &mut self,
+        standing: impl IntoIterator<Item = &'n Notification>,
+        now: Instant,
+    ) {
         self.items.values_mut().for_each(|item| item.stands = false);
         for told in standing {
             let item =

@@ -25,7 +25,7 @@ use quorate_domain::{
 };
 use quorate_engine::state::EngineState;
 use quorate_http::views::{ApprovalRequestView, RunView, WhySubject, WhyView, problem, status};
-use quorate_targets::monitoring::notify::{NOTE, Notification};
+use quorate_targets::monitoring::notify::{Channel, NOTE, Notification};
 
 /// How long a condition that may be transient must last before it is reported.
 const TRANSIENT_NOTIFY_DELAY: Duration = Duration::from_mins(2);
@@ -41,6 +41,9 @@ const HEARTBEAT_TIMEOUT: Duration = Duration::from_mins(15);
 
 /// How long delivery of a playbook's message is attempted.
 const MESSAGE_DELIVERY_WINDOW: Duration = Duration::from_mins(10);
+
+/// Precedes the channel's name at the end of the key of a message that chose its channel.
+const CHANNEL_MARK: &str = "/to:";
 
 /// Returns each active condition, with how long it must last before it is sent. `known` holds the time since which a
 /// heartbeat has been expected from each cluster, and is updated here.
@@ -349,8 +352,9 @@ fn playbook_message_notifications(cell: &Cell, now: Time) -> impl Iterator<Item 
                 cell.name(),
                 row.args["text"].as_str().filter(|_| is_told)?
             );
-            let (id, command) =
-                (format!("{}/{place}", run.id), format!("quorate runs {}", run.id.short()));
+            let channel = row.args["channel"].as_str().map(|it| format!("{CHANNEL_MARK}{it}"));
+            let id = format!("{}/{place}{}", run.id, channel.unwrap_or_default());
+            let command = format!("quorate runs {}", run.id.short());
             let is_critical = row.args["severity"] == "critical";
             Some(Notification {
                 is_critical,
@@ -358,6 +362,14 @@ fn playbook_message_notifications(cell: &Cell, now: Time) -> impl Iterator<Item 
             })
         })
     })
+}
+
+/// Whether a notification goes to this channel. Only a playbook's message can be limited to one.
+pub(super) fn is_for_channel(notification: &Notification, channel: &Channel) -> bool {
+    // The mark can also occur in a loop item of the step's path, where more than a word follows it.
+    let chosen = notification.key.rsplit_once(CHANNEL_MARK).map(|(_, name)| name);
+    let chosen = chosen.filter(|name| name.chars().all(|c| c.is_ascii_lowercase()));
+    notification.kind != NOTE || chosen.is_none_or(|name| name == channel.label())
 }
 
 /// The action calls that a run has started, including `undo` and `finally` entries, each with its path.

@@ -18,6 +18,7 @@ pub(super) struct NotifyAction(ActionSpec);
 impl NotifyAction {
     pub(super) fn new() -> Self {
         let severity = ArgType::Word(&["warning", "critical"]);
+        let channel = ArgType::Word(&["alertmanager", "webhook", "pagerduty"]);
         Self(
             ActionSpec::new(
                 "notify",
@@ -29,6 +30,7 @@ impl NotifyAction {
             .with_args(vec![
                 required_arg("text", ArgType::Text, "The notification text. Do not include secrets."),
                 optional_arg("severity", severity, "The severity: `warning` (default) or `critical`."),
+                optional_arg("channel", channel, "The only channel to send to. By default, all configured channels."),
             ])
             .affects_only_notifications()
             .sends_text_to_channels(),

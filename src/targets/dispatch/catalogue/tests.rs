@@ -105,7 +105,7 @@ const EXPECTED_SPECS: &[&str] = &[
     "kubernetes.taint(node, key, value?, effect, uid?, off?) nodes; Rerun",
     "kubernetes.uncordon(node) nodes; Rerun",
     "kubernetes.untaint(node, key, value?, effect) nodes; Rerun",
-    "notify(text, severity?) nothing; Rerun",
+    "notify(text, severity?, channel?) nothing; Rerun",
     "power.off(host) service; Rerun",
     "power.on(host) service; Rerun",
     "power.status(host) nothing; Rerun",
