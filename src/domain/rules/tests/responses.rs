@@ -162,6 +162,14 @@ fn diagnostic_must_only_read() {
 }
 
 #[test]
+fn diagnostic_must_destroy_nothing() {
+    let response = VALID_RESPONSE.replace("after: 3m", "diagnostic: true");
+    let playbook = playbook_with_steps("    - {name: look, etcd.look: {}}\n");
+    let harmful = playbook.replace("destroys: nothing", "destroys: member\n  verify: 'true'");
+    assert_load_problems(&format!("{response}---\n{harmful}"), &[("Q314", 12, 18)]);
+}
+
+#[test]
 fn unsuitable_optional_diagnostic_is_dropped() {
     let step = "{name: s, etcd.add: {member: m1}}";
     let (rules, found) = load_diagnostic("diagnostic: true, optional: true", step, "");

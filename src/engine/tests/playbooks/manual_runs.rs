@@ -278,3 +278,12 @@ async fn inapplicable_playbook_fails_without_changes() {
         assert_eq!(bed.target.effects(), []);
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn manual_diagnostic_is_no_attempt() {
+    let bed =
+        EngineHarness::start_probed(three_member_cluster(), HarnessConfig::new(Mode::Auto)).await;
+    start_manual_run(&bed, "etcd-compare-disks", &[]).await.unwrap();
+    assert_eq!(bed.wait_until_finished_or_parked(60).await.state(), "succeeded");
+    assert!(bed.read_cluster_state(|state| state.ledgers.is_empty()).await);
+}

@@ -93,7 +93,8 @@ async fn check_yaml_block(text: &str) -> Result<(), String> {
     }
     let dir = tempfile::tempdir().unwrap();
     let own = dir.path().join("block.yaml");
-    let part: Value = serde_yaml::from_str(text).map_err(|error| error.to_string())?;
+    let first_document = text.split_once("\n---\n").map_or(text, |(first, _)| first);
+    let part: Value = serde_yaml::from_str(first_document).map_err(|error| error.to_string())?;
     if ["units", "paths", "programs"].iter().any(|key| part.get(key).is_some()) {
         fs::write(&own, text).unwrap();
         return quorate::config::read_agent_limits(&own)
