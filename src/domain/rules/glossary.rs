@@ -201,6 +201,7 @@ pub const FUNCTIONS: &[(&str, &str)] = &[
         be a string literal."),
     ("of_member", "`hosts.of_member(name)`: the name of a member's host."),
     ("of_node", "`hosts.of_node(name)`: the name of a node's host."),
+    ("quantity_bytes", "`quantity_bytes(\"10Gi\")`: the bytes in a Kubernetes quantity, as an integer, rounded up."),
     ("quorum", "`quorum(n)`: the size of a majority of `n` voters."),
     ("replace", "`string.replace(old, new)` or `string.replace(old, new, limit)`: replaces every occurrence of a \
         substring, or the first `limit`."),

@@ -20,6 +20,7 @@ mod ops;
 mod parse;
 #[doc(hidden)]
 pub mod reply;
+mod quantity;
 pub mod stored;
 mod strings;
 pub mod template;

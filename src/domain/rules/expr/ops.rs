@@ -7,6 +7,7 @@ use super::{
     EvalError, HostLookup, Value,
     ast::Op,
     eval::Evaluator,
+    quantity,
     tree::{ExprNode, Function},
     value::{compare_values, truncate},
 };
@@ -124,6 +125,7 @@ impl Evaluator<'_, '_> {
     ) -> Result<Value, EvalError> {
         match function {
             Function::Age => self.call_age(node, args),
+            Function::QuantityBytes => call_quantity_bytes(node, args),
             Function::Quorum => call_quorum(node, args),
             Function::Size => self.call_size(node, args),
             Function::String => self.call_string(node, args),
@@ -266,6 +268,14 @@ fn eval_float_arithmetic(node: &ExprNode, op: Op, a: f64, b: f64) -> Result<Valu
             return Err(invalid_operands_error(node, op, &Value::Double(a), &Value::Double(b)));
         }
     }))
+}
+
+fn call_quantity_bytes(node: &ExprNode, args: &[Value]) -> Result<Value, EvalError> {
+    let [Value::Str(text)] = args else {
+        return Err(invalid_arguments_error(node, Function::QuantityBytes, args));
+    };
+    let wrong = || EvalError::error(&node.span, "the value is not a size such as 10Gi or 500M");
+    quantity::parse_bytes(text).map(Value::Int).ok_or_else(wrong)
 }
 
 /// The size of a majority of `n` voters.

@@ -131,6 +131,7 @@ impl LoopKind {
 #[serde(rename_all = "snake_case")]
 pub(super) enum Function {
     Age,
+    QuantityBytes,
     Quorum,
     Size,
     String,
@@ -149,6 +150,7 @@ impl Function {
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Age => "age",
+            Self::QuantityBytes => "quantity_bytes",
             Self::Quorum => "quorum",
             Self::Size => "size",
             Self::String => "string",

@@ -25,6 +25,26 @@ fn logic_operators_are_three_valued() {
 }
 
 #[test]
+fn quantities_convert_to_bytes() {
+    let refused = "! the value is not a size such as 10Gi or 500M";
+    check_cases(&[
+        ("quantity_bytes('10Gi')", "10737418240"),
+        ("quantity_bytes('1.5Ki')", "1536"),
+        ("quantity_bytes('500M')", "500000000"),
+        ("quantity_bytes('2E')", "2000000000000000000"),
+        ("quantity_bytes('12e3')", "12000"),
+        ("quantity_bytes('1024')", "1024"),
+        ("quantity_bytes('1181116006400m')", "1181116007"),
+        ("quantity_bytes('10GB')", refused),
+        ("quantity_bytes('-1Gi')", refused),
+        ("quantity_bytes('1.2.3')", refused),
+        ("quantity_bytes('Gi')", refused),
+        ("quantity_bytes('8Ei')", refused),
+        ("quantity_bytes('1e99')", refused),
+    ]);
+}
+
+#[test]
 fn unknown_takes_precedence_over_error() {
     check_cases(&[
         ("a.b == 1 || 1/0 == 1", "? a.b"),
