@@ -11,8 +11,9 @@ pub mod s3;
 pub mod sample;
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 
@@ -104,6 +105,10 @@ pub struct Cluster {
     pub kubernetes: Option<Kubernetes>,
     /// The Kubernetes cluster that runs the etcd members as pods. This entry does not repair its nodes or API servers.
     pub hosting: Option<Kubernetes>,
+    /// The namespace and name of every etcd `StatefulSet` in the inventory, if this entry has a Kubernetes API. Two
+    /// kubeconfigs may lead to the same cluster, so the list includes those of all other entries.
+    #[doc(hidden)]
+    pub managed_sets: Option<Arc<BTreeSet<(String, String)>>>,
     /// The management cluster that runs Cluster API and Argo CD, if it is a separate one.
     pub management: Option<Kubernetes>,
     /// The port on which the API server of each control plane listens, if it is configured.
@@ -506,6 +511,7 @@ impl Cluster {
             etcd: Etcd::unconfigured(),
             kubernetes: None,
             hosting: None,
+            managed_sets: None,
             management: None,
             api_port: None,
             shard: None,

@@ -46,10 +46,7 @@ pub(in crate::config) fn read(
         fields.get("prometheus").and_then(|node| endpoint::read_prometheus(node, shared, sink));
     let manager =
         fields.get("alertmanager").and_then(|node| endpoint::read_alertmanager(node, shared, sink));
-    let shard_name = fields
-        .get("shard")
-        .and_then(|node| NamingConvention::Kebab.read(node, sink))
-        .map(str::to_owned);
+    let shard_name = fields.get("shard").and_then(|node| NamingConvention::Kebab.read(node, sink));
     let words = Mode::ALL.map(Mode::label);
     let mode =
         fields.get("mode").and_then(|node| read_keyword(node, &words, sink)).and_then(Mode::parse);
@@ -77,6 +74,7 @@ pub(in crate::config) fn read(
         hosts: infrastructure.hosts.into_iter().collect(),
         kubernetes: infrastructure.kubernetes,
         hosting: infrastructure.hosting,
+        managed_sets: None,
         management: infrastructure.management,
         api_port: infrastructure.api_port,
         node_template: infrastructure.node_template.map(Box::new),
@@ -91,7 +89,7 @@ pub(in crate::config) fn read(
         schedule_windows: schedule.windows,
         maintenance: windows.unwrap_or_default(),
         probe_timeout: shared.probe_timeout,
-        shard: shard_name,
+        shard: shard_name.map(str::to_owned),
     };
     // Warn if quorate has no endpoint outside the cluster with which to test its own network. Skip the warning after an
     // error in this entry, because the invalid setting may have been such an endpoint. With only `etcd.endpoints`, no

@@ -130,6 +130,7 @@ pub(super) fn read<'t>(
             ClusterSource::File(_) => inventory.add_file(files.next()),
         }
     }
+    stateful_set::share_managed_sets(&mut inventory.clusters);
     inventory
 }
 

@@ -1,7 +1,9 @@
 //! Reads which `StatefulSet` runs the members.
 
+use std::{collections::BTreeSet, sync::Arc};
+
 use quorate_domain::{
-    inventory::{Member, Service, StatefulSet},
+    inventory::{Cluster, Member, Service, StatefulSet},
     rules::{
         codes,
         yaml::{
@@ -54,5 +56,20 @@ pub(in crate::config) fn check_members_are_pods(
         let message = format!("{} is not a pod of the StatefulSet {}", other.name, set.name);
         let help = format!("name each member after its pod, starting with {}-0", set.name);
         sink.add_help(&codes::BAD_NAME, &first_line_span(sink.text(), &listed.span), message, help);
+    }
+}
+
+/// Lists all etcd `StatefulSet`s in each entry that has a Kubernetes API, so that its actions can refuse to change them.
+pub(in crate::config) fn share_managed_sets(clusters: &mut [Arc<Cluster>]) {
+    let sets = clusters.iter().filter_map(|cluster| cluster.etcd.stateful_set());
+    let sets: BTreeSet<_> = sets.map(|set| (set.namespace.clone(), set.name.clone())).collect();
+    if sets.is_empty() {
+        return;
+    }
+    let sets = Arc::new(sets);
+    for cluster in clusters {
+        if cluster.kubernetes.is_some() || cluster.hosting.is_some() {
+            Arc::make_mut(cluster).managed_sets = Some(Arc::clone(&sets));
+        }
     }
 }

@@ -261,3 +261,23 @@ fn ten_thousand_clusters_load_in_time() {
     let took = thread_cpu_time().saturating_sub(began);
     assert!(took < Duration::from_mins(3), "{took:?}");
 }
+
+#[test]
+fn entries_know_other_etcd_statefulsets() {
+    let config = "\
+clusters:
+  - {name: apps, match: '{cluster=\"apps\"}', kubernetes: {in_cluster: true}}
+  - name: store
+    match: '{cluster=\"store\"}'
+    kubernetes: {in_cluster: true}
+    etcd:
+      layout: statefulset
+      service: {statefulset: {namespace: db, name: etcd, agent_image: quorate}}
+      data_dir: /data/etcd
+      members: [{name: etcd-0, client: 'http://127.0.0.1:2379', peer: 'http://127.0.0.1:2380'}]
+";
+    let loaded = InventoryFixture::new(&[("quorate.yaml", config)]).load();
+    let clusters = loaded.config.unwrap().clusters;
+    let sets = clusters[0].managed_sets.as_deref().unwrap();
+    assert_eq!(sets.iter().collect::<Vec<_>>(), [&("db".to_owned(), "etcd".to_owned())]);
+}

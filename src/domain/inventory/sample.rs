@@ -39,6 +39,7 @@ pub fn cluster_with_members(name: &str, members: Vec<Member>) -> Cluster {
         },
         kubernetes: None,
         hosting: None,
+        managed_sets: None,
         management: None,
         api_port: None,
         shard: None,
