@@ -83,6 +83,32 @@ mod tests {
     use super::*;
     use quorate_domain::inventory::sample;
 
+    #[test]
+    fn role_names_only_used_kinds() {
+        let playbook = "\
+apiVersion: quorate/v1
+kind: Playbook
+metadata: {name: p, description: For tests.}
+spec:
+  steps:
+    - {name: a, kubernetes.get: {kind: certificates.cert-manager.io, namespace: a, name: b}}
+    - {name: b, kubernetes.scale: {kind: deployment, namespace: a, name: b, replicas: 2}}
+    - {name: c, kubernetes.patch: {kind: configmap, namespace: a, name: b, patch: {data: {old: null}}}}
+";
+        let (rules, found) = load(&[("p.yaml".to_owned(), playbook.to_owned())], &catalogue());
+        assert!(!has_errors(&found), "{found:#?}");
+        let role = render_role(&rules, &catalogue());
+        for (group, resource, verbs) in [
+            ("cert-manager.io", "certificates", "get"),
+            ("apps", "deployments/scale", "get, patch"),
+            ("''", "configmaps", "get, patch"),
+        ] {
+            let rule = format!("[{group}]\n    resources: [{resource}]\n    verbs: [{verbs}]");
+            assert!(role.contains(&rule), "{role}");
+        }
+        assert!(!role.contains('*') && !role.contains("[deployments]"), "{role}");
+    }
+
     /// Otherwise an upgrade would fail `quorate doctor` until the role is extended for a repair that cannot run.
     #[test]
     fn fencing_permissions_need_power_control() {

@@ -152,6 +152,15 @@ pub struct RequiredRbacRule {
     pub verbs: &'static [&'static str],
 }
 
+/// Validates the value of a literal argument when a playbook is loaded. The error is a message for the user.
+#[doc(hidden)]
+pub type LiteralCheck = fn(&str) -> Result<(), String>;
+
+/// The field of an action's `before` state that holds its output, if that is known in advance. The state is journalled
+/// before the action starts, so `undo` can read this output even if the step has no result.
+#[doc(hidden)]
+pub const EARLY_OUTPUT_FIELD: &str = "output";
+
 /// The declaration of one action in the catalogue.
 ///
 /// Start with [`ActionSpec::new`] and chain the builder methods, such as [`ActionSpec::with_args`] and
@@ -231,8 +240,15 @@ pub struct ActionSpec {
     pub keeps: Option<RetainedFileKind>,
     /// The action's role in the safety checks.
     pub role: Option<crate::safety::Role>,
-    /// The Kubernetes permissions that the action may need.
+    /// The Kubernetes permissions that the action may need. In a rule for the group `*`, the group and the `*` in the
+    /// resource stand for those that a step's `kind` argument names.
     pub verbs: &'static [RequiredRbacRule],
+    /// The name of an argument that must be a literal, and the check of its value.
+    #[doc(hidden)]
+    pub literal_arg: Option<(&'static str, LiteralCheck)>,
+    /// Whether the action's change outlasts a rollback unless its step has `undo` or `finally`.
+    #[doc(hidden)]
+    pub lasts_without_undo: bool,
     /// The capabilities that the etcd members' platform must have.
     pub capabilities: &'static [PlatformCapability],
     /// The default timeout of one attempt.
@@ -285,6 +301,8 @@ impl ActionSpec {
             disrupts: false,
             keeps: None,
             verbs: &[],
+            literal_arg: None,
+            lasts_without_undo: false,
             capabilities: &[],
             timeout: if changes == ChangeScope::Nothing { READ_TIMEOUT } else { WRITE_TIMEOUT },
         }

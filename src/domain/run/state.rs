@@ -18,7 +18,7 @@ use crate::{
     },
     etcd::{probe::evidence::QuiescedMembers, recovery::loss::Loss},
     rules::{
-        action::{ChangeScope, ErrorKind, Failure},
+        action::{ChangeScope, EARLY_OUTPUT_FIELD, ErrorKind, Failure},
         expr::Value,
         playbook::model::StepKind,
     },
@@ -481,6 +481,12 @@ impl StepRun {
             at,
             order,
         }
+    }
+
+    /// The output that the step's `undo` and `finally` see. Without a result, it is the output that the action recorded
+    /// before it started, if any.
+    pub(crate) fn output_for_cleanup(&self) -> Option<&Json> {
+        self.output().or_else(|| self.before.get(EARLY_OUTPUT_FIELD))
     }
 
     /// The output of the step's action, or `None` unless the step has succeeded.

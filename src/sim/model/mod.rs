@@ -14,6 +14,7 @@ mod membership;
 mod nodes;
 mod pods;
 mod power;
+mod resources;
 mod services;
 mod upkeep;
 
@@ -22,7 +23,9 @@ use super::world::{SimClusterModel, SimMachine};
 use quorate_domain::{
     base::id::MemberName,
     rules::{
-        action::{Call, CallSuccess, ErrorKind, Failure, InterruptedCallStatus},
+        action::{
+            Call, CallSuccess, EARLY_OUTPUT_FIELD, ErrorKind, Failure, InterruptedCallStatus,
+        },
         expr::Value,
     },
 };
@@ -145,9 +148,13 @@ pub(super) const ACTION_MODELS: &[ActionModel] = &[
     probed_action("kubernetes.delete", nodes::delete_node, nodes::probe_delete),
     rerunnable_action("kubernetes.diff", |world, _| nodes::diff_manifest(world)),
     rerunnable_action("kubernetes.drain", nodes::drain),
+    rerunnable_action("kubernetes.evict", |world, _| resources::evict(world)),
     rerunnable_action("kubernetes.forget_node", nodes::forget_node),
+    rerunnable_action("kubernetes.get", |world, call| resources::get(world, call)),
+    rerunnable_action("kubernetes.logs", |world, _| resources::read_log(world)),
     rerunnable_action("kubernetes.network", |world, call| nodes::inspect_network(world, call)),
     rerunnable_action("kubernetes.node", |world, call| nodes::read_node(world, call)),
+    rerunnable_action("kubernetes.patch", |world, call| resources::change(world, call)),
     rerunnable_action("kubernetes.pause_gitops", |world, _| nodes::pause_gitops(world)),
     rerunnable_action("kubernetes.pause_healers", nodes::pause_remediation_controllers),
     rerunnable_action("kubernetes.pause_health_checks", |world, _| {
@@ -157,6 +164,8 @@ pub(super) const ACTION_MODELS: &[ActionModel] = &[
     rerunnable_action("kubernetes.resume_healers", nodes::resume_remediation_controllers),
     rerunnable_action("kubernetes.resume_health_checks", |world, _| nodes::resume_noop(world)),
     rerunnable_action("kubernetes.rollout_restart", |world, _| nodes::rollout_restart(world)),
+    rerunnable_action("kubernetes.run_job", |world, call| resources::run_job(world, call)),
+    rerunnable_action("kubernetes.scale", |world, call| resources::change(world, call)),
     rerunnable_action("kubernetes.taint", nodes::taint),
     rerunnable_action("kubernetes.uncordon", nodes::uncordon),
     rerunnable_action("kubernetes.untaint", nodes::untaint),
@@ -191,7 +200,9 @@ pub(super) fn read_before_state(world: &SimClusterModel, call: &Call) -> Value {
         machine.map(|machine| host::read_before_state(machine, call)).into_iter().flatten();
     let service = call.text("service").map(|_| services::read_before_state(world, call));
     let boot = (call.action == "host.reboot").then(|| power::read_boot_id(world, call));
-    Value::map(machine.chain(leading).chain(service.into_iter().flatten()).chain(boot))
+    let early = matches!(call.action.as_str(), "kubernetes.patch" | "kubernetes.scale")
+        .then(|| (EARLY_OUTPUT_FIELD, resources::change_output(call)));
+    Value::map(machine.chain(leading).chain(service.into_iter().flatten()).chain(boot).chain(early))
 }
 
 /// Performs a call on the model.

@@ -10,7 +10,7 @@ use quorate_domain::{
     },
 };
 
-fn require_api_server(world: &SimClusterModel) -> Result<(), Failure> {
+pub(super) fn require_api_server(world: &SimClusterModel) -> Result<(), Failure> {
     // The API server needs an etcd leader only if the model has both members and nodes. Without nodes, it belongs to a
     // separate Kubernetes cluster that hosts the members, and does not store its data in them.
     let has_store = world.order.is_empty()

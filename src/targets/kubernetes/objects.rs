@@ -1,7 +1,7 @@
 //! Reads, patches, creates and deletes single Kubernetes objects.
 //!
 //! Each request has a timeout. It is repeated only when the server throttles it, and so has not acted on it. A patch
-//! carries the UID and version that were read, so it can never change a different object.
+//! carries the UID that was read, so it can never change a different object.
 
 use std::{
     hash::{BuildHasher as _, RandomState},
@@ -224,8 +224,10 @@ impl KubeObjectClient {
     /// Sends one request. kube's typed helpers drop the response headers, and `Retry-After` with them.
     async fn send(&self, request: hyper::Request<Body>) -> kube::Result<KubeHttpReply> {
         let (head, body) = self.client.send(request).await?.into_parts();
+        // A pod's log may contain any bytes.
         let text = String::from_utf8(body.collect_bytes().await?.into());
-        let text = text.map_err(kube::Error::FromUtf8)?;
+        let text =
+            text.unwrap_or_else(|error| String::from_utf8_lossy(error.as_bytes()).into_owned());
         if !head.status.is_client_error() && !head.status.is_server_error() {
             return Ok(KubeHttpReply::Accepted(text));
         }
@@ -236,17 +238,17 @@ impl KubeObjectClient {
         Ok(KubeHttpReply::Rejected { status, retry_after: retry_after(&head.headers) })
     }
 
-    async fn request_json(
+    async fn request_text(
         &self,
-        method: Method,
+        method: &Method,
         path: &str,
         body: Option<(&str, &Json)>,
-    ) -> Result<Json, KubeRequestError> {
+    ) -> Result<String, KubeRequestError> {
         let what = format!("{method} {path}");
         let (kind, body) =
             body.map_or(("json", Vec::new()), |(kind, body)| (kind, body.to_string().into_bytes()));
         let mut waited = Duration::ZERO;
-        let text = loop {
+        loop {
             let request = hyper::Request::builder().method(method.clone()).uri(path);
             let request = request.header("content-type", format!("application/{kind}"));
             let request = request.body(Body::from(body.clone())).map_err(|error| {
@@ -260,7 +262,7 @@ impl KubeObjectClient {
                 KubeRequestError::from_no_response(&RequestFailure::timed_out(self.limit), &what)
             })?;
             let (status, delay) = match reply.map_err(|error| to_request_error(error, &what))? {
-                KubeHttpReply::Accepted(text) => break text,
+                KubeHttpReply::Accepted(text) => return Ok(text),
                 KubeHttpReply::Rejected { status, retry_after } => {
                     (status, retry_after.unwrap_or_default().max(THROTTLED_DELAY))
                 }
@@ -270,11 +272,20 @@ impl KubeObjectClient {
                 return Err(to_request_error(kube::Error::Api(status), &what));
             }
             tokio::time::sleep(delay).await;
-        };
+        }
+    }
+
+    async fn request_json(
+        &self,
+        method: Method,
+        path: &str,
+        body: Option<(&str, &Json)>,
+    ) -> Result<Json, KubeRequestError> {
+        let text = self.request_text(&method, path, body).await?;
         let read = serde_json::from_str(&text)
             .or_else(|_| serde_json::from_slice(&limit_json_depth(&text)));
         read.map_err(|error| {
-            let message = format!("{what}: cannot parse the response: {error}");
+            let message = format!("{method} {path}: cannot parse the response: {error}");
             KubeRequestError::from_local_failure(Failure::new(ErrorKind::Other, message))
         })
     }
@@ -282,6 +293,11 @@ impl KubeObjectClient {
     /// Reads an object.
     pub(super) async fn get(&self, path: &str) -> Result<Json, KubeRequestError> {
         self.request_json(Method::GET, path, None).await
+    }
+
+    /// Reads a subresource that is plain text.
+    pub(super) async fn get_text(&self, path: &str) -> Result<String, KubeRequestError> {
+        self.request_text(&Method::GET, path, None).await
     }
 
     /// Reads a short list, without pagination.
@@ -321,6 +337,16 @@ impl KubeObjectClient {
     /// Performs a server-side apply and returns the resulting object.
     pub(super) async fn apply(&self, path: &str, object: &Json) -> Result<Json, KubeRequestError> {
         self.request_json(Method::PATCH, path, Some(("apply-patch+yaml", object))).await
+    }
+
+    /// Sends one patch in a format such as `merge-patch+json`, and returns the resulting object.
+    pub(super) async fn patch(
+        &self,
+        path: &str,
+        format: &str,
+        body: &Json,
+    ) -> Result<Json, KubeRequestError> {
+        self.request_json(Method::PATCH, path, Some((format, body))).await
     }
 
     /// Deletes the object only if it has this UID.

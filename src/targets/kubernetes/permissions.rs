@@ -1,11 +1,17 @@
 //! The Kubernetes permissions that playbooks need, and whether quorate's user has them.
 
-use std::collections::BTreeSet;
+use std::{
+    collections::BTreeSet,
+    sync::{Mutex, PoisonError},
+};
 
 use futures::future::try_join_all;
 use serde_json::json;
 
-use super::objects::{KubeObjectClient, KubeRequestError, get_from_any_server};
+use super::{
+    actions::resources::kind::{NAMED_KIND, Resource},
+    objects::{KubeObjectClient, KubeRequestError, get_from_any_server},
+};
 use quorate_domain::{
     etcd::health::preflight::{Capability, Finding},
     inventory::Cluster,
@@ -27,8 +33,29 @@ pub fn needed_by_call<'c>(
     catalogue: &'c Catalogue,
 ) -> impl Iterator<Item = RequiredRbacRule> + 'c {
     catalogue.get(call.action.as_str()).into_iter().flat_map(move |spec| {
-        spec.verbs.iter().copied().filter(move |verbs| !is_for_other_kind(verbs, spec, call))
+        let rules = spec.verbs.iter().filter(move |verbs| !is_for_other_kind(verbs, spec, call));
+        rules.filter_map(move |rule| narrow_to_named_kind(rule, call))
     })
+}
+
+/// Replaces a rule's wildcards with the group and resource that the step's `kind` names. Other rules are unchanged.
+fn narrow_to_named_kind(rule: &RequiredRbacRule, call: &ActionCall) -> Option<RequiredRbacRule> {
+    if rule.group != NAMED_KIND {
+        return Some(*rule);
+    }
+    let named = Resource::parse(call.args.get("kind")?.literal_text()?).ok()?;
+    let resource = intern(&rule.resource.replace(NAMED_KIND, named.plural));
+    Some(RequiredRbacRule { group: intern(named.group), resource, ..*rule })
+}
+
+/// A permanent copy of `text`. Each distinct text is stored once, and all come from the literals of loaded playbooks.
+fn intern(text: &str) -> &'static str {
+    static TEXTS: Mutex<BTreeSet<&str>> = Mutex::new(BTreeSet::new());
+    let mut all = TEXTS.lock().unwrap_or_else(PoisonError::into_inner);
+    let known = all.get(text).copied();
+    let stored: &'static str = known.unwrap_or_else(|| &*text.to_owned().leak());
+    all.insert(stored);
+    stored
 }
 
 /// True if the step does not need this rule because an argument selects another kind of object. For example, a step

@@ -291,8 +291,11 @@ impl<'d> RunExecutor<'d> {
             (&self.draft.cell.setup.catalogue, self.draft.cell.state.runs.get(&id));
         let stays = |action: &str| catalogue.get(action).is_some_and(|row| row.stays);
         // quorate cannot know whether a user's script or request leaves changes, so it only mentions the step.
-        let is_own =
-            |action: &str| catalogue.get(action).is_some_and(|row| row.changes_by.is_some());
+        let is_own = |action: &str| {
+            catalogue
+                .get(action)
+                .is_some_and(|row| row.changes_by.is_some() || row.lasts_without_undo)
+        };
         let staying = run.and_then(|run| run.step_with_possible_effect(stays));
         if let Some(step) = staying.or_else(|| run?.step_with_permanent_effect(is_own)) {
             let cause = message.trim_end_matches('.');

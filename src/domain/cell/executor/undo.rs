@@ -257,11 +257,11 @@ impl RunExecutor<'_> {
 /// The variable `self` in a cleanup entry's expressions: the output of the step that registered the entry, and whether
 /// that step changed anything.
 fn entry_self_value(run: &Run, at: &LocatedStep<'_>) -> Value {
-    let mut fields = Vec::new();
-    if let Some(StepStatus::Done { output, changed }) =
-        run.steps.get(&at.path).map(|row| &row.stage)
-    {
-        fields.extend(at.step.kind.cleanup_output(output).map(|output| ("output", output)));
+    let row = run.steps.get(&at.path);
+    let output = row.and_then(StepRun::output_for_cleanup);
+    let output = output.and_then(|stored| at.step.kind.cleanup_output(stored));
+    let mut fields: Vec<_> = output.map(|output| ("output", output)).into_iter().collect();
+    if let Some(StepStatus::Done { changed, .. }) = row.map(|row| &row.stage) {
         fields.push(("changed", Value::Bool(*changed)));
     }
     Value::map(fields)

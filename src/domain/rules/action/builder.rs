@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{ActionSpec, ArgSpec, RequiredRbacRule, RetainedFileKind};
+use super::{ActionSpec, ArgSpec, LiteralCheck, RequiredRbacRule, RetainedFileKind};
 use crate::{inventory::platform::PlatformCapability, rules::expr::Type, safety::Role};
 
 impl ActionSpec {
@@ -59,6 +59,20 @@ impl ActionSpec {
     #[must_use]
     pub fn runs_query_in(self, argument: &'static str) -> Self {
         Self { promql_in: Some(argument), ..self }
+    }
+
+    /// Names an argument that must be a literal, so that no parameter or label can choose it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn needs_literal(self, argument: &'static str, check: LiteralCheck) -> Self {
+        Self { literal_arg: Some((argument, check)), ..self }
+    }
+
+    /// Declares that the action's change outlasts a rollback unless its step has `undo` or `finally`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn change_lasts_without_undo(self) -> Self {
+        Self { lasts_without_undo: true, ..self }
     }
 
     /// Names the output field that holds the size of a member's data, in bytes.

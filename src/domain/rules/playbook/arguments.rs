@@ -69,6 +69,15 @@ pub fn read(
             format!("`{name}` must be a literal, because it determines how the run resumes");
         sink.add(&codes::BAD_ARGUMENT, &at.span, message);
     }
+    if let Some((name, check)) = spec.literal_arg
+        && let Some((at, arg)) = node.get(name).zip(args.get(name))
+    {
+        let computed =
+            || format!("`{name}` must be a literal, so that no parameter or label can choose it");
+        if let Err(message) = arg.literal_text().ok_or_else(computed).and_then(check) {
+            sink.add(&codes::BAD_ARGUMENT, &at.span, message);
+        }
+    }
     let given = |name: &str| node.get(name).is_some();
     if let Err(message) = check_required_args(spec.name, &ActionTraits::from(spec), given) {
         let missing = spec.args.iter().find(|arg| arg.required && !given(arg.name));
@@ -141,6 +150,9 @@ fn read_argument(
         (YamlValue::Scalar(ScalarValue::Bool(flag), _), StoredArgType::Any) => {
             Some(Arg::Literal(Value::Bool(*flag)))
         }
+        (YamlValue::Scalar(ScalarValue::Float(number), _), StoredArgType::Any) => {
+            Some(Arg::Literal(Value::Double(*number)))
+        }
         (
             YamlValue::Seq(items),
             StoredArgType::List(_) | StoredArgType::Argv | StoredArgType::Any,
@@ -160,14 +172,7 @@ fn read_argument(
             Some(Arg::List(read))
         }
         (YamlValue::Map(pairs), StoredArgType::Map(_) | StoredArgType::Any) => {
-            let inner = element_shape(ty);
-            let read: Vec<_> = pairs
-                .iter()
-                .map(|(key, value)| {
-                    Some((key.name.clone(), read_argument(value, inner, schema, sink)?))
-                })
-                .collect();
-            read.into_iter().collect::<Option<_>>().map(Arg::Map)
+            read_map(pairs, element_shape(ty), schema, sink)
         }
         (_, _) => {
             let message = format!(
@@ -179,6 +184,26 @@ fn read_argument(
             None
         }
     }
+}
+
+/// Reads a map whose values have the type `inner`. A field of any type may be `null`, with which a patch removes it.
+fn read_map(
+    pairs: &[(Key, Node)],
+    inner: &StoredArgType,
+    schema: &Schema,
+    sink: &mut DiagnosticSink<'_>,
+) -> Option<Arg> {
+    let read = pairs.iter().map(|(key, value)| {
+        let arg = if value.is_null() && *inner == StoredArgType::Any {
+            Arg::Literal(Value::Null)
+        } else {
+            read_argument(value, inner, schema, sink)?
+        };
+        Some((key.name.clone(), arg))
+    });
+    // Read every field before giving up, so that all problems are reported.
+    let read: Vec<_> = read.collect();
+    read.into_iter().collect::<Option<_>>().map(Arg::Map)
 }
 
 /// Whether `word` is an absolute file path without `..`, so that no `PATH` search can select another program.

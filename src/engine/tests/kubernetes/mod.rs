@@ -9,3 +9,4 @@ mod network;
 pub(crate) mod node_runs;
 mod nodes;
 mod notices;
+mod resources;

@@ -1,10 +1,11 @@
 //! The actions on Kubernetes nodes and workloads, one file per family.
 //!
-//! Each action reads its object afresh from any API server that answers, and changes only the version that it read.
+//! Each action reads its object afresh from any API server that answers, and changes only the object that it read.
 
 pub(super) mod controllers;
 mod drain;
 pub(super) mod nodes;
+pub(super) mod resources;
 mod workloads;
 
 pub(super) use self::controllers::{
@@ -22,6 +23,12 @@ pub(crate) fn all_actions() -> Vec<Box<dyn Action>> {
         Box::new(nodes::pods_gone::AwaitPodsGone::new()),
         Box::new(drain::check::CheckDrain::new()),
         Box::new(drain::DrainNode::new()),
+        Box::new(drain::single_pod::EvictPod::new()),
+        Box::new(resources::get::GetObject::new()),
+        Box::new(resources::scale::ScaleObject::new()),
+        Box::new(resources::patch::PatchObject::new()),
+        Box::new(resources::logs::ReadPodLog::new()),
+        Box::new(resources::job::RunJob::new()),
         Box::new(workloads::rollout::RolloutRestart::new()),
         Box::new(workloads::rollout::FindNetworkDaemonSets::new()),
         Box::new(workloads::apply::DiffManifest::new()),

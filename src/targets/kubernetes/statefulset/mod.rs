@@ -26,4 +26,4 @@ pub(crate) mod status;
 mod template;
 pub(crate) mod volume;
 
-pub(super) use self::set::statefulset_api_path;
+pub(super) use self::set::{array_items, statefulset_api_path, why_not_running};

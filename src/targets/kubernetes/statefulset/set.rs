@@ -40,7 +40,7 @@ pub(super) fn ordinal_range(object: &Json) -> Range<u64> {
 }
 
 /// The items of a JSON array, or none if it is missing.
-pub(super) fn array_items(list: &Json) -> impl Iterator<Item = &Json> {
+pub(in crate::kubernetes) fn array_items(list: &Json) -> impl Iterator<Item = &Json> {
     list.as_array().into_iter().flatten()
 }
 
@@ -202,7 +202,7 @@ pub(super) fn container_status<'p>(pod: &'p Json, container: &Json) -> &'p Json 
 }
 
 /// Explains from its status why a pod is not running.
-pub(super) fn why_not_running(pod: &Json) -> String {
+pub(in crate::kubernetes) fn why_not_running(pod: &Json) -> String {
     let status = &pod["status"];
     let containers = array_items(&status["initContainerStatuses"])
         .chain(array_items(&status["containerStatuses"]));

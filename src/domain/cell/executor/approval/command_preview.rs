@@ -146,7 +146,7 @@ pub(in crate::cell) fn cleanup_entry_commands(
         args_from_json(&row.args)
     } else {
         let mut values = known_variables(run, &key.step.scope(), cell);
-        let output = run.steps.get(&key.step).and_then(StepRun::output);
+        let output = run.steps.get(&key.step).and_then(StepRun::output_for_cleanup);
         let output =
             output.and_then(|stored| run.plan.step(&key.step)?.kind.cleanup_output(stored));
         let output = output.map(|output| ("output", output));

@@ -9,6 +9,7 @@
 
 pub(super) mod check;
 mod pods;
+pub(super) mod single_pod;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -133,6 +133,12 @@ impl DrainPod {
         if self.metadata.annotations.contains_key(MIRROR_ANNOTATION) {
             return DrainDecision::Stays;
         }
+        self.eviction_decision(words)
+    }
+
+    /// Decides whether the pod may be evicted, given the `allow` values.
+    pub(super) fn eviction_decision(&self, words: &[&str]) -> DrainDecision {
+        let said = |word: &&str| words.contains(word);
         // A Terminating pod is already being deleted, so evicting it loses nothing more.
         if self.is_finished() || self.is_terminating() {
             return DrainDecision::Goes;

@@ -1,0 +1,101 @@
+//! `kubernetes.logs` reads the end of a container's log.
+
+use super::subject::{connect, invalid, pod_args, pod_path};
+use crate::{
+    dispatch::action::{Action, ActionContext, ActionFuture, optional_arg},
+    kubernetes::objects::{KubeObjectClient, validate_object_name},
+};
+use quorate_domain::rules::{
+    action::{ActionSpec, ArgType, CallSuccess, ChangeScope, Failure, OnResume, RequiredRbacRule},
+    expr::{Type, Value},
+};
+
+pub(super) const DEFAULT_LINES: i64 = 200;
+const LINES_MAX: i64 = 1000;
+/// The most bytes that the kubelet sends. It counts them from the first requested line.
+const DOWNLOAD_BYTES_MAX: usize = 4 << 20;
+/// The most bytes that are journalled, counted from the end.
+const KEPT_BYTES_MAX: usize = 16 << 10;
+
+pub(super) const READ_LOG: RequiredRbacRule =
+    RequiredRbacRule { group: "", resource: "pods/log", name: None, verbs: &["get"] };
+
+/// The `kubernetes.logs` action.
+#[derive(Debug)]
+pub(in crate::kubernetes::actions) struct ReadPodLog(ActionSpec);
+
+impl ReadPodLog {
+    pub(in crate::kubernetes::actions) fn new() -> Self {
+        let instance = "`previous` reads the log from before the container's last restart. Defaults to `current`.";
+        Self(
+            ActionSpec::new(
+                "kubernetes.logs",
+                ChangeScope::Nothing,
+                OnResume::Rerun,
+                "Reads the end of a pod's log. Up to 16 KiB is stored with the run.",
+            )
+            .with_args(pod_args([
+                optional_arg(
+                    "container",
+                    ArgType::Text,
+                    "The container's name, if the pod has several.",
+                ),
+                optional_arg(
+                    "lines",
+                    ArgType::Int,
+                    "The number of lines, from 1 to 1000. Defaults to 200.",
+                ),
+                optional_arg("instance", ArgType::Word(&["current", "previous"]), instance),
+            ]))
+            .with_output(Type::record([("log", Type::Str)]))
+            .needs_permissions(&[READ_LOG]),
+        )
+    }
+}
+
+impl Action for ReadPodLog {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    fn act<'a>(
+        &'a self,
+        on: ActionContext<'a>,
+        _before: &'a Value,
+    ) -> ActionFuture<'a, CallSuccess> {
+        Box::pin(async move {
+            let lines = on.call.int("lines").unwrap_or(DEFAULT_LINES);
+            if !(1..=LINES_MAX).contains(&lines) {
+                return Err(invalid(format!("`lines` must be from 1 to {LINES_MAX}, not {lines}")));
+            }
+            let container = on.call.text("container").map(validate_object_name).transpose()?;
+            let query = format!(
+                "tailLines={lines}&container={}&previous={}",
+                container.unwrap_or_default(),
+                on.call.text("instance") == Some("previous")
+            );
+            let pod = pod_path(on.call)?;
+            let log = read_log(&connect(on).await?, &pod, &query).await?;
+            Ok(CallSuccess { output: Value::map([("log", Value::str(log))]), changed: false })
+        })
+    }
+}
+
+/// Reads the end of the log of the pod with the API path `pod`.
+pub(super) async fn read_log(
+    server: &KubeObjectClient,
+    pod: &str,
+    query: &str,
+) -> Result<String, Failure> {
+    let log =
+        server.get_text(&format!("{pod}/log?{query}&limitBytes={DOWNLOAD_BYTES_MAX}")).await?;
+    // A later step could not take a string with NUL as an argument.
+    let log = log.trim_end().replace('\0', "\u{fffd}");
+    if log.len() <= KEPT_BYTES_MAX {
+        return Ok(log);
+    }
+    Ok(format!(
+        "[… log truncated …]\n{}",
+        &log[log.ceil_char_boundary(log.len() - KEPT_BYTES_MAX)..]
+    ))
+}

@@ -1,0 +1,117 @@
+//! `kubernetes.scale` sets the number of replicas through the `scale` subresource, which needs no permission to change
+//! anything else.
+
+use serde_json::json;
+
+use super::{
+    kind::{NAMED_KIND, Resource},
+    protected::READ_ETCD_SET,
+    subject::{
+        fetch_changeable, fetch_recorded, invalid, kubectl_on_object, object_args, record_previous,
+        recorded_output,
+    },
+};
+use crate::{
+    dispatch::action::{Action, ActionContext, ActionFuture, required_arg},
+    kubernetes::actions::nodes::subject::FetchedObject,
+};
+use quorate_domain::rules::{
+    action::{
+        ActionSpec, ArgType, Call, CallSuccess, ChangeScope, Failure, OnResume, RequiredRbacRule,
+    },
+    expr::{Type, Value},
+};
+
+const SUBRESOURCE: &str = "/scale";
+/// The kinds with a short name that have the subresource.
+const SCALABLE_KINDS: [&str; 3] = ["deployment", "replicaset", "statefulset"];
+
+/// The `kubernetes.scale` action.
+#[derive(Debug)]
+pub(in crate::kubernetes::actions) struct ScaleObject(ActionSpec);
+
+impl ScaleObject {
+    pub(in crate::kubernetes::actions) fn new() -> Self {
+        Self(
+            ActionSpec::new(
+                "kubernetes.scale",
+                ChangeScope::Nodes,
+                OnResume::Rerun,
+                "Sets a workload's number of replicas, without waiting for its pods. `previous` is the old number, \
+                 for `undo`. Machines and a managed etcd are refused.",
+            )
+            .with_args(object_args([required_arg("replicas", ArgType::Int, "The new number of replicas.")]))
+            .needs_literal("kind", check_kind)
+            .with_output(Type::record([("previous", Type::Int)]))
+            .change_lasts_without_undo()
+            .needs_permissions(&[
+                RequiredRbacRule { group: NAMED_KIND, resource: "*/scale", name: None, verbs: &["get", "patch"] },
+                READ_ETCD_SET,
+            ]),
+        )
+    }
+}
+
+fn check_kind(kind: &str) -> Result<(), String> {
+    Resource::parse_changeable(kind)?;
+    if kind.contains('.') || SCALABLE_KINDS.contains(&kind) {
+        return Ok(());
+    }
+    Err(format!("{kind} cannot be scaled. Use {} or a custom resource", SCALABLE_KINDS.join(", ")))
+}
+
+impl Action for ScaleObject {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    fn read_before_state<'a>(&'a self, on: ActionContext<'a>) -> ActionFuture<'a, Value> {
+        Box::pin(async move {
+            let wanted = wanted_replicas(on.call)?;
+            let scale = fetch_changeable(on, SUBRESOURCE).await?;
+            // With a dry run, a refusal fails the step before it starts, so that nothing needs a rollback.
+            set_replicas(&scale, wanted, "&dryRun=All").await?;
+            Ok(record_previous(&scale, Value::Int(current_replicas(&scale))))
+        })
+    }
+
+    fn act<'a>(
+        &'a self,
+        on: ActionContext<'a>,
+        before: &'a Value,
+    ) -> ActionFuture<'a, CallSuccess> {
+        Box::pin(async move {
+            let (wanted, output) = (wanted_replicas(on.call)?, recorded_output(before)?.clone());
+            let scale = fetch_recorded(on, SUBRESOURCE, before).await?;
+            set_replicas(&scale, wanted, "").await?;
+            // An interrupted attempt may already have made the change.
+            let changed = current_replicas(&scale) != wanted
+                || output.get("previous") != Some(&Value::Int(wanted));
+            Ok(CallSuccess { output, changed })
+        })
+    }
+
+    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
+        let replicas = on.call.args.get("replicas").and_then(Value::to_text).unwrap_or_default();
+        vec![kubectl_on_object(on.call, "scale", &["--replicas", &replicas])]
+    }
+}
+
+fn wanted_replicas(call: &Call) -> Result<i64, Failure> {
+    let wanted = call.int("replicas").filter(|count| *count >= 0);
+    wanted.ok_or_else(|| invalid("`replicas` must not be negative"))
+}
+
+/// The API server omits the field if it is zero.
+fn current_replicas(scale: &FetchedObject) -> i64 {
+    scale.object["spec"]["replicas"].as_i64().unwrap_or(0)
+}
+
+async fn set_replicas(scale: &FetchedObject, wanted: i64, query: &str) -> Result<(), Failure> {
+    if current_replicas(scale) != wanted {
+        let path = format!("{}?fieldManager=quorate{query}", scale.path);
+        let body = json!({"metadata": {"uid": scale.uid()}, "spec": {"replicas": wanted}});
+        scale.server.patch(&path, "merge-patch+json", &body).await?;
+    }
+    Ok(())
+}
