@@ -16,3 +16,4 @@ pub(crate) mod managed;
 pub(crate) mod nodes;
 pub(crate) mod rbac;
 mod replaced_machines;
+mod resources;

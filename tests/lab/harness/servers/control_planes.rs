@@ -197,6 +197,13 @@ impl LabControlPlanes {
         kubernetes
     }
 
+    /// Like `client_with_controllers`, with the Job controller too.
+    pub(crate) fn client_with_job_controller(&self) -> LabKubernetes {
+        let mut kubernetes = self.first_api_client();
+        kubernetes.start_controllers(",job");
+        kubernetes
+    }
+
     /// Like `client_with_controllers`, but nodes count as lost only after the 50 s that Kubernetes allows by default.
     pub(crate) fn client_with_default_node_timings(&self) -> LabKubernetes {
         let mut kubernetes = self.first_api_client();

@@ -259,6 +259,12 @@ impl LabKubernetes {
     #[track_caller]
     pub(crate) fn role_for(playbooks: &[&str]) -> Value {
         let files = playbooks.iter().map(|name| repo_path(&format!("rules/playbooks/{name}.yaml")));
+        Self::role_for_files(files)
+    }
+
+    /// The role that `quorate rbac` prints for these rule files.
+    #[track_caller]
+    pub(crate) fn role_for_files(files: impl IntoIterator<Item = PathBuf>) -> Value {
         let printed = Command::new(QUORATE_BINARY).arg("rbac").args(files).output().unwrap();
         assert!(printed.status.success(), "{printed:?}");
         serde_yaml::from_slice(&printed.stdout).unwrap()
