@@ -10,6 +10,7 @@ mod discovery;
 mod faults;
 mod former_names;
 mod hardware;
+mod instant;
 mod kubernetes;
 #[cfg(any(test, feature = "lives"))]
 pub mod lives;

@@ -8,8 +8,7 @@ use crate::{base::id::HostName, incident::backoff::Subject};
 impl Cell {
     /// The host of an `about: host` subject, from its label `instance` or else its first label.
     pub(super) fn host_of_subject(&self, subject: &Subject) -> Result<&HostName, String> {
-        let named = subject.labels.iter().find(|(name, _)| name == "instance");
-        self.host_of_instance(named.or(subject.labels.first()).map_or("", |(_, value)| value))
+        self.host_of_instance(instance_of(subject))
     }
 
     /// The inventory host that `instance` refers to, by the name or address of the host or of its Kubernetes node. A
@@ -38,6 +37,16 @@ impl Cell {
             (None, _) => Err(format!("no host has the name or address {wanted:?}")),
         }
     }
+}
+
+/// The name or address of the host that the subject of a `host` response refers to.
+pub fn alerted_host(subject: &Subject) -> &str {
+    without_port(instance_of(subject))
+}
+
+fn instance_of(subject: &Subject) -> &str {
+    let named = subject.labels.iter().find(|(name, _)| name == "instance");
+    named.or(subject.labels.first()).map_or("", |(_, value)| value)
 }
 
 fn without_port(instance: &str) -> &str {

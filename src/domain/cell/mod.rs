@@ -39,6 +39,7 @@ mod own_alerts;
 mod planning;
 mod reload;
 mod setup;
+mod simulation;
 #[doc(hidden)]
 pub mod suitability;
 #[cfg(test)]
@@ -66,6 +67,8 @@ pub use self::{
     setup::{CellConfig, CommandRenderer},
     variables::response_bindings,
 };
+#[doc(hidden)]
+pub use self::{instance::alerted_host, simulation::QueryLookup};
 use crate::{
     base::{
         id::{ClusterName, EtcdId, IncidentId, MemberName, RunId},
@@ -84,7 +87,7 @@ use crate::{
     incident::{Streaks, bounds::CardinalityLimit, correlation::Correlation},
     inventory::Cluster,
     journal::{cluster::ClusterState, record::Record},
-    rules::response::Response,
+    rules::{expr::Value, response::Response},
 };
 
 /// Everything that changes about one cluster.
@@ -108,6 +111,8 @@ pub struct Cell {
     pub is_stopping: bool,
     /// The inventory entry with its discovered members, if it has only `etcd.endpoints`.
     completed_entry: Option<Arc<Cluster>>,
+    /// The variable `cluster`, and the entry that it was built from. Only simulations spend the memory to keep it.
+    cached_cluster_variable: Option<(Arc<Cluster>, Value)>,
     /// See [`Input::Skew`].
     skew: i64,
     subjects_limit: CardinalityLimit,
@@ -281,6 +286,7 @@ impl Cell {
             wake: Some(now),
             is_stopping: false,
             completed_entry: None,
+            cached_cluster_variable: None,
             skew: 0,
             subjects_limit: CardinalityLimit::default(),
             incidents_limit: CardinalityLimit::default(),
@@ -295,14 +301,23 @@ impl Cell {
     /// Applies the inputs in order, then does the work that is due. Pure: the same cell, inputs and time give the same
     /// result.
     pub fn step(&self, inputs: &[Input], now: Time) -> CellTransition {
-        let mut draft = CellDraft::new(self.clone(), now);
+        self.clone().step_with(inputs, now, CellDraft::advance_open_runs)
+    }
+
+    fn step_with(
+        self,
+        inputs: &[Input],
+        now: Time,
+        advance_runs: fn(&mut CellDraft),
+    ) -> CellTransition {
+        let mut draft = CellDraft::new(self, now);
         for input in inputs {
             draft.apply_input(input);
         }
         draft.observer().start_queries();
         draft.incident_handler().decide_due();
         draft.serve_queue();
-        draft.advance_open_runs();
+        advance_runs(&mut draft);
         draft.observer().start_due_probes();
         draft.finish()
     }

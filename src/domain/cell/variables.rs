@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::{Cell, NodesObservation};
+use super::{Cell, NodesObservation, input::QueryResult};
 use crate::{
     base::time::Time,
     etcd::probe::observation::Observation,
@@ -37,7 +37,7 @@ pub fn response_bindings(
         subject.labels.iter().map(|(name, value)| (name.as_str(), Value::str(value.as_str())));
     let cluster = [("cluster", Value::str(subject.cluster.as_str()))];
     values.insert("subject".into(), Value::map(labels.chain(cluster)));
-    values.insert("cluster".into(), bindings::cluster_value(cell.inventory()));
+    values.insert("cluster".into(), cluster_variable(cell));
     let signals = signals.iter().map(|signal| (signal.name.as_str(), signal.value(now)));
     values.insert("signals".into(), Value::map(signals));
     let ledger = cell.state.ledgers.get(subject).cloned().unwrap_or_default();
@@ -54,10 +54,7 @@ pub fn response_bindings(
     add_node_variables(&mut values, cell);
     add_power_variables(&mut values, cell, now);
     if let Some(sample) = cell.fresh_sample(subject, now) {
-        let known = sample.results.iter().filter_map(|(query, result)| {
-            Some((query.name.as_str(), Value::Double(*result.as_ref().ok()?)))
-        });
-        values.insert("queries".into(), Value::map(known));
+        values.insert("queries".into(), queries_variable(&sample.results));
     }
     if cell
         .response(subject.response.as_str())
@@ -67,6 +64,21 @@ pub fn response_bindings(
         values.insert("host".into(), Value::str(host.as_str()));
     }
     Bindings { values, cluster: cell.inventory().clone(), now }
+}
+
+/// The variable `cluster`.
+pub(super) fn cluster_variable(cell: &Cell) -> Value {
+    match &cell.cached_cluster_variable {
+        Some((entry, value)) if Arc::ptr_eq(entry, cell.inventory()) => value.clone(),
+        Some(_) | None => bindings::cluster_value(cell.inventory()),
+    }
+}
+
+/// The variable `queries`. A query without a value is absent.
+pub(super) fn queries_variable(results: &[QueryResult]) -> Value {
+    Value::map(results.iter().filter_map(|(query, result)| {
+        Some((query.name.as_str(), Value::Double(*result.as_ref().ok()?)))
+    }))
 }
 
 /// Adds the variables `etcd` and `hosts` from a probe.

@@ -65,7 +65,7 @@ impl Correlation {
             if signals.peek().is_none() {
                 continue;
             }
-            let subject = subject_of_alert(cluster, response, alert);
+            let subject = subject_of_alert(cluster, response, &alert.labels);
             if !self.subjects.contains_key(&subject) && is_subject_to_limits(&subject) {
                 if !is_firing_or_recent(alert, response, now) {
                     continue;
@@ -211,9 +211,11 @@ fn is_firing_or_recent(alert: &Alert, response: &Response, now: Time) -> bool {
     alert.firing || now.since(alert.changed_at) < response.memory
 }
 
-fn subject_of_alert(cluster: &ClusterName, response: &Response, alert: &Alert) -> Subject {
+/// The subject that an alert with these labels has in a response.
+#[doc(hidden)]
+pub fn subject_of_alert(cluster: &ClusterName, response: &Response, alert: &Labels) -> Subject {
     let labels = response.subject.iter().filter(|name| *name != "cluster");
-    let labels = labels.map(|name| (name.clone(), alert.labels.get(name).to_owned()));
+    let labels = labels.map(|name| (name.clone(), alert.get(name).to_owned()));
     Subject { cluster: cluster.clone(), response: response.name.clone(), labels: labels.collect() }
 }
 

@@ -30,7 +30,7 @@ pub(in crate::cell) type QueryPolls = SharedMap<Subject, QueryPollState>;
 pub(in crate::cell) struct QueryPollState {
     pub(in crate::cell) last: Option<QuerySample>,
     in_flight: Option<Time>,
-    due: Time,
+    pub(in crate::cell) due: Time,
     /// Since when every round has had a query without a value.
     unknown_since: Option<Time>,
 }
@@ -52,6 +52,29 @@ impl Cell {
         let sample = self.polls.get(subject)?.last.as_ref()?;
         let max_gap = self.response(subject.response.as_str())?.grace.max_gap;
         (now.since(sample.at) <= max_gap).then_some(sample)
+    }
+
+    /// A response's queries with the subject's values filled in, and those for which a value is missing.
+    #[doc(hidden)]
+    pub fn fill_queries(
+        &self,
+        subject: &Subject,
+        response: &Response,
+        now: Time,
+    ) -> (Vec<NamedPrometheusQuery>, Vec<QueryResult>) {
+        let bindings = response_bindings(self, subject, &[], now);
+        let (mut queries, mut failed) = (Vec::new(), Vec::new());
+        for (name, template) in &response.queries {
+            let query = |text: &str| NamedPrometheusQuery {
+                name: name.clone(),
+                text: text.trim().to_owned(),
+            };
+            match template.fill_escaped(Syntax::Promql, &bindings) {
+                Ok(text) => queries.push(query(text.as_str().unwrap_or_default())),
+                Err(error) => failed.push((query(template.source()), Err(no_value_reason(&error)))),
+            }
+        }
+        (queries, failed)
     }
 
     /// A failed preflight finding for each response whose Prometheus queries have given no usable result for its whole
@@ -138,19 +161,8 @@ impl Observer<'_> {
         };
         let (cell, began) = (&mut self.draft.cell, self.draft.now);
         let poll = cell.polls.get(&subject).cloned().unwrap_or_default();
-        let bindings = response_bindings(cell, &subject, &[], began);
+        let (queries, failed) = cell.fill_queries(&subject, &response, began);
         cell.polls.insert_mut(subject, QueryPollState { in_flight: Some(began), ..poll });
-        let (mut queries, mut failed) = (Vec::new(), Vec::new());
-        for (name, template) in &response.queries {
-            let query = |text: &str| NamedPrometheusQuery {
-                name: name.clone(),
-                text: text.trim().to_owned(),
-            };
-            match template.fill_escaped(Syntax::Promql, &bindings) {
-                Ok(text) => queries.push(query(text.as_str().unwrap_or_default())),
-                Err(error) => failed.push((query(template.source()), Err(no_value_reason(&error)))),
-            }
-        }
         if queries.is_empty() || !failed.is_empty() {
             self.apply_query_results(incident, began, &failed);
             return false;
