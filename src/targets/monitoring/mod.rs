@@ -1,6 +1,8 @@
 //! Clients for Prometheus, Alertmanager and notification channels.
 
 pub(crate) mod alertmanager;
+#[doc(hidden)]
+pub mod history;
 pub mod notice;
 pub mod notify;
 pub(crate) mod prometheus;

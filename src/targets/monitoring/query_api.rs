@@ -1,4 +1,4 @@
-//! Sends instant queries to Prometheus and compatible servers, and refuses results that may be partial.
+//! Sends queries to Prometheus and compatible servers, and refuses results that may be partial.
 
 use std::{
     collections::BTreeSet,
@@ -38,18 +38,7 @@ pub(super) async fn instant_query<T: DeserializeOwned>(
     params: &[(&str, &str)],
     body_max: usize,
 ) -> Result<T, RequestFailure> {
-    let is_strict = servers_refusing_partial_response().contains(&endpoint.url);
-    let extended = [params, &[NO_PARTIAL_RESPONSE]].concat();
-    let first = if is_strict { params } else { &extended };
-    let (mut status, mut body) = send_query(client, endpoint, first, body_max).await?;
-    // The server may have rejected `partial_response`, so retry without it. That is safe, because Thanos still reports
-    // missing stores as warnings.
-    if status == 400 && !is_strict {
-        if String::from_utf8_lossy(&body).contains(NO_PARTIAL_RESPONSE.0) {
-            servers_refusing_partial_response().insert(endpoint.url.clone());
-        }
-        (status, body) = send_query(client, endpoint, params, body_max).await?;
-    }
+    let (status, body) = fetch(client, endpoint, "query", params, body_max).await?;
     if status == 200 && body.len() == body_max {
         let limit = text::bytes(body_max as u64);
         return Err(unsupported_error(format!(
@@ -59,13 +48,37 @@ pub(super) async fn instant_query<T: DeserializeOwned>(
     parse(status, &body)
 }
 
-async fn send_query(
+/// Sends a query to `/api/v1/{route}`. Returns the status, and at most `body_max` bytes of the body.
+pub(super) async fn fetch(
     client: &TimedHttpClient,
     endpoint: &Endpoint,
+    route: &str,
     params: &[(&str, &str)],
     body_max: usize,
 ) -> Result<(u16, Vec<u8>), RequestFailure> {
-    let url = Url::parse_with_params(&format!("{}/api/v1/query", endpoint.url), params)
+    let is_strict = servers_refusing_partial_response().contains(&endpoint.url);
+    let extended = [params, &[NO_PARTIAL_RESPONSE]].concat();
+    let first = if is_strict { params } else { &extended };
+    let (mut status, mut body) = send_query(client, endpoint, route, first, body_max).await?;
+    // The server may have rejected `partial_response`, so retry without it. That is safe, because Thanos still reports
+    // missing stores as warnings.
+    if status == 400 && !is_strict {
+        if String::from_utf8_lossy(&body).contains(NO_PARTIAL_RESPONSE.0) {
+            servers_refusing_partial_response().insert(endpoint.url.clone());
+        }
+        (status, body) = send_query(client, endpoint, route, params, body_max).await?;
+    }
+    Ok((status, body))
+}
+
+async fn send_query(
+    client: &TimedHttpClient,
+    endpoint: &Endpoint,
+    route: &str,
+    params: &[(&str, &str)],
+    body_max: usize,
+) -> Result<(u16, Vec<u8>), RequestFailure> {
+    let url = Url::parse_with_params(&format!("{}/api/v1/{route}", endpoint.url), params)
         .map_err(|error| unsupported_error(format!("`prometheus.url` is invalid: {error}")))?;
     let request = http::with_credentials(client.request(Method::GET, url), endpoint).await;
     http::fetch_status_and_body(
@@ -81,7 +94,8 @@ fn servers_refusing_partial_response() -> MutexGuard<'static, BTreeSet<String>> 
     REFUSING_SERVER_URLS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn parse<T: DeserializeOwned>(status: u16, body: &[u8]) -> Result<T, RequestFailure> {
+/// The `data` of a complete result.
+pub(super) fn parse<T: DeserializeOwned>(status: u16, body: &[u8]) -> Result<T, RequestFailure> {
     // The body is not quoted, because it can echo the `Authorization` header.
     if matches!(status, 401 | 403) {
         let detail = format!(
