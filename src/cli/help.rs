@@ -64,6 +64,10 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("Allow drains without approval again", "reset-breaker prod --reason 'alert fixed'"),
     ("Validate a configuration and its rules", "check quorate.yaml"),
     ("Run the scenarios in a directory", "test rules"),
+    (
+        "Try the rules on last month's alerts",
+        "simulate --prometheus http://localhost:9090 --since 30d",
+    ),
     ("Explain a diagnostic", "explain Q217"),
     ("Print the schema of playbooks", "schema playbook"),
     ("Copy the built-in rules", "rules export my-rules"),

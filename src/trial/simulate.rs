@@ -12,7 +12,10 @@ use super::stage::{
     IncidentTimelineLine, TrialError, TrialHarness, inventory, merged_timeline, on_virtual_time,
 };
 use quorate_domain::{
-    alert::{Incoming, labels::Labels},
+    alert::{
+        Incoming,
+        labels::{Labels, Matchers},
+    },
     base::time::Time,
     inventory::Cluster,
     rules::{
@@ -29,7 +32,7 @@ const INCIDENT_FOLLOW_MAX: Duration = Duration::from_hours(2);
 /// The interval between checks for open incidents.
 const INCIDENT_POLL_INTERVAL: Duration = Duration::from_mins(1);
 /// The number of healthy nodes added for each node that an alert names. A recording says nothing about the other nodes.
-const HEALTHY_NODES_PER_ALERTED: usize = 3;
+pub(super) const HEALTHY_NODES_PER_ALERTED: usize = 3;
 
 /// What the probes find while an alert fires that a response listens to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -73,25 +76,7 @@ pub fn simulate(
     let Some(((first, ..), _)) = changes.first_key_value() else {
         return Ok(SimulationResult::default());
     };
-    let members: Vec<String> = match entry.etcd.discovery {
-        Some(_) => ScenarioCluster::named("c1").members,
-        None => entry.etcd.members.iter().map(|one| one.name.to_string()).collect(),
-    };
-    let like = ScenarioCluster {
-        layout: entry.etcd.layout(),
-        members: members.clone(),
-        ..ScenarioCluster::named("c1")
-    };
-    let like = inventory(&like);
-    let mut cluster = Cluster {
-        hosts: if entry.has_etcd() { like.hosts } else { entry.hosts.clone() },
-        control_targets: like.control_targets,
-        prometheus: None,
-        alertmanager: None,
-        schedule: Vec::new(),
-        ..entry.clone()
-    };
-    cluster.etcd.members = like.etcd.members;
+    let (cluster, members) = simulated_entry(entry);
     let mut stage =
         TrialHarness::new(cluster, &simulated_node_names(&changes, assumed), &members, rules);
     on_virtual_time(async {
@@ -134,6 +119,43 @@ pub fn simulate(
             runs: known.runs.size(),
         })
     })
+}
+
+/// A copy of `entry` with simulated members and without monitoring or schedules, and the names of those members.
+pub(super) fn simulated_entry(entry: &Cluster) -> (Cluster, Vec<String>) {
+    let members: Vec<String> = match entry.etcd.discovery {
+        Some(_) => ScenarioCluster::named("c1").members,
+        None => entry.etcd.members.iter().map(|one| one.name.to_string()).collect(),
+    };
+    let like = ScenarioCluster {
+        layout: entry.etcd.layout(),
+        members: members.clone(),
+        ..ScenarioCluster::named("c1")
+    };
+    let like = inventory(&like);
+    let mut cluster = Cluster {
+        hosts: if entry.has_etcd() { like.hosts } else { entry.hosts.clone() },
+        control_targets: like.control_targets,
+        prometheus: None,
+        alertmanager: None,
+        schedule: Vec::new(),
+        ..entry.clone()
+    };
+    cluster.etcd.members = like.etcd.members;
+    (cluster, members)
+}
+
+/// One cluster for each value of the label `cluster`.
+pub(crate) fn clusters_from_labels<'a>(
+    alerts: impl Iterator<Item = &'a Labels>,
+) -> Vec<Arc<Cluster>> {
+    let values: BTreeSet<&str> = alerts.map(|labels| labels.get("cluster")).collect();
+    let cluster = |value: &str| {
+        let matches = Matchers::parse(&format!("{{cluster={value:?}}}")).ok()?;
+        let named = ScenarioCluster::named(if value.is_empty() { "default" } else { value });
+        Some(Arc::new(Cluster { matches, ..inventory(&named) }))
+    };
+    values.into_iter().filter_map(cluster).collect()
 }
 
 /// Advances the clock while an incident is open, but not past `until`. Returns the time reached.
@@ -189,9 +211,15 @@ fn simulated_node_names(changes: &AlertTransitions, assumed: AssumedCondition) -
 }
 
 impl AssumedCondition {
+    /// The value of `--assume`.
+    pub(crate) fn flag_value(self) -> String {
+        let value = clap::ValueEnum::to_possible_value(&self);
+        value.map(|value| value.get_name().to_owned()).unwrap_or_default()
+    }
+
     /// The changes to apply to the model when the first alert fires (`begins`) or the last one resolves. Lost disks and
     /// an exceeded quota do not recover.
-    fn model_changes(self, members: &[String], begins: bool) -> Vec<SimulatedChange> {
+    pub(super) fn model_changes(self, members: &[String], begins: bool) -> Vec<SimulatedChange> {
         let last = |count: usize, state: SimulatedMemberState| {
             members
                 .iter()

@@ -131,6 +131,31 @@ pub(super) fn inventory_with_settings(modelled: &ScenarioCluster, entry: &Cluste
     cluster
 }
 
+/// Creates the model of a healthy cluster with these nodes and control planes, and adapts the entry to it.
+pub(super) fn build_model(
+    cluster: &mut Cluster,
+    nodes: &[String],
+    planes: &[String],
+) -> FakeTarget {
+    let members: Vec<&str> = cluster.etcd.members.iter().map(|one| one.name.as_str()).collect();
+    let model = FakeTarget::from_members(&members).with_cluster_name(cluster.name.as_str());
+    let model = model.revision(REVISIONS_MAX.into());
+    for node in nodes {
+        model.set_node(node, SimulatedNodeState::Ready);
+    }
+    for member in planes {
+        model.change(&SimulatedChange::Plane(member.clone(), ControlPlaneState::Up));
+    }
+    if cluster.node_template.is_some() || !cluster.hosts.is_empty() {
+        model.sync_inventory_hosts(cluster);
+    }
+    if cluster.etcd.discovery.is_some() {
+        model.use_endpoints_only(cluster);
+    }
+    cluster.kubernetes = model.has_nodes().then_some(Kubernetes::InCluster);
+    model
+}
+
 /// Runs a future to completion on a virtual clock.
 pub(super) fn on_virtual_time<T>(
     work: impl Future<Output = Result<T, TrialError>>,
@@ -165,22 +190,7 @@ impl TrialHarness {
         planes: &[String],
         rules: &Arc<Rules>,
     ) -> Self {
-        let members: Vec<&str> = cluster.etcd.members.iter().map(|one| one.name.as_str()).collect();
-        let model = FakeTarget::from_members(&members).with_cluster_name(cluster.name.as_str());
-        let model = model.revision(REVISIONS_MAX.into());
-        for node in nodes {
-            model.set_node(node, SimulatedNodeState::Ready);
-        }
-        for member in planes {
-            model.change(&SimulatedChange::Plane(member.clone(), ControlPlaneState::Up));
-        }
-        if cluster.node_template.is_some() || !cluster.hosts.is_empty() {
-            model.sync_inventory_hosts(&mut cluster);
-        }
-        if cluster.etcd.discovery.is_some() {
-            model.use_endpoints_only(&mut cluster);
-        }
-        cluster.kubernetes = model.has_nodes().then_some(Kubernetes::InCluster);
+        let model = build_model(&mut cluster, nodes, planes);
         // the defaults of a server
         let settings = Settings {
             rules: Arc::clone(rules),

@@ -37,6 +37,7 @@ use crate::{
 mod defrag;
 mod failed_nodes;
 mod fencing;
+mod replay;
 mod upload;
 
 /// Keys in the cluster that is rebuilt.

@@ -2,6 +2,7 @@
 
 pub(super) mod args;
 mod backtest;
+mod history;
 mod junit;
 mod scenarios;
 mod simulate;

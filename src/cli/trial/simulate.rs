@@ -3,13 +3,11 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
-    path::Path,
+    path::{Path, PathBuf},
     sync::Arc,
 };
 
-use clap::ValueEnum as _;
-
-use super::{args::SimulateArgs, count_with_noun};
+use super::{args::SimulateArgs, count_with_noun, history};
 use crate::{
     cli::{
         CliError, local,
@@ -19,13 +17,8 @@ use crate::{
     trial,
 };
 use quorate_domain::{
-    alert::{
-        Incoming,
-        labels::{Labels, Matchers},
-    },
-    base::text,
-    inventory::Cluster,
-    rules::scenario::ScenarioCluster,
+    alert::{Incoming, labels::Labels},
+    base::{text, time::Time},
 };
 use quorate_engine::clock::Clock;
 use quorate_targets::dispatch::catalogue::catalogue;
@@ -39,19 +32,16 @@ pub(in crate::cli) fn simulate(args: &SimulateArgs, out: &mut CliOutput) -> Resu
             "No responses found. Pass --config, or run this command in the folder that contains ./rules.".into(),
         ));
     }
-    let (rules, mut alerts, now) = (Arc::new(rules), Vec::new(), Clock::start().now());
-    for path in &args.alerts {
-        let read = fs::read(path).map_err(|error| error.to_string());
-        let read = read.and_then(|text| quorate_http::parse_recording(&text, now));
-        alerts.extend(read.map_err(|why| CliError::Usage(format!("{}: {why}", path.display())))?);
+    let (rules, now) = (Arc::new(rules), Clock::start().now());
+    if let Some(url) = &args.prometheus {
+        return history::replay(url, args, (config.clusters, rules), now, out);
     }
-    // If a resolved alert has no end time, or Go's zero time (the year 1), the parser makes it end now. End it at its
-    // start instead, or it would appear to have fired until today.
-    for alert in alerts.iter_mut().filter(|alert| alert.ends_at == Some(now)) {
-        alert.ends_at = Some(alert.starts_at);
-    }
-    let clusters =
-        if config.clusters.is_empty() { clusters_from_labels(&alerts) } else { config.clusters };
+    let alerts = read_recordings(&args.alerts, now)?;
+    let clusters = if config.clusters.is_empty() {
+        trial::clusters_from_labels(alerts.iter().map(|alert| &alert.labels))
+    } else {
+        config.clusters
+    };
     let (mut by_cluster, mut unmatched) =
         (BTreeMap::<usize, Vec<&Incoming>>::new(), BTreeSet::new());
     for alert in &alerts {
@@ -90,21 +80,24 @@ pub(in crate::cli) fn simulate(args: &SimulateArgs, out: &mut CliOutput) -> Resu
         count_with_noun(incidents, "incident"),
         count_with_noun(runs, "run")
     ));
-    let word = args.assume.to_possible_value().map(|word| word.get_name().to_owned());
     out.line(format!(
         "Recordings contain no probe results. This simulation used --assume {} and approved no requests.",
-        word.unwrap_or_default()
+        args.assume.flag_value()
     ));
     Ok(())
 }
 
-/// One cluster for each value of the label `cluster`.
-fn clusters_from_labels(alerts: &[Incoming]) -> Vec<Arc<Cluster>> {
-    let values: BTreeSet<&str> = alerts.iter().map(|alert| alert.labels.get("cluster")).collect();
-    let cluster = |value: &str| {
-        let matches = Matchers::parse(&format!("{{cluster={value:?}}}")).ok()?;
-        let named = ScenarioCluster::named(if value.is_empty() { "default" } else { value });
-        Some(Arc::new(Cluster { matches, ..trial::inventory(&named) }))
-    };
-    values.into_iter().filter_map(cluster).collect()
+fn read_recordings(paths: &[PathBuf], now: Time) -> Result<Vec<Incoming>, CliError> {
+    let mut alerts = Vec::new();
+    for path in paths {
+        let read = fs::read(path).map_err(|error| error.to_string());
+        let read = read.and_then(|text| quorate_http::parse_recording(&text, now));
+        alerts.extend(read.map_err(|why| CliError::Usage(format!("{}: {why}", path.display())))?);
+    }
+    // If a resolved alert has no end time, or Go's zero time (the year 1), the parser makes it end now. End it at its
+    // start instead, or it would appear to have fired until today.
+    for alert in alerts.iter_mut().filter(|alert| alert.ends_at == Some(now)) {
+        alert.ends_at = Some(alert.starts_at);
+    }
+    Ok(alerts)
 }

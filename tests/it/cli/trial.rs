@@ -1,5 +1,6 @@
 //! `test`, `simulate` and `backtest`.
 
+mod history;
 mod mutations;
 
 use std::{fs, path::Path};

@@ -1,6 +1,7 @@
 //! Real Prometheus and Alertmanager servers, and notification channels.
 
 mod deployments;
+pub(crate) mod history;
 mod notices;
 mod notifications;
 mod own_alerts;

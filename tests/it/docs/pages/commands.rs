@@ -42,6 +42,7 @@ const TESTED_ELSEWHERE: &[(&str, &str, &str)] = &[
     ("dropdb ", RESTORE_TEST, "recreate_database(&database)"),
     ("createdb ", RESTORE_TEST, "recreate_database(&database)"),
     ("psql ", RESTORE_TEST, "restore_section("),
+    ("quorate simulate --prometheus ", "tests/lab/monitoring/history.rs", r#""--prometheus""#),
     ("quorate test rules", "tests/support/stages.sh", r#""$program" test "#),
     ("tests/run", ".ci/run", "tests/run"),
     ("cargo install --locked ", "tests/support/stages.sh", "cargo install --locked"),

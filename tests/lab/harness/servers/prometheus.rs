@@ -1,6 +1,6 @@
 //! A real Prometheus that scrapes and evaluates every second.
 
-use std::{fs, path::PathBuf};
+use std::{fs, path::PathBuf, process::Command};
 
 use serde_json::{Value, json};
 
@@ -18,6 +18,8 @@ pub(crate) struct PrometheusBuilder {
     alertmanagers: Vec<String>,
     remote_reads: Vec<Value>,
     web_config: Option<PathBuf>,
+    history: Option<String>,
+    flags: Vec<String>,
 }
 
 impl PrometheusBuilder {
@@ -91,10 +93,25 @@ impl PrometheusBuilder {
         self
     }
 
+    /// Backfills these sample lines, in `OpenMetrics` format.
+    pub(crate) fn history(mut self, samples: String) -> Self {
+        self.history = Some(samples + "# EOF\n");
+        self.flag("--storage.tsdb.retention.time=100y")
+    }
+
+    /// Adds a command-line flag.
+    pub(crate) fn flag(mut self, flag: &str) -> Self {
+        self.flags.push(flag.to_owned());
+        self
+    }
+
     /// Starts Prometheus and waits until it is ready.
     #[track_caller]
     pub(crate) fn start(self) -> LabPrometheus {
         let dir = TestDir::new("prometheus");
+        if let Some(samples) = &self.history {
+            backfill(&dir, samples);
+        }
         let rules = self.rules.map(|rules| {
             fs::write(dir.join("rules.yml"), rules).unwrap();
             "rules.yml"
@@ -120,6 +137,7 @@ impl PrometheusBuilder {
         argv.extend(
             self.web_config.iter().map(|file| format!("--web.config.file={}", file.display())),
         );
+        argv.extend(self.flags);
         let scheme = if self.web_config.is_some() { "https" } else { "http" };
         let daemon = Daemon::new(argv, dir.path(), &dir.join("log"));
         let mut prometheus =
@@ -147,6 +165,8 @@ impl LabPrometheus {
             alertmanagers: Vec::new(),
             remote_reads: Vec::new(),
             web_config: None,
+            history: None,
+            flags: Vec::new(),
         }
     }
 
@@ -188,6 +208,18 @@ impl LabPrometheus {
         let value = answer["data"]["result"][0]["value"][1].as_str()?;
         Some(value.parse().unwrap())
     }
+}
+
+/// Writes blocks of 54 hours, as Prometheus compacts them with a retention of a month.
+fn backfill(dir: &TestDir, samples: &str) {
+    fs::write(dir.join("history.txt"), samples).unwrap();
+    let output = Command::new(&LabTools::find().promtool)
+        .args(["tsdb", "create-blocks-from", "openmetrics", "--max-block-duration=54h"])
+        .args(["history.txt", "data"])
+        .current_dir(dir.path())
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
 }
 
 fn shipped_rules_text() -> String {
