@@ -9,6 +9,7 @@ use crate::{base::text, rules::playbook::model::StepKind};
 const TRANSCRIPT_BYTES_MAX: usize = 32 * 1024;
 
 /// The run's failure, if any, followed by its notes and the outputs of its actions in the order in which they started.
+/// Outputs are read as stored, so a reply appears as text and not again as `json`.
 pub(crate) fn transcript(run: &Run) -> String {
     let cause = run.finished.as_ref().and_then(|(_, failure, _)| failure.as_ref());
     let mut sections: Vec<String> = cause.map(|it| it.message.clone()).into_iter().collect();
@@ -23,8 +24,13 @@ pub(crate) fn transcript(run: &Run) -> String {
                 sections.extend(section(&format!("{path}.{name}"), &field_text(value)));
             }
         } else if let StepStatus::Failed { failure, .. } = &row.stage {
-            let message = format!("{}\n{}", failure.message, failure.output);
-            sections.extend(section(&format!("{path} failed"), &message));
+            // A message can quote the reply, so the one that is the run's cause is not repeated.
+            sections.extend(if cause.is_some_and(|it| it.message.contains(&failure.message)) {
+                section(&format!("{path} output"), &failure.output)
+            } else {
+                let both = format!("{}\n{}", failure.message, failure.output);
+                section(&format!("{path} failed"), &both)
+            });
         }
     }
     bounded(sections.join("\n"))

@@ -26,6 +26,7 @@ const OUTPUT_CHARS_MAX: usize = 2000;
 
 impl RunExecutor<'_> {
     /// The failed attempt to record instead of a step's success. `None` if the step has no `until`, or if it holds.
+    /// An unusable JSON reply makes it the last attempt.
     pub(super) fn unmet_until_event(
         &self,
         id: RunId,
@@ -47,6 +48,18 @@ impl RunExecutor<'_> {
         if result == Ok(true) {
             return None;
         }
+        let failure_with_output = |kind: ErrorKind, message: String| Failure {
+            output: shorten(&stored.to_string(), OUTPUT_CHARS_MAX),
+            ..Failure::new(kind, message)
+        };
+        if let Err(EvalError::Reply { message, .. }) = &result {
+            let cause = shorten(message, MESSAGE_CHARS_MAX);
+            let failure = failure_with_output(
+                ErrorKind::Invalid,
+                format!("cannot evaluate `until`: {cause}"),
+            );
+            return Some(RunEvent::StepFailed { step: path.clone(), failure, last: true });
+        }
         let attempt = run.steps.get(path).map_or(1, |row| row.next_attempt_number() - 1);
         let run_timeout = self.run_timeout_failure(run);
         let last = attempt >= step.retry.attempts || run_timeout.is_some() || run.unwind.is_some();
@@ -56,8 +69,7 @@ impl RunExecutor<'_> {
         }
         // Only the last failure is a timeout. An earlier one would count as the start of a wait for an unreachable host.
         let failure = if last {
-            let output = shorten(&stored.to_string(), OUTPUT_CHARS_MAX);
-            Failure { output, ..Failure::new(ErrorKind::Timeout, message) }
+            failure_with_output(ErrorKind::Timeout, message)
         } else {
             Failure::new(ErrorKind::Other, message)
         };

@@ -18,9 +18,9 @@ mod named;
 mod near;
 mod ops;
 mod parse;
+mod quantity;
 #[doc(hidden)]
 pub mod reply;
-mod quantity;
 pub mod stored;
 mod strings;
 pub mod template;

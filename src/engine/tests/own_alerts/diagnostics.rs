@@ -105,7 +105,7 @@ async fn failed_diagnostic_spends_no_attempt() {
     wait_for_reason(&bed, "no_playbook").await;
     let diagnostic = first_diagnostic(&bed).await;
     assert_eq!(diagnostic.outcome, Some(Outcome::Failed));
-    assert!(diagnostic.output.contains("logs failed:"), "{}", diagnostic.output);
+    assert_eq!(diagnostic.output, "step logs: injected failure of host.logs");
     assert_eq!(attempt_count(&bed).await, 0);
     assert!(!bed.incidents().await[0].is_escalated());
 }

@@ -110,7 +110,7 @@ fn common_step_keys() -> Vec<KeySchema> {
         optional_key("retry", ValueSchema::Part("retry"), "How to retry a failed action."),
         optional_key("until", ValueSchema::Either(vec![ValueSchema::Condition, ValueSchema::Keys(expect_keys())]), "Repeats an action that \
             changes nothing until this condition holds, at most `retry.attempts` times. It can read the step's own output, \
-            but no probe results. An unknown result counts as not yet true."),
+            but no probe results. An unknown result counts as not yet true, and an unusable JSON reply fails the step."),
         optional_key("register", ValueSchema::name(NamingConvention::Snake), "A second name for the output of an action, a loop or a call."),
         optional_key("undo", entries(), "The actions that roll this step back if the run fails before its point of no return. \
             Steps are rolled back in reverse order, and the entries of each step run in the order written."),
