@@ -150,9 +150,6 @@ fn read_argument(
         (YamlValue::Scalar(ScalarValue::Bool(flag), _), StoredArgType::Any) => {
             Some(Arg::Literal(Value::Bool(*flag)))
         }
-        (YamlValue::Scalar(ScalarValue::Float(number), _), StoredArgType::Any) => {
-            Some(Arg::Literal(Value::Double(*number)))
-        }
         (
             YamlValue::Seq(items),
             StoredArgType::List(_) | StoredArgType::Argv | StoredArgType::Any,
