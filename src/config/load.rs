@@ -225,6 +225,7 @@ fn read_root<'t>(
     fields.finish(sink);
     let shared = ClusterReadContext {
         folder,
+        config_dir: folder.0,
         control_targets: Some(&control_targets),
         probe_timeout: config.poll.timeout,
         names,

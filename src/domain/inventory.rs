@@ -141,6 +141,9 @@ pub struct Cluster {
     pub maintenance: Vec<Window>,
     /// The timeout of one probe.
     pub probe_timeout: Duration,
+    /// The directory of the server's configuration file, at which a playbook's relative paths start.
+    #[doc(hidden)]
+    pub config_dir: PathBuf,
     /// The configured shard; see [`Cluster::shard`].
     pub shard: Option<String>,
 }
@@ -512,6 +515,7 @@ impl Cluster {
             kubernetes: None,
             hosting: None,
             managed_sets: None,
+            config_dir: PathBuf::new(),
             management: None,
             api_port: None,
             shard: None,

@@ -89,6 +89,7 @@ pub(in crate::config) fn read(
         schedule_windows: schedule.windows,
         maintenance: windows.unwrap_or_default(),
         probe_timeout: shared.probe_timeout,
+        config_dir: shared.config_dir.to_owned(),
         shard: shard_name.map(str::to_owned),
     };
     // Warn if quorate has no endpoint outside the cluster with which to test its own network. Skip the warning after an

@@ -258,6 +258,7 @@ pub(super) fn check_standalone_file(
     let defaults = Config::without_file(folder.0);
     let shared = ClusterReadContext {
         folder: &folder,
+        config_dir: folder.0,
         control_targets: None,
         probe_timeout: defaults.poll.timeout,
         names,

@@ -11,6 +11,8 @@ use crate::config::{
 /// The settings and caches needed to read any cluster entry.
 pub(in crate::config) struct ClusterReadContext<'s> {
     pub(in crate::config) folder: &'s BaseDir<'s>,
+    /// The directory of the main configuration file. For a cluster file, `folder` is that file's own.
+    pub(in crate::config) config_dir: &'s Path,
     /// The global `control_targets`. `None` when a cluster file is checked without its configuration.
     pub(in crate::config) control_targets: Option<&'s [String]>,
     pub(in crate::config) probe_timeout: Duration,

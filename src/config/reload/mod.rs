@@ -216,6 +216,7 @@ fn cluster_settings(cluster: &Cluster) -> Vec<(&'static str, String)> {
         schedule_windows,
         maintenance,
         probe_timeout,
+        config_dir: _,
         shard: _,
     } = cluster;
     vec![

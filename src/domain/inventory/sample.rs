@@ -40,6 +40,7 @@ pub fn cluster_with_members(name: &str, members: Vec<Member>) -> Cluster {
         kubernetes: None,
         hosting: None,
         managed_sets: None,
+        config_dir: ".".into(),
         management: None,
         api_port: None,
         shard: None,

@@ -116,6 +116,9 @@ pub enum ArgType {
     Argv,
     /// An absolute path, usually from an earlier step's output.
     Path,
+    /// A file on the server. A relative path starts at the configuration file's directory.
+    #[doc(hidden)]
+    ServerFile,
     /// An integer.
     Int,
     /// A list with items of this type.

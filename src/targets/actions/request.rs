@@ -3,7 +3,7 @@
 //! The request is sent once, follows no redirects, and trusts the system's CAs unless it names its own. Secrets come
 //! from files and appear in neither the journal nor the log.
 
-use std::{path::PathBuf, time::Duration};
+use std::{path::Path, time::Duration};
 
 use reqwest::{
     Method, RequestBuilder, Url,
@@ -50,7 +50,7 @@ pub(super) struct HttpRequestAction(ActionSpec);
 impl HttpRequestAction {
     pub(super) fn new() -> Self {
         let texts = || ArgType::Map(Box::new(ArgType::Text));
-        let files = ArgType::Map(Box::new(ArgType::Path));
+        let files = ArgType::Map(Box::new(ArgType::ServerFile));
         let changes = "What the request may change. `nothing` declares it safe to repeat, so it is sent again if its \
                        result is lost.";
         Self(
@@ -66,11 +66,11 @@ impl HttpRequestAction {
                 required_arg("url", ArgType::Text, "The `http://` or `https://` URL, without credentials."),
                 optional_arg("query", texts(), "Query parameters. quorate URL-encodes them."),
                 optional_arg("headers", texts(), "Request headers. Use `headers_from` for secrets."),
-                optional_arg("headers_from", files, "Headers whose values are read from these files."),
+                optional_arg("headers_from", files, "Headers whose values are read from these files. Relative paths start at the directory of `quorate.yaml`."),
                 optional_arg("body", ArgType::Text, "The request body."),
                 optional_arg(
                     "body_from",
-                    ArgType::Path,
+                    ArgType::ServerFile,
                     "A file to send as the request body, instead of `body`.",
                 ),
                 optional_arg(
@@ -84,9 +84,9 @@ impl HttpRequestAction {
                     ArgType::List(Box::new(ArgType::Int)),
                     "The status codes that count as success. Defaults to 200 to 299.",
                 ),
-                optional_arg("ca_file", ArgType::Path, "A PEM file with the CAs to trust instead of the system's."),
-                optional_arg("cert_file", ArgType::Path, "A PEM client certificate. It needs `key_file` and `ca_file`."),
-                optional_arg("key_file", ArgType::Path, "The client certificate's private key."),
+                optional_arg("ca_file", ArgType::ServerFile, "A PEM file with the CAs to trust instead of the system's."),
+                optional_arg("cert_file", ArgType::ServerFile, "A PEM client certificate. It needs `key_file` and `ca_file`."),
+                optional_arg("key_file", ArgType::ServerFile, "The client certificate's private key."),
             ])
             .with_output(Type::record([("code", Type::Int), ("body", Type::Str), (JSON_FIELD, Type::Any), (JSON_ERROR_FIELD, Type::Str)]))
             .replies_with_json_in("body")
@@ -106,7 +106,7 @@ impl Action for HttpRequestAction {
         _before: &'a Value,
     ) -> ActionFuture<'a, CallSuccess> {
         let (changes, _) = self.0.scope_and_resume_policy(|name| on.call.text(name));
-        Box::pin(send_request(on.call, changes != ChangeScope::Nothing))
+        Box::pin(send_request(on.call, &on.cluster.config_dir, changes != ChangeScope::Nothing))
     }
 
     fn probe_effect<'a>(
@@ -179,10 +179,10 @@ fn request_url(call: &Call) -> Result<Url, Failure> {
     Ok(url)
 }
 
-/// The validated TLS files of a call, if it names any.
-fn tls_arguments(call: &Call, url: &Url) -> Result<Option<Tls>, Failure> {
+/// The validated TLS files of a call, if it names any. Relative paths start at `dir`.
+fn tls_arguments(call: &Call, dir: &Path, url: &Url) -> Result<Option<Tls>, Failure> {
     let [ca_file, cert_file, key_file] =
-        ["ca_file", "cert_file", "key_file"].map(|name| call.text(name).map(PathBuf::from));
+        ["ca_file", "cert_file", "key_file"].map(|name| call.text(name).map(|file| dir.join(file)));
     if cert_file.is_some() != key_file.is_some() {
         return Err(invalid_argument(
             "A client certificate needs both `cert_file` and `key_file`.",
@@ -200,15 +200,14 @@ fn tls_arguments(call: &Call, url: &Url) -> Result<Option<Tls>, Failure> {
     Ok(ca_file.map(|ca_file| Tls { ca_file, cert_file, key_file }))
 }
 
-async fn read_secret_file(file: &str) -> Result<Vec<u8>, Failure> {
-    tls_files::read_credential_file(file.as_ref())
-        .await
-        .map_err(|error| invalid_argument(error.to_string()))
+async fn read_secret_file(file: &Path) -> Result<Vec<u8>, Failure> {
+    tls_files::read_credential_file(file).await.map_err(|error| invalid_argument(error.to_string()))
 }
 
 async fn add_headers_and_body(
     mut request: RequestBuilder,
     call: &Call,
+    dir: &Path,
 ) -> Result<RequestBuilder, Failure> {
     let named = |name: &str| {
         name.parse::<HeaderName>()
@@ -224,7 +223,7 @@ async fn add_headers_and_body(
         request = request.header(named(name)?, value);
     }
     for (name, file) in string_map_arg(call, "headers_from") {
-        let value = read_secret_file(file).await?;
+        let value = read_secret_file(&dir.join(file)).await?;
         let value = HeaderValue::from_bytes(value.trim_ascii());
         let value =
             value.map_err(|_| invalid_argument(format!("invalid header value in {file}")))?;
@@ -240,13 +239,13 @@ async fn add_headers_and_body(
         return Ok(request.body(json.to_json().to_string()));
     }
     Ok(match (call.text("body_from"), call.text("body")) {
-        (Some(file), _) => request.body(read_secret_file(file).await?),
+        (Some(file), _) => request.body(read_secret_file(&dir.join(file)).await?),
         (None, Some(text)) => request.body(text.to_owned()),
         (None, None) => request,
     })
 }
 
-async fn send_request(call: &Call, changed: bool) -> Result<CallSuccess, Failure> {
+async fn send_request(call: &Call, dir: &Path, changed: bool) -> Result<CallSuccess, Failure> {
     let url = request_url(call)?;
     let method = call.text("method").unwrap_or_default();
     let method = Method::from_bytes(method.as_bytes())
@@ -255,14 +254,14 @@ async fn send_request(call: &Call, changed: bool) -> Result<CallSuccess, Failure
     let limit = deadline::effect_time_remaining()
         .map_or(DEFAULT_REQUEST_TIMEOUT, |left| left.saturating_sub(DEADLINE_MARGIN));
     let told = |silence: http::RequestFailure| silence.to_failure(&what);
-    let client = if let Some(files) = tls_arguments(call, &url)? {
+    let client = if let Some(files) = tls_arguments(call, dir, &url)? {
         let client = http::client(TrustedCas::Files(&files), limit).await;
         client.map_err(|unusable| invalid_argument(format!("{what}: {}", unusable.detail)))?
     } else {
         let trust = TrustedCas::for_urls([&String::from(url.clone())]);
         http::client(trust, limit).await.map_err(told)?
     };
-    let request = add_headers_and_body(client.request(method, url), call).await?;
+    let request = add_headers_and_body(client.request(method, url), call, dir).await?;
     let (code, body) =
         http::fetch_status_and_body(request, RESPONSE_BYTES_KEPT_MAX).await.map_err(told)?;
     let body = String::from_utf8_lossy(&body).into_owned();
@@ -296,7 +295,7 @@ mod tls_tests;
 
 #[cfg(test)]
 mod tests {
-    use std::{fs, path::Path};
+    use std::fs;
 
     use axum::{
         Router,
@@ -383,6 +382,18 @@ mod tests {
         assert_eq!((body, done.changed), (told, true));
         let shown = create_target(sample_cluster().into()).commands(&call).concat();
         assert!(shown.contains("n1%26all") && !shown.contains("s3cret"), "{shown}");
+    }
+
+    #[tokio::test]
+    async fn relative_file_is_beside_configuration() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::write(dir.path().join("api.token"), "s3cret").unwrap();
+        let files = Value::map([("authorization", Value::str("api.token"))]);
+        let call = http_request_call(&start_test_server().await, &[("headers_from", files)]);
+        let cluster = Cluster { config_dir: dir.path().to_owned(), ..sample_cluster() };
+        let (target, deadline) = (create_target(cluster.into()), Deadline::after(GENEROUS_TIMEOUT));
+        let done = target.act(&call, &Value::Null, &deadline).await.unwrap();
+        assert!(done.output.get("body").and_then(Value::as_str).unwrap().contains("s3cret"));
     }
 
     #[tokio::test]

@@ -208,6 +208,14 @@ fn is_absolute_program_path(word: &str) -> bool {
     word.starts_with('/') && !word.ends_with('/') && !word.split('/').any(|part| part == "..")
 }
 
+/// Whether `text` can name a file on the server. A relative path has few characters to choose from, so that a header's
+/// value, such as `Bearer …`, does not pass for one.
+fn is_server_file_path(text: &str) -> bool {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./".contains(c);
+    let is_relative = !text.is_empty() && text.chars().all(is_plain);
+    (text.starts_with('/') || is_relative) && !text.split('/').any(|part| part == "..")
+}
+
 pub(super) fn element_shape(ty: &StoredArgType) -> &StoredArgType {
     match ty {
         StoredArgType::List(inner) | StoredArgType::Map(inner) => inner,
@@ -220,6 +228,7 @@ pub(super) fn element_shape(ty: &StoredArgType) -> &StoredArgType {
         | StoredArgType::Word(_)
         | StoredArgType::Text
         | StoredArgType::Path
+        | StoredArgType::ServerFile
         | StoredArgType::Int
         | StoredArgType::Any => &StoredArgType::Any,
     }
@@ -245,7 +254,8 @@ fn accepts_type(ty: &StoredArgType, given: &Type) -> bool {
         | StoredArgType::Id
         | StoredArgType::Place
         | StoredArgType::Text
-        | StoredArgType::Path => matches!(given, Type::Str | Type::Word(_)),
+        | StoredArgType::Path
+        | StoredArgType::ServerFile => matches!(given, Type::Str | Type::Word(_)),
         StoredArgType::List(inner) => {
             matches!(given, Type::List(item) if accepts_type(inner, item))
         }
@@ -269,7 +279,7 @@ fn describe_shape(ty: &StoredArgType) -> String {
         StoredArgType::Argv => {
             "a list of arguments that starts with the literal absolute path of a program".into()
         }
-        StoredArgType::Path => "a path".into(),
+        StoredArgType::Path | StoredArgType::ServerFile => "a path".into(),
         StoredArgType::Int => "an integer".into(),
         StoredArgType::List(_) => "a list".into(),
         StoredArgType::Map(_) => "a map".into(),
@@ -304,7 +314,8 @@ fn check_value(ty: &StoredArgType, value: &Value, plan: Option<&Plan>) -> Result
         | StoredArgType::Place
         | StoredArgType::Word(_)
         | StoredArgType::Text
-        | StoredArgType::Path => check_text(ty, value.as_str().ok_or_else(wrong)?, plan),
+        | StoredArgType::Path
+        | StoredArgType::ServerFile => check_text(ty, value.as_str().ok_or_else(wrong)?, plan),
     }
 }
 
@@ -338,12 +349,17 @@ fn check_text(ty: &StoredArgType, text: &str, plan: Option<&Plan>) -> Result<(),
         {
             Err(format!("{text:?} is not an absolute path without `..`"))
         }
+        StoredArgType::ServerFile if !is_server_file_path(text) => Err(
+            "the path of a file was expected here: absolute, or relative with only letters, digits and `-_./`, and \
+             without `..`".to_owned(),
+        ),
         StoredArgType::Text if text.len() > TEXT_BYTES_MAX || text.contains('\0') => {
             Err(format!("a string of at most {TEXT_BYTES_MAX} bytes without NUL was expected here"))
         }
         StoredArgType::Id
         | StoredArgType::Text
         | StoredArgType::Path
+        | StoredArgType::ServerFile
         | StoredArgType::Int
         | StoredArgType::Argv
         | StoredArgType::List(_)

@@ -144,6 +144,9 @@ pub enum StoredArgType {
     Argv,
     /// An absolute path, usually from an earlier step's output.
     Path,
+    /// A file on the server. A relative path starts at the configuration file's directory.
+    #[doc(hidden)]
+    ServerFile,
     /// An integer.
     Int,
     /// A list with items of this type.
@@ -168,6 +171,7 @@ impl From<&ArgType> for StoredArgType {
             ArgType::Text => Self::Text,
             ArgType::Argv => Self::Argv,
             ArgType::Path => Self::Path,
+            ArgType::ServerFile => Self::ServerFile,
             ArgType::Int => Self::Int,
             ArgType::List(inner) => Self::List(Box::new(Self::from(&**inner))),
             ArgType::Map(inner) => Self::Map(Box::new(Self::from(&**inner))),
@@ -188,6 +192,7 @@ impl fmt::Display for StoredArgType {
             Self::Text => f.write_str("text"),
             Self::Argv => f.write_str("argv"),
             Self::Path => f.write_str("path"),
+            Self::ServerFile => f.write_str("server_file"),
             Self::Int => f.write_str("int"),
             Self::List(inner) => write!(f, "list({inner})"),
             Self::Map(inner) => write!(f, "map({inner})"),
@@ -216,6 +221,7 @@ impl FromStr for StoredArgType {
             "text" => Self::Text,
             "argv" => Self::Argv,
             "path" => Self::Path,
+            "server_file" => Self::ServerFile,
             "int" => Self::Int,
             "any" => Self::Any,
             _ => {
@@ -267,6 +273,7 @@ mod tests {
             StoredArgType::Text,
             StoredArgType::Argv,
             StoredArgType::Path,
+            StoredArgType::ServerFile,
             StoredArgType::Int,
             list(words()),
             StoredArgType::Map(Box::new(list(StoredArgType::Any))),

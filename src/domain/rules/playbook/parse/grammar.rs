@@ -220,6 +220,7 @@ fn arg_type_schema(ty: &ArgType) -> ValueSchema {
         }
         ArgType::Id => ValueSchema::Text("16 hex digits", Some("^[0-9a-fA-F]{16}$")),
         ArgType::Path => ValueSchema::Text("an absolute path", Some("^/")),
+        ArgType::ServerFile => ValueSchema::Text("a path", None),
         ArgType::Place => ValueSchema::one_of_strings(DATA_LOCATIONS),
         ArgType::Word(words) => ValueSchema::one_of_strings(words),
         ArgType::Int => ANY_INT_SCHEMA,
