@@ -28,7 +28,9 @@ use quorate_domain::{
     journal::kept::RetainedMemberFiles,
     node::evidence::NodesEvidence,
     rules::{
-        action::{Call, CallSuccess, ErrorKind, Failure, InterruptedCallStatus},
+        action::{
+            Call, CallSuccess, EARLY_OUTPUT_FIELD, ErrorKind, Failure, InterruptedCallStatus,
+        },
         expr::Value,
     },
 };
@@ -113,10 +115,16 @@ impl FakeTarget {
             FaultBehavior::Lags(span) => Some(*span),
             _ => None,
         });
-        let done = match lag {
+        let mut done = match lag {
             Some(span) => self.schedule_delayed_effect(call, span).await?,
             None => work::apply_call(&mut self.lock_model(), call)?,
         };
+        // A repeated call reports the state from before its first attempt.
+        if let Some(recorded) =
+            before.get(EARLY_OUTPUT_FIELD).filter(|early| **early != done.output)
+        {
+            done = CallSuccess { output: recorded.clone(), changed: true };
+        }
         let after = wrongs.iter().find_map(|wrong| match wrong {
             FaultBehavior::FailsAfter(kind) => Some(*kind),
             _ => None,
@@ -237,7 +245,7 @@ impl Target for FakeTarget {
     fn before<'a>(&'a self, call: &'a Call) -> BoxFuture<'a, Result<Value, Failure>> {
         Box::pin(async move {
             let read = || model::read_before_state(&self.lock_model(), call);
-            self.answer_with_faults(FaultedRequestKind::Before, Some(&call.action), read).await
+            self.answer_with_faults(FaultedRequestKind::Before, Some(&call.action), read).await?
         })
     }
 

@@ -12,7 +12,7 @@ use tokio::{sync::oneshot, time::Instant};
 
 use super::{
     certificates::SimCertificates, discovery::SimDiscovery, faults::FaultInjector,
-    kubernetes::SimKubernetes,
+    kubernetes::SimKubernetes, objects::SimObjects, replies::ActiveScript,
 };
 use quorate_domain::{
     base::{
@@ -152,6 +152,8 @@ pub(super) struct SimClusterModel {
     pub(super) discovery: Option<SimDiscovery>,
     pub(super) alerts: Option<Vec<AlertState>>,
     pub(super) queries: Vec<ScriptedQuery>,
+    pub(super) replies: Vec<ActiveScript>,
+    pub(super) objects: SimObjects,
     pub(super) revision_max: Option<i64>,
     /// The version of the tools.
     pub(super) tools: String,
@@ -217,6 +219,8 @@ impl SimClusterModel {
             discovery: None,
             alerts: None,
             queries: Vec::new(),
+            replies: Vec::new(),
+            objects: SimObjects::default(),
             revision_max: None,
             tools: ETCD_VERSION.into(),
             effects: Vec::new(),

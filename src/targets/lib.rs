@@ -39,6 +39,14 @@ pub use self::{
 pub use self::host::actions::protection::set_database_hosts;
 pub use self::kubernetes::{permissions, validate_kubeconfig as inspect_kubeconfig};
 
+// The simulator shares these with the real actions.
+#[doc(hidden)]
+pub use self::{
+    actions::request::{describe_request, interpret_response},
+    host::actions::script::interpret_exit,
+    kubernetes::actions::resources::patch::restoring_patch,
+};
+
 use std::{collections::BTreeSet, fmt::Debug, sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;

@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::stage::{SCENARIO_START_TIME, TrialError, TrialHarness};
+use super::{
+    arguments,
+    stage::{SCENARIO_START_TIME, TrialError, TrialHarness},
+};
 use quorate_domain::{
     base::time::{Time, format_duration},
     cell::response_bindings,
@@ -237,6 +240,10 @@ fn actual_fact(
             all.iter().map(|one| one.runs.len() + one.diagnostic_runs().count()).sum(),
         ),
         ExpectedFact::Incidents(_) => ExpectedFact::Incidents(all.len()),
+        ExpectedFact::Args(step, wanted) => {
+            let args = run.map(|run| arguments::step_arguments(run, step, wanted));
+            ExpectedFact::Args(step.clone(), args.unwrap_or_default())
+        }
     }
 }
 
@@ -260,6 +267,9 @@ fn fact_satisfies(got: &ExpectedFact, wanted: &ExpectedFact) -> bool {
             let mut rest = got.iter();
             wanted.iter().all(|name| rest.any(|done| done == name))
         }
+        (ExpectedFact::Args(_, got), ExpectedFact::Args(_, wanted)) => {
+            arguments::contains(got, wanted)
+        }
         // A run that was rolled back also counts as failed.
         (ExpectedFact::Run(got), ExpectedFact::Run(wanted))
             if got == "undone" && wanted == "failed" =>
@@ -282,6 +292,10 @@ fn format_fact(fact: &ExpectedFact) -> String {
         ExpectedFact::Outcome(word) => format!("outcome: {word}"),
         ExpectedFact::Runs(count) => format!("runs: {count}"),
         ExpectedFact::Incidents(count) => format!("incidents: {count}"),
+        ExpectedFact::Args(step, args) if args.is_null() => {
+            format!("args of {step}: no action step with this name has started")
+        }
+        ExpectedFact::Args(step, args) => format!("args of {step}: {args}"),
     }
 }
 

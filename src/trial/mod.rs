@@ -5,6 +5,7 @@
 //! whether a step works on real hosts. [`Backtest`] needs no model: it re-evaluates responses against the journal.
 //! The module `history` replays the alerts that Prometheus has recorded.
 
+mod arguments;
 mod backtest;
 mod coverage;
 pub(crate) mod history;

@@ -28,7 +28,9 @@ use quorate_domain::{
     rules::{
         Rules,
         response::RepairComponent,
-        scenario::{Event, Scenario, ScenarioAlertStatus, ScenarioCommand, ScenarioEventKind},
+        scenario::{
+            Event, Scenario, ScenarioAlertStatus, ScenarioCommand, ScenarioEventKind, ScriptedQuery,
+        },
     },
     run::state::Run,
 };
@@ -202,7 +204,29 @@ async fn run_timeline(
             format!("{action} is never called after this event"),
         )
     });
-    Ok(misses.into_iter().chain(unmet).collect())
+    Ok(misses.into_iter().chain(unmet).chain(unused_scripts(scenario, stage)).collect())
+}
+
+/// A miss for each script of replies that answered no call.
+fn unused_scripts(scenario: &Scenario, stage: &TrialHarness) -> Vec<UnmetExpectation> {
+    let events = scenario.timeline.iter();
+    let scripts = events.filter(|event| matches!(event.happens, ScenarioEventKind::Replies(_)));
+    let reasons = scripts.zip(stage.model.unused_script_reasons());
+    reasons
+        .filter_map(|(event, why)| Some(UnmetExpectation::for_refused_event(event, why?)))
+        .collect()
+}
+
+/// Sets a query's result. Returns the reason if it names a query that does not exist.
+fn apply_query_script(
+    script: &ScriptedQuery,
+    stage: &TrialHarness,
+) -> Result<Option<String>, TrialError> {
+    stage.model.script_query(script.clone());
+    let (cell, name) = (stage.cell()?, &script.name);
+    let exists = name.is_empty()
+        || cell.setup.rules.responses.values().any(|one| one.queries.contains_key(name));
+    Ok((!exists).then(|| format!("no response has a query `{name}`")))
 }
 
 fn incoming_alerts(
@@ -258,12 +282,14 @@ async fn apply_timeline_event(
             });
             return Ok(None);
         }
-        ScenarioEventKind::Query(script) => {
-            stage.model.script_query(script.clone());
-            let (cell, name) = (stage.cell()?, &script.name);
-            let exists =
-                cell.setup.rules.responses.values().any(|one| one.queries.contains_key(name));
-            return Ok((!exists).then(|| format!("no response has a query `{name}`")));
+        ScenarioEventKind::Query(script) => return apply_query_script(script, stage),
+        ScenarioEventKind::Replies(script) => {
+            stage.model.script_replies(script.clone());
+            return Ok(None);
+        }
+        ScenarioEventKind::Object(script) => {
+            stage.model.script_object(script.clone());
+            return Ok(None);
         }
         ScenarioEventKind::Restart => return stage.restart_engine(now).await.map(|()| None),
         ScenarioEventKind::Attest(member) => {

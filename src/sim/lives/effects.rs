@@ -239,7 +239,7 @@ impl FaultSimulation {
         let result = match (&wanted.what, failure) {
             (CallPhase::Before, Some(failure)) => ActionPhaseOutcome::Before(Err(failure)),
             (CallPhase::Before, None) => {
-                ActionPhaseOutcome::Before(Ok(model::read_before_state(world, &wanted.call)))
+                ActionPhaseOutcome::Before(model::read_before_state(world, &wanted.call))
             }
             (_, Some(failure)) => {
                 ActionPhaseOutcome::Probed(InterruptedCallStatus::Unknown(failure.message))

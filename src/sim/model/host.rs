@@ -50,11 +50,6 @@ pub(super) fn free_space_output() -> CallSuccess {
     done_with_fields(fields, false)
 }
 
-/// Simulates `host.run`. The model cannot know what a user's program does, so it only reports success.
-pub(super) fn host_run_output() -> CallSuccess {
-    done_with_fields([("stdout", Value::str("")), ("stderr", Value::str(""))], true)
-}
-
 fn move_output(call: &Call, had_data: bool) -> CallSuccess {
     let moved = ("moved", Value::list(vec![call_data_path(call)]));
     done_with_fields(

@@ -19,7 +19,10 @@ mod services;
 mod upkeep;
 
 pub(super) use self::{backups::back_up, power::with_earlier_boot_id};
-use super::world::{SimClusterModel, SimMachine};
+use super::{
+    replies,
+    world::{SimClusterModel, SimMachine},
+};
 use quorate_domain::{
     base::id::MemberName,
     rules::{
@@ -112,7 +115,7 @@ pub(super) const ACTION_MODELS: &[ActionModel] = &[
     rerunnable_action("host.logs", |world, call| power::read_logs(world, call)),
     rerunnable_action("host.protection", |world, call| Ok(power::read_protection(world, call))),
     rerunnable_action("host.reboot", power::reboot),
-    rerunnable_action("host.run", |_, _| Ok(host::host_run_output())),
+    rerunnable_action("host.run", replies::run_command),
     rerunnable_action("host.service.await_ready", services::await_ready),
     rerunnable_action("host.service.diagnose", |world, call| {
         services::diagnose_service(world, call)
@@ -137,7 +140,7 @@ pub(super) const ACTION_MODELS: &[ActionModel] = &[
         |world, call| services::move_manifest(world, call, true),
         |world, call, before| services::probe_manifest_move(world, call, before, true),
     ),
-    rerunnable_action("http.request", |_, _| Ok(http_request_output())),
+    rerunnable_action("http.request", replies::send_request),
     rerunnable_action("kubernetes.apply", nodes::apply_manifest),
     rerunnable_action("kubernetes.await_pods_gone", |world, call| {
         nodes::await_pods_gone(world, call)
@@ -151,10 +154,10 @@ pub(super) const ACTION_MODELS: &[ActionModel] = &[
     rerunnable_action("kubernetes.evict", |world, _| resources::evict(world)),
     rerunnable_action("kubernetes.forget_node", nodes::forget_node),
     rerunnable_action("kubernetes.get", |world, call| resources::get(world, call)),
-    rerunnable_action("kubernetes.logs", |world, _| resources::read_log(world)),
+    rerunnable_action("kubernetes.logs", resources::read_log),
     rerunnable_action("kubernetes.network", |world, call| nodes::inspect_network(world, call)),
     rerunnable_action("kubernetes.node", |world, call| nodes::read_node(world, call)),
-    rerunnable_action("kubernetes.patch", |world, call| resources::change(world, call)),
+    rerunnable_action("kubernetes.patch", resources::change),
     rerunnable_action("kubernetes.pause_gitops", |world, _| nodes::pause_gitops(world)),
     rerunnable_action("kubernetes.pause_healers", nodes::pause_remediation_controllers),
     rerunnable_action("kubernetes.pause_health_checks", |world, _| {
@@ -164,8 +167,8 @@ pub(super) const ACTION_MODELS: &[ActionModel] = &[
     rerunnable_action("kubernetes.resume_healers", nodes::resume_remediation_controllers),
     rerunnable_action("kubernetes.resume_health_checks", |world, _| nodes::resume_noop(world)),
     rerunnable_action("kubernetes.rollout_restart", |world, _| nodes::rollout_restart(world)),
-    rerunnable_action("kubernetes.run_job", |world, call| resources::run_job(world, call)),
-    rerunnable_action("kubernetes.scale", |world, call| resources::change(world, call)),
+    rerunnable_action("kubernetes.run_job", resources::run_job),
+    rerunnable_action("kubernetes.scale", resources::change),
     rerunnable_action("kubernetes.taint", nodes::taint),
     rerunnable_action("kubernetes.uncordon", nodes::uncordon),
     rerunnable_action("kubernetes.untaint", nodes::untaint),
@@ -193,7 +196,7 @@ fn find_action_model(call: &Call) -> Option<&'static ActionModel> {
 }
 
 /// Reads the state that a call is about to change.
-pub(super) fn read_before_state(world: &SimClusterModel, call: &Call) -> Value {
+pub(super) fn read_before_state(world: &SimClusterModel, call: &Call) -> Result<Value, Failure> {
     let leading = world.cluster_with_leader().map(|id| ("cluster_id", Value::str(id.to_string())));
     let machine = world.machine_of(call);
     let machine =
@@ -201,8 +204,10 @@ pub(super) fn read_before_state(world: &SimClusterModel, call: &Call) -> Value {
     let service = call.text("service").map(|_| services::read_before_state(world, call));
     let boot = (call.action == "host.reboot").then(|| power::read_boot_id(world, call));
     let early = matches!(call.action.as_str(), "kubernetes.patch" | "kubernetes.scale")
-        .then(|| (EARLY_OUTPUT_FIELD, resources::change_output(call)));
-    Value::map(machine.chain(leading).chain(service.into_iter().flatten()).chain(boot).chain(early))
+        .then(|| resources::change_output(world, call));
+    let early = early.transpose()?.map(|output| (EARLY_OUTPUT_FIELD, output));
+    let fields = machine.chain(leading).chain(service.into_iter().flatten()).chain(boot);
+    Ok(Value::map(fields.chain(early)))
 }
 
 /// Performs a call on the model.
@@ -243,11 +248,6 @@ fn diagnose_output() -> CallSuccess {
         [("causes", Value::list(Vec::new())), ("page", Value::str("no cause was found"))],
         false,
     )
-}
-
-/// The output of `http.request`. External APIs are not simulated, so it always succeeds.
-fn http_request_output() -> CallSuccess {
-    done_with_fields([("code", Value::Int(200)), ("body", Value::str(""))], true)
 }
 
 fn done_with_fields<const N: usize>(

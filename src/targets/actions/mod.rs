@@ -2,7 +2,7 @@
 
 mod notify;
 mod query;
-mod request;
+pub(crate) mod request;
 mod silence;
 
 use super::dispatch::action::Action;

@@ -250,7 +250,7 @@ async fn send_request(call: &Call, dir: &Path, changed: bool) -> Result<CallSucc
     let method = call.text("method").unwrap_or_default();
     let method = Method::from_bytes(method.as_bytes())
         .map_err(|error| invalid_argument(error.to_string()))?;
-    let what = format!("{method} {}{}", url.origin().ascii_serialization(), url.path());
+    let what = request_label(call, &url);
     let limit = deadline::effect_time_remaining()
         .map_or(DEFAULT_REQUEST_TIMEOUT, |left| left.saturating_sub(DEADLINE_MARGIN));
     let told = |silence: http::RequestFailure| silence.to_failure(&what);
@@ -264,7 +264,31 @@ async fn send_request(call: &Call, dir: &Path, changed: bool) -> Result<CallSucc
     let request = add_headers_and_body(client.request(method, url), call, dir).await?;
     let (code, body) =
         http::fetch_status_and_body(request, RESPONSE_BYTES_KEPT_MAX).await.map_err(told)?;
-    let body = String::from_utf8_lossy(&body).into_owned();
+    interpret_response(call, code, &body, changed)
+}
+
+/// A request's method and URL for messages, without the query string.
+fn request_label(call: &Call, url: &Url) -> String {
+    let method = call.text("method").unwrap_or_default();
+    format!("{method} {}{}", url.origin().ascii_serialization(), url.path())
+}
+
+/// A request's method and whole URL.
+pub fn describe_request(call: &Call) -> String {
+    let [method, written] = ["method", "url"].map(|name| call.text(name).unwrap_or_default());
+    format!("{method} {}", request_url(call).map_or_else(|_| written.to_owned(), String::from))
+}
+
+/// The result of a request whose response has this status and body.
+pub fn interpret_response(
+    call: &Call,
+    code: u16,
+    body: &[u8],
+    changed: bool,
+) -> Result<CallSuccess, Failure> {
+    let what = request_label(call, &request_url(call)?);
+    let body =
+        String::from_utf8_lossy(&body[..body.len().min(RESPONSE_BYTES_KEPT_MAX)]).into_owned();
     let expected = call.args.get("expect").and_then(Value::as_list).unwrap_or_default();
     let is_expected = if expected.is_empty() {
         (200..300).contains(&code)

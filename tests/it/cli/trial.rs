@@ -2,6 +2,7 @@
 
 mod history;
 mod mutations;
+mod scripts;
 
 use std::{fs, path::Path};
 

@@ -6,7 +6,8 @@ use std::time::Duration;
 use super::{
     Expectation, ExpectedFact, SampledValue, ScenarioCluster, Series,
     names::{
-        SCENARIO_TIME_RANGE, ScenarioNames, read_document_name, read_known_name, read_response_name,
+        SCENARIO_TIME_RANGE, ScenarioNames, json_value, read_document_name, read_known_name,
+        read_response_name,
     },
 };
 use crate::{
@@ -20,7 +21,7 @@ use crate::{
         playbook::parse::literal_value,
         vocabulary::{RUN_STATES, response_schema},
         yaml::{
-            Node,
+            Key, Node,
             read::{
                 Bounds, DiagnosticSink, MapReader, count, duration, first_line_span, list, number,
                 read_keyword, read_string_list, text,
@@ -184,6 +185,7 @@ fn parse_facts(
             .and_then(|node| parse_step_names(node, sink))
             .map(ExpectedFact::Undone),
     );
+    facts.extend(fields.get("args").map(|node| parse_step_args(node, sink)).unwrap_or_default());
     let mut many = |key| {
         let got = fields.get(key).and_then(|node| count(node, &(0..=u32::MAX), sink));
         got.map(|count| count as usize)
@@ -200,6 +202,26 @@ fn parse_step_names(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Vec<St
         sink.add_help(&codes::NOTHING_TO_PLAY, &node.span, message, "name at least one step");
     }
     Some(names)
+}
+
+/// Reads `args`, a map from step names to some of their arguments.
+fn parse_step_args(node: &Node, sink: &mut DiagnosticSink<'_>) -> Vec<ExpectedFact> {
+    let steps = read_non_empty_map(node, sink).into_iter();
+    let steps = steps.filter(|(_, args)| !read_non_empty_map(args, sink).is_empty());
+    steps.map(|(step, args)| ExpectedFact::Args(step.name.clone(), json_value(args))).collect()
+}
+
+fn read_non_empty_map<'n>(
+    node: &'n Node,
+    sink: &mut DiagnosticSink<'_>,
+) -> Vec<(&'n Key, &'n Node)> {
+    let Some(mut fields) = MapReader::of(node, sink) else { return Vec::new() };
+    let pairs = fields.take_remaining();
+    if pairs.is_empty() {
+        let help = "name a step and an argument, as in `args: {restart: {host: web1}}`";
+        sink.add_help(&codes::NOTHING_TO_PLAY, &node.span, "an empty map always matches", help);
+    }
+    pairs
 }
 
 fn parse_expected_metric(

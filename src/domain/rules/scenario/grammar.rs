@@ -1,7 +1,7 @@
 //! The schema and documentation of a scenario's keys.
 
 use super::{
-    ScenarioAlertStatus, ScenarioCluster, ScenarioCommand,
+    ReplySource, ScenarioAlertStatus, ScenarioCluster, ScenarioCommand,
     expect::{ENUM_FACTS, METRIC_VALUE_RANGE},
     names::SCENARIO_TIME_RANGE,
     parse::DEFAULT_HEALTHY_FOR,
@@ -100,8 +100,8 @@ fn event_keys() -> Vec<KeySchema> {
         optional_key("copies", ValueSchema::unsigned_int(ALERT_COPIES_RANGE), "The number of alerts to send. They differ in the label `copy`."),
     ];
     let query = vec![
-        required_key("name", ValueSchema::name(NamingConvention::Snake), "The name of the query in its response. A playbook's \
-            queries have no name, and get the latest result that `containing` allows."),
+        optional_key("name", ValueSchema::name(NamingConvention::Snake), "The name of the query in its response. Omit it for a playbook's \
+            queries, which get the latest result that `containing` allows."),
         optional_key("containing", ValueSchema::TEXT, "Applies only if the query contains this text, such as a label value."),
         required_key("result", ValueSchema::Either(vec![ValueSchema::Number(query::QUERY_VALUE_RANGE), keyword_form(&query::QUERY_FAILURES)]), "The query's value, or \
             the way in which it fails."),
@@ -124,6 +124,8 @@ fn event_keys() -> Vec<KeySchema> {
         alternative_key("restart", ValueSchema::Bool, "Kills and restarts quorate."),
         alternative_key("reset_breaker", ValueSchema::Bool, "Resets the circuit breaker. The scenario fails if the request is refused."),
     ];
+    keys.extend(ReplySource::WORDS.map(|(name, source)| replies_key(name, source)));
+    keys.push(object_key());
     keys.extend(ScenarioCommand::WORDS.map(|(name, verb)| if verb.applies_to_run() {
         alternative_key(name, ValueSchema::Either(vec![ValueSchema::Bool, ValueSchema::TEXT]), "Runs the subcommand of the same name on the \
             oldest run that waits for it. A node's name instead of `true` selects that node's run. The scenario fails if the request is refused.")
@@ -131,6 +133,38 @@ fn event_keys() -> Vec<KeySchema> {
         alternative_key(name, ValueSchema::Bool, "Runs the subcommand of the same name. The scenario fails if the request is refused.")
     }));
     keys
+}
+
+#[rustfmt::skip]
+fn replies_key(name: &'static str, source: ReplySource) -> KeySchema {
+    let (about, containing) = match source {
+        ReplySource::Http => ("Sets the replies to `http.request` from this time on.", "Applies only if `METHOD URL` contains this text."),
+        ReplySource::Command => ("Sets the results of `host.run` from this time on.", "Applies only if `HOST PROGRAM ARGUMENTS` contains this text."),
+        ReplySource::Log => ("Sets the results of `kubernetes.logs` from this time on.", "Applies only if `NAMESPACE/POD` contains this text."),
+        ReplySource::Job => ("Sets the results of `kubernetes.run_job` from this time on.", "Applies only if `IMAGE PROGRAM ARGUMENTS` contains this text."),
+    };
+    let code = if source == ReplySource::Http { "The HTTP status. Defaults to 200." } else { "The exit code. Defaults to 0." };
+    let mut reply = vec![optional_key(source.text_key(), ValueSchema::TEXT, "The text of the reply. Defaults to an empty one.")];
+    reply.extend(source.code_range().map(|range| optional_key("code", ValueSchema::unsigned_int(range), code)));
+    reply.extend(source.has_json().then(|| optional_key("json", ValueSchema::Anything, "A value to send as JSON, instead of the text.")));
+    reply.extend((source == ReplySource::Command).then(|| optional_key("stderr", ValueSchema::TEXT, "The standard error.")));
+    let keys = vec![
+        optional_key("containing", ValueSchema::TEXT, containing),
+        required_key("replies", ValueSchema::non_empty_list(ValueSchema::Keys(reply)), "One reply for each call. The last one repeats. \
+            The scenario fails if no call gets one."),
+    ];
+    alternative_key(name, ValueSchema::Keys(keys), about)
+}
+
+#[rustfmt::skip]
+fn object_key() -> KeySchema {
+    let keys = vec![
+        required_key("kind", ValueSchema::TEXT, "The object's kind, as the playbook writes it."),
+        optional_key("namespace", ValueSchema::TEXT, "The object's namespace, if its kind has namespaces."),
+        required_key("name", ValueSchema::TEXT, "The object's name."),
+        required_key("fields", ValueSchema::map(ValueSchema::Anything), "The fields to set, as a JSON merge patch."),
+    ];
+    alternative_key("object", ValueSchema::Keys(keys), "Creates or changes a Kubernetes object. Once there is one, no others exist.")
 }
 
 #[rustfmt::skip]
@@ -146,6 +180,8 @@ fn expectation_keys() -> Vec<KeySchema> {
         optional_key("playbook", ValueSchema::name(NamingConvention::Kebab), "The playbook of the incident's last run."),
         optional_key("steps", steps(), "Steps that the last run completed, in this order. Other steps may come between them."),
         optional_key("undone", steps(), "Steps that the last run rolled back, in this order."),
+        optional_key("args", ValueSchema::map(ValueSchema::map(ValueSchema::Anything)), "Arguments with which steps of the last run \
+            started, by the step's name or path. Maps may have further keys."),
         optional_key("runs", many(), "The total number of runs of the selected incidents."),
         optional_key("incidents", many(), "The number of selected incidents."),
         optional_key("state", ValueSchema::map(ValueSchema::Anything), "Response expressions, each with its expected value or `unknown`."),

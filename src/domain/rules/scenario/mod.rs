@@ -16,13 +16,20 @@ use crate::{
 mod expect;
 pub mod grammar;
 pub(super) mod names;
+mod object;
 pub(super) mod parse;
 mod query;
+mod replies;
 pub mod state;
 #[cfg(test)]
 mod tests;
 mod timeline;
 
+#[doc(hidden)]
+pub use self::{
+    object::ScriptedObject,
+    replies::{ReplySource, ScriptedReplies, ScriptedReply},
+};
 pub use self::{query::ScriptedQuery, timeline::REVISIONS_MAX};
 
 /// A validated scenario.
@@ -154,6 +161,12 @@ pub enum ScenarioEventKind {
     OrderForNode(ScenarioCommand, String),
     /// An operator resets the circuit breaker.
     ResetBreaker,
+    /// The replies to requests, commands, reads of logs or Jobs change.
+    #[doc(hidden)]
+    Replies(ScriptedReplies),
+    /// A Kubernetes object is created or changed.
+    #[doc(hidden)]
+    Object(ScriptedObject),
 }
 
 /// The status of a simulated alert.
@@ -252,6 +265,9 @@ pub enum ExpectedFact {
     Runs(usize),
     /// The number of selected incidents.
     Incidents(usize),
+    /// The step with this name or path started with at least these arguments.
+    #[doc(hidden)]
+    Args(String, serde_json::Value),
 }
 
 /// A value that is sampled while a scenario runs.

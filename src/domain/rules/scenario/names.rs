@@ -1,6 +1,8 @@
-//! Shared readers for the names, enum values and times in a scenario.
+//! Shared readers for the names, enum values, times and JSON values in a scenario.
 
 use std::{ops::Range, time::Duration};
+
+use serde_json::Value as Json;
 
 use crate::{
     base::id::ResponseName,
@@ -10,7 +12,7 @@ use crate::{
         document::DocumentKind,
         unread::UnreadableDocuments,
         yaml::{
-            Node,
+            Node, ScalarValue, YamlValue,
             read::{Bounds, DiagnosticSink, read_keyword, suggest, text},
         },
     },
@@ -90,4 +92,19 @@ pub(super) fn read_keyword_value<T: Copy>(
     let words: Vec<&str> = table.iter().map(|(word, _)| *word).collect();
     let got = read_keyword(node, &words, sink)?;
     table.iter().find(|(word, _)| *word == got).map(|(_, meant)| *meant)
+}
+
+/// Converts any YAML value to JSON.
+pub(super) fn json_value(node: &Node) -> Json {
+    match &node.kind {
+        YamlValue::Scalar(ScalarValue::Null, _) => Json::Null,
+        YamlValue::Scalar(ScalarValue::Bool(flag), _) => Json::from(*flag),
+        YamlValue::Scalar(ScalarValue::Int(whole), _) => Json::from(*whole),
+        YamlValue::Scalar(ScalarValue::Float(number), _) => Json::from(*number),
+        YamlValue::Scalar(ScalarValue::Str(string), _) => Json::from(string.as_str()),
+        YamlValue::Seq(items) => items.iter().map(json_value).collect(),
+        YamlValue::Map(pairs) => {
+            pairs.iter().map(|(key, value)| (key.name.clone(), json_value(value))).collect()
+        }
+    }
 }

@@ -1,4 +1,4 @@
-//! The `query` event, which scripts the result of a response's query.
+//! The `query` event, which scripts the result of a Prometheus query.
 
 use super::names::read_keyword_value;
 use crate::rules::yaml::{
@@ -18,7 +18,7 @@ pub(super) const QUERY_FAILURES: [(&str, &str); 3] = [
 /// The result that a query has until a later event replaces it.
 #[derive(Clone, Debug)]
 pub struct ScriptedQuery {
-    /// The query's name in its response.
+    /// The query's name in its response. If it is empty, the result applies only to playbooks.
     pub name: String,
     /// The result applies only if the interpolated query contains this text, such as one subject's label value.
     pub containing: String,
@@ -34,8 +34,7 @@ impl ScriptedQuery {
 
 pub(super) fn read(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<ScriptedQuery> {
     let mut fields = MapReader::of(node, sink)?;
-    let name =
-        fields.require("name", sink).and_then(|node| NamingConvention::Snake.read(node, sink));
+    let name = fields.get("name").and_then(|node| NamingConvention::Snake.read(node, sink));
     let containing = fields.get("containing").and_then(|node| text(node, sink));
     let result = fields.require("result", sink).and_then(|node| match node.as_str() {
         Some(_) => read_keyword_value(node, &QUERY_FAILURES, sink).map(Err),
@@ -43,7 +42,7 @@ pub(super) fn read(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Scripte
     });
     fields.finish(sink);
     Some(ScriptedQuery {
-        name: name?.into(),
+        name: name.unwrap_or_default().into(),
         containing: containing.unwrap_or_default().into(),
         result: result?,
     })

@@ -157,3 +157,32 @@ fn vacuous_or_impossible_expectations_are_rejected() {
         );
     }
 }
+
+#[test]
+fn malformed_scripts_are_located() {
+    for (event, problem) in [
+        ("http: {containing: GET, replies: [{code: 503}, {json: [1, null]}]}", None),
+        ("command: {replies: [{code: 1, stdout: a, stderr: b}]}", None),
+        ("object: {kind: pod, name: a, fields: {}}", None),
+        ("query: {result: 1}", None),
+        ("http: {containing: GET}", Some(("Q102", "{containing: GET}"))),
+        ("http: {replies: []}", Some(("Q107", "[]"))),
+        ("http: {replies: [{code: 42}]}", Some(("Q107", "42"))),
+        ("http: {replies: [{body: a, json: 1}]}", Some(("Q210", "json"))),
+        ("http: {replies: [{body: {id: 7}}]}", Some(("Q103", "{id: 7}"))),
+        ("job: {replies: [{code: 256}]}", Some(("Q107", "256"))),
+        ("logs: {replies: [{code: 1}]}", Some(("Q101", "code"))),
+        ("object: {kind: pod, name: a, fields: [b]}", Some(("Q103", "[b]"))),
+    ] {
+        let entry = format!("{{at: 0s, {event}}}");
+        assert_scenario_problems(&entry, VALID_EXPECTATION, problem.as_slice());
+    }
+}
+
+#[test]
+fn expected_arguments_are_validated() {
+    assert_scenario_problems("", "{by: 1m, args: {a: {host: web1}}}", &[]);
+    assert_scenario_problems("", "{by: 1m, args: {}}", &[("Q502", "{}")]);
+    assert_scenario_problems("", "{by: 1m, args: {a: {}}}", &[("Q502", "{}")]);
+    assert_scenario_problems("", "{by: 1m, args: {host: web1}}", &[("Q103", "web1")]);
+}

@@ -1,9 +1,9 @@
 //! Parses the entries of a scenario's timeline.
 
 use super::{
-    Event, ScenarioAlertStatus, ScenarioCluster, ScenarioCommand, ScenarioEventKind,
+    Event, ReplySource, ScenarioAlertStatus, ScenarioCluster, ScenarioCommand, ScenarioEventKind,
     names::{SCENARIO_TIME_RANGE, check_known_name, read_keyword_value, read_known_name},
-    query,
+    object, query, replies,
     state::{
         API_WORDS, CERTIFICATE_WORDS, CONTROLLER_WORDS, FULL_WORDS, MACHINE_WORDS, MEMBER_WORDS,
         NODE_WORDS, PLANE_WORDS, SimulatedChange, SimulatedMemberState,
@@ -51,6 +51,12 @@ pub(super) fn parse_event(
     all.extend(
         fields.get("query").and_then(|node| query::read(node, sink)).map(ScenarioEventKind::Query),
     );
+    for (key, source) in ReplySource::WORDS {
+        let script = fields.get(key).and_then(|node| replies::read(node, source, sink));
+        all.extend(script.map(ScenarioEventKind::Replies));
+    }
+    let defined = fields.get("object").and_then(|node| object::read(node, catalogue, sink));
+    all.extend(defined.map(ScenarioEventKind::Object));
     let written = fields.get("write").and_then(|node| count(node, &(1..=REVISIONS_MAX), sink));
     all.extend(written.map(|count| ScenarioEventKind::Write(count.into())));
     let member = fields

@@ -5,7 +5,10 @@ use crate::harness::{EngineHarness, three_member_cluster};
 use quorate_domain::{
     incident::{IncidentOutcome, backoff::Ledger, diagnostic::IncidentDiagnostic},
     inventory::Mode,
-    rules::action::ErrorKind,
+    rules::{
+        action::ErrorKind,
+        scenario::{ReplySource, ScriptedReplies, ScriptedReply},
+    },
     run::{event::Outcome, state::Run},
 };
 use quorate_sim::FakeTarget;
@@ -76,6 +79,24 @@ async fn diagnostic_precedes_approval_request() {
         "logs.kernel: the kernel log\nlogs.kubelet: the kubelet log\nDone."
     );
     assert_eq!(attempt_count(&bed).await, 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn json_reply_is_shown_once() {
+    let (target, text) = (three_member_cluster(), r#"{"used": 97}"#);
+    let replies = vec![ScriptedReply { text: text.into(), ..ScriptedReply::default() }];
+    target.script_replies(ScriptedReplies {
+        source: ReplySource::Command,
+        containing: String::new(),
+        replies,
+    });
+    let step =
+        "    - {name: usage, host.run: {host: h-m1, argv: [/bin/usage], changes: nothing}}\n";
+    let bed =
+        start_alerted(target, Mode::Auto, &(rules_with_ladder(&[DIAGNOSTIC_RUNG]) + step)).await;
+    wait_for_reason(&bed, "no_playbook").await;
+    let output = first_diagnostic(&bed).await.output;
+    assert!(output.contains(text) && output.matches("used").count() == 1, "{output}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -13,7 +13,7 @@ pub(crate) mod protection;
 mod ready;
 pub(crate) mod reboot;
 mod restart;
-mod script;
+pub(crate) mod script;
 mod space;
 mod start;
 pub(crate) mod system_logs;

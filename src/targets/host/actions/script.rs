@@ -151,17 +151,27 @@ async fn run(call: &Call, changed: bool) -> Result<CallSuccess, Failure> {
         alone: false,
     });
     let FinishedCommand { code, stdout, stderr } = ran.await?;
+    interpret_exit(call, code.map(i64::from), [&stdout, &stderr], changed)
+}
+
+/// The result of a program that has ended with this exit code, standard output and standard error.
+pub fn interpret_exit(
+    call: &Call,
+    code: Option<i64>,
+    streams: [&str; 2],
+    changed: bool,
+) -> Result<CallSuccess, Failure> {
+    let [stdout, stderr] = streams.map(truncate_output);
     let expected = call.int("expect_code").unwrap_or(0);
-    if code.map(i64::from) == Some(expected) {
-        let output = [("stdout", stdout), ("stderr", stderr)];
-        let output =
-            Value::map(output.map(|(name, text)| (name, Value::str(truncate_output(&text)))));
+    if code == Some(expected) {
+        let output = Value::map([("stdout", Value::str(stdout)), ("stderr", Value::str(stderr))]);
         return Ok(CallSuccess { output, changed });
     }
     let how = code
         .map_or_else(|| "was killed by a signal".into(), |code| format!("exited with code {code}"));
+    let program = argv(call).into_iter().next().unwrap_or_default();
     let message = format!("{program} {how} (expected exit code {expected})");
-    let output = [stdout, stderr].map(|text| truncate_output(&text)).join("\n").trim().to_owned();
+    let output = [stdout, stderr].join("\n").trim().to_owned();
     Err(Failure { output, ..Failure::new(ErrorKind::Tool, message) })
 }
 

@@ -5,7 +5,7 @@
 pub(super) mod controllers;
 mod drain;
 pub(super) mod nodes;
-pub(super) mod resources;
+pub(crate) mod resources;
 mod workloads;
 
 pub(super) use self::controllers::{

@@ -4,7 +4,7 @@ pub(super) mod get;
 pub(super) mod job;
 pub(in crate::kubernetes) mod kind;
 pub(super) mod logs;
-pub(super) mod patch;
+pub(crate) mod patch;
 pub(super) mod protected;
 pub(super) mod scale;
 pub(super) mod subject;

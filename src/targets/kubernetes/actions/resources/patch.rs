@@ -182,7 +182,7 @@ impl<'c> PatchRequest<'c> {
         for _ in 0..DRY_RUNS_MAX {
             match self.send(found, PatchMode::DryRun).await {
                 Ok(patched) => {
-                    return Ok(Json::Object(reverse_patch("", &found.object, &patched)).to_string());
+                    return Ok(restoring_patch(&found.object, &patched));
                 }
                 Err(refusal) if refusal.code() == 409 => {
                     found.object = found.server.get(&found.path).await?
@@ -217,7 +217,12 @@ impl<'c> PatchRequest<'c> {
     }
 }
 
-/// The merge patch that turns the object `new` back into `old`. `at` is their path within the whole object.
+/// The merge patch that turns the object `new` back into `old`, as JSON text.
+pub fn restoring_patch(old: &Json, new: &Json) -> String {
+    Json::Object(reverse_patch("", old, new)).to_string()
+}
+
+/// The fields of the patch that turns `new` back into `old`. `at` is their path within the whole object.
 fn reverse_patch(at: &str, old: &Json, new: &Json) -> Map<String, Json> {
     let keys: BTreeSet<&String> =
         [old, new].into_iter().filter_map(Json::as_object).flat_map(Map::keys).collect();
