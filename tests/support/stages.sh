@@ -82,7 +82,7 @@ stage_lab() {
 }
 
 stage_alerts() {
-    local routed
+    local routed hosts=deploy/examples/plain-hosts
     "$PROMTOOL" check rules rules/alerts/*.yaml && "$PROMTOOL" test rules rules/alerts/tests/*.yaml || return 1
     "$PROMTOOL" check config --syntax-only deploy/examples/prometheus.yml || return 1
     amtool check-config deploy/examples/alertmanager.yml || return 1
@@ -90,6 +90,12 @@ stage_alerts() {
         KubeNodeHeartbeatLost:quorate KubeNodeProblem:quorate,oncall QuorateHeartbeat:quorate QuorateNotice:oncall \
         etcdCertificateRenewalDue:quorate,oncall; do
         amtool config routes test --config.file deploy/examples/alertmanager.yml \
+            --verify.receivers="${routed#*:}" "alertname=${routed%:*}" || return 1
+    done
+    "$PROMTOOL" check config "$hosts/prometheus.yml" && amtool check-config "$hosts/alertmanager.yml" || return 1
+    for routed in NodeSystemdServiceFailed:quorate,oncall NodeFilesystemSpaceFillingUp:quorate,oncall \
+        QuorateHeartbeat:quorate QuorateNotice:oncall; do
+        amtool config routes test --config.file "$hosts/alertmanager.yml" \
             --verify.receivers="${routed#*:}" "alertname=${routed%:*}" || return 1
     done
 }
@@ -101,8 +107,13 @@ tested_program() {
 }
 
 stage_rules() {
-    local program folders=(rules/responses rules/playbooks rules/scenarios deploy/examples/own-alerts)
-    program=$(tested_program) && "$program" check "${folders[@]}" && "$program" test "${folders[@]}"
+    local program hosts folders=(rules/responses rules/playbooks rules/scenarios deploy/examples/own-alerts)
+    program=$(tested_program) && "$program" check "${folders[@]}" && "$program" test "${folders[@]}" || return 1
+    # The configuration names files that the user supplies.
+    hosts=$(mktemp -d "${scratch:?}/plain-hosts.XXXXXX") && cp -r deploy/examples/plain-hosts/. "$hosts" || return 1
+    (umask 077 && cd "$hosts" && echo unused | tee id_ed25519 >known_hosts && echo http://127.0.0.1/ >chat.url) || return 1
+    "$program" check "$hosts/quorate.yaml" "$hosts/scenarios" --alerts "$hosts/alerts.yaml" &&
+        "$program" test "$hosts/quorate.yaml" "$hosts/scenarios"
 }
 
 stage_docs() {

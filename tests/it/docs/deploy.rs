@@ -1,4 +1,4 @@
-//! The manifests in `deploy/kubernetes` match the rest of the repository.
+//! The manifests in `deploy/kubernetes` and the examples match the rest of the repository.
 
 use std::{collections::BTreeSet, fs, path::Path};
 
@@ -9,6 +9,20 @@ use crate::harness::{run_quorate, write_credential_file};
 
 fn read_repo_file(path: &str) -> String {
     fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).unwrap()
+}
+
+#[test]
+fn example_playbooks_fit_thirty_lines() {
+    for name in [
+        "own-alerts/expand-volume",
+        "own-alerts/poll-job",
+        "plain-hosts/rules/collect-diagnostics",
+        "plain-hosts/rules/restart-service",
+    ] {
+        let text = read_repo_file(&format!("deploy/examples/{name}.yaml"));
+        let playbook = text.split("---\n").find(|part| part.contains("kind: Playbook")).unwrap();
+        assert!(playbook.lines().count() <= 30, "{name}");
+    }
 }
 
 #[test]

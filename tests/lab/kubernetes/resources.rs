@@ -98,8 +98,9 @@ fn documented_playbook_expands_alerting_volume() {
         &json!({"status": {"phase": "Bound", "capacity": size}}),
     );
 
-    let page = fs::read_to_string(repo_path("docs/kubernetes-actions.md")).unwrap();
-    let playbook = page.split("```").nth(1).unwrap().trim_start_matches("yaml\n");
+    let example =
+        fs::read_to_string(repo_path("deploy/examples/own-alerts/expand-volume.yaml")).unwrap();
+    let (_, playbook) = example.split_once("---\n").unwrap();
     let quorate = start_with_own_role(&etcd, &kubernetes, &format!("{playbook}{VOLUME_RESPONSE}"));
     let alert = LabWebhookBody::firing("KubePersistentVolumeFillingUp", "2026-11-21T03:33:52Z")
         .label("cluster", CLUSTER);
@@ -108,11 +109,15 @@ fn documented_playbook_expands_alerting_volume() {
     let request = await_run(&quorate, &["awaiting_approval"]);
     assert!(request.to_string().contains("12288Mi"), "{request:#}");
     approve(&quorate, &request);
-    await_run(&quorate, &["succeeded"]);
-    assert_eq!(
-        kubernetes.get(&format!("{claims}/data"))["spec"]["resources"]["requests"]["storage"],
-        "12Gi"
+    eventually(GENEROUS_TIMEOUT, "the claim requests more", || {
+        kubernetes.get(&format!("{claims}/data"))["spec"]["resources"]["requests"]["storage"]
+            == "12Gi"
+    });
+    kubernetes.patch(
+        &format!("{claims}/data/status"),
+        &json!({"status": {"capacity": {"storage": "12Gi"}}}),
     );
+    await_run(&quorate, &["succeeded"]);
 }
 
 const ROLLED_BACK_STEPS: &str = r#"

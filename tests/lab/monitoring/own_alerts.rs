@@ -1,14 +1,18 @@
-//! The files in `deploy/examples/own-alerts`, confirmed by a real Prometheus, in clusters without an `etcd` section.
+//! The files in `deploy/examples`, confirmed by a real Prometheus, in clusters without an `etcd` section.
 
 use std::{
     fs::{self, File},
-    sync::mpsc,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+        mpsc,
+    },
     time::SystemTime,
 };
 
 use axum::{
     Json, Router,
-    http::Uri,
+    http::{HeaderMap, Uri},
     routing::{get, post},
 };
 use serde_json::{Value, json};
@@ -16,11 +20,11 @@ use tokio::{net::TcpListener, task::JoinHandle};
 
 use crate::{
     harness::{
-        Daemon, GENEROUS_TIMEOUT, LabEtcd, LabEtcdBuilder, LabKubernetes, LabPrometheus,
-        LabQuorate, LabTools, LabWebhookBody, QuorateSetup, TestDir, block_on_shared_runtime,
-        eventually, eventually_some, free_ports, repo_path,
+        Daemon, EtcdInstallKind, GENEROUS_TIMEOUT, HostNamespaces, LabEtcd, LabEtcdBuilder,
+        LabKubernetes, LabPrometheus, LabQuorate, LabTools, LabWebhookBody, Machines, QuorateSetup,
+        TestDir, block_on_shared_runtime, eventually, eventually_some, free_ports, repo_path,
     },
-    steps::{CLUSTER, cli_stdout, incidents, runs},
+    steps::{CLUSTER, auto_mode_setup, await_run, cli_stdout, incidents, runs},
 };
 
 /// An application that exports fixed metrics and records the calls to its API.
@@ -39,6 +43,10 @@ impl FakeMonitoredApp {
         let router = Router::new()
             .route("/metrics", get(move || async move { metrics }))
             .fallback(post(record));
+        Self::serve(router, calls)
+    }
+
+    fn serve(router: Router, calls: mpsc::Receiver<(String, Value)>) -> Self {
         block_on_shared_runtime(async {
             let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
             let url = format!("http://{}", listener.local_addr().unwrap());
@@ -59,12 +67,18 @@ fn start_prometheus_scraping(url: &str) -> LabPrometheus {
     prometheus
 }
 
-/// An example with a short grace period and these replacements.
+const SHORT_GRACE: &str = "for: 4s, samples: 2, max_gap: 4s";
+
+/// An example from `own-alerts` with a short grace period and these replacements.
 fn edited_example_rules(name: &str, edits: &[(&str, &str)]) -> String {
-    let text =
-        fs::read_to_string(repo_path(&format!("deploy/examples/own-alerts/{name}.yaml"))).unwrap();
-    let grace = ("for: 2m, samples: 4, max_gap: 40s", "for: 4s, samples: 2, max_gap: 4s");
-    edits.iter().chain([&grace]).fold(text, |text, (from, to)| {
+    let mut edits = edits.to_vec();
+    edits.push(("for: 2m, samples: 4, max_gap: 40s", SHORT_GRACE));
+    edited_example(&format!("own-alerts/{name}"), &edits)
+}
+
+fn edited_example(name: &str, edits: &[(&str, &str)]) -> String {
+    let text = fs::read_to_string(repo_path(&format!("deploy/examples/{name}.yaml"))).unwrap();
+    edits.iter().fold(text, |text, (from, to)| {
         assert!(text.contains(from), "{name} has no {from}");
         text.replace(from, to)
     })
@@ -154,6 +168,92 @@ fn http_call_escapes_hostile_label() {
     let path = "/queues/..%2Fa%22%7D%20or%20%27%5C%0A%23%3F%26%C3%A9.%2A/workers";
     let body = json!({"count": 1, "reason": format!("Backlog in {queue}")});
     assert_eq!(app.calls.try_iter().collect::<Vec<_>>(), [(path.to_owned(), body)]);
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn example_polls_job_until_done() {
+    let (sender, calls) = mpsc::channel();
+    let start = move |uri: Uri, headers: HeaderMap| async move {
+        sender.send((uri.to_string(), json!(headers["authorization"].to_str().unwrap()))).unwrap();
+        Json(json!({"id": 7}))
+    };
+    let polls = Arc::new(AtomicUsize::new(0));
+    let counter = Arc::clone(&polls);
+    let status = move || async move {
+        let is_done = counter.fetch_add(1, Ordering::SeqCst) >= 2;
+        Json(json!({"status": if is_done { "done" } else { "running" }}))
+    };
+    let router = Router::new().route("/jobs", post(start)).route("/jobs/7", get(status));
+    let (app, etcd) =
+        (FakeMonitoredApp::serve(router, calls), LabEtcdBuilder::with_members(1).start());
+    let edits = [("https://search.example.com", app.url.as_str()), ("delay: 5s", "delay: 1s")];
+    let setup = auto_mode_setup(&etcd).with_rule_file(&edited_example_rules("poll-job", &edits));
+    fs::write(setup.dir().join("api.token"), "Bearer s3cret\n").unwrap();
+    let quorate = setup.start();
+    fire_alert(&quorate, "SearchIndexStale", &[]);
+    await_run(&quorate, &["succeeded"]);
+    assert_eq!(
+        app.calls.try_iter().collect::<Vec<_>>(),
+        [("/jobs".to_owned(), json!("Bearer s3cret"))]
+    );
+    assert_eq!(polls.load(Ordering::SeqCst), 3);
+}
+
+const STAND_IN_UNIT: &str =
+    "[Service]\nExecStart=/bin/sleep infinity\n[Install]\nWantedBy=multi-user.target\n";
+
+/// The rules of `plain-hosts`. The fixed metrics come from another address than the host's, so the queries ignore
+/// `instance`.
+fn plain_hosts_rules() -> String {
+    let grace = ("for: 1m", SHORT_GRACE);
+    let edits = [
+        grace,
+        ("instance=\"${subject.instance}\", ", ""),
+        ("instance=\"${params.instance}\", ", ""),
+    ];
+    let restart = edited_example("plain-hosts/rules/restart-service", &edits);
+    format!("{restart}---\n{}", edited_example("plain-hosts/rules/collect-diagnostics", &[grace]))
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn plain_host_is_diagnosed_and_repaired() {
+    HostNamespaces::run_test(
+        1,
+        "monitoring::own_alerts::plain_host_is_diagnosed_and_repaired",
+        |hosts| {
+            let machines = Machines::boot_all(hosts);
+            let etcd = LabEtcdBuilder::with_members(1)
+                .by_systemd(EtcdInstallKind::Debian, &machines)
+                .start();
+            let shell = machines.shell();
+            shell.write_file(1, "/etc/systemd/system/nginx.service", STAND_IN_UNIT);
+            shell.run(1, "systemctl daemon-reload && systemctl enable nginx.service");
+            let series = ["failed", "active"].map(|state| {
+                format!("node_systemd_unit_state{{name=\"nginx.service\",state=\"{state}\"}} 1\n")
+            });
+            let app = FakeMonitoredApp::start(series.concat());
+            let prometheus = start_prometheus_scraping(&app.url);
+            let quorate = QuorateSetup::for_cluster(&etcd, CLUSTER)
+                .on_machines(&etcd, &machines)
+                .unset("/clusters/0/etcd")
+                .set("/clusters/0/hosts/h1/services", json!({"nginx": "nginx.service"}))
+                .prometheus(&prometheus)
+                .with_rule_file(&plain_hosts_rules())
+                .start();
+
+            let instance = ("instance", "h1:9100");
+            fire_alert(&quorate, "NodeFilesystemSpaceFillingUp", &[instance]);
+            let report = await_run(&quorate, &["succeeded"]);
+            assert!(report.to_string().contains("Mounted on"), "{report:#}");
+
+            let alert = "NodeSystemdServiceFailed";
+            fire_alert(&quorate, alert, &[instance, ("name", "nginx.service")]);
+            approve(&quorate, alert, "failed = 1 ");
+            shell.run(1, "systemctl is-active nginx.service");
+        },
+    );
 }
 
 /// Steps that follow the one in the HTTP example.

@@ -28,7 +28,7 @@ use quorate_domain::{
 
 /// The arguments that name a service.
 pub(super) fn service_args() -> Vec<ArgSpec> {
-    let help = "The service's name in the inventory: kubelet, runtime or api_server.";
+    let help = "The service's name in the inventory: kubelet, runtime, api_server or a key of the host's `services`.";
     vec![
         required_arg("host", ArgType::Host, "The host."),
         required_arg("service", ArgType::Text, help),
