@@ -124,6 +124,7 @@ impl RuleTools for RuleEditor {
         });
         let original = draft.file.as_ref().and_then(|name| self.files().get(name));
         DraftCheckView::new(draft, original.map_or("", String::as_str), found, shown)
+            .replacing(self.files.replaced_builtins(&defined.0))
     }
 
     fn run_scenarios(

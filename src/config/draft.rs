@@ -44,6 +44,16 @@ impl RuleFiles {
         files
     }
 
+    /// The built-in rules in use that documents with these kinds and names would replace.
+    pub(crate) fn replaced_builtins(&self, own: &[(String, String)]) -> Vec<(String, String)> {
+        let files = self.with_builtin(Vec::new());
+        files
+            .iter()
+            .flat_map(|(_, text)| builtin::document_kinds_and_names(text))
+            .filter(|rule| own.contains(rule))
+            .collect()
+    }
+
     /// Loads the rules with the draft in the place of its file. A draft of a built-in file counts as the user's own.
     pub(crate) fn load_with_draft(
         &self,

@@ -34,6 +34,17 @@ pub struct DraftCheckView {
     playbooks: Vec<PlaybookOutline>,
     /// A unified diff against the loaded file. Empty if nothing changed.
     diff: String,
+    /// The built-in responses and playbooks that the draft would replace, because it uses their names.
+    replaces: Vec<ReplacedRule>,
+}
+
+/// A built-in rule that a draft would replace.
+#[derive(Debug, Serialize, ToSchema)]
+struct ReplacedRule {
+    /// `Response` or `Playbook`.
+    kind: String,
+    /// The rule's name.
+    name: String,
 }
 
 impl DraftCheckView {
@@ -58,7 +69,16 @@ impl DraftCheckView {
                 .collect(),
             playbooks: playbooks.take(PLAYBOOKS_MAX).map(PlaybookOutline::new).collect(),
             diff: diff.unified_diff().header(name, name).to_string(),
+            replaces: Vec::new(),
         }
+    }
+
+    /// Sets the kind and name of each built-in rule that the draft would replace.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn replacing(mut self, rules: Vec<(String, String)>) -> Self {
+        self.replaces = rules.into_iter().map(|(kind, name)| ReplacedRule { kind, name }).collect();
+        self
     }
 }
 
