@@ -20,28 +20,47 @@ use crate::{
         identity::{AuthMethod, CallerIdentity},
         middleware::redirect_to_login,
     },
-    error::Refusal,
+    error::{Refusal, truncate_value},
     routes::rules::unknown_file_error,
 };
 use quorate_domain::rules::response::Role;
 
-const NEW_PLAYBOOK_TEMPLATE: &str = "\
-apiVersion: quorate/v1
-kind: Playbook
-metadata:
-  name: my-playbook
-  description: Wait until etcd is healthy.
-spec:
-  destroys: nothing
-  steps:
-    - name: healthy
-      wait: {until: 'etcd.verdict == \"healthy\"', timeout: 1m}
-";
+/// A starting point for a new file.
+struct Template {
+    name: &'static str,
+    purpose: &'static str,
+    text: &'static str,
+}
+
+const TEMPLATES: [Template; 4] = [
+    Template {
+        name: "playbook",
+        purpose: "The steps of a repair.",
+        text: include_str!("templates/playbook.yaml"),
+    },
+    Template {
+        name: "response",
+        purpose: "Confirms an alert, then runs a playbook.",
+        text: include_str!("templates/response.yaml"),
+    },
+    Template {
+        name: "hook",
+        purpose: "Adds steps to an existing playbook.",
+        text: include_str!("templates/hook.yaml"),
+    },
+    Template {
+        name: "override",
+        purpose: "Changes the settings of an existing response.",
+        text: include_str!("templates/override.yaml"),
+    },
+];
 
 #[derive(Deserialize)]
 pub(super) struct EditorQuery {
     /// The name of a loaded file. Empty for a new one.
     file: Option<String>,
+    /// The template of a new file. The default is `playbook`.
+    template: Option<String>,
 }
 
 pub(super) async fn page(
@@ -58,7 +77,9 @@ pub(super) async fn page(
     let tools = api.rule_tools()?;
     let content = match selection.file.as_deref() {
         None => render_file_list(tools.files()),
-        Some("") => render_editor(None, NEW_PLAYBOOK_TEMPLATE),
+        Some("") => {
+            render_editor(None, template_text(selection.template.as_deref().unwrap_or("playbook"))?)
+        }
         Some(name) => render_editor(
             Some(name),
             tools.files().get(name).ok_or_else(|| unknown_file_error(name))?,
@@ -72,6 +93,13 @@ pub(super) async fn page(
         (content)
     };
     Ok(layout::render_page(Some(&identity), NavSection::Playbooks, "Playbooks", body))
+}
+
+fn template_text(name: &str) -> Result<&'static str, Refusal> {
+    match TEMPLATES.iter().find(|template| template.name == name) {
+        Some(template) => Ok(template.text),
+        None => Err(Refusal::NotFound(format!("there is no template {}", truncate_value(name)))),
+    }
 }
 
 /// The folder and the file name.
@@ -89,7 +117,14 @@ fn render_file_list(files: &BTreeMap<String, String>) -> Markup {
             h1 { "Playbooks" }
             p { "Open a file to edit, check and test it. The result is a download: nothing changes on the server." }
         }
-        p { a.button href="/ui/playbooks?file=" { "New file" } }
+        ul.card.templates {
+            @for template in &TEMPLATES {
+                li {
+                    a.button href={ "/ui/playbooks?file=&template=" (template.name) } { "New " (template.name) }
+                    small { (template.purpose) }
+                }
+            }
+        }
         @if files.is_empty() {
             p.empty { "No rules are loaded. Set " code { "rules: builtin" } " in quorate.yaml." }
         }
@@ -118,11 +153,14 @@ fn render_editor(file: Option<&str>, text: &str) -> Markup {
                 h2 { label for="source" { "YAML" } }
                 div.editor-text {
                     div #lines aria-hidden="true" {}
-                    // The HTML parser drops the first newline of a textarea.
-                    textarea #source data-file=[file] data-name=(name) wrap="off" spellcheck="false" autocapitalize="off" {
-                        "\n" (text)
+                    div.editor-layers {
+                        // The HTML parser drops the first newline of a textarea.
+                        textarea #source data-file=[file] data-name=(name) wrap="off" spellcheck="false" autocapitalize="off" aria-describedby="keys" {
+                            "\n" (text)
+                        }
                     }
                 }
+                small #keys { "Tab indents and Shift+Tab outdents. To leave the field, press Esc, then Tab." }
                 p #invalid .notice.bad hidden { "This draft has errors, so quorate would refuse to load it. See " a href="#problems" { "Problems" } "." }
                 div.actions {
                     button #download .primary type="button" { "Download file" }
@@ -130,6 +168,15 @@ fn render_editor(file: Option<&str>, text: &str) -> Markup {
                 }
             }
             div {
+                div #replacement .notice.warn role="status" hidden {
+                    p { strong { "This file would replace the built-in " span #replaced {} "." } }
+                    p {
+                        "Your copy would receive no fixes when you upgrade quorate. To keep the built-in rule, change "
+                        code { "metadata.name" } ", or write a "
+                        a href="/ui/playbooks?file=&template=hook" { "hook" } " or an "
+                        a href="/ui/playbooks?file=&template=override" { "override" } " instead."
+                    }
+                }
                 section.card { h2 { "Problems" } p #summary role="status" {} ul #problems {} }
                 section.card { h2 { "Phases" } div #outline {} }
                 section.card {

@@ -81,6 +81,47 @@ async fn check_reports_positions_phases_and_diff() {
 }
 
 #[tokio::test]
+async fn templates_pass_the_check() {
+    let app = start_with_users().await;
+    let open = |name: &str| {
+        let request = app.request(Method::GET, &format!("/ui/playbooks?file=&template={name}"));
+        send(request.bearer_auth("operator"))
+    };
+    for kind in ["Playbook", "Response", "Hook", "Override"] {
+        let page = open(&kind.to_lowercase()).await.text;
+        let field = page.split_once("</textarea>").unwrap().0.rsplit_once('>').unwrap().1;
+        let text = field.replace("&quot;", "\"").replace("&gt;", ">");
+        assert!(text.contains(&format!("\nkind: {kind}\n")), "{text}");
+        let result = post_draft(&app, "check", &json!({"text": text})).await.json;
+        assert!(result["problems"] == 0 && result["replaces"] == json!([]), "{kind}: {result}");
+    }
+    assert_eq!(open("unknown").await.code, 404);
+    app.stop().await;
+}
+
+#[tokio::test]
+async fn check_names_replaced_builtins() {
+    let app = start_with_users().await;
+    let name = "name: etcd-no-space";
+    let copy = edited_draft(&app, "responses/etcd-no-space.yaml", name, name).await;
+    let renamed = edited_draft(&app, "responses/etcd-no-space.yaml", name, "name: mine").await;
+    let replaced = json!([{"kind": "Response", "name": "etcd-no-space"}]);
+    for (draft, expected) in [
+        (json!({"text": copy["text"]}), replaced.clone()),
+        (copy, replaced),
+        (renamed, json!([])),
+        (
+            json!({"text": HOOK_YAML.replace("{name: announce}", "{name: etcd-no-space}")}),
+            json!([]),
+        ),
+    ] {
+        let result = post_draft(&app, "check", &draft).await.json;
+        assert_eq!(result["replaces"], expected, "{draft}");
+    }
+    app.stop().await;
+}
+
+#[tokio::test]
 async fn scenarios_run_against_the_draft() {
     let app = start_with_users().await;
     let stop = "\n  steps:\n    - {name: never, expect: {that: 'false', message: stopped}}\n";
@@ -127,6 +168,7 @@ async fn files_follow_successful_reloads() {
     let result =
         post_draft(&app, "check", &edited_draft(&app, file, "21m", "21m").await).await.json;
     assert!(result["problems"] == 0 && result["diff"] == "", "{result}");
+    assert_eq!(result["replaces"], json!([]), "this server does not use the built-in rules");
     app.stop().await;
 }
 

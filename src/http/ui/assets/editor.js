@@ -1,6 +1,8 @@
 // The playbook editor. The server checks the draft, and this script shows the results as text.
 
 import { post } from "./api.js";
+import { enableHighlighting } from "./highlight.js";
+import { enableIndentation } from "./indent.js";
 
 /**
  * @typedef {{id: string, severity: string, message: string, help: ?string, file: string, line: number,
@@ -91,8 +93,15 @@ function showDiff(diff) {
   byId("diff").replaceChildren(...lines.map((line) => element({ "+": "ins", "-": "del" }[line[0]] ?? "span", "", line)));
 }
 
-/** @param {{valid: boolean, problems: number, diagnostics: Diagnostic[], playbooks: Playbook[], diff: string}} result */
-function showCheck({ valid, problems, diagnostics, playbooks, diff }) {
+/**
+ * @param {{valid: boolean, problems: number, diagnostics: Diagnostic[], playbooks: Playbook[], diff: string,
+ *   replaces: {kind: string, name: string}[]}} result
+ */
+function showCheck({ valid, problems, diagnostics, playbooks, diff, replaces }) {
+  const replaced = new Intl.ListFormat("en").format(replaces.map(({ kind, name }) => `${kind.toLowerCase()} ${name}`));
+  // Screen readers announce every write to the notice.
+  if (byId("replaced").textContent !== replaced) byId("replaced").textContent = replaced;
+  byId("replacement").hidden = !replaced;
   byId("invalid").hidden = valid;
   byId("problems").replaceChildren(...diagnostics.map(problem));
   const empty = element("p", "muted", valid ? "This file defines no playbook." : "Fix the errors to see the phases.");
@@ -161,6 +170,8 @@ function edited() {
   timer = window.setTimeout(() => submit("check", byId("summary"), showCheck), CHECK_DELAY_MS);
 }
 
+enableHighlighting(source);
+enableIndentation(source);
 source.addEventListener("input", edited);
 source.addEventListener("scroll", () => byId("lines").scrollTo(0, source.scrollTop));
 byId("scenarios").addEventListener("click", testHandler("test", showScenarios));
