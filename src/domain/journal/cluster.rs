@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use super::{
     disruptions::Disruptions,
     health::{ClusterComponent, ComponentHealthChange, UnhealthyState},
+    health_history::{HealthHistory, UnhealthyPeriod},
     kept::{RetainedFilesChanged, RetainedRunFiles},
     record::{FollowUp, FollowUpKind, FollowUpReport, Paused, Record},
     routine::PlaybookRunHistory,
@@ -56,6 +57,9 @@ pub struct ClusterState {
     pub findings: BTreeMap<(RunId, FollowUpKind), FollowUpReport>,
     /// The components that are currently unhealthy.
     pub health: SharedMap<ClusterComponent, UnhealthyState>,
+    /// The periods in which components were unhealthy before.
+    #[doc(hidden)]
+    pub health_history: Arc<HealthHistory>,
     /// The latest results of schedulable playbooks, from both scheduled and manual runs.
     pub routines: BTreeMap<PlaybookName, PlaybookRunHistory>,
     /// The files that each run left on the hosts. Entries are never removed.
@@ -192,6 +196,10 @@ impl ClusterState {
     }
 
     fn apply_health_change(&mut self, change: &ComponentHealthChange, at: Time) {
+        if let Some(before) = self.health.get(&change.part) {
+            let ended = UnhealthyPeriod::new(&change.part, before, at);
+            Arc::make_mut(&mut self.health_history).push(ended);
+        }
         let Some(is) = change.ill.clone() else {
             self.health.remove_mut(&change.part);
             return;

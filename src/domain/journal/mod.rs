@@ -5,6 +5,8 @@ pub(crate) mod departures;
 #[doc(hidden)]
 pub mod disruptions;
 pub mod health;
+#[doc(hidden)]
+pub mod health_history;
 pub mod kept;
 pub(crate) mod legacy_text;
 pub mod record;

@@ -11,6 +11,7 @@ use super::{
     cluster::ClusterState,
     disruptions::Disruptions,
     health::{ClusterComponent, UnhealthyState},
+    health_history::HealthHistory,
     kept::RetainedRunFiles,
     record::{FollowUp, FollowUpReport, Paused},
     routine::PlaybookRunHistory,
@@ -31,9 +32,12 @@ use crate::{
 };
 
 /// The snapshot format version that is written. Version 2 adds estimated loss bounds, version 3 loss records for causes
-/// other than a rebuild, and version 4 the incident outcome `deleted`, disruptions, power mappings, boot risks and
-/// discovered members. Earlier versions are still read.
+/// other than a rebuild, and version 4 the incident outcome `deleted`, disruptions, power mappings, boot risks,
+/// discovered members and the health history. Earlier versions are still read.
 pub const SNAPSHOT_VERSION: u16 = 4;
+
+/// The first snapshot version that has the health history.
+const HEALTH_HISTORY_VERSION: u16 = 4;
 
 /// The state produced by all records before one stream position.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -66,6 +70,8 @@ pub struct Snapshot {
     boot_risks: BootRisks,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     discovered: Option<DiscoveredMembers>,
+    #[serde(default, skip_serializing_if = "HealthHistory::is_empty")]
+    health_history: HealthHistory,
 }
 
 /// Why a snapshot cannot be used.
@@ -123,6 +129,7 @@ impl Snapshot {
             power_mappings: (*state.power_mappings).clone(),
             boot_risks: (*state.boot_risks).clone(),
             discovered: Some((*state.discovered).clone()).filter(|it| !it.members.is_empty()),
+            health_history: (*state.health_history).clone(),
         }
     }
 
@@ -178,6 +185,11 @@ impl Snapshot {
         let findings = self.findings.into_iter();
         open.findings = findings.map(|found| ((found.run, found.kind), found)).collect();
         open.health = self.health.into_iter().collect();
+        open.health_history = if self.ver < HEALTH_HISTORY_VERSION {
+            HealthHistory { periods: Vec::new(), incomplete_until: Some(self.at) }.into()
+        } else {
+            self.health_history.into()
+        };
         open.routines = self.routines;
         open.kept = self.kept.into_iter().collect();
         open.disruptions = self.disruptions.into();

@@ -74,6 +74,15 @@ fn diagnostics_survive_a_snapshot_without_output() {
 }
 
 #[test]
+fn older_snapshot_marks_health_history_incomplete() {
+    let decode = |sample: &str| Snapshot::decode(sample.as_bytes()).unwrap();
+    let current = decode(SAMPLE_V4).restore(ClusterState::default(), 1).health_history;
+    assert_eq!((current.periods.len(), current.incomplete_until), (1, None));
+    let older = decode(SAMPLE_V3).restore(ClusterState::default(), 1).health_history;
+    assert_eq!(older.incomplete_until, Some(decode(SAMPLE_V3).at));
+}
+
+#[test]
 fn invalid_or_newer_snapshot_is_rejected() {
     for text in ["", "{}", "[1]", r#"{"ver":1}"#, "\u{0}\u{0}"] {
         let refused = Snapshot::decode(text.as_bytes());
