@@ -1,5 +1,7 @@
 //! What the web UI renders on the server, and the commands that interrupt a run.
 
+mod records;
+
 use std::time::Duration;
 
 use quorate::{

@@ -114,7 +114,9 @@ fn routing_scope(request: &Parts, body: &Bytes) -> RoutingScope {
             RoutingScope::Object(format!("/api/v1/{kind}/{id}"))
         }
         // These pages collect their rows from all shards.
-        (["alerts" | "losses"], _) | (["doctor"], None) if is_page => RoutingScope::Local,
+        (["alerts" | "incidents" | "runs" | "losses"], _) | (["doctor"], None) if is_page => {
+            RoutingScope::Local
+        }
         (_, Some(name)) => RoutingScope::Cluster(name),
         ([kind @ ("clusters" | "alerts" | "incidents" | "runs" | "losses")], None)
             if request.method != Method::POST =>

@@ -52,6 +52,10 @@ pub(crate) struct ListQuery {
     /// outcome. Runs: a state, such as `awaiting_approval`, `queued` or `abandoned`. Loss records: `possible` or
     /// `acknowledged`.
     state: Option<String>,
+    /// Only incidents of this response.
+    response: Option<String>,
+    /// Only runs of this playbook.
+    playbook: Option<String>,
     /// Only incidents, runs or loss records whose id starts with this string, or whose short id equals it.
     prefix: Option<String>,
 }
@@ -261,6 +265,14 @@ pub(crate) async fn incidents(
     _: Caller,
     asked: ListQueryResult,
 ) -> ListResponse<IncidentView> {
+    list_incidents(&api, asked).await
+}
+
+/// One page of this shard's incidents, for the API and the web UI.
+pub(crate) async fn list_incidents(
+    api: &ApiState,
+    asked: ListQueryResult,
+) -> ListResponse<IncidentView> {
     let paging = ListQuery::from_query_with_states(
         asked,
         &[&["open", "closed"], INCIDENT_PHASES, INCIDENT_OUTCOMES],
@@ -272,6 +284,7 @@ pub(crate) async fn incidents(
                 (one.phase(), one.closed.map_or("open", |(outcome, _)| outcome.label()));
             let states = [phase, outcome, &format!("{phase}: {outcome}")];
             let wanted = paging.matches_filters(one.subject.cluster.as_str(), &states)
+                && paging.response.as_deref().is_none_or(|it| it == one.subject.response.as_str())
                 && paging.matches_id(one.id, IncidentId::short);
             wanted.then(|| (one.id, IncidentView::summary(cell, one)))
         };
@@ -314,6 +327,11 @@ pub(crate) async fn runs(
     _: Caller,
     asked: ListQueryResult,
 ) -> ListResponse<RunView> {
+    list_runs(&api, asked).await
+}
+
+/// One page of this shard's runs, for the API and the web UI.
+pub(crate) async fn list_runs(api: &ApiState, asked: ListQueryResult) -> ListResponse<RunView> {
     let paging = ListQuery::from_query_with_states(
         asked,
         &[RUN_STATES, &["undone", "abandoned", "given up", QUEUED_STATE]],
@@ -328,6 +346,7 @@ pub(crate) async fn runs(
             let shown = if is_queued { QUEUED_STATE } else { one.display_status() };
             let states = [one.state(), shown, alias];
             let wanted = paging.matches_filters(one.plan.cluster.as_str(), &states)
+                && paging.playbook.as_deref().is_none_or(|it| it == one.plan.playbook.as_str())
                 && paging.matches_id(one.id, RunId::short);
             wanted.then(|| (one.id, RunView::with_locks_and_queue(cell, one)))
         };

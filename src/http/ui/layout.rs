@@ -25,6 +25,8 @@ const SECURITY_HEADERS: [(&str, &str); 4] = [
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NavSection {
     Fleet,
+    Incidents,
+    Runs,
     Alerts,
     Losses,
     Doctor,
@@ -34,8 +36,10 @@ pub(crate) enum NavSection {
     None,
 }
 
-const NAVIGATION: [(NavSection, &str, &str); 7] = [
+const NAVIGATION: [(NavSection, &str, &str); 9] = [
     (NavSection::Fleet, "Fleet", "/ui"),
+    (NavSection::Incidents, "Incidents", "/ui/incidents"),
+    (NavSection::Runs, "Runs", "/ui/runs"),
     (NavSection::Alerts, "Alerts", "/ui/alerts"),
     (NavSection::Losses, "Losses", "/ui/losses"),
     (NavSection::Doctor, "Doctor", "/ui/doctor"),

@@ -36,6 +36,11 @@ pub(super) fn state_css_class(state: &str) -> &'static str {
 }
 
 pub(super) fn badge(state: &str) -> Markup {
+    html! { span.badge.(state_css_class(state)) { (state_label(state)) } }
+}
+
+/// The name under which a verdict or state is shown.
+pub(super) fn state_label(state: &str) -> String {
     let label = match state {
         "undoing" => "rolling back",
         "undone" => "rolled back",
@@ -50,7 +55,7 @@ pub(super) fn badge(state: &str) -> Markup {
     if let Some(first) = label.get_mut(..1) {
         first.make_ascii_uppercase();
     }
-    html! { span.badge.(state_css_class(state)) { (label) } }
+    label
 }
 
 /// A titled section. Its id lets live updates find it again.

@@ -64,7 +64,12 @@ fn read_stream_until(replica: &LabQuorate, last_id: &str, expected: &[&str]) -> 
 fn assert_shows_whole_fleet(replica: &LabQuorate) {
     assert_eq!(field_across_pages(replica, "clusters", "name"), json!(["alpha", "lab", "zulu"]));
     assert_eq!(field_across_pages(replica, "alerts", "cluster"), json!(["alpha", "lab", null]));
-    for id in field_across_pages(replica, "incidents", "id").as_array().unwrap() {
+    let incidents = field_across_pages(replica, "incidents", "id");
+    let listed = get_with_token(replica, "/ui/incidents").text;
+    let filtered = get_with_token(replica, "/ui/incidents?response=other").text;
+    assert!(filtered.contains("No incidents match") && !filtered.contains("Missing"), "{filtered}");
+    for id in incidents.as_array().unwrap() {
+        assert!(listed.contains(id.as_str().unwrap()), "{listed}");
         assert_eq!(
             get_with_token(replica, &format!("/ui/incidents/{}", id.as_str().unwrap())).code,
             200

@@ -63,6 +63,12 @@ fn pages_are_safe_accessible_and_live() {
 
 #[test]
 #[ignore = "tier: full"]
+fn lists_and_health_show_the_past() {
+    run_on_healthy_cluster("records.mjs");
+}
+
+#[test]
+#[ignore = "tier: full"]
 fn long_member_names_stay_readable() {
     let _core = CoreSlot::acquire();
     let name = |n| format!("ip-10-120-31-20{n}.eu-central-1.compute.internal");

@@ -6,7 +6,11 @@ use axum::extract::{Path, State};
 use maud::{Markup, html};
 
 use super::{
-    PageResult, ROWS_MAX, attention, condition::ClusterCondition, members, nodes::render_details,
+    ListFilters, PageResult, ROWS_MAX, attention, backups,
+    condition::ClusterCondition,
+    health_chart::{self, ChartWindow},
+    members,
+    nodes::render_details,
     not_found, outages, queue, run,
 };
 use crate::{
@@ -35,21 +39,28 @@ pub(super) async fn page(
     State(api): State<Arc<ApiState>>,
     identity: CallerIdentity,
     Path(name): Path<String>,
+    filters: ListFilters,
 ) -> PageResult {
     api.read_state_blocking(move |state| {
         let cell = state.cell(&name).ok_or_else(|| not_found("cluster", &name))?;
+        let window = ChartWindow::parse(&filters.since, state.now())?;
         Ok(live_page(
             &identity,
             NavSection::Fleet,
             &name,
             Some(&name),
-            render(&identity, state, &cell),
+            render(&identity, state, &cell, &window),
         ))
     })
     .await?
 }
 
-fn render(identity: &CallerIdentity, state: &EngineState, cell: &Cell) -> Markup {
+fn render(
+    identity: &CallerIdentity,
+    state: &EngineState,
+    cell: &Cell,
+    window: &ChartWindow<'_>,
+) -> Markup {
     let (view, now) = (ClusterView::detailed(state, cell), state.now());
     let finished = cell.state.runs.values().rev().filter(|run| run.finished.is_some());
     let runs: Vec<_> = finished.take(HISTORY_MAX).map(RunView::summary).collect();
@@ -74,10 +85,15 @@ fn render(identity: &CallerIdentity, state: &EngineState, cell: &Cell) -> Markup
                 (queue::open_runs_card(&view))
                 (queue::queue_card(&view, now))
                 (kubernetes_card(&view, now))
+                (health_chart::health_card(cell, window))
                 (incidents_card(cell, &view, now))
                 (run::runs_card(&runs, now))
             }
-            div.stack { (members::quorum_diagram(cell, &view)) (details_card(cell, &view, now)) }
+            div.stack {
+                (members::quorum_diagram(cell, &view))
+                (details_card(cell, &view, now))
+                (backups::backups_card(cell, now))
+            }
         }
     }
 }
@@ -111,7 +127,7 @@ fn details_card(cell: &Cell, view: &ClusterView, now: Time) -> Markup {
             (definition_entry("Labels", (!view.labels.is_empty()).then(|| render_labels(&view.labels))))
         }
         div.actions {
-            @for page in ["Alerts", "Doctor"].into_iter().chain(cell.inventory().has_etcd().then_some("Losses")) {
+            @for page in ["Incidents", "Runs", "Alerts", "Doctor"].into_iter().chain(cell.inventory().has_etcd().then_some("Losses")) {
                 a.button href={ "/ui/" (page.to_lowercase()) "?cluster=" (percent_encode(view.name.as_str())) } { (page) }
             }
         }

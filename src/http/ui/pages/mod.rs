@@ -4,11 +4,13 @@ mod alerts;
 mod approval;
 mod attention;
 mod audit;
+mod backups;
 mod cluster;
 mod condition;
 mod diagnostics;
 mod doctor;
 mod fleet;
+mod health_chart;
 mod incident;
 mod losses;
 mod members;
@@ -16,6 +18,7 @@ mod nodes;
 mod outages;
 mod progress;
 mod queue;
+mod records;
 mod run;
 mod runbooks;
 pub(super) mod shards;
@@ -42,6 +45,9 @@ use quorate_domain::cell::Cell;
 /// The rows on one page of a list.
 const ROWS_MAX: usize = 50;
 
+/// The values of `since` that pages offer, with their names.
+const PERIODS: [(&str, &str); 3] = [("24h", "24 hours"), ("7d", "7 days"), ("30d", "30 days")];
+
 /// The longest query string, in bytes.
 const QUERY_BYTES_MAX: usize = 1024;
 
@@ -51,6 +57,8 @@ pub(super) fn router() -> Router<Arc<ApiState>> {
     Router::new()
         .route("/ui", get(fleet::page).route_layer(Extension(fleet::FleetCache::default())))
         .route("/ui/clusters/{name}", get(cluster::page))
+        .route("/ui/incidents", get(records::incidents_page))
+        .route("/ui/runs", get(records::runs_page))
         .route("/ui/incidents/{id}", get(incident::page))
         .route("/ui/runs/{id}", get(run::page))
         .route("/ui/losses", get(losses::list_page))
@@ -67,7 +75,10 @@ pub(super) fn router() -> Router<Arc<ApiState>> {
 struct ListFilters {
     q: String,
     cluster: String,
+    response: String,
+    playbook: String,
     state: String,
+    since: String,
     after: String,
 }
 

@@ -11,7 +11,7 @@ use futures::future::join;
 use maud::{Markup, PreEscaped, html};
 use serde::{Deserialize, Serialize};
 
-use super::{ListFilters, ROWS_MAX, alerts, doctor, fleet, losses};
+use super::{ListFilters, ROWS_MAX, alerts, doctor, fleet, losses, records};
 use crate::{
     ApiState, error::Refusal, replicas::require_peer, server::request_limits::RequestClass,
     ui::widgets::percent_encode,
@@ -27,6 +27,8 @@ pub(in crate::ui) fn router() -> Router<Arc<ApiState>> {
 #[derive(Clone, Copy, Debug, Deserialize)]
 pub(super) enum ShardedList {
     Fleet,
+    Incidents,
+    Runs,
     Alerts,
     Losses,
     Doctor,
@@ -110,13 +112,19 @@ pub(super) async fn collect_from_shards(
     let Some(replica) = api.replica() else { return Ok((own.await?, html! {})) };
     let [q, cluster, state, after] = [&filters.q, &filters.cluster, &filters.state, &filters.after]
         .map(|value| percent_encode(value));
-    let target =
-        format!("/-/replica/rows/{list:?}?q={q}&cluster={cluster}&state={state}&after={after}");
+    let [response, playbook, since] =
+        [&filters.response, &filters.playbook, &filters.since].map(|value| percent_encode(value));
+    let target = format!(
+        "/-/replica/rows/{list:?}?q={q}&cluster={cluster}&state={state}&after={after}\
+         &response={response}&playbook={playbook}&since={since}"
+    );
     let (own, (others, missing)) =
         join(own, replica.get_from_other_shards::<ShardListPart>(&target)).await;
     let mut all = own?;
+    let is_newest_first =
+        matches!(list, ShardedList::Incidents | ShardedList::Runs | ShardedList::Losses);
     for part in others {
-        all.rows.merge(part.rows, matches!(list, ShardedList::Losses));
+        all.rows.merge(part.rows, is_newest_first);
         all.tasks.merge(part.tasks, false);
         all.severities = std::array::from_fn(|n| all.severities[n] + part.severities[n]);
         all.clusters += part.clusters;
@@ -143,6 +151,8 @@ async fn serve_shard_part(
     let _permit = api.request_limits.try_acquire(RequestClass::Read)?;
     let part = match list {
         ShardedList::Fleet => fleet::shard_part(&api, filters, cache).await,
+        ShardedList::Incidents => records::incidents_part(&api, &filters).await,
+        ShardedList::Runs => records::runs_part(&api, &filters).await,
         ShardedList::Alerts => alerts::shard_part(&api, filters).await,
         ShardedList::Losses => losses::shard_part(&api, filters).await,
         ShardedList::Doctor => doctor::shard_part(&api, filters).await,
