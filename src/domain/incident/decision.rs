@@ -110,10 +110,19 @@ fn blocking_decision(
     Some(Decision::blocked(action, reason, text))
 }
 
+/// The words that follow the playbook's name in an `observe` decision. They must not change, because the journal has
+/// that name only in the decision's text.
+const OBSERVED_MARKER: &str = " would be run now";
+
+/// The playbook that the text of an `observe` decision names, in this or any earlier release.
+pub(super) fn observed_playbook(decision_text: &str) -> Option<&str> {
+    decision_text.split_once(OBSERVED_MARKER)?.0.rsplit(' ').next()
+}
+
 /// The decision in `observe` mode when no other guard blocks: report the playbook, but do not run it.
 fn observe_mode_decision(what: &str) -> Option<Decision> {
     let text = format!(
-        "{what} would be run now, but the mode is `observe`. To get an approval request instead, set `mode: propose` \
+        "{what}{OBSERVED_MARKER}, but the mode is `observe`. To get an approval request instead, set `mode: propose` \
          in the cluster's entry under `clusters`, or in the override that sets `observe`. Changes take effect within \
          seconds."
     );

@@ -276,6 +276,10 @@ pub struct Incident {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[doc(hidden)]
     pub diagnostics: Vec<IncidentDiagnostic>,
+    /// The playbooks that only `observe` mode kept from starting. Unlike the decision, they remain after a recovery.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[doc(hidden)]
+    pub observed_playbooks: Vec<PlaybookName>,
     /// The index of the next rung.
     pub rung: usize,
     /// Its outcome and closing time, once it is closed.
@@ -348,6 +352,7 @@ impl Incident {
             operator_call: None,
             runs: Vec::new(),
             diagnostics: Vec::new(),
+            observed_playbooks: Vec::new(),
             rung: 0,
             closed: None,
             timeline: vec![(at, opening_text(alert))],
@@ -430,6 +435,12 @@ impl Incident {
             Some(reason) => format!("{action} ({reason}): {text}"),
             None => format!("{action}: {text}"),
         };
+        if reason.as_deref() == Some(reason::Reason::Observe.label())
+            && let Some(playbook) = decision::observed_playbook(text).map(PlaybookName::from)
+            && !self.observed_playbooks.contains(&playbook)
+        {
+            self.observed_playbooks.push(playbook);
+        }
         let call = self.operator_call.take();
         self.operator_call = operator_call::call_after_decision(call, &standing, verdict);
         self.standing = Some(standing);
@@ -469,6 +480,7 @@ impl Incident {
             operator_call: None,
             runs: self.runs.clone(),
             diagnostics: self.diagnostics.iter().map(IncidentDiagnostic::without_output).collect(),
+            observed_playbooks: self.observed_playbooks.clone(),
             rung: self.rung,
             closed: self.closed,
             timeline: Vec::new(),

@@ -33,7 +33,7 @@ use crate::{
 
 /// The snapshot format version that is written. Version 2 adds estimated loss bounds, version 3 loss records for causes
 /// other than a rebuild, and version 4 the incident outcome `deleted`, disruptions, power mappings, boot risks,
-/// discovered members and the health history. Earlier versions are still read.
+/// discovered members, the health history and the playbooks that `observe` mode held back. Earlier versions are still read.
 pub const SNAPSHOT_VERSION: u16 = 4;
 
 /// The first snapshot version that has the health history.

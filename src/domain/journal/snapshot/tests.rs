@@ -83,6 +83,25 @@ fn older_snapshot_marks_health_history_incomplete() {
 }
 
 #[test]
+fn observed_playbooks_survive_a_snapshot() {
+    let opened = include_str!("../../../../tests/fixtures/journal/v1/incident_opened.json");
+    let decided = include_str!("../../../../tests/fixtures/journal/observe_decisions.json");
+    let closed = r#"{"incident":"inc_01a1fd77-06ef-74b3-8f59-580b4a65150a","event":"incident_closed","outcome":"recovered_by_itself"}"#;
+    let mut state = ClusterState::default();
+    for (kind, records) in
+        [("incident_opened", opened), ("decided", decided), ("incident_closed", closed)]
+    {
+        for body in records.lines() {
+            state.apply(&Record::decode(kind, 1, body).unwrap(), Time(0)).unwrap();
+        }
+    }
+    let bytes = Snapshot::capture(&state, Time(0)).encode().unwrap();
+    let snapshot = Snapshot::decode(&bytes).unwrap();
+    let expected = ["etcd-start-members", "etcd-rebuild-hosts"].map(PlaybookName::from);
+    assert_eq!(snapshot.incidents[0].observed_playbooks, expected);
+}
+
+#[test]
 fn invalid_or_newer_snapshot_is_rejected() {
     for text in ["", "{}", "[1]", r#"{"ver":1}"#, "\u{0}\u{0}"] {
         let refused = Snapshot::decode(text.as_bytes());
