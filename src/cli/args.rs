@@ -106,6 +106,8 @@ pub(crate) enum CliSubcommand {
     },
     /// List possible data losses, or show one.
     Losses(ListOrShowArgs),
+    /// Print a report on the incidents, losses and backups of a period.
+    Report(super::report::ReportArgs),
     /// Show what is wrong, what quorate is doing and what to do next.
     Why {
         /// A cluster name, an id (inc_…, run_…, loss_…) or an alert's fingerprint.
@@ -311,6 +313,9 @@ pub(crate) struct AuditArgs {
     /// Show only requests made with the token of this name.
     #[arg(long, value_name = "NAME")]
     pub(crate) by: Option<String>,
+    /// Show only requests since then: a duration before now, such as 30d, or an RFC 3339 time.
+    #[arg(long, value_name = "WHEN")]
+    pub(crate) since: Option<String>,
 }
 
 #[derive(Debug, Args)]
@@ -443,6 +448,9 @@ pub(crate) struct PagingArgs {
     /// List only the items in this state, as printed in the list.
     #[arg(long, value_name = "WORD")]
     pub(crate) state: Option<String>,
+    /// List only the items since then: a duration before now, such as 30d, or an RFC 3339 time. Not for clusters.
+    #[arg(long, value_name = "WHEN")]
+    pub(crate) since: Option<String>,
 }
 
 #[derive(Debug, Args)]

@@ -90,6 +90,7 @@ fn run_subcommand_once(
         CliSubcommand::Runs { one, full, .. } => print_runs(asker, one, *full, out),
         CliSubcommand::Losses(one) => print_losses(asker, one, out),
         CliSubcommand::Why { id, shown, full, .. } => run_why(asker, id, shown, *full, out),
+        CliSubcommand::Report(args) => super::report::print_report(asker, args, out),
         CliSubcommand::Plan(plan) => print_plan(asker, plan, out),
         CliSubcommand::Doctor { cluster, shown, .. } => {
             print_preflight_checks(asker, cluster.clone(), shown, out)
@@ -317,7 +318,12 @@ fn print_list<T: DeserializeOwned>(
 ) -> Result<(), CliError> {
     let limit = paging.limit.to_string();
     let mut query = vec![("limit", limit.as_str())];
-    let rest = [("after", &paging.after), ("cluster", &paging.cluster), ("state", &paging.state)];
+    let rest = [
+        ("after", &paging.after),
+        ("cluster", &paging.cluster),
+        ("state", &paging.state),
+        ("since", &paging.since),
+    ];
     query.extend(rest.iter().filter_map(|(name, value)| Some((*name, value.as_deref()?))));
     let json = asker.get(&[kind], &query)?;
     let completeness = ensure_all_shards_listed(&json);
@@ -339,7 +345,7 @@ fn print_list<T: DeserializeOwned>(
 }
 
 /// Fails if a list lacks the items of some shards.
-fn ensure_all_shards_listed(page: &Json) -> Result<(), CliError> {
+pub(super) fn ensure_all_shards_listed(page: &Json) -> Result<(), CliError> {
     let Some(shards) = page["missing_shards"].as_array() else { return Ok(()) };
     let shards = shards.iter().filter_map(Json::as_str).collect::<Vec<_>>().join(", ");
     Err(CliError::Unreachable(format!(

@@ -11,10 +11,14 @@ use super::{
     lists::{EMPTY_CELL, or_empty_cell},
     out::{CliOutput, format_table, print_error},
 };
-use quorate_domain::base::text::time;
+use quorate_domain::base::{text::time, time::parse_since};
+use quorate_engine::clock::Clock;
 use quorate_http::audit::{Entry, FILE};
 
 pub(super) fn print_audit_log(audit: &AuditArgs, out: &mut CliOutput) -> Result<(), CliError> {
+    let since = audit.since.as_deref().map(|text| parse_since(text, Clock::start().now()));
+    let since =
+        since.transpose().map_err(|error| CliError::Usage(format!("Invalid --since: {error}.")))?;
     let is_folder = audit.path.is_dir();
     let path = if is_folder { audit.path.join(FILE) } else { audit.path.clone() };
     let failed = |error| CliError::No(format!("{}: {error}", path.display()));
@@ -28,6 +32,7 @@ pub(super) fn print_audit_log(audit: &AuditArgs, out: &mut CliOutput) -> Result<
     let mut rows = Vec::new();
     for (number, line) in (1..).zip(BufReader::new(file).split(b'\n')) {
         match serde_json::from_slice::<Entry>(&line.map_err(failed)?) {
+            Ok(entry) if since.is_some_and(|since| entry.at < since) => {}
             Ok(entry) if audit.by.is_none() || audit.by == entry.by => {
                 rows.push(audit_table_row(entry));
             }

@@ -10,7 +10,17 @@ use super::args::Cli;
 const GROUPS: [(&str, &[&str]); 4] = [
     (
         "Status commands",
-        &["why", "clusters", "alerts", "incidents", "runs", "losses", "doctor", "replicas"],
+        &[
+            "why",
+            "clusters",
+            "alerts",
+            "incidents",
+            "runs",
+            "losses",
+            "report",
+            "doctor",
+            "replicas",
+        ],
     ),
     (
         "Repair commands",
@@ -46,6 +56,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("Follow a run", "runs run_3f9a1c2e --watch"),
     ("List the runs that need approval", "runs --state awaiting_approval"),
     ("List the losses that are not acknowledged", "losses --state possible"),
+    ("Sum up the last 30 days", "report --since 30d"),
     ("Check that a cluster can be repaired", "doctor prod"),
     ("Check a configuration before starting the server", "doctor --config quorate.yaml"),
     ("Describe an etcd cluster and its hosts", "init --endpoints 10.0.0.1:2379 --ssh-user quorate"),

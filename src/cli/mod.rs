@@ -29,6 +29,7 @@ mod out;
 mod output;
 mod rbac;
 pub mod render;
+mod report;
 mod rules;
 mod schema;
 mod store;

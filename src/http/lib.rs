@@ -56,6 +56,10 @@ pub fn router(api: Arc<ApiState>) -> Router {
             replicas::alerts::REPLICA_ALERTS_PATH,
             axum::routing::post(replicas::alerts::receive),
         )
+        .route(
+            routes::period::REPLICA_REPORT_PATH,
+            axum::routing::get(routes::period::serve_shard_part),
+        )
         .fallback(handle_not_found)
         .method_not_allowed_fallback(handle_not_found)
         .with_state(api)

@@ -114,6 +114,13 @@ impl TestApp {
         Self::start_modelled(patient, cluster, &short_grace_rules(), change).await
     }
 
+    /// Starts a server whose cluster is in `observe` mode.
+    pub(crate) async fn start_observing() -> Self {
+        let patient = FakeTarget::new(["m1", "m2", "m3"]).with_cluster_name("c1").revision(100);
+        let cluster = Cluster { mode: Mode::Observe, ..patient.inventory() };
+        Self::start_modelled(patient, cluster, &short_grace_rules(), |_| {}).await
+    }
+
     /// Starts a server for a model with Kubernetes nodes, and waits until they have been read. `change` edits the
     /// cluster and the rule files, whose `tolerance` is one second.
     pub(crate) async fn start_with_nodes(

@@ -77,6 +77,20 @@ pub enum DurationError {
     TooLong(String),
 }
 
+/// A string that does not name the start of a period.
+#[doc(hidden)]
+#[derive(Clone, Debug, thiserror::Error, PartialEq, Eq)]
+pub enum SinceError {
+    /// It is neither a duration nor a time.
+    #[error(
+        "{0:?} is neither a duration, such as 30d or 12h, nor a time, such as 2026-11-21T03:33:52Z"
+    )]
+    Syntax(String),
+    /// It is a duration that is too long.
+    #[error(transparent)]
+    Duration(DurationError),
+}
+
 impl Serialize for Time {
     fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
         match text::format_timestamp(*self).as_ref().map(|text| str::from_utf8(text)) {
@@ -134,6 +148,16 @@ pub fn parse_duration(text: &str) -> Result<Duration, DurationError> {
     }
     let span = Duration::from_millis(total);
     if span > DURATION_MAX { Err(DurationError::TooLong(text.into())) } else { Ok(span) }
+}
+
+/// Parses the start of a period: a duration before `now`, or an RFC 3339 time.
+#[doc(hidden)]
+pub fn parse_since(text: &str, now: Time) -> Result<Time, SinceError> {
+    match parse_duration(text) {
+        Ok(span) => Ok(now.before(span)),
+        Err(DurationError::Syntax(_)) => text.parse().map_err(|_| SinceError::Syntax(text.into())),
+        Err(error @ DurationError::TooLong(_)) => Err(SinceError::Duration(error)),
+    }
 }
 
 /// Formats a duration with the largest units first, such as `1m30s` for 90 seconds. [`parse_duration`] accepts the
@@ -201,6 +225,13 @@ mod tests {
             assert_eq!(error, DurationError::TooLong(text.into()));
             assert!(error.to_string().contains("longer than 3650d"), "{error}");
         }
+    }
+
+    #[test]
+    fn since_is_duration_or_time() {
+        assert_eq!(parse_since("1m", Time(61_000)), Ok(Time(1000)));
+        assert_eq!(parse_since("1970-01-01T00:00:02Z", Time(61_000)), Ok(Time(2000)));
+        assert_eq!(parse_since("30", Time(0)), Err(SinceError::Syntax("30".into())));
     }
 
     #[test]

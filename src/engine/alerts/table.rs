@@ -75,6 +75,18 @@ impl AlertTable {
 
     /// Returns up to `limit` matching alerts with IDs above `after`. Yields to other tasks between batches.
     pub async fn page(&self, after: Option<i64>, limit: usize, filter: &Filter) -> Page {
+        self.page_since(after, limit, filter, None).await
+    }
+
+    /// Like [`Self::page`], but only for alerts that started or stopped firing at or after `since`.
+    #[doc(hidden)]
+    pub async fn page_since(
+        &self,
+        after: Option<i64>,
+        limit: usize,
+        filter: &Filter,
+        since: Option<Time>,
+    ) -> Page {
         let (mut alerts, mut at) = (Vec::new(), after);
         let owner = match &filter.owner {
             None => None,
@@ -88,6 +100,7 @@ impl AlertTable {
         };
         let wants = |alert: &Alert| {
             filter.firing.is_none_or(|firing| alert.firing == firing)
+                && since.is_none_or(|since| alert.changed_at >= since)
                 && (alert.silenced || !filter.silenced)
                 && filter.prints.as_ref().is_none_or(|prints| prints.contains(&alert.fingerprint()))
         };

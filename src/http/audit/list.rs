@@ -11,7 +11,10 @@ use serde::Deserialize;
 use tokio::sync::Semaphore;
 
 use super::Entry;
-use crate::{ApiState, RESPONSE_TIMEOUT, error::Refusal, replicas::SharedState, views::Page};
+use crate::{
+    ApiState, RESPONSE_TIMEOUT, error::Refusal, replicas::SharedState, routes::period::parse_since,
+    views::Page,
+};
 
 const LIMIT_DEFAULT: usize = 100;
 const LIMIT_MAX: usize = 1000;
@@ -29,6 +32,8 @@ pub(crate) struct AuditQuery {
     pub(crate) after: Option<String>,
     /// Only entries of this user.
     pub(crate) by: Option<String>,
+    /// A duration before now, such as `30d`, or a time. Only the entries since then.
+    pub(crate) since: Option<String>,
 }
 
 /// A position in the log. It names the file by inode, so it survives a rotation.
@@ -56,6 +61,20 @@ pub(crate) async fn read_audit_page(
     api: &ApiState,
     query: AuditQuery,
 ) -> Result<Page<Entry>, Refusal> {
+    let now = api.handle.state().now();
+    let since = query.since.as_deref().map(|text| parse_since(text, now)).transpose()?;
+    let mut page = read_page(api, query).await?;
+    if let Some(since) = since {
+        // The log is in time order, so later pages have only older entries.
+        if page.items.last().is_some_and(|oldest| oldest.at < since) {
+            page.next = None;
+        }
+        page.items.retain(|entry| entry.at >= since);
+    }
+    Ok(page)
+}
+
+async fn read_page(api: &ApiState, query: AuditQuery) -> Result<Page<Entry>, Refusal> {
     // Limits the threads that a hung disk can block.
     static READER_PERMITS: Semaphore = Semaphore::const_new(2);
     let limit = query.limit.unwrap_or(LIMIT_DEFAULT);

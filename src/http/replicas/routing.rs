@@ -107,7 +107,9 @@ fn routing_scope(request: &Parts, body: &Bytes) -> RoutingScope {
     let cluster = in_body().or_else(|| query_params(request).remove("cluster"));
     let cluster = cluster.map(|name| name.trim().to_owned()).filter(|name| !name.is_empty());
     match (&segments[..], cluster) {
-        ([] | ["me" | "audit" | "replicas" | "runbooks" | "playbooks"], _) => RoutingScope::Local,
+        // The period report is local because it collects its parts from all shards.
+        ([] | ["me" | "audit" | "replicas" | "runbooks" | "playbooks"], _)
+        | (["report" | "history"], None) => RoutingScope::Local,
         (["stream" | "events"], _) => RoutingScope::Stream,
         (["clusters" | "doctor", name, ..], _) => RoutingScope::Cluster((*name).to_owned()),
         ([kind @ ("alerts" | "incidents" | "runs" | "losses" | "why"), id, ..], _) => {

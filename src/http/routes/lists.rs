@@ -11,7 +11,7 @@ use axum::{
 };
 use serde::Deserialize;
 
-use super::ids;
+use super::{ids, period::parse_since};
 use crate::{
     ApiState,
     auth::Caller,
@@ -19,7 +19,10 @@ use crate::{
     views::{AlertView, ClusterView, IncidentView, LossView, Page, RunView, queue::QUEUED_STATE},
 };
 use quorate_domain::{
-    base::id::{ClusterName, IncidentId, LossId, RunId},
+    base::{
+        id::{ClusterName, IncidentId, LossId, RunId},
+        time::Time,
+    },
     cell::{Cell, admission::Waiter},
     etcd::recovery::loss::LossRecord,
     incident::Incident,
@@ -58,6 +61,9 @@ pub(crate) struct ListQuery {
     playbook: Option<String>,
     /// Only incidents, runs or loss records whose id starts with this string, or whose short id equals it.
     prefix: Option<String>,
+    /// A duration before now, such as `30d`, or a time. Only the incidents that opened, runs that started, losses that
+    /// were recorded, or alerts that started or stopped firing since then.
+    since: Option<String>,
 }
 
 type ListQueryResult = Result<Query<ListQuery>, axum::extract::rejection::QueryRejection>;
@@ -95,6 +101,11 @@ impl ListQuery {
 
     fn limit(&self) -> usize {
         self.limit.unwrap_or(LIMIT_DEFAULT)
+    }
+
+    /// Parses the `since` filter.
+    fn since(&self, api: &ApiState) -> Result<Option<Time>, Refusal> {
+        self.since.as_deref().map(|text| parse_since(text, api.handle.state().now())).transpose()
     }
 
     /// Parses the `after` cursor.
@@ -153,6 +164,9 @@ pub(crate) async fn clusters(
     asked: ListQueryResult,
 ) -> ListResponse<ClusterView> {
     let paging = ListQuery::from_query_with_states(asked, &[QUORUM_VERDICTS])?;
+    if paging.since.is_some() {
+        return Err(Refusal::Usage("Clusters cannot be filtered with `since`.".into()));
+    }
     let page = move |state: &EngineState| {
         let after = paging.after.as_deref().map(ClusterName::from);
         let cells = state.cells_after(after.as_ref(), usize::MAX);
@@ -196,6 +210,7 @@ pub(crate) async fn alerts(
 ) -> ListResponse<AlertView> {
     let paging = ListQuery::from_query(asked)?;
     let after = paging.parse_cursor(|after| after.parse().ok())?;
+    let since = paging.since(&api)?;
     let firing = match paging.state.as_deref() {
         None => None,
         Some("firing" | "silenced") => Some(true),
@@ -213,7 +228,7 @@ pub(crate) async fn alerts(
         silenced: paging.state.as_deref() == Some("silenced"),
         prints: None,
     };
-    let found = state.alerts.page(after, paging.limit(), &filter).await;
+    let found = state.alerts.page_since(after, paging.limit(), &filter, since).await;
     let items = found.alerts.iter().map(|alert| AlertView::new(state, alert)).collect();
     let next = found.next.map(|id| id.to_string());
     Ok(Json(Page { items, next, missing_shards: Vec::new() }))
@@ -278,8 +293,12 @@ pub(crate) async fn list_incidents(
         &[&["open", "closed"], INCIDENT_PHASES, INCIDENT_OUTCOMES],
     )?;
     let after = paging.parse_cursor(IncidentId::parse)?;
+    let since = paging.since(&api)?;
     let page = move |state: &EngineState| {
         let take = |cell: &Cell, one: &Incident| {
+            if since.is_some_and(|since| one.opened_at < since) {
+                return None;
+            }
             let (phase, outcome) =
                 (one.phase(), one.closed.map_or("open", |(outcome, _)| outcome.label()));
             let states = [phase, outcome, &format!("{phase}: {outcome}")];
@@ -337,8 +356,12 @@ pub(crate) async fn list_runs(api: &ApiState, asked: ListQueryResult) -> ListRes
         &[RUN_STATES, &["undone", "abandoned", "given up", QUEUED_STATE]],
     )?;
     let after = paging.parse_cursor(RunId::parse)?;
+    let since = paging.since(&api)?;
     let page = move |state: &EngineState| {
         let take = |cell: &Cell, one: &Run| {
+            if since.is_some_and(|since| one.started_at < since) {
+                return None;
+            }
             // Earlier versions printed "given up" for an abandoned run.
             let alias =
                 if one.display_status() == "abandoned" { "given up" } else { one.display_status() };
@@ -391,8 +414,12 @@ pub(crate) async fn losses(
 ) -> ListResponse<LossView> {
     let paging = ListQuery::from_query(asked)?;
     let after = paging.parse_cursor(LossId::parse)?;
+    let since = paging.since(&api)?;
     let page = move |state: &EngineState| {
         let take = |_: &Cell, one: &LossRecord| {
+            if since.is_some_and(|since| one.at < since) {
+                return None;
+            }
             let word = if one.needs_acknowledgement() { "possible" } else { "acknowledged" };
             let view = LossView::new(one);
             let wanted = paging.matches_filters(one.cluster.as_str(), &[word, &view.state])

@@ -10,6 +10,7 @@ pub(crate) mod lists;
 pub(crate) mod me;
 pub(crate) mod openapi;
 pub(crate) mod payload;
+pub(crate) mod period;
 pub(crate) mod plans;
 pub mod reload;
 pub(crate) mod rules;
@@ -63,6 +64,7 @@ fn read_routes() -> Vec<Route> {
         routes!(lists::loss),
         routes!(why::why),
         routes!(me::me),
+        routes!(period::period_report),
         routes!(crate::replicas::status::replicas),
         routes!(audit::audit),
         routes!(rules::rules),

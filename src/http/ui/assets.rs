@@ -18,6 +18,7 @@ const FILES: &[(&str, &str, &str)] = &[
     ("editor.css", CSS_CONTENT_TYPE, include_str!("assets/editor.css")),
     ("editor.js", JS_CONTENT_TYPE, include_str!("assets/editor.js")),
     ("highlight.js", JS_CONTENT_TYPE, include_str!("assets/highlight.js")),
+    ("history.css", CSS_CONTENT_TYPE, include_str!("assets/history.css")),
     ("icon.svg", "image/svg+xml", include_str!("assets/icon.svg")),
     ("indent.js", JS_CONTENT_TYPE, include_str!("assets/indent.js")),
     ("live.js", JS_CONTENT_TYPE, include_str!("assets/live.js")),

@@ -29,6 +29,7 @@ pub(crate) enum NavSection {
     Runs,
     Alerts,
     Losses,
+    History,
     Doctor,
     Playbooks,
     Runbooks,
@@ -36,12 +37,13 @@ pub(crate) enum NavSection {
     None,
 }
 
-const NAVIGATION: [(NavSection, &str, &str); 9] = [
+const NAVIGATION: [(NavSection, &str, &str); 10] = [
     (NavSection::Fleet, "Fleet", "/ui"),
     (NavSection::Incidents, "Incidents", "/ui/incidents"),
     (NavSection::Runs, "Runs", "/ui/runs"),
     (NavSection::Alerts, "Alerts", "/ui/alerts"),
     (NavSection::Losses, "Losses", "/ui/losses"),
+    (NavSection::History, "History", "/ui/history"),
     (NavSection::Doctor, "Doctor", "/ui/doctor"),
     (NavSection::Playbooks, "Playbooks", "/ui/playbooks"),
     (NavSection::Runbooks, "Runbooks", "/ui/runbooks"),

@@ -17,6 +17,8 @@ mod kept;
 mod loss;
 mod nodes;
 mod outage;
+#[doc(hidden)]
+pub mod period;
 mod phases;
 mod plan;
 mod power;

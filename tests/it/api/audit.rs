@@ -49,7 +49,14 @@ async fn paging_spans_files_and_skips_damage() {
         }
         assert_eq!(seen, (0..2000).rev().step_by(step).collect::<Vec<u64>>());
     }
-    for query in ["limit=0", "limit=1001", "after=x", "user=x"] {
+    let folder = app.path("").display().to_string();
+    for (since, is_listed) in [("2030-01-01T00:00:00Z", true), ("2030-01-01T00:00:01Z", false)] {
+        let page = get(&format!("since={since}")).await.json;
+        assert_eq!([page["items"][0].is_object(), page["next"].is_string()], [is_listed; 2]);
+        let printed = app.cli(&["audit", &folder, "--since", since]).await;
+        assert_eq!((printed.code, printed.stdout.contains("user1")), (0, is_listed));
+    }
+    for query in ["limit=0", "limit=1001", "after=x", "user=x", "since=x"] {
         assert_eq!(get(query).await.code, 400, "{query}");
     }
     app.stop().await;

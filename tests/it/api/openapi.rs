@@ -178,6 +178,7 @@ async fn every_operation_matches_its_schema() {
         "reload",
         "reload_put",
         "me",
+        "period_report",
         "audit",
         "replicas",
         "rules",

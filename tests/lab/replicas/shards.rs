@@ -75,12 +75,17 @@ fn assert_shows_whole_fleet(replica: &LabQuorate) {
             200
         );
     }
-    for path in ["/ui", "/ui/alerts", "/ui/doctor"] {
+    for path in ["/ui", "/ui/alerts", "/ui/doctor", "/ui/history"] {
         let html = get_with_token(replica, path).text;
         assert!(
             html.contains(">alpha<") && html.contains(">lab<") && !html.contains("Missing"),
             "{html}"
         );
+    }
+    for (query, clusters) in [("", 3), ("?cluster=alpha", 1), ("?cluster=lab", 1)] {
+        let report = replica.get(&format!("report{query}")).json();
+        assert_eq!(report["backup_totals"]["clusters"], clusters, "{report:#}");
+        assert!(report["incidents"]["total"].as_u64() > Some(0), "{report:#}");
     }
     assert_eq!(
         ["runs/run_unknown", "runs?limit=0", "alerts?after=x"].map(|path| replica.get(path).code),
@@ -129,6 +134,8 @@ fn replicas_show_fleet_and_missing_shards() {
             && list.stderr.contains("Missing shards: east"),
         "{list:?}"
     );
+    let report = main.cli(&["report", "--since", "1d"]);
+    assert!(report.code == 3 && report.stdout.contains("Missing shards: east"), "{report:?}");
     assert!(get_with_token(&main, "/ui").text.contains("Missing shards: east"));
     read_stream_until(&main, "", &[r#"{"shards":["east"]}"#]);
     assert_eq!(main.get("runs/run_unknown").code, 503);

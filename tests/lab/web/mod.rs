@@ -2,6 +2,7 @@
 
 mod browser;
 mod editor;
+mod history;
 mod openapi;
 mod pages;
 mod sso;

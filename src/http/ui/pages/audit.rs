@@ -43,7 +43,8 @@ pub(super) async fn page(
     }
     let [by, after] = [&filters.q, &filters.after].map(|text| non_empty(text).map(str::to_owned));
     let entries =
-        list::read_audit_page(&api, AuditQuery { limit: Some(ROWS_MAX), after, by }).await?;
+        list::read_audit_page(&api, AuditQuery { limit: Some(ROWS_MAX), after, by, since: None })
+            .await?;
     Ok(frame(html! {
         form.filters role="search" {
             input type="search" name="q" value=(filters.q) aria-label="User" placeholder="User name";

@@ -5,12 +5,14 @@ mod approval;
 mod attention;
 mod audit;
 mod backups;
+mod charts;
 mod cluster;
 mod condition;
 mod diagnostics;
 mod doctor;
 mod fleet;
 mod health_chart;
+mod history;
 mod incident;
 mod losses;
 mod members;
@@ -64,6 +66,7 @@ pub(super) fn router() -> Router<Arc<ApiState>> {
         .route("/ui/losses", get(losses::list_page))
         .route("/ui/losses/{id}", get(losses::detail_page))
         .route("/ui/alerts", get(alerts::page))
+        .route("/ui/history", get(history::page))
         .route("/ui/doctor", get(doctor::page))
         .route("/ui/audit", get(audit::page))
         .route("/ui/runbooks", get(runbooks::page))

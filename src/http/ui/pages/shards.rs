@@ -129,14 +129,17 @@ pub(super) async fn collect_from_shards(
         all.severities = std::array::from_fn(|n| all.severities[n] + part.severities[n]);
         all.clusters += part.clusters;
     }
-    let notice = html! {
+    Ok((all, missing_shards_notice(&missing)))
+}
+
+pub(super) fn missing_shards_notice(missing: &[String]) -> Markup {
+    html! {
         @if !missing.is_empty() {
             p #missing-shards .notice.bad {
                 "This page is incomplete. Missing shards: " (missing.join(", ")) ". Run " code { "quorate replicas" } " for details."
             }
         }
-    };
-    Ok((all, notice))
+    }
 }
 
 /// Gives another replica this shard's part.
