@@ -140,9 +140,19 @@ pub(crate) fn resident_mb() -> Result<f64> {
 
 /// Resident memory of a process, in MB.
 pub(crate) fn resident_mb_of(process: &str) -> Result<f64> {
+    status_field_mb(process, "VmRSS:")
+}
+
+/// Peak resident memory of a process, in MB.
+pub(crate) fn peak_resident_mb_of(process: &str) -> Result<f64> {
+    status_field_mb(process, "VmHWM:")
+}
+
+fn status_field_mb(process: &str, field: &'static str) -> Result<f64> {
     let status = fs::read_to_string(format!("/proc/{process}/status"))?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-    let kib: f64 = line.context("no VmRSS")?.trim().trim_end_matches(" kB").parse()?;
+    let line = status.lines().find_map(|line| line.strip_prefix(field));
+    let kib: f64 =
+        line.with_context(|| format!("no {field}"))?.trim().trim_end_matches(" kB").parse()?;
     Ok(kib / 1024.0)
 }
 

@@ -15,6 +15,7 @@
 //! fleet history DIR CLUSTERS INCIDENTS RUNS    fills a store with copies of one finished, simulated repair
 //! fleet restart DIR CLUSTERS                   milliseconds to start on a store, and entries not in a snapshot
 //! fleet settle DIR CLUSTERS                    starts and waits until snapshots cover most of the journal
+//! fleet report DIR PROGRAM CLUSTERS INCIDENTS  the real server on such a store in DIR/journal: the period report
 //! ```
 //!
 //! Each command prints one name and number per line.
@@ -26,6 +27,7 @@ mod house;
 mod member;
 mod pages;
 mod replicas;
+mod report;
 mod served;
 
 use std::path::Path;
@@ -75,6 +77,11 @@ fn main() -> Result<()> {
             let (clusters, incidents, runs) =
                 (clusters.parse()?, incidents.parse()?, runs.parse()?);
             runtime()?.block_on(template.write_history(Path::new(dir), clusters, incidents, runs))
+        }
+        ["report", dir, program, clusters, incidents] => {
+            let (dir, clusters, incidents) =
+                (Path::new(dir), clusters.parse()?, incidents.parse()?);
+            runtime()?.block_on(report::bench_period_report(dir, program, clusters, incidents))
         }
         ["restart", dir, clusters] => {
             runtime()?.block_on(history::bench_restart(Path::new(dir), clusters.parse()?))

@@ -82,7 +82,7 @@ async fn simulate_open_page(base: String, delay: Duration) -> Result<()> {
 }
 
 /// The given percentile of `times`, in seconds.
-fn percentile(times: &mut [Duration], percent: usize) -> f64 {
+pub(super) fn percentile(times: &mut [Duration], percent: usize) -> f64 {
     times.sort_unstable();
     times[times.len() * percent / 100].as_secs_f64()
 }
