@@ -14,13 +14,20 @@ pub mod grace;
 pub mod guard;
 pub mod guard_report;
 mod hindsight;
+#[doc(hidden)]
+pub mod observation;
 mod operator_call;
 pub mod owners;
 pub mod reason;
+#[doc(hidden)]
+pub mod stages;
 
 use serde::{Deserialize, Serialize};
 
-use self::{backoff::Subject, basis::Basis, diagnostic::IncidentDiagnostic, grace::Streak};
+use self::{
+    backoff::Subject, basis::Basis, diagnostic::IncidentDiagnostic, grace::Streak,
+    observation::SubjectObservation, stages::IncidentMilestones,
+};
 use super::{
     alert::labels::Labels,
     base::{
@@ -85,6 +92,8 @@ pub enum IncidentEvent {
         /// The labels of the alert that opened it. Empty if a probe did.
         alert: Labels,
     },
+    /// Probes showed a change in the subject's health.
+    IncidentObserved(SubjectObservation),
     /// The fault was confirmed for the whole grace period.
     IncidentConfirmed {
         /// The verdict.
@@ -179,6 +188,7 @@ pub enum IncidentEvent {
 
 kinds! { IncidentEvent {
     Self::IncidentOpened { .. } => "incident_opened",
+    Self::IncidentObserved(_) => "incident_observed",
     Self::IncidentConfirmed { .. } => "incident_confirmed",
     Self::IncidentContradicted { .. } => "incident_contradicted",
     Self::QuarantineDue => "quarantine_due",
@@ -192,6 +202,17 @@ kinds! { IncidentEvent {
     Self::DiagnosticEnded { .. } => "diagnostic_ended",
     Self::IncidentClosed { .. } => "incident_closed",
 } }
+
+impl IncidentEvent {
+    /// Whether this is a decision not to repair because probes no longer show the fault. One follows every successful
+    /// repair, where a timeline omits it.
+    #[doc(hidden)]
+    pub fn finds_fault_gone(&self) -> bool {
+        let Self::Decided { reason, verdict, .. } = self else { return false };
+        reason.as_deref() == Some(reason::Reason::NotConfirmed.label())
+            && verdict.as_deref() != Some("unknown")
+    }
+}
 
 /// An incident event with the ID of its incident.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -270,6 +291,10 @@ pub struct Incident {
     #[serde(skip)]
     #[doc(hidden)]
     pub operator_call: Option<CurrentDecision>,
+    /// The moments that separate its stages. Empty in a summary.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub milestones: IncidentMilestones,
     /// Its runs, oldest first, each with its outcome once it has ended.
     pub runs: Vec<(RunId, PlaybookName, Option<Outcome>)>,
     /// Its diagnostics, oldest first. Their runs are not in `runs`.
@@ -284,7 +309,7 @@ pub struct Incident {
     pub rung: usize,
     /// Its outcome and closing time, once it is closed.
     pub closed: Option<(IncidentOutcome, Time)>,
-    /// Its events, oldest first, up to [`TIMELINE_MAX`]. Empty in a summary.
+    /// Its events in journal order, up to [`TIMELINE_MAX`]. Empty in a summary.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub timeline: Vec<(Time, String)>,
 }
@@ -350,6 +375,7 @@ impl Incident {
             cause: None,
             standing: None,
             operator_call: None,
+            milestones: IncidentMilestones::default(),
             runs: Vec::new(),
             diagnostics: Vec::new(),
             observed_playbooks: Vec::new(),
@@ -363,7 +389,9 @@ impl Incident {
     pub fn apply(&mut self, event: &IncidentEvent, at: Time) {
         let line = match event {
             IncidentEvent::IncidentOpened { .. } => return,
+            IncidentEvent::IncidentObserved(seen) => return self.apply_observation(seen),
             IncidentEvent::IncidentConfirmed { verdict, text } => {
+                self.milestones.confirm(at);
                 self.confirmed_at = Some(at);
                 self.was_confirmed = true;
                 self.quarantine = QuarantineState::Due;
@@ -422,6 +450,23 @@ impl Incident {
                 format!("closed: {}{why}", outcome.label())
             }
         };
+        if !(event.finds_fault_gone() && self.has_last_run_succeeded()) {
+            self.add_timeline_entry(at, line);
+        }
+    }
+
+    fn has_last_run_succeeded(&self) -> bool {
+        self.runs.last().is_some_and(|(.., outcome)| *outcome == Some(Outcome::Succeeded))
+    }
+
+    fn apply_observation(&mut self, observation: &SubjectObservation) {
+        for (at, line) in observation.timeline_entries(self.milestones.condition()) {
+            self.add_timeline_entry(at, line);
+        }
+        self.milestones.observe(observation);
+    }
+
+    fn add_timeline_entry(&mut self, at: Time, line: String) {
         if self.timeline.len() == TIMELINE_MAX {
             self.timeline.remove(1); // Keep the opening entry.
         }
@@ -478,6 +523,7 @@ impl Incident {
             cause: self.cause,
             standing: self.standing.clone(),
             operator_call: None,
+            milestones: IncidentMilestones::default(),
             runs: self.runs.clone(),
             diagnostics: self.diagnostics.iter().map(IncidentDiagnostic::without_output).collect(),
             observed_playbooks: self.observed_playbooks.clone(),

@@ -27,7 +27,8 @@ use crate::{
 
 /// The record format version that is written. Version 2 adds phases, `require` steps and timeout messages to plans, and
 /// loss records for causes other than a rebuild. Version 3 adds the incident outcome `deleted`, a plan's
-/// locks, disruptions, power mappings, boot risks, discovered members, diagnostics, and links between incidents.
+/// locks, disruptions, power mappings, boot risks, discovered members, diagnostics, links between incidents, and
+/// the observations of an incident's subject.
 pub const VERSION: u16 = 3;
 
 /// The author of an operator command, and their reason.

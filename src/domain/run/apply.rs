@@ -153,7 +153,9 @@ impl Run {
         self.steps.remove_mut(step); // an attempt that failed before the request is not an answer to it
         self.ask = Some((step.clone(), ask.clone()));
         (self.approval, self.denied) = (None, None);
+        self.approval_waited = self.approval_time(at); // This request may replace an open one.
         self.asked_at = Some(at);
+        self.requested_at.push(at);
     }
 
     fn record_approval(
@@ -193,6 +195,7 @@ impl Run {
     fn end_approval_wait(&mut self, at: Time) {
         if let Some(asked) = self.asked_at.take() {
             self.waited += at.since(asked);
+            self.approval_waited += at.since(asked);
         }
     }
 

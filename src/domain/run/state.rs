@@ -219,6 +219,10 @@ pub struct Run {
     pub finished: Option<(Outcome, Option<Failure>, Time)>,
     /// When the open approval request was made. `None` if none is open.
     pub(super) asked_at: Option<Time>,
+    /// When each approval request was made. Empty in a summary.
+    pub(super) requested_at: Vec<Time>,
+    /// The total time for which earlier approval requests were open. Zero in a summary.
+    pub(super) approval_waited: Duration,
     pub(super) next_order: usize,
 }
 
@@ -264,6 +268,8 @@ impl Run {
             unverified: None,
             finished: None,
             asked_at: None,
+            requested_at: Vec::new(),
+            approval_waited: Duration::ZERO,
             next_order: 0,
         }
     }
@@ -438,6 +444,17 @@ impl Run {
     pub fn working_time(&self, now: Time) -> Duration {
         let waiting = self.asked_at.map_or(Duration::ZERO, |asked| now.since(asked));
         now.since(self.started_at).saturating_sub(self.waited).saturating_sub(waiting)
+    }
+
+    /// The time up to `now` for which the run's approval requests were open.
+    pub(crate) fn approval_time(&self, now: Time) -> Duration {
+        self.approval_waited + self.asked_at.map_or(Duration::ZERO, |asked| now.since(asked))
+    }
+
+    /// When the run requested approval, oldest first.
+    #[doc(hidden)]
+    pub fn approval_request_times(&self) -> &[Time] {
+        &self.requested_at
     }
 
     /// The name of the run's state, from a fixed set.

@@ -28,9 +28,10 @@ use quorate_domain::{
         power::MappingCheck,
     },
     incident::{
-        IncidentEvent, IncidentRecord,
+        Incident, IncidentEvent, IncidentOutcome, IncidentRecord,
         bounds::{INCIDENTS_MAX, SUBJECTS_MAX},
         decision::Reason,
+        stages::stage_durations,
     },
     inventory::discovery::DiscoveredMembers,
     journal::{
@@ -183,15 +184,25 @@ impl RecordReporter {
                 tracing::info!(incident.id = %id, run.id = %run, cluster = %cluster,
                     playbook = %playbook, "starting diagnostic");
             }
-            IncidentEvent::RungEnded { .. } | IncidentEvent::DiagnosticEnded { .. } => {}
+            IncidentEvent::IncidentObserved(_)
+            | IncidentEvent::RungEnded { .. }
+            | IncidentEvent::DiagnosticEnded { .. } => {}
             IncidentEvent::IncidentClosed { outcome, why } => {
-                let incident = cell.state.incidents.get(&id);
-                if let Some(incident) = incident {
-                    let (response, open) = (&incident.subject.response, incident.opened_at);
-                    self.metrics.incident_closed(response, outcome.label(), at.since(open));
+                if let Some(incident) = cell.state.incidents.get(&id) {
+                    self.count_closed(cell, incident, *outcome, at);
                 }
                 tracing::info!(incident.id = %id, cluster = %cluster, outcome = outcome.label(),
                     why = why.as_deref().unwrap_or_default(), "incident closed");
+            }
+        }
+    }
+
+    fn count_closed(&self, cell: &Cell, incident: &Incident, outcome: IncidentOutcome, at: Time) {
+        let response = &incident.subject.response;
+        self.metrics.incident_closed(response, outcome.label(), at.since(incident.opened_at));
+        if outcome == IncidentOutcome::Recovered {
+            for (stage, took) in stage_durations(&cell.state, incident, at) {
+                self.metrics.repair_stage(response, stage.label(), took);
             }
         }
     }

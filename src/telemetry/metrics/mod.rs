@@ -206,6 +206,14 @@ impl Metrics {
         durations.get_or_create(&labels!(response: response)).observe(open.as_secs_f64());
     }
 
+    /// Records the time that a repaired incident spent in one stage.
+    #[doc(hidden)]
+    pub fn repair_stage(&self, response: &ResponseName, stage: &'static str, took: Duration) {
+        let labels = labels!(response: response, stage: stage);
+        let durations = &self.events.repair_stage_duration_seconds;
+        durations.get_or_create(&labels).observe(took.as_secs_f64());
+    }
+
     /// Counts a finished run.
     #[doc(hidden)]
     pub fn run_finished(

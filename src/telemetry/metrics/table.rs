@@ -214,6 +214,8 @@ events! {
     incidents_closed: counters;
     /// Time from the opening of an incident to its closing, in seconds
     incident_duration_seconds: histograms LONG_DURATION_BUCKETS;
+    /// Time that repaired incidents spent in each stage, in seconds; observed when an incident closes
+    repair_stage_duration_seconds: histograms LONG_DURATION_BUCKETS;
     /// Runs finished, by cluster, playbook and outcome; includes each rung of an attempt, and manual and scheduled runs
     runs_finished: counters;
     /// Repairs deferred by a cooldown, tolerance or backoff

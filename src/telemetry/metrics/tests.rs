@@ -246,6 +246,7 @@ fn record_every_metric(metrics: &Metrics) {
     metrics.alerts_invalid(1);
     metrics.alerts_truncated(1);
     metrics.incident_closed(&quorum_lost_response(), "recovered", second);
+    metrics.repair_stage(&quorum_lost_response(), "approval", second);
     metrics.backoff_skip(&prod_cluster(), &quorum_lost_response(), "cooldown");
     metrics.repair_skip(&prod_cluster(), &quorum_lost_response(), "grace");
     metrics.probe("etcd", "network", "ok", second);

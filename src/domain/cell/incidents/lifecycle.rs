@@ -70,6 +70,9 @@ impl IncidentHandler<'_> {
     ) {
         let of_nodes = self.draft.cell.is_sampled_by_node_probes(response.about);
         let (confirms, healthy) = self.evaluate_confirm_and_health(subject, response);
+        // A user's own alert counts as unhealthy while it fires, so ask its queries whether there really is a fault.
+        let is_refuted = response.about.uses_custom_evidence() && confirms == Ok(false);
+        self.record_observation(id, response.about, if is_refuted { Some(true) } else { healthy });
         let mut streaks = self.draft.cell.streaks_of(id);
         streaks.sample(confirms.ok(), healthy, self.draft.now, &response.grace);
         streaks.is_tried &= self

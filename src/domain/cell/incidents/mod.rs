@@ -5,6 +5,7 @@ pub(super) mod decide;
 mod denials;
 mod diagnostics;
 mod lifecycle;
+mod observations;
 pub(super) mod outages;
 mod parked_runs;
 pub(super) mod preemption;

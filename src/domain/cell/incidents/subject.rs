@@ -11,7 +11,7 @@ use crate::{
     },
     incident::{backoff::Subject, decision, guard::Guard},
     inventory::Mode,
-    journal::health::ClusterComponent,
+    journal::health::{ClusterComponent, UnhealthyState},
     rules::response::{Guards, RepairComponent, Response},
     run::{
         plan::Plan,
@@ -100,6 +100,11 @@ impl<'c> RunSubject<'c> {
 
     /// Since when the health record shows the subject as unhealthy.
     pub(in crate::cell) fn unhealthy_since(&self, cell: &Cell) -> Option<Time> {
+        self.health_record(cell).map(|ill| ill.since)
+    }
+
+    /// The subject's entry in the health record, if it is unhealthy.
+    pub(super) fn health_record<'s>(&self, cell: &'s Cell) -> Option<&'s UnhealthyState> {
         let part = match self.about {
             RepairComponent::Etcd => ClusterComponent::Etcd,
             RepairComponent::Api => ClusterComponent::Api,
@@ -108,7 +113,7 @@ impl<'c> RunSubject<'c> {
             }
             RepairComponent::Node => ClusterComponent::Node(self.subject.node()?.into()),
         };
-        cell.state.health.get(&part).map(|ill| ill.since)
+        cell.state.health.get(&part)
     }
 
     /// The subject's state as one line of an approval request. `None` for etcd, which has its own lines.

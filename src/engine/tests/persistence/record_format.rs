@@ -11,11 +11,12 @@ use quorate_domain::{
 use quorate_store::{Append, Batch, Fence, NewEntry, Store, StreamName};
 
 /// The kinds that version 3 added or changed. Their fixtures have one record on each line.
-const VERSION_3_KINDS: [&str; 10] = [
+const VERSION_3_KINDS: [&str; 11] = [
     "step_started",
     "incident_closed",
     "run_started",
     "incident_linked",
+    "incident_observed",
     "diagnostic_started",
     "diagnostic_ended",
     "disruption_changed",

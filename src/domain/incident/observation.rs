@@ -1,0 +1,90 @@
+//! The changes in a subject's health while its incident is open. They date the outage, and never affect a decision.
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::{text::sentence, time::Time};
+
+/// How badly an incident's subject is affected.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum SubjectCondition {
+    /// etcd has no quorum, or the Kubernetes API is down.
+    Down,
+    /// Probes show any other fault.
+    Unhealthy,
+    /// Probes show no fault.
+    Healthy,
+}
+
+impl SubjectCondition {
+    /// The name used in JSON.
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Down => "down",
+            Self::Unhealthy => "unhealthy",
+            Self::Healthy => "healthy",
+        }
+    }
+
+    /// Names the change from `before` to this condition, for a timeline.
+    pub fn change_from(self, before: Option<Self>) -> &'static str {
+        match (before, self) {
+            (Some(Self::Down), Self::Down) => "outage continued",
+            (None | Some(Self::Unhealthy | Self::Healthy), Self::Down) => "outage began",
+            (Some(Self::Down), Self::Unhealthy | Self::Healthy) => "outage ended",
+            (None | Some(Self::Healthy), Self::Unhealthy) => "probe failed",
+            (Some(Self::Unhealthy), Self::Unhealthy) => "still unhealthy",
+            (None | Some(Self::Unhealthy | Self::Healthy), Self::Healthy) => "healthy",
+        }
+    }
+}
+
+/// A new condition or verdict of an incident's subject.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SubjectObservation {
+    /// The condition.
+    pub condition: SubjectCondition,
+    /// The verdict.
+    pub verdict: String,
+    /// The reason for the verdict.
+    pub text: String,
+    /// The first probe with this verdict. It may precede the incident.
+    pub since: Time,
+    /// The first failed probe, if that preceded the incident and had a different verdict.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unhealthy_since: Option<Time>,
+    /// While etcd is down, when the last successful quorum read began.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_quorum_at: Option<Time>,
+}
+
+impl SubjectObservation {
+    /// The condition and its reason, as sentences in the past tense.
+    pub fn describe(&self) -> String {
+        let state = match (self.condition, self.verdict.as_str()) {
+            (SubjectCondition::Down, "down") => "The Kubernetes API was down",
+            (SubjectCondition::Down, "leaderless_alive") => {
+                "etcd had no leader and accepted no writes"
+            }
+            (SubjectCondition::Down, _) => "etcd had no quorum and accepted no writes",
+            (_, "single") => "etcd was running with a single voter",
+            (SubjectCondition::Healthy, _) => "Probes found no fault",
+            (SubjectCondition::Unhealthy, "degraded") => "The cluster was degraded",
+            (SubjectCondition::Unhealthy, "not_ready") => "Kubernetes reported a node as not ready",
+            (SubjectCondition::Unhealthy, "unreachable") => "Kubernetes could not reach a node",
+            (SubjectCondition::Unhealthy, _) => "Probes showed the fault",
+        };
+        format!("{state}. Details: {}", sentence(&self.text))
+    }
+
+    /// The timeline's entries for this observation, oldest first. `before` is the previous condition.
+    pub fn timeline_entries(
+        &self,
+        before: Option<SubjectCondition>,
+    ) -> impl Iterator<Item = (Time, String)> + use<> {
+        let earlier = "first failed probe: The fault had a different verdict at first.";
+        let change = format!("{}: {}", self.condition.change_from(before), self.describe());
+        let earlier = self.unhealthy_since.map(|at| (at, earlier.to_owned()));
+        earlier.into_iter().chain([(self.since, change)])
+    }
+}
