@@ -106,7 +106,7 @@ pub(crate) enum CliSubcommand {
     },
     /// List possible data losses, or show one.
     Losses(ListOrShowArgs),
-    /// Print a report on the incidents, losses and backups of a period.
+    /// Print a report on one incident, or on a period.
     Report(super::report::ReportArgs),
     /// Show what is wrong, what quorate is doing and what to do next.
     Why {

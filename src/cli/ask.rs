@@ -214,7 +214,7 @@ fn collection_for_id(id: &str) -> Option<&'static str> {
 }
 
 /// Expands a short id, or the beginning of an id. Any other text is returned unchanged.
-fn expand_id(asker: &BlockingApiClient, id: &str) -> Result<String, CliError> {
+pub(super) fn expand_id(asker: &BlockingApiClient, id: &str) -> Result<String, CliError> {
     let is_part = id
         .split_once('_')
         .is_some_and(|(_, rest)| (1..uuid::fmt::Hyphenated::LENGTH).contains(&rest.len()));

@@ -57,6 +57,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("List the runs that need approval", "runs --state awaiting_approval"),
     ("List the losses that are not acknowledged", "losses --state possible"),
     ("Sum up the last 30 days", "report --since 30d"),
+    ("Write an incident's report as Markdown", "report inc_5c1d90be"),
     ("Check that a cluster can be repaired", "doctor prod"),
     ("Check a configuration before starting the server", "doctor --config quorate.yaml"),
     ("Describe an etcd cluster and its hosts", "init --endpoints 10.0.0.1:2379 --ssh-user quorate"),

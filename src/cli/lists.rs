@@ -81,7 +81,8 @@ pub(super) fn incidents_table(items: &[IncidentView]) -> String {
             Some(outcome) => format!("{}: {outcome}", one.phase),
             None => one.phase.clone(),
         };
-        let decision = one.decision.as_ref().map(|decision| match &decision.reason {
+        let decision = one.decision.as_ref().filter(|_| one.finished_repair().is_none());
+        let decision = decision.map(|decision| match &decision.reason {
             Some(reason) => format!("{} ({reason})", decision.action),
             None => decision.action.clone(),
         });

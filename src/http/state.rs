@@ -39,6 +39,7 @@ use quorate_domain::{
         tls::TlsErrorContext,
     },
     cell::Cell,
+    journal::record::Record,
 };
 use quorate_engine::{Handle, clock::Clock, format_error_chain, state::EngineState};
 use quorate_telemetry::metrics::{Metrics, Scrape};
@@ -281,12 +282,26 @@ impl ApiState {
         incident: Option<IncidentId>,
         run: Option<RunId>,
     ) -> Result<Arc<Cell>, Refusal> {
-        let recalled = self.handle.load_full_history(cell, incident, run);
-        match tokio::time::timeout(RESPONSE_TIMEOUT, recalled).await {
-            Ok(Ok(cell)) => Ok(cell),
-            Ok(Err(error)) => Err(Refusal::Unavailable(format_error_chain(&error))),
-            Err(_) => Err(Refusal::Unavailable("the journal is not responding".into())),
-        }
+        await_journal(self.handle.load_full_history(cell, incident, run)).await
+    }
+
+    /// Reads the records at these positions of a cluster's journal.
+    pub(super) async fn load_records(
+        &self,
+        cluster: &ClusterName,
+        positions: &[u64],
+    ) -> Result<Vec<(Time, Record)>, Refusal> {
+        await_journal(self.handle.load_records(cluster, positions)).await
+    }
+}
+
+async fn await_journal<T, E: std::error::Error + 'static>(
+    read: impl Future<Output = Result<T, E>>,
+) -> Result<T, Refusal> {
+    match tokio::time::timeout(RESPONSE_TIMEOUT, read).await {
+        Ok(Ok(found)) => Ok(found),
+        Ok(Err(error)) => Err(Refusal::Unavailable(format_error_chain(&error))),
+        Err(_) => Err(Refusal::Unavailable("the journal is not responding".into())),
     }
 }
 

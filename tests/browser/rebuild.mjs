@@ -92,9 +92,13 @@ await step("the loss is acknowledged", async () => {
 await step("the timeline and the audit log name the user", async () => {
   await page.goto(await notifiedLink);
   await link(page, "Incident").click();
-  await see(page, "Approved by oncall-approver: both disks are gone");
+  await see(page, "approved by oncall-approver: both disks are gone");
   await see(page, "Loss acknowledged by oncall-approver");
+  await see(page, "outage began");
   await inspect(page, "incident");
+  const [download] = await Promise.all([page.waitForEvent("download"), link(page, "Download report").click()]);
+  assert.match(download.suggestedFilename(), /^inc_[0-9a-f]{8}\.md$/);
+  assert.match(readFileSync(await download.path(), "utf8"), /oncall-approver approved .* Reason: both disks are gone/);
   await link(page, "Audit").click();
   await see(page.getByRole("row", { name: "both disks are gone" }), "oncall-approver");
   await inspect(page, "audit");

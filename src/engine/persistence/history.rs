@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use crate::Handle;
 use quorate_domain::{
-    base::id::{IncidentId, RunId},
+    base::{
+        id::{ClusterName, IncidentId, RunId},
+        time::Time,
+    },
     cell::Cell,
     incident::{Incident, IncidentRecord},
     journal::record::Record,
@@ -12,7 +15,28 @@ use quorate_domain::{
 };
 use quorate_store::{Entry, StoreError, StreamName};
 
+/// The most entries read at once, so that the store's writer is never blocked for long.
+const READ_BATCH_SIZE: usize = 1_000;
+
 impl Handle {
+    /// Reads the records at these positions of a cluster's stream, with their times. Deleted entries are skipped.
+    #[doc(hidden)]
+    pub async fn load_records(
+        &self,
+        cluster: &ClusterName,
+        positions: &[u64],
+    ) -> Result<Vec<(Time, Record)>, StoreError> {
+        let stream = StreamName::Cluster(cluster.clone());
+        let mut records = Vec::new();
+        for batch in positions.chunks(READ_BATCH_SIZE) {
+            let entries = self.store.read_at(&stream, batch.to_vec()).await?;
+            records.extend(entries.iter().filter_map(|entry| {
+                Some((entry.at, Record::decode(&entry.kind, entry.ver, &entry.body).ok()?))
+            }));
+        }
+        Ok(records)
+    }
+
     /// Returns a copy of the cell in which the given incident, its runs and the given run are loaded in full from the
     /// journal. Any whose entries were deleted in the meantime remain summaries.
     pub async fn load_full_history(

@@ -6,6 +6,7 @@ pub(crate) mod commands;
 pub(crate) mod doctor;
 pub(crate) mod health;
 pub(crate) mod ids;
+pub(crate) mod incident_report;
 pub(crate) mod lists;
 pub(crate) mod me;
 pub(crate) mod openapi;
@@ -58,6 +59,7 @@ fn read_routes() -> Vec<Route> {
         routes!(lists::alert),
         routes!(lists::incidents),
         routes!(lists::incident),
+        routes!(incident_report::incident_report),
         routes!(lists::runs),
         routes!(lists::run),
         routes!(lists::losses),

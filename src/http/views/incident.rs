@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{IncidentDiagnosticView, QueueEntryView, labels_to_map};
+use super::{IncidentDiagnosticView, QueueEntryView, RunView, labels_to_map};
 use quorate_domain::{
     base::{
         id::{ClusterName, IncidentId, PlaybookName, ResponseName, RunId},
@@ -72,7 +72,7 @@ pub struct IncidentView {
     /// Its signals now.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub signals: Vec<SignalView>,
-    /// Its events.
+    /// Its events, oldest first, including the changes in its subject's health and the approvals of its runs.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub timeline: Vec<TimelineEntryView>,
 }
@@ -202,14 +202,21 @@ impl IncidentView {
         self.phase == "pending" && reason == Some("grace") && self.grace_until.is_none()
     }
 
+    /// The last run, if it succeeded and no further repair is needed.
+    #[doc(hidden)]
+    pub fn finished_repair(&self) -> Option<&RunLink> {
+        let reason = self.decision.as_ref().and_then(|decision| decision.reason.as_deref());
+        let is_settled = self.outcome.is_some() || reason == Some("not_confirmed");
+        self.runs.last().filter(|run| is_settled && run.outcome.as_deref() == Some("succeeded"))
+    }
+
     /// The full view, including the opening alert, the signals, the timeline and the output of diagnostics.
     pub fn detailed(now: Time, cell: &Cell, incident: &Incident) -> Self {
         let mut view = Self::summary(cell, incident);
         view.diagnostics =
             incident.diagnostics.iter().map(IncidentDiagnosticView::detailed).collect();
         view.alert = labels_to_map(&incident.alert);
-        let line = |(at, text): &(Time, String)| TimelineEntryView { at: *at, text: text.clone() };
-        view.timeline = incident.timeline.iter().map(line).collect();
+        view.timeline = merged_timeline(cell, incident);
         let subject = &incident.subject;
         if let Some(response) = cell.response(subject.response.as_str()) {
             let signals = cell.signals.signals(subject, response, now);
@@ -217,6 +224,27 @@ impl IncidentView {
         }
         view
     }
+}
+
+/// Merges an incident's own timeline with the approval requests of its runs, and the last answer to each run.
+fn merged_timeline(cell: &Cell, incident: &Incident) -> Vec<TimelineEntryView> {
+    let (mut answers, mut requests) = (Vec::new(), Vec::new());
+    for run in incident.runs.iter().filter_map(|(id, ..)| cell.state.runs.get(id)) {
+        let (id, view) = (run.id.short(), RunView::summary(run));
+        let times = run.approval_request_times().iter();
+        requests.extend(times.map(|at| (*at, format!("{id} requested approval"))));
+        for (verb, answer) in
+            [("approved", view.approval), ("denied", view.denied), ("stopped", view.stopped)]
+        {
+            let Some(answer) = answer else { continue };
+            let text = format!("{id} {verb} by {}: {}", answer.by, answer.reason);
+            answers.push((answer.at.unwrap_or(run.at), text));
+        }
+    }
+    // The sort is stable. In the same millisecond, a denial precedes its run's end and a request follows its run's start.
+    let mut lines = [answers, incident.timeline.clone(), requests].concat();
+    lines.sort_by_key(|(at, _)| *at);
+    lines.into_iter().map(|(at, text)| TimelineEntryView { at, text }).collect()
 }
 
 fn find_queue_entry(cell: &Cell, incident: &Incident) -> Option<QueueEntryView> {

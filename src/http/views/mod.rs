@@ -13,6 +13,8 @@ mod doctor;
 pub mod draft;
 mod health;
 mod incident;
+#[doc(hidden)]
+pub mod incident_report;
 mod kept;
 mod loss;
 mod nodes;

@@ -53,6 +53,13 @@ pub fn current_decision_status(incident: &IncidentView) -> Option<String> {
     if let Some(open) = incident.diagnostics.iter().find(|one| one.outcome.is_none()) {
         return Some(format!("In progress: the diagnostic {} is running.", open.playbook));
     }
+    if let Some(run) = incident.finished_repair() {
+        return Some(format!(
+            "No further repair: {} ({}) succeeded.",
+            run.playbook,
+            run.id.short()
+        ));
+    }
     let queued = incident.queue.as_ref().map(QueueEntryView::describe);
     queued.or_else(|| incident.decision.as_ref().map(decision_status))
 }

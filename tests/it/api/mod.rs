@@ -4,6 +4,7 @@ mod audit;
 mod auth;
 mod connections;
 mod editor;
+mod incident_report;
 mod login;
 mod openapi;
 mod proxies;

@@ -129,6 +129,9 @@ impl<'a> OpenApiValidator<'a> {
             {
                 let id = item[key].as_str().unwrap();
                 self.call_and_validate(single, id, None, 200).await;
+                if single == "incident" {
+                    self.call_and_validate("incident_report", id, None, 200).await;
+                }
                 if single != "cluster" {
                     self.call_and_validate("why", id, None, 200).await;
                 }

@@ -28,6 +28,10 @@ pub(super) async fn assert_history_kept(app: &TestApp, recorded: &serde_json::Ma
         for fact in facts.iter().filter(|fact| !old[**fact].is_null()) {
             assert_eq!(new.json[fact], old[fact], "{path}: {fact}");
         }
+        if path.starts_with("incidents/") {
+            let report = app.get(&format!("/api/v1/{path}/report")).await;
+            assert_eq!(report.json["response"], old["response"], "{path}: {}", report.text);
+        }
         let done = |run: &Value| -> Vec<Value> {
             let steps = run["steps"].as_array().into_iter().flatten();
             steps.filter(|step| step["state"] == "done").map(|step| step["path"].clone()).collect()

@@ -13,6 +13,7 @@ mod forced;
 pub(crate) mod losses;
 mod lost_majority;
 mod prepared;
+mod report;
 pub(crate) mod server_backups;
 mod survivors;
 mod unsettled_version;

@@ -41,7 +41,10 @@ pub(super) async fn page(
         header.title {
             (breadcrumbs(&incident.cluster, incident.id.short()))
             h1 { (incident.response) } (badge(incident.outcome.as_ref().unwrap_or(&incident.phase)))
-            div.actions { @if is_open { (commands::pause_controls(&identity, &cell, cluster)) } }
+            div.actions {
+                (report_link(incident))
+                @if is_open { (commands::pause_controls(&identity, &cell, cluster)) }
+            }
             p { @if !is_open { "Now: " } (why.problem) }
         }
         @if let Some(outage) = why.outage() { (outages::cause_notice(outage, incident.id)) }
@@ -77,6 +80,11 @@ pub(super) async fn page(
     Ok(live_page(&identity, NavSection::Fleet, &title, Some(incident.cluster.as_str()), body))
 }
 
+fn report_link(incident: &IncidentView) -> Markup {
+    let path = format!("/api/v1/incidents/{}/report?format=markdown", incident.id);
+    html! { a.button href=(path) download=(format!("{}.md", incident.id.short())) { "Download report" } }
+}
+
 pub(super) fn is_about_etcd(cell: &Cell, incident: &IncidentView) -> bool {
     cell.response(incident.response.as_str())
         .is_some_and(|response| response.about == RepairComponent::Etcd)
@@ -103,7 +111,7 @@ fn render_grace_period(cell: &Cell, incident: &IncidentView) -> Markup {
     card("Grace period", body)
 }
 
-/// Merges the incident's own entries with the approvals and losses of its runs.
+/// Merges the incident's own entries with the losses of its runs.
 fn render_timeline(why: &WhyView, incident: &IncidentView) -> Markup {
     let mut entries = Vec::new();
     for line in &incident.timeline {
@@ -117,17 +125,6 @@ fn render_timeline(why: &WhyView, incident: &IncidentView) -> Markup {
             }
             None => (line.at, "neutral", render_timeline_entry(&line.text)),
         });
-    }
-    for run in &why.runs {
-        for (verb, tone, answer) in [
-            ("Approved", "ok", &run.approval),
-            ("Denied", "warn", &run.denied),
-            ("Stopped", "warn", &run.stopped),
-        ] {
-            let Some(answer) = answer else { continue };
-            let text = html! { p { (verb) " by " (answer.by) ": " (answer.reason) } };
-            entries.push((answer.at.unwrap_or(run.updated_at), tone, text));
-        }
     }
     for loss in why.losses.iter().filter(|loss| loss.state != "none") {
         let text =

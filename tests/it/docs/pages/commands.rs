@@ -116,12 +116,14 @@ async fn documented_commands_are_tested() {
     let ((app, run), dir) = (start_awaiting_approval().await, tempfile::tempdir().unwrap());
     let here = |name: &str| dir.path().join(name).display().to_string();
     open_embedded(&dir.path().join("store"), "0.0.1").unwrap().close().await.unwrap();
+    let incident = app.get(&format!("/api/v1/runs/{run}")).await.json["incident"].take();
     let stand_ins = [
         ("/etc/quorate/quorate.yaml", write_configuration(&json!({}), 0, dir.path()).unwrap()),
         ("/var/lib/quorate", here("store")),
         ("/var/backups/quorate-before", here("copy")),
         ("CLUSTER", "c1".into()),
         ("prod", "c1".into()),
+        ("INCIDENT", incident.as_str().unwrap().into()),
         ("RUN", run),
     ];
     let filled = |word: &str| {

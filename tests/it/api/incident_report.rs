@@ -1,0 +1,122 @@
+//! An incident's report and timeline, in the API, the CLI and the web UI.
+
+use quorate::sim::SimulatedMemberState;
+use serde_json::{Value, json};
+
+use crate::harness::{TestApp, quorum_alert, short_id};
+
+const REASON: &str = "disks <b>gone</b> | see [ticket](7)";
+
+/// Attests a member before the alert arrives, approves the rebuild and waits for its incident to close. Returns the incident.
+async fn repair_outage() -> (TestApp, Value) {
+    let app = TestApp::start().await;
+    app.eventually("/api/v1/clusters/c1", |cluster| cluster["verdict"] == "healthy").await;
+    app.patient.set_member_state("m2", SimulatedMemberState::Gone);
+    app.patient.set_member_state("m3", SimulatedMemberState::Gone);
+    app.eventually("/api/v1/clusters/c1", |cluster| cluster["verdict"] == "lost").await;
+    let attestation = json!({"member": "m2", "reason": "its disk burnt"});
+    assert_eq!(app.post("/api/v1/clusters/c1/attest", &attestation).await.code, 200);
+    app.post_alerts(&json!([quorum_alert()])).await;
+    let is_asking = |runs: &Value| runs["items"][0]["state"] == "awaiting_approval";
+    let runs = app.eventually("/api/v1/runs", is_asking).await;
+    let run = runs["items"][0]["id"].as_str().unwrap();
+    let approved =
+        app.post(&format!("/api/v1/runs/{run}/approve"), &json!({"reason": REASON})).await;
+    assert_eq!(approved.code, 200, "{}", approved.text);
+    let run = app.get(&format!("/api/v1/runs/{run}")).await.json;
+    let path = format!("/api/v1/incidents/{}", run["incident"].as_str().unwrap());
+    let incident = app.eventually(&path, |incident| incident["outcome"] == "recovered").await;
+    (app, incident)
+}
+
+fn field_values<'v>(items: &'v Value, field: &str) -> Vec<&'v str> {
+    items.as_array().unwrap().iter().map(|item| item[field].as_str().unwrap()).collect()
+}
+
+#[track_caller]
+fn assert_in_order(lines: &[&str], parts: &[&str]) {
+    let mut rest = lines.iter();
+    for part in parts {
+        assert!(rest.any(|line| line.contains(part)), "no {part:?} in its place: {lines:#?}");
+    }
+}
+
+#[tokio::test]
+async fn timeline_covers_outage_and_approval() {
+    let (app, incident) = repair_outage().await;
+    let lines = field_values(&incident["timeline"], "text");
+    let events = [
+        "outage began",
+        "confirmed: ",
+        "requested approval",
+        "approved by",
+        "outage ended",
+        "closed: ",
+    ];
+    assert_in_order(&lines, &events);
+    let last_run = lines.iter().rposition(|line| line.ends_with(" succeeded")).unwrap();
+    assert!(!lines[last_run..].join("\n").contains("not_confirmed"), "{lines:#?}");
+    let page = app.cli(&["incidents", incident["id"].as_str().unwrap()]).await.stdout;
+    assert!(page.contains("No further repair") && !page.contains("Not repairing"), "{page}");
+    app.stop().await;
+}
+
+#[tokio::test]
+async fn report_describes_approved_rebuild() {
+    let (app, incident) = repair_outage().await;
+    let id = short_id(incident["id"].as_str().unwrap());
+    let path = format!("/api/v1/incidents/{id}/report");
+    let report = app.get(&path).await.json;
+    let stages = field_values(&report["stages"], "stage");
+    assert_eq!(stages, ["detection", "grace", "waiting", "approval", "repair"]);
+    assert_eq!(field_values(&report["decisions"], "action"), ["attested", "approved"]);
+    assert_eq!(report["decisions"][1]["reason"], REASON);
+    assert_eq!(report["losses"][0]["run"], incident["runs"][0]["id"]);
+    assert!(report["impact"]["outage_seconds"].as_f64() > Some(0.0), "{report:#}");
+    let events = [
+        "Outage began",
+        "Confirmed",
+        "requested approval",
+        " approved ",
+        "Outage ended",
+        "was closed",
+    ];
+    assert_in_order(&field_values(&report["timeline"], "text"), &events);
+
+    let printed = app.cli(&["report", &id]).await.stdout;
+    let served = app.get(&format!("{path}?format=markdown")).await.text;
+    for page in [printed, served] {
+        for part in
+            ["etcd had no quorum", "The outage lasted", r"\<b\>gone\</b\> \| see \[ticket\]"]
+        {
+            assert!(page.contains(part), "no {part:?} in:\n{page}");
+        }
+    }
+    let page = app.get(&format!("/ui/incidents/{id}")).await.text;
+    assert!(page.contains("/report?format=markdown"), "{page}");
+    assert_eq!(app.get(&format!("{path}?format=pdf")).await.code, 400);
+    app.stop().await;
+}
+
+#[tokio::test]
+async fn false_alert_reports_no_outage() {
+    let app = TestApp::start().await;
+    app.eventually("/api/v1/clusters/c1", |cluster| cluster["verdict"] == "healthy").await;
+    app.post_alerts(&json!([quorum_alert()])).await;
+    let page = app.eventually("/api/v1/incidents", |page| page["items"][0]["id"].is_string()).await;
+    let path = format!("/api/v1/incidents/{}/report", page["items"][0]["id"].as_str().unwrap());
+    let report = app.eventually(&path, |report| report["outcome"] == "not_confirmed").await;
+    assert_eq!(report["summary"]["failure"], "Probes did not confirm the alert.");
+    assert_eq!(report["impact"]["periods"], json!([]));
+    app.stop().await;
+}
+
+#[tokio::test]
+async fn unknown_incident_has_no_report() {
+    let app = TestApp::start().await;
+    for id in ["inc_00000000", "inc_018f6b7e-7c1a-7000-8000-000000000001", "c1"] {
+        let ended = app.cli(&["report", id]).await;
+        assert!(ended.code == 1 && ended.stderr.contains(id), "{ended:?}");
+    }
+    app.stop().await;
+}
