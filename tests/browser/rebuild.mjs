@@ -32,6 +32,13 @@ await step("the notification leads through login to the approval", async () => {
   assert.ok(box.y + box.height <= PHONE.height, `the request needs ${box.y + box.height} px`);
 });
 
+await step("the commands are listed by phase", async () => {
+  await approval.getByText("Commands after approval").click();
+  for (const text of ["Fence the other members", "snapshot restore", "Point of no return", "If needed"]) await see(approval, text);
+  assert.doesNotMatch(await approval.innerText(), /has\(|steps\.|etcd\.members/);
+  await inspect(page, "approval-commands");
+});
+
 await step("the fleet and the cluster lead to the same request", async () => {
   await link(page, "Fleet").click();
   await see(page, "Approval needed in lab");

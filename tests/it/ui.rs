@@ -245,6 +245,33 @@ fn loss_window_figures_agree() {
 }
 
 #[tokio::test]
+async fn commands_are_grouped_without_expressions() {
+    let (app, run) = start_awaiting_approval().await;
+    let ask = app.get(&format!("/api/v1/runs/{run}")).await.json["ask"].take();
+    let phases = ask["command_phases"].as_array().unwrap();
+    let commands = phases.iter().flat_map(|phase| phase["commands"].as_array().unwrap());
+    let listed = ask["commands"].as_array().unwrap().iter();
+    let listed = listed.filter(|line| !line.as_str().unwrap().starts_with('#'));
+    assert!(commands.map(|command| &command["text"]).eq(listed), "{ask:#}");
+    let last = phases.iter().find(|phase| phase["point_of_no_return"] == true).unwrap();
+    assert_eq!(last["title"], "Start the restored member");
+    assert_eq!(last["commands"][0], json!({"text": "host.service.start m1", "conditional": false}));
+
+    let page = get_page_as_approver(&app, &format!("/ui/runs/{run}")).await;
+    let text = app.cli(&["runs", &run, "--full"]).await.stdout;
+    for shown in [
+        markup_between(&page, "Commands after approval", "</details>"),
+        markup_between(&text, "Commands after approval", "\n\n"),
+    ] {
+        assert!(shown.contains("Fence the other members") && shown.contains("f needed"), "{shown}");
+        for expression in ["has(", "steps.", "etcd.members", "rejoin["] {
+            assert!(!shown.contains(expression), "{expression} in {shown}");
+        }
+    }
+    app.stop().await;
+}
+
+#[tokio::test]
 async fn approval_page_avoids_reason_codes() {
     let (app, run) = start_awaiting_approval().await;
     let shown = get_page_as_approver(&app, &format!("/ui/runs/{run}")).await;

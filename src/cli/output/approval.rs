@@ -6,9 +6,6 @@ use super::{TextPage, diagnostics::write_diagnostics, loss};
 use quorate_domain::run::event::ApprovalSummary;
 use quorate_http::views::{ApprovalRequestView, RunView};
 
-const POINT_OF_NO_RETURN_BANNER: &str =
-    "======== point of no return: the following steps are not rolled back ========";
-
 /// Writes the facts and warnings that an approver needs in order to decide.
 pub(super) fn write_approval_request(
     run: &RunView,
@@ -59,18 +56,5 @@ fn write_request_summary(ask: &ApprovalRequestView, gist: &ApprovalSummary, page
     }
     for warning in warnings {
         page.field("Warning", warning);
-    }
-}
-
-/// Lists the commands and checks that will run after approval, and marks the point of no return among them.
-pub(super) fn write_commands(ask: &ApprovalRequestView, page: &mut TextPage) {
-    if !ask.commands.is_empty() {
-        page.heading("Commands after approval");
-    }
-    for (place, command) in ask.commands.iter().enumerate() {
-        if ask.no_return_at == Some(place) {
-            page.line(POINT_OF_NO_RETURN_BANNER);
-        }
-        page.line(command);
     }
 }

@@ -5,6 +5,7 @@
 
 mod approval;
 pub(super) mod cluster;
+mod commands;
 mod diagnostics;
 pub(super) mod doctor;
 mod health;

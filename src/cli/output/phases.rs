@@ -1,4 +1,4 @@
-//! The phases of a run or a plan, and their commands if those are few.
+//! The phases of a run or a plan.
 
 use std::time::Duration;
 
@@ -8,10 +8,6 @@ use quorate_http::views::{PhaseView, RunView, StepView, TransferView};
 
 /// The longest list that is shown whole. A playbook without phases can have dozens of top-level steps.
 const PHASES_MAX: usize = 14;
-/// The most commands that a default page lists.
-const COMMANDS_MAX: usize = 10;
-/// The most lines if the commands include a diff.
-const DIFF_MAX: usize = 20;
 
 /// Lists the phases. In a long list, those far from the current one are only counted.
 pub(super) fn write_phases(phases: &[PhaseView], run: Option<&RunView>, page: &mut TextPage) {
@@ -93,31 +89,6 @@ fn transfer_line(transfer: &TransferView) -> String {
 
 pub(super) fn format_time_remaining(seconds: u64) -> String {
     format!("about {} remaining", text::duration(Duration::from_secs(seconds)))
-}
-
-/// Lists a plan's commands, without the checks between them, if they are few enough to show without `--full`. If they
-/// include a diff, at least the beginning is always shown, because the diff is what the operator approves.
-pub(super) fn write_commands_if_few(commands: &[String], page: &mut TextPage) {
-    let (mut lines, mut is_conditional) = (Vec::new(), false);
-    for line in commands.iter().filter(|line| !line.starts_with("## ")) {
-        // A line with two spaces after its `#` belongs to a diff. A line with one space names the step whose commands
-        // follow.
-        if line.starts_with("#  ") {
-            lines.push(line.clone());
-        } else if line.starts_with("# ") {
-            is_conditional = line.contains(" (when ");
-        } else {
-            lines.push(if is_conditional { format!("{line}  # if needed") } else { line.clone() });
-        }
-    }
-    let has_diff = lines.iter().any(|line| line.starts_with("#  "));
-    if has_diff || (1..=COMMANDS_MAX).contains(&lines.len()) {
-        page.heading("Commands");
-        lines.iter().take(DIFF_MAX).for_each(|line| page.line(line));
-        page.note_omitted_items(lines.len(), DIFF_MAX, "--full");
-    } else if !lines.is_empty() {
-        page.toned_line(Tone::Faint, "Use --full to see the commands.");
-    }
 }
 
 #[cfg(test)]

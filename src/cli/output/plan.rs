@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{TextPage, Tone, cluster, loss, phases, write_next_steps};
+use super::{TextPage, Tone, cluster, commands::write_commands, loss, phases, write_next_steps};
 use quorate_domain::{
     base::text::sentence,
     cell::executor::approval::dry_run::{EvaluatedCondition, StepPrediction},
@@ -33,13 +33,8 @@ pub(in crate::cli) fn render_plan(view: &PlanView, full: bool) -> String {
     }
     if let Some(explanation) = &view.explanation {
         write_explanation(explanation, &mut page);
-    } else if full {
-        page.heading("Commands");
-        for (number, command) in view.commands.iter().enumerate() {
-            page.line(format!("{:>3}  {command}", number + 1));
-        }
     } else {
-        phases::write_commands_if_few(&view.commands, &mut page);
+        write_commands("Commands", &view.command_phases, &view.commands, full, &mut page);
     }
     page.text
 }

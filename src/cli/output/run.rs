@@ -1,6 +1,8 @@
 //! `runs ID`: the status of a run, the next step and its progress.
 
-use super::{TextPage, Tone, approval, loss, phases, steps, write_next_steps};
+use super::{
+    TextPage, Tone, approval, commands::write_commands, loss, phases, steps, write_next_steps,
+};
 use quorate_domain::base::{id::IncidentId, text};
 use quorate_http::views::{
     ApprovalRequestView, RetainedDataView, RunView, advice, describe_locks, status,
@@ -81,10 +83,8 @@ pub(super) fn write_progress(view: &RunView, full: bool, page: &mut TextPage) {
         .map(|seconds| format!(" ({})", phases::format_time_remaining(seconds)));
     page.heading(&format!("Progress of {}{}", view.playbook, left.unwrap_or_default()));
     phases::write_phases(&view.phases, Some(view), page);
-    match open_approval_request(view) {
-        Some(ask) if full => approval::write_commands(ask, page),
-        Some(ask) => phases::write_commands_if_few(&ask.commands, page),
-        None => {}
+    if let Some(ask) = open_approval_request(view) {
+        write_commands("Commands after approval", &ask.command_phases, &ask.commands, full, page);
     }
     if let Some(parked) = view.parked.as_ref().filter(|parked| !parked.armed.is_empty()) {
         page.heading("Rollback and cleanup that have not run");

@@ -100,6 +100,13 @@ pub fn is_statically_false(cluster: &Value, params: &Value, when: &Expr) -> bool
         .is_provably_false(when)
 }
 
+/// Whether `cluster` and `params` alone give an expression its value.
+pub(crate) fn is_static(cluster: &Value, params: &Value, expr: &Expr) -> bool {
+    let bindings =
+        StaticBindings { cluster: Some(cluster), params: Some(params), more: Cell::new(false) };
+    expr.eval(&bindings).is_ok() && !bindings.more.get()
+}
+
 /// Whether a condition is false without reading any variable, like `false && …`.
 pub fn is_always_false(when: &Expr) -> bool {
     StaticBindings { cluster: None, params: None, more: Cell::new(false) }.is_provably_false(when)

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{IncidentDiagnosticView, LossBounds};
+use super::{CommandPhaseView, IncidentDiagnosticView, LossBounds};
 use quorate_domain::{
     base::{
         id::{MemberName, PlaybookName, RunId},
@@ -107,8 +107,11 @@ pub struct ApprovalRequestView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schema(value_type = Option<super::schemas::EvidenceSummary>)]
     pub gist: Option<ApprovalSummary>,
-    /// Every command that follows.
+    /// Every command that follows, with comments that give each step and its condition.
     pub commands: Vec<String>,
+    /// The commands by phase, without the comments. Set like `no_return_at`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub command_phases: Vec<CommandPhaseView>,
     /// The index of the first command past the point of no return. Only for a single run with an open request.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub no_return_at: Option<usize>,
@@ -147,6 +150,7 @@ impl ApprovalRequestView {
             evidence: ask.evidence.clone(),
             gist: ask.gist.clone(),
             commands: ask.commands.clone(),
+            command_phases: Vec::new(),
             no_return_at: None,
             takes: None,
             takes_seconds: None,
@@ -194,6 +198,7 @@ impl ApprovalRequestView {
             diagnostics: diagnostics.map(IncidentDiagnosticView::detailed).collect(),
             earlier_denials: denials.take(DENIALS_MAX).collect(),
             no_return_at: command_preview::point_of_no_return_index(&run.plan, &self.commands),
+            command_phases: CommandPhaseView::group(Some(&run.plan), &self.commands),
             takes: Some(found.text),
             takes_seconds: found.takes.map(|takes| takes.as_secs()),
             ..self

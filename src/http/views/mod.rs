@@ -7,6 +7,7 @@ pub mod advice;
 mod ask;
 mod chain;
 mod cluster;
+mod commands;
 mod diagnostic;
 mod doctor;
 #[doc(hidden)]
@@ -46,6 +47,7 @@ pub use self::{
         AttestationView, ClusterView, LastLeaderObservation, ManualRecoveryView, MemberView,
         PauseView, ReadingView, RecoveryCheckView,
     },
+    commands::{CommandPhaseView, CommandView},
     diagnostic::IncidentDiagnosticView,
     doctor::{DoctorView, PreflightCheckView},
     health::HealthView,

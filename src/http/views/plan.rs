@@ -7,7 +7,7 @@ use serde_json::Value as Json;
 use utoipa::ToSchema;
 
 use super::{
-    ClusterView, DecisionView, LossBounds, PhaseView,
+    ClusterView, CommandPhaseView, DecisionView, LossBounds, PhaseView,
     phases::{self, PhaseStep},
     problem,
 };
@@ -43,8 +43,11 @@ pub struct PlanView {
     pub survivor: Option<String>,
     /// The expected data loss.
     pub loss: Option<LossBounds>,
-    /// Every command, in order.
+    /// Every command, in order, with comments that give each step and its condition.
     pub commands: Vec<String>,
+    /// The commands by phase, without the comments.
+    #[serde(default)]
+    pub command_phases: Vec<CommandPhaseView>,
     /// The phases that would run.
     #[serde(default)]
     pub phases: Vec<PhaseView>,
@@ -140,6 +143,7 @@ impl PlanView {
             survivor: look.and_then(|look| look.survivor.as_ref().map(ToString::to_string)),
             loss: look.and_then(|look| look.loss.as_ref()).map(LossBounds::from),
             commands: preview.commands.clone(),
+            command_phases: CommandPhaseView::group(Some(&preview.plan), &preview.commands),
             phases: phases::group_into_phases(&items, false),
             problem: problem::describe_etcd(&preview.cell),
             start: format!(

@@ -66,6 +66,40 @@ async fn await_run(app: &TestApp, state: &str) -> Value {
 }
 
 #[tokio::test]
+async fn plan_lists_every_possible_command() {
+    let inner = r#"{destroys: nothing, params: {state: {type: string, required: true}}, steps: [
+        {name: open, when: 'params.state == "x"', host.run: {host: h1, argv: [/srv/a], changes: service}}]}"#;
+    let outer = r#"{destroys: nothing, steps: [
+        {name: certain, when: 'cluster.name == "c1"', host.run: {host: h1, argv: [/srv/b], changes: service},
+         finally: [{host.run: {host: h1, argv: [/srv/c], changes: service}}]},
+        {name: never, when: 'cluster.name == "c2"', host.run: {host: h1, argv: [/srv/d], changes: service}},
+        {name: down, foreach: {in: 'etcd.voters.filter(m, !etcd.members[m].serving)', as: m,
+         do: [{name: read, host.service.look: {member: "${m}"}}]}},
+        {name: nested, call: {playbook: inner, with: {state: "${steps.certain.output.stdout}"}}}]}"#;
+    let rules =
+        rule_document("Playbook", "inner", inner) + &rule_document("Playbook", "outer", outer);
+    let dir = config_dir_with_rules("propose", &rules);
+    let cluster = FakeTarget::new(["m1", "m2", "m3"]).with_cluster_name("c1").revision(100);
+    let app = TestApp::start_from_folder(dir, Clock::start().now(), cluster).await;
+    app.eventually("/api/v1/clusters/c1", |cluster| cluster["verdict"] == "healthy").await;
+    let page = app.cli(&["plan", "outer", "--cluster", "c1", "--full"]).await.stdout;
+    let (_, listing) = page.split_once("\nCommands\n").unwrap_or_else(|| panic!("{page}"));
+    let lines: Vec<&str> = listing.lines().map(str::trim).collect();
+    assert_eq!(
+        lines[..lines.len() - 1],
+        [
+            "## Steps of outer",
+            "host.run h1",
+            "host.service.look <m>  # if needed",
+            "host.run h1  # if needed",
+            "## Clean up",
+            "host.run h1",
+        ]
+    );
+    app.stop().await;
+}
+
+#[tokio::test]
 async fn hook_is_shown_and_rolled_back() {
     let params = "{response: etcd-quorum-lost, clusters: [c1], params: {bump: 2000000000}}";
     let app =

@@ -3,7 +3,9 @@
 
 use maud::{Markup, html};
 
-use super::{diagnostics::render_diagnostics, losses, non_empty};
+use super::{
+    command_list::render_command_phases, diagnostics::render_diagnostics, losses, non_empty,
+};
 use crate::{
     auth::identity::CallerIdentity,
     ui::{
@@ -114,8 +116,6 @@ impl ApprovalCard<'_> {
 
     fn render_evidence(&self) -> Markup {
         let ask = self.ask;
-        let (reversible, rest) =
-            ask.commands.split_at(ask.no_return_at.unwrap_or(usize::MAX).min(ask.commands.len()));
         html! {
             details {
                 summary { "Full evidence" }
@@ -127,11 +127,10 @@ impl ApprovalCard<'_> {
                     dt { "CLI" } dd { code { (ask.approve_command(self.run.id)) } }
                 }
             }
-            @if !ask.commands.is_empty() {
+            @if !ask.command_phases.is_empty() {
                 details {
                     summary { "Commands after approval" }
-                    @if !reversible.is_empty() { pre { (reversible.join("\n")) } }
-                    @if !rest.is_empty() { p.no-return { "Point of no return" } pre { (rest.join("\n")) } }
+                    (render_command_phases(&ask.command_phases))
                 }
             }
         }

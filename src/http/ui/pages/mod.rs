@@ -7,6 +7,7 @@ mod audit;
 mod backups;
 mod charts;
 mod cluster;
+mod command_list;
 mod condition;
 mod diagnostics;
 mod doctor;

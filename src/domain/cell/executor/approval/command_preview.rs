@@ -1,4 +1,7 @@
 //! Lists the equivalent commands of a plan for an approver, without running anything.
+//!
+//! A listing is stored with its approval request. `## TITLE` begins a phase. `# PATH: WHAT` names a step, and ends with
+//! `(when CONDITION)` if only the run can tell whether the step applies. The step's commands follow it.
 
 use std::collections::BTreeMap;
 
@@ -13,20 +16,28 @@ use crate::{
     rules::{
         action::Call,
         bindings::{self, Bindings},
-        expr::{Expr, Value},
+        expr::{Expr, Template, Value},
         playbook::{
             model::{ActionCall, Arg, CleanupEntry, Step, StepKind},
             params::Param,
         },
     },
     run::{
-        event::EntryKey,
+        event::{CleanupList, EntryKey},
         path::Path,
         plan::{Plan, nested_steps},
-        state::{Run, StepRun},
+        state::{Run, StepRun, StepStatus},
         values,
     },
 };
+
+/// Precedes the condition in a step's line.
+#[doc(hidden)]
+pub const CONDITION_MARK: &str = " (when ";
+
+/// Precedes the action in the line of a `finally` entry.
+#[doc(hidden)]
+pub const CLEANUP_MARK: &str = "finally ";
 
 /// The commands that a plan would run, in order, based on the last probe. Values that depend on a step's output appear
 /// as `<…>`.
@@ -75,10 +86,17 @@ pub(super) fn remaining_commands(
 /// The index of the line in `commands` that names the point of no return.
 pub fn point_of_no_return_index(plan: &Plan, commands: &[String]) -> Option<usize> {
     let step_of = |line: &String| {
-        let (path, _) = line.strip_prefix("# ")?.split_once(": ")?;
-        plan.step(&path.parse().ok()?)
+        let (path, what) = parse_step_line(line)?;
+        plan.step(&path).filter(|_| !what.starts_with(CLEANUP_MARK))
     };
     commands.iter().position(|line| step_of(line).is_some_and(|step| step.irreversible))
+}
+
+/// Splits a line that names a step into the step's path and the rest. A loop item may itself contain `: `.
+#[doc(hidden)]
+pub fn parse_step_line(line: &str) -> Option<(Path, &str)> {
+    let text = line.strip_prefix("# ").filter(|text| !text.starts_with(' '))?;
+    text.match_indices(": ").find_map(|(at, _)| Some((text[..at].parse().ok()?, &text[at + 2..])))
 }
 
 /// The steps of the run, or of a playbook that it calls.
@@ -96,8 +114,8 @@ pub(in crate::cell) fn member_join_commands(
 ) -> Vec<String> {
     let Some(passed) = &run.past_return else { return Vec::new() };
     let scope = passed.scope();
-    let mut listing =
-        CommandListing::new(cell, known_variables(run, &scope, cell), run.id, None, now);
+    let listing = CommandListing::new(cell, known_variables(run, &scope, cell), run.id, None, now);
+    let mut listing = CommandListing { is_preview: false, ..listing };
     let all = steps_in_scope(&run.plan, &scope).iter();
     let after = all.skip_while(|step| step.name.as_str() != passed.name());
     for step in after.skip(1) {
@@ -196,6 +214,10 @@ struct CommandListing<'a> {
     /// The step from which the remaining commands are listed. A loop that contains it is still in progress, so its
     /// iterations are listed, whereas other loops that have started are skipped as finished.
     from: Option<&'a Path>,
+    /// Whether to list everything that the run may do, instead of commands for an operator to type.
+    is_preview: bool,
+    /// The parameters of the current called playbook that are unknown until the run, as `params.NAME`.
+    open_params: Vec<String>,
     out: Vec<String>,
 }
 
@@ -211,7 +233,16 @@ impl<'a> CommandListing<'a> {
         add_node_variables(&mut values, cell);
         add_power_variables(&mut values, cell, now);
         let bindings = Bindings { values, cluster: cell.inventory().clone(), now };
-        Self { cell, bindings, id, run, from: None, out: Vec::new() }
+        Self {
+            cell,
+            bindings,
+            id,
+            run,
+            from: None,
+            is_preview: true,
+            open_params: Vec::new(),
+            out: Vec::new(),
+        }
     }
 
     fn list_plan(mut self, plan: &Plan) -> Vec<String> {
@@ -220,20 +251,24 @@ impl<'a> CommandListing<'a> {
     }
 
     fn list_steps(&mut self, steps: &[Step], scope: &Path, shown: &LoopVariableLabels) {
-        let [cluster, params] = ["cluster", "params"]
-            .map(|name| self.bindings.values.get(name).cloned().unwrap_or(Value::Null));
-        let is_out = |when: &Expr| bindings::is_statically_false(&cluster, &params, when);
+        let steps: Vec<&Step> =
+            steps.iter().filter(|step| !self.is_ruled_out(step.when.as_ref())).collect();
         let mut phase = None;
-        for step in steps.iter().filter(|step| !step.when.as_ref().is_some_and(is_out)) {
+        for &step in &steps {
             let path = scope.step(step.name.as_str());
             if self.run.is_some_and(|run| run.steps.contains_key(&path)) {
                 continue; // Already started, or the approval step itself.
             }
             let (start, is_new_phase) = (self.out.len(), phase != step.phase.as_ref());
+            let when = self.condition_suffix(step.when.as_ref());
             match &step.kind {
                 StepKind::Foreach { item, steps, items, .. } => {
                     match self.run.filter(|run| run.items.contains_key(&path)) {
-                        None => self.list_loop(&path, items, item, steps, shown),
+                        None => {
+                            let list = one_line(items.source());
+                            self.push_comment(&path, &format!("for each {item} in {list}{when}"));
+                            self.list_loop(&path, items, item, steps, shown);
+                        }
                         Some(run) if self.from.is_some_and(|from| from.belongs_to_step(&path)) => {
                             for name in run.loop_items(&path) {
                                 self.list_iteration(&path, item, name.to_string(), steps, shown);
@@ -244,14 +279,16 @@ impl<'a> CommandListing<'a> {
                 }
                 StepKind::Call { playbook, with, params, steps } => {
                     if self.run.is_none_or(|run| !run.calls.contains_key(&path)) {
-                        self.push_comment(&path, &format!("calls {playbook}"));
-                        let given = self.evaluate_call_params(with, params, shown);
-                        let own = self.bindings.values.insert("params".to_owned(), given);
-                        self.list_steps(steps, &path, &LoopVariableLabels::new());
-                        self.bindings.values.extend(own.map(|own| ("params".to_owned(), own)));
+                        self.push_comment(&path, &format!("calls {playbook}{when}"));
+                        self.list_call(&path, with, params, steps, shown);
                     }
                 }
-                StepKind::Action(call) => self.list_action(&path, step, call, shown),
+                StepKind::Action(call) => {
+                    let until = step.until.as_ref().map(|until| one_line(until.that.source()));
+                    let until = until.map(|until| format!(" until {until}")).unwrap_or_default();
+                    self.push_comment(&path, &format!("{}{until}{when}", call.action));
+                    self.list_action(call, shown);
+                }
                 StepKind::Wait { until, .. } => {
                     self.push_comment(&path, &format!("wait until {}", one_line(until.source())));
                 }
@@ -270,6 +307,77 @@ impl<'a> CommandListing<'a> {
                 self.out.splice(start..start, phase.map(|title| format!("## {title}")));
             }
         }
+        if self.is_preview {
+            for step in steps.into_iter().rev() {
+                self.list_cleanup(&scope.step(step.name.as_str()), step, shown);
+            }
+        }
+    }
+
+    /// Whether an expression has its final value already, whatever the probes and the earlier steps will find.
+    fn is_decided(&self, expr: &Expr) -> bool {
+        let [cluster, params] = ["cluster", "params"]
+            .map(|name| self.bindings.values.get(name).cloned().unwrap_or(Value::Null));
+        !self.open_params.iter().any(|name| expr.source().contains(name))
+            && bindings::is_static(&cluster, &params, expr)
+    }
+
+    fn is_ruled_out(&self, when: Option<&Expr>) -> bool {
+        when.is_some_and(|when| {
+            self.is_decided(when) && when.eval_bool(&self.bindings) == Ok(false)
+        })
+    }
+
+    /// The end of a step's line: its condition, unless that is already decided.
+    fn condition_suffix(&self, when: Option<&Expr>) -> String {
+        let open = when.filter(|when| !self.is_decided(when));
+        open.map(|when| format!("{CONDITION_MARK}{})", one_line(when.source()))).unwrap_or_default()
+    }
+
+    /// Lists the `finally` entries of a step, which run when its scope ends.
+    fn list_cleanup(&mut self, path: &Path, step: &Step, shown: &LoopVariableLabels) {
+        let row = self.run.and_then(|run| run.steps.get(path));
+        if row.is_some_and(|row| {
+            matches!(row.stage, StepStatus::Skipped | StepStatus::Done { changed: false, .. })
+        }) {
+            return;
+        }
+        for (index, entry) in step.finally.iter().enumerate() {
+            let key = EntryKey { step: path.clone(), list: CleanupList::Finally, index };
+            if self.run.is_some_and(|run| run.entries.contains_key(&key))
+                || self.is_ruled_out(entry.when.as_ref())
+            {
+                continue;
+            }
+            let mut when = self.condition_suffix(entry.when.as_ref());
+            if when.is_empty() && row.is_none() {
+                when = self.condition_suffix(step.when.as_ref());
+            }
+            self.push_comment(path, &format!("{CLEANUP_MARK}{}{when}", entry.call.action));
+            self.list_action(&entry.call, shown);
+        }
+    }
+
+    fn list_call(
+        &mut self,
+        path: &Path,
+        with: &BTreeMap<String, Arg>,
+        params: &[Param],
+        steps: &[Step],
+        shown: &LoopVariableLabels,
+    ) {
+        let is_open = |arg: &Arg| {
+            arg.fill(&self.bindings).is_err()
+                || matches!(arg, Arg::Template(text) if self.open_params.iter().any(|name| text.source().contains(name)))
+        };
+        let open = with.iter().filter(|(_, arg)| is_open(arg));
+        let open: Vec<String> = open.map(|(name, _)| format!("params.{name}")).collect();
+        let given = self.evaluate_call_params(with, params, shown);
+        let outer = std::mem::replace(&mut self.open_params, open);
+        let own = self.bindings.values.insert("params".to_owned(), given);
+        self.list_steps(steps, path, &LoopVariableLabels::new());
+        self.bindings.values.extend(own.map(|own| ("params".to_owned(), own)));
+        self.open_params = outer;
     }
 
     fn list_loop(
@@ -280,11 +388,13 @@ impl<'a> CommandListing<'a> {
         steps: &[Step],
         shown: &LoopVariableLabels,
     ) {
-        self.push_comment(path, &format!("for each {item} in {}", one_line(items.source())));
         let known = items.eval(&self.bindings).ok();
         let known = known.as_ref().and_then(Value::as_list).map(|list| {
             list.iter().filter_map(Value::as_str).map(str::to_owned).collect::<Vec<_>>()
         });
+        // A list that is empty now may have items by the time the run reads it.
+        let known =
+            known.filter(|names| !names.is_empty() || !self.is_preview || self.is_decided(items));
         for name in known.unwrap_or_else(|| vec![format!("<{item}>")]) {
             self.list_iteration(path, item, name, steps, shown);
         }
@@ -313,21 +423,26 @@ impl<'a> CommandListing<'a> {
         call: &ActionCall,
         shown: &LoopVariableLabels,
     ) -> BTreeMap<String, Value> {
-        call.args.iter().map(|(name, arg)| (name.clone(), self.evaluate_arg(arg, shown))).collect()
+        call.args
+            .iter()
+            .map(|(name, arg)| (name.clone(), self.evaluate_arg(name, arg, shown)))
+            .collect()
     }
 
     /// Evaluates an argument. An unknown part becomes a placeholder without hiding the other parts.
-    fn evaluate_arg(&self, arg: &Arg, shown: &LoopVariableLabels) -> Value {
+    fn evaluate_arg(&self, name: &str, arg: &Arg, shown: &LoopVariableLabels) -> Value {
         match arg {
             Arg::Literal(value) => value.clone(),
             Arg::Template(template) | Arg::Escaped(_, template) => {
-                arg.fill(&self.bindings).unwrap_or_else(|_| placeholder(template.source(), shown))
+                arg.fill(&self.bindings).unwrap_or_else(|_| placeholder(name, template, shown))
             }
             Arg::List(items) => {
-                Value::list(items.iter().map(|item| self.evaluate_arg(item, shown)).collect())
+                Value::list(items.iter().map(|item| self.evaluate_arg(name, item, shown)).collect())
             }
             Arg::Map(fields) => Value::map(
-                fields.iter().map(|(name, field)| (name.as_str(), self.evaluate_arg(field, shown))),
+                fields
+                    .iter()
+                    .map(|(key, field)| (key.as_str(), self.evaluate_arg(key, field, shown))),
             ),
         }
     }
@@ -340,27 +455,21 @@ impl<'a> CommandListing<'a> {
         shown: &LoopVariableLabels,
     ) -> Value {
         Value::map(params.iter().filter_map(|param| {
-            let given = with.get(&param.name).map(|arg| self.evaluate_arg(arg, shown));
+            let given = with.get(&param.name).map(|arg| self.evaluate_arg(&param.name, arg, shown));
             Some((param.name.as_str(), given.or_else(|| param.default.clone())?))
         }))
     }
 
-    fn list_action(
-        &mut self,
-        path: &Path,
-        step: &Step,
-        call: &ActionCall,
-        shown: &LoopVariableLabels,
-    ) {
-        let args = self.evaluate_args(call, shown);
-        let when = step.when.as_ref();
-        let when =
-            when.map_or(String::new(), |when| format!(" (when {})", one_line(when.source())));
-        let until =
-            step.until.as_ref().map(|until| format!(" until {}", one_line(until.that.source())));
-        self.push_comment(path, &format!("{}{}{when}", call.action, until.unwrap_or_default()));
-        let call = Call::new(call.action.clone(), args, self.id, Time(0));
-        self.out.extend(self.cell.setup.commands.commands(&call));
+    fn list_action(&mut self, action: &ActionCall, shown: &LoopVariableLabels) {
+        let args = self.evaluate_args(action, shown);
+        let call = Call::new(action.action.clone(), args, self.id, Time(0));
+        let commands = self.cell.setup.commands.commands(&call);
+        // A change that has no equivalent command is shown by the name of its action.
+        if commands.is_empty() && self.is_preview && action.traits.changes.affects_cluster() {
+            let member = call.text("member").map(|member| format!(" {member}"));
+            self.out.push(format!("{}{}", action.action, member.unwrap_or_default()));
+        }
+        self.out.extend(commands);
     }
 
     fn push_comment(&mut self, path: &Path, what: &str) {
@@ -372,9 +481,16 @@ pub(super) fn one_line(source: &str) -> String {
     source.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-fn placeholder(source: &str, shown: &LoopVariableLabels) -> Value {
-    let named = shown.iter().find(|(name, _)| source == format!("${{{name}}}"));
-    let text = named
-        .map_or_else(|| source.replace("${", "<").replace('}', ">"), |(_, shown)| shown.clone());
+/// Replaces each expression of the argument `name` with `<…>` around the field that it reads, or else around `name`.
+fn placeholder(name: &str, template: &Template, shown: &LoopVariableLabels) -> Value {
+    let mut text = template.source().to_owned();
+    for source in template.expressions().map(Expr::source) {
+        let path = source.trim();
+        let is_path = path.chars().all(|c| c.is_ascii_alphanumeric() || matches!(c, '_' | '.'));
+        let field = path.rsplit('.').next().filter(|_| is_path).unwrap_or(name);
+        let item = shown.iter().rfind(|(variable, _)| variable == path);
+        let label = item.map_or_else(|| format!("<{field}>"), |(_, value)| value.clone());
+        text = text.replace(&format!("${{{source}}}"), &label);
+    }
     Value::str(text)
 }
