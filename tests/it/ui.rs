@@ -12,6 +12,7 @@ use quorate::{
     },
     sim::{Fault, FaultBehavior, FaultTiming, FaultedRequestKind, SimulatedMemberState},
 };
+use quorate_domain::rules::action::ErrorKind;
 use serde_json::{Value, json};
 
 use crate::{
@@ -269,6 +270,36 @@ async fn commands_are_grouped_without_expressions() {
         }
     }
     app.stop().await;
+}
+
+#[tokio::test]
+async fn next_steps_name_existing_buttons() {
+    let (app, run) = start_awaiting_approval().await;
+    let path = format!("/ui/runs/{run}");
+    let incident = app.get(&format!("/api/v1/runs/{run}")).await.json["incident"].take();
+    let incident = format!("/ui/incidents/{}", incident.as_str().unwrap());
+    assert_advises_buttons(&app, &incident, &path, &["Approve", "Deny"]).await;
+
+    drop(app.patient.clone().fail_from_nth_call("etcd.compare", 1, ErrorKind::Tool));
+    assert_eq!(post_run_command(&app, &run, "approve").await, 200);
+    app.eventually(&format!("/api/v1/runs/{run}"), |run| run["state"] == "parked").await;
+    assert_advises_buttons(&app, &path, &path, &["Resume", "Abandon"]).await;
+    let page = get_page_as_approver(&app, &path).await;
+    let pending = markup_between(&page, "that have not run", "</ul>");
+    assert!(pending.contains("Removes the claim") && !pending.contains("finally"), "{pending}");
+    app.stop().await;
+}
+
+/// Asserts that the next steps on the page `advising` name these buttons of the page `target`, and no command.
+async fn assert_advises_buttons(app: &TestApp, advising: &str, target: &str, labels: &[&str]) {
+    let (page, buttons) =
+        (get_page_as_approver(app, advising).await, get_page_as_approver(app, target).await);
+    let steps = markup_between(&page, "id=\"next-steps\"", "</section>");
+    assert!(!steps.contains("--reason"), "{steps}");
+    for label in labels {
+        assert!(steps.contains(&format!("<strong>{label}</strong>")), "{steps}");
+        assert!(buttons.contains(&format!(">{label}</button>")), "{buttons}");
+    }
 }
 
 #[tokio::test]

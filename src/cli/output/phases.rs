@@ -116,6 +116,7 @@ mod tests {
             started_at: None,
             updated_at: None,
             step: None,
+            named_step: None,
         };
         let mut page = TextPage::new();
         write_phases(&(0..60).map(phase).collect::<Vec<_>>(), None, &mut page);

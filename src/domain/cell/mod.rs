@@ -25,6 +25,7 @@
 pub mod admission;
 mod cleanup;
 pub mod commands;
+mod descriptions;
 mod discovery;
 mod draft;
 pub mod effect;

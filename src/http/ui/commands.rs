@@ -2,7 +2,7 @@
 
 use maud::{Markup, Render, html};
 
-use super::widgets::percent_encode;
+use super::widgets::{percent_encode, text_with_code_spans};
 use crate::{
     auth::identity::{AuthMethod, CallerIdentity},
     views::{ClusterView, LossView, RunView},
@@ -93,7 +93,7 @@ pub(super) fn pause_controls(
     // The notice is outside the form, so that live updates reach it.
     let label = "Pause repairs";
     let content = html! {
-        @if let Some(effect) = cell.describe_pause_effect() { p #pause-effect .notice.warn role="status" { (effect) } }
+        @if let Some(effect) = cell.describe_pause_effect() { p #pause-effect .notice.warn role="status" { (text_with_code_spans(&effect)) } }
         (command_form(label, "primary", &cluster_command_path(cluster, "pause"), body))
     };
     let pause = html! { (dialog_button(label)) (dialog(label, content)) };

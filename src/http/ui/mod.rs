@@ -8,6 +8,7 @@ mod editor;
 mod events;
 pub(crate) mod layout;
 mod login;
+mod messages;
 mod pages;
 mod widgets;
 

@@ -8,6 +8,7 @@ use std::{
 
 use maud::{Markup, Render, html};
 
+pub(super) use super::messages::{render_next_steps, text_with_code_spans};
 use quorate_domain::base::{id::ClusterName, text, time::Time};
 
 /// The CSS class that colours a verdict or state.
@@ -65,14 +66,6 @@ pub(super) fn card(title: &str, body: impl Render) -> Markup {
 
 pub(super) fn empty_placeholder(title: &str, hint: &str) -> Markup {
     html! { p.empty { strong { (title) } (hint) } }
-}
-
-/// One of quorate's own messages, with the parts between backticks shown as code.
-pub(super) fn text_with_code_spans(text: &str) -> Markup {
-    if text.matches('`').count() % 2 == 1 {
-        return text.render();
-    }
-    html! { @for (index, part) in text.split('`').enumerate() { @if index % 2 == 1 { code { (part) } } @else { (part) } } }
 }
 
 /// An entry of a `dl.facts`, left out if there is no value.
@@ -162,17 +155,4 @@ pub(super) fn next_page_link(filters: &[(&str, &str)], after: Option<impl Displa
             } { "Next page" }
         }
     }
-}
-
-/// Renders the "Next steps" card from the lines of `views::advice`. An indented line is shown as a command, and so is a
-/// `quorate …` command that follows a colon at the end of a line.
-pub(super) fn render_next_steps(lines: &[String]) -> Markup {
-    let step = |line: &str| {
-        let start =
-            line.rfind(": quorate ").filter(|_| !line.ends_with('.')).map(|colon| colon + 1);
-        let (text, command) =
-            line.split_at(if line.starts_with("  ") { 0 } else { start.unwrap_or(line.len()) });
-        html! { div { (text_with_code_spans(text)) @if !command.is_empty() { pre.command { (command.trim()) } } } }
-    };
-    html! { @if !lines.is_empty() { (card("Next steps", html! { @for line in lines { (step(line)) } })) } }
 }

@@ -23,6 +23,9 @@ pub struct PhaseView {
     pub updated_at: Option<Time>,
     /// The path of the step that is running, or that failed.
     pub step: Option<String>,
+    /// The path of the step that the title names, for a step outside the phases and hooks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub named_step: Option<String>,
 }
 
 /// The facts about a step that grouping needs.
@@ -124,7 +127,9 @@ pub(super) fn group_into_phases(items: &[PhaseStep<'_>], has_failed: bool) -> Ve
         let state = phase_state(&steps, Some(index) == current, has_failed);
         let running = steps.iter().rfind(|step| step.state == "running");
         let failed = || steps.iter().rfind(|step| step.has_failed());
+        let named = steps.first().filter(|step| step.phase.is_none() && title.starts_with("Step "));
         PhaseView {
+            named_step: named.map(|step| step.path.into()),
             title,
             state: state.into(),
             point_of_no_return: Some(index) == no_return,

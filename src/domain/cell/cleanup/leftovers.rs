@@ -51,7 +51,7 @@ impl Cell {
             return self.unfinished_rollback_work(run);
         }
         let armed = pending_finally_entries(run).map(|(key, entry)| ManualWorkItem {
-            what: format!("The cleanup of step {} did not finish {}.", key.step, entry.call.action),
+            what: self.unfinished_entry_text(run, &key, entry),
             commands: cleanup_entry_commands(run, self, &key, entry, now),
         });
         let missing = self.members_not_healthy_voters();
@@ -84,14 +84,24 @@ impl Cell {
             let is_well = state.voter && state.follows == Some(true);
             Some(is_well && entry.call.traits.changes == ChangeScope::Data)
         };
-        let armed = parking::pending_cleanup_lines_except(run, |key, entry| {
-            is_overtaken(key, entry) == Some(true)
-        });
-        let told = |armed| ManualWorkItem {
-            what: format!("Not done when the run ended: {armed}"),
-            commands: Vec::new(),
-        };
-        armed.into_iter().map(told).collect()
+        let pending = parking::pending_cleanup_entries(run).into_iter();
+        let pending = pending.filter(|(key, entry)| is_overtaken(key, entry) != Some(true));
+        pending
+            .map(|(key, entry)| ManualWorkItem {
+                what: self.unfinished_entry_text(run, &key, entry),
+                commands: Vec::new(),
+            })
+            .collect()
+    }
+
+    fn unfinished_entry_text(&self, run: &Run, key: &EntryKey, entry: &CleanupEntry) -> String {
+        let list = if key.list == CleanupList::Undo { "rollback" } else { "cleanup" };
+        format!(
+            "This {list} did not finish: {}. It is `{}` in step `{}`.",
+            self.describe_cleanup(run, key, entry),
+            entry.call.action,
+            key.step
+        )
     }
 
     /// Advice for a member that is not a healthy voter. A member of the rebuilt cluster may hold new writes, so it is

@@ -141,7 +141,8 @@ async fn abandoned_cleanup_is_listed_as_leftover() {
     let shown = run_view(&bed, &run).leftovers;
     assert_eq!(
         shown[0].what,
-        "The cleanup of step rejoin[m2].join.args did not finish host.service.reset_args."
+        "This cleanup did not finish: Restores the member's original etcd arguments (m2). It is \
+         `host.service.reset_args` in step `rejoin[m2].join.args`."
     );
     assert_eq!(shown[0].commands, ["host.service.reset_args m2"]);
     assert_eq!((shown.len(), leftover_counts(&bed)), (2, vec![("c1".into(), 2)]), "{shown:?}");

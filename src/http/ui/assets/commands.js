@@ -26,13 +26,34 @@ function bodyOf(form, button) {
 }
 
 /**
+ * Drops the sentences that advise a CLI command. The page itself shows what happens next.
+ * @param {string} reply
+ */
+function withoutCliAdvice(reply) {
+  return reply.split(/(?<=\.) /).filter((sentence) => !sentence.includes("`quorate ")).join(" ") || reply;
+}
+
+/**
+ * Replaces each CLI option outside a command with the label of the form's checkbox for it.
+ * @param {HTMLFormElement} form
+ * @param {string} message
+ */
+function withCheckboxLabels(form, message) {
+  return message.replace(/`[^`]*`|--([a-z-]+)/g, (text, option = "") => {
+    const box = form.querySelector(`[type=checkbox][name="${option.replaceAll("-", "_")}"]`);
+    const label = box?.closest("label")?.textContent;
+    return label ? `“${label}”` : text;
+  });
+}
+
+/**
  * @param {HTMLFormElement} form
  * @param {unknown} error
  */
 function showError(form, error) {
   const notice = Object.assign(document.createElement("p"), { className: "notice bad", role: "alert" });
   if (error instanceof Error && error.cause) {
-    notice.append(error.message, " ");
+    notice.append(withCheckboxLabels(form, error.message), " ");
     const login = Object.assign(document.createElement("a"), { href: loginUrl, textContent: "Log in again" });
     if (error.cause === 401) notice.append(login);
   } else {
@@ -56,7 +77,7 @@ async function submit(form, button) {
     const answer = await (command ? post(command, bodyOf(form, button)) : request(check));
     form.reset();
     form.closest("dialog")?.close();
-    toast(success ?? answer.message);
+    toast(success ?? withoutCliAdvice(answer.message));
     await refresh();
   } catch (error) {
     showError(form, error);

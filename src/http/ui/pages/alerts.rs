@@ -17,7 +17,7 @@ use crate::{
         layout::{NavSection, live_page},
         widgets::{
             badge, card, cluster_link, empty_placeholder, link, next_page_link, relative_time,
-            render_labels, table,
+            render_labels, table, text_with_code_spans,
         },
     },
     views::{AlertView, IncidentView, WhySubject, WhyView, status},
@@ -135,7 +135,7 @@ fn alert_row(state: &EngineState, alert: &Alert) -> [Markup; 4] {
         @if let Some(incident) = incident {
             (link("incidents", incident.id, incident.response.as_str())) " "
             (badge(incident.outcome.as_ref().unwrap_or(&incident.phase)))
-            @if incident.runs.is_empty() { p { (status::incident_status(&incident)) } }
+            @if incident.runs.is_empty() { p { (text_with_code_spans(&status::incident_status(&incident))) } }
         } @else {
             (status::alert_status(&view, !view.responses.is_empty()))
         }

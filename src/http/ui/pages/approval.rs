@@ -60,7 +60,7 @@ impl ApprovalCard<'_> {
             @for denial in &ask.earlier_denials { p.notice.bad { strong { "Past denial: " } (denial.describe()) } }
             dl.facts {
                 (definition_entry("Action", non_empty(&self.run.description)))
-                (definition_entry("Needed because", ask.why.as_ref()))
+                (definition_entry("Needed because", ask.why.as_deref().map(text_with_code_spans)))
                 (definition_entry("Subject", gist.subject))
                 (definition_entry("Alert", paragraphs(&gist.alerts)))
                 (definition_entry("Query", paragraphs(&gist.queries)))
@@ -77,11 +77,11 @@ impl ApprovalCard<'_> {
                     dt { "Data loss" }
                     dd { p.message.loss[loss.upper != Some(0)] { (losses::loss_headline(loss, self.now)) } @for caveat in &ask.caveats { small { (text_with_code_spans(caveat)) } } }
                 }
-                (definition_entry("Warning", paragraphs(&warnings)))
+                (definition_entry("Warning", (!warnings.is_empty()).then(|| html! { @for warning in &warnings { p { (text_with_code_spans(warning)) } } })))
                 (definition_entry("Evidence", paragraphs(&ask.evidence).filter(|_| ask.gist.is_none())))
                 (definition_entry("Duration", duration.as_ref().or(ask.takes.as_ref())))
             }
-            @if let Some(alternative) = gist.instead { p.notice.info { strong { "Alternative: " } (alternative) } }
+            @if let Some(alternative) = gist.instead { p.notice.info { strong { "Alternative: " } (text_with_code_spans(&alternative)) } }
         }
     }
 

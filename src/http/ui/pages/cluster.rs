@@ -112,7 +112,7 @@ fn render_notices(view: &ClusterView) -> Markup {
         @if let Some(until) = view.maintenance_until { p.notice.info { "In maintenance until " (timestamp(until)) "." } }
         @for warning in &view.warnings { p.notice.warn { (text_with_code_spans(warning)) } }
         @for finding in &view.findings {
-            p.notice.warn { "After " (link("runs", finding.run, finding.run.short())) ": " (finding.text) }
+            p.notice.warn { "After " (link("runs", finding.run, finding.run.short())) ": " (text_with_code_spans(&finding.text)) }
         }
     }
 }
@@ -121,7 +121,7 @@ fn details_card(cell: &Cell, view: &ClusterView, now: Time) -> Markup {
     let body = html! {
         dl.facts {
             (definition_entry("Mode", Some(&view.mode)))
-            (definition_entry("etcd", cell.inventory().has_etcd().then_some(&view.reason)))
+            (definition_entry("etcd", cell.inventory().has_etcd().then(|| text_with_code_spans(&view.reason))))
             (definition_entry("Disruption budget", view.disruption.describe_use()))
             (definition_entry("Last probe", view.looked_at.map(|at| relative_time(at, now))))
             (definition_entry("Labels", (!view.labels.is_empty()).then(|| render_labels(&view.labels))))

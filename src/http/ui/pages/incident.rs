@@ -18,7 +18,7 @@ use crate::{
         layout::{NavSection, live_page},
         widgets::{
             badge, breadcrumbs, card, definition_entry, format_seconds, link, render_labels,
-            render_next_steps, timestamp,
+            render_next_steps, text_with_code_spans, timestamp,
         },
     },
     views::{IncidentView, WhySubject, WhyView, status},
@@ -53,10 +53,10 @@ pub(super) async fn page(
         @if cell.state.open_run().is_some() || !why.losses.is_empty() || attention::is_outage(state, &cell) {
             (attention::cluster_tasks_card(state, &cell, Some(incident.id)))
         }
-        p.notice.info { (why.summary) }
+        p.notice.info { (text_with_code_spans(&why.summary)) }
         // After an earlier run, the summary is about that run.
         @if let Some(entry) = incident.queue.as_ref().filter(|entry| entry.run.is_none() && !why.runs.is_empty()) {
-            p.notice.info { (entry.describe()) }
+            p.notice.info { (text_with_code_spans(&entry.describe())) }
         }
         div #overview .columns {
             div.stack {
@@ -159,10 +159,10 @@ fn response_card(why: &WhyView, incident: &IncidentView) -> Markup {
         p { (response.description) " " (runbooks::runbook_link(response.name.as_str())) }
         dl.facts {
             (definition_entry("Subject", (!incident.subject.is_empty()).then(|| render_labels(&incident.subject))))
-            (definition_entry("Decision", status::current_decision_status(incident).filter(|_| incident.outcome.is_none())))
-            dt { "Confirmed by" } dd { code { (response.confirm) } }
+            (definition_entry("Decision", status::current_decision_status(incident).filter(|_| incident.outcome.is_none()).as_deref().map(text_with_code_spans)))
             (definition_entry("Playbooks", Some(text::list(&response.ladder))))
         }
+        details { summary { "Condition that confirms the alert" } pre { (response.confirm) } }
     };
     card("Response", body)
 }

@@ -9,7 +9,9 @@ use crate::{
     auth::identity::CallerIdentity,
     ui::{
         commands,
-        widgets::{badge, card, definition_entry, state_css_class, timestamp},
+        widgets::{
+            badge, card, definition_entry, state_css_class, text_with_code_spans, timestamp,
+        },
     },
     views::{ClusterView, MemberView},
 };
@@ -177,7 +179,7 @@ fn member_row(
                     }
                 }
             }
-            p { (member.why) }
+            p { (text_with_code_spans(&member.why)) }
             @if let Some(database) = member.describe_database() { p.muted { "Database: " (database) } }
             @if let Some(power) = &member.power { (render_power(power)) }
             @if needs_start { (start_or_attest_controls(identity, cell, cluster, member, short)) }

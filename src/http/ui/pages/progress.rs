@@ -3,12 +3,47 @@
 use maud::{Markup, html};
 
 use crate::{
-    ui::widgets::{badge, card, format_seconds, state_css_class},
+    ui::widgets::{badge, card, format_seconds, state_css_class, text_with_code_spans},
     views::{FailureView, PhaseView, RunView, StepView, TransferView},
 };
-use quorate_domain::base::{text, time::Time};
+use quorate_domain::{
+    base::{text, time::Time},
+    cell::Cell,
+    run::{parking, state::Run},
+};
 
-pub(super) fn render_phases(run: &RunView, now: Time) -> Markup {
+/// Says what a run's steps do, so that their names need not be known.
+#[derive(Clone, Copy)]
+pub(super) struct StepDescriptions<'a> {
+    pub(super) cell: &'a Cell,
+    pub(super) run: &'a Run,
+}
+
+impl StepDescriptions<'_> {
+    fn of_step(self, path: &str) -> Option<Markup> {
+        let what = self.cell.describe_step(self.run, &path.parse().ok()?)?;
+        Some(text_with_code_spans(&what))
+    }
+
+    fn of_action(self, action: &str, member: Option<&str>) -> Markup {
+        text_with_code_spans(&self.cell.describe_action(action, member))
+    }
+
+    /// The rollback and cleanup that a parked run has yet to do. Renders nothing if there is none.
+    pub(super) fn render_pending_cleanup(self) -> Markup {
+        let entries = parking::pending_cleanup_entries(self.run);
+        html! {
+            @if !entries.is_empty() {
+                div {
+                    strong { "Rollback and cleanup that have not run" }
+                    ul { @for (key, entry) in &entries { li { (text_with_code_spans(&self.cell.describe_cleanup(self.run, key, entry))) } } }
+                }
+            }
+        }
+    }
+}
+
+pub(super) fn render_phases(run: &RunView, words: StepDescriptions<'_>, now: Time) -> Markup {
     let done = run.phases.iter().filter(|phase| phase.state.starts_with("done")).count();
     let is_active = matches!(run.status_label(), "running" | "undoing" | "finalizing");
     let body = html! {
@@ -17,27 +52,37 @@ pub(super) fn render_phases(run: &RunView, now: Time) -> Markup {
             (done) " of " (text::count(run.phases.len(), "phase")) " done"
             @if let Some(left) = run.remaining_seconds { ", about " (format_seconds(left)) " left" }
         }
-        @for one in &run.transfers { (render_transfer(one)) }
+        @for one in &run.transfers { (render_transfer(one, words)) }
         ol #phases .timeline {
             @for one in &run.phases {
                 @if one.point_of_no_return {
                     li.no-return { "Point of no return" @if run.past_return.is_some() { " (passed)" } }
                 }
-                (render_phase(run, one, now))
+                (render_phase(run, one, words, now))
             }
         }
     };
     card("Progress", body)
 }
 
-fn render_phase(run: &RunView, phase: &PhaseView, now: Time) -> Markup {
+fn render_phase(
+    run: &RunView,
+    phase: &PhaseView,
+    words: StepDescriptions<'_>,
+    now: Time,
+) -> Markup {
     let step = run.steps.iter().find(|step| Some(&step.path) == phase.step.as_ref());
     let end = if phase.state == "running" { Some(now) } else { phase.updated_at };
+    let current = phase.step.as_deref().filter(|path| phase.named_step.as_deref() != Some(*path));
     html! {
         li.row.(state_css_class(&phase.state)) {
             div.muted[phase.state == "pending"] {
-                (phase.title)
-                @if let Some(step) = &phase.step { small { code { (step) } } }
+                @if let Some(what) = phase.named_step.as_deref().and_then(|path| words.of_step(path)) {
+                    (what) small { (phase.title) }
+                } @else {
+                    (phase.title)
+                }
+                @if let Some(what) = current.and_then(|path| words.of_step(path)) { small { (what) } }
                 (render_failure(step.and_then(|step| step.failure.as_ref())))
             }
             @if let Some((start, end)) = phase.started_at.zip(end) { small { (text::duration(end.since(start))) } }
@@ -46,10 +91,10 @@ fn render_phase(run: &RunView, phase: &PhaseView, now: Time) -> Markup {
     }
 }
 
-fn render_transfer(transfer: &TransferView) -> Markup {
+fn render_transfer(transfer: &TransferView, words: StepDescriptions<'_>) -> Markup {
     html! {
         div.notice.info {
-            code { (transfer.action) } @if let Some(member) = &transfer.member { " on " (member) }
+            (words.of_action(&transfer.action, None)) @if let Some(member) = &transfer.member { " (" (member) ")" }
             ": " (text::bytes(transfer.bytes))
             @if let Some(total) = transfer.total_bytes {
                 " of about " (text::bytes(total))
@@ -61,7 +106,7 @@ fn render_transfer(transfer: &TransferView) -> Markup {
 }
 
 /// The undo actions that have run, in order. Renders nothing if there are none.
-pub(super) fn render_rollback(run: &RunView) -> Markup {
+pub(super) fn render_rollback(run: &RunView, words: StepDescriptions<'_>) -> Markup {
     let entries =
         run.steps.iter().flat_map(|step| step.entries.iter().map(move |entry| (step, entry)));
     let mut undo: Vec<_> =
@@ -74,7 +119,11 @@ pub(super) fn render_rollback(run: &RunView) -> Markup {
         ol.timeline {
             @for (step, entry) in undo {
                 li.row.(state_css_class(&entry.state)) {
-                    div { code { (entry.does) } small { "Undoes " (step.path) } (render_failure(entry.failure.as_ref())) }
+                    div {
+                        (words.of_action(&entry.does, step.args["member"].as_str()))
+                        small { "Undoes step " code { (step.path) } }
+                        (render_failure(entry.failure.as_ref()))
+                    }
                     (badge(&entry.state))
                 }
             }
@@ -83,22 +132,23 @@ pub(super) fn render_rollback(run: &RunView) -> Markup {
     card("Rollback", body)
 }
 
-pub(super) fn render_steps(run: &RunView) -> Markup {
+pub(super) fn render_steps(run: &RunView, words: StepDescriptions<'_>) -> Markup {
     let started =
         run.steps.iter().filter(|step| !matches!(step.state.as_str(), "pending" | "skipped"));
     let body = html! {
         details {
             summary { "Arguments and output of " (text::count(started.clone().count(), "step")) }
-            div.steps { @for one in started { (render_step(one)) } }
+            div.steps { @for one in started { (render_step(one, words)) } }
         }
     };
     card("Steps", body)
 }
 
-fn render_step(step: &StepView) -> Markup {
+fn render_step(step: &StepView, words: StepDescriptions<'_>) -> Markup {
     html! {
         details.nested[step.depth > 0] id={ "step-" (step.path) } {
             summary { code { (step.path) } " " (badge(&step.state)) }
+            @if let Some(what) = words.of_step(&step.path) { p { (what) } }
             p { code { (step.does) } @if step.attempts > 1 { ", " (step.attempts) " attempts" } }
             (render_failure(step.failure.as_ref()))
             @for (name, value) in [("Arguments", &step.args), ("Output", &step.output)] {
@@ -115,7 +165,7 @@ fn render_step(step: &StepView) -> Markup {
 fn render_failure(failure: Option<&FailureView>) -> Markup {
     html! {
         @if let Some(failure) = failure {
-            p.notice.bad { (failure.message) }
+            p.notice.bad { (text_with_code_spans(&failure.message)) }
             @if !failure.output.is_empty() { pre { (failure.output) } }
         }
     }

@@ -17,8 +17,8 @@ use crate::{
         commands,
         layout::{NavSection, live_page},
         widgets::{
-            badge, breadcrumbs, card, cluster_link, definition_entry, link, paragraphs,
-            relative_time, render_next_steps, state_css_class, table, timestamp,
+            badge, breadcrumbs, card, cluster_link, definition_entry, link, relative_time,
+            render_next_steps, state_css_class, table, text_with_code_spans, timestamp,
         },
     },
     views::{ApprovalView, RunView, WhySubject, describe_locks, status},
@@ -50,6 +50,7 @@ pub(super) async fn page(
     });
     let shows_quorum =
         destroys_data || why.incident.as_ref().is_some_and(|one| is_about_etcd(&cell, one));
+    let words = progress::StepDescriptions { cell: &cell, run: stored };
     let loaded = cell.setup.rules.playbooks.get(&run.playbook);
     let has_changed = loaded.is_none_or(|playbook| playbook.digest != stored.plan.digest);
     let body = html! {
@@ -61,16 +62,16 @@ pub(super) async fn page(
             h1 { (run.playbook) } (badge(run.status_label()))
             @if stored.can_stop() && !stored.is_awaiting_approval() { div #stop .actions { (commands::stop_run_control(&identity, run)) } }
         }
-        @if let Some(split) = cell.split_brain_description() { p.notice.bad { (split) } }
-        @if approval.is_none() { (outcome_notice(&identity, run, state.now())) }
+        @if let Some(split) = cell.split_brain_description() { p.notice.bad { (text_with_code_spans(split)) } }
+        @if approval.is_none() { (outcome_notice(&identity, run, words, state.now())) }
         (other_requests_notice(&cell, run))
         @if has_changed { p.notice.info { "The playbook has changed since this run started. The run keeps its original version." } }
         div #overview .columns {
             div.stack {
                 @if let Some(approval) = &approval { (approval.render(&identity)) }
-                (progress::render_phases(run, state.now()))
-                (progress::render_rollback(run))
-                (progress::render_steps(run))
+                (progress::render_phases(run, words, state.now()))
+                (progress::render_rollback(run, words))
+                (progress::render_steps(run, words))
             }
             div.stack {
                 @if let Some(cluster) = why.evidence.as_ref().filter(|_| shows_quorum) { (members::quorum_diagram(&cell, cluster)) }
@@ -100,12 +101,17 @@ fn other_requests_notice(cell: &Cell, shown: &RunView) -> Markup {
     }
 }
 
-fn outcome_notice(identity: &CallerIdentity, run: &RunView, now: Time) -> Markup {
+fn outcome_notice(
+    identity: &CallerIdentity,
+    run: &RunView,
+    words: progress::StepDescriptions<'_>,
+    now: Time,
+) -> Markup {
     html! {
         div #outcome .notice.stack.(state_css_class(run.status_label())) {
-            p role="status" { (status::run_status(run)) }
-            @if let Some(parked) = &run.parked {
-                @if !parked.armed.is_empty() { dl.facts { (definition_entry("Still in place", paragraphs(&parked.armed))) } }
+            p role="status" { (text_with_code_spans(&status::run_status(run))) }
+            @if run.parked.is_some() {
+                (words.render_pending_cleanup())
                 div #parked .actions { (commands::resume_or_abandon_controls(identity, run)) }
             }
         }
@@ -154,7 +160,7 @@ fn retained_data_card(identity: &CallerIdentity, run: &RunView) -> Markup {
         @if kept.state == "removing" {
             (badge("removing"))
         } @else if let Some(reason) = &kept.why {
-            p.muted { "It cannot be deleted yet: " (reason) }
+            p.muted { "It cannot be deleted yet: " (text_with_code_spans(reason)) }
         } @else {
             (commands::delete_retained_data_control(identity, run))
         }

@@ -1,0 +1,304 @@
+//! Shows quorate's own messages in the UI's terms.
+//!
+//! Advice is written once, with commands for the CLI, and much of it is stored in journals or comes from playbooks. Here
+//! a command is replaced with the button or page that does the same. A command that the UI lacks stays as it is.
+
+use maud::{Markup, Render, html};
+
+use super::widgets::{card, link, percent_encode};
+use quorate_domain::{base::text, incident::reason::Reason};
+
+/// A message, with its commands replaced, other parts between backticks shown as code, and no reason code.
+pub(super) fn text_with_code_spans(text: &str) -> Markup {
+    let text = without_reason_code(text);
+    if text.matches('`').count() % 2 == 1 {
+        return text.render();
+    }
+    // No dialog has this option, so a message that advises it keeps its commands.
+    let needs_cli = text.contains("`--since`");
+    let parts: Vec<&str> = text.split('`').collect();
+    html! {
+        @for pair in parts.chunks(2) {
+            @if let Some(code) = pair.get(1) { (render_span(pair[0], code, needs_cli)) } @else { (pair[0]) }
+        }
+    }
+}
+
+/// Renders the "Next steps" card from the lines of `views::advice`. Indented lines are commands.
+pub(super) fn render_next_steps(lines: &[String]) -> Markup {
+    let is_manual = |line: &String| line.starts_with("  ") && ui_equivalent(line).is_none();
+    let body = html! {
+        @for group in lines.chunk_by(|one, next| is_manual(one) && is_manual(next)) {
+            @if is_manual(&group[0]) { (render_manual_commands(group)) } @else { div { (render_step(&group[0])) } }
+        }
+    };
+    html! { @if !lines.is_empty() { (card("Next steps", body)) } }
+}
+
+fn render_step(line: &str) -> Markup {
+    let start = line.rfind(": quorate ").filter(|_| !line.ends_with('.')).map(|colon| colon + 1);
+    let (words, command) =
+        line.split_at(if line.starts_with("  ") { 0 } else { start.unwrap_or(line.len()) });
+    html! {
+        (text_with_code_spans(words))
+        @if let Some(control) = ui_equivalent(command) {
+            @if words.is_empty() { (capitalize(control.verb())) } @else { " " (control.verb()) }
+            " " (control.render_name(false)) "."
+        } @else if !command.is_empty() {
+            pre.command { (command.trim()) }
+        }
+    }
+}
+
+/// Commands to type on a host. A procedure needs its waits and conditions, so it is folded instead of shortened.
+fn render_manual_commands(lines: &[String]) -> Markup {
+    let lines: Vec<&str> = lines.iter().map(|line| line.trim()).collect();
+    html! {
+        @if lines.iter().any(|line| line.starts_with('#')) {
+            details { summary { "Commands, with their waits and conditions" } pre { (lines.join("\n")) } }
+        } @else {
+            pre.command { (lines.join("\n")) }
+        }
+    }
+}
+
+/// Drops the code from a status such as `Waiting (grace): …`. The explanation follows it.
+fn without_reason_code(text: &str) -> String {
+    let stripped = text.split_once(": ").and_then(|(head, explanation)| {
+        let (label, code) = head.strip_suffix(')')?.rsplit_once(" (")?;
+        Reason::parse(code).map(|_| format!("{label}: {explanation}"))
+    });
+    stripped.unwrap_or_else(|| text.to_owned())
+}
+
+/// Renders a code span and the words before it. A "run" or "use" before a replaced command is replaced too.
+fn render_span(before: &str, code: &str, needs_cli: bool) -> Markup {
+    let Some(control) = ui_equivalent(code).filter(|_| !needs_cli) else {
+        return html! { (before) code { (code) } };
+    };
+    let words = before.trim_end();
+    let last = words.split_whitespace().next_back().unwrap_or_default();
+    let verb = match last {
+        "run" | "use" => control.verb().to_owned(),
+        "Run" | "Use" => capitalize(control.verb()),
+        _ => {
+            let starts_sentence = words.is_empty() || words.ends_with('.');
+            return html! { (before) (control.render_name(starts_sentence)) };
+        }
+    };
+    let kept = &words[..words.len() - last.len()];
+    html! { (kept) (verb) " " (control.render_name(false)) }
+}
+
+fn capitalize(words: &str) -> String {
+    let mut words = words.to_owned();
+    if let Some(first) = words.get_mut(..1) {
+        first.make_ascii_uppercase();
+    }
+    words
+}
+
+/// A command line of the CLI.
+#[derive(Default)]
+struct CliCommand {
+    /// The subcommand and its positional arguments.
+    words: Vec<String>,
+    /// Each option with its value, which is empty for a switch.
+    options: Vec<(String, String)>,
+}
+
+impl CliCommand {
+    /// Returns `None` for another program, or for an option that the UI lacks.
+    fn parse(line: &str) -> Option<Self> {
+        let mut rest = shlex::split(line.trim_start().strip_prefix("quorate ")?)?.into_iter();
+        let mut command = Self::default();
+        while let Some(word) = rest.next() {
+            match word.strip_prefix("--") {
+                None => command.words.push(word),
+                Some(name @ ("reason" | "digest" | "cluster" | "set" | "override")) => {
+                    command.options.push((name.to_owned(), rest.next()?));
+                }
+                Some(
+                    name @ ("gone" | "despite-data" | "new-machine" | "revoke" | "full" | "watch"),
+                ) => {
+                    command.options.push((name.to_owned(), String::new()));
+                }
+                Some(_) => return None,
+            }
+        }
+        Some(command)
+    }
+
+    /// The word at `index`, unless it is a placeholder such as `CLUSTER`.
+    fn word(&self, index: usize) -> Option<&str> {
+        self.words.get(index).map(String::as_str).filter(|word| !is_placeholder(word))
+    }
+
+    fn values(&self, option: &str) -> Vec<&str> {
+        let given = self.options.iter().filter(|(name, _)| name == option);
+        given.map(|(_, value)| value.as_str()).collect()
+    }
+
+    fn has(&self, option: &str) -> bool {
+        self.options.iter().any(|(name, _)| name == option)
+    }
+
+    /// What to enter in the form or dialog that replaces the command.
+    fn inputs(&self) -> Vec<String> {
+        let playbook = self.word(1).filter(|_| self.word(0) == Some("run"));
+        let mut inputs = Vec::from_iter(playbook.map(|name| format!("choose {name}")));
+        inputs.extend(
+            self.values("set").iter().map(|pair| format!("set {}", pair.replacen('=', " to ", 1))),
+        );
+        inputs.extend(
+            self.values("override")
+                .iter()
+                .map(|guard| format!("tick “{guard}” under “Override guards”")),
+        );
+        for (option, label) in [
+            ("despite-data", "Attest even if its data is still readable"),
+            ("new-machine", "Its machine is permanently off and has been replaced"),
+        ] {
+            inputs.extend(self.has(option).then(|| format!("tick “{label}”")));
+        }
+        inputs
+    }
+}
+
+fn is_placeholder(word: &str) -> bool {
+    ["CLUSTER", "MEMBER", "NAME", "PLAYBOOK", "RUN", "LOSS"].contains(&word)
+}
+
+/// A page, or a button on it.
+struct Control {
+    button: Option<String>,
+    /// The page's kind, such as `run`.
+    page: &'static str,
+    /// The ID or name of the page's subject, if the command gives it.
+    subject: Option<String>,
+    inputs: Vec<String>,
+}
+
+impl Control {
+    fn verb(&self) -> &'static str {
+        if self.button.is_some() { "select" } else { "open" }
+    }
+
+    fn render_name(&self, starts_sentence: bool) -> Markup {
+        let article = if starts_sentence && self.button.is_none() { "The" } else { "the" };
+        let page = match (self.page, self.subject.as_deref()) {
+            ("doctor", cluster) => html! {
+                a href={ "/ui/doctor?cluster=" (percent_encode(cluster.unwrap_or_default())) } { (article) " Doctor page" }
+            },
+            ("losses", _) => html! { a href="/ui/losses" { (article) " Losses page" } },
+            (kind, Some(id)) => {
+                let collection =
+                    if kind == "loss" { "losses".to_owned() } else { format!("{kind}s") };
+                link(&collection, id, format!("{article} {kind}'s page"))
+            }
+            (kind, None) => html! { (article) " " (kind) "'s page" },
+        };
+        html! {
+            @if let Some(button) = &self.button { strong { (button) } " on " }
+            (page)
+            @if !self.inputs.is_empty() { " (" (text::list(&self.inputs)) ")" }
+        }
+    }
+}
+
+/// The button or page that does what a command line does. The labels are those of `ui::commands` and of the pages.
+fn ui_equivalent(line: &str) -> Option<Control> {
+    let command = CliCommand::parse(line)?;
+    let (first, cluster) = (command.word(1), command.values("cluster").first().copied());
+    let member = command.word(2).unwrap_or("…");
+    let attest = if command.has("revoke") {
+        format!("Revoke attestation of {member}")
+    } else {
+        format!("Attest {member} lost")
+    };
+    let has_prefix = |prefix: &str| first.is_some_and(|id| id.starts_with(prefix));
+    let (button, page, subject) = match command.word(0)? {
+        "approve" => (Some("Approve"), "run", first),
+        "deny" => (Some("Deny"), "run", first),
+        "stop" => (Some("Stop run"), "run", first),
+        "resume" => (Some("Resume"), "run", first),
+        "abandon" => (Some("Abandon"), "run", first),
+        "ack" => (Some("Acknowledge"), "loss", first),
+        "pause" => (Some("Pause repairs"), "cluster", first),
+        "unpause" => (Some("Unpause repairs"), "cluster", first),
+        "reset-breaker" => (Some("Reset circuit breaker"), "cluster", first),
+        "attest" => (Some(attest.as_str()), "cluster", first),
+        "run" | "plan" => (Some("Run a playbook"), "cluster", cluster),
+        "runs" if command.words.len() == 1 => (None, "cluster", cluster),
+        "runs" => (None, "run", first),
+        "why" if has_prefix("run_") => (None, "run", first),
+        "why" if has_prefix("inc_") => (None, "incident", first),
+        "why" | "losses" if has_prefix("loss_") => (None, "loss", first),
+        "why" | "clusters" => (None, "cluster", first),
+        "doctor" => (None, "doctor", first),
+        "losses" => (None, "losses", None),
+        _ => return None,
+    };
+    Some(Control {
+        button: button.map(str::to_owned),
+        page,
+        subject: subject.filter(|id| !is_placeholder(id)).map(str::to_owned),
+        inputs: command.inputs(),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn visible_text(markup: &Markup) -> String {
+        markup
+            .0
+            .split('<')
+            .map(|part| part.split_once('>').map_or(part, |(_, text)| text))
+            .collect()
+    }
+
+    #[test]
+    fn commands_become_buttons_and_pages() {
+        for (message, shown) in [
+            ("Run `quorate clusters c1` to see why.", "Open the cluster's page to see why."),
+            ("Wait. `quorate doctor` names it.", "Wait. The Doctor page names it."),
+            (
+                "Then run `quorate resume run_1 --reason '…'` or `quorate abandon RUN`.",
+                "Then select Resume on the run's page or Abandon on the run's page.",
+            ),
+            ("Waiting (grace): it lasts.", "Waiting: it lasts."),
+            ("Failed (m1): it exited.", "Failed (m1): it exited."),
+        ] {
+            assert_eq!(visible_text(&text_with_code_spans(message)), shown);
+        }
+    }
+
+    #[test]
+    fn next_step_names_form_inputs() {
+        let line = "To retry: quorate run fix --cluster c1 --set member=m2 --override backoff --reason '…'";
+        let step = render_step(line);
+        assert_eq!(
+            visible_text(&step),
+            "To retry: select Run a playbook on the cluster's page (choose fix, set member to m2 and tick \
+             “backoff” under “Override guards”)."
+        );
+        assert!(step.0.contains("href=\"/ui/clusters/c1\""), "{}", step.0);
+    }
+
+    #[test]
+    fn cli_only_commands_stay() {
+        for command in ["quorate rbac", "quorate doctor --config x", "etcdctl member list"] {
+            let shown = text_with_code_spans(&format!("Run `{command}`."));
+            assert_eq!(shown.0, format!("Run <code>{command}</code>."));
+        }
+    }
+
+    #[test]
+    fn command_arguments_stay_text() {
+        let shown = text_with_code_spans("Run `quorate attest '../<i>' '<b>'`.").0;
+        assert!(shown.contains("Attest &lt;b&gt; lost"), "{shown}");
+        assert!(shown.contains("href=\"/ui/clusters/..%2F%3Ci%3E\""), "{shown}");
+    }
+}
