@@ -1,6 +1,7 @@
 //! What the web UI renders on the server, and the commands that interrupt a run.
 
 mod records;
+mod alert_details;
 
 use std::time::Duration;
 

@@ -29,6 +29,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use super::{
     incoming::{AlertArrival, Incoming},
     labels::Labels,
+    links,
     owner::OwnerId,
 };
 use crate::base::time::Time;
@@ -46,6 +47,7 @@ pub struct Alert {
     pub labels: Labels,
     /// The first annotations that arrived while the alert was firing. Later ones are ignored, because they often
     /// contain the current value, and every repeat would then need a write. A resolved alert has none.
+    /// They include the URLs that came with the alert, under reserved names.
     pub annotations: Option<Labels>,
     /// The fingerprint of its labels.
     pub(super) print: u64,
@@ -216,7 +218,8 @@ impl Alert {
                 self.doubted = false;
             }
         }
-        if self.firing && self.annotations.is_none() && incoming.annotations.is_some() {
+        let is_new = |sent: &Labels| links::replaces(sent, self.annotations.as_ref());
+        if self.firing && incoming.annotations.as_ref().is_some_and(is_new) {
             self.annotations.clone_from(&incoming.annotations);
             changed = true;
         }

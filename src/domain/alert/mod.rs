@@ -10,6 +10,8 @@ mod fingerprint_index;
 mod incoming;
 mod known;
 pub mod labels;
+#[doc(hidden)]
+pub mod links;
 mod owner;
 mod packed;
 mod pattern;

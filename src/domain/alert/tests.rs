@@ -566,3 +566,24 @@ fn half_full_table_drops_annotations() {
     deliver(&mut alerts, annotated_alert("4% free", 100), Time(1001));
     assert_eq!(alerts.counts().bytes, one);
 }
+
+#[test]
+fn links_do_not_block_later_annotations() {
+    let linked = |mut alert: Incoming| {
+        let graph = links::AlertLinks {
+            external_url: "",
+            generator_url: "http://prometheus/graph",
+            silence_url: "",
+        };
+        graph.add_to(&mut alert.annotations);
+        alert
+    };
+    let mut alerts = Alerts::default();
+    deliver(&mut alerts, linked(firing_alert(100)), Time(1000));
+    assert!(!deliver(&mut alerts, linked(firing_alert(100)), Time(1001)).needs_write());
+    assert!(deliver(&mut alerts, linked(annotated_alert("Full", 100)), Time(1002)).needs_write());
+    assert!(!deliver(&mut alerts, linked(firing_alert(100)), Time(1003)).needs_write());
+    let stored = alerts.get(1).unwrap().annotations.clone().unwrap();
+    assert_eq!(stored.len(), 2);
+    assert_eq!(links::without_links(&stored).collect::<Vec<_>>(), [("summary", "Full")]);
+}

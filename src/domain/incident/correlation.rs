@@ -14,7 +14,7 @@ use super::{
     bounds::{SUBJECTS_MAX, is_subject_to_limits},
 };
 use crate::{
-    alert::{Alert, labels::Labels},
+    alert::{Alert, labels::Labels, links::without_links},
     base::{
         id::{ClusterName, ResponseName},
         shared::{SharedMap, SharedSet},
@@ -268,7 +268,8 @@ impl Signal {
                     signal.since = Some(alert.starts_at);
                     let pairs = alert.labels.iter();
                     signal.labels = pairs.map(|(n, v)| (n.to_owned(), v.to_owned())).collect();
-                    signal.annotations.clone_from(&alert.annotations);
+                    signal.annotations =
+                        alert.annotations.as_ref().map(|all| Labels::new(without_links(all)));
                 }
             }
         }

@@ -16,7 +16,10 @@ use self::raw::{
     RawWebhookBody, deserialize_to_end,
 };
 use crate::error::{Refusal, truncate_value};
-use quorate_domain::{alert::Incoming, base::time::Time};
+use quorate_domain::{
+    alert::{Incoming, links::AlertLinks},
+    base::time::Time,
+};
 
 /// The webhook format version that Alertmanager, Mimir and Cortex send.
 const ALERTMANAGER_FORMAT_VERSION: &str = "4";
@@ -76,6 +79,7 @@ pub(super) fn parse_prometheus_alerts(body: &[u8], now: Time) -> Result<WebhookD
         let raw = RawWebhookBody {
             version: Some(JsonScalar::Text(ALERTMANAGER_FORMAT_VERSION.into())),
             truncated: None,
+            external_url: None,
             alerts,
         };
         Ok(delivery_from_raw(raw))
@@ -123,10 +127,24 @@ fn parse_json_body(
 
 fn delivery_from_raw(raw: RawWebhookBody<'_>) -> WebhookDelivery {
     let has_alerts = raw.alerts.is_some();
-    let ParsedAlertList { alerts, invalid, too_many } = raw.alerts.unwrap_or_default();
+    let ParsedAlertList { mut alerts, links, invalid, too_many } = raw.alerts.unwrap_or_default();
+    let version = raw.version.and_then(JsonScalar::into_text).unwrap_or_default().into_owned();
+    // Grafana's `externalURL` does not lead to an Alertmanager.
+    let external_url = raw
+        .external_url
+        .and_then(JsonScalar::into_text)
+        .filter(|_| version != GRAFANA_FORMAT_VERSION);
+    for (alert, sent) in alerts.iter_mut().zip(&links).filter(|(alert, _)| alert.firing) {
+        let urls = AlertLinks {
+            external_url: external_url.as_deref().unwrap_or_default(),
+            generator_url: sent.generator.as_deref().unwrap_or_default(),
+            silence_url: sent.silence.as_deref().unwrap_or_default(),
+        };
+        urls.add_to(&mut alert.annotations);
+    }
     let named = |(index, (field, message))| InvalidAlert { index, field, message };
     WebhookDelivery {
-        version: raw.version.and_then(JsonScalar::into_text).unwrap_or_default().into_owned(),
+        version,
         alerts,
         invalid: invalid.into_iter().map(named).collect(),
         truncated: raw.truncated.map_or(0, |truncated| truncated.number_or_zero()),

@@ -68,7 +68,11 @@ pub use self::{
     why::{GracePeriodView, MatcherHitView, ResponseView, WhySubject, WhyView},
 };
 use quorate_domain::{
-    alert::{Alert, labels::Labels},
+    alert::{
+        Alert,
+        labels::Labels,
+        links::{AlertLinks, without_links},
+    },
     base::{id::ClusterName, time::Time},
     incident::owners::Owner,
 };
@@ -154,6 +158,18 @@ pub struct AlertView {
     pub undelivered: bool,
     /// Its labels.
     pub labels: BTreeMap<String, String>,
+    /// Its annotations. They and the URLs are kept only while it fires, and only if a response matches its name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub annotations: BTreeMap<String, String>,
+    /// The sender's `generatorURL`, unchecked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub generator_url: Option<String>,
+    /// Alertmanager's `externalURL`, unchecked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub external_url: Option<String>,
+    /// Grafana's `silenceURL`, unchecked.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub silence_url: Option<String>,
     /// When it began, by the sender's clock.
     #[schema(value_type = String, format = DateTime)]
     pub starts_at: Time,
@@ -190,7 +206,14 @@ impl AlertView {
         let responses = settings.rules.responses.values();
         let responses =
             responses.filter(|one| one.matching_signals(&alert.labels).next().is_some());
+        let stored = alert.annotations.clone().unwrap_or_default();
+        let links = AlertLinks::from_annotations(&stored);
+        let non_empty = |url: &str| (!url.is_empty()).then(|| url.to_owned());
         Self {
+            annotations: labels_to_map(&Labels::new(without_links(&stored))),
+            generator_url: non_empty(links.generator_url),
+            external_url: non_empty(links.external_url),
+            silence_url: non_empty(links.silence_url),
             responses: responses.map(|one| one.name.to_string()).collect(),
             fingerprint: format!("{:016x}", alert.fingerprint()),
             state: if alert.firing { "firing" } else { "resolved" }.into(),

@@ -38,12 +38,15 @@ const ANNOTATIONS_BYTES_MAX: usize = 4 << 10;
 pub(super) struct RawWebhookBody<'a> {
     pub(super) version: Option<JsonScalar<'a>>,
     pub(super) truncated: Option<JsonScalar<'a>>,
-    pub(super) alerts: Option<ParsedAlertList>,
+    pub(super) external_url: Option<JsonScalar<'a>>,
+    pub(super) alerts: Option<ParsedAlertList<'a>>,
 }
 
 #[derive(Default)]
-pub(super) struct ParsedAlertList {
+pub(super) struct ParsedAlertList<'a> {
     pub(super) alerts: Vec<Incoming>,
+    /// The URLs of each of `alerts`. They are added last, because the body's `externalURL` can follow the list.
+    pub(super) links: Vec<RawLinks<'a>>,
     /// The invalid alerts, each with its index in the list.
     pub(super) invalid: Vec<(usize, AlertFieldError)>,
     pub(super) too_many: bool,
@@ -60,7 +63,15 @@ pub(super) struct RawAlert<'a> {
     pub(super) annotations: Option<Labels>,
     pub(super) starts_at: Option<JsonScalar<'a>>,
     pub(super) ends_at: Option<JsonScalar<'a>>,
+    pub(super) links: RawLinks<'a>,
     pub(super) is_no_object: bool,
+}
+
+/// An alert's `generatorURL` and `silenceURL`.
+#[derive(Default)]
+pub(super) struct RawLinks<'a> {
+    pub(super) generator: Option<Cow<'a, str>>,
+    pub(super) silence: Option<Cow<'a, str>>,
 }
 
 /// An alert's labels, or what is wrong with them.
@@ -181,6 +192,12 @@ enum PayloadKey {
     Annotations,
     StartsAt,
     EndsAt,
+    #[serde(rename = "externalURL")]
+    ExternalUrl,
+    #[serde(rename = "generatorURL")]
+    GeneratorUrl,
+    #[serde(rename = "silenceURL")]
+    SilenceUrl,
     #[serde(other)]
     Other,
 }
@@ -213,6 +230,7 @@ impl<'de, F: Fn(RawAlert<'_>) -> Result<Incoming, AlertFieldError>> Visitor<'de>
             match key {
                 PayloadKey::Version => raw.version = Some(map.next_value()?),
                 PayloadKey::TruncatedAlerts => raw.truncated = Some(map.next_value()?),
+                PayloadKey::ExternalUrl => raw.external_url = Some(map.next_value()?),
                 PayloadKey::Alerts => raw.alerts = map.next_value_seed(ListVisitor(&self.0))?,
                 _ => drop(map.next_value::<IgnoredAny>()?),
             }
@@ -231,7 +249,7 @@ pub(super) struct ListVisitor<F>(pub(super) F);
 impl<'de, F: Fn(RawAlert<'_>) -> Result<Incoming, AlertFieldError>> DeserializeSeed<'de>
     for ListVisitor<F>
 {
-    type Value = Option<ParsedAlertList>;
+    type Value = Option<ParsedAlertList<'de>>;
 
     fn deserialize<D: Deserializer<'de>>(self, from: D) -> Result<Self::Value, D::Error> {
         from.deserialize_any(self)
@@ -241,7 +259,7 @@ impl<'de, F: Fn(RawAlert<'_>) -> Result<Incoming, AlertFieldError>> DeserializeS
 impl<'de, F: Fn(RawAlert<'_>) -> Result<Incoming, AlertFieldError>> Visitor<'de>
     for ListVisitor<F>
 {
-    type Value = Option<ParsedAlertList>;
+    type Value = Option<ParsedAlertList<'de>>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a list of alerts")
@@ -250,10 +268,14 @@ impl<'de, F: Fn(RawAlert<'_>) -> Result<Incoming, AlertFieldError>> Visitor<'de>
     fn visit_seq<A: SeqAccess<'de>>(self, mut seq: A) -> Result<Self::Value, A::Error> {
         let mut list = ParsedAlertList::default();
         for index in 0..ALERTS_MAX {
-            match seq.next_element()?.map(&self.0) {
-                Some(Ok(alert)) => list.alerts.push(alert),
-                Some(Err(wrong)) => list.invalid.push((index, wrong)),
-                None => return Ok(Some(list)),
+            let Some(mut raw) = seq.next_element::<RawAlert<'de>>()? else { return Ok(Some(list)) };
+            let urls = std::mem::take(&mut raw.links);
+            match (self.0)(raw) {
+                Ok(alert) => {
+                    list.alerts.push(alert);
+                    list.links.push(urls);
+                }
+                Err(wrong) => list.invalid.push((index, wrong)),
             }
         }
         while seq.next_element::<IgnoredAny>()?.is_some() {
@@ -291,10 +313,16 @@ impl<'de> Visitor<'de> for AlertVisitor {
                 PayloadKey::Status => alert.status = Some(map.next_value()?),
                 PayloadKey::Labels => alert.labels = Some(map.next_value()?),
                 PayloadKey::Annotations => {
-                    alert.annotations = map.next_value_seed(AnnotationsVisitor)?
+                    alert.annotations = map.next_value_seed(AnnotationsVisitor)?;
                 }
                 PayloadKey::StartsAt => alert.starts_at = Some(map.next_value()?),
                 PayloadKey::EndsAt => alert.ends_at = Some(map.next_value()?),
+                PayloadKey::GeneratorUrl => {
+                    alert.links.generator = map.next_value::<JsonScalar<'de>>()?.into_text();
+                }
+                PayloadKey::SilenceUrl => {
+                    alert.links.silence = map.next_value::<JsonScalar<'de>>()?.into_text();
+                }
                 _ => drop(map.next_value::<IgnoredAny>()?),
             }
         }

@@ -4,7 +4,10 @@ use proptest::prelude::*;
 use serde_json::json;
 
 use super::{ALERTS_MAX, WebhookDelivery, parse, parse_prometheus_alerts, raw::LABELS_MAX};
-use quorate_domain::{alert::Incoming, base::time::Time};
+use quorate_domain::{
+    alert::{Incoming, links::AlertLinks},
+    base::time::Time,
+};
 
 const NOW: Time = Time(1_795_000_000_000);
 
@@ -183,5 +186,30 @@ fn unusable_annotations_are_left_out() {
     assert_eq!(kept(mixed).as_deref(), Some(r#"{summary="Full"}"#));
     for nothing in [json!({}), json!({"a": ""}), json!(null), json!("x"), json!([1]), json!(1)] {
         assert_eq!(kept(nothing), None);
+    }
+}
+
+#[test]
+fn links_stay_with_their_alert() {
+    let alert = |graph: serde_json::Value| {
+        json!({
+            "status": "firing", "labels": {"a": "b"}, "startsAt": NOW.to_string(),
+            "generatorURL": graph, "silenceURL": "http://silence",
+        })
+    };
+    let alerts = json!([
+        {"generatorURL": "http://invalid"}, alert(json!("http://graph")), alert(json!("x".repeat(3000))), alert(json!([1])),
+    ]);
+    // Grafana's own address is not kept.
+    for (version, external_url) in [("4", "http://sender"), ("1", "")] {
+        let body = json!({"version": version, "alerts": alerts, "externalURL": "http://sender"});
+        let delivery = parse_body(&body);
+        let stored = delivery.alerts.iter().map(|one| one.annotations.as_ref().unwrap());
+        let expected = ["http://graph", "", ""].map(|generator_url| AlertLinks {
+            external_url,
+            generator_url,
+            silence_url: "http://silence",
+        });
+        assert_eq!(stored.map(AlertLinks::from_annotations).collect::<Vec<_>>(), expected);
     }
 }

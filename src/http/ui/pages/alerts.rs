@@ -6,7 +6,7 @@ use axum::extract::State;
 use maud::{Markup, html};
 
 use super::{
-    ListFilters, PageResult, ROWS_MAX, invalid_param_error, non_empty, runbooks,
+    ListFilters, PageResult, ROWS_MAX, alert_details, invalid_param_error, non_empty,
     shards::{self, RenderedRows, ShardListPart, ShardedList},
 };
 use crate::{
@@ -151,7 +151,7 @@ fn alert_row(state: &EngineState, alert: &Alert) -> [Markup; 4] {
 fn alert_name_and_labels(alert: &AlertView) -> Markup {
     let mut others = alert.labels.clone();
     let name = others.remove("alertname").unwrap_or_else(|| alert.fingerprint.clone());
-    html! { p.wrap { strong { (name) } " " (runbooks::runbook_link(&name)) } (render_labels(&others)) }
+    html! { p.wrap { strong { (name) } } (alert_details::render(alert, &name)) (render_labels(&others)) }
 }
 
 fn firing_state_badge(alert: &AlertView, now: Time) -> Markup {

@@ -1,5 +1,6 @@
 //! The pages, and the request parsing that they share.
 
+mod alert_details;
 mod alerts;
 mod approval;
 mod attention;

@@ -6,8 +6,8 @@ use axum::extract::{Path, State};
 use maud::{Markup, html};
 
 use super::{
-    PageResult, approval::ApprovalCard, incident::is_about_etcd, load_explanation, losses, members,
-    not_found, progress,
+    PageResult, alerts, approval::ApprovalCard, incident::is_about_etcd, load_explanation, losses,
+    members, not_found, progress,
 };
 use crate::{
     ApiState,
@@ -76,6 +76,7 @@ pub(super) async fn page(
             div.stack {
                 @if let Some(cluster) = why.evidence.as_ref().filter(|_| shows_quorum) { (members::quorum_diagram(&cell, cluster)) }
                 @if approval.is_none() { (render_next_steps(&why.next)) }
+                @if approval.is_some() { (alerts::incident_alerts_card(&why, state.now())) }
                 (details_card(run))
                 (retained_data_card(&identity, run))
             }
