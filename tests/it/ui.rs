@@ -2,6 +2,7 @@
 
 mod records;
 mod alert_details;
+mod pending;
 
 use std::time::Duration;
 

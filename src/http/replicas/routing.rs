@@ -110,6 +110,7 @@ fn routing_scope(request: &Parts, body: &Bytes) -> RoutingScope {
         // The period report is local because it collects its parts from all shards.
         ([] | ["me" | "audit" | "replicas" | "runbooks" | "playbooks"], _)
         | (["report" | "history"], None) => RoutingScope::Local,
+        (["pending"], _) if is_page => RoutingScope::Local,
         (["stream" | "events"], _) => RoutingScope::Stream,
         (["clusters" | "doctor", name, ..], _) => RoutingScope::Cluster((*name).to_owned()),
         ([kind @ ("alerts" | "incidents" | "runs" | "losses" | "why"), id, ..], _) => {

@@ -25,6 +25,8 @@ const FILES: &[(&str, &str, &str)] = &[
     ("login.js", JS_CONTENT_TYPE, include_str!("assets/login.js")),
     ("patch.js", JS_CONTENT_TYPE, include_str!("assets/patch.js")),
     ("style.css", CSS_CONTENT_TYPE, include_str!("assets/style.css")),
+    ("times.js", JS_CONTENT_TYPE, include_str!("assets/times.js")),
+    ("title.js", JS_CONTENT_TYPE, include_str!("assets/title.js")),
 ];
 
 pub(super) async fn serve_asset(Path(name): Path<String>) -> Response {

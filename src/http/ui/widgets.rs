@@ -115,6 +115,16 @@ pub(super) fn relative_time(at: Time, now: Time) -> Markup {
     html! { time datetime=(exact) title=(exact) { (age / size) (unit) " ago" } }
 }
 
+/// The time until an approval request expires. `assets/times.js` keeps it current.
+pub(super) fn countdown(until: Time, now: Time) -> Markup {
+    let remaining = until.since(now);
+    html! {
+        span.countdown role="timer" data-remaining-ms=(remaining.as_millis()) {
+            "Expires in " (format_seconds(remaining.as_secs()))
+        }
+    }
+}
+
 pub(super) fn format_seconds(count: u64) -> String {
     text::duration(Duration::from_secs(count))
 }

@@ -75,6 +75,7 @@ fn assert_shows_whole_fleet(replica: &LabQuorate) {
             200
         );
     }
+    assert_eq!(get_with_token(replica, "/ui/pending").json()["complete"], true);
     for path in ["/ui", "/ui/alerts", "/ui/doctor", "/ui/history"] {
         let html = get_with_token(replica, path).text;
         assert!(

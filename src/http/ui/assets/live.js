@@ -2,6 +2,8 @@
 
 import { parseHtml } from "./api.js";
 import { patch } from "./patch.js";
+import { prepareTimes } from "./times.js";
+import { setTitle } from "./title.js";
 
 const TICK_MS = 1000;
 const POLL_MS = 5000;
@@ -32,8 +34,9 @@ export async function refresh() {
     if (response.type === "opaqueredirect" || response.status === 401) {
       report("Your session has ended.");
     } else if (next) {
+      prepareTimes(page);
       patch(live, next);
-      document.title = page.title;
+      setTitle(page.title);
       updatedAt = Date.now();
       report("");
     } else {

@@ -10,7 +10,10 @@ use crate::{
     auth::identity::CallerIdentity,
     ui::{
         commands::{controls_for_role, reason_field},
-        widgets::{definition_entry, format_seconds, paragraphs, text_with_code_spans, timestamp},
+        widgets::{
+            countdown, definition_entry, format_seconds, paragraphs, text_with_code_spans,
+            timestamp,
+        },
     },
     views::{ApprovalRequestView, RunView},
 };
@@ -40,7 +43,7 @@ impl ApprovalCard<'_> {
                 @if identity.caller.role >= Role::Operator { (self.render_form(identity.caller.role >= self.role)) }
                 (controls_for_role(identity, self.role, "approve", ""))
                 @if self.destroys_data { small { "Afterwards, restart the clients that cache etcd data, such as API servers. The loss record has the details." } }
-                small { "A denial stops the run. Without an answer, it is rolled back at " (timestamp(ask.until)) "." }
+                small { (countdown(ask.until, self.now)) ". A denial stops the run. Without an answer, it is rolled back at " (timestamp(ask.until)) "." }
                 (self.render_evidence())
             }
         }

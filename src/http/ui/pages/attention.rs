@@ -10,7 +10,7 @@ use super::{
     shards::RenderedRows,
 };
 use crate::{
-    ui::widgets::{card, relative_time, render_labels, text_with_code_spans},
+    ui::widgets::{card, countdown, relative_time, render_labels, text_with_code_spans},
     views::{OutageIncidentView, OutageView, QueueEntryView, problem, queue::run_subject},
 };
 use quorate_domain::{
@@ -256,7 +256,10 @@ fn task_row(cell: &Cell, (task, outage): &TaskEntry<'_>, now: Time) -> Markup {
             div {
                 strong { (title) " in " (cell.name()) }
                 @if let Some(since) = since { " " span.muted { (relative_time(since, now)) } }
-                @if let OperatorTask::Run(run) = task { " " (render_labels(&run_subject(cell, run))) }
+                @if let OperatorTask::Run(run) = task {
+                    @if let Some((_, ask)) = run.ask.as_ref().filter(|_| run.is_awaiting_approval()) { " " (countdown(ask.until, now)) }
+                    " " (render_labels(&run_subject(cell, run)))
+                }
                 p { (text_with_code_spans(&sentence(&detail))) }
                 @if let Some(outage) = outage { (outages::incident_list(outage)) }
             }

@@ -20,6 +20,7 @@ mod losses;
 mod members;
 mod nodes;
 mod outages;
+mod pending;
 mod progress;
 mod queue;
 mod records;
@@ -71,6 +72,7 @@ pub(super) fn router() -> Router<Arc<ApiState>> {
         .route("/ui/history", get(history::page))
         .route("/ui/doctor", get(doctor::page))
         .route("/ui/audit", get(audit::page))
+        .route("/ui/pending", get(pending::count))
         .route("/ui/runbooks", get(runbooks::page))
 }
 

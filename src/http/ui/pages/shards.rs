@@ -11,7 +11,7 @@ use futures::future::join;
 use maud::{Markup, PreEscaped, html};
 use serde::{Deserialize, Serialize};
 
-use super::{ListFilters, ROWS_MAX, alerts, doctor, fleet, losses, records};
+use super::{ListFilters, ROWS_MAX, alerts, doctor, fleet, losses, pending, records};
 use crate::{
     ApiState, error::Refusal, replicas::require_peer, server::request_limits::RequestClass,
     ui::widgets::percent_encode,
@@ -32,6 +32,7 @@ pub(super) enum ShardedList {
     Alerts,
     Losses,
     Doctor,
+    Pending,
 }
 
 /// Rendered rows, each with its sort key.
@@ -159,6 +160,7 @@ async fn serve_shard_part(
         ShardedList::Alerts => alerts::shard_part(&api, filters).await,
         ShardedList::Losses => losses::shard_part(&api, filters).await,
         ShardedList::Doctor => doctor::shard_part(&api, filters).await,
+        ShardedList::Pending => pending::shard_part(&api).await,
     };
     part.map(Json)
 }
