@@ -3,6 +3,7 @@
 mod records;
 mod alert_details;
 mod pending;
+mod run_form;
 
 use std::time::Duration;
 

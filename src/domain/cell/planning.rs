@@ -30,6 +30,12 @@ impl Cell {
         Ok(plan)
     }
 
+    /// Whether the playbook can work on this cluster's platform.
+    #[doc(hidden)]
+    pub fn is_suitable(&self, playbook: &Playbook) -> bool {
+        why_unsuitable(playbook, self.inventory(), &self.setup.catalogue).is_none()
+    }
+
     fn escaping_for_playbook(
         &self,
         playbook: &Playbook,

@@ -84,7 +84,9 @@ pub(crate) async fn route(
         return Ok(ControlFlow::Continue(Request::from_parts(parts, body.into())));
     };
     let starts_run = class == RequestClass::Order && parts.uri.path() == "/api/v1/runs";
-    let probes_first = starts_run || matches!(class, RequestClass::Plan | RequestClass::Editor);
+    let previews_run = class == RequestClass::Page && query_params(&parts).contains_key("preview");
+    let probes_first =
+        starts_run || previews_run || matches!(class, RequestClass::Plan | RequestClass::Editor);
     let limit =
         if probes_first { FRESH_PROBE_TIMEOUT + RESPONSE_TIMEOUT } else { RESPONSE_TIMEOUT };
     let response =

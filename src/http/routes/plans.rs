@@ -35,16 +35,16 @@ pub const FRESH_PROBE_TIMEOUT: Duration = Duration::from_secs(75);
 #[serde(deny_unknown_fields)]
 pub(crate) struct PlanRequest {
     /// The playbook's name.
-    playbook: String,
+    pub(crate) playbook: String,
     /// The target cluster.
-    cluster: String,
+    pub(crate) cluster: String,
     /// Playbook parameters.
     #[schema(value_type = Object)]
     #[serde(default)]
-    params: BTreeMap<String, Json_>,
+    pub(crate) params: BTreeMap<String, Json_>,
     /// Also explain each step and guard.
     #[serde(default)]
-    explain: bool,
+    pub(crate) explain: bool,
 }
 
 /// A playbook to run.
@@ -120,6 +120,14 @@ pub(crate) async fn plan(
     _: Caller,
     AuditedJson(order): AuditedJson<PlanRequest>,
 ) -> Result<Json<PlanView>, Refusal> {
+    probe_and_preview(&api, order).await.map(Json)
+}
+
+/// Builds a plan for the API or the web UI.
+pub(crate) async fn probe_and_preview(
+    api: &ApiState,
+    order: PlanRequest,
+) -> Result<PlanView, Refusal> {
     let params = convert_params(&order.params)?;
     let cluster = ClusterName::from(order.cluster);
     // Probe first, so that the plan shows the current state. An unresponsive member takes the whole probe timeout.
@@ -130,5 +138,5 @@ pub(crate) async fn plan(
         let explanation = order.explain.then(|| PlanExplanation::new(state, &preview));
         Ok::<_, commands::CommandError>(PlanView { explanation, ..PlanView::new(state, &preview) })
     };
-    Ok(Json(api.read_state(preview).await??))
+    Ok(api.read_state(preview).await??)
 }

@@ -24,6 +24,7 @@ const FILES: &[(&str, &str, &str)] = &[
     ("live.js", JS_CONTENT_TYPE, include_str!("assets/live.js")),
     ("login.js", JS_CONTENT_TYPE, include_str!("assets/login.js")),
     ("patch.js", JS_CONTENT_TYPE, include_str!("assets/patch.js")),
+    ("run-form.js", JS_CONTENT_TYPE, include_str!("assets/run-form.js")),
     ("style.css", CSS_CONTENT_TYPE, include_str!("assets/style.css")),
     ("times.js", JS_CONTENT_TYPE, include_str!("assets/times.js")),
     ("title.js", JS_CONTENT_TYPE, include_str!("assets/title.js")),

@@ -76,6 +76,7 @@ fn assert_shows_whole_fleet(replica: &LabQuorate) {
         );
     }
     assert_eq!(get_with_token(replica, "/ui/pending").json()["complete"], true);
+    assert_eq!(get_with_token(replica, "/ui/clusters/alpha/run").code, 200);
     for path in ["/ui", "/ui/alerts", "/ui/doctor", "/ui/history"] {
         let html = get_with_token(replica, path).text;
         assert!(

@@ -56,6 +56,12 @@ fn commands_follow_roles_and_evidence() {
 }
 
 #[test]
+#[ignore = "tier: full"]
+fn playbook_starts_from_its_form() {
+    run_on_healthy_cluster("shift.mjs");
+}
+
+#[test]
 #[ignore = "tier: ci"]
 fn pages_are_safe_accessible_and_live() {
     run_on_healthy_cluster("pages.mjs");

@@ -16,13 +16,20 @@ function toast(message) {
 }
 
 /**
+ * A field with `data-json` holds JSON. Checkboxes with `data-list` and the same name form a list of the checked values.
  * @param {HTMLFormElement} form
  * @param {HTMLButtonElement} [button]
  */
 function bodyOf(form, button) {
   const fields = [...form.querySelectorAll("input"), ...(button ? [button] : [])];
   const filled = fields.filter((field) => field.name && field.value);
-  return Object.fromEntries(filled.map((field) => [field.name, field.type === "checkbox" ? field.matches(":checked") : field.value]));
+  /** @param {HTMLInputElement | HTMLButtonElement} field */
+  const valueOf = (field) => {
+    if ("json" in field.dataset) return JSON.parse(field.value);
+    if ("list" in field.dataset) return new FormData(form).getAll(field.name);
+    return field.type === "checkbox" ? field.matches(":checked") : field.value;
+  };
+  return Object.fromEntries(filled.map((field) => [field.name, valueOf(field)]));
 }
 
 /**
@@ -53,7 +60,9 @@ function withCheckboxLabels(form, message) {
 function showError(form, error) {
   const notice = Object.assign(document.createElement("p"), { className: "notice bad", role: "alert" });
   if (error instanceof Error && error.cause) {
-    notice.append(withCheckboxLabels(form, error.message), " ");
+    const hasOverrides = form.elements.namedItem("override") !== null;
+    const advice = hasOverrides ? 'select "$1" under "Override guards"' : "$&";
+    notice.append(withCheckboxLabels(form, error.message.replace(/add `--override (\w+)`/, advice)), " ");
     const login = Object.assign(document.createElement("a"), { href: loginUrl, textContent: "Log in again" });
     if (error.cause === 401) notice.append(login);
   } else {
@@ -70,12 +79,14 @@ function showError(form, error) {
  */
 async function submit(form, button) {
   if (!form.reportValidity() || form.ariaBusy) return;
-  const { command, check = "", success } = (button ?? form).dataset;
+  const { command, check = "", success, showsRun } = (button ?? form).dataset;
   form.ariaBusy = "true";
   form.querySelector("[role=alert]")?.remove();
   try {
     const answer = await (command ? post(command, bodyOf(form, button)) : request(check));
     form.reset();
+    // The reply starts with the ID of the new run.
+    if (showsRun !== undefined) return location.assign(`/ui/runs/${encodeURIComponent(answer.message.split(" ")[0])}`);
     form.closest("dialog")?.close();
     toast(success ?? withoutCliAdvice(answer.message));
     await refresh();

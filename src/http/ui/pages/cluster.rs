@@ -11,7 +11,7 @@ use super::{
     health_chart::{self, ChartWindow},
     members,
     nodes::render_details,
-    not_found, outages, queue, run,
+    not_found, outages, queue, run, run_form,
 };
 use crate::{
     ApiState,
@@ -68,7 +68,7 @@ fn render(
         header.title {
             nav.crumbs aria-label="Breadcrumbs" { a href="/ui" { "Fleet" } (view.name) }
             h1 { (view.name) } (ClusterCondition::of_cluster(state, cell))
-            div.actions { (commands::pause_controls(identity, cell, &view)) }
+            div.actions { (run_form::button(&view.name)) (commands::pause_controls(identity, cell, &view)) }
             p { (problem::describe_etcd(cell)) }
         }
         @if let Some(breaker) = &view.disruption.breaker {

@@ -25,6 +25,8 @@ mod progress;
 mod queue;
 mod records;
 mod run;
+mod run_form;
+mod run_preview;
 mod runbooks;
 pub(super) mod shards;
 mod short_names;
@@ -64,6 +66,7 @@ pub(super) fn router() -> Router<Arc<ApiState>> {
         .route("/ui/clusters/{name}", get(cluster::page))
         .route("/ui/incidents", get(records::incidents_page))
         .route("/ui/runs", get(records::runs_page))
+        .route("/ui/clusters/{name}/run", get(run_form::page))
         .route("/ui/incidents/{id}", get(incident::page))
         .route("/ui/runs/{id}", get(run::page))
         .route("/ui/losses", get(losses::list_page))
