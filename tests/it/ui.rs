@@ -1,8 +1,8 @@
 //! What the web UI renders on the server, and the commands that interrupt a run.
 
-mod records;
 mod alert_details;
 mod pending;
+mod records;
 mod run_form;
 
 use std::time::Duration;

@@ -21,5 +21,8 @@ pub(super) fn print_incident_report(
         ReportFormat::Markdown => OutputFormat::Table,
         ReportFormat::Json => OutputFormat::Json,
     };
-    print_if_changed(json, &OutputArgs { output }, out, |report: IncidentReportView| report.to_markdown()).map(drop)
+    print_if_changed(json, &OutputArgs { output }, out, |report: IncidentReportView| {
+        report.to_markdown()
+    })
+    .map(drop)
 }

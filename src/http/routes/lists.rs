@@ -293,7 +293,7 @@ pub(crate) async fn list_incidents(
         &[&["open", "closed"], INCIDENT_PHASES, INCIDENT_OUTCOMES],
     )?;
     let after = paging.parse_cursor(IncidentId::parse)?;
-    let since = paging.since(&api)?;
+    let since = paging.since(api)?;
     let page = move |state: &EngineState| {
         let take = |cell: &Cell, one: &Incident| {
             if since.is_some_and(|since| one.opened_at < since) {
@@ -356,7 +356,7 @@ pub(crate) async fn list_runs(api: &ApiState, asked: ListQueryResult) -> ListRes
         &[RUN_STATES, &["undone", "abandoned", "given up", QUEUED_STATE]],
     )?;
     let after = paging.parse_cursor(RunId::parse)?;
-    let since = paging.since(&api)?;
+    let since = paging.since(api)?;
     let page = move |state: &EngineState| {
         let take = |cell: &Cell, one: &Run| {
             if since.is_some_and(|since| one.started_at < since) {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use maud::{Markup, html};
 use serde_json::Value as Json;
 
-use super::{losses, non_empty};
+use super::{command_list::render_command_phases, losses, non_empty};
 use crate::{
     auth::identity::CallerIdentity,
     ui::{
@@ -46,7 +46,7 @@ pub(super) fn render(
                 li.neutral { (phase.title) }
             }
         }
-        @if !plan.commands.is_empty() { details { summary { "Commands" } pre { (plan.commands.join("\n")) } } }
+        @if !plan.command_phases.is_empty() { details { summary { "Commands" } (render_command_phases(&plan.command_phases)) } }
         (controls_for_role(identity, Role::Operator, "start a playbook", render_start_form(plan, params)))
     };
     card("Preview", body)
