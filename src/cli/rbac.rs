@@ -103,8 +103,8 @@ spec:
             ("apps", "deployments/scale", "get, patch"),
             ("''", "configmaps", "get, patch"),
         ] {
-            let rule = format!("[{group}]\n    resources: [{resource}]\n    verbs: [{verbs}]");
-            assert!(role.contains(&rule), "{role}");
+            let expected = format!("[{group}]\n    resources: [{resource}]\n    verbs: [{verbs}]");
+            assert!(role.contains(&expected), "{role}");
         }
         assert!(!role.contains('*') && !role.contains("[deployments]"), "{role}");
     }

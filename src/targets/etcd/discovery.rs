@@ -37,6 +37,9 @@ use quorate_domain::{
 /// How many more connections to an endpoint must reach the same member before it counts as that member's address.
 const CONFIRMING_CONNECTIONS: usize = 4;
 
+/// A URL that answered, with its member's status.
+type ListSource<'a> = (&'a str, &'a MemberStatus);
+
 /// Why the member list was not read.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum DiscoveryError {
@@ -114,9 +117,9 @@ impl<'a> Survey<'a> {
     }
 
     /// The URLs to read the member list from, and whether their members have a leader.
-    fn list_sources(&self) -> Result<(Vec<(&str, &MemberStatus)>, bool), DiscoveryError> {
+    fn list_sources(&self) -> Result<(Vec<ListSource<'_>>, bool), DiscoveryError> {
         let answers = self.answers.iter();
-        let mut sources: Vec<(&str, &MemberStatus)> = answers
+        let mut sources: Vec<ListSource<'_>> = answers
             .filter_map(|(url, answer)| Some((url.as_str(), answer.as_ref().ok()?)))
             .collect();
         if sources.is_empty() {

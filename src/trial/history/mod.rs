@@ -139,7 +139,7 @@ impl HistoryRequest {
         let (mut owned, mut unmatched) = (vec![FiringPeriods::new(); clusters.len()], Vec::new());
         for (labels, periods) in alerts {
             match index.owner_position(&labels) {
-                Some(owner) => drop(owned[owner].insert(labels, periods)),
+                Some(position) => drop(owned[position].insert(labels, periods)),
                 None => unmatched.push(labels),
             }
         }

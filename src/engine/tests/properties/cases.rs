@@ -230,19 +230,7 @@ impl PlaybookCase {
     ) -> RepairSimulation {
         let on_pods = self.playbook.ends_with("-statefulset") || self.playbook.ends_with("-pod");
         let setup = HarnessConfig { others, on_pods, ..HarnessConfig::new(self.mode) };
-        let target = if NODE_PLAYBOOKS.contains(&self.playbook) {
-            target.nodes(["n1", "n2", "n3"]).with_control_planes(["h-m1", "h-m2"])
-        } else {
-            target
-        };
-        let target = if self.playbook == RENEW_CERTIFICATES.playbook {
-            target.with_kubeadm_certificates(SimulatedCertificateState::Expiring)
-        } else {
-            target
-        };
-        let machines = self.failed_machines();
-        let target = machines.iter().fold(target, |target, (name, _)| target.with_power([*name]));
-        let bed = EngineHarness::start_with(target, setup).await;
+        let bed = EngineHarness::start_with(self.equip(target), setup).await;
         bed.advance_secs(30).await;
         if self.playbook.starts_with("etcd-restore-") {
             bed.target.back_up("m2");
@@ -251,7 +239,7 @@ impl PlaybookCase {
         for (member, state) in wrong {
             bed.target.set_member_state(member, *state);
         }
-        for (member, state) in machines {
+        for (member, state) in self.failed_machines() {
             bed.target.set_machine_state(member, *state);
         }
         if ["node-restart-kubelet", "node-replace"].contains(&self.playbook) {
@@ -297,6 +285,21 @@ impl PlaybookCase {
             parks: 0,
             mends: Vec::new(),
         }
+    }
+
+    /// Adds the nodes, certificates and power controllers that the playbook needs.
+    fn equip(self, target: FakeTarget) -> FakeTarget {
+        let target = if NODE_PLAYBOOKS.contains(&self.playbook) {
+            target.nodes(["n1", "n2", "n3"]).with_control_planes(["h-m1", "h-m2"])
+        } else {
+            target
+        };
+        let target = if self.playbook == RENEW_CERTIFICATES.playbook {
+            target.with_kubeadm_certificates(SimulatedCertificateState::Expiring)
+        } else {
+            target
+        };
+        self.failed_machines().iter().fold(target, |target, (name, _)| target.with_power([*name]))
     }
 
     /// The parameters for a manual run.

@@ -175,11 +175,11 @@ impl TimelineBuilder {
                 self.add(at, format!("quorate requested approval for {name}.{loss}"));
             }
             RunEvent::Approved { by, reason, .. } => {
-                self.add_decision(at, by, "approved", &name, reason)
+                self.add_decision(at, by, "approved", &name, reason);
             }
             RunEvent::Denied { by, reason } => self.add_decision(at, by, "denied", &name, reason),
             RunEvent::RunResumed { by, reason, .. } => {
-                self.add_decision(at, by, "resumed", &name, reason)
+                self.add_decision(at, by, "resumed", &name, reason);
             }
             RunEvent::UnwindStarted { stop: Some(stop), .. } => {
                 self.add_decision(at, &stop.by, "stopped", &name, &stop.reason);

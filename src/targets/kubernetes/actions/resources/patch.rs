@@ -185,7 +185,7 @@ impl<'c> PatchRequest<'c> {
                     return Ok(restoring_patch(&found.object, &patched));
                 }
                 Err(refusal) if refusal.code() == 409 => {
-                    found.object = found.server.get(&found.path).await?
+                    found.object = found.server.get(&found.path).await?;
                 }
                 Err(refusal) => return Err(abbreviate(refusal)),
             }

@@ -131,8 +131,8 @@ async fn discover(
         versions.map(|version| format!("/apis/{group}/{version}")).collect()
     };
     for base in bases {
-        let served = server.get(&base).await?;
-        if let Some(found) = array_items(&served["resources"]).find(|one| one["name"] == plural) {
+        let listing = server.get(&base).await?;
+        if let Some(found) = array_items(&listing["resources"]).find(|one| one["name"] == plural) {
             return Ok((base, found["namespaced"] == true));
         }
     }
