@@ -31,9 +31,10 @@ spec:
       record:
         note: >-
           ${steps.space.output.used / 1048576} MiB are in use, of which live keys take about
-          ${steps.keys.output.bytes / 1048576} MiB. Compaction keeps the last ${params.keep} revisions, or none if that
-          frees too little. A watcher that lags or reconnects from an older revision gets "required revision has been
-          compacted" and must list again, which Kubernetes does by itself. Watchers that are up to date are not affected.
+          ${steps.keys.output.bytes / 1048576} MiB. Compaction keeps the last ${params.keep} revisions. If over 80% of
+          the quota is then still in use, it discards all history. A watcher that lags or reconnects from an older
+          revision gets "required revision has been compacted" and must list again, which Kubernetes does by itself.
+          Watchers that are up to date are not affected.
     - name: ask
       approve: {show: [evidence, commands]}
 
