@@ -2,13 +2,13 @@
 
 use super::ReportFormat;
 use crate::cli::{
-    CliError,
-    ask::ensure_all_shards_listed,
-    client::BlockingApiClient,
-    out::{CliOutput, escape_control_chars},
+    CliError, ask::ensure_all_shards_listed, client::BlockingApiClient, out::CliOutput,
 };
 use quorate_domain::base::text;
-use quorate_http::views::period::{PeriodReport, ReportCell, ReportTable};
+use quorate_http::views::{
+    markdown::{escape, format_table},
+    period::{PeriodReport, ReportCell, ReportTable},
+};
 
 /// Prints the report. If shards are missing, it prints the rest and then fails.
 pub(super) fn print_period_report(
@@ -59,46 +59,12 @@ fn render_markdown(report: &PeriodReport) -> String {
 }
 
 fn render_table(section: &ReportTable) -> String {
-    let mut lines = vec![
-        format!("| {} |", section.headings.join(" | ")),
-        format!("|{}", "---|".repeat(section.headings.len())),
-    ];
-    for row in &section.rows {
+    let rows = section.rows.iter().map(|row| {
         let cells = row.iter().map(|cell| match cell {
-            ReportCell::Text(text) | ReportCell::Link { text, .. } => escape(text),
+            ReportCell::Text(text) | ReportCell::Link { text, .. } => text.clone(),
             ReportCell::Count(count) => count.to_string(),
         });
-        lines.push(format!("| {} |", cells.collect::<Vec<_>>().join(" | ")));
-    }
-    lines.join("\n")
-}
-
-/// Escapes text for use inside a line, so that it cannot end a table cell or become markup, HTML or a link.
-fn escape(untrusted: &str) -> String {
-    let chars: Vec<char> = escape_control_chars(untrusted).chars().collect();
-    let is_word = |index: Option<usize>| {
-        index.and_then(|index| chars.get(index)).is_some_and(char::is_ascii_alphanumeric)
-    };
-    let mut escaped = String::new();
-    for (index, &current) in chars.iter().enumerate() {
-        // An underscore inside a word, as in an ID, has no meaning in Markdown.
-        let is_emphasis =
-            current == '_' && !(is_word(index.checked_sub(1)) && is_word(Some(index + 1)));
-        if is_emphasis || r"\`*[]<>|&~$#@".contains(current) {
-            escaped.push('\\');
-        }
-        escaped.push(current);
-    }
-    escaped.replace("://", r"\://").replace("www.", r"www\.")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn labels_stay_text() {
-        assert_eq!(escape("inc_3f9a1c2e node=ip-10.0.0.1"), "inc_3f9a1c2e node=ip-10.0.0.1");
-        assert_eq!(escape("a|b\n<i>_c_ [d](http://e)"), r"a\|b\\n\<i\>\_c\_ \[d\](http\://e)");
-    }
+        cells.collect::<Vec<_>>()
+    });
+    format_table(&section.headings, rows)
 }

@@ -18,6 +18,8 @@ mod incident;
 pub mod incident_report;
 mod kept;
 mod loss;
+#[doc(hidden)]
+pub mod markdown;
 mod nodes;
 mod outage;
 #[doc(hidden)]
