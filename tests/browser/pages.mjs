@@ -3,9 +3,8 @@
 import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
 
-import { api, button, finish, inspect, lab, link, logIn, newPage, see, serverFile, step, url } from "./support.mjs";
+import { MARKUP, api, button, finish, inspect, lab, link, logIn, newPage, see, serverFile, step, url } from "./support.mjs";
 
-const MARKUP = `"><img src=x onerror=alert(1)>`;
 const page = await logIn(await newPage(), "approver");
 const fire = (...alerts) => api("/api/v2/alerts", alerts.map((labels) => ({ labels })));
 const firstColumn = () => page.locator("td:first-child").allInnerTexts();

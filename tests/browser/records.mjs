@@ -2,9 +2,8 @@
 
 import assert from "node:assert/strict";
 
-import { api, button, finish, inspect, lab, link, logIn, newPage, see, step } from "./support.mjs";
+import { MARKUP, api, button, finish, inspect, lab, link, logIn, newPage, see, step } from "./support.mjs";
 
-const MARKUP = `"><img src=x onerror=alert(1)>`;
 const page = await logIn(await newPage(), "viewer");
 const rows = page.locator("tbody tr");
 const query = () => Object.fromEntries(new URL(page.url()).searchParams);

@@ -2,10 +2,9 @@
 
 import assert from "node:assert/strict";
 
-import { api, assertEnterSendsNothing, button, finish, inspect, link, logIn, newPage, see, step } from "./support.mjs";
+import { MARKUP, api, assertEnterSendsNothing, button, finish, inspect, link, logIn, newPage, see, step } from "./support.mjs";
 
 const CLUSTER = "/ui/clusters/lab";
-const MARKUP = `"><img src=x onerror=alert(1)>`;
 // This zone has no daylight saving time.
 const OFFSET_MS = 5.5 * 3_600_000;
 const operator = await logIn(await newPage({ timezoneId: "Asia/Kolkata" }), "operator", CLUSTER);

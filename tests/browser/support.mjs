@@ -17,6 +17,8 @@ const WAIT_MS = 60_000;
 const SCRIPT_MS = 600_000;
 export const DESKTOP = { width: 1280, height: 800 };
 export const PHONE = { width: 360, height: 800 };
+/** Text that would run a script if a page failed to escape it. */
+export const MARKUP = `"><img src=x onerror=alert(1)>`;
 export const url = QUORATE_URL;
 
 /** A path in the server's folder. */

@@ -62,6 +62,16 @@ pub fn sentence(text: &str) -> String {
     }
 }
 
+/// Makes the first letter uppercase, if it is ASCII.
+#[doc(hidden)]
+pub fn capitalize(text: &str) -> String {
+    let mut text = text.to_owned();
+    if let Some(first) = text.get_mut(..1) {
+        first.make_ascii_uppercase();
+    }
+    text
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -84,5 +94,6 @@ mod tests {
         assert_eq!([list(["a"]), list(["a", "b", "c"])], ["a", "a, b and c"]);
         assert_eq!([count(1, "voter"), count(0, "voter")], ["1 voter", "0 voters"]);
         assert_eq!(["done", "done.", ""].map(sentence), ["done.", "done.", ""]);
+        assert_eq!(["done", "état", ""].map(capitalize), ["Done", "état", ""]);
     }
 }

@@ -6,7 +6,10 @@
 use maud::{Markup, Render, html};
 
 use super::widgets::{card, link, percent_encode};
-use quorate_domain::{base::text, incident::reason::Reason};
+use quorate_domain::{
+    base::text::{self, capitalize},
+    incident::reason::Reason,
+};
 
 /// A message, with its commands replaced, other parts between backticks shown as code, and no reason code.
 pub(super) fn text_with_code_spans(text: &str) -> Markup {
@@ -88,14 +91,6 @@ fn render_span(before: &str, code: &str, needs_cli: bool) -> Markup {
     };
     let kept = &words[..words.len() - last.len()];
     html! { (kept) (verb) " " (control.render_name(false)) }
-}
-
-fn capitalize(words: &str) -> String {
-    let mut words = words.to_owned();
-    if let Some(first) = words.get_mut(..1) {
-        first.make_ascii_uppercase();
-    }
-    words
 }
 
 /// A command line of the CLI.

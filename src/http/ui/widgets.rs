@@ -52,11 +52,7 @@ pub(super) fn state_label(state: &str) -> String {
         "stopped_intact" => "stopped, data intact",
         other => other,
     };
-    let mut label = label.replace('_', " ");
-    if let Some(first) = label.get_mut(..1) {
-        first.make_ascii_uppercase();
-    }
-    label
+    text::capitalize(&label.replace('_', " "))
 }
 
 /// A titled section. Its id lets live updates find it again.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::extract::{Query, State, rejection::QueryRejection};
 use maud::{Markup, html};
 
-use super::{PageResult, charts, shards::missing_shards_notice};
+use super::{PERIODS, PageResult, charts, shards::missing_shards_notice};
 use crate::{
     ApiState,
     auth::identity::CallerIdentity,
@@ -16,14 +16,6 @@ use crate::{
     },
     views::period::{ReportCell, ReportTable},
 };
-
-/// The periods on offer. The address can name any other.
-const PERIODS: [(&str, &str); 4] = [
-    ("24h", "Last 24 hours"),
-    ("7d", "Last 7 days"),
-    ("30d", "Last 30 days"),
-    ("90d", "Last 90 days"),
-];
 
 pub(super) async fn page(
     State(api): State<Arc<ApiState>>,
@@ -60,7 +52,7 @@ fn filter_form(query: &PeriodQuery) -> Markup {
     html! {
         form.filters role="search" {
             select name="since" aria-label="Period" {
-                @for (value, name) in PERIODS { option value=(value) selected[value == since] { (name) } }
+                @for (value, name) in PERIODS { option value=(value) selected[value == since] { "Last " (name) } }
                 @if is_custom { option value=(since) selected { "Since " (since) } }
             }
             input type="search" name="cluster" value=[query.cluster()] aria-label="Cluster" placeholder="All clusters";

@@ -53,7 +53,8 @@ use quorate_domain::cell::Cell;
 const ROWS_MAX: usize = 50;
 
 /// The values of `since` that pages offer, with their names.
-const PERIODS: [(&str, &str); 3] = [("24h", "24 hours"), ("7d", "7 days"), ("30d", "30 days")];
+const PERIODS: [(&str, &str); 4] =
+    [("24h", "24 hours"), ("7d", "7 days"), ("30d", "30 days"), ("90d", "90 days")];
 
 /// The longest query string, in bytes.
 const QUERY_BYTES_MAX: usize = 1024;

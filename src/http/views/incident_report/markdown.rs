@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use super::{
     IncidentReportView,
-    summary::{capitalize, describe_loss, format_seconds},
+    summary::{describe_loss, format_seconds},
 };
 use crate::views::markdown::{MarkdownPage, escape};
-use quorate_domain::base::text::time;
+use quorate_domain::base::text::{capitalize, time};
 
 impl IncidentReportView {
     /// The report as a Markdown document. Sections without content are omitted.

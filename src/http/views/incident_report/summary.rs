@@ -9,7 +9,7 @@ use super::{confirmation, impact::ImpactView, timeline::OperatorDecisionView};
 use crate::views::{LossView, RunView};
 use quorate_domain::{
     base::{
-        text::{self, sentence},
+        text::{self, capitalize, sentence},
         time::Time,
     },
     incident::{Incident, IncidentOutcome},
@@ -180,12 +180,4 @@ pub(super) fn describe_outcome(outcome: IncidentOutcome) -> &'static str {
         }
         IncidentOutcome::Deleted => "Its node was deleted.",
     }
-}
-
-pub(super) fn capitalize(text: &str) -> String {
-    let mut text = text.to_owned();
-    if let Some(first) = text.get_mut(..1) {
-        first.make_ascii_uppercase();
-    }
-    text
 }

@@ -5,12 +5,12 @@ use utoipa::ToSchema;
 
 use super::{
     impact::ImpactView,
-    summary::{capitalize, describe_loss, describe_outcome, describe_run_outcome},
+    summary::{describe_loss, describe_outcome, describe_run_outcome},
 };
 use crate::views::{LossView, RunView, TimelineEntryView};
 use quorate_domain::{
     base::{
-        text::{self, sentence},
+        text::{self, capitalize, sentence},
         time::Time,
     },
     incident::{Incident, IncidentEvent, observation::SubjectCondition},
