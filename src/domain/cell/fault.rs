@@ -401,7 +401,9 @@ impl FaultDomain for NetworkFaultDomain {
         let counts = nodes.counts_by_verdict();
         let mut ill = [node::NodeVerdict::NotReady, node::NodeVerdict::Unreachable].into_iter();
         let verdict = ill.find(|one| counts.contains_key(one)).unwrap_or(node::NodeVerdict::Ready);
-        let counts = counts.iter().map(|(verdict, count)| format!("{count} {}", verdict.label()));
+        let counts = counts
+            .iter()
+            .map(|(verdict, count)| format!("{count} {}", verdict.label().replace('_', " ")));
         (verdict.label().into(), counts.collect::<Vec<_>>().join(", "))
     }
 }

@@ -6,6 +6,7 @@
 use maud::{Markup, Render, html};
 
 use super::widgets::{card, link, percent_encode};
+use crate::views::status::with_verdict_names;
 use quorate_domain::{
     base::text::{self, capitalize},
     incident::reason::Reason,
@@ -13,7 +14,7 @@ use quorate_domain::{
 
 /// A message, with its commands replaced, other parts between backticks shown as code, and no reason code.
 pub(super) fn text_with_code_spans(text: &str) -> Markup {
-    let text = without_reason_code(text);
+    let text = with_verdict_names(&without_reason_code(text));
     if text.matches('`').count() % 2 == 1 {
         return text.render();
     }
@@ -264,6 +265,7 @@ mod tests {
                 "Then select Resume on the run's page or Abandon on the run's page.",
             ),
             ("Waiting (grace): it lasts.", "Waiting: it lasts."),
+            ("The verdict is leaderless_alive: x.", "The verdict is “no leader”: x."),
             ("Failed (m1): it exited.", "Failed (m1): it exited."),
         ] {
             assert_eq!(visible_text(&text_with_code_spans(message)), shown);

@@ -3,6 +3,15 @@
 use super::{AlertView, DecisionView, IncidentView, QueueEntryView, RunView, StepView, WhyView};
 use quorate_domain::base::text::{self, sentence};
 
+const VERDICT_NAMES: [(&str, &str); 6] = [
+    ("lost", "quorum lost"),
+    ("leaderless_alive", "no leader"),
+    ("single", "single voter"),
+    ("not_ready", "not ready"),
+    ("not_confirmed", "not confirmed"),
+    ("not_configured", "not configured"),
+];
+
 /// The status of the last run, or else of the incident or alert.
 pub fn summary(view: &WhyView) -> String {
     let loss = view.losses.iter().find(|loss| loss.state == "possible");
@@ -74,15 +83,33 @@ pub fn cause_status(view: &WhyView) -> Option<String> {
 
 /// A decision with its reason code.
 pub fn decision_status(decision: &DecisionView) -> String {
-    let label = match decision.action.as_str() {
-        "run" => "Ready to repair",
-        "wait" => "Waiting",
-        "skip" => "Not repairing",
-        "ask" | "escalate" => "Operator needed",
-        other => other,
-    };
+    let label = decision_label(&decision.action).unwrap_or(decision.action.as_str());
     let reason = decision.reason.as_ref().map(|reason| format!(" ({reason})"));
     format!("{label}{}: {}", reason.unwrap_or_default(), sentence(&decision.text))
+}
+
+/// The words for a decision's action, or `None` if there is no such action.
+pub(crate) fn decision_label(action: &str) -> Option<&'static str> {
+    match action {
+        "run" => Some("Ready to repair"),
+        "wait" => Some("Waiting"),
+        "skip" => Some("Not repairing"),
+        "ask" | "escalate" => Some("Operator needed"),
+        _ => None,
+    }
+}
+
+/// The words for a verdict whose code does not explain itself.
+pub(crate) fn verdict_name(verdict: &str) -> Option<&'static str> {
+    VERDICT_NAMES.into_iter().find(|(code, _)| *code == verdict).map(|(_, name)| name)
+}
+
+/// Replaces the code in a decision's "verdict is …" with words. The journal keeps the code, because decisions are
+/// compared by their text.
+pub(crate) fn with_verdict_names(decision: &str) -> String {
+    VERDICT_NAMES.into_iter().fold(decision.to_owned(), |text, (code, name)| {
+        text.replace(&format!("verdict is {code}"), &format!("verdict is “{name}”"))
+    })
 }
 
 pub(crate) fn alert_status(alert: &AlertView, is_matched: bool) -> String {

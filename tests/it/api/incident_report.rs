@@ -94,6 +94,7 @@ async fn report_describes_approved_rebuild() {
     }
     let page = app.get(&format!("/ui/incidents/{id}")).await.text;
     assert!(page.contains("/report?format=markdown"), "{page}");
+    assert!(page.contains("The fault was repaired.") && !page.contains("(grace)"), "{page}");
     assert_eq!(app.get(&format!("{path}?format=pdf")).await.code, 400);
     app.stop().await;
 }

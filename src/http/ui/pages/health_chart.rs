@@ -8,6 +8,7 @@ use super::{PERIODS, invalid_param_error, non_empty};
 use crate::{
     error::Refusal,
     ui::widgets::{card, format_seconds, state_label, table, timestamp},
+    views::status::verdict_name,
 };
 use quorate_domain::{
     base::time::{Time, parse_duration},
@@ -153,11 +154,7 @@ fn failure_list(periods: &[UnhealthyPeriod], now: Time) -> Markup {
             ClusterComponent::Node(node) => node.as_str(),
             other => bar_name(other),
         };
-        let label = match period.verdict.as_str() {
-            "lost" => "Quorum lost".to_owned(),
-            "leaderless_alive" => "No leader".to_owned(),
-            other => state_label(other),
-        };
+        let label = state_label(verdict_name(&period.verdict).unwrap_or(period.verdict.as_str()));
         [
             html! { span.wrap { (subject) } },
             html! { span.badge.(css_class(period)) { (label) } },

@@ -7,7 +7,7 @@ use maud::{Markup, html};
 
 use super::{
     PageResult, alerts, attention, diagnostics::render_diagnostics, load_explanation, members,
-    nodes, not_found, outages, run, runbooks,
+    nodes, not_found, outages, run, runbooks, timeline::timeline_card,
 };
 use crate::{
     ApiState,
@@ -17,8 +17,8 @@ use crate::{
         commands,
         layout::{NavSection, live_page},
         widgets::{
-            badge, breadcrumbs, card, definition_entry, format_seconds, link, render_labels,
-            render_next_steps, text_with_code_spans, timestamp,
+            badge, breadcrumbs, card, definition_entry, format_seconds, render_labels,
+            render_next_steps, text_with_code_spans,
         },
     },
     views::{IncidentView, WhySubject, WhyView, status},
@@ -63,7 +63,7 @@ pub(super) async fn page(
                 (render_grace_period(&cell, incident))
                 @if let Some(outage) = why.outage() { (outages::outage_card(outage)) }
                 @if !incident.diagnostics.is_empty() { (card("Diagnostics", render_diagnostics(&incident.diagnostics))) }
-                (render_timeline(&why, incident))
+                (timeline_card(&why, incident))
                 (run::runs_card(&why.runs, now))
                 (render_next_steps(&why.next))
                 @if is_open && is_about_etcd(&cell, incident) { (members::members_card(&identity, &cell, cluster)) }
@@ -109,48 +109,6 @@ fn render_grace_period(cell: &Cell, incident: &IncidentView) -> Markup {
         }
     };
     card("Grace period", body)
-}
-
-/// Merges the incident's own entries with the losses of its runs.
-fn render_timeline(why: &WhyView, incident: &IncidentView) -> Markup {
-    let mut entries = Vec::new();
-    for line in &incident.timeline {
-        let run = incident
-            .runs
-            .iter()
-            .find_map(|run| Some((run.id, line.text.strip_prefix(&run.id.short())?)));
-        entries.push(match run {
-            Some((id, rest)) => {
-                (line.at, "info", html! { p { (link("runs", id, id.short())) (rest) } })
-            }
-            None => (line.at, "neutral", render_timeline_entry(&line.text)),
-        });
-    }
-    for loss in why.losses.iter().filter(|loss| loss.state != "none") {
-        let text =
-            html! { p { (link("losses", loss.id, "Possible data loss")) ": " (loss.bounds.text) } };
-        entries.push((loss.at, "bad", text));
-        if let Some(ack) = &loss.acknowledged {
-            entries.push((
-                ack.at,
-                "ok",
-                html! { p { "Loss acknowledged by " (ack.by) ": " (ack.reason) } },
-            ));
-        }
-    }
-    entries.sort_by_key(|(at, ..)| *at);
-    let body = html! { ol.timeline { @for (at, tone, text) in entries { li.(tone) { (text) small { (timestamp(at)) } } } } };
-    card("Timeline", body)
-}
-
-/// Sets an entry's kind, such as "wait (grace)", apart from its explanation.
-fn render_timeline_entry(text: &str) -> Markup {
-    html! {
-        @match text.split_once(": ").filter(|(kind, _)| !kind.contains('{')) {
-            Some((kind, detail)) => { p.message { strong { (kind) } } p { (detail) } }
-            None => { p.message { (text) } }
-        }
-    }
 }
 
 fn response_card(why: &WhyView, incident: &IncidentView) -> Markup {

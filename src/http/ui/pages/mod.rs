@@ -30,6 +30,7 @@ mod run_preview;
 mod runbooks;
 pub(super) mod shards;
 mod short_names;
+mod timeline;
 
 use std::sync::Arc;
 

@@ -142,7 +142,7 @@ fn describe_run(run: &RunView) -> String {
 }
 
 /// Completes a sentence about a run, given the label of its outcome.
-pub(super) fn describe_run_outcome(outcome: &str) -> &'static str {
+pub(crate) fn describe_run_outcome(outcome: &str) -> &'static str {
     match outcome {
         "succeeded" => "succeeded",
         "undone" => "failed and was rolled back",
@@ -165,7 +165,7 @@ pub(super) fn describe_loss(loss: &LossView) -> String {
     format!("{known} {}", capitalize(&sentence(&bounds.text)))
 }
 
-pub(super) fn describe_outcome(outcome: IncidentOutcome) -> &'static str {
+pub(crate) fn describe_outcome(outcome: IncidentOutcome) -> &'static str {
     match outcome {
         IncidentOutcome::Recovered => "The fault was repaired.",
         IncidentOutcome::RecoveredByItself => {

@@ -7,7 +7,7 @@ use super::{
     impact::ImpactView,
     summary::{describe_loss, describe_outcome, describe_run_outcome},
 };
-use crate::views::{LossView, RunView, TimelineEntryView};
+use crate::views::{LossView, RunView, TimelineEntryView, status::with_verdict_names};
 use quorate_domain::{
     base::{
         text::{self, capitalize, sentence},
@@ -15,7 +15,11 @@ use quorate_domain::{
     },
     incident::{Incident, IncidentEvent, observation::SubjectCondition},
     journal::record::Record,
-    run::event::{Outcome, RunEvent, RunRecord},
+    run::{
+        event::{Outcome, RunEvent, RunRecord},
+        parking,
+        state::Parked,
+    },
 };
 
 /// A decision by an operator.
@@ -191,10 +195,9 @@ impl TimelineBuilder {
                 }
             }
             RunEvent::RunParked { why, .. } => {
-                self.add(
-                    at,
-                    format!("{name} was parked and needed an operator. Cause: {}", sentence(why)),
-                );
+                let parked = Parked { why: why.clone(), armed: Vec::new(), at };
+                let cause = sentence(parking::cause(&parked));
+                self.add(at, format!("{name} was parked and needed an operator. Cause: {cause}"));
             }
             RunEvent::RunFinished { outcome, failure } => {
                 let cause =
@@ -259,7 +262,7 @@ fn describe_incident_event(event: &IncidentEvent) -> Option<String> {
                 "skip" => "quorate started no repair",
                 _ => "quorate asked for an operator",
             };
-            format!("{decision}. Reason: {}", sentence(text))
+            format!("{decision}. Reason: {}", sentence(&with_verdict_names(text)))
         }
         IncidentEvent::IncidentLinked { cause: Some(cause) } => {
             format!("quorate identified {} as the cause.", cause.short())
