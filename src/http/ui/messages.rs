@@ -5,7 +5,10 @@
 
 use maud::{Markup, Render, html};
 
-use super::widgets::{card, link, percent_encode};
+use super::{
+    pages::run_form::filled_form_path,
+    widgets::{card, link, percent_encode},
+};
 use crate::views::status::with_verdict_names;
 use quorate_domain::{
     base::text::{self, capitalize},
@@ -139,13 +142,29 @@ impl CliCommand {
         self.options.iter().any(|(name, _)| name == option)
     }
 
-    /// What to enter in the form or dialog that replaces the command.
+    fn playbook(&self) -> Option<&str> {
+        self.word(1).filter(|_| matches!(self.word(0), Some("run" | "plan")))
+    }
+
+    /// The form that does the same, if the command names both a playbook and a cluster.
+    fn filled_form(&self) -> Option<FilledForm> {
+        let playbook = self.playbook()?;
+        let cluster = self.values("cluster").into_iter().find(|name| !is_placeholder(name))?;
+        let path = filled_form_path(cluster, playbook, &self.values("set"));
+        Some(FilledForm { playbook: playbook.to_owned(), path })
+    }
+
+    /// What is left to enter in the form or dialog that replaces the command.
     fn inputs(&self) -> Vec<String> {
-        let playbook = self.word(1).filter(|_| self.word(0) == Some("run"));
-        let mut inputs = Vec::from_iter(playbook.map(|name| format!("choose {name}")));
-        inputs.extend(
-            self.values("set").iter().map(|pair| format!("set {}", pair.replacen('=', " to ", 1))),
-        );
+        let mut inputs = Vec::new();
+        if self.filled_form().is_none() {
+            inputs.extend(self.playbook().map(|name| format!("choose {name}")));
+            for pair in self.values("set") {
+                inputs.push(format!("set {}", pair.replacen('=', " to ", 1)));
+            }
+        }
+        // The form offers overrides only with a preview.
+        inputs.extend(self.has("override").then(|| "select Preview".to_owned()));
         inputs.extend(
             self.values("override")
                 .iter()
@@ -165,6 +184,12 @@ fn is_placeholder(word: &str) -> bool {
     ["CLUSTER", "MEMBER", "NAME", "PLAYBOOK", "RUN", "LOSS"].contains(&word)
 }
 
+/// The form that runs a playbook, with its parameters filled in.
+struct FilledForm {
+    playbook: String,
+    path: String,
+}
+
 /// A page, or a button on it.
 struct Control {
     button: Option<String>,
@@ -172,6 +197,8 @@ struct Control {
     page: &'static str,
     /// The ID or name of the page's subject, if the command gives it.
     subject: Option<String>,
+    /// Takes the place of the button and its page.
+    form: Option<FilledForm>,
     inputs: Vec<String>,
 }
 
@@ -196,7 +223,7 @@ impl Control {
         };
         html! {
             @if let Some(button) = &self.button { strong { (button) } " on " }
-            (page)
+            @if let Some(form) = &self.form { a href=(form.path) { (article) " form for " (form.playbook) } } @else { (page) }
             @if !self.inputs.is_empty() { " (" (text::list(&self.inputs)) ")" }
         }
     }
@@ -235,10 +262,12 @@ fn ui_equivalent(line: &str) -> Option<Control> {
         "losses" => (None, "losses", None),
         _ => return None,
     };
+    let form = command.filled_form();
     Some(Control {
-        button: button.map(str::to_owned),
+        button: button.filter(|_| form.is_none()).map(str::to_owned),
         page,
         subject: subject.filter(|id| !is_placeholder(id)).map(str::to_owned),
+        form,
         inputs: command.inputs(),
     })
 }
@@ -273,14 +302,24 @@ mod tests {
     }
 
     #[test]
-    fn next_step_names_form_inputs() {
-        let line = "To retry: quorate run fix --cluster c1 --set member=m2 --override backoff --reason '…'";
+    fn next_step_links_filled_form() {
+        let line = "To retry: quorate run fix --cluster c1 --set 'note=a&b=c' --override backoff --reason '…'";
         let step = render_step(line);
         assert_eq!(
             visible_text(&step),
-            "To retry: select Run a playbook on the cluster's page (choose fix, set member to m2 and tick \
-             “backoff” under “Override guards”)."
+            "To retry: open the form for fix (select Preview and tick “backoff” under “Override guards”)."
         );
+        let href = "href=\"/ui/clusters/c1/run?playbook=fix&amp;param.note=a%26b%3Dc\"";
+        assert!(step.0.contains(href), "{}", step.0);
+    }
+
+    #[test]
+    fn incomplete_command_names_form_inputs() {
+        assert_eq!(
+            visible_text(&render_step("To retry: quorate run fix --cluster CLUSTER --set member=m2")),
+            "To retry: select Run a playbook on the cluster's page (choose fix and set member to m2)."
+        );
+        let step = render_step("To retry: quorate run PLAYBOOK --cluster c1");
         assert!(step.0.contains("href=\"/ui/clusters/c1\""), "{}", step.0);
     }
 

@@ -25,7 +25,7 @@ mod progress;
 mod queue;
 mod records;
 mod run;
-mod run_form;
+pub(super) mod run_form;
 mod run_preview;
 mod runbooks;
 pub(super) mod shards;

@@ -46,11 +46,22 @@ type FormQuery = BTreeMap<String, String>;
 
 /// The link to this page.
 pub(super) fn button(cluster: &ClusterName) -> Markup {
-    html! { a.button href=(form_path(cluster)) { (TITLE) } }
+    html! { a.button href=(form_path(cluster.as_str())) { (TITLE) } }
 }
 
-fn form_path(cluster: &ClusterName) -> String {
-    format!("/ui/clusters/{}/run", percent_encode(cluster.as_str()))
+fn form_path(cluster: &str) -> String {
+    format!("/ui/clusters/{}/run", percent_encode(cluster))
+}
+
+/// The address of a playbook's form. `settings` fill it in, and have the form `NAME=VALUE`.
+pub(crate) fn filled_form_path(cluster: &str, playbook: &str, settings: &[&str]) -> String {
+    let params = settings.iter().filter_map(|setting| setting.split_once('='));
+    let params = params.map(|(name, value)| {
+        format!("{PARAM_PREFIX}{}={}", percent_encode(name), percent_encode(value))
+    });
+    let query: Vec<_> =
+        [format!("playbook={}", percent_encode(playbook))].into_iter().chain(params).collect();
+    format!("{}?{}", form_path(cluster), query.join("&"))
 }
 
 pub(super) async fn page(
@@ -85,7 +96,7 @@ pub(super) async fn page(
     };
     let body = html! {
         header.title {
-            (breadcrumbs(cell.name(), html! { a href=(form_path(cell.name())) { (TITLE) } (chosen) }))
+            (breadcrumbs(cell.name(), html! { a href=(form_path(cell.name().as_str())) { (TITLE) } (chosen) }))
             h1 { (chosen) }
             p { (playbook.description) }
         }

@@ -10,7 +10,7 @@ use crate::{
     auth::identity::CallerIdentity,
     ui::{
         commands::{controls_for_role, reason_field},
-        widgets::{card, definition_entry, paragraphs, text_with_code_spans},
+        widgets::{card, definition_entry, text_with_code_spans},
     },
     views::PlanView,
 };
@@ -84,7 +84,10 @@ fn render_facts(plan: &PlanView, now: Time) -> Markup {
                 (definition_entry("Survivor", Some(plan.survivor.as_deref().unwrap_or("Not known yet"))))
                 (definition_entry("Data loss", Some(loss.as_deref().unwrap_or("Unknown until a survivor is chosen"))))
             }
-            (definition_entry("Other guards", paragraphs(&warnings)))
+            @if !warnings.is_empty() {
+                dt { "Other guards" }
+                dd { @for warning in &warnings { p { (text_with_code_spans(warning)) } } }
+            }
         }
     }
 }
