@@ -407,7 +407,7 @@ pub(crate) struct OutputArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct WatchArgs {
-    /// Keep polling, and print again whenever the output changes.
+    /// Keep polling, and print again whenever the output changes. `runs RUN` exits once the run has finished.
     #[arg(short, long)]
     pub(crate) watch: bool,
 }

@@ -19,7 +19,7 @@ use super::{
 };
 use quorate_http::views::{
     AlertView, ApprovalRequestView, ClusterView, CommandResultView, DoctorView, Page, PlanView,
-    WhySubject, WhyView,
+    RunView, WhySubject, WhyView,
 };
 
 /// The polling interval of `--watch`.
@@ -32,14 +32,17 @@ pub(super) fn run_client_subcommand(
     out: &mut CliOutput,
 ) -> Result<(), CliError> {
     let asker = BlockingApiClient::new(&ServerContext::from_args(server)?)?;
-    run_subcommand_once(verb, &asker, out)?;
+    let mut is_finished = poll_subcommand(verb, &asker, out)?;
     let mut trouble = String::new();
-    while is_watched(verb) && !out.is_closed() {
+    while is_watched(verb) && !is_finished && !out.is_closed() {
         thread::sleep(WATCH_EVERY);
         // Keep polling while the server is unreachable: it may be restarting.
-        let now = match run_subcommand_once(verb, &asker, out) {
+        let now = match poll_subcommand(verb, &asker, out) {
             Err(CliError::Unreachable(why)) => why,
-            other => other.map(|()| String::new())?,
+            other => {
+                is_finished = other?;
+                String::new()
+            }
         };
         if now != trouble && !now.is_empty() {
             print_error(&now);
@@ -47,6 +50,18 @@ pub(super) fn run_client_subcommand(
         trouble = now;
     }
     Ok(())
+}
+
+/// Runs a subcommand once. Returns whether it showed a finished run, which ends `--watch`.
+fn poll_subcommand(
+    verb: &CliSubcommand,
+    asker: &BlockingApiClient,
+    out: &mut CliOutput,
+) -> Result<bool, CliError> {
+    match verb {
+        CliSubcommand::Runs { one, full, clean: false, .. } => print_runs(asker, one, *full, out),
+        _ => run_subcommand_once(verb, asker, out).map(|()| false),
+    }
 }
 
 fn is_watched(verb: &CliSubcommand) -> bool {
@@ -87,7 +102,7 @@ fn run_subcommand_once(
             reason,
             ..
         } => clean_run(asker, run, reason.as_deref(), out),
-        CliSubcommand::Runs { one, full, .. } => print_runs(asker, one, *full, out),
+        CliSubcommand::Runs { one, full, .. } => print_runs(asker, one, *full, out).map(drop),
         CliSubcommand::Losses(one) => print_losses(asker, one, out),
         CliSubcommand::Why { id, shown, full, .. } => run_why(asker, id, shown, *full, out),
         CliSubcommand::Report(args) => super::report::print_report(asker, args, out),
@@ -166,15 +181,21 @@ fn print_incidents(
     )
 }
 
+/// Prints one run or the list. Returns whether it printed one run that has finished.
 fn print_runs(
     asker: &BlockingApiClient,
     one: &ListOrShowArgs,
     full: bool,
     out: &mut CliOutput,
-) -> Result<(), CliError> {
-    print_item_or_list(asker, "runs", one, out, lists::runs_table, |run| {
-        output::run::render_run(run, full)
-    })
+) -> Result<bool, CliError> {
+    let Some(id) = &one.id else {
+        print_list::<RunView>(asker, "runs", &one.page, &one.shown, out, lists::runs_table)?;
+        return Ok(false);
+    };
+    let json = asker.get(&["runs", &expand_id(asker, id)?], &[])?;
+    let is_finished = !json["finished_at"].is_null();
+    print_if_changed::<RunView>(json, &one.shown, out, |run| output::run::render_run(&run, full))?;
+    Ok(is_finished)
 }
 
 fn print_losses(

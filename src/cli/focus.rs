@@ -26,14 +26,17 @@ pub(super) fn most_urgent_id(
         (!one.quorum_lost, is_vague && has_node_repair, rank, one.grace_until.is_none(), position)
     });
     let last_repair = runs.iter().find(|run| !run.routine);
-    // An unfinished manual run comes first, because it belongs to no incident. One that changes only a node does not
-    // hide a lost quorum.
-    let manual = runs.iter().filter(|run| !run.routine && run.incident.is_none());
-    let manual = manual.filter(|run| run.finished_at.is_none()).map(|run| run.id);
+    // An unfinished manual run comes first, because it belongs to no incident. So does a scheduled run that awaits
+    // approval. Neither a scheduled run nor one that changes only a node hides a lost quorum.
     let is_quorum_lost = worst.is_some_and(|one| one.quorum_lost);
-    let manual = manual.min_by_key(|id| cluster.is_local_run(*id));
-    if let Some(id) = manual.filter(|id| !is_quorum_lost || !cluster.is_local_run(*id)) {
-        return Some(id.to_string());
+    let is_asking = |run: &RunView| run.state == "awaiting_approval";
+    let standalone = runs.iter().filter(|run| {
+        let is_minor = run.routine || cluster.is_local_run(run.id);
+        let is_open = if run.routine { is_asking(run) } else { run.finished_at.is_none() };
+        run.incident.is_none() && is_open && !(is_quorum_lost && is_minor)
+    });
+    if let Some(run) = standalone.min_by_key(|run| (!is_asking(run), cluster.is_local_run(run.id))) {
+        return Some(run.id.to_string());
     }
     let is_contradicted = |one: &IncidentView| {
         !one.quorum_lost && (reason(one) == Some(Reason::NotConfirmed) || one.awaits_evidence())
@@ -64,6 +67,27 @@ mod tests {
 
     fn id(prefix: &str, number: u8) -> String {
         format!("{prefix}_00000000-0000-0000-0000-{number:012}")
+    }
+
+    #[test]
+    fn scheduled_request_outranks_finished_run() {
+        let at = "2030-01-01T00:00:00Z";
+        let run = |number: u8, state: &str, finished_at: Option<&str>| -> RunView {
+            let run = json!({
+                "id": id("run", number), "cluster": "c", "playbook": "p", "state": state, "mode": "auto", "by": "",
+                "routine": finished_at.is_none(), "started_at": at, "updated_at": at, "finished_at": finished_at,
+            });
+            serde_json::from_value(run).unwrap()
+        };
+        let cluster = json!({
+            "name": "c", "labels": {}, "mode": "auto", "verdict": "healthy", "reason": "", "alive": 3, "voters": 3,
+            "incidents": [],
+        });
+        let cluster: ClusterView = serde_json::from_value(cluster).unwrap();
+        for (state, expected) in [("awaiting_approval", 2), ("running", 1)] {
+            let runs = [run(2, state, None), run(1, "succeeded", Some(at))];
+            assert_eq!(most_urgent_id(&cluster, &[], &runs, None), Some(id("run", expected)));
+        }
     }
 
     #[test]

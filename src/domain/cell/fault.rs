@@ -269,7 +269,7 @@ impl FaultDomain for NodeFaultDomain {
     }
 
     fn came_back(&self) -> &'static str {
-        "The node is ready again and needs no repair."
+        "The node is ready and needs no repair."
     }
 
     fn verdict(&self, cell: &Cell, subject: &Subject) -> (String, String) {
@@ -320,7 +320,7 @@ impl FaultDomain for ApiServerFaultDomain {
     }
 
     fn came_back(&self) -> &'static str {
-        "The API servers are up again and need no repair."
+        "The API servers are up and need no repair."
     }
 
     fn verdict(&self, cell: &Cell, _: &Subject) -> (String, String) {

@@ -171,13 +171,12 @@ fn check_cluster_state(facts: &Facts<'_>) -> Option<Decision> {
 fn check_confirmation(facts: &Facts<'_>) -> Option<Decision> {
     let grace = &facts.grace;
     if !grace.complete && (grace.is_first || grace.holds == Some(true)) {
-        let (verdict, until) = (text::sentence(&grace.verdict), text::time(grace.until));
+        // The text stays on display while the probes change, so it does not quote the verdict.
+        let until = text::time(grace.until);
         let text = if grace.holds == Some(true) {
-            format!("The verdict is {verdict} The grace period lasts until at least {until}.")
+            format!("The grace period lasts until at least {until}.")
         } else {
-            format!(
-                "The verdict is {verdict} The alert is new, so quorate keeps probing until at least {until}."
-            )
+            format!("The alert is new, so quorate keeps probing until at least {until}.")
         };
         return blocking_decision(DecisionAction::Wait(grace.until), Reason::Grace, text);
     }

@@ -22,7 +22,7 @@ pub fn summary(view: &WhyView) -> String {
         (Some(run), Some(loss)) => format!("{run} {loss}"),
         (Some(one), None) | (None, Some(one)) => one,
         (None, None) => match (&view.incident, view.alerts.first()) {
-            // The recorded decision quotes the verdict from when it was made, so describe the current verdict instead.
+            // The recorded decision does not say what the probes show now.
             (Some(incident), _) if incident.awaits_evidence() && verdict == Some("healthy") => {
                 "Waiting (grace): probes do not confirm the alert at present.".into()
             }
@@ -81,11 +81,15 @@ pub fn cause_status(view: &WhyView) -> Option<String> {
     Some(format!("This incident is a symptom of {}: {}", cause.short(), outage.problem))
 }
 
-/// A decision with its reason code.
+/// A decision with its reason code. One that quotes the probes also has its time, because they may have changed since.
 pub fn decision_status(decision: &DecisionView) -> String {
     let label = decision_label(&decision.action).unwrap_or(decision.action.as_str());
     let reason = decision.reason.as_ref().map(|reason| format!(" ({reason})"));
-    format!("{label}{}: {}", reason.unwrap_or_default(), sentence(&decision.text))
+    let quotes_probes = matches!(decision.reason.as_deref(), Some("not_confirmed" | "unknown"));
+    let as_of =
+        decision.at.filter(|_| quotes_probes).map(|at| format!("As of {}: ", text::time(at)));
+    let (reason, as_of) = (reason.unwrap_or_default(), as_of.unwrap_or_default());
+    format!("{label}{reason}: {as_of}{}", sentence(&decision.text))
 }
 
 /// The words for a decision's action, or `None` if there is no such action.
@@ -202,4 +206,22 @@ fn diagnosis_headline(run: &RunView) -> Option<&str> {
     let only_reads = run.steps.iter().all(|step| step.changed.is_none());
     let note = run.steps.iter().rev().find_map(StepView::note).filter(|_| only_reads);
     note?.lines().next()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::decision_status;
+
+    #[test]
+    fn quoted_probes_are_dated() {
+        for (reason, expected) in [
+            ("not_confirmed", "Not repairing (not_confirmed): As of 2030-01-01T00:00:00Z: Text."),
+            ("paused", "Not repairing (paused): Text."),
+        ] {
+            let decision = json!({"action": "skip", "reason": reason, "text": "Text.", "at": "2030-01-01T00:00:00Z"});
+            assert_eq!(decision_status(&serde_json::from_value(decision).unwrap()), expected);
+        }
+    }
 }

@@ -319,6 +319,20 @@ async fn context_token_stays_with_its_server() {
 }
 
 #[tokio::test]
+async fn watch_ends_with_the_run() {
+    let app = TestApp::start().await;
+    app.eventually("/api/v1/clusters/c1", |cluster| cluster["verdict"] == "healthy").await;
+    let started = app.cli(&["run", "etcd-backup", "--cluster", "c1", "--reason", "a test"]).await;
+    let args = ["runs", started.stdout.split(' ').next().unwrap(), "--watch"];
+    let watched = tokio::time::timeout(FILE_READ_TIMEOUT, app.cli(&args)).await.unwrap();
+    assert_eq!(watched.code, 0, "{watched:?}");
+    for part in ["Succeeded: etcd-backup", "The backup of m1 is ", "20 KiB"] {
+        assert!(watched.stdout.contains(part), "{watched:?}");
+    }
+    app.stop().await;
+}
+
+#[tokio::test]
 async fn watch_flag_prints_changes() {
     use tokio::io::{AsyncBufReadExt as _, BufReader};
     let app = TestApp::start().await;

@@ -31,6 +31,14 @@ fn follow_run_hint(run: RunId) -> String {
     format!("Follow it with `quorate runs {} --watch`.", run.short())
 }
 
+/// The refusal of an approval or a denial for a run that has no open request.
+fn no_request_error(run: &Run) -> OperatorCommandError {
+    let (id, status) = (run.id.short(), run.display_status());
+    let may_ask = run.approval.is_none() && ["planned", "running"].contains(&status);
+    let advice = if may_ask { " It may still request approval, so try again shortly." } else { "" };
+    conflict_error(run, format!("{id} is not waiting for approval: it is {status}.{advice}"))
+}
+
 impl CommandHandler<'_> {
     /// Executes or refuses a command. The reply is sent once the records are durable.
     pub(in crate::cell) fn handle_command(&mut self, ticket: Ticket, order: OperatorCommand) {
@@ -133,9 +141,7 @@ impl CommandHandler<'_> {
     fn deny(&mut self, run: RunId, said: Attribution) -> Result<String, OperatorCommandError> {
         let asked = self.find_run(run)?;
         if !asked.is_awaiting_approval() {
-            let text =
-                format!("{} is not waiting for approval: it is {}.", run.short(), asked.state());
-            return Err(conflict_error(asked, text));
+            return Err(no_request_error(asked));
         }
         let event = RunEvent::Denied { by: said.by, reason: said.reason };
         if asked.past_return.is_some() {
@@ -195,12 +201,7 @@ impl CommandHandler<'_> {
     ) -> Result<String, OperatorCommandError> {
         let found = self.find_run(run)?;
         let Some((_, ask)) = found.ask.as_ref().filter(|_| found.is_awaiting_approval()) else {
-            let text = format!(
-                "{} is not waiting for approval: it is {}.",
-                run.short(),
-                found.display_status()
-            );
-            return Err(conflict_error(found, text));
+            return Err(no_request_error(found));
         };
         if ask.until <= self.draft.now {
             let text = format!("The approval request expired at {}.", text::time(ask.until));

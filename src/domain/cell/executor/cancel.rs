@@ -140,6 +140,23 @@ impl RunExecutor<'_> {
         why.inspect(|why| self.cancel(run, why)).is_some()
     }
 
+    /// The cause of a cancellation when the subject is up and the response no longer confirms its fault. Most etcd
+    /// responses apply while there is a quorum, and can also stop applying because the cluster got worse.
+    fn why_repair_is_needless(&self, run: &Run) -> String {
+        let cell = &self.draft.cell;
+        let aim = cell.subject_of_run(run);
+        let had_quorum = aim.about == RepairComponent::Etcd
+            && aim.response.is_some_and(|response| !cell.repairs_quorum(response));
+        if !had_quorum {
+            return aim.fault_domain().came_back().to_owned();
+        }
+        let (verdict, reason) = aim.fault_domain().verdict(cell, &aim.subject);
+        format!(
+            "The conditions for this repair no longer held. The verdict was {verdict}: {}",
+            text::sentence(&reason)
+        )
+    }
+
     /// Cancels a run before its point of no return if two consecutive probes show that its subject has recovered, or
     /// that another response takes priority.
     ///
@@ -199,7 +216,7 @@ impl RunExecutor<'_> {
         });
         let why = match (is_open, gives_way, is_back) {
             (true, true, _) => Some(PREEMPTED_MESSAGE.to_owned()),
-            (true, false, true) => Some(domain.came_back().to_owned()),
+            (true, false, true) => Some(self.why_repair_is_needless(run)),
             _ if may_turn && self.is_upkeep_blocking_quorum_repair(run) => {
                 Some(PREEMPTED_MESSAGE.to_owned())
             }

@@ -34,6 +34,7 @@ async fn leader_is_defragmented_last() {
     assert_eq!(bed.wait_until_finished_or_parked(300).await.state(), "succeeded");
     assert_eq!(called_members(&bed, "etcd.defragment"), ["m2", "m3", "m1"]);
     assert_eq!(called_members(&bed, "etcd.compact"), [""; 0]);
+    assert_eq!(called_members(&bed, "etcd.disarm_alarm"), [""; 0]);
 }
 
 #[tokio::test(start_paused = true)]
@@ -45,6 +46,26 @@ async fn unknown_free_space_always_asks() {
     assert_eq!(bed.target.effects(), []);
     bed.approve(&run, None).await.unwrap();
     assert_eq!(bed.wait_until_finished_or_parked(300).await.state(), "succeeded");
+}
+
+#[tokio::test(start_paused = true)]
+async fn lost_voter_is_no_recovery() {
+    let bed = start_alerted(fragmented_cluster(), HarnessConfig::new(Mode::Propose)).await;
+    bed.wait_for_approval_request().await;
+    bed.target.set_member_state("m3", SimulatedMemberState::Stopped);
+    let message = failure_message(bed.wait_until_finished_or_parked(300).await);
+    assert!(message.starts_with("The conditions for this repair no longer held."), "{message}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn early_approval_says_to_retry() {
+    let slow = FaultBehavior::Late(Duration::from_secs(5));
+    let slow = Fault::new(FaultedRequestKind::Act, "etcd.key_usage", slow).from_nth_call(1);
+    let target = nearly_full(three_member_cluster(), QuotaFullCause::History).fault(slow);
+    let bed = EngineHarness::start_probed(target, HarnessConfig::new(Mode::Propose)).await;
+    start_manual_run_with(&bed, "etcd-compact", &[], &[]).await.unwrap();
+    let refusal = format!("{:?}", bed.approve(&bed.runs().await[0], None).await);
+    assert!(refusal.contains("try again shortly"), "{refusal}");
 }
 
 #[tokio::test(start_paused = true)]
