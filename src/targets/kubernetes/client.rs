@@ -34,11 +34,13 @@ use tower::{BoxError, Service, ServiceBuilder, ServiceExt as _};
 
 use super::{
     credentials::{self, Credential, KubeCredentialCache},
-    error_chain::format_error_chain,
     kubeconfig_error::KubeconfigError,
     proxy::{KubeProxySettings, ProxyError},
 };
-use crate::net::http::{RequestFailure, transport_error_cause};
+use crate::net::{
+    error_chain::format_error_chain,
+    http::{RequestFailure, transport_error_cause},
+};
 use quorate_domain::{
     base::{id::HostName, time::Time, tls::TlsErrorContext},
     etcd::probe::reading::{Reading, UnknownReadingCause},

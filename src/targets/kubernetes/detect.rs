@@ -8,7 +8,6 @@ use serde_json::Value as Json;
 
 use super::{
     access::KubeApiAccess,
-    error_chain::format_error_chain,
     objects::{self, KubeObjectClient, KubeRequestError},
 };
 use crate::detect::{
@@ -16,6 +15,7 @@ use crate::detect::{
     pod::{EtcdContainer, array_items},
     stateful_set,
 };
+use crate::net::error_chain::format_error_chain;
 use quorate_domain::{inventory::Kubernetes, rules::action::ErrorKind};
 
 const CONTROL_PLANE_NODES_PATH: &str =

@@ -21,7 +21,10 @@ use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio_rustls::TlsConnector;
 
 use super::{access::KubeApiAccess, client::classify_request_error};
-use crate::net::http::{self, RequestFailure};
+use crate::net::{
+    error_chain::format_error_chain,
+    http::{self, RequestFailure},
+};
 use quorate_domain::{base::text, etcd::probe::reading::UnknownReadingCause, inventory::Cluster};
 
 /// The response size limit. A metrics page takes a third of a megabyte.
@@ -129,7 +132,7 @@ impl ForwardedPodPort {
         };
         let (code, body) = asked.await.map_err(|error| {
             let detail =
-                http::ETCD_MEMBER_PEER.explain(&super::error_chain::format_error_chain(&error));
+                http::ETCD_MEMBER_PEER.explain(&format_error_chain(&error));
             let is_ours = http::find_source::<ForwardError>(&error).is_some();
             RequestFailure::new(
                 if is_ours {

@@ -4,7 +4,7 @@ use std::{io, sync::Arc};
 
 use kube::{client::AuthError, config};
 
-use super::error_chain::format_error_chain;
+use crate::net::error_chain::format_error_chain;
 
 /// Why a kubeconfig cannot be used. Sources are shared, because a failure is cached and returned to every caller.
 #[derive(Clone, Debug, thiserror::Error)]

@@ -17,7 +17,6 @@ mod client;
 mod credentials;
 pub(crate) mod detect;
 mod discovered;
-mod error_chain;
 mod events;
 mod follow;
 pub(crate) mod forward;

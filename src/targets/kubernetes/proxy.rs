@@ -9,7 +9,7 @@ use std::{error::Error, fmt, net::IpAddr};
 use hyper::Uri;
 use hyper_util::client::proxy::matcher::{Intercept, Matcher};
 
-use super::error_chain::format_error_chain;
+use crate::net::error_chain::format_error_chain;
 
 /// The proxy settings that apply to one kubeconfig.
 #[derive(Clone, Debug, Default)]

@@ -17,7 +17,10 @@ use reqwest::{
     redirect,
 };
 
-use super::tls_files::{self, CredentialError, TlsFiles};
+use super::{
+    error_chain::append_causes,
+    tls_files::{self, CredentialError, TlsFiles},
+};
 use quorate_domain::{
     base::{text, time::format_duration, tls::TlsErrorContext},
     etcd::probe::reading::UnknownReadingCause,
@@ -402,12 +405,7 @@ fn classify_request_error(error: &reqwest::Error) -> RequestFailure {
     } else {
         (Origin::Other, "no answer")
     };
-    let mut detail = start.to_owned();
-    let mut source = error.source();
-    while let Some(inner) = source {
-        detail = format!("{detail}: {inner}");
-        source = inner.source();
-    }
+    let detail = append_causes(start.to_owned(), error);
     let cause = if error.is_timeout() {
         UnknownReadingCause::Timeout
     } else {

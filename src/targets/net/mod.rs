@@ -3,6 +3,7 @@
 pub(crate) mod certificate;
 pub mod connection_runtime;
 pub(crate) mod dns;
+pub(crate) mod error_chain;
 pub mod expiry;
 pub mod http;
 pub(crate) mod peer;

@@ -20,6 +20,7 @@ use crate::{
     kubernetes::forward::{self, ForwardError},
     net::{
         dns,
+        error_chain::{append_causes, format_error_chain},
         http::{Origin, RequestFailure, find_source, find_tls_error},
         tls_files::CredentialError,
     },
@@ -91,23 +92,9 @@ impl From<etcd_client::Error> for EtcdCallError {
     fn from(error: etcd_client::Error) -> Self {
         let (code, detail) = match &error {
             etcd_client::Error::GRpcStatus(status) => {
-                let mut detail = status.message().to_owned();
-                let mut source = std::error::Error::source(status);
-                while let Some(inner) = source {
-                    detail = format!("{detail}: {inner}");
-                    source = inner.source();
-                }
-                (status.code() as i32, detail)
+                (status.code() as i32, append_causes(status.message().to_owned(), status))
             }
-            etcd_client::Error::TransportError(inner) => {
-                let mut detail = inner.to_string();
-                let mut source = std::error::Error::source(inner);
-                while let Some(inner) = source {
-                    detail = format!("{detail}: {inner}");
-                    source = inner.source();
-                }
-                (UNAVAILABLE, detail)
-            }
+            etcd_client::Error::TransportError(inner) => (UNAVAILABLE, format_error_chain(inner)),
             other => (UNKNOWN, other.to_string()),
         };
         let (cause, kind) = match find_tls_error(&error) {
@@ -117,9 +104,20 @@ impl From<etcd_client::Error> for EtcdCallError {
             }
             None => classify(code, &detail),
         };
+        // A connection that is forwarded through Kubernetes can also break without the member's doing.
+        if cause != UnknownReadingCause::Blind
+            && CUT_CONNECTION_MESSAGES.iter().any(|part| detail.contains(part))
+        {
+            let detail = "the member stopped answering: the connection was closed unexpectedly";
+            return Self::new(cause, kind, detail);
+        }
         Self::new(cause, kind, crate::net::http::ETCD_MEMBER_PEER.explain(&detail))
     }
 }
+
+/// Parts of the errors of rustls and h2 for a connection that ends during a call.
+const CUT_CONNECTION_MESSAGES: [&str; 2] =
+    ["without sending TLS close_notify", "closed because of a broken pipe"];
 
 /// Whether Kubernetes failed to forward the connection. The library's error does not expose its sources.
 fn is_forward_failure(error: &etcd_client::Error) -> bool {

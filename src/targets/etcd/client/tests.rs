@@ -142,8 +142,17 @@ async fn distinguishes_refusal_from_timeout() {
         let limit = Duration::from_millis(500);
         let mut api =
             EtcdConnection::connect(&etcd, &format!("http://{at}"), false, limit).await.unwrap();
-        assert_eq!(api.status().await.unwrap_err().cause, cause, "{at}");
+        let error = api.status().await.unwrap_err();
+        assert_eq!(error.cause, cause, "{at}");
+        assert!(error.detail.matches("tcp connect error").count() <= 1, "{error:?}");
     }
+}
+
+#[test]
+fn cut_connection_is_explained() {
+    let message = "transport error: peer closed connection without sending TLS close_notify: https://docs.rs/rustls";
+    let error = etcd_client::Error::GRpcStatus(tonic::Status::unknown(message));
+    assert!(EtcdCallError::from(error).detail.starts_with("the member stopped answering"));
 }
 
 /// A failed port forward must be classified as quorate's own lack of access, even after the gRPC client has wrapped the
