@@ -95,9 +95,20 @@ fn doctor_advice(cluster: &Cluster) -> String {
     format!("Run `quorate doctor {}` to see which repairs are available", cluster.name)
 }
 
+/// The warning for a cluster on which nothing can confirm that an unresponsive member is down.
+#[doc(hidden)]
+pub fn second_source_warning(cluster: &Cluster) -> Option<&'static str> {
+    let has_no_source =
+        cluster.has_etcd() && cluster.etcd.capabilities().is_empty() && cluster.prometheus.is_none();
+    has_no_source.then_some(
+        "Warning: `prometheus` is not set, so a member that stops answering stays `unknown`. A loss of quorum is then \
+         not confirmed, and no survivor's snapshot is saved automatically.",
+    )
+}
+
 /// Lists the playbooks of the etcd responses that can work on the cluster, and those that host access would add.
-/// Playbooks that repair by switching power are left out unless it is configured, and so are those that only take a
-/// backup. `None` for a cluster without etcd.
+/// Playbooks that repair by switching power are left out unless it is configured. A playbook that only takes a backup
+/// is listed if it needs no parameters and works on every platform. `None` for a cluster without etcd.
 pub fn describe_etcd_repairs(
     cluster: &Cluster,
     rules: &Rules,
@@ -107,19 +118,24 @@ pub fn describe_etcd_repairs(
         return None;
     }
     let responses = rules.responses.values().filter(|one| one.about == RepairComponent::Etcd);
-    let names: BTreeSet<_> =
+    let rungs: BTreeSet<_> =
         responses.flat_map(|one| &one.ladder).map(|rung| &rung.playbook).collect();
     let switches_power = |call: &ActionCall| {
         let role = catalogue.get(call.action.as_str()).and_then(|spec| spec.role);
         matches!(role, Some(Role::PowerOn))
     };
     let (mut available, mut with_hosts) = (Vec::new(), Vec::new());
-    for playbook in names.into_iter().filter_map(|name| rules.playbooks.get(name)) {
+    for playbook in rules.playbooks.values() {
         let is_about_power = playbook.destroys == DestructionLevel::Nothing
             && playbook.action_calls().into_iter().any(switches_power);
         let is_backup = playbook.destroys == DestructionLevel::Nothing
             && playbook.action_calls().iter().any(|call| call.traits.measures);
-        if is_backup || (is_about_power && !cluster.has_power()) {
+        let is_listed = if is_backup {
+            playbook.may_be_scheduled() && playbook.needed_capabilities(catalogue).is_empty()
+        } else {
+            rungs.contains(&playbook.name)
+        };
+        if !is_listed || (is_about_power && !cluster.has_power()) {
             continue;
         }
         if why_unsuitable(playbook, cluster, catalogue).is_none() {

@@ -5,7 +5,7 @@ use utoipa::ToSchema;
 
 use quorate_domain::{
     base::{id::ClusterName, time::Time},
-    cell::suitability::describe_etcd_repairs,
+    cell::suitability::{describe_etcd_repairs, second_source_warning},
     etcd::health::preflight::{Capability, Finding},
     inventory::Cluster,
     rules::{Rules, action::Catalogue},
@@ -41,11 +41,20 @@ pub struct PreflightCheckView {
 }
 
 impl PreflightCheckView {
-    /// The row that lists the etcd repairs that the cluster's platform allows. It never fails.
+    /// The rows that say which etcd repairs the cluster's platform allows, and what limits them. They never fail.
     #[doc(hidden)]
-    pub fn for_repairs(cluster: &Cluster, rules: &Rules, catalogue: &Catalogue) -> Option<Self> {
-        let text = describe_etcd_repairs(cluster, rules, catalogue)?;
-        Some(Self { what: "repairs".into(), of: cluster.name.to_string(), ok: true, text })
+    pub fn for_repairs(cluster: &Cluster, rules: &Rules, catalogue: &Catalogue) -> Vec<Self> {
+        let row = |what: &str, text: String| Self {
+            what: what.into(),
+            of: cluster.name.to_string(),
+            ok: true,
+            text,
+        };
+        let warning = second_source_warning(cluster)
+            .map(|text| row(Capability::Prometheus.label(), text.to_owned()));
+        let repairs =
+            describe_etcd_repairs(cluster, rules, catalogue).map(|text| row("repairs", text));
+        warning.into_iter().chain(repairs).collect()
     }
 }
 

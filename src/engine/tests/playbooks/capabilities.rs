@@ -3,7 +3,7 @@
 use super::manual_runs::start_manual_run_with;
 use crate::harness::{EngineHarness, HarnessConfig, shipped_rules, three_member_cluster};
 use quorate_domain::{
-    cell::suitability::describe_etcd_repairs,
+    cell::suitability::{describe_etcd_repairs, second_source_warning},
     inventory::{Mode, Service, StatefulSet, sample},
     rules,
 };
@@ -101,4 +101,20 @@ fn repairs_are_listed_by_platform() {
     let (available, added) = on_pods.split_once("Host access would add").unwrap();
     assert!(available.contains("etcd-rebuild-statefulset"), "{on_pods}");
     assert!(added.contains("etcd-rebuild-hosts"), "{on_pods}");
+}
+
+#[test]
+fn endpoints_list_backup_and_warn() {
+    let (loaded, _) = rules::load(&shipped_rules(), &catalogue());
+    let mut cluster = sample::cluster(["m1", "m2", "m3"]);
+    cluster.prometheus = None;
+    assert_eq!(second_source_warning(&cluster), None);
+
+    for member in &mut cluster.etcd.members {
+        member.service = Service::External;
+    }
+    assert!(second_source_warning(&cluster).unwrap().contains("`prometheus`"));
+    let listed = describe_etcd_repairs(&cluster, &loaded, &catalogue()).unwrap();
+    let (available, _) = listed.split_once("Host access would add").unwrap();
+    assert!(available.contains("etcd-backup") && !available.contains("etcd-drill"), "{listed}");
 }
