@@ -23,15 +23,15 @@ spec:
       expect:
         that: '!has(steps.space.output.quota) || steps.keys.output.bytes <= steps.space.output.quota / 100 * 75'
         message: >-
-          Live keys take ${steps.keys.output.bytes / 1048576} MiB of the ${steps.space.output.quota / 1048576} MiB
+          Live keys take ${format_bytes(steps.keys.output.bytes)} of the ${format_bytes(steps.space.output.quota)}
           quota, so compacting would not help and nothing was changed. The largest prefixes are
           ${steps.keys.output.largest}. Delete unneeded keys, or restart the members one at a time with a larger
           --quota-backend-bytes (at most 8 GiB).
     - name: watchers
       record:
         note: >-
-          ${steps.space.output.used / 1048576} MiB are in use, of which live keys take about
-          ${steps.keys.output.bytes / 1048576} MiB. Compaction keeps the last ${params.keep} revisions. If over 80% of
+          ${format_bytes(steps.space.output.used)} are in use, of which live keys take about
+          ${format_bytes(steps.keys.output.bytes)}. Compaction keeps the last ${params.keep} revisions. If over 80% of
           the quota is then still in use, it discards all history. A watcher that lags or reconnects from an older
           revision gets "required revision has been compacted" and must list again, which Kubernetes does by itself.
           Watchers that are up to date are not affected.

@@ -20,8 +20,8 @@ spec:
           - name: size
             record:
               note: >-
-                The database of ${m} takes ${etcd.members[m].size_bytes / 1048576} MiB, of which
-                ${etcd.members[m].used_bytes / 1048576} MiB are in use.
+                The database of ${m} takes ${format_bytes(etcd.members[m].size_bytes)}, of which
+                ${format_bytes(etcd.members[m].used_bytes)} are in use.
     - name: ask
       approve: {show: [evidence, commands]}
 

@@ -1,6 +1,6 @@
 # yaml-language-server: $schema=../schemas/playbook.schema.json
 # Saves a survivor's data as a backup when a cluster with only `etcd.endpoints` has lost quorum. It changes nothing in the
-# cluster. The run always ends as failed, because the cluster is still down and an operator must recover it.
+# cluster, so an operator must still recover it.
 apiVersion: quorate/v1
 kind: Playbook
 metadata:
@@ -8,7 +8,9 @@ metadata:
   description: Save a snapshot of a surviving etcd member for a manual recovery.
 spec:
   destroys: nothing
-  params: {member: {type: member, required: true}}
+  params:
+    member: {type: member, required: true}
+    fail: {type: bool, default: false}  # whether to fail after saving; a rung sets it, because success would count as a repair
   timeout: 2h
   steps:
     - name: save
@@ -19,11 +21,17 @@ spec:
       on_error: continue
       etcd.upload_backup: {member: "${params.member}"}
       retry: {attempts: 2, delay: 1s, on: [unavailable]}
+    - name: saved_at
+      record:
+        note: >-
+          The backup of ${params.member} is ${steps.save.output.path} on the quorate server
+          (revision ${steps.save.output.revision}, ${format_bytes(steps.save.output.backup_bytes)})${
+          has(steps.s3_upload.output) ? ", and was uploaded to " + steps.s3_upload.output.url :
+          has(cluster.etcd.bucket) ? ", but its upload failed" : ""}.
     - name: not_repaired
       expect:
-        that: 'false'
+        that: '!params.fail'
         message: >-
-          quorate cannot rebuild a cluster without access to its members, so follow your platform's recovery procedure. A
-          snapshot of ${params.member} at revision ${steps.save.output.revision} is on the quorate server at
-          ${steps.save.output.path}${has(steps.s3_upload.output) ? ", and in " + steps.s3_upload.output.url :
-          has(cluster.etcd.bucket) ? ", but its upload failed" : ""}.
+          A snapshot of ${params.member} at revision ${steps.save.output.revision} is saved on the quorate server as
+          ${steps.save.output.path}. etcd is still down. quorate cannot rebuild a cluster without access to its members,
+          so follow your platform's recovery procedure.

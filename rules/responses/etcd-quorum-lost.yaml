@@ -77,5 +77,5 @@ spec:
         serving: 'etcd.alive.filter(m, etcd.members[m].serving && has(etcd.members[m].revision))'
         best: 'serving.filter(m, serving.all(v, etcd.members[v].revision <= etcd.members[m].revision))'
       when: '!("read_data" in cluster.etcd.capabilities) && ledger.incident_attempts == 0 && size(best) > 0'
-      with: {member: "${best[0]}"}
+      with: {member: "${best[0]}", fail: true}
   approval: {role: approver, timeout: 15m}

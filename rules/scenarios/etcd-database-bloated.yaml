@@ -17,7 +17,7 @@ spec:
     - by: 6m
       run: succeeded
       steps: [ask, all_follow, live, disk, disk_enough, quiet, defragment, follows, move,
-              defragment_last, follows_again, disarm, writable]
+              defragment_last, follows_again, writable]
     - {at: 7m, state: {size(etcd.fragmented): 0}}
     - {by: 10m, incident: closed, outcome: recovered}
 ---
@@ -55,7 +55,7 @@ spec:
       run: succeeded
       steps: [space, keys, is_history, ask, spare, compact, kept, live, fits,
               disk, disk_enough, quiet, defragment, follows, move,
-              defragment_last, follows_again, disarm, writable]
+              defragment_last, follows_again, writable]
     - {at: 7m, state: {size(etcd.near_quota): 0}}
 ---
 apiVersion: quorate/v1

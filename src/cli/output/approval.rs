@@ -4,7 +4,7 @@
 
 use super::{TextPage, diagnostics::write_diagnostics, loss};
 use quorate_domain::run::event::ApprovalSummary;
-use quorate_http::views::{ApprovalRequestView, RunView};
+use quorate_http::views::{ApprovalRequestView, RunView, StepView};
 
 /// Writes the facts and warnings that an approver needs in order to decide.
 pub(super) fn write_approval_request(
@@ -20,7 +20,7 @@ pub(super) fn write_approval_request(
         page.field("Past denial", denial.describe());
     }
     match &ask.gist {
-        Some(gist) => write_request_summary(ask, gist, page),
+        Some(gist) => write_request_summary(run, ask, gist, page),
         None => page.optional_field("Survivor", ask.survivor.as_ref().map(ToString::to_string)),
     }
     match &ask.loss {
@@ -39,7 +39,18 @@ pub(super) fn write_approval_request(
     write_diagnostics(&ask.diagnostics, full, page);
 }
 
-fn write_request_summary(ask: &ApprovalRequestView, gist: &ApprovalSummary, page: &mut TextPage) {
+/// Whether the request already shows this line of a playbook's note.
+pub(super) fn shows_note(ask: Option<&ApprovalRequestView>, line: &str) -> bool {
+    let gist = ask.and_then(|ask| ask.gist.as_ref());
+    gist.is_some_and(|gist| gist.warnings.iter().flat_map(|one| one.lines()).any(|it| it == line))
+}
+
+fn write_request_summary(
+    run: &RunView,
+    ask: &ApprovalRequestView,
+    gist: &ApprovalSummary,
+    page: &mut TextPage,
+) {
     page.optional_field("Subject", gist.subject.as_ref());
     gist.alerts.iter().for_each(|alert| page.field("Alert", alert));
     gist.queries.iter().for_each(|query| page.field("Query", query));
@@ -55,6 +66,7 @@ fn write_request_summary(ask: &ApprovalRequestView, gist: &ApprovalSummary, page
         page.field("Survivor", line.join("; "));
     }
     for warning in warnings {
-        page.field("Warning", warning);
+        let is_note = run.steps.iter().filter_map(StepView::note).any(|note| note == warning);
+        page.field(if is_note { "Note" } else { "Warning" }, warning);
     }
 }

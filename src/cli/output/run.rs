@@ -15,7 +15,8 @@ pub(in crate::cli) fn render_run(view: &RunView, full: bool) -> String {
     let mut next = advice::for_run(view);
     next.extend(view.losses.iter().flat_map(advice::for_loss));
     let next: Vec<&str> = next.iter().map(String::as_str).collect();
-    let notes: Vec<&str> = advice::operator_notes(view).collect();
+    let mut notes: Vec<&str> = advice::operator_notes(view).collect();
+    notes.retain(|line| !approval::shows_note(open_approval_request(view), line));
     write_next_steps(&next, &advice::idle_run_message(view), &notes, full, &mut page);
     if let Some(ask) = open_approval_request(view) {
         approval::write_approval_request(view, ask, full, &mut page);

@@ -35,15 +35,11 @@ pub(in crate::cli) fn render_why(view: &WhyView, is_cluster: bool, full: bool) -
             &status::current_decision_status(incident).unwrap_or_default(),
         );
     }
-    let notes: Vec<&str> = view.runs.iter().flat_map(advice::operator_notes).collect();
-    let next = view.next.iter().map(String::as_str).filter(|line| !notes.contains(line));
-    write_next_steps(
-        &next.collect::<Vec<_>>(),
-        &advice::idle_message(view),
-        &notes,
-        full,
-        &mut page,
-    );
+    let mut notes: Vec<&str> = view.runs.iter().flat_map(advice::operator_notes).collect();
+    let next: Vec<&str> =
+        view.next.iter().map(String::as_str).filter(|line| !notes.contains(line)).collect();
+    notes.retain(|line| !approval::shows_note(request, line));
+    write_next_steps(&next, &advice::idle_message(view), &notes, full, &mut page);
     if let Some((run, ask)) = current.zip(request) {
         approval::write_approval_request(run, ask, full, &mut page);
     } else if let Some(incident) = &view.incident {

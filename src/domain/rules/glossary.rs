@@ -189,6 +189,7 @@ pub const FUNCTIONS: &[(&str, &str)] = &[
     ("exists", "`list.exists(x, condition)`: whether the condition holds for at least one item."),
     ("exists_one", "`list.exists_one(x, condition)`: whether the condition holds for exactly one item."),
     ("filter", "`list.filter(x, condition)`: the items for which the condition holds."),
+    ("format_bytes", "`format_bytes(1536)`: a number of bytes as text with a binary unit, such as `1.5 KiB`."),
     ("has", "`has(etcd.members[m].revision)`: whether a reading is known. Never unknown itself."),
     ("indexOf", "`string.indexOf(part)` or `string.indexOf(part, from)`: the position of the first occurrence, or -1."),
     ("int", "`int(x)`: converts a number or string to an integer."),

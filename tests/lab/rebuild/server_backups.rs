@@ -123,7 +123,8 @@ fn survivor_is_saved_without_leader() {
     assert!(incidents(&quorate, "etcd-quorum-lost")[0]["outcome"].is_null());
 
     let again = ["etcd-save-survivor", "--set", "member=m2", "--override", "backoff"];
-    let manual = run_until(&quorate, &again, "failed");
+    let manual = run_until(&quorate, &again, "succeeded");
     assert_ne!(manual["id"], run["id"]);
     assert_holds_revision(&backup_path(&quorate.path("backups"), &manual), revision);
+    assert!(incidents(&quorate, "etcd-quorum-lost")[0]["outcome"].is_null());
 }

@@ -25,7 +25,10 @@ use crate::{
     rules::{
         action::{ChangeScope, ErrorKind},
         expr::Value,
-        playbook::{model::DestructionLevel, params::ParamType},
+        playbook::{
+            model::{DestructionLevel, collect_action_calls},
+            params::ParamType,
+        },
         response::{RepairComponent, Response, Rung},
     },
     run::{
@@ -348,8 +351,11 @@ impl IncidentHandler<'_> {
         }
         if ended.incident.is_none() {
             // A manual run counts as an attempt of its response, so cooldown and backoff apply. One that failed before
-            // any change does not count, and nor does one of the response's diagnostics.
-            if outcome == Outcome::Undone && !ended.has_changed(ChangeScope::affects_cluster) {
+            // any change does not count, and nor does a backup or one of the response's diagnostics.
+            let is_backup =
+                collect_action_calls(&ended.plan.steps).iter().any(|call| call.traits.measures);
+            let is_exempt = outcome == Outcome::Undone || is_backup;
+            if is_exempt && !ended.has_changed(ChangeScope::affects_cluster) {
                 return;
             }
             let aim = self.draft.cell.subject_of_run(ended);

@@ -19,8 +19,18 @@ use crate::{
 };
 
 /// The functions, called as `name(…)`.
-const FUNCTIONS: [&str; 9] =
-    ["age", "double", "duration", "has", "int", "quantity_bytes", "quorum", "size", "string"];
+const FUNCTIONS: [&str; 10] = [
+    "age",
+    "double",
+    "duration",
+    "format_bytes",
+    "has",
+    "int",
+    "quantity_bytes",
+    "quorum",
+    "size",
+    "string",
+];
 /// The methods, called as `value.name(…)`.
 const METHODS: [&str; 20] = [
     "all",
@@ -88,6 +98,9 @@ impl Checker<'_> {
             ("size", [x]) => self.check_size(x),
             ("age", [x]) => {
                 self.check_simple_call(Function::Age, &[x], &[Type::Time], Type::Duration)
+            }
+            ("format_bytes", [x]) => {
+                self.check_simple_call(Function::FormatBytes, &[x], &[Type::Int], Type::Str)
             }
             ("quantity_bytes", [x]) => {
                 self.check_simple_call(Function::QuantityBytes, &[x], &[Type::Str], Type::Int)

@@ -11,6 +11,7 @@ use super::{
     tree::{ExprNode, Function},
     value::{compare_values, truncate},
 };
+use crate::base::text;
 
 impl Evaluator<'_, '_> {
     pub(super) fn eval_binary(
@@ -125,6 +126,7 @@ impl Evaluator<'_, '_> {
     ) -> Result<Value, EvalError> {
         match function {
             Function::Age => self.call_age(node, args),
+            Function::FormatBytes => call_format_bytes(node, args),
             Function::QuantityBytes => call_quantity_bytes(node, args),
             Function::Quorum => call_quorum(node, args),
             Function::Size => self.call_size(node, args),
@@ -268,6 +270,14 @@ fn eval_float_arithmetic(node: &ExprNode, op: Op, a: f64, b: f64) -> Result<Valu
             return Err(invalid_operands_error(node, op, &Value::Double(a), &Value::Double(b)));
         }
     }))
+}
+
+fn call_format_bytes(node: &ExprNode, args: &[Value]) -> Result<Value, EvalError> {
+    let [Value::Int(size)] = args else {
+        return Err(invalid_arguments_error(node, Function::FormatBytes, args));
+    };
+    let negative = || EvalError::error(&node.span, "a size cannot be negative");
+    u64::try_from(*size).ok().map(|size| Value::str(text::bytes(size))).ok_or_else(negative)
 }
 
 fn call_quantity_bytes(node: &ExprNode, args: &[Value]) -> Result<Value, EvalError> {

@@ -131,6 +131,7 @@ impl LoopKind {
 #[serde(rename_all = "snake_case")]
 pub(super) enum Function {
     Age,
+    FormatBytes,
     QuantityBytes,
     Quorum,
     Size,
@@ -150,6 +151,7 @@ impl Function {
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Age => "age",
+            Self::FormatBytes => "format_bytes",
             Self::QuantityBytes => "quantity_bytes",
             Self::Quorum => "quorum",
             Self::Size => "size",

@@ -28,6 +28,12 @@ steps:
             etcd.verify_snapshot: {member: "${m}", snapshot: "${steps.snapshot.output}"}
           - name: keep
             etcd.keep_backup: {member: "${m}", snapshot: "${steps.snapshot.output}"}
+          - name: kept_at
+            record:
+              note: >-
+                The backup of ${m} is ${steps.keep.output.path} on its
+                ${cluster.etcd.layout == "statefulset" ? "volume" : "host"}
+                (revision ${steps.snapshot.output.revision}, ${format_bytes(steps.keep.output.backup_bytes)}).
     # Without access to the data, one voter's snapshot is streamed to the server. Followers go first, to spare the leader.
     - name: to_server
       on_error: continue
@@ -42,6 +48,11 @@ steps:
           - name: save
             etcd.save_backup: {member: "${m}"}
             retry: {attempts: 2, delay: 1s, on: [unavailable, moved]}
+          - name: saved_at
+            record:
+              note: >-
+                The backup of ${m} is ${steps.save.output.path} on the quorate server
+                (revision ${steps.save.output.revision}, ${format_bytes(steps.save.output.backup_bytes)}).
     - name: any
       expect:
         that: 'size(steps.each.output) + size(steps.to_server.output) > 0'
@@ -75,6 +86,8 @@ steps:
           - name: s3_upload
             etcd.upload_backup: {member: "${m}"}
             retry: {attempts: 2, delay: 1s, on: [unavailable]}
+          - name: uploaded_to
+            record: {note: 'The backup of ${m} was uploaded to ${steps.s3_upload.output.url}.'}
           - name: s3_upload_warnings
             when: 'size(steps.s3_upload.output.warnings) > 0'
             record: {note: 'Warning: ${steps.s3_upload.output.warnings.join(" ")}'}

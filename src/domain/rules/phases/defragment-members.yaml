@@ -67,6 +67,7 @@ steps:
               poll: 1s
               message: "${m} does not follow the leader after its defragmentation. Check its log."
     - name: disarm
+      when: '!has(etcd.alarms) || "NOSPACE" in etcd.alarms'
       etcd.disarm_alarm: {alarm: NOSPACE}
     - name: writable
       etcd.try_write: {}

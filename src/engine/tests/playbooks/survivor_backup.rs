@@ -1,5 +1,6 @@
 //! The rung of `etcd-quorum-lost` that saves a survivor's data.
 
+use super::manual_runs::start_manual_run_with;
 use crate::harness::{EngineHarness, HarnessConfig, shipped_rules, three_member_cluster};
 use quorate_domain::{incident::IncidentOutcome, inventory::Mode, run::event::Outcome};
 use quorate_sim::SimulatedMemberState;
@@ -36,4 +37,20 @@ async fn saved_survivor_is_no_repair() {
     let is_closed = async |bed: &EngineHarness| bed.first_incident_outcome().await.is_some();
     bed.wait_until(3600, "the incident closes", is_closed).await;
     assert_eq!(bed.first_incident_outcome().await, Some(IncidentOutcome::RecoveredByItself));
+}
+
+#[tokio::test(start_paused = true)]
+async fn manual_save_succeeds_without_cooldown() {
+    let bed = start_with_only_saving_rung().await;
+    for _ in 0..2 {
+        start_manual_run_with(&bed, "etcd-save-survivor", &[("member", "m1")], &[]).await.unwrap();
+        bed.advance_secs(60).await;
+    }
+    let runs = bed.runs().await;
+    assert_eq!(runs.len(), 2);
+    for run in runs {
+        assert_eq!(run.state(), "succeeded");
+        let note = run.step("saved_at").and_then(|row| row.output()?["note"].as_str()).unwrap();
+        assert!(note.starts_with("The backup of m1 is ") && note.contains("20 KiB"), "{note}");
+    }
 }

@@ -302,8 +302,11 @@ impl Action for DisarmAlarm {
         Box::pin(disarm(on))
     }
 
-    fn equivalent_commands(&self, _on: ActionContext<'_>) -> Vec<String> {
-        vec!["etcdctl alarm disarm".into()]
+    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
+        // etcdctl disarms alarms of every kind, and a corrupt member must not accept writes again.
+        let is_meant = on.call.text("alarm") == Some(CORRUPT);
+        let guard = if is_meant { "" } else { "etcdctl alarm list | grep CORRUPT || " };
+        vec![format!("{guard}etcdctl alarm disarm")]
     }
 }
 

@@ -27,6 +27,9 @@ const NOT_MODELLED: &[(&str, &[&str])] = &[
     ("etcd-free-space", &["compact_all"]),
     ("etcd-compact", &["compact_all"]),
     ("etcd-make-writable", &["disarm_corrupt"]),
+    // These run only if the database fills its quota during the run.
+    ("etcd-compact", &["disarm"]),
+    ("etcd-defragment", &["disarm"]),
     // These run only if a member exits in the middle of a join.
     ("etcd-join-member", &["start_voter"]),
     ("etcd-join-pod", &["make_way"]),

@@ -45,6 +45,16 @@ fn quantities_convert_to_bytes() {
 }
 
 #[test]
+fn sizes_are_formatted() {
+    check_cases(&[
+        ("format_bytes(0) == '0 B'", "true"),
+        ("format_bytes(20480) == '20 KiB'", "true"),
+        ("format_bytes(1610612736) == '1.5 GiB'", "true"),
+        ("format_bytes(-1)", "! a size cannot be negative"),
+    ]);
+}
+
+#[test]
 fn unknown_takes_precedence_over_error() {
     check_cases(&[
         ("a.b == 1 || 1/0 == 1", "? a.b"),
