@@ -35,7 +35,8 @@ pub(super) fn most_urgent_id(
         let is_open = if run.routine { is_asking(run) } else { run.finished_at.is_none() };
         run.incident.is_none() && is_open && !(is_quorum_lost && is_minor)
     });
-    if let Some(run) = standalone.min_by_key(|run| (!is_asking(run), cluster.is_local_run(run.id))) {
+    if let Some(run) = standalone.min_by_key(|run| (!is_asking(run), cluster.is_local_run(run.id)))
+    {
         return Some(run.id.to_string());
     }
     let is_contradicted = |one: &IncidentView| {

@@ -98,8 +98,9 @@ fn doctor_advice(cluster: &Cluster) -> String {
 /// The warning for a cluster on which nothing can confirm that an unresponsive member is down.
 #[doc(hidden)]
 pub fn second_source_warning(cluster: &Cluster) -> Option<&'static str> {
-    let has_no_source =
-        cluster.has_etcd() && cluster.etcd.capabilities().is_empty() && cluster.prometheus.is_none();
+    let has_no_source = cluster.has_etcd()
+        && cluster.etcd.capabilities().is_empty()
+        && cluster.prometheus.is_none();
     has_no_source.then_some(
         "Warning: `prometheus` is not set, so a member that stops answering stays `unknown`. A loss of quorum is then \
          not confirmed, and no survivor's snapshot is saved automatically.",

@@ -316,7 +316,9 @@ mod tests {
     #[test]
     fn incomplete_command_names_form_inputs() {
         assert_eq!(
-            visible_text(&render_step("To retry: quorate run fix --cluster CLUSTER --set member=m2")),
+            visible_text(&render_step(
+                "To retry: quorate run fix --cluster CLUSTER --set member=m2"
+            )),
             "To retry: select Run a playbook on the cluster's page (choose fix and set member to m2)."
         );
         let step = render_step("To retry: quorate run PLAYBOOK --cluster c1");

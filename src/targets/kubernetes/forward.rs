@@ -131,8 +131,7 @@ impl ForwardedPodPort {
             get(stream, url).await.map_err(closed)
         };
         let (code, body) = asked.await.map_err(|error| {
-            let detail =
-                http::ETCD_MEMBER_PEER.explain(&format_error_chain(&error));
+            let detail = http::ETCD_MEMBER_PEER.explain(&format_error_chain(&error));
             let is_ours = http::find_source::<ForwardError>(&error).is_some();
             RequestFailure::new(
                 if is_ours {

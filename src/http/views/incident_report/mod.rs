@@ -11,11 +11,11 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use self::{impact::ImpactView, summary::IncidentSummaryView, timeline::OperatorDecisionView};
 pub(crate) use self::{
     sources::journal_positions,
     summary::{describe_outcome, describe_run_outcome},
 };
-use self::{impact::ImpactView, summary::IncidentSummaryView, timeline::OperatorDecisionView};
 use super::{IncidentDiagnosticView, LossView, RunView, TimelineEntryView, advice, labels_to_map};
 use quorate_domain::{
     base::{
