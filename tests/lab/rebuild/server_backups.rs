@@ -95,7 +95,8 @@ fn server_backup_restores_on_hosts() {
 fn survivor_is_saved_without_leader() {
     let etcd = LabEtcdBuilder::with_members(3).start();
     // Prometheus is the second source that a silent member needs to count as down.
-    let prometheus = LabPrometheus::builder().scrape_etcd(&etcd, CLUSTER).start();
+    let clients: Vec<_> = etcd.members().iter().map(|member| member.client.clone()).collect();
+    let prometheus = LabPrometheus::builder().scrape("etcd", &clients, Some(CLUSTER)).start();
     let setup = endpoints_setup(&etcd).prometheus(&prometheus);
     let quorate = setup.with_grace_period(SHORT_GRACE).start();
     let revision = etcd.put_many("m1", "k", 100);

@@ -93,7 +93,12 @@ impl RunExecutor<'_> {
             return;
         }
         let Some(run) = self.active_run().cloned() else { return };
-        let look = looked.evidence.clone().map(|evidence| {
+        let look = looked.evidence.clone().map(|mut evidence| {
+            if let Some((row, read)) =
+                self.draft.cell.sight.observed.as_ref().zip(evidence.voters.as_mut())
+            {
+                row.update_overtaken_read(read);
+            }
             let mut look = self.draft.observer().assess_evidence(evidence);
             let has_changed_members = run.has_changed(|changes| changes == ChangeScope::Membership);
             if has_changed_members {

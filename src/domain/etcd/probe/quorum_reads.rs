@@ -39,6 +39,16 @@ const RATE_SAMPLE_GAP_MAX: Duration = Duration::from_mins(1);
 const GIVEN_UP_MEMBERS_MAX: usize = 32;
 
 impl LastKnownState {
+    /// Raises the revision of a read that the stored read has overtaken.
+    ///
+    /// A run's probe can overlap the cell's, and finish later with an older read. Under a writing client its revision is
+    /// then lower, which would look like a cluster that has lost data. A read that began afterwards is left unchanged.
+    pub(crate) fn update_overtaken_read(&self, read: &mut QuorumRead) {
+        if read.began < self.at && read.cluster_id == self.voters.cluster_id {
+            read.revision = read.revision.max(self.voters.revision);
+        }
+    }
+
     /// Updates the stored state with a linearizable read and its member list.
     ///
     /// `known` comes from `Judgement::readings_to_retain`, and `recoveries` is the number of times that quorate has

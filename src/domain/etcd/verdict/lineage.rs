@@ -195,6 +195,18 @@ mod tests {
         case_with_leader(running_member(revision).with_wal_mark("new"), names)
     }
 
+    #[test]
+    fn only_overtaken_read_may_lag() {
+        for (head_start, is_trusted) in [(1, true), (0, false)] {
+            let mut case = case_with_leader(running_member(99).with_wal_mark("wal-m1"), &ALL_MEMBERS);
+            let (row, read) =
+                (case.observed.as_ref().unwrap(), case.evidence.voters.as_mut().unwrap());
+            read.began = row.at.before(std::time::Duration::from_millis(head_start));
+            row.update_overtaken_read(read);
+            assert_eq!(case.assess().voters_current, is_trusted, "{head_start}");
+        }
+    }
+
     /// Covers requirements E4, E7 (tests/README.md).
     #[test]
     fn recreated_cluster_is_not_trusted() {
