@@ -194,6 +194,19 @@ impl Correlation {
         ids.iter().filter_map(|id| self.alerts.get(id)).collect()
     }
 
+    /// Whether the subject's alert with these labels counts as firing in [`Self::signals`].
+    pub(crate) fn is_firing(
+        &self,
+        subject: &Subject,
+        response: &Response,
+        labels: &Labels,
+        now: Time,
+    ) -> bool {
+        let alerts = self.alerts_of(subject).into_iter().map(Arc::as_ref);
+        let same = alerts.filter(|alert| alert.labels == *labels);
+        Signal::new("", same, response.memory, response.stale_after, now).firing > 0
+    }
+
     /// When the most recent of a subject's firing alerts started firing, by quorate's clock.
     pub fn latest_firing_start(&self, subject: &Subject) -> Option<Time> {
         let firing = self.alerts_of(subject).into_iter().filter(|alert| alert.firing);

@@ -27,6 +27,11 @@ impl RunAlert {
         (!labels.is_empty()).then_some(Self { labels, annotations })
     }
 
+    /// The labels that identify the alert.
+    pub(crate) fn labels(&self) -> &Labels {
+        &self.labels
+    }
+
     /// The value of the variable `alert`.
     pub(crate) fn value(&self) -> Value {
         Value::map([

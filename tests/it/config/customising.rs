@@ -435,6 +435,8 @@ async fn plan_predicts_failing_step() {
     let spec = "{params: {unit: {type: string}}, steps: [\
         {name: optional, on_error: continue, expect: {that: 'false', message: Ignored.}}, \
         {name: fit, expect: {that: 'params.unit != \"sshd\"', message: 'Leave ${params.unit} alone.'}}, \
+        {name: maybe, when: 'has(alert)', notify: {text: '${alert.labels.unit}'}}, \
+        {name: tell, when: 'params.unit == \"alert\"', notify: {text: '${alert.labels.unit}'}}, \
         {name: show, host.run: {host: h1, argv: [/bin/sh, -c, 'echo ${params.unit}'], changes: nothing}}]}";
     let dir = config_dir_with_rules("propose", &rule_document("Playbook", "mine", spec));
     let cluster = FakeTarget::new(["m1", "m2", "m3"]).with_cluster_name("c1").revision(100);
@@ -444,6 +446,7 @@ async fn plan_predicts_failing_step() {
         ("unit=cron", "can run now", "To start it"),
         ("unit=sshd", "would fail", "Leave sshd alone."),
         ("unit=a;b", "would fail", "is not safe"),
+        ("unit=alert", "would fail", "The step tell would fail: it reads `alert`"),
     ] {
         let page = app.cli(&["plan", "mine", "--cluster", "c1", "--set", unit]).await.stdout;
         assert!(page.contains(verdict) && page.contains(detail), "{page}");

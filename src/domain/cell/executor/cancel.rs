@@ -18,8 +18,9 @@ use crate::{
     node::conditions::Remedy,
     rules::{
         action::{ChangeScope, ErrorKind, Failure},
-        playbook::model::DestructionLevel,
+        playbook::{model::DestructionLevel, reads::steps_read},
         response::RepairComponent,
+        vocabulary::ALERT_VARIABLE,
     },
     run::{
         event::{Outcome, RunEvent},
@@ -223,7 +224,8 @@ impl RunExecutor<'_> {
             _ if may_turn => self
                 .why_kubernetes_run_ends(run)
                 .or_else(|| self.why_request_must_yield(run))
-                .or_else(|| self.why_preempted(run)),
+                .or_else(|| self.why_preempted(run))
+                .or_else(|| self.why_alert_is_outdated(run)),
             _ => None,
         };
         let needless = &mut self.work.needless;
@@ -231,6 +233,30 @@ impl RunExecutor<'_> {
         if let Some(why) = why.filter(|_| *needless >= 2) {
             self.cancel(id, &why);
         }
+    }
+
+    /// Why a run that reads `alert` must not make its first change: that alert no longer fires, and another one keeps
+    /// the incident open. The run would otherwise act on the object of the wrong alert. If no alert fires, a new run
+    /// would get no better one, so the response's confirmation decides.
+    pub(super) fn why_alert_is_outdated(&self, run: &Run) -> Option<String> {
+        let (cell, now) = (&self.draft.cell, self.draft.now);
+        let labels = run.plan.alert.as_ref()?.labels();
+        if run.has_changed(ChangeScope::affects_cluster)
+            || !steps_read(&run.plan.steps, ALERT_VARIABLE)
+        {
+            return None;
+        }
+        let aim = cell.subject_of_run(run);
+        let response = aim.response?;
+        let signals = cell.signals.signals(&aim.subject, response, now);
+        let is_replaced = signals.iter().any(|signal| signal.firing > 0)
+            && !cell.signals.is_firing(&aim.subject, response, labels, now);
+        is_replaced.then(|| {
+            format!(
+                "The playbook reads the alert {labels}, which has resolved or is silenced. The next run uses an \
+                 alert that is firing."
+            )
+        })
     }
 
     /// Why the run must be cancelled in favour of a quorum repair. `None` for a run that is joining a member: it cannot

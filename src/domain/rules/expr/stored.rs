@@ -59,6 +59,14 @@ fn flatten(root: &ExprNode) -> Vec<FlatNode> {
     out
 }
 
+impl Expr {
+    /// Whether the expression mentions this variable. The variable of a loop such as `map` does not count.
+    pub(crate) fn reads_variable(&self, name: &str) -> bool {
+        let nodes = flatten(&self.0.root);
+        nodes.iter().any(|node| matches!(&node.2, FlatNodeKind::Root(root) if &**root == name))
+    }
+}
+
 fn push_flattened(node: &ExprNode, out: &mut Vec<FlatNode>) -> usize {
     let kind = match &node.kind {
         ExprNodeKind::Literal(value) => FlatNodeKind::Literal(value.clone()),

@@ -8,6 +8,7 @@ pub mod params;
 pub mod parse;
 #[doc(hidden)]
 pub mod phases;
+pub(crate) mod reads;
 mod reply_values;
 pub mod traits;
 #[doc(hidden)]

@@ -10,6 +10,7 @@ use crate::{
 use quorate_domain::{
     alert::{Incoming, labels::Labels},
     inventory::Mode,
+    run::state::Run,
 };
 
 fn rules_with_arguments(arguments: &str) -> String {
@@ -71,4 +72,47 @@ async fn own_variable_may_shadow_alert() {
     send_annotated_alert(&bed).await;
     let run = bed.wait_until_finished_or_parked(300).await;
     assert_eq!(run.step("clean").unwrap().args["argv"], json!(["/bin/clean", "false", "a"]));
+}
+
+/// `subject` omits the path, so both alerts belong to one incident.
+#[tokio::test(start_paused = true)]
+async fn run_never_acts_on_resolved_alert() {
+    for is_approved_at_once in [true, false] {
+        let rules = rules_with_arguments(r#""${alert.labels.path}""#)
+            .replace("instance, path]", "instance]")
+            .replace("${subject.path}", "any");
+        let bed = start(three_member_cluster(), Mode::Propose, &rules).await;
+        send_disk_alert(&bed, "/data", true).await;
+        bed.advance_secs(5).await;
+        send_disk_alert(&bed, "/logs", true).await;
+        let first = bed.wait_for_approval_request().await;
+        send_disk_alert(&bed, "/data", false).await;
+        if is_approved_at_once {
+            bed.approve(&first, None).await.unwrap();
+        }
+        assert_eq!(bed.wait_until_finished_or_parked(60).await.state(), "cancelled");
+        assert_eq!(bed.target.effect_count("host.run"), 0);
+
+        let is_asking =
+            async |bed: &EngineHarness| bed.runs().await.iter().any(Run::is_awaiting_approval);
+        bed.wait_until(300, "another run asks", is_asking).await;
+        bed.approve(&bed.runs().await[1], None).await.unwrap();
+        bed.advance_secs(30).await;
+        let runs = bed.runs().await;
+        assert_eq!(runs[1].step("clean").unwrap().args["argv"], json!(["/bin/clean", "/logs"]));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn unread_alert_may_resolve() {
+    let rules = rules_with_arguments(r#""${['a'].map(alert, alert).join()}""#)
+        .replace("instance, path]", "instance]")
+        .replace("${subject.path}", "any");
+    let bed = start(three_member_cluster(), Mode::Propose, &rules).await;
+    send_disk_alert(&bed, "/data", true).await;
+    let run = bed.wait_for_approval_request().await;
+    send_disk_alert(&bed, "/logs", true).await;
+    send_disk_alert(&bed, "/data", false).await;
+    bed.approve(&run, None).await.unwrap();
+    assert_eq!(bed.wait_until_finished_or_parked(60).await.state(), "succeeded");
 }

@@ -13,12 +13,13 @@ use crate::{
     cell::{Cell, variables::no_value_reason},
     rules::{
         bindings::Bindings,
-        expr::{Expr, Trace, Value},
+        expr::{EvalError, Expr, Trace, Value},
         playbook::{
             model::{Arg, OnError, Step, StepKind},
             params::Param,
+            reads::{defines, required_expressions},
         },
-        vocabulary::PROBE_VARIABLES,
+        vocabulary::{ALERT_VARIABLE, PROBE_VARIABLES},
     },
     run::{path::Path, plan::Plan},
 };
@@ -28,6 +29,9 @@ const VALUE_CHARS_MAX: usize = 100;
 
 /// The most loop items shown: enough for the members of any cluster. The loop's `in` condition shows the total.
 const LOOP_ITEMS_MAX: usize = 9;
+
+const NO_ALERT_MESSAGE: &str =
+    "it reads `alert`, which a manual run does not have. Use a parameter instead";
 
 /// The prediction for one step, or for one step of a loop iteration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,10 +84,11 @@ pub fn predict_steps(plan: &Plan, cell: &Cell, now: Time) -> Vec<StepPrediction>
 pub fn predict(plan: &Plan, cell: &Cell, now: Time) -> (Vec<StepPrediction>, Option<String>) {
     let mut bindings = predicted_bindings(plan, cell, now);
     bindings.values.insert("steps".into(), Value::map([] as [(&str, Value); 0]));
-    let scope = UnboundVariables::default();
+    let has_alert = plan.alert.is_some();
     let mut walk = DryRunWalker {
         bindings,
-        scope,
+        scope: UnboundVariables::new(has_alert),
+        has_alert,
         has_changed: false,
         has_waited: false,
         out: Vec::new(),
@@ -109,15 +114,20 @@ impl StepPrediction {
 }
 
 /// The variables without a value in one playbook or loop iteration.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 struct UnboundVariables {
-    /// The outputs of steps that are always skipped, which will never have a value.
+    /// The variables that will never have a value: the outputs of steps that are always skipped, and a missing alert.
     never: BTreeSet<String>,
     /// The parameters whose values the caller supplies only during the run.
     open: BTreeSet<String>,
 }
 
 impl UnboundVariables {
+    fn new(has_alert: bool) -> Self {
+        let never = (!has_alert).then(|| ALERT_VARIABLE.to_owned());
+        Self { never: never.into_iter().collect(), open: BTreeSet::new() }
+    }
+
     fn is_unknown_until_run(&self, path: &str) -> bool {
         match path.split('.').next().unwrap_or_default() {
             "params" => self.open.contains(path),
@@ -131,6 +141,8 @@ impl UnboundVariables {
 struct DryRunWalker {
     bindings: Bindings,
     scope: UnboundVariables,
+    /// Whether the run has an alert.
+    has_alert: bool,
     /// Whether a step so far may have changed the cluster.
     has_changed: bool,
     /// Whether a step so far waits, so that the cluster may have changed by itself.
@@ -149,7 +161,15 @@ impl DryRunWalker {
             told.irreversible = step.irreversible;
             told.phase.clone_from(&step.phase);
             let place = self.out.len();
-            if self.step_may_run(step, &mut told) {
+            if defines(step, ALERT_VARIABLE) {
+                self.scope.never.remove(ALERT_VARIABLE);
+            }
+            let may_run = self.step_may_run(step, &mut told);
+            if self.fails_without_alert(step, &told) {
+                told.outcome = "fails".into();
+                self.failures.push((place, NO_ALERT_MESSAGE.to_owned()));
+                self.out.push(told);
+            } else if may_run {
                 self.walk_step(step, &path, told);
             } else {
                 self.out.push(told);
@@ -184,6 +204,20 @@ impl DryRunWalker {
         told.outcome = outcome.into();
         told.conditions.push(when);
         matches!(outcome, "runs" | "open")
+    }
+
+    /// Whether a step is certain to fail because the run has no alert. `told` has the result of its `when`.
+    fn fails_without_alert(&self, step: &Step, told: &StepPrediction) -> bool {
+        let needs_alert = |expr: &Expr| {
+            let Trace { value, holes, .. } = self.trace_expr(expr);
+            holes.is_empty()
+                && matches!(value, Err(EvalError::Unknown { path, .. }) if path == ALERT_VARIABLE)
+        };
+        if told.conditions.iter().any(|when| when.may_change || self.has_waited) {
+            return false;
+        }
+        step.when.as_ref().is_some_and(needs_alert)
+            || (told.outcome == "runs" && required_expressions(step).into_iter().any(needs_alert))
     }
 
     fn walk_step(&mut self, step: &Step, path: &Path, mut told: StepPrediction) {
@@ -293,7 +327,7 @@ impl DryRunWalker {
         path: &Path,
         depth: usize,
     ) {
-        let (mut given, mut scope) = (Vec::new(), UnboundVariables::default());
+        let (mut given, mut scope) = (Vec::new(), UnboundVariables::new(self.has_alert));
         for param in params {
             let Some(arg) = with.get(&param.name) else {
                 given.extend(param.default.clone().map(|value| (param.name.as_str(), value)));

@@ -1,10 +1,21 @@
-//! Confirms the alert of a `host` or `custom` response again before the run's first change, because the run's approval
-//! may be hours old.
+//! Checks a run's alert again before the run's first change, because its approval may be hours old.
 
 use super::{GateBlocked, StepGates};
 use crate::rules::action::ChangeScope;
 
 impl StepGates<'_, '_> {
+    /// Cancels a run that would act on an alert that no longer fires.
+    pub(super) fn check_alert_current(&mut self) -> Result<(), GateBlocked> {
+        let Self { run, action, .. } = *self;
+        if !action.traits.changes.affects_cluster() || run.past_return.is_some() {
+            return Ok(());
+        }
+        let Some(why) = self.executor.why_alert_is_outdated(run) else { return Ok(()) };
+        self.executor.cancel(run.id, &why);
+        Err(GateBlocked::Changed)
+    }
+
+    /// Cancels the run of a `host` or `custom` response unless the latest query results confirm its alert.
     pub(super) fn check_alert_confirmed(&mut self) -> Result<(), GateBlocked> {
         let Self { run, action, .. } = *self;
         let (cell, now) = (&self.executor.draft.cell, self.executor.draft.now);

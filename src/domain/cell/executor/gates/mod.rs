@@ -61,6 +61,7 @@ impl StepGates<'_, '_> {
     /// The gates before the step's arguments are evaluated and its target is read.
     pub(super) fn check_before_read(mut self) -> Result<(), GateBlocked> {
         self.check_run_still_allowed()?;
+        self.check_alert_current()?;
         self.check_alert_confirmed()?;
         self.recheck_expectations()?;
         self.check_fenced_hosts()?;
