@@ -24,14 +24,16 @@ apiVersion: quorate/v1
 kind: Playbook
 metadata: {name: expand-volume, description: Expand a PersistentVolumeClaim by 20%.}
 spec:
-  destroys: nothing
   params:
     namespace: {type: string, required: true}
     claim: {type: string, required: true}
   steps:
+    - name: ask # before the read, because the claim can change while the request is open
+      approve: {show: [evidence, commands]}
     - name: read
+      register: old
       kubernetes.get: {kind: persistentvolumeclaim, namespace: "${params.namespace}", name: "${params.claim}"}
-    - name: expand
+    - name: expand # keeps the request of a resize in progress, so that it is never lowered
       kubernetes.patch:
         kind: persistentvolumeclaim
         namespace: "${params.namespace}"
@@ -40,8 +42,11 @@ spec:
           spec:
             resources:
               requests:
-                storage: "${quantity_bytes(steps.read.output.object.status.capacity.storage) / 1048576 * 120 / 100}Mi"
+                storage: >-
+                  ${quantity_bytes(old.object.spec.resources.requests.storage) > quantity_bytes(old.object.status.capacity.storage)
+                  ? old.object.spec.resources.requests.storage
+                  : string(quantity_bytes(old.object.status.capacity.storage) / 1048576 * 120 / 100) + "Mi"}
     - name: resized
       kubernetes.get: {kind: persistentvolumeclaim, namespace: "${params.namespace}", name: "${params.claim}"}
-      until: steps.resized.output.object.status.capacity.storage != steps.read.output.object.status.capacity.storage
+      until: steps.resized.output.object.status.capacity.storage != old.object.status.capacity.storage
       retry: {attempts: 60, delay: 10s}

@@ -107,7 +107,7 @@ fn documented_playbook_expands_alerting_volume() {
     let alert = alert.label("namespace", "default").label("persistentvolumeclaim", "data");
     assert_eq!(quorate.post_webhook(&alert).code, 200);
     let request = await_run(&quorate, &["awaiting_approval"]);
-    assert!(request.to_string().contains("12288Mi"), "{request:#}");
+    assert!(request.to_string().contains("<storage>"), "{request:#}");
     approve(&quorate, &request);
     eventually(GENEROUS_TIMEOUT, "the claim requests more", || {
         kubernetes.get(&format!("{claims}/data"))["spec"]["resources"]["requests"]["storage"]
