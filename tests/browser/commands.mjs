@@ -61,7 +61,7 @@ await step("Enter never approves, and Deny takes the same reason", async () => {
   await assertEnterSendsNothing(approver);
   await inspect(approver, "approval-reason");
   await button(approver, "Deny").click();
-  await see(approver, /Reason: no, wrong host.* was rolled back/);
+  await see(approver, /Reason: no, wrong host.* The run has ended/);
   assert.equal((await lastRun()).approval, null);
 });
 
@@ -95,7 +95,7 @@ await step("an approval of other evidence is refused, and its form is disabled",
 
 await step("an operator denies", async () => {
   await answer(operator, "Deny", "not now");
-  await see(approver, /oncall-operator denied .* was rolled back/);
+  await see(approver, /oncall-operator denied .* The run has ended/);
   assert.equal(await button(approver, "Approve").count(), 0);
 });
 
@@ -137,7 +137,7 @@ await step("an open pause dialog learns of a run, and the run is stopped by itse
   await operator.goto(approver.url());
   await inspect(operator, "run-stoppable");
   await command(operator, "Stop run", "wrong cluster");
-  await see(approver, /oncall-operator stopped long-wait.*Reason: wrong cluster.*was rolled back/);
+  await see(approver, /oncall-operator stopped long-wait.*Reason: wrong cluster.*The run has ended/);
   assert.equal((await api("clusters/lab")).paused, null);
 });
 
@@ -153,7 +153,7 @@ await step("the approval for a custom alert shows the alert and the query, and n
   // This response lets operators approve.
   assert.ok(await button(operator, "Approve").isEnabled());
   await answer(operator, "Deny", "it drains by itself");
-  await see(operator, "was rolled back");
+  await see(operator, "The run has ended");
 });
 
 await step("an approver attests a member and revokes the attestation", async () => {

@@ -51,8 +51,13 @@ fn outcome_notification(cell: &Cell, run: &Run) -> Option<Notification> {
     }
     let losses = cell.state.losses.values().filter(|loss| loss.run == run.id);
     let losses = losses.map(|loss| format!("Data loss: {}.", loss.loss.describe()));
-    let lines =
-        [status::run_status(&RunView::summary(run)), problem::describe_run_target(cell, run)];
+    // Only the steps show what was rolled back.
+    let view = if run.entries.is_empty() {
+        RunView::summary(run)
+    } else {
+        RunView::detailed(cell, run, run.at)
+    };
+    let lines = [status::run_status(&view), problem::describe_run_target(cell, run)];
     Some(Notification {
         key: format!("quorate/{kind}/{}", run.id),
         kind,

@@ -204,7 +204,8 @@ fn approval_request_text(run: &RunView, ask: &ApprovalRequestView) -> String {
         lines.extend(gist.instead.as_deref().map(sentence));
         // Only a request to rebuild from a survivor names one. For any other request, the operator decides by the run's
         // subject, such as a node, and by its warnings, so include them.
-        let details = gist.subject.iter().chain(&gist.warnings).filter(|_| ask.survivor.is_none());
+        let subject = gist.subject.iter().filter(|subject| !run.problem.contains(subject.as_str()));
+        let details = subject.chain(&gist.warnings).filter(|_| ask.survivor.is_none());
         lines.extend(details.map(|line| format!("Note: {}", sentence(line))));
     }
     lines.push(format!("Review it with `quorate why {id}`, then approve or deny it."));

@@ -20,6 +20,9 @@ use crate::{
 /// The most alerts that an approval request lists.
 const LISTED_ALERTS_MAX: usize = 5;
 
+/// The evidence of a response that acts on its alert alone.
+const ALERT_ONLY_EVIDENCE: &str = "the alert is firing";
+
 /// A subject that the user's own alerts describe.
 #[derive(Debug)]
 pub(super) struct CustomAlertDomain;
@@ -86,6 +89,9 @@ fn assess_last_sample(cell: &Cell, subject: &Subject) -> Option<(Option<bool>, S
     let why = match &confirms {
         Err(error) if sample.results.iter().all(|(_, result)| result.is_ok()) => {
             no_value_reason(error)
+        }
+        Ok(true) if sample.results.is_empty() && response.confirm.source().trim() == "true" => {
+            ALERT_ONLY_EVIDENCE.to_owned()
         }
         Ok(holds) if sample.results.is_empty() => {
             format!("`{}` is {holds}", response.confirm.source())
@@ -176,6 +182,7 @@ impl Cell {
         };
         let state = match assess_last_sample(self, subject) {
             None => "has not been checked yet".to_owned(),
+            Some((Some(true), why)) if why == ALERT_ONLY_EVIDENCE => "is firing".to_owned(),
             Some((Some(true), why)) => format!("is firing: {why}"),
             Some((Some(false), why)) => format!("is not confirmed: {why}"),
             Some((None, why)) => format!("cannot be confirmed: {why}"),

@@ -395,7 +395,11 @@ impl Incident {
                 self.confirmed_at = Some(at);
                 self.was_confirmed = true;
                 self.quarantine = QuarantineState::Due;
-                format!("confirmed: {verdict}: {text}")
+                if verdict == "confirmed" {
+                    format!("confirmed: {text}")
+                } else {
+                    format!("confirmed: {verdict}: {text}")
+                }
             }
             IncidentEvent::IncidentContradicted { verdict } => {
                 self.confirmed_at = None;

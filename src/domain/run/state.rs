@@ -24,6 +24,10 @@ use crate::{
     },
 };
 
+/// Ends the sentence of a run's failure that names a step whose changes stay.
+#[doc(hidden)]
+pub const LASTING_CHANGES_MARK: &str = "cannot be rolled back.";
+
 /// The status of a step, or of an `undo` or `finally` entry.
 #[derive(Clone, Debug, PartialEq)]
 pub enum StepStatus {

@@ -1,7 +1,10 @@
 //! States what quorate is doing or has done, for `why`, `runs` and notifications. It reads only views.
 
 use super::{AlertView, DecisionView, IncidentView, QueueEntryView, RunView, StepView, WhyView};
-use quorate_domain::base::text::{self, sentence};
+use quorate_domain::{
+    base::text::{self, sentence},
+    run::state::LASTING_CHANGES_MARK,
+};
 
 const VERDICT_NAMES: [(&str, &str); 6] = [
     ("lost", "quorum lost"),
@@ -155,11 +158,8 @@ pub fn run_status(run: &RunView) -> String {
     if let Some(entry) = &run.queue {
         return format!("Queued: {name} has changed nothing yet. {}", entry.describe());
     }
-    let rollback = match run.outcome.as_deref() {
-        None => "is being rolled back",
-        Some("undone" | "cancelled") => "was rolled back",
-        Some(_) => "could not be fully rolled back",
-    };
+    let rolled_back = describe_rollback(run);
+    let rollback = rolled_back.unwrap_or("has ended");
     if let Some(denial) = &run.denied {
         return format!(
             "Denied: {} denied {name}. Reason: {} The run {rollback}.",
@@ -197,7 +197,23 @@ pub fn run_status(run: &RunView) -> String {
         (Some(_), _) if run.past_return.is_some() => {
             format!("Failed: {name} failed after its point of no return.{cause}")
         }
+        (Some(_), _) if rolled_back.is_none() => format!("Failed: {name} failed.{cause}"),
         (Some(_), _) => format!("Failed: {name} failed and {rollback}.{cause}"),
+    }
+}
+
+/// Completes a sentence about a run's rollback. `None` if it has ended without one, or if the view has no steps.
+fn describe_rollback(run: &RunView) -> Option<&'static str> {
+    let mut entries = run.steps.iter().flat_map(|step| &step.entries);
+    let has_undone = entries.any(|entry| entry.list == "undo" && entry.state == "done");
+    let keeps_changes =
+        run.failure.as_ref().is_some_and(|failure| failure.message.contains(LASTING_CHANGES_MARK));
+    match run.outcome.as_deref() {
+        None => Some("is being rolled back"),
+        Some("undone" | "cancelled") if !has_undone => None,
+        Some("undone" | "cancelled") if keeps_changes => Some("was partly rolled back"),
+        Some("undone" | "cancelled") => Some("was rolled back"),
+        Some(_) => Some("could not be fully rolled back"),
     }
 }
 
@@ -212,7 +228,27 @@ fn diagnosis_headline(run: &RunView) -> Option<&str> {
 mod tests {
     use serde_json::json;
 
-    use super::decision_status;
+    use super::{decision_status, run_status};
+
+    #[test]
+    fn rollback_is_reported_only_if_it_happened() {
+        let (at, lasting) = ("2030-01-01T00:00:00Z", "The changes of step a cannot be rolled back.");
+        for (list, cause, expected) in [
+            ("finally", "Broken.", "failed. Cause"),
+            ("finally", lasting, "failed. Cause"),
+            ("undo", lasting, "failed and was partly rolled back. Cause"),
+            ("undo", "Broken.", "failed and was rolled back. Cause"),
+        ] {
+            let entry = json!({"list": list, "does": "x", "state": "done", "at": at});
+            let step = json!({"path": "b", "depth": 0, "does": "x", "state": "done", "attempts": 1,
+                "irreversible": false, "entries": [entry]});
+            let run = json!({"id": "run_01a1fd77-075c-7412-9c13-27e92551634a", "cluster": "c1", "playbook": "p",
+                "state": "failed", "mode": "auto", "by": "ann", "started_at": at, "updated_at": at,
+                "outcome": "undone", "failure": {"kind": "other", "message": cause}, "steps": [step]});
+            let status = run_status(&serde_json::from_value(run).unwrap());
+            assert!(status.contains(expected), "{status}");
+        }
+    }
 
     #[test]
     fn quoted_probes_are_dated() {

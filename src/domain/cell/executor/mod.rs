@@ -299,7 +299,8 @@ impl<'d> RunExecutor<'d> {
         let staying = run.and_then(|run| run.step_with_possible_effect(stays));
         if let Some(step) = staying.or_else(|| run?.step_with_permanent_effect(is_own)) {
             let cause = message.trim_end_matches('.');
-            *message = format!("{cause}. The changes of step {step} cannot be rolled back.");
+            let mark = crate::run::state::LASTING_CHANGES_MARK;
+            *message = format!("{cause}. The changes of step {step} {mark}");
         }
         staying.is_some()
     }

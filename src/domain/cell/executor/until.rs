@@ -56,7 +56,7 @@ impl RunExecutor<'_> {
             let cause = shorten(message, MESSAGE_CHARS_MAX);
             let failure = failure_with_output(
                 ErrorKind::Invalid,
-                format!("cannot evaluate `until`: {cause}"),
+                format!("cannot evaluate `until`: {cause}. {}", self.where_to_see_outputs()),
             );
             return Some(RunEvent::StepFailed { step: path.clone(), failure, last: true });
         }

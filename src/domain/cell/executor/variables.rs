@@ -25,7 +25,7 @@ use crate::{
             arguments,
             model::{ActionCall, Arg},
         },
-        vocabulary::ALERT_VARIABLE,
+        vocabulary::{ALERT_VARIABLE, BUILTIN_VARIABLES},
     },
     run::{path::Path, state::Run, todo::LocatedStep, values},
 };
@@ -274,7 +274,9 @@ impl RunExecutor<'_> {
     /// Explains why an expression has no value, and where to look.
     pub(super) fn explain_eval_error(&self, error: &EvalError) -> String {
         let (reading, cluster) = (missing_reading_or_error(error), self.draft.cell.name());
-        if !matches!(error, EvalError::Unknown { .. }) {
+        if matches!(error, EvalError::Reply { .. }) {
+            format!("{reading}. {}", self.where_to_see_outputs())
+        } else if !matches!(error, EvalError::Unknown { .. }) {
             reading
         } else if reading == ALERT_VARIABLE {
             "`alert` has no value, because no alert started this run".to_owned()
@@ -286,11 +288,24 @@ impl RunExecutor<'_> {
             format!(
                 "quorate could not observe `{reading}`{cause}. Run `quorate clusters {cluster}` to see every reading"
             )
+        } else if is_within_step_output(&reading) {
+            format!(
+                "the step's output has no `{reading}`. Check the name, or test for an optional field with `has(…)`. {}",
+                self.where_to_see_outputs()
+            )
         } else {
             format!(
                 "`{reading}` has no value, because an earlier step was skipped or did not provide it"
             )
         }
+    }
+
+    /// Says how to see the outputs of the run's steps, without a final full stop.
+    pub(super) fn where_to_see_outputs(&self) -> String {
+        format!(
+            "To see each step's output, run `quorate runs {} -o json` or open the run's page",
+            self.run.short()
+        )
     }
 
     /// The message of an `expect` step that is false. `None` while waiting for a probe.
@@ -346,6 +361,16 @@ pub(super) fn reads_the_cluster(source: &str) -> bool {
 
 pub(super) fn reads_nodes(source: &str) -> bool {
     ["nodes", "api.", "hosts.of_node(", ".service["].iter().any(|name| source.contains(name))
+}
+
+/// Whether the path of a missing value leads into the output of a step, which has therefore run. The path ends at the
+/// first name that has no value.
+fn is_within_step_output(path: &str) -> bool {
+    match path.split('.').collect::<Vec<_>>().as_slice() {
+        ["steps", _, "output", _, ..] => true,
+        [registered, _, ..] => !BUILTIN_VARIABLES.contains(registered),
+        _ => false,
+    }
 }
 
 fn reads_power(source: &str) -> bool {

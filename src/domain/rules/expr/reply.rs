@@ -116,8 +116,7 @@ impl EvalError {
     /// The error for a field or item that a reply lacks.
     pub(super) fn missing_from_reply(path: &str, span: &Range<usize>) -> Self {
         let message = format!(
-            "the reply has no `{path}`. Compare the name with the output of its step, or test for an optional field \
-             with `has(…)`"
+            "the reply has no `{path}`. Check the name, or test for an optional field with `has(…)`"
         );
         Self::Reply { message, span: span.clone() }
     }
@@ -140,10 +139,7 @@ impl EvalError {
     pub(super) fn attribute_to_reply(self, expression: &str) -> Self {
         match self {
             Self::Error { message, span } if reads_reply(expression) => {
-                let message = format!(
-                    "cannot use `{}`: {message}. The reply is in the output of its step",
-                    expression.trim()
-                );
+                let message = format!("cannot use `{}`: {message}", expression.trim());
                 Self::Reply { message, span }
             }
             Self::Error { .. } | Self::Unknown { .. } | Self::Reply { .. } | Self::Spent => self,

@@ -76,6 +76,8 @@ fn explain(line: &str) -> Option<(&str, String)> {
     }
     let (code, reason) = detail.split_once(": ").unwrap_or((detail, ""));
     Some(match kind {
+        // The line of a user's own alert has no verdict.
+        "confirmed" if code.contains(' ') => (kind, detail.to_owned()),
         "confirmed" => (kind, reason.to_owned()),
         "no longer confirmed" => (kind, "Probes no longer confirmed the fault.".to_owned()),
         "closed" => {
@@ -102,6 +104,7 @@ mod tests {
             ("ask (loss_open): Review it.", "Operator needed", "Review it."),
             ("run: No guard blocks it.", "Ready to repair", "No guard blocks it."),
             ("confirmed: leaderless_alive: no leader", "confirmed", "no leader"),
+            ("confirmed: depth = 500", "confirmed", "depth = 500"),
             ("closed: recovered", "closed", "The fault was repaired."),
             ("closed: deleted: it is gone", "closed", "Its node was deleted. It is gone."),
             ("outage began: It failed.", "outage began", "It failed."),
@@ -109,7 +112,7 @@ mod tests {
             assert_eq!(explain(line), Some((title, detail.to_owned())));
         }
         assert_eq!(run_event_in_words("parked"), "was abandoned");
-        assert!(render_entry("diagnostic logs undone").0.contains("logs failed and was rolled"));
+        assert!(render_entry("diagnostic logs undone").0.contains("logs failed"));
     }
 
     #[test]

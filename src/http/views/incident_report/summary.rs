@@ -145,8 +145,7 @@ fn describe_run(run: &RunView) -> String {
 pub(crate) fn describe_run_outcome(outcome: &str) -> &'static str {
     match outcome {
         "succeeded" => "succeeded",
-        "undone" => "failed and was rolled back",
-        "cancelled" => "was cancelled and rolled back",
+        "cancelled" => "was cancelled",
         "parked" => "was abandoned",
         _ => "failed",
     }

@@ -88,7 +88,7 @@ async fn unusable_reply_ends_polling() {
     ] {
         let polls = format!("http: {{containing: GET, replies: [{reply}]}}");
         let ended = play(POLL_STEPS, &[JOB_STARTS, &polls], FAILS_AT_ONCE).await;
-        assert_output(&ended, 0, &["step poll: cannot evaluate `until`", cause]);
+        assert_output(&ended, 0, &["step poll: cannot evaluate `until`", cause, " -o json`"]);
     }
 }
 
@@ -189,4 +189,22 @@ async fn playbook_query_needs_no_name() {
     - {name: ask, prometheus.query: {query: up}}
     - {name: check, expect: {that: steps.ask.output.value == 1.0, message: It is down.}}";
     assert_output(&play(steps, &["query: {result: 1}"], SUCCEEDS).await, 0, &[]);
+}
+
+#[tokio::test]
+async fn alert_alone_is_the_evidence() {
+    let ended = play(POLL_STEPS, &[JOB_STARTS], "{by: 90s, runs: 1}").await;
+    assert_output(&ended, 0, &["confirmed: the alert is firing"]);
+    assert!(!ended.stdout.contains("confirmed: confirmed"), "{ended:?}");
+}
+
+#[tokio::test]
+async fn misspelt_field_names_the_output() {
+    let steps = r#"
+    - {name: read, kubernetes.get: {kind: deployment, namespace: shop, name: cart}}
+    - {name: tell, notify: {text: "Has ${steps.read.output.object.spec.replica}"}}"#;
+    let cart =
+        "object: {kind: deployment, namespace: shop, name: cart, fields: {spec: {replicas: 2}}}";
+    let missing = "the step's output has no `steps.read.output.object.spec.replica`";
+    assert_output(&play(steps, &[cart], FAILS_AT_ONCE).await, 0, &[missing, " -o json`"]);
 }
