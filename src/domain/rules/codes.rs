@@ -79,6 +79,7 @@ codes! {
     UNKNOWN_PHASE "Q229" Error "A `use` step or a hook names a phase that does not exist.";
     PHASE_ORDER "Q230" Error "A phase is missing or out of order.";
     UNSAFE_VALUE "Q231" Warning "A `${…}` is in a script, command or request where some values are refused or not escaped.";
+    ALERT_TEMPLATE "Q232" Warning "An argument has a Prometheus template such as `{{ $labels.job }}`, which is not expanded.";
     // References between documents.
     UNKNOWN_PLAYBOOK "Q301" Error "A ladder or a call names a playbook that is not loaded.";
     UNKNOWN_RESPONSE "Q302" Warning "`inhibits` names a response that is not loaded.";

@@ -145,9 +145,18 @@ impl Action for HttpRequestAction {
             words.extend(["--json".into(), json.to_json().to_string()]);
         }
         let url = text("url").unwrap_or("<url>").to_owned();
-        words.push(request_url(on.call).map_or(url, String::from));
+        words.push(request_url(on.call).map_or(url, |full| with_readable_placeholders(full.as_str())));
         vec![format_shell_command(&words)]
     }
+}
+
+/// Decodes the brackets of each placeholder, such as `<id>`, in a URL for display.
+fn with_readable_placeholders(url: &str) -> String {
+    let names = url.split("%3C").skip(1).filter_map(|rest| Some(rest.split_once("%3E")?.0));
+    let names = names.filter(|name| name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_'));
+    names.fold(url.to_owned(), |text, name| {
+        text.replace(&format!("%3C{name}%3E"), &format!("<{name}>"))
+    })
 }
 
 /// The entries of an argument that is a map of strings.
@@ -337,6 +346,12 @@ mod tests {
         testing::{missing_tools, mk_call, mk_cluster},
     };
     use quorate_domain::inventory::Cluster;
+
+    #[test]
+    fn preview_shows_placeholders() {
+        let shown = with_readable_placeholders("http://api/jobs/%3Cid%3E?q=a%3Cb%20c%3E");
+        assert_eq!(shown, "http://api/jobs/<id>?q=a%3Cb%20c%3E");
+    }
 
     async fn echo_request(asked: Asked) -> Response {
         let (parts, body) = asked.into_parts();

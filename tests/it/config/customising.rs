@@ -366,6 +366,17 @@ async fn override_changes_any_rung() {
 }
 
 #[tokio::test]
+async fn check_names_prometheus_templates() {
+    let spec = "{steps: [{name: a, http.request: {method: POST, url: 'http://api/{{ $labels.queue }}', \
+        body: '{{ $labels.meant }}', changes: nothing}}]}";
+    let checked = run_check_with_rules(&rule_document("Playbook", "mine", spec)).await;
+    assert_eq!(checked.code, 0, "{checked:?}");
+    let text = checked.stdout + &checked.stderr;
+    assert!(text.contains("Q232") && text.contains("${alert.labels.queue}"), "{text}");
+    assert!(!text.contains("alert.labels.meant"), "{text}");
+}
+
+#[tokio::test]
 async fn check_names_refusable_values() {
     let run = |argv: &str| format!("host.run: {{host: h1, argv: [{argv}], changes: nothing}}");
     let post = |args: &str| format!("http.request: {{method: POST, {args}, changes: nothing}}");

@@ -1,5 +1,5 @@
 //! Warns about each `${…}` in a command or HTTP request that is not escaped, or that would fail the step at run time if
-//! its value could not be escaped safely.
+//! its value could not be escaped safely. Also warns about Prometheus templates that were meant to be a `${…}`.
 
 use super::{escaping, params::ParamType, phases::list_items};
 use crate::rules::{
@@ -19,6 +19,9 @@ const UNSAFE_SAMPLE_VALUES: [&str; 2] = ["-a b", ".."];
 /// Expressions whose values are names or IDs, and so need no warning.
 const IDENTIFIER_EXPRESSIONS: [&str; 3] = ["run.id", "cluster.name", "chosen.member"];
 
+/// The keys that may hold a Prometheus template for another system, and those that hold further steps.
+const KEYS_WITHOUT_TEMPLATE_CHECK: [&str; 6] = ["patch", "body", "json", "undo", "finally", "foreach"];
+
 /// Checks the spec of a playbook or hook.
 pub fn check(spec: &Node, sink: &mut DiagnosticSink<'_>) {
     ValueLinter { params: spec.get("params"), sink }.check_steps(spec.get("steps"));
@@ -36,6 +39,7 @@ impl ValueLinter<'_, '_> {
             self.check_steps(step.get("undo"));
             self.check_steps(step.get("finally"));
             self.check_steps(step.get("foreach").and_then(|foreach| foreach.get("do")));
+            self.check_alert_templates(step);
             if let YamlValue::Map(pairs) = &step.kind {
                 for (_, args) in pairs {
                     self.check_args(args);
@@ -60,6 +64,36 @@ impl ValueLinter<'_, '_> {
         }
         if let Some(body) = args.get("body") {
             self.check_string(body, None);
+        }
+    }
+
+    /// Warns about each `{{ $labels.NAME }}` in the strings under `node`.
+    fn check_alert_templates(&mut self, node: &Node) {
+        match &node.kind {
+            YamlValue::Seq(items) => {
+                for item in items {
+                    self.check_alert_templates(item);
+                }
+            }
+            YamlValue::Map(pairs) => {
+                for (key, value) in pairs {
+                    if !KEYS_WITHOUT_TEMPLATE_CHECK.contains(&key.name.as_str()) {
+                        self.check_alert_templates(value);
+                    }
+                }
+            }
+            YamlValue::Scalar(..) => {
+                let source = node.as_str().unwrap_or_default();
+                for (start, _) in source.match_indices("{{") {
+                    let Some((inner, _)) = source[start + 2..].split_once("}}") else { break };
+                    let Some(rest) = inner.trim().strip_prefix("$labels.") else { continue };
+                    let label = rest.split([' ', '|']).next().unwrap_or_default();
+                    let span = locate(self.sink.text(), node, &(start..start + inner.len() + 4));
+                    let message = "this Prometheus template is not expanded, and is used as written";
+                    let help = format!("write `${{alert.labels.{label}}}`");
+                    self.sink.add_help(&codes::ALERT_TEMPLATE, &span, message, help);
+                }
+            }
         }
     }
 

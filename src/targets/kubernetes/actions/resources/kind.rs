@@ -1,6 +1,7 @@
 //! Maps a step's `kind` to an API resource, and refuses the kinds that the general actions must not touch.
 
 use crate::kubernetes::objects::validate_object_name;
+use quorate_domain::rules::expr::nearest_name;
 
 /// In an RBAC rule, stands for the group and the resource that a step's `kind` names.
 pub(in crate::kubernetes) const NAMED_KIND: &str = "*";
@@ -25,6 +26,25 @@ const BUILT_IN_KINDS: &[(&str, &str, &str)] = &[
     ("service", "", "services"),
     ("statefulset", "apps", "statefulsets"),
     ("storageclass", "storage.k8s.io", "storageclasses"),
+];
+
+/// The abbreviations of `kubectl`. They are only suggested, so that each kind has one spelling.
+const ABBREVIATIONS: &[(&str, &str)] = &[
+    ("cj", "cronjob"),
+    ("cm", "configmap"),
+    ("deploy", "deployment"),
+    ("ds", "daemonset"),
+    ("hpa", "horizontalpodautoscaler"),
+    ("ing", "ingress"),
+    ("ns", "namespace"),
+    ("pdb", "poddisruptionbudget"),
+    ("pv", "persistentvolume"),
+    ("pvc", "persistentvolumeclaim"),
+    ("quota", "resourcequota"),
+    ("rs", "replicaset"),
+    ("sc", "storageclass"),
+    ("sts", "statefulset"),
+    ("svc", "service"),
 ];
 
 /// The API groups, with their subgroups, whose objects create and delete machines. Scaling a `MachineDeployment` or a
@@ -54,6 +74,11 @@ impl<'k> Resource<'k> {
         let parts = kind.split_once('.').filter(|_| validate_object_name(kind).is_ok());
         parts.map(|(plural, group)| Self { group, plural }).ok_or_else(|| {
             let names: Vec<&str> = BUILT_IN_KINDS.iter().map(|(name, ..)| *name).collect();
+            let lower = kind.to_ascii_lowercase();
+            let meant = ABBREVIATIONS.iter().find(|(short, _)| *short == lower).map(|(_, name)| *name);
+            if let Some(meant) = meant.or_else(|| nearest_name(&lower, names.iter().copied())) {
+                return format!("{kind:?} is not a known kind. Did you mean {meant:?}?");
+            }
             format!(
                 "{kind:?} is not a known kind. Write RESOURCE.GROUP, as in certificates.cert-manager.io, or one of {}",
                 names.join(", ")

@@ -173,6 +173,8 @@ fn check_reports_refused_kinds() {
         ("get: {kind: secret, name: a}", "Secrets cannot be read"),
         ("patch: {kind: secret, name: a, patch: {}}", "Secrets cannot be read"),
         ("get: {kind: Deployment, name: a}", "not a known kind"),
+        ("get: {kind: PersistentVolumeClaim, name: a}", "mean \"persistentvolumeclaim\"?"),
+        ("get: {kind: pvc, name: a}", "mean \"persistentvolumeclaim\"?"),
         ("get: {kind: secrets., name: a}", "not a known kind"),
         ("get: {kind: '${cluster.name}', name: a}", "`kind` must be a literal"),
         ("patch: {kind: node, name: a, patch: {}}", "Nodes and Machines"),
