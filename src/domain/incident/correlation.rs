@@ -202,7 +202,7 @@ impl Correlation {
         labels: &Labels,
         now: Time,
     ) -> bool {
-        let alerts = self.alerts_of(subject).into_iter().map(Arc::as_ref);
+        let alerts = self.alerts_of(subject).into_iter().map(|alert| &**alert);
         let same = alerts.filter(|alert| alert.labels == *labels);
         Signal::new("", same, response.memory, response.stale_after, now).firing > 0
     }

@@ -343,6 +343,15 @@ impl Streaks {
     }
 }
 
+/// The timeline's line for a confirmation. The verdict of a user's own alert would only repeat the first word.
+fn confirmation_text(verdict: &str, text: &str) -> String {
+    if verdict == "confirmed" {
+        format!("confirmed: {text}")
+    } else {
+        format!("confirmed: {verdict}: {text}")
+    }
+}
+
 fn opening_text(alert: &Labels) -> String {
     if alert.is_empty() {
         return "opened by a probe, without an alert".into();
@@ -395,11 +404,7 @@ impl Incident {
                 self.confirmed_at = Some(at);
                 self.was_confirmed = true;
                 self.quarantine = QuarantineState::Due;
-                if verdict == "confirmed" {
-                    format!("confirmed: {text}")
-                } else {
-                    format!("confirmed: {verdict}: {text}")
-                }
+                confirmation_text(verdict, text)
             }
             IncidentEvent::IncidentContradicted { verdict } => {
                 self.confirmed_at = None;

@@ -446,8 +446,8 @@ async fn plan_predicts_failing_step() {
     let spec = "{params: {unit: {type: string}}, steps: [\
         {name: optional, on_error: continue, expect: {that: 'false', message: Ignored.}}, \
         {name: fit, expect: {that: 'params.unit != \"sshd\"', message: 'Leave ${params.unit} alone.'}}, \
-        {name: maybe, when: 'has(alert)', notify: {text: '${alert.labels.unit}'}}, \
-        {name: tell, when: 'params.unit == \"alert\"', notify: {text: '${alert.labels.unit}'}}, \
+        {name: maybe, when: 'has(alert)', expect: {that: 'alert.labels.unit == \"a\"', message: Other.}}, \
+        {name: tell, when: 'params.unit == \"alert\"', expect: {that: 'alert.labels.unit == \"a\"', message: Other.}}, \
         {name: show, host.run: {host: h1, argv: [/bin/sh, -c, 'echo ${params.unit}'], changes: nothing}}]}";
     let dir = config_dir_with_rules("propose", &rule_document("Playbook", "mine", spec));
     let cluster = FakeTarget::new(["m1", "m2", "m3"]).with_cluster_name("c1").revision(100);

@@ -241,17 +241,14 @@ impl RunExecutor<'_> {
     pub(super) fn why_alert_is_outdated(&self, run: &Run) -> Option<String> {
         let (cell, now) = (&self.draft.cell, self.draft.now);
         let labels = run.plan.alert.as_ref()?.labels();
-        if run.has_changed(ChangeScope::affects_cluster)
-            || !steps_read(&run.plan.steps, ALERT_VARIABLE)
-        {
-            return None;
-        }
         let aim = cell.subject_of_run(run);
         let response = aim.response?;
         let signals = cell.signals.signals(&aim.subject, response, now);
-        let is_replaced = signals.iter().any(|signal| signal.firing > 0)
-            && !cell.signals.is_firing(&aim.subject, response, labels, now);
-        is_replaced.then(|| {
+        let is_outdated = signals.iter().any(|signal| signal.firing > 0)
+            && !cell.signals.is_firing(&aim.subject, response, labels, now)
+            && !run.has_changed(ChangeScope::affects_cluster)
+            && steps_read(&run.plan.steps, ALERT_VARIABLE);
+        is_outdated.then(|| {
             format!(
                 "The playbook reads the alert {labels}, which has resolved or is silenced. The next run uses an \
                  alert that is firing."

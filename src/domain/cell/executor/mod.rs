@@ -48,7 +48,7 @@ use crate::{
     run::{
         event::{Outcome, RunEvent, RunRecord},
         next, parking,
-        state::{Run, Unwind},
+        state::{LASTING_CHANGES_MARK, Run, Unwind},
         todo::WorkItem,
     },
 };
@@ -299,8 +299,7 @@ impl<'d> RunExecutor<'d> {
         let staying = run.and_then(|run| run.step_with_possible_effect(stays));
         if let Some(step) = staying.or_else(|| run?.step_with_permanent_effect(is_own)) {
             let cause = message.trim_end_matches('.');
-            let mark = crate::run::state::LASTING_CHANGES_MARK;
-            *message = format!("{cause}. The changes of step {step} {mark}");
+            *message = format!("{cause}. The changes of step {step} {LASTING_CHANGES_MARK}");
         }
         staying.is_some()
     }

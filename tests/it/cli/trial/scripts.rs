@@ -202,7 +202,7 @@ async fn alert_alone_is_the_evidence() {
 async fn misspelt_field_names_the_output() {
     let steps = r#"
     - {name: read, kubernetes.get: {kind: deployment, namespace: shop, name: cart}}
-    - {name: tell, notify: {text: "Has ${steps.read.output.object.spec.replica}"}}"#;
+    - {name: grow, kubernetes.scale: {kind: deployment, namespace: shop, name: cart, replicas: "${steps.read.output.object.spec.replica}"}}"#;
     let cart =
         "object: {kind: deployment, namespace: shop, name: cart, fields: {spec: {replicas: 2}}}";
     let missing = "the step's output has no `steps.read.output.object.spec.replica`";

@@ -213,7 +213,9 @@ impl DryRunWalker {
             holes.is_empty()
                 && matches!(value, Err(EvalError::Unknown { path, .. }) if path == ALERT_VARIABLE)
         };
-        if told.conditions.iter().any(|when| when.may_change || self.has_waited) {
+        // A failed notification does not end the run.
+        let is_incidental = matches!(&step.kind, StepKind::Action(call) if call.traits.is_incidental);
+        if is_incidental || told.conditions.iter().any(|when| when.may_change || self.has_waited) {
             return false;
         }
         step.when.as_ref().is_some_and(needs_alert)
