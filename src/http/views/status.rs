@@ -232,7 +232,8 @@ mod tests {
 
     #[test]
     fn rollback_is_reported_only_if_it_happened() {
-        let (at, lasting) = ("2030-01-01T00:00:00Z", "The changes of step a cannot be rolled back.");
+        let (at, lasting) =
+            ("2030-01-01T00:00:00Z", "The changes of step a cannot be rolled back.");
         for (list, cause, expected) in [
             ("finally", "Broken.", "failed. Cause"),
             ("finally", lasting, "failed. Cause"),

@@ -145,7 +145,9 @@ impl Action for HttpRequestAction {
             words.extend(["--json".into(), json.to_json().to_string()]);
         }
         let url = text("url").unwrap_or("<url>").to_owned();
-        words.push(request_url(on.call).map_or(url, |full| with_readable_placeholders(full.as_str())));
+        words.push(
+            request_url(on.call).map_or(url, |full| with_readable_placeholders(full.as_str())),
+        );
         vec![format_shell_command(&words)]
     }
 }

@@ -198,7 +198,8 @@ mod tests {
     #[test]
     fn only_overtaken_read_may_lag() {
         for (head_start, is_trusted) in [(1, true), (0, false)] {
-            let mut case = case_with_leader(running_member(99).with_wal_mark("wal-m1"), &ALL_MEMBERS);
+            let mut case =
+                case_with_leader(running_member(99).with_wal_mark("wal-m1"), &ALL_MEMBERS);
             let (row, read) =
                 (case.observed.as_ref().unwrap(), case.evidence.voters.as_mut().unwrap());
             read.began = row.at.before(std::time::Duration::from_millis(head_start));

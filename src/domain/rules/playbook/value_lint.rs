@@ -20,7 +20,8 @@ const UNSAFE_SAMPLE_VALUES: [&str; 2] = ["-a b", ".."];
 const IDENTIFIER_EXPRESSIONS: [&str; 3] = ["run.id", "cluster.name", "chosen.member"];
 
 /// The keys that may hold a Prometheus template for another system, and those that hold further steps.
-const KEYS_WITHOUT_TEMPLATE_CHECK: [&str; 6] = ["patch", "body", "json", "undo", "finally", "foreach"];
+const KEYS_WITHOUT_TEMPLATE_CHECK: [&str; 6] =
+    ["patch", "body", "json", "undo", "finally", "foreach"];
 
 /// Checks the spec of a playbook or hook.
 pub fn check(spec: &Node, sink: &mut DiagnosticSink<'_>) {
@@ -89,7 +90,8 @@ impl ValueLinter<'_, '_> {
                     let Some(rest) = inner.trim().strip_prefix("$labels.") else { continue };
                     let label = rest.split([' ', '|']).next().unwrap_or_default();
                     let span = locate(self.sink.text(), node, &(start..start + inner.len() + 4));
-                    let message = "this Prometheus template is not expanded, and is used as written";
+                    let message =
+                        "this Prometheus template is not expanded, and is used as written";
                     let help = format!("write `${{alert.labels.{label}}}`");
                     self.sink.add_help(&codes::ALERT_TEMPLATE, &span, message, help);
                 }

@@ -214,7 +214,8 @@ impl DryRunWalker {
                 && matches!(value, Err(EvalError::Unknown { path, .. }) if path == ALERT_VARIABLE)
         };
         // A failed notification does not end the run.
-        let is_incidental = matches!(&step.kind, StepKind::Action(call) if call.traits.is_incidental);
+        let is_incidental =
+            matches!(&step.kind, StepKind::Action(call) if call.traits.is_incidental);
         if is_incidental || told.conditions.iter().any(|when| when.may_change || self.has_waited) {
             return false;
         }
