@@ -64,8 +64,12 @@ pub(super) const NODE_DIAGNOSE: PlaybookCase = automatic("node-diagnose");
 pub(super) const POWER_ON: PlaybookCase = automatic("etcd-power-on");
 pub(super) const POWER_CYCLE: PlaybookCase = automatic("etcd-power-cycle");
 const RENEW_CERTIFICATES: PlaybookCase = automatic("kubeadm-renew-certificates");
+pub(super) const DEFRAGMENT: PlaybookCase = automatic("etcd-defragment");
+const COMPACT: PlaybookCase = automatic("etcd-compact");
+const MOVE_LEADER: PlaybookCase = automatic("etcd-move-leader");
+const COMPARE_DISKS: PlaybookCase = automatic("etcd-compare-disks");
 
-pub(super) const CASES: [PlaybookCase; 37] = [
+pub(super) const CASES: [PlaybookCase; 41] = [
     REBUILD,
     REBUILD_FROM_UNRESPONSIVE,
     REBUILD_AFTER_APPROVAL,
@@ -103,6 +107,10 @@ pub(super) const CASES: [PlaybookCase; 37] = [
     POWER_ON,
     POWER_CYCLE,
     RENEW_CERTIFICATES,
+    DEFRAGMENT,
+    COMPACT,
+    MOVE_LEADER,
+    COMPARE_DISKS,
 ];
 
 /// Playbooks about nodes and API servers.
@@ -194,6 +202,10 @@ impl PlaybookCase {
             | "network-apply"
             | "etcd-backup"
             | "etcd-drill"
+            | "etcd-defragment"
+            | "etcd-compact"
+            | "etcd-move-leader"
+            | "etcd-compare-disks"
             | "control-plane-restart" => (&[], ""),
             "node-restart-kubelet" => (&[], "KubeNodeNotReady"),
             "kubeadm-renew-certificates" => (&[], "etcdCertificateRenewalDue"),
@@ -310,6 +322,7 @@ impl PlaybookCase {
             "node-drain" | "node-replace" | "node-fence" | "node-reboot" | "node-diagnose" => {
                 &[("node", "n3")]
             }
+            "etcd-move-leader" => &[("member", "m1")],
             "network-apply" => &[("file", "file"), ("sha256", "sha256")],
             _ => &[],
         };

@@ -154,6 +154,12 @@ async fn free_space_survives_any_kill() {
     assert_survives_kills(cases::FREE_SPACE, KillTiming::InTurns).await;
 }
 
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn defragmentation_survives_any_kill() {
+    assert_survives_kills(cases::DEFRAGMENT, KillTiming::InTurns).await;
+}
+
 /// Covers requirements B12, E8, E22 (tests/README.md).
 #[tokio::test(start_paused = true)]
 #[ignore = "tier: full"]

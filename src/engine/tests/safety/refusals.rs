@@ -383,7 +383,7 @@ async fn no_corrupt_voter_refuses_join() {
 
 #[tokio::test(start_paused = true)]
 async fn cleanup_cannot_disarm_corrupt_alarm() {
-    let step = "{name: read, etcd.space: {}, finally: [{etcd.disarm_alarm: {alarm: CORRUPT}}]}";
+    let step = "{name: claim, etcd.claim: {}, finally: [{etcd.disarm_alarm: {alarm: CORRUPT}}]}";
     let damage = |target: &FakeTarget| target.corrupt_member("m3");
     let bed = run_manual_steps(three_member_cluster(), damage, &[step]).await;
     approve_if_asked(&bed).await;
