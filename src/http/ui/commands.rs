@@ -196,7 +196,7 @@ pub(super) fn delete_retained_data_control(identity: &CallerIdentity, run: &RunV
 
 pub(super) fn acknowledge_loss_control(identity: &CallerIdentity, loss: &LossView) -> Markup {
     let body = html! {
-        p { "Confirm that you have checked which writes after revision " (loss.retained_revision) " are missing." }
+        p { "Confirm that you have checked for missing writes after revision " (loss.retained_revision) "." }
     };
     let ack =
         button_with_dialog("Acknowledge", "primary", &format!("losses/{}/ack", loss.id), body);

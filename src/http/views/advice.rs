@@ -227,8 +227,9 @@ pub fn for_loss(loss: &LossView) -> Vec<String> {
     if loss.state != "possible" {
         return Vec::new();
     }
+    let which = if loss.bounds.lower == 0 { "whether any" } else { "which" };
     let acknowledge = format!(
-        "Check with the applications' owners which writes after revision {} are missing. Then acknowledge the \
+        "Check with the applications' owners {which} writes after revision {} are missing. Then acknowledge the \
          loss: quorate ack {} {REASON_FLAG}",
         loss.retained_revision,
         loss.id.short()

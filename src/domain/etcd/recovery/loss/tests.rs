@@ -270,7 +270,8 @@ fn describes_loss_and_its_basis() {
             "writes between 1970-01-12T13:46:50Z and 1970-01-12T13:47:04Z may be lost \
              (14s, 5 to 255 revisions)",
             "At least 5: revision 160 was seen, and revision 155 is kept.",
-            "At most 255: `etcd.write_rate_max` is 50 revisions per second.",
+            "At most 255, assuming that clients never exceeded `etcd.write_rate_max` \
+             (50 revisions per second).",
             "All writes before the quorum read at 1970-01-12T13:46:50Z are kept.",
             until,
             unread,
@@ -281,7 +282,7 @@ fn describes_loss_and_its_basis() {
         &[
             "writes between 1970-01-12T13:47:00Z and 1970-01-12T13:47:04Z may be lost \
              (4s, number of revisions unknown)",
-            "At least 0: the highest revision seen, 160, is kept.",
+            "No write is known to be lost.",
             "There is no upper bound, because `etcd.write_rate_max` is not set.",
             "All writes before the quorum read at 1970-01-12T13:47:00Z are kept.",
             until,

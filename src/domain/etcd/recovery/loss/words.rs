@@ -129,7 +129,7 @@ impl Loss {
         let (least, seen) = (self.lower, self.last_seen);
         let kept = seen.saturating_sub(i64::try_from(least).unwrap_or(i64::MAX));
         match least {
-            0 => format!("At least 0: the highest revision seen, {seen}, is kept."),
+            0 => "No write is known to be lost.".into(),
             _ => {
                 format!("At least {least}: revision {seen} was seen, and revision {kept} is kept.")
             }
@@ -143,7 +143,7 @@ impl Loss {
                 text::list(logs)
             ),
             LossUpperBound::Capped { most, per_s } => format!(
-                "At most {most}: `etcd.write_rate_max` is {} per second.",
+                "At most {most}, assuming that clients never exceeded `etcd.write_rate_max` ({} per second).",
                 text::count(per_s, "revision")
             ),
             LossUpperBound::Unknown(why) => {
