@@ -106,7 +106,7 @@ async fn invalid_periods_are_refused() {
         ("report", "1month", "\"1month\" is neither a duration"),
         ("runs", "30", "\"30\" is neither a duration"),
         ("report", "9999d", "longer than 3650d"),
-        ("report", "2999-01-01T00:00:00Z", "must start within the last 3650d"),
+        ("report", "2999-01-01T00:00:00Z", "is in the future"),
         ("clusters", "1h", "Clusters cannot be filtered"),
     ] {
         let refused = app.cli(&[command, "--since", since]).await;

@@ -51,14 +51,22 @@ pub(crate) async fn incident_report(
             )));
         }
     };
-    let report = load_report(&api, &id).await?.ok_or_else(|| {
-        let id = truncate_value(&id);
-        Refusal::NotFound(format!("there is no incident {id}. Finished records expire"))
-    })?;
+    let report = load_report(&api, &id).await?.ok_or_else(|| explain_not_found(&id))?;
     Ok(if is_markdown {
         ([(CONTENT_TYPE, "text/markdown; charset=utf-8")], report.to_markdown()).into_response()
     } else {
         Json(report).into_response()
+    })
+}
+
+fn explain_not_found(id: &str) -> Refusal {
+    let id = truncate_value(id);
+    Refusal::NotFound(if id.starts_with("inc_") {
+        format!("there is no incident {id}. Finished records expire")
+    } else if id.starts_with("run_") {
+        format!("{id} names a run, but a report needs an incident. Find it: quorate why {id}")
+    } else {
+        format!("{id:?} is not an incident id, which starts with inc_. List them: quorate incidents")
     })
 }
 

@@ -65,7 +65,12 @@ impl PeriodQuery {
 
     fn period(&self, until: Time) -> Result<Period, Refusal> {
         let from = parse_since(self.since(), until)?;
-        if from > until || until.since(from) > DURATION_MAX {
+        if from > until {
+            return Err(Refusal::Usage(format!(
+                "The period cannot start at {from}, which is in the future."
+            )));
+        }
+        if until.since(from) > DURATION_MAX {
             let longest = time::format_duration(DURATION_MAX);
             return Err(Refusal::Usage(format!(
                 "The period cannot start at {from}. It must start within the last {longest}."

@@ -115,9 +115,15 @@ async fn false_alert_reports_no_outage() {
 #[tokio::test]
 async fn unknown_incident_has_no_report() {
     let app = TestApp::start().await;
-    for id in ["inc_00000000", "inc_018f6b7e-7c1a-7000-8000-000000000001", "c1"] {
+    for (id, message) in [
+        ("inc_00000000", "Nothing has the id"),
+        ("inc_018f6b7e-7c1a-7000-8000-000000000001", "there is no incident"),
+        ("run_018f6b7e-7c1a-7000-8000-000000000001", "names a run"),
+        ("c1", "is not an incident id"),
+    ] {
         let ended = app.cli(&["report", id]).await;
         assert!(ended.code == 1 && ended.stderr.contains(id), "{ended:?}");
+        assert!(ended.stderr.contains(message), "{ended:?}");
     }
     app.stop().await;
 }

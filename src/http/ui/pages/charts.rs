@@ -60,6 +60,10 @@ fn outcome_segments(stats: &IncidentStats) -> Segments {
     OUTCOME_CLASSES.into_iter().zip(stats.by_outcome().map(u64::from)).collect()
 }
 
+fn unlinked_segments(stats: &IncidentStats) -> Segments {
+    outcome_segments(stats).into_iter().filter(|(class, _)| *class != "linked").collect()
+}
+
 /// The class, offset and size of each segment that is not empty.
 fn stack(segments: Segments) -> Vec<(&'static str, u64, u64)> {
     let (mut stacked, mut offset) = (Vec::new(), 0);
@@ -138,18 +142,19 @@ fn intervals_table(report: &PeriodReport) -> Markup {
     table(["From", "Incidents", "Outcomes", "Median time to repair"], rows)
 }
 
-/// One stacked bar for each of the most frequent causes. The table of causes has the same values, and the others.
+/// One stacked bar for each of the most frequent causes, without linked incidents. The table of causes has them all.
 fn cause_bars(report: &PeriodReport) -> Markup {
     const BARS_MAX: usize = 6;
-    let longest = report.causes.first().map_or(1, |cause| cause.incidents.total);
+    let longest = report.causes.first().map_or(1, |cause| cause.incidents.unlinked());
+    let causes = report.causes.iter().filter(|cause| cause.incidents.unlinked() > 0);
     let view_box = format!("0 0 {longest} 1");
     html! {
         ul.bars {
-            @for cause in report.causes.iter().take(BARS_MAX) {
+            @for cause in causes.take(BARS_MAX) {
                 li {
-                    span.wrap { (cause.response.as_str()) } " " span.muted { (cause.incidents.total) }
+                    span.wrap { (cause.response.as_str()) } " " span.muted { (cause.incidents.unlinked()) }
                     svg aria-hidden="true" viewBox=(view_box) preserveAspectRatio="none" {
-                        @for (class, offset, size) in stack(outcome_segments(&cause.incidents)) {
+                        @for (class, offset, size) in stack(unlinked_segments(&cause.incidents)) {
                             rect class=(class) x=(offset) width=(size) y="0" height="1" {}
                         }
                     }

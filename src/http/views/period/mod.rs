@@ -237,6 +237,11 @@ impl IncidentStats {
         ]
     }
 
+    /// The number of incidents, except those that were symptoms of another.
+    pub(crate) fn unlinked(&self) -> u32 {
+        self.total.saturating_sub(self.linked)
+    }
+
     /// The number of closed incidents that needed a repair of their own. It is the divisor of `repaired_share`.
     fn repairable(&self) -> u32 {
         self.repaired + self.recovered_by_itself + self.escalated + self.abandoned

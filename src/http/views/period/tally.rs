@@ -367,7 +367,7 @@ impl PeriodTally {
             all.merge(&tally);
             causes.push(CauseStats { response, incidents: tally.stats() });
         }
-        causes.sort_by_key(|cause| Reverse(cause.incidents.total));
+        causes.sort_by_key(|cause| Reverse(cause.incidents.unlinked()));
         let false_alert_count: u32 = self.false_alerts.values().sum();
         let by_name = self.false_alerts.into_iter();
         let mut false_alerts: Vec<_> =
