@@ -2,7 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::{text::sentence, time::Time};
+use crate::base::{
+    text::{self, sentence},
+    time::Time,
+};
 
 /// How badly an incident's subject is affected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,6 +71,11 @@ impl SubjectObservation {
             }
             (SubjectCondition::Down, _) => "etcd had no quorum and accepted no writes",
             (_, "single") => "etcd was running with a single voter",
+            (SubjectCondition::Healthy, "healthy") => "All members that were voters at that time were healthy",
+            // For example, a member of the inventory is not a voter.
+            (SubjectCondition::Unhealthy, "healthy") => {
+                "etcd had a quorum, but the problem that opened this incident remained"
+            }
             (SubjectCondition::Healthy, _) => "Probes found no fault",
             (SubjectCondition::Unhealthy, "degraded") => "The cluster was degraded",
             (SubjectCondition::Unhealthy, "not_ready") => "Kubernetes reported a node as not ready",
@@ -82,9 +90,12 @@ impl SubjectObservation {
         &self,
         before: Option<SubjectCondition>,
     ) -> impl Iterator<Item = (Time, String)> + use<> {
-        let earlier = "first failed probe: The fault had a different verdict at first.";
+        let earlier = format!(
+            "first failed probe: Probes showed a different fault until {}. This time does not count as detection.",
+            text::time(self.since)
+        );
         let change = format!("{}: {}", self.condition.change_from(before), self.describe());
-        let earlier = self.unhealthy_since.map(|at| (at, earlier.to_owned()));
+        let earlier = self.unhealthy_since.map(|at| (at, earlier));
         earlier.into_iter().chain([(self.since, change)])
     }
 }

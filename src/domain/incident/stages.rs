@@ -43,11 +43,11 @@ impl RepairStage {
     pub fn description(self) -> &'static str {
         match self {
             Self::Detection => {
-                "From the first probe that showed the failure until the incident opened"
+                "From the first probe that showed this failure until the incident opened, or 0s if the alert came first"
             }
             Self::Grace => "Probing to confirm that the failure persists",
             Self::Waiting => {
-                "Confirmed but no repair running, for example for lack of an attestation"
+                "Confirmed but no repair running, for example until an operator declares a member permanently lost"
             }
             Self::Approval => "Waiting for an operator to answer an approval request",
             Self::Repair => {

@@ -28,8 +28,9 @@ impl MarkdownPage {
         self.push_block([escape(text)]);
     }
 
-    pub(super) fn list(&mut self, items: &[String]) {
-        self.push_block(items.iter().map(|item| format!("- {}", escape(item))));
+    /// A list whose items are escaped by `escape_item`.
+    pub(super) fn list(&mut self, items: &[String], escape_item: fn(&str) -> String) {
+        self.push_block(items.iter().map(|item| format!("- {}", escape_item(item))));
     }
 
     /// An indented code block, which its content cannot close. It must not follow a list.
@@ -73,12 +74,29 @@ fn without_controls(text: &str) -> String {
 /// Escapes text for one line of Markdown. Punctuation that cannot start markup is left alone, so that the source stays
 /// readable.
 pub fn escape(text: &str) -> String {
+    escape_line(text, false)
+}
+
+/// Like [`escape`], but keeps code spans, inside which nothing is markup. Backticks that do not form simple pairs
+/// are escaped too. In a table, the text must not contain `|`.
+pub(super) fn escape_keeping_code(text: &str) -> String {
+    let is_paired = text.matches('`').count().is_multiple_of(2) && !text.contains("``");
+    escape_line(text, is_paired)
+}
+
+fn escape_line(text: &str, keeps_code: bool) -> String {
     let text = without_controls(text);
     let text = text.trim();
     let mut escaped = String::with_capacity(text.len());
+    let mut is_in_code = false;
     for (index, c) in text.char_indices() {
         let (before, after) = (&text[..index], &text[index + c.len_utf8()..]);
         let is_markup = match c {
+            '`' if keeps_code => {
+                is_in_code = !is_in_code;
+                false
+            }
+            _ if is_in_code => false,
             '\\' | '`' | '*' | '[' | ']' | '<' | '>' | '&' | '|' | '#' | '~' | '$' | '@' => true,
             '_' => {
                 !before.ends_with(char::is_alphanumeric)
@@ -138,7 +156,7 @@ mod tests {
     fn page_with(text: &str) -> MarkdownPage {
         let mut page = MarkdownPage::default();
         page.paragraph(text);
-        page.list(&[text.to_owned()]);
+        page.list(&[text.to_owned()], escape);
         page.table(text, ["A"], [[text.to_owned()]].into_iter());
         page
     }
@@ -159,6 +177,15 @@ mod tests {
         let mut events = Parser::new(&page.text);
         assert!(matches!(events.next(), Some(Event::Start(Tag::CodeBlock(_)))));
         assert_eq!(parse(&page), ("```\n# heading <b> [2J\n".to_owned(), 1));
+    }
+
+    #[test]
+    fn only_paired_backticks_become_code() {
+        assert_eq!(escape_keeping_code("set `a_*` <b>"), r"set `a_*` \<b\>");
+        assert_eq!(escape_keeping_code(r"a\`<b>`"), r"a\\`<b>`");
+        for sample in ["`<b>", "``<b>``", "`a``<b>`"] {
+            assert_eq!(escape_keeping_code(sample), escape(sample));
+        }
     }
 
     #[test]

@@ -3,10 +3,13 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::sources::incident_events;
+use super::{
+    details::{main_failure, shorten},
+    sources::observations,
+};
 use quorate_domain::{
     base::time::Time,
-    incident::{Incident, IncidentEvent, observation::SubjectCondition},
+    incident::{Incident, observation::SubjectCondition},
     journal::record::Record,
 };
 
@@ -50,11 +53,8 @@ impl ImpactPeriodView {
 
 impl ImpactView {
     pub(super) fn new(incident: &Incident, records: &[(Time, Record)], now: Time) -> Self {
-        let observations = incident_events(records).filter_map(|event| match event {
-            IncidentEvent::IncidentObserved(observation) => Some(observation),
-            _ => None,
-        });
-        let observations: Vec<_> = observations.collect();
+        let observations: Vec<_> = observations(records).collect();
+        let failure = main_failure(records);
         let end = incident.closed.map_or(now, |(_, at)| at);
         let mut periods = Vec::new();
         for (index, one) in observations.iter().enumerate() {
@@ -65,7 +65,7 @@ impl ImpactView {
                     from: one.since,
                     until,
                     seconds: until.unwrap_or(end).since(one.since).as_secs_f64(),
-                    text: one.describe(),
+                    text: shorten(&one.describe(), failure),
                 });
             }
         }

@@ -6,7 +6,10 @@ use super::{
     IncidentReportView,
     summary::{describe_loss, format_seconds},
 };
-use crate::views::markdown::{MarkdownPage, escape};
+use crate::views::{
+    LossView,
+    markdown::{MarkdownPage, escape, escape_keeping_code},
+};
 use quorate_domain::base::text::{capitalize, time};
 
 impl IncidentReportView {
@@ -34,15 +37,14 @@ impl IncidentReportView {
         if self.next.is_empty() {
             page.paragraph("Nothing.");
         }
-        page.list(&self.next);
+        page.list(&self.next, escape_step);
         let linked = self.linked.iter().map(|one| {
             let about = format!("{} {}", one.response, format_labels(&one.subject));
             let outcome = one.outcome.as_deref().unwrap_or("open").replace('_', " ");
             [one.id.short(), one.relation.clone(), about, outcome]
         });
         page.table("Linked incidents", ["Incident", "Relation", "Response", "Outcome"], linked);
-        let events = self.timeline.iter().map(|entry| [time(entry.at), entry.text.clone()]);
-        page.table("Timeline", ["Time", "Event"], events);
+        self.write_timeline(&mut page);
         self.write_evidence(&mut page);
         page.text
     }
@@ -60,12 +62,17 @@ impl IncidentReportView {
         let gaps = self.gaps.iter().map(|gap| ("Incomplete", gap));
         let facts = facts.into_iter().chain(gaps);
         page.heading("Summary");
-        page.push_block(facts.map(|(name, text)| format!("- **{name}:** {}", escape(text))));
+        page.push_block(facts.map(|(name, text)| {
+            // The approval quotes an operator's reason.
+            let text = if name == "Approval" { escape(text) } else { escape_keeping_code(text) };
+            format!("- **{name}:** {text}")
+        }));
     }
 
     fn write_durations(&self, page: &mut MarkdownPage) {
+        let no_end = if self.outcome.is_none() { "ongoing" } else { "not seen" };
         let periods = self.impact.periods.iter().map(|period| {
-            let until = period.until.map_or_else(|| "not seen".into(), time);
+            let until = period.until.map_or_else(|| no_end.into(), time);
             [time(period.from), until, format_seconds(period.seconds), period.text.clone()]
         });
         page.table("Impact", ["From", "Until", "Duration", "Condition"], periods);
@@ -82,33 +89,76 @@ impl IncidentReportView {
     fn write_losses(&self, page: &mut MarkdownPage) {
         for loss in &self.losses {
             page.heading(&format!("Data loss ({})", loss.id.short()));
-            page.paragraph(&describe_loss(loss));
+            let headline = describe_loss(loss);
+            page.push_block([escape_keeping_code(&headline)]);
             let mut facts = Vec::new();
             // A loss without a run was not caused by a recovery, and has no survivor.
             if !loss.run.0.is_nil() {
                 let (member, revision) = (&loss.survivor, loss.retained_revision);
                 facts.push(format!("The cluster was recovered on {member}, with the data up to revision {revision}."));
             }
-            facts.extend(loss.bounds.rests_on.iter().cloned());
+            let basis = loss.bounds.rests_on.iter();
+            facts.extend(basis.filter(|line| !headline.contains(line.as_str())).cloned());
+            facts.extend(explain_rate_bound(loss));
             if loss.state == "possible" {
                 facts.push("No operator has acknowledged this loss yet.".into());
+            } else {
+                // Until the loss is acknowledged, this advice is under "Left to do".
+                facts.extend(loss.restart.clone());
             }
-            page.list(&facts);
+            page.list(&facts, escape_keeping_code);
         }
+    }
+
+    fn write_timeline(&self, page: &mut MarkdownPage) {
+        let rows = self.timeline.iter().map(|entry| {
+            // Other entries quote alerts, operators and output.
+            let keeps_code = entry.text.starts_with("quorate ") && !entry.text.contains('|');
+            let text =
+                if keeps_code { escape_keeping_code(&entry.text) } else { escape(&entry.text) };
+            format!("| {} | {text} |", time(entry.at))
+        });
+        page.heading("Timeline");
+        let head = ["| Time | Event |", "|---|---|"].map(String::from);
+        page.push_block(head.into_iter().chain(rows));
     }
 
     fn write_evidence(&self, page: &mut MarkdownPage) {
         let alert =
             (!self.alert.is_empty()).then(|| format!("Alert: {}", format_labels(&self.alert)));
-        let lines: Vec<String> = alert.into_iter().chain(self.evidence.iter().cloned()).collect();
+        let readings = self.evidence.iter().map(|line| escape_keeping_code(line));
+        let lines: Vec<String> = alert.as_deref().map(escape).into_iter().chain(readings).collect();
         if !lines.is_empty() {
             page.heading("Evidence");
-            page.list(&lines);
+            page.push_block(lines.iter().map(|line| format!("- {line}")));
         }
         for diagnostic in self.diagnostics.iter().filter(|one| !one.output.is_empty()) {
             page.heading(&format!("Output of {}", diagnostic.playbook));
             page.code(&diagnostic.output);
         }
+    }
+}
+
+/// How the upper bound follows from `etcd.write_rate_max`, if it does.
+fn explain_rate_bound(loss: &LossView) -> Option<String> {
+    let most = loss.bounds.upper.filter(|_| loss.bounds.write_rate_per_s > 0)?;
+    // A store that was never written to serves revision 1, but its snapshot reports 0.
+    let last = loss.retained_revision.max(1).saturating_add_unsigned(most);
+    Some(format!(
+        "The upper bound is computed, not measured. It takes the revision at the last quorum read, which can be later \
+         than the start of the period. It adds the configured rate for each started second until writes stopped. \
+         That gives revision {last}, which is {most} beyond the data that is kept."
+    ))
+}
+
+/// Escapes a line of `views::advice`, with its command as code. A command is indented, or ends its line.
+fn escape_step(line: &str) -> String {
+    let trailing = line.rfind(": quorate ").filter(|_| !line.ends_with('.')).map(|colon| colon + 2);
+    let start = if line.starts_with("  ") { Some(0) } else { trailing };
+    match start.map(|start| line.split_at(start)) {
+        None => escape_keeping_code(line),
+        Some((_, command)) if command.contains('`') => escape(line),
+        Some((words, command)) => escape_keeping_code(&format!("{words}`{}`", command.trim())),
     }
 }
 

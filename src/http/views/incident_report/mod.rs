@@ -1,5 +1,6 @@
 //! The report on one incident, for a post-mortem. It is built from the journal, and does not depend on current probes.
 
+mod details;
 mod impact;
 mod markdown;
 mod sources;
@@ -118,6 +119,7 @@ impl IncidentReportView {
         let losses = sources::related_losses(&cell.state, incident, &related);
         let impact = ImpactView::new(incident, records, now);
         let (timeline, decisions) = timeline::build(incident, &impact, records, &runs, &losses);
+        let linked = linked_incidents(cell, incident);
         let stages = stage_durations(&cell.state, incident, now).into_iter();
         let stages = stages.map(|(stage, took)| StageDurationView {
             stage: stage.label().into(),
@@ -133,12 +135,12 @@ impl IncidentReportView {
             outcome: incident.closed.map(|(outcome, _)| outcome.label().into()),
             generated_at: now,
             summary: IncidentSummaryView::new(
-                incident, records, &impact, &decisions, &runs, &losses,
+                incident, records, &impact, &decisions, &runs, &losses, &linked,
             ),
             stages: stages.collect(),
             decisions,
             runs: related.iter().copied().map(RunView::summary).collect(),
-            linked: linked_incidents(cell, incident),
+            linked,
             timeline,
             evidence: evidence(records),
             diagnostics: incident
@@ -177,19 +179,23 @@ fn confirmation(records: &[(Time, Record)]) -> Option<&str> {
 }
 
 fn evidence(records: &[(Time, Record)]) -> Vec<String> {
-    let confirmed =
-        confirmation(records).map(|text| format!("At confirmation: {}", sentence(text)));
+    let confirmed = confirmation(records);
     let request = records.iter().rev().find_map(|(_, record)| {
         let Record::Run(record) = record else { return None };
         let RunEvent::ApprovalAsked { ask, .. } = &record.event else { return None };
         Some(ask)
     });
-    let mut lines = Vec::from_iter(confirmed);
+    let mut lines = Vec::from_iter(confirmed.map(|text| format!("At confirmation: {}", sentence(text))));
     if let Some(ask) = request {
         let warnings = ask.gist.iter().flat_map(|gist| &gist.warnings);
         for line in ask.evidence.iter().chain(warnings) {
-            if !lines.contains(line) {
-                lines.push(line.clone());
+            let line = match line.strip_prefix("verdict ").and_then(|rest| rest.split_once(": ")) {
+                Some((_, reason)) if Some(reason) == confirmed => continue,
+                Some((_, reason)) => format!("At the approval request: {}", sentence(reason)),
+                None => line.clone(),
+            };
+            if !lines.contains(&line) {
+                lines.push(line);
             }
         }
     }

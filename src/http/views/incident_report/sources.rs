@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use crate::views::LossView;
 use quorate_domain::{
     base::time::Time,
-    incident::{Incident, IncidentEvent},
+    incident::{Incident, IncidentEvent, observation::SubjectObservation},
     journal::{cluster::ClusterState, record::Record},
     run::state::Run,
 };
@@ -66,6 +66,16 @@ pub(crate) fn journal_positions(state: &ClusterState, incident: &Incident) -> Ve
 pub(super) fn incident_events(records: &[(Time, Record)]) -> impl Iterator<Item = &IncidentEvent> {
     records.iter().filter_map(|(_, record)| match record {
         Record::Incident(record) => Some(&record.event),
+        _ => None,
+    })
+}
+
+/// The changes in the health of the incident's subject, oldest first.
+pub(super) fn observations(
+    records: &[(Time, Record)],
+) -> impl Iterator<Item = &SubjectObservation> {
+    incident_events(records).filter_map(|event| match event {
+        IncidentEvent::IncidentObserved(observation) => Some(observation),
         _ => None,
     })
 }

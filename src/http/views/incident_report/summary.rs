@@ -5,7 +5,12 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{confirmation, impact::ImpactView, timeline::OperatorDecisionView};
+use super::{
+    LinkedIncidentView, confirmation,
+    details::{main_failure, without_ignored_readings},
+    impact::ImpactView,
+    timeline::OperatorDecisionView,
+};
 use crate::views::{LossView, RunView};
 use quorate_domain::{
     base::{
@@ -41,33 +46,29 @@ impl IncidentSummaryView {
         decisions: &[OperatorDecisionView],
         runs: &[RunView],
         losses: &[LossView],
+        linked: &[LinkedIncidentView],
     ) -> Self {
-        let failure = match (impact.worst_periods().first(), confirmation(records)) {
-            // The first failed probe may have caught only part of the failure.
-            (Some(period), Some(reason)) if !period.text.contains(reason) => {
-                format!("{} At confirmation: {}", period.text, sentence(reason))
-            }
-            (Some(period), _) => period.text.clone(),
-            (None, Some(reason)) => {
-                format!("Probes confirmed the fault. Details: {}", sentence(reason))
-            }
-            (None, None) => "Probes did not confirm the alert.".into(),
-        };
         let answers = decisions.iter().filter(|one| one.answers_run());
         let answers = answers.map(|one| format!("At {}, {}", text::time(one.at), one.describe()));
+        let cause = linked.iter().find(|one| one.relation == "cause");
+        let see_cause = cause.map(|one| format!(" See the report of {}.", one.id.short()));
+        let see_cause = see_cause.unwrap_or_default();
         let unanswered = if runs.iter().any(|run| run.ask.is_some()) {
-            "Approval was requested, and nobody has given it."
+            "Approval was requested, and nobody has given it.".into()
         } else {
-            "No approval was requested."
+            format!("No approval was requested for this incident.{see_cause}")
         };
+        let repairs = runs.iter().map(describe_run).chain(cause.map(describe_cause));
+        let expected = runs.iter().filter(|run| losses.iter().all(|loss| loss.run != run.id));
+        let expected = expected.filter_map(describe_expected_loss);
         Self {
-            failure,
+            failure: describe_failure(records),
             duration: describe_duration(incident, impact),
-            repair: join_or(runs.iter().map(describe_run), "quorate ran no repair."),
-            approval: join_or(answers, unanswered),
+            repair: join_or(repairs, "quorate ran no repair."),
+            approval: join_or(answers, &unanswered),
             data_loss: join_or(
-                losses.iter().map(describe_loss),
-                "quorate has recorded no data loss.",
+                losses.iter().map(describe_loss).chain(expected),
+                &format!("quorate has recorded no data loss for this incident.{see_cause}"),
             ),
             status: incident.closed.map_or_else(
                 || "The incident is still open.".into(),
@@ -92,6 +93,33 @@ pub(super) fn format_seconds(seconds: f64) -> String {
     text::duration(Duration::try_from_secs_f64(seconds).unwrap_or_default())
 }
 
+fn describe_failure(records: &[(Time, Record)]) -> String {
+    let first = main_failure(records).map(|one| without_ignored_readings(&one.describe()));
+    match (first, confirmation(records).map(without_ignored_readings)) {
+        // The first failed probe may have caught only part of the failure.
+        (Some(first), Some(reason)) if !first.contains(&reason) => {
+            format!("{first} At confirmation: {}", sentence(&reason))
+        }
+        (Some(first), _) => first,
+        (None, Some(reason)) => {
+            format!("Probes confirmed the fault. Details: {}", sentence(&reason))
+        }
+        (None, None) => "Probes did not confirm the alert.".into(),
+    }
+}
+
+fn describe_cause(cause: &LinkedIncidentView) -> String {
+    let state = match cause.outcome.as_deref() {
+        None => "is still open",
+        Some("recovered") => "was repaired",
+        Some(_) => "is closed",
+    };
+    let (id, response) = (cause.id.short(), &cause.response);
+    format!(
+        "This incident is a symptom of {id} ({response}), which {state}. For its report, run `quorate report {id}`."
+    )
+}
+
 fn describe_duration(incident: &Incident, impact: &ImpactView) -> String {
     let periods = impact.worst_periods();
     let (Some(first), Some(last)) = (periods.first(), periods.last()) else {
@@ -114,6 +142,9 @@ fn describe_duration(incident: &Incident, impact: &ImpactView) -> String {
             format!(
                 "The {what} was intermittent, and lasted {total} in total between {from} and {until}."
             )
+        }
+        None if incident.closed.is_none() => {
+            format!("The {what} began at {from} and is ongoing. It has lasted {total} so far.")
         }
         None => {
             format!("The {what} began at {from} and lasted at least {total}. Its end was not seen.")
@@ -151,6 +182,16 @@ pub(crate) fn describe_run_outcome(outcome: &str) -> &'static str {
     }
 }
 
+/// The loss in the approval request of a run that has not finished.
+fn describe_expected_loss(run: &RunView) -> Option<String> {
+    let bounds = run.ask.as_ref().filter(|_| run.finished_at.is_none())?.loss.as_ref()?;
+    Some(format!(
+        "{} has recorded no loss yet. Expected loss if it proceeds: {}",
+        run.id.short(),
+        sentence(&bounds.text)
+    ))
+}
+
 pub(super) fn describe_loss(loss: &LossView) -> String {
     let bounds = &loss.bounds;
     if loss.state == "none" {
@@ -161,7 +202,19 @@ pub(super) fn describe_loss(loss: &LossView) -> String {
         1 => "At least 1 revision (write transaction) was lost.".into(),
         least => format!("At least {least} revisions (write transactions) were lost."),
     };
-    format!("{known} {}", capitalize(&sentence(&bounds.text)))
+    let extent = match bounds.text.split_once(" may be lost (") {
+        Some((window, amount)) if bounds.from.is_some() && window.starts_with("writes ") => {
+            let which = if bounds.lower == 0 { "Any" } else { "The" };
+            format!("{which} loss is limited to {window} ({amount}")
+        }
+        _ => capitalize(&bounds.text),
+    };
+    let basis = if bounds.write_rate_per_s > 0 {
+        " The upper bound assumes the configured maximum write rate."
+    } else {
+        ""
+    };
+    format!("{known} {}{basis}", sentence(&extent))
 }
 
 pub(crate) fn describe_outcome(outcome: IncidentOutcome) -> &'static str {

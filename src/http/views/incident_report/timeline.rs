@@ -4,6 +4,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{
+    details::{main_failure, shorten},
     impact::ImpactView,
     summary::{describe_loss, describe_outcome, describe_run_outcome},
 };
@@ -13,7 +14,10 @@ use quorate_domain::{
         text::{self, capitalize, sentence},
         time::Time,
     },
-    incident::{Incident, IncidentEvent, observation::SubjectCondition},
+    incident::{
+        Incident, IncidentEvent,
+        observation::{SubjectCondition, SubjectObservation},
+    },
     journal::record::Record,
     run::{
         event::{Outcome, RunEvent, RunRecord},
@@ -71,9 +75,10 @@ pub(super) fn build(
     }
     let starts = [impact.first_failed_at, impact.last_quorum_at].into_iter().flatten();
     let start = starts.fold(incident.opened_at, Time::min);
+    let failure = main_failure(records);
     for (at, record) in records {
         match record {
-            Record::Incident(record) => timeline.add_incident_event(*at, &record.event),
+            Record::Incident(record) => timeline.add_incident_event(*at, &record.event, failure),
             Record::Run(record) => timeline.add_run_record(*at, record, runs),
             other if *at >= start => timeline.add_cluster_record(*at, other),
             _ => {}
@@ -91,6 +96,8 @@ struct TimelineBuilder {
     condition: Option<SubjectCondition>,
     /// Whether the incident's latest run has succeeded.
     is_repaired: bool,
+    /// Whether one of the incident's runs is open.
+    is_repairing: bool,
 }
 
 impl TimelineBuilder {
@@ -135,21 +142,31 @@ impl TimelineBuilder {
         }
     }
 
-    fn add_incident_event(&mut self, at: Time, event: &IncidentEvent) {
+    fn add_incident_event(
+        &mut self,
+        at: Time,
+        event: &IncidentEvent,
+        failure: Option<&SubjectObservation>,
+    ) {
         let line = match event {
             IncidentEvent::IncidentObserved(observation) => {
                 let before = self.condition.replace(observation.condition);
+                let is_early =
+                    self.is_repairing && observation.condition == SubjectCondition::Healthy;
+                let note = if is_early { " The repair was still running." } else { "" };
                 for (since, line) in observation.timeline_entries(before) {
-                    self.add(since, capitalize(&line));
+                    self.add(since, format!("{}{note}", capitalize(&shorten(&line, failure))));
                 }
                 return;
             }
             IncidentEvent::Dispatched { .. } => {
                 self.is_repaired = false;
+                self.is_repairing = true;
                 return;
             }
             IncidentEvent::RungEnded { outcome, .. } => {
                 self.is_repaired = *outcome == Outcome::Succeeded;
+                self.is_repairing = false;
                 return;
             }
             IncidentEvent::IncidentContradicted { .. } if self.is_repaired => return,
@@ -217,10 +234,8 @@ impl TimelineBuilder {
                 self.add_decision(at, &given.by, "attested", &object, &given.reason);
             }
             Record::WordEnded(ended) => {
-                self.add(
-                    at,
-                    format!("The attestation of {} ended: {}", ended.member, sentence(&ended.why)),
-                );
+                let (member, why) = (&ended.member, sentence(&ended.why));
+                self.add(at, format!("{member} no longer counted as permanently lost: {why}"));
             }
             Record::Paused(pause) => {
                 let until = pause.until.map(|until| format!(" until {}", text::time(until)));
