@@ -22,8 +22,9 @@ spec:
             runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#etcdmembersdown
             summary: etcd members are down.
             description: >-
-              {{ $labels.job }}: {{ $value }} member(s) are down. No data is lost while a majority remains. Run
-              `quorate clusters` to see which members are down and whether a repair is in progress.
+              {{ $labels.job }}: {{ $value }} member(s) are down. If too few remain for a quorum, writes fail and
+              recovery may lose data. Run `quorate clusters` to see which members are down and whether a repair is
+              in progress.
 
         - alert: etcdInsufficientMembers
           expr: |

@@ -19,7 +19,7 @@ await step("a rebuild appears in the figures and the charts", async () => {
   await see(page.locator("#headline"), "100% (1 of 1)");
   const { incidents } = await api("report");
   await see(page.locator(".legend"), `Repaired: ${incidents.repaired}`);
-  const chart = page.getByRole("img", { name: "Median per 1d" });
+  const chart = page.getByRole("img", { name: "Median per day" });
   const [frame, column] = await Promise.all([chart.boundingBox(), chart.locator("rect").boundingBox()]);
   assert.ok(column.height > frame.height * 0.9 && column.width < frame.width / 10, JSON.stringify(column));
   await page.getByText("Show as a table").press("Enter");
@@ -34,7 +34,7 @@ await step("the filters work without JavaScript", async () => {
   await plain.getByLabel("Cluster", { exact: true }).fill("lab");
   await button(plain, "Show").click();
   await see(plain, "History of lab");
-  await see(plain, "Incidents per 1h");
+  await see(plain, "Incidents per hour");
 });
 
 await step("a period beyond retention has a warning, and an unreadable one an error", async () => {

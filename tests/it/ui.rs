@@ -260,6 +260,15 @@ async fn commands_are_grouped_without_expressions() {
     let last = phases.iter().find(|phase| phase["point_of_no_return"] == true).unwrap();
     assert_eq!(last["title"], "Start the restored member");
     assert_eq!(last["commands"][0], json!({"text": "host.service.start m1", "conditional": false}));
+    let rejoin = phases.iter().find(|phase| phase["title"] == "Add the other members back");
+    let rejoin = rejoin.unwrap()["commands"].as_array().unwrap();
+    for (action, on_failure) in
+        [("member_remove", true), ("service.mask", true), ("member_promote", false)]
+    {
+        let mut found = rejoin.iter().filter(|one| one["text"].as_str().unwrap().contains(action));
+        assert!(found.clone().count() > 0, "no {action} in {ask:#}");
+        assert!(found.all(|one| (one["only_on_failure"] == true) == on_failure), "{ask:#}");
+    }
 
     let page = get_page_as_approver(&app, &format!("/ui/runs/{run}")).await;
     let text = app.cli(&["runs", &run, "--full"]).await.stdout;
@@ -268,6 +277,7 @@ async fn commands_are_grouped_without_expressions() {
         markup_between(&text, "Commands after approval", "\n\n"),
     ] {
         assert!(shown.contains("Fence the other members") && shown.contains("f needed"), "{shown}");
+        assert!(shown.contains("nly if a step fails"), "{shown}");
         for expression in ["has(", "steps.", "etcd.members", "rejoin["] {
             assert!(!shown.contains(expression), "{expression} in {shown}");
         }

@@ -2,7 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use super::{Cell, suitability::why_unsuitable};
+use super::{
+    Cell,
+    suitability::{is_for_kubernetes, why_unsuitable},
+};
 use crate::{
     rules::{
         expr::Value,
@@ -30,10 +33,14 @@ impl Cell {
         Ok(plan)
     }
 
-    /// Whether the playbook can work on this cluster's platform.
+    /// Whether to offer the playbook for this cluster. This is stricter than `plan`, which accepts a playbook for
+    /// Kubernetes without a `kubernetes` section, because some act only on hosts.
     #[doc(hidden)]
     pub fn is_suitable(&self, playbook: &Playbook) -> bool {
-        why_unsuitable(playbook, self.inventory(), &self.setup.catalogue).is_none()
+        let cluster = self.inventory();
+        let has_kubernetes = cluster.kubernetes.is_some() || cluster.etcd.stateful_set().is_some();
+        (has_kubernetes || !is_for_kubernetes(playbook))
+            && why_unsuitable(playbook, cluster, &self.setup.catalogue).is_none()
     }
 
     fn escaping_for_playbook(

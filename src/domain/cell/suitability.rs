@@ -12,6 +12,7 @@ use crate::{
         playbook::{
             model::{ActionCall, DestructionLevel, Playbook, Step, StepKind},
             needs::{is_for_pods, tests_platform},
+            params::ParamType,
         },
         response::{RepairComponent, Rung},
     },
@@ -50,6 +51,25 @@ fn why_layout_is_unsuitable(playbook: &Playbook, cluster: &Cluster) -> Option<St
     let opens_volumes = calls.into_iter().any(is_for_pods);
     let why = format!("needs the hosts of the members, but {name} runs etcd in a StatefulSet");
     (!opens_volumes && calls_without_layout_check(&playbook.steps, is_for_hosts)).then_some(why)
+}
+
+/// Whether the playbook is for k3s, takes a node, or always acts on Kubernetes.
+pub(super) fn is_for_kubernetes(playbook: &Playbook) -> bool {
+    playbook.name.as_str().starts_with("k3s-")
+        || playbook.params.iter().any(|param| param.required && matches!(param.ty, ParamType::Node))
+        || always_uses_kubernetes(&playbook.steps)
+}
+
+/// Whether a step without a condition uses the Kubernetes API, or a host's Kubernetes `service`. Hooks do not count.
+fn always_uses_kubernetes(steps: &[Step]) -> bool {
+    let uses = |call: &ActionCall| {
+        call.action.starts_with("kubernetes.")
+            || (call.action.starts_with("host.") && call.args.contains_key("service"))
+    };
+    steps.iter().filter(|step| !step.is_hook && step.when.is_none()).any(|step| {
+        matches!(&step.kind, StepKind::Action(call) if uses(call))
+            || nested_steps(step).is_some_and(always_uses_kubernetes)
+    })
 }
 
 fn is_for_hosts(call: &ActionCall) -> bool {

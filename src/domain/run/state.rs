@@ -451,7 +451,8 @@ impl Run {
     }
 
     /// The time up to `now` for which the run's approval requests were open.
-    pub(crate) fn approval_time(&self, now: Time) -> Duration {
+    #[doc(hidden)]
+    pub fn approval_time(&self, now: Time) -> Duration {
         self.approval_waited + self.asked_at.map_or(Duration::ZERO, |asked| now.since(asked))
     }
 

@@ -133,7 +133,8 @@ pub(super) async fn finalize_ui_response(mut response: Response) -> Response {
             section.card.narrow.error {
                 p.muted { "Error " (status.as_u16()) }
                 h1 { (title) }
-                p.message { (sentence(message)) }
+                // A message that starts with a quotation must not have it capitalised.
+                p.message.verbatim[!message.starts_with(char::is_alphabetic)] { (sentence(message)) }
                 a.button href="/ui" { "Go to the fleet" }
             }
         };

@@ -3,11 +3,11 @@
 //! Advice is written once, with commands for the CLI, and much of it is stored in journals or comes from playbooks. Here
 //! a command is replaced with the button or page that does the same. A command that the UI lacks stays as it is.
 
-use maud::{Markup, Render, html};
+use maud::{Markup, html};
 
 use super::{
     pages::run_form::filled_form_path,
-    widgets::{card, link, percent_encode},
+    widgets::{card, link, percent_encode, with_unbroken_times},
 };
 use crate::views::status::with_verdict_names;
 use quorate_domain::{
@@ -19,14 +19,14 @@ use quorate_domain::{
 pub(super) fn text_with_code_spans(text: &str) -> Markup {
     let text = with_verdict_names(&without_reason_code(text));
     if text.matches('`').count() % 2 == 1 {
-        return text.render();
+        return with_unbroken_times(&text);
     }
     // No dialog has this option, so a message that advises it keeps its commands.
     let needs_cli = text.contains("`--since`");
     let parts: Vec<&str> = text.split('`').collect();
     html! {
         @for pair in parts.chunks(2) {
-            @if let Some(code) = pair.get(1) { (render_span(pair[0], code, needs_cli)) } @else { (pair[0]) }
+            @if let Some(code) = pair.get(1) { (render_span(pair[0], code, needs_cli)) } @else { (with_unbroken_times(pair[0])) }
         }
     }
 }
@@ -81,7 +81,7 @@ fn without_reason_code(text: &str) -> String {
 /// Renders a code span and the words before it. A "run" or "use" before a replaced command is replaced too.
 fn render_span(before: &str, code: &str, needs_cli: bool) -> Markup {
     let Some(control) = ui_equivalent(code).filter(|_| !needs_cli) else {
-        return html! { (before) code { (code) } };
+        return html! { (with_unbroken_times(before)) code { (code) } };
     };
     let words = before.trim_end();
     let last = words.split_whitespace().next_back().unwrap_or_default();
@@ -90,11 +90,11 @@ fn render_span(before: &str, code: &str, needs_cli: bool) -> Markup {
         "Run" | "Use" => capitalize(control.verb()),
         _ => {
             let starts_sentence = words.is_empty() || words.ends_with('.');
-            return html! { (before) (control.render_name(starts_sentence)) };
+            return html! { (with_unbroken_times(before)) (control.render_name(starts_sentence)) };
         }
     };
     let kept = &words[..words.len() - last.len()];
-    html! { (kept) (verb) " " (control.render_name(false)) }
+    html! { (with_unbroken_times(kept)) (verb) " " (control.render_name(false)) }
 }
 
 /// A command line of the CLI.
@@ -323,6 +323,14 @@ mod tests {
         );
         let step = render_step("To retry: quorate run PLAYBOOK --cluster c1");
         assert!(step.0.contains("href=\"/ui/clusters/c1\""), "{}", step.0);
+    }
+
+    #[test]
+    fn times_stay_on_one_line() {
+        assert_eq!(
+            text_with_code_spans("<Z> ended at 2030-01-01T00:00:00Z.").0,
+            "&lt;Z&gt; ended at <span class=\"timestamp\">2030-01-01T00:00:00Z.</span>"
+        );
     }
 
     #[test]

@@ -43,6 +43,7 @@ pub(super) fn badge(state: &str) -> Markup {
 /// The name under which a verdict or state is shown.
 pub(super) fn state_label(state: &str) -> String {
     let label = match state {
+        "recovered" => "repaired",
         "undoing" => "rolling back",
         "undone" => "rolled back",
         "undo_failed" => "rollback failed",
@@ -71,7 +72,7 @@ pub(super) fn definition_entry(name: &str, value: Option<impl Render>) -> Markup
 
 /// One paragraph for each line, or `None` without lines.
 pub(super) fn paragraphs(lines: &[String]) -> Option<Markup> {
-    (!lines.is_empty()).then(|| html! { @for line in lines { p { (line) } } })
+    (!lines.is_empty()).then(|| html! { @for line in lines { p { (with_unbroken_times(line)) } } })
 }
 
 /// Each cell repeats its heading, for the stacked layout on phones.
@@ -102,6 +103,20 @@ pub(super) fn render_labels(labels: &BTreeMap<String, String>) -> Markup {
 pub(super) fn timestamp(at: Time) -> Markup {
     let exact = text::time(at);
     html! { time datetime=(exact) { (exact.replace('T', " ").replace('Z', " UTC")) } }
+}
+
+/// Text in which no line breaks inside a time such as `2030-01-01T00:00:00Z`.
+pub(super) fn with_unbroken_times(text: &str) -> Markup {
+    let is_time = |word: &str| {
+        let word = word.trim_matches(|it: char| !it.is_ascii_alphanumeric());
+        word.ends_with('Z') && word.parse::<Time>().is_ok()
+    };
+    html! {
+        @for (index, word) in text.split(' ').enumerate() {
+            @if index > 0 { " " }
+            @if is_time(word) { span.timestamp { (word) } } @else { (word) }
+        }
+    }
 }
 
 pub(super) fn relative_time(at: Time, now: Time) -> Markup {

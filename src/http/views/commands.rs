@@ -6,10 +6,15 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use quorate_domain::{
-    cell::executor::approval::command_preview::{CLEANUP_MARK, CONDITION_MARK, parse_step_line},
+    cell::executor::approval::command_preview::{
+        CLEANUP_MARK, CONDITION_MARK, is_failed_join_cleanup, parse_step_line,
+    },
     rules::playbook::model::StepKind,
     run::{path::Path, plan::Plan},
 };
+
+/// Begins the condition of an action that decides by itself whether to run its command.
+const OWN_CONDITION_MARK: &str = " [only if ";
 
 /// Consecutive commands of one phase. A phase that contains the point of no return is split there.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -29,6 +34,9 @@ pub struct CommandView {
     pub text: String,
     /// Whether it runs only under a condition that the run evaluates when it gets there.
     pub conditional: bool,
+    /// Whether it runs only if a step fails, to clean up after a member that did not join.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub only_on_failure: bool,
     /// Lines that belong to the command, such as the diff of a manifest.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub details: Vec<String>,
@@ -46,7 +54,7 @@ impl CommandPhaseView {
         let mut groups: Vec<Self> = Vec::new();
         let mut conditional_steps = BTreeSet::new();
         let (mut title, mut conditional) = ("All steps".to_owned(), false);
-        let mut is_past_return = false;
+        let (mut is_past_return, mut only_on_failure) = (false, false);
         for line in lines.iter().filter(|line| !line.starts_with("## ")) {
             if let Some((path, what)) = parse_step_line(line) {
                 let is_cleanup = what.starts_with(CLEANUP_MARK);
@@ -57,6 +65,7 @@ impl CommandPhaseView {
                 conditional |= is_in_conditional_scope(plan, &path, &conditional_steps);
                 if let Some(plan) = plan {
                     title = phase_title(plan, &path, is_cleanup);
+                    only_on_failure = is_failed_join_cleanup(plan, &path, what);
                     is_past_return |=
                         !is_cleanup && plan.step(&path).is_some_and(|step| step.irreversible);
                 }
@@ -67,7 +76,12 @@ impl CommandPhaseView {
                 command.details.push(detail.to_owned());
                 continue;
             }
-            let command = CommandView { text: line.clone(), conditional, details: Vec::new() };
+            let command = CommandView {
+                text: line.clone(),
+                conditional: conditional || line.contains(OWN_CONDITION_MARK),
+                only_on_failure,
+                details: Vec::new(),
+            };
             let point_of_no_return =
                 is_past_return && !groups.iter().any(|group| group.point_of_no_return);
             match groups.last_mut() {
@@ -89,7 +103,11 @@ impl CommandPhaseView {
     pub fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         for command in &self.commands {
-            let condition = if command.conditional { "  # if needed" } else { "" };
+            let condition = match (command.only_on_failure, command.conditional) {
+                (true, _) => "  # only if a step fails",
+                (false, true) => "  # if needed",
+                (false, false) => "",
+            };
             lines.push(format!("{}{condition}", command.text));
             lines.extend(command.details.iter().map(|detail| format!("#   {detail}")));
         }
@@ -159,6 +177,12 @@ mod tests {
             "third",
         ];
         assert_eq!(grouped_lines(&listing), ["first  # if needed", "second", "third  # if needed"]);
+    }
+
+    #[test]
+    fn own_condition_marks_one_command() {
+        let listing = ["# act: some.action", "kill [only if it is hung]", "stop"];
+        assert_eq!(grouped_lines(&listing), ["kill [only if it is hung]  # if needed", "stop"]);
     }
 
     #[test]

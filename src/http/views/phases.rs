@@ -28,6 +28,11 @@ pub struct PhaseView {
     pub named_step: Option<String>,
 }
 
+impl PhaseView {
+    /// The title of an `approve` step outside the phases and hooks.
+    pub(crate) const APPROVAL_TITLE: &str = "Request approval";
+}
+
 /// The facts about a step that grouping needs.
 #[derive(Clone, Copy, Default)]
 pub(super) struct PhaseStep<'a> {
@@ -77,7 +82,7 @@ impl<'a> PhaseStep<'a> {
         let name = self.path.rsplit('.').next().unwrap_or(self.path);
         match (self.phase, self.does) {
             (Some(title), _) => title.into(),
-            (None, "approve") => "Request approval".into(),
+            (None, "approve") => PhaseView::APPROVAL_TITLE.into(),
             (None, "wait") if name == "verify" => "Check the result".into(),
             (None, does) if name == does => format!("Step {name}"),
             (None, does) => format!("Step {name} ({does})"),

@@ -203,7 +203,7 @@ pub fn run_status(run: &RunView) -> String {
 }
 
 /// Completes a sentence about a run's rollback. `None` if it has ended without one, or if the view has no steps.
-fn describe_rollback(run: &RunView) -> Option<&'static str> {
+pub(crate) fn describe_rollback(run: &RunView) -> Option<&'static str> {
     let mut entries = run.steps.iter().flat_map(|step| &step.entries);
     let has_undone = entries.any(|entry| entry.list == "undo" && entry.state == "done");
     let keeps_changes =

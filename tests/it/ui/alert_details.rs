@@ -10,7 +10,7 @@ async fn alert_shows_text_and_web_links() {
     let app = TestApp::start().await;
     let mut alert = firing_alert(&json!({"alertname": "etcdNoLeader", "cluster": "c1"}));
     let annotations = json!({
-        "summary": "<b>No leader</b>", "description": "Writes fail.", "runbook_url": "javascript:void(0)",
+        "summary": "<b>No leader</b>", "description": "Writes fail. Run `<i>`.", "runbook_url": "javascript:void(0)",
     });
     alert["annotations"] = annotations.clone();
     alert["generatorURL"] = "https://prometheus.test/graph?g0.expr=up&g0.tab=1".into();
@@ -19,7 +19,8 @@ async fn alert_shows_text_and_web_links() {
     let page = get_page_as_approver(&app, "/ui/alerts").await;
     for expected in [
         "&lt;b&gt;No leader&lt;/b&gt;",
-        "Writes fail.",
+        "Writes fail. Run <code>&lt;i&gt;</code>.",
+        "can hold back the repair",
         "href=\"/ui/runbooks#etcdnoleader\"",
         "href=\"https://prometheus.test/graph?g0.expr=up&amp;g0.tab=1\"",
         "href=\"http://alertmanager/#/silences/new?filter=%7Balertname%3D%22etcdNoLeader%22%2C%20cluster%3D%22c1%22%7D\"",

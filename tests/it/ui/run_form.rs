@@ -14,7 +14,14 @@ async fn form_lists_suitable_playbooks() {
     assert!(cluster.contains(&format!("href=\"{FORM}\">Run a playbook<")), "{cluster}");
     let list = get_page_as_approver(&app, FORM).await;
     assert!(list.contains("?playbook=etcd-compact\""), "{list}");
-    assert!(!list.contains("?playbook=etcd-rebuild-statefulset\""), "{list}");
+    assert!(list.contains("?playbook=etcd-rebuild-hosts\""), "{list}");
+    for name in ["etcd-rebuild-statefulset", "k3s-", "kubeadm-", "node-", "network-", "api-server-"] {
+        assert!(!list.contains(&format!("?playbook={name}")), "{name} in {list}");
+    }
+    let path = format!("{FORM}?playbook=etcd-rebuild-hosts&param.force=true");
+    let form = get_page_as_approver(&app, &path).await;
+    let options = markup_between(&form, "<select name=\"param.force\"", "</select>");
+    assert!(options.contains("<option value=\"true\" selected>"), "{options}");
     app.stop().await;
 }
 

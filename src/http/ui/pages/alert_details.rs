@@ -13,12 +13,24 @@ pub(super) fn render(alert: &AlertView, name: &str) -> Markup {
     let graph = external_link("Graph", alert.generator_url.as_deref());
     let silence = external_link("Silence", silence_url(alert).as_deref());
     html! {
-        @if let Some(summary) = annotation("summary") { p.wrap { (summary) } }
-        @if let Some(description) = annotation("description") { small.wrap { (description) } }
+        @if let Some(summary) = annotation("summary") { p.wrap { (render_annotation(summary)) } }
+        @if let Some(description) = annotation("description") { small.wrap { (render_annotation(description)) } }
         p.alert-links {
             (runbook.unwrap_or_else(|| runbooks::runbook_link(name)))
             (graph.unwrap_or_default())
-            (silence.unwrap_or_default())
+            @if let Some(silence) = silence { span { (silence) " " span.muted { "(can hold back the repair)" } } }
+        }
+    }
+}
+
+/// Shows the parts between backticks as code. Unlike in quorate's own messages, no command is replaced.
+fn render_annotation(text: &str) -> Markup {
+    if text.matches('`').count() % 2 == 1 {
+        return html! { (text) };
+    }
+    html! {
+        @for (index, part) in text.split('`').enumerate() {
+            @if index % 2 == 1 { code { (part) } } @else { (part) }
         }
     }
 }

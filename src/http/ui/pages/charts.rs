@@ -3,15 +3,13 @@
 //! A chart's coordinates are in the units of its data, and the browser stretches them to the available space. All text
 //! is therefore HTML, outside the SVG.
 
-use std::time::Duration;
-
 use maud::{Markup, html};
 
 use crate::{
     ui::widgets::{card, format_seconds, table, timestamp},
     views::period::{IncidentStats, IntervalStats, OUTCOME_HEADINGS, PeriodReport},
 };
-use quorate_domain::base::{text, time::format_duration};
+use quorate_domain::base::text;
 
 /// The CSS class of each outcome, in the order of [`OUTCOME_HEADINGS`].
 const OUTCOME_CLASSES: [&str; 7] =
@@ -24,12 +22,16 @@ const COLUMN_PITCH: usize = 10;
 type Segments = Vec<(&'static str, u64)>;
 
 pub(super) fn render_charts(report: &PeriodReport) -> Markup {
-    let interval = format_duration(Duration::from_secs(report.interval_seconds));
+    let interval = match report.interval_seconds / 3600 {
+        1 => "hour".to_owned(),
+        24 => "day".to_owned(),
+        hours => format!("{} days", hours / 24),
+    };
     let stats = || report.intervals.iter().map(|one| &one.incidents);
     let busiest = stats().map(|one| one.total).max().unwrap_or(0);
     let slowest = stats().map(median_seconds).max().unwrap_or(0);
     let incidents = html! {
-        @let caption = format!("Incidents per {interval}, up to {busiest}");
+        @let caption = format!("Incidents per {interval} (highest: {busiest})");
         (column_chart(report, &caption, u64::from(busiest), outcome_segments))
         (legend(&report.incidents))
         details { summary { "Show as a table" } (intervals_table(report)) }
@@ -38,7 +40,7 @@ pub(super) fn render_charts(report: &PeriodReport) -> Markup {
         @if report.incidents.time_to_repair.is_none() {
             p.muted { "No incident of this period was repaired." }
         } @else {
-            @let caption = format!("Median per {interval}, up to {}", format_seconds(slowest));
+            @let caption = format!("Median per {interval} (highest: {})", format_seconds(slowest));
             (column_chart(report, &caption, slowest, median_segment))
         }
     };

@@ -139,7 +139,13 @@ fn render_bar(name: &str, periods: &[UnhealthyPeriod], window: &ChartWindow<'_>)
         div.health-bar {
             strong { (name) }
             span.muted {
-                @if own.is_empty() { "No failure recorded" } @else { "Unhealthy for " (format_seconds(total.as_secs())) }
+                @if own.is_empty() {
+                    "No failure recorded"
+                } @else if own.iter().any(|it| it.until == window.until) {
+                    "Unhealthy now, and for " (format_seconds(total.as_secs())) " in total"
+                } @else {
+                    "Was unhealthy for " (format_seconds(total.as_secs())) " in total"
+                }
             }
             svg viewBox={ "0 0 " (BAR_WIDTH) " 1" } preserveAspectRatio="none" aria-hidden="true" {
                 @for (class, (left, width)) in marks { rect class=(class) x=(left) width=(width) height="1" {} }

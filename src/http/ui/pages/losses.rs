@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::extract::{Path, State};
-use maud::{Markup, Render as _, html};
+use maud::{Markup, html};
 
 use super::{
     ListFilters, PageResult, ROWS_MAX, non_empty, not_found,
@@ -20,7 +20,7 @@ use crate::{
         widgets::{
             badge, breadcrumbs, card, cluster_link, definition_entry, empty_placeholder, link,
             next_page_link, paragraphs, relative_time, render_next_steps, table,
-            text_with_code_spans, timestamp,
+            text_with_code_spans, timestamp, with_unbroken_times,
         },
     },
     views::{LossBounds, LossView, advice},
@@ -42,7 +42,7 @@ pub(super) async fn shard_part(
                 record,
                 cluster_link(&loss.cluster),
                 badge(&loss.state),
-                loss_headline(&loss.bounds, state.now()).render(),
+                loss_headline(&loss.bounds, state.now()),
                 relative_time(loss.at, state.now()),
             ];
             (loss.id.to_string(), cells)
@@ -100,7 +100,7 @@ pub(super) async fn detail_page(
             p.notice.ok { "Acknowledged by " (ack.by) " at " (timestamp(ack.at)) ": " (ack.reason) }
         }
         div #overview .columns {
-            div.stack { (loss_extent_card(&identity, &loss)) (render_next_steps(advice::for_loss(&loss).pop().as_slice())) }
+            div.stack { (loss_extent_card(&identity, &loss)) (next_step_card(&loss)) }
             (details_card(&loss))
         }
     };
@@ -108,22 +108,31 @@ pub(super) async fn detail_page(
 }
 
 /// The loss in one sentence. The date is left out if both ends of the window are today.
-pub(super) fn loss_headline(bounds: &LossBounds, now: Time) -> String {
+pub(super) fn loss_headline(bounds: &LossBounds, now: Time) -> Markup {
     let now = text::time(now);
     let today = now.split_inclusive('T').next().unwrap_or_default();
     if bounds.text.matches(today).count() != 2 {
-        return bounds.text.clone();
+        return with_unbroken_times(&bounds.text);
     }
     let words = bounds.text.split(' ').map(|word| {
         word.strip_prefix(today).map_or_else(|| word.to_owned(), |time| time.replace('Z', " UTC"))
     });
-    words.collect::<Vec<_>>().join(" ")
+    html! { (words.collect::<Vec<_>>().join(" ")) }
+}
+
+/// The advice to acknowledge the loss, which here needs no link.
+fn next_step_card(loss: &LossView) -> Markup {
+    let step = advice::for_loss(loss).pop().map(|line| match line.rsplit_once(": quorate ") {
+        Some((words, _)) => format!("{words}: select “Acknowledge” on this page."),
+        None => line,
+    });
+    render_next_steps(step.as_slice())
 }
 
 fn loss_extent_card(identity: &CallerIdentity, loss: &LossView) -> Markup {
     let (bounds, is_open) = (&loss.bounds, loss.state == "possible");
     let body = html! {
-        p.message.loss[is_open] { (bounds.text) }
+        p.message.loss[is_open] { (with_unbroken_times(&bounds.text)) }
         dl.facts {
             dt { "Kept" } dd { "Revision " (loss.retained_revision) " from " (loss.survivor) }
             dt { "Last seen" } dd { "Revision " (bounds.last_seen_revision) }

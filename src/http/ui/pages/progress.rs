@@ -73,6 +73,15 @@ fn render_phase(
 ) -> Markup {
     let step = run.steps.iter().find(|step| Some(&step.path) == phase.step.as_ref());
     let end = if phase.state == "running" { Some(now) } else { phase.updated_at };
+    // An approval step is recorded only when it is answered, so its own times omit the wait.
+    let is_request = |one: &PhaseView| one.title == PhaseView::APPROVAL_TITLE;
+    let is_only_request =
+        is_request(phase) && run.phases.iter().filter(|one| is_request(one)).count() == 1;
+    let took = if is_only_request && phase.state != "pending" {
+        Some(words.run.approval_time(run.finished_at.unwrap_or(now)))
+    } else {
+        phase.started_at.zip(end).map(|(start, end)| end.since(start))
+    };
     let current = phase.step.as_deref().filter(|path| phase.named_step.as_deref() != Some(*path));
     html! {
         li.row.(state_css_class(&phase.state)) {
@@ -85,7 +94,7 @@ fn render_phase(
                 @if let Some(what) = current.and_then(|path| words.of_step(path)) { small { (what) } }
                 (render_failure(step.and_then(|step| step.failure.as_ref())))
             }
-            @if let Some((start, end)) = phase.started_at.zip(end) { small { (text::duration(end.since(start))) } }
+            @if let Some(took) = took { small { (text::duration(took)) } }
             @if phase.state != "pending" { (badge(&phase.state)) }
         }
     }

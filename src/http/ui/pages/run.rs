@@ -59,7 +59,7 @@ pub(super) async fn page(
                 @if let Some(incident) = run.incident { (link("incidents", incident, "Incident")) }
                 (id.short())
             }))
-            h1 { (run.playbook) } (badge(run.status_label()))
+            h1 { (run.playbook) } (status_badge(run))
             @if stored.can_stop() && !stored.is_awaiting_approval() { div #stop .actions { (commands::stop_run_control(&identity, run)) } }
         }
         @if let Some(split) = cell.split_brain_description() { p.notice.bad { (text_with_code_spans(split)) } }
@@ -85,6 +85,17 @@ pub(super) async fn page(
     let title = if approval.is_some() { "Approval needed" } else { run.playbook.as_str() };
     let title = format!("{title} in {}", run.cluster);
     Ok(live_page(&identity, NavSection::Fleet, &title, Some(run.cluster.as_str()), body))
+}
+
+/// If the steps show that nothing was rolled back, the badge has the label that begins the run's status.
+fn status_badge(run: &RunView) -> Markup {
+    let state = run.status_label();
+    if state != "undone" || run.steps.is_empty() || status::describe_rollback(run).is_some() {
+        return badge(state);
+    }
+    let sentence = status::run_status(run);
+    let label = sentence.split(':').next().unwrap_or_default();
+    html! { span.badge.(state_css_class(state)) { (label) } }
 }
 
 fn other_requests_notice(cell: &Cell, shown: &RunView) -> Markup {
@@ -174,7 +185,7 @@ pub(super) fn runs_card(runs: &[RunView], now: Time) -> Markup {
     let row = |run: &RunView| {
         [
             link("runs", run.id, run.playbook.as_str()),
-            badge(run.status_label()),
+            status_badge(run),
             relative_time(run.started_at, now),
         ]
     };

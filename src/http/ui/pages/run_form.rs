@@ -213,17 +213,33 @@ fn render_field(cell: &Cell, param: &Param, default: Option<&Value>, query: &For
                 @if is_required { ", required" }
                 ")"
             }
-            input name=(key) value=[query.get(&key)] placeholder=[default] list=(list_id) required[is_required]
-                autocapitalize="none" spellcheck="false";
+            @if matches!(param.ty, ParamType::Bool) {
+                select name=(key) required[is_required] { (boolean_options(default.as_deref(), query.get(&key).map(String::as_str))) }
+            } @else {
+                input name=(key) value=[query.get(&key)] placeholder=[default.as_deref()] list=(list_id) required[is_required]
+                    autocapitalize="none" spellcheck="false";
+            }
         }
         datalist id=(list_id) { @for value in suggestions(cell, param.ty) { option value=(value) {} } }
+    }
+}
+
+/// Another value from the address is listed too, so that the form shows what was previewed.
+fn boolean_options(default: Option<&str>, chosen: Option<&str>) -> Markup {
+    let known = ["true", "false"];
+    let chosen = chosen.and_then(non_empty);
+    let other = chosen.filter(|value| !known.contains(value));
+    html! {
+        option value="" { @if let Some(default) = default { "Default (" (default) ")" } @else { "Not set" } }
+        @for value in known.into_iter().chain(other) {
+            option value=(value) selected[chosen == Some(value)] { (value) }
+        }
     }
 }
 
 fn suggestions(cell: &Cell, ty: ParamType) -> Vec<String> {
     let inventory = cell.inventory();
     match ty {
-        ParamType::Bool => vec!["true".to_owned(), "false".to_owned()],
         ParamType::Member | ParamType::Voter | ParamType::Voters => {
             inventory.etcd.members.iter().map(|member| member.name.to_string()).collect()
         }
@@ -232,7 +248,8 @@ fn suggestions(cell: &Cell, ty: ParamType) -> Vec<String> {
             let nodes = cell.last_nodes_observation().and_then(|seen| seen.nodes.as_ref());
             nodes.map(|all| all.nodes.keys().map(ToString::to_string).collect()).unwrap_or_default()
         }
-        ParamType::String
+        ParamType::Bool
+        | ParamType::String
         | ParamType::Int
         | ParamType::Float
         | ParamType::Duration

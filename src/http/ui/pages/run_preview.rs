@@ -76,13 +76,14 @@ fn render_facts(plan: &PlanView, now: Time) -> Markup {
         _ => "Recent writes may be lost. The run requests approval first.",
     };
     let loss = plan.loss.as_ref().map(|bounds| losses::loss_headline(bounds, now));
+    let loss = loss.unwrap_or_else(|| html! { "Unknown until a survivor is chosen" });
     html! {
         dl.facts {
             (definition_entry("Cluster", non_empty(&plan.problem)))
             (definition_entry("Destroys", Some(destroys)))
             @if plan.destroys == "data" {
                 (definition_entry("Survivor", Some(plan.survivor.as_deref().unwrap_or("Not known yet"))))
-                (definition_entry("Data loss", Some(loss.as_deref().unwrap_or("Unknown until a survivor is chosen"))))
+                (definition_entry("Data loss", Some(loss)))
             }
             @if !warnings.is_empty() {
                 dt { "Other guards" }

@@ -18,7 +18,7 @@ use crate::{
         bindings::{self, Bindings},
         expr::{Expr, Template, Value},
         playbook::{
-            model::{ActionCall, Arg, CleanupEntry, Step, StepKind},
+            model::{ActionCall, Arg, CleanupEntry, Step, StepKind, collect_action_calls},
             params::Param,
         },
     },
@@ -97,6 +97,19 @@ pub fn point_of_no_return_index(plan: &Plan, commands: &[String]) -> Option<usiz
 pub fn parse_step_line(line: &str) -> Option<(Path, &str)> {
     let text = line.strip_prefix("# ").filter(|text| !text.starts_with(' '))?;
     text.match_indices(": ").find_map(|(at, _)| Some((text[..at].parse().ok()?, &text[at + 2..])))
+}
+
+/// Whether the line of a step is cleanup that runs only if a learner was not promoted. Other conditional cleanup can also
+/// follow a success.
+#[doc(hidden)]
+pub fn is_failed_join_cleanup(plan: &Plan, path: &Path, what: &str) -> bool {
+    const NOT_JOINED: [&str; 2] =
+        ["etcd.members[params.member].learner)", "!(params.member in etcd.voters))"];
+    what.starts_with(CLEANUP_MARK)
+        && NOT_JOINED.iter().any(|end| what.ends_with(&format!(" {end}")))
+        && collect_action_calls(steps_in_scope(plan, &path.scope()))
+            .iter()
+            .any(|call| call.traits.promotes)
 }
 
 /// The steps of the run, or of a playbook that it calls.
