@@ -109,7 +109,8 @@ async fn open_breaker_can_be_reset() {
         }
     })
     .await;
-    let (reset, button) = (["reset-breaker", "c1", "--reason", "checked"], "Reset circuit breaker</button>");
+    let (reset, button) =
+        (["reset-breaker", "c1", "--reason", "checked"], "Reset circuit breaker</button>");
     assert_eq!(app.cli(&reset).await.code, 1, "the breaker is closed");
     assert!(!ui_page(&app, "/ui/clusters/c1").await.contains(button));
 

@@ -71,7 +71,9 @@ impl SubjectObservation {
             }
             (SubjectCondition::Down, _) => "etcd had no quorum and accepted no writes",
             (_, "single") => "etcd was running with a single voter",
-            (SubjectCondition::Healthy, "healthy") => "All members that were voters at that time were healthy",
+            (SubjectCondition::Healthy, "healthy") => {
+                "All members that were voters at that time were healthy"
+            }
             // For example, a member of the inventory is not a voter.
             (SubjectCondition::Unhealthy, "healthy") => {
                 "etcd had a quorum, but the problem that opened this incident remained"

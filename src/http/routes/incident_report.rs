@@ -66,7 +66,9 @@ fn explain_not_found(id: &str) -> Refusal {
     } else if id.starts_with("run_") {
         format!("{id} names a run, but a report needs an incident. Find it: quorate why {id}")
     } else {
-        format!("{id:?} is not an incident id, which starts with inc_. List them: quorate incidents")
+        format!(
+            "{id:?} is not an incident id, which starts with inc_. List them: quorate incidents"
+        )
     })
 }
 

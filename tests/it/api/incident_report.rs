@@ -20,9 +20,11 @@ async fn repair_outage() -> (TestApp, Value) {
     let is_asking = |runs: &Value| runs["items"][0]["state"] == "awaiting_approval";
     let runs = app.eventually("/api/v1/runs", is_asking).await;
     let run = runs["items"][0]["id"].as_str().unwrap();
-    let open = format!("/api/v1/incidents/{}/report", runs["items"][0]["incident"].as_str().unwrap());
+    let open =
+        format!("/api/v1/incidents/{}/report", runs["items"][0]["incident"].as_str().unwrap());
     let open = app.get(&format!("{open}?format=markdown")).await.text;
-    for part in ["is ongoing", "Expected loss if it proceeds", "To approve: `quorate approve run_"] {
+    for part in ["is ongoing", "Expected loss if it proceeds", "To approve: `quorate approve run_"]
+    {
         assert!(open.contains(part), "no {part:?} in:\n{open}");
     }
     let approved =

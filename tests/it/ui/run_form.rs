@@ -15,7 +15,8 @@ async fn form_lists_suitable_playbooks() {
     let list = get_page_as_approver(&app, FORM).await;
     assert!(list.contains("?playbook=etcd-compact\""), "{list}");
     assert!(list.contains("?playbook=etcd-rebuild-hosts\""), "{list}");
-    for name in ["etcd-rebuild-statefulset", "k3s-", "kubeadm-", "node-", "network-", "api-server-"] {
+    for name in ["etcd-rebuild-statefulset", "k3s-", "kubeadm-", "node-", "network-", "api-server-"]
+    {
         assert!(!list.contains(&format!("?playbook={name}")), "{name} in {list}");
     }
     let path = format!("{FORM}?playbook=etcd-rebuild-hosts&param.force=true");

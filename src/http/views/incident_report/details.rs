@@ -37,7 +37,8 @@ mod tests {
 
     #[test]
     fn ignored_readings_are_removed() {
-        let reason = "m1 (no data; no scrape (ignored: untried)); alive: m3; no process (ignored: wrong)";
+        let reason =
+            "m1 (no data; no scrape (ignored: untried)); alive: m3; no process (ignored: wrong)";
         assert_eq!(without_ignored_readings(reason), "m1 (no data); alive: m3");
     }
 }

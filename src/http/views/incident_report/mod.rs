@@ -185,7 +185,8 @@ fn evidence(records: &[(Time, Record)]) -> Vec<String> {
         let RunEvent::ApprovalAsked { ask, .. } = &record.event else { return None };
         Some(ask)
     });
-    let mut lines = Vec::from_iter(confirmed.map(|text| format!("At confirmation: {}", sentence(text))));
+    let mut lines =
+        Vec::from_iter(confirmed.map(|text| format!("At confirmation: {}", sentence(text))));
     if let Some(ask) = request {
         let warnings = ask.gist.iter().flat_map(|gist| &gist.warnings);
         for line in ask.evidence.iter().chain(warnings) {

@@ -35,8 +35,16 @@ const TESTED_ELSEWHERE: &[(&str, &str, &str)] = &[
     ),
     ("quorate run etcd-defragment ", "tests/lab/platforms/endpoints.rs", r#""etcd-defragment""#),
     // An alert starts these two playbooks.
-    ("quorate run etcd-replace-corrupt-member ", "tests/lab/membership/corruption.rs", "etcdCorruptAlarm"),
-    ("quorate run kubeadm-renew-certificates ", "tests/lab/platforms/certificates.rs", "etcdCertificateRenewalDue"),
+    (
+        "quorate run etcd-replace-corrupt-member ",
+        "tests/lab/membership/corruption.rs",
+        "etcdCorruptAlarm",
+    ),
+    (
+        "quorate run kubeadm-renew-certificates ",
+        "tests/lab/platforms/certificates.rs",
+        "etcdCertificateRenewalDue",
+    ),
     ("quorate run node-drain ", "tests/lab/kubernetes/managed.rs", r#"&["node-drain", "#),
     ("quorate approve RUN --reason \"reviewed\"", "tests/lab/kubernetes/managed.rs", "approve("),
     ("quorate store copy ", "tests/lab/replicas/store.rs", r#""store", "copy""#),
