@@ -79,7 +79,8 @@ pub(super) fn move_leader(
     if before.as_ref().is_some_and(|name| Some(name.as_str()) == call.text("member")) {
         require_voters_in_sync(world, call)?;
         let among = call.args.get("among").and_then(Value::as_list).unwrap_or_default();
-        world.chosen_leader = among.first().and_then(Value::as_str).map(MemberName::from);
+        let mut candidates = among.iter().filter_map(Value::as_str).map(MemberName::from);
+        world.chosen_leader = candidates.find(|name| Some(name) != before.as_ref());
         world.gave_up_the_lead.clone_from(&before);
     }
     let now = leads(world);
