@@ -17,8 +17,7 @@ spec:
   stale_after: 8h5m
 
   grace: {for: 1m, samples: 4, max_gap: 30s}
-  confirm: >-
-    size(etcd.fragmented) + size(etcd.near_quota) > 0 && size(etcd.not_following) == 0 && size(etcd.alarms) == 0
+  confirm: 'size(etcd.fragmented) + size(etcd.near_quota) > 0 && size(etcd.not_following) == 0 && size(etcd.alarms) == 0'
 
   concurrency: 1                    # locks only the control plane, so worker nodes can be repaired meanwhile
   guards:

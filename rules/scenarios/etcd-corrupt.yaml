@@ -16,7 +16,7 @@ spec:
     - {at: 1m59s, run: awaiting_approval, playbook: etcd-replace-corrupt-member}
     - by: 5m
       run: succeeded
-      steps: [alarmed, all_follow, corrupt, ask, remove, hold_also, stop, old_data, promote, compare, disarm, accepts_writes]
+      steps: [alarmed, all_follow, corrupt, ask, remove, hold_also, stop, old_data, promote, compare, verify, disarm, accepts_writes]
     - {at: 5m, state: {size(etcd.alarms): 0, size(etcd.voters): 3}}
 ---
 apiVersion: quorate/v1

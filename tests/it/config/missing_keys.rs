@@ -144,7 +144,7 @@ const WHOLE_FILE_CHECKS: &[(&str, &[&str])] = &[
     ("Q208", &["destroys"]),
     ("Q209", &["when"]),
     ("Q213", &["use"]),
-    ("Q214", &["params", "member", "old", "voters", "use"]),
+    ("Q214", &["params", "member", "old", "voters", "use", "type"]),
     ("Q216", &["destroys"]),
     ("Q217", &["undo", "irreversible"]),
     ("Q218", &["irreversible", "use"]),

@@ -228,10 +228,16 @@ fn only_known_playbooks_need_extra_permissions() {
         ["network-apply", "network-restart", "node-drain", "node-replace", "node-restart-kubelet"];
     // The test modules `joins` and `stateful_sets` run these playbooks with only their generated roles. `joins` also
     // tests without the one RBAC verb that the join playbooks add.
-    let elsewhere =
-        ["etcd-rebuild-statefulset", "etcd-restore-statefulset", "node-join", "node-join-revert"];
-    // The `StatefulSet` restore is tested with the rebuild's role, so it must need no further permissions.
-    let pods = ["etcd-join-pod", "etcd-make-writable", elsewhere[0], elsewhere[1]];
+    let elsewhere = [
+        "etcd-rebuild-statefulset",
+        "etcd-restore-statefulset",
+        "etcd-replace-pod",
+        "etcd-rejoin-pod",
+        "node-join",
+        "node-join-revert",
+    ];
+    // The other `StatefulSet` playbooks are tested with the rebuild's role, so they must need no further permissions.
+    let pods = [&["etcd-join-pod", "etcd-make-writable"], &elsewhere[..4]].concat();
     assert_eq!(LabKubernetes::role_for(&pods), LabKubernetes::role_for(&pods[..3]));
     // The test module `power` runs these with only their generated roles.
     let power = ["node-fence", "node-reboot"];

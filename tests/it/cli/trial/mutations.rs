@@ -44,7 +44,7 @@ const NOT_MODELLED: &[(&str, &[&str])] = &[
     ("etcd-start-members", &["unblock"]),
     // These run only on a cluster that has nothing but endpoints.
     ("etcd-backup", &["save"]),
-    ("etcd-save-survivor", &["save", "s3_upload"]),
+    ("etcd-save-survivor", &["s3_upload"]),
     // These need the parameters of a manual run.
     ("node-replace", &["out_of_service", "in_service", "replace"]),
 ];
