@@ -72,6 +72,13 @@ async fn start_with_nodes(settings: &str) -> (TestApp, Pager) {
     app.replace_in_file("quorate.yaml", "watch:", &notify);
     let entry = format!("kubernetes: {{in_cluster: true}}\n{settings}etcd:\n");
     app.replace_in_file("clusters.d/c1.yaml", "etcd:\n", &entry);
+    // A rebuild waits 30 seconds for a host that the model lacks, which is as long as a symptom waits for its cause.
+    for number in 1..=3 {
+        for (before, after) in [("host: ", "}"), ("", ": {transport")] {
+            let [old, new] = ["h", "h-m"].map(|prefix| format!("{before}{prefix}{number}{after}"));
+            app.replace_in_file("clusters.d/c1.yaml", &old, &new);
+        }
+    }
     let file = app.path("rules/responses/node-not-ready.yaml");
     let response = fs::read_to_string(&file).unwrap().replace("tolerance: 2m", "tolerance: 0s");
     let (head, _) = response.split_once("  ladder:").unwrap();

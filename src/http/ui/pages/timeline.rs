@@ -60,10 +60,11 @@ fn render_entry(line: &str) -> Markup {
     if let Some((title, detail)) = explain(line) {
         return html! { p.message { strong { (title) } } p { (text_with_code_spans(&detail)) } };
     }
-    match line.rsplit_once(' ').filter(|_| line.starts_with("diagnostic ")) {
-        Some((name, outcome)) => html! { p.message { (name) " " (run_event_in_words(outcome)) } },
-        None => html! { p.message { (line) } },
+    if let Some((name, outcome)) = line.rsplit_once(' ').filter(|_| line.starts_with("diagnostic "))
+    {
+        return html! { p.message { (name) " " (run_event_in_words(outcome)) } };
     }
+    html! { p.message { (line) } }
 }
 
 /// Splits a line into a title and an explanation, both without codes. Returns `None` if it has only one part.
