@@ -67,9 +67,8 @@ const RENEW_CERTIFICATES: PlaybookCase = automatic("kubeadm-renew-certificates")
 pub(super) const DEFRAGMENT: PlaybookCase = automatic("etcd-defragment");
 const COMPACT: PlaybookCase = automatic("etcd-compact");
 const MOVE_LEADER: PlaybookCase = automatic("etcd-move-leader");
-const COMPARE_DISKS: PlaybookCase = automatic("etcd-compare-disks");
 
-pub(super) const CASES: [PlaybookCase; 41] = [
+pub(super) const CASES: [PlaybookCase; 40] = [
     REBUILD,
     REBUILD_FROM_UNRESPONSIVE,
     REBUILD_AFTER_APPROVAL,
@@ -110,7 +109,6 @@ pub(super) const CASES: [PlaybookCase; 41] = [
     DEFRAGMENT,
     COMPACT,
     MOVE_LEADER,
-    COMPARE_DISKS,
 ];
 
 /// Playbooks about nodes and API servers.
@@ -205,7 +203,6 @@ impl PlaybookCase {
             | "etcd-defragment"
             | "etcd-compact"
             | "etcd-move-leader"
-            | "etcd-compare-disks"
             | "control-plane-restart" => (&[], ""),
             "node-restart-kubelet" => (&[], "KubeNodeNotReady"),
             "kubeadm-renew-certificates" => (&[], "etcdCertificateRenewalDue"),
