@@ -4,13 +4,12 @@
 
 pub(super) mod blank;
 mod command;
-mod external;
 mod holder;
 pub(super) mod joiner;
 mod platform;
-mod stateful_set;
 mod static_pod;
 pub(super) mod systemd;
+mod uncontrolled;
 
 use std::{
     collections::BTreeMap,

@@ -3,8 +3,7 @@
 use std::{collections::BTreeMap, future, time::Duration};
 
 use super::{
-    ReportedServiceState, ServiceOperation, ServiceStartSettings, external::External,
-    read_mask_settings,
+    ReportedServiceState, ServiceOperation, ServiceStartSettings, read_mask_settings, uncontrolled,
 };
 use crate::dispatch::action::ActionFuture;
 use quorate_domain::{
@@ -18,8 +17,8 @@ pub(in crate::host) fn platform_of(service: &Service) -> &dyn Platform {
         Service::Command(commands) => commands,
         Service::Systemd(unit) => unit,
         Service::StaticPod(manifest) => manifest,
-        Service::StatefulSet(set) => &**set,
-        Service::External => &External,
+        Service::StatefulSet(_) => &uncontrolled::STATEFUL_SET,
+        Service::External => &uncontrolled::EXTERNAL,
     }
 }
 
