@@ -34,16 +34,17 @@ fn copies_differ_only_in_wait_times() {
     }
     let alert = |rule: usize| format!("alerts/etcd.yaml:.groups[0].rules[{rule}].for");
     let grace = |key: &str| format!("responses/etcd-quorum-lost.yaml:.spec.grace.{key}");
+    // Rule 5, `etcdCorruptAlarm`, has no wait time.
     let expected = [
         alert(0),
         alert(1),
         alert(2),
         alert(3),
         alert(4),
-        alert(5),
         alert(6),
         alert(7),
         alert(8),
+        alert(9),
         grace("for"),
         grace("samples"),
         grace("max_gap"),
