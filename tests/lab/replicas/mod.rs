@@ -7,7 +7,7 @@ mod forwarding;
 mod node_runs;
 mod notifications;
 #[path = "../../support/postgres.rs"]
-mod postgres;
+pub(crate) mod postgres;
 mod shards;
 mod store;
 mod storm;
@@ -26,7 +26,7 @@ use crate::harness::{
 const TOKEN: &str = "token-of-the-replica-tests";
 
 /// Changes a configuration to use a database without a standby.
-fn with_database(setup: QuorateSetup, database: &TestPostgres) -> QuorateSetup {
+pub(crate) fn with_database(setup: QuorateSetup, database: &TestPostgres) -> QuorateSetup {
     let token = setup.dir().join("token");
     fs::write(&token, TOKEN).unwrap();
     let url = postgres::connection_url(&[database.port]);
@@ -43,7 +43,7 @@ fn start_replica(setup: QuorateSetup) -> LabQuorate {
 }
 
 #[track_caller]
-fn start_leader(setup: QuorateSetup) -> LabQuorate {
+pub(crate) fn start_leader(setup: QuorateSetup) -> LabQuorate {
     let replica = start_replica(setup);
     await_leading(&replica);
     replica

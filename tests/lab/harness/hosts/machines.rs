@@ -115,6 +115,12 @@ impl<'h> Machines<'h> {
         self.dir.join("shared")
     }
 
+    /// Where the disk of machine `n` stores `path`, if the machine has written it. Change it only while the machine is
+    /// off.
+    pub(crate) fn path_on_disk(&self, n: u8, path: &Path) -> PathBuf {
+        self.dir.join(&format!("h{n}/disk")).join(path.strip_prefix("/").unwrap_or(path))
+    }
+
     /// Powers machine `n` on again, and waits until it accepts SSH logins.
     #[track_caller]
     pub(crate) fn boot(&mut self, n: u8) {

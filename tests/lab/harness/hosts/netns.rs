@@ -5,9 +5,15 @@
 
 use std::{
     env,
+    fs::File,
     net::{IpAddr, Ipv4Addr},
+    os::fd::AsFd as _,
+    panic,
     process::{Command, Stdio},
+    thread,
 };
+
+use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
 
 use super::reservation::LabReservation;
 
@@ -85,6 +91,18 @@ impl HostNamespaces {
     /// The command prefix that runs a program in the namespace of host `n`.
     pub(crate) fn exec_prefix(&self, n: u8) -> String {
         format!("ip netns exec {}", self.host_namespace(n))
+    }
+
+    /// Runs `body` on a thread in the network namespace of host `n`. Its own sockets and its child processes reach that
+    /// host during any partition. The shared runtime stays outside.
+    pub(crate) fn run_in_host<T: Send>(&self, n: u8, body: impl FnOnce() -> T + Send) -> T {
+        let namespace = File::open(format!("/run/netns/{}", self.host_namespace(n))).unwrap();
+        let enter_and_run = move || {
+            move_into_link_name_space(namespace.as_fd(), Some(LinkNameSpaceType::Network)).unwrap();
+            body()
+        };
+        let result = thread::scope(|scope| scope.spawn(enter_and_run).join());
+        result.unwrap_or_else(|payload| panic::resume_unwind(payload))
     }
 
     /// Drops peer traffic between host `n` and all other hosts. The test can still reach the host.
