@@ -7,6 +7,7 @@
 
 mod assumptions;
 mod benchmarks;
+mod campaign;
 mod crash;
 mod fencing;
 mod harness;
