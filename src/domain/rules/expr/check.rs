@@ -4,7 +4,7 @@
 use std::{ops::Range, sync::Arc};
 
 use super::{
-    CompileProblem, Schema, Type, Value,
+    CompileProblem, MAX_HEIGHT, Schema, Type, Value,
     ast::{Ast, AstKind, Op},
     near::suggestion,
     tree::{ExprNode, ExprNodeKind, PathSelector, PathStep},
@@ -23,11 +23,20 @@ pub(super) struct CheckedExpr {
 pub(super) fn check(ast: &Ast, schema: &Schema) -> Result<CheckedExpr, Vec<CompileProblem>> {
     let mut checker = Checker { schema, scope: vec![], slots: 0, problems: vec![] };
     match checker.check(ast) {
+        // A `let` definition passes its type on, so a chain of them could nest it until the stack overflows.
+        Some((_, ty)) if list_depth(&ty) > MAX_HEIGHT => {
+            let message = format!("the result has lists nested deeper than {MAX_HEIGHT}");
+            Err(vec![CompileProblem::new(ast.span.clone(), message)])
+        }
         Some((root, ty)) if checker.problems.is_empty() => {
             Ok(CheckedExpr { root, ty, slots: checker.slots })
         }
         _ => Err(checker.problems),
     }
+}
+
+fn list_depth(ty: &Type) -> usize {
+    if let Type::List(item) = ty { list_depth(item) + 1 } else { 0 }
 }
 
 /// A loop variable that is in scope.

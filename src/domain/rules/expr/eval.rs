@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use super::{
-    CompiledExpr, EvalError, Value, Variables,
+    CompiledExpr, EvalError, MAX_HEIGHT, Value, Variables,
     reply::selected_reply_error,
     trace::Tracer,
     tree::{ExprNode, ExprNodeKind, ExprRegex, Loop, LoopKind, PathSelector, PathStep},
@@ -26,7 +26,37 @@ pub(super) fn eval(
     let empty = LoopSlot { value: Value::Null, origin: None, is_reply: false };
     let slots = vec![empty; compiled.slots];
     let source = &compiled.source;
-    Evaluator { bindings, source, slots, fuel, tracer, reply_reads: 0 }.eval(&compiled.root)
+    let mut evaluator = Evaluator { bindings, source, slots, fuel, tracer, reply_reads: 0 };
+    let value = evaluator.eval(&compiled.root)?;
+    charge_for_value(&value, evaluator.fuel, 0)?;
+    Ok(value)
+}
+
+/// Charges for every part of a value that leaves the evaluator, and limits its depth. Values share structure, so a short
+/// expression can build one that no caller could copy or display.
+pub(super) fn charge_for_value(
+    value: &Value,
+    fuel: &mut u64,
+    depth: usize,
+) -> Result<(), EvalError> {
+    if depth > MAX_HEIGHT {
+        return Err(EvalError::Spent);
+    }
+    charge(fuel, 1 + value.as_str().map_or(0, str::len) / BYTES_PER_STEP)?;
+    for item in value.as_list().unwrap_or_default() {
+        charge_for_value(item, fuel, depth + 1)?;
+    }
+    for (key, entry) in value.as_map().into_iter().flatten() {
+        charge(fuel, key.len() / BYTES_PER_STEP)?;
+        charge_for_value(entry, fuel, depth + 1)?;
+    }
+    Ok(())
+}
+
+fn charge(fuel: &mut u64, steps: usize) -> Result<(), EvalError> {
+    let left = u64::try_from(steps).ok().and_then(|steps| fuel.checked_sub(steps));
+    *fuel = left.unwrap_or(0);
+    left.map(|_| ()).ok_or(EvalError::Spent)
 }
 
 /// The current value of a loop variable.
@@ -55,9 +85,7 @@ type LoopItems = (Arc<Vec<Value>>, Option<Arc<str>>);
 
 impl Evaluator<'_, '_> {
     pub(super) fn charge_fuel(&mut self, steps: usize) -> Result<(), EvalError> {
-        let left = u64::try_from(steps).ok().and_then(|steps| self.fuel.checked_sub(steps));
-        *self.fuel = left.unwrap_or(0);
-        left.map(|_| ()).ok_or(EvalError::Spent)
+        charge(self.fuel, steps)
     }
 
     /// Charges fuel for work that is proportional to a string's length.

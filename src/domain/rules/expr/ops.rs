@@ -124,25 +124,24 @@ impl Evaluator<'_, '_> {
         function: Function,
         args: &[Value],
     ) -> Result<Value, EvalError> {
+        self.charge_fuel_for_text(args.iter().filter_map(Value::as_str).map(str::len).sum())?;
         match function {
             Function::Age => self.call_age(node, args),
             Function::FormatBytes => call_format_bytes(node, args),
             Function::QuantityBytes => call_quantity_bytes(node, args),
             Function::Quorum => call_quorum(node, args),
-            Function::Size => self.call_size(node, args),
+            Function::Size => call_size(node, args),
             Function::String => self.call_string(node, args),
             Function::Int => call_int(node, args),
             Function::Double => call_double(node, args),
             Function::StartsWith => {
-                self.call_string_predicate(node, function, args, |text, part| {
-                    text.starts_with(part)
-                })
+                call_string_predicate(node, function, args, |text, part| text.starts_with(part))
             }
             Function::EndsWith => {
-                self.call_string_predicate(node, function, args, |text, part| text.ends_with(part))
+                call_string_predicate(node, function, args, |text, part| text.ends_with(part))
             }
             Function::Contains => {
-                self.call_string_predicate(node, function, args, |text, part| text.contains(part))
+                call_string_predicate(node, function, args, |text, part| text.contains(part))
             }
             Function::Join => self.call_join(node, args),
             Function::Text(method) => self.call_string_method(node, method, args),
@@ -153,6 +152,7 @@ impl Evaluator<'_, '_> {
     fn call_join(&mut self, node: &ExprNode, args: &[Value]) -> Result<Value, EvalError> {
         let wrong = || invalid_arguments_error(node, Function::Join, args);
         let [Value::List(items), Value::Str(between)] = args else { return Err(wrong()) };
+        self.charge_fuel(items.len())?;
         let texts = items.iter().map(|item| item.as_str().ok_or_else(wrong));
         let texts = texts.collect::<Result<Vec<_>, _>>()?;
         let size: usize = texts.iter().map(|text| text.len() + between.len()).sum();
@@ -168,19 +168,6 @@ impl Evaluator<'_, '_> {
         age.map(Value::Duration).ok_or_else(|| EvalError::error(&node.span, "overflow"))
     }
 
-    fn call_size(&mut self, node: &ExprNode, args: &[Value]) -> Result<Value, EvalError> {
-        let size = match args {
-            [Value::Str(text)] => {
-                self.charge_fuel_for_text(text.len())?;
-                text.chars().count()
-            }
-            [Value::List(items)] => items.len(),
-            [Value::Map(entries)] => entries.len(),
-            _ => return Err(invalid_arguments_error(node, Function::Size, args)),
-        };
-        i64::try_from(size).map(Value::Int).map_err(|_| EvalError::error(&node.span, "overflow"))
-    }
-
     fn call_string(&mut self, node: &ExprNode, args: &[Value]) -> Result<Value, EvalError> {
         if let [Value::Str(text)] = args {
             return Ok(Value::Str(text.clone()));
@@ -190,20 +177,6 @@ impl Evaluator<'_, '_> {
             text.ok_or_else(|| invalid_arguments_error(node, Function::String, args))?.into();
         self.charge_fuel_for_text(text.len())?;
         Ok(Value::Str(text))
-    }
-
-    fn call_string_predicate(
-        &mut self,
-        node: &ExprNode,
-        function: Function,
-        args: &[Value],
-        holds: fn(&str, &str) -> bool,
-    ) -> Result<Value, EvalError> {
-        let [Value::Str(text), Value::Str(part)] = args else {
-            return Err(invalid_arguments_error(node, function, args));
-        };
-        self.charge_fuel_for_text(text.len())?;
-        Ok(Value::Bool(holds(text, part)))
     }
 
     fn call_host_lookup(
@@ -270,6 +243,28 @@ fn eval_float_arithmetic(node: &ExprNode, op: Op, a: f64, b: f64) -> Result<Valu
             return Err(invalid_operands_error(node, op, &Value::Double(a), &Value::Double(b)));
         }
     }))
+}
+
+fn call_size(node: &ExprNode, args: &[Value]) -> Result<Value, EvalError> {
+    let size = match args {
+        [Value::Str(text)] => text.chars().count(),
+        [Value::List(items)] => items.len(),
+        [Value::Map(entries)] => entries.len(),
+        _ => return Err(invalid_arguments_error(node, Function::Size, args)),
+    };
+    i64::try_from(size).map(Value::Int).map_err(|_| EvalError::error(&node.span, "overflow"))
+}
+
+fn call_string_predicate(
+    node: &ExprNode,
+    function: Function,
+    args: &[Value],
+    holds: fn(&str, &str) -> bool,
+) -> Result<Value, EvalError> {
+    let [Value::Str(text), Value::Str(part)] = args else {
+        return Err(invalid_arguments_error(node, function, args));
+    };
+    Ok(Value::Bool(holds(text, part)))
 }
 
 fn call_format_bytes(node: &ExprNode, args: &[Value]) -> Result<Value, EvalError> {

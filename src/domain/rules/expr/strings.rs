@@ -96,7 +96,6 @@ impl Evaluator<'_, '_> {
         let wrong = || invalid_arguments_error(node, Function::Text(method), args);
         let [Value::Str(text), rest @ ..] = args else { return Err(wrong()) };
         let text: &str = text;
-        self.charge_fuel_for_text(args.iter().filter_map(Value::as_str).map(str::len).sum())?;
         // Every optional argument is an integer.
         let optional =
             |more: &[Value]| more.first().map(|x| x.as_int().ok_or_else(wrong)).transpose();

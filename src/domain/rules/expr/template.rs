@@ -17,6 +17,9 @@ use super::{
 /// The maximum size of a template's result, in bytes.
 pub const MAX_RESULT: usize = 64 << 10;
 
+/// The maximum number of problems reported for one template. Locating each of them in its file scans the template.
+const MAX_PROBLEMS: usize = 100;
+
 /// A compiled string that may contain `${…}` expressions.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Template {
@@ -62,6 +65,10 @@ impl Template {
                         problems.extend(found.map(|problem| problem.shifted(span.start)));
                     }
                 },
+            }
+            if problems.len() >= MAX_PROBLEMS {
+                problems.truncate(MAX_PROBLEMS);
+                break;
             }
         }
         if problems.is_empty() { Ok(Self { source: source.into(), pieces }) } else { Err(problems) }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use super::{EvalError, Value};
+use super::{EvalError, FUEL, Value, eval::charge_for_value};
 
 /// The maximum number of readings per trace. It covers seven members, but not thousands of nodes.
 const READINGS_MAX: usize = 32;
@@ -37,8 +37,15 @@ impl<'t> Tracer<'t> {
         Self { is_hole, trace }
     }
 
+    /// Completes the trace, without the readings that are too large to display.
     pub(super) fn finish(self, value: Result<Value, EvalError>) -> Trace {
-        Trace { value, ..self.trace }
+        let mut trace = Trace { value, ..self.trace };
+        let (count, mut fuel) = (trace.readings.len(), FUEL);
+        trace.readings.retain(|(_, found)| {
+            found.as_ref().is_none_or(|found| charge_for_value(found, &mut fuel, 0).is_ok())
+        });
+        trace.is_cut |= trace.readings.len() < count;
+        trace
     }
 
     pub(super) fn is_known_later(&self, path: &str) -> bool {

@@ -1,7 +1,7 @@
 //! Adversarial inputs. None may cause a panic, or overflow a small stack in a debug build.
 
-use super::{bindings, eval_to_text, json_round_trip, schema};
-use crate::rules::expr::{Expr, MAX_SOURCE, template::split_segments};
+use super::{bindings, eval_to_text, json_round_trip, large_cluster_bindings, schema};
+use crate::rules::expr::{EvalError, Expr, MAX_SOURCE, Template, Value, template::split_segments};
 
 /// Runs `work` on a thread with a stack of `kib` KiB. A panic or stack overflow fails the test.
 fn run_with_stack_size(kib: usize, work: impl FnOnce() + Send + 'static) {
@@ -130,4 +130,60 @@ fn errors_name_the_exceeded_limit() {
     }
     assert_eq!(eval_to_text(&nested_source("(", 47, "1", ")")), "1");
     assert_eq!(eval_to_text(&format!("t{}", "&&t".repeat(1300))), "true");
+}
+
+/// A list that takes a few hundred steps to build, and has 2^60 items when it is written out.
+fn doubling_list() -> String {
+    format!("[1]{}", ".map(x, [x, x])".repeat(60))
+}
+
+#[test]
+fn huge_result_exhausts_fuel() {
+    assert_eq!(eval_to_text(&doubling_list()), "spent");
+    // Empty strings do not count towards the size limit of a template.
+    let source = "${[nodes.map(n, '')].map(row, nodes.map(n, row))}";
+    let template = Template::compile(source, &schema()).unwrap();
+    assert_eq!(template.fill(&large_cluster_bindings()).err(), Some(EvalError::Spent));
+}
+
+#[test]
+fn trace_omits_huge_readings() {
+    let expr = Expr::compile(&format!("t && size({}[0]) == 2", doubling_list()), &schema());
+    let trace = expr.unwrap().trace(&bindings(), &|_| false);
+    assert_eq!(trace.value, Ok(Value::Bool(true)));
+    let paths: Vec<_> = trace.readings.iter().map(|(path, _)| path.as_str()).collect();
+    assert_eq!((paths, trace.is_cut), (vec!["t"], true));
+}
+
+#[test]
+fn result_depth_is_limited() {
+    let nested = |open, close| {
+        format!("[1]{}", format!(".map(x, {})", nested_source(open, 40, "x", close)).repeat(4))
+    };
+    let too_deep = "check: the result has lists nested deeper than 144";
+    assert_eq!(eval_to_text(&nested("[", "]")), too_deep);
+    assert_eq!(eval_to_text(&nested("{'k':", "}")), "spent");
+}
+
+#[test]
+fn calls_pay_for_large_arguments() {
+    let mut bindings = large_cluster_bindings();
+    let zeros = Value::str("0".repeat(60_000));
+    let blanks = Value::list(vec![Value::str(""); 60_000]);
+    bindings.0.insert("params".into(), Value::map([("zeros", zeros), ("blanks", blanks)]));
+    for body in [
+        "int(params.zeros) == 0",
+        "double(params.zeros) == 0.0",
+        "hosts.of_node(params.zeros) == 'h1'",
+        "params.blanks.join() == ''",
+    ] {
+        let expr = Expr::compile(&format!("nodes.all(n, {body})"), &schema()).unwrap();
+        assert!(matches!(expr.eval(&bindings), Err(EvalError::Spent)), "{body}");
+    }
+}
+
+#[test]
+fn template_problems_are_limited() {
+    let problems = Template::compile(&"${missing}".repeat(1000), &schema()).unwrap_err();
+    assert_eq!(problems.len(), 100);
 }
