@@ -14,11 +14,14 @@ use super::{
 };
 use crate::rules::{
     codes::{self, Code},
-    diagnostic::line_and_column,
+    diagnostic::LineIndex,
 };
 
 /// A YAML problem that has no file name yet: its code, span, message and help.
 pub type YamlProblem = (&'static Code, Range<usize>, String, Option<String>);
+
+/// The maximum number of likely causes that are reported for a syntax error.
+const MISTAKES_MAX: usize = 100;
 
 /// Parses all documents in `text`. Returns those that could be read, and the problems found.
 pub fn documents(text: &str) -> (Vec<Document>, Vec<YamlProblem>) {
@@ -65,6 +68,8 @@ struct YamlTreeBuilder<'t> {
     /// The anchor of each open list or map; 0 for none.
     open_anchors: Vec<usize>,
     anchors: BTreeMap<usize, Node>,
+    /// Built when the first duplicate key is reported.
+    lines: Option<LineIndex<'t>>,
 }
 
 // A key that only holds an anchor, such as `x-host`, gets no special treatment and is rejected as unknown.
@@ -204,7 +209,9 @@ impl YamlTreeBuilder<'_> {
         };
         let source = self.text.get(span.clone()).unwrap_or("");
         // A block scalar is always a string, and its span excludes its header.
-        let read = if style == Style::Block { None } else { scalar::parse_scalar(source) };
+        let is_text =
+            style == Style::Block || (style == Style::Plain && !scalar::may_be_non_string(value));
+        let read = if is_text { None } else { scalar::parse_scalar(source) };
         let value = read.unwrap_or_else(|| ScalarValue::Str(value.into()));
         let end = span.start + source.trim_end().len();
         Node { kind: YamlValue::Scalar(value, style), span: span.start..end }
@@ -297,7 +304,8 @@ impl YamlTreeBuilder<'_> {
         let mut seen = BTreeMap::new();
         for (key, node) in pairs {
             if let Some(first) = seen.get(&key.name) {
-                let (line, _) = line_and_column(self.text, *first);
+                let lines = self.lines.get_or_insert_with(|| LineIndex::from_text(self.text));
+                let (line, _) = lines.position(*first);
                 let message = format!("`{}` is given twice, first on line {line}", key.name);
                 let help = "keep one of the two".to_owned();
                 self.problems.push((&codes::DUPLICATE_KEY, key.span, message, Some(help)));
@@ -318,7 +326,7 @@ impl YamlTreeBuilder<'_> {
     /// Reports a syntax error at byte `at`, or its likely cause if a known mistake is found.
     fn report_syntax_error(&mut self, at: usize, info: &str) {
         let known = self.problems.len();
-        for hint in hints::find_mistakes(self.text) {
+        for hint in hints::find_mistakes(self.text).into_iter().take(MISTAKES_MAX) {
             match hint {
                 SyntaxMistake::Tag(span) => {
                     if !self.problems.iter().any(|(_, seen, ..)| seen.start == span.start) {

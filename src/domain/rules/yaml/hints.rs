@@ -69,6 +69,7 @@ fn scan_line_for_mistakes(
     let mut quote: Option<char> = None;
     let mut before = ' ';
     let mut value_next = false;
+    let indent = line.len() - line.trim_start().len();
     let mut chars = line.char_indices().peekable();
     while let Some((at, c)) = chars.next() {
         if let Some(open) = quote {
@@ -89,7 +90,7 @@ fn scan_line_for_mistakes(
                 found.push(SyntaxMistake::Flow(offset + at..offset + end));
                 while chars.next_if(|(next, _)| *next < end).is_some() {}
             }
-            '{' | '[' if *depth > 0 || value_next || line[..at].trim().is_empty() => *depth += 1,
+            '{' | '[' if *depth > 0 || value_next || at == indent => *depth += 1,
             '}' | ']' => *depth = depth.saturating_sub(1),
             '!' if value_next && line[at + 1..].starts_with(|c: char| !c.is_whitespace()) => {
                 let end = line.trim_end().len();

@@ -1,7 +1,7 @@
 //! A YAML tree in which every key and value has its byte range in the file.
 //!
-//! The structure and the spans come from granit-parser's events. Scalar values come only from `serde_yaml`, through
-//! `scalar`, so that two parsers cannot disagree about a value. Error-prone constructs are rejected with specific
+//! The structure and the spans come from granit-parser's events. Only `serde_yaml` decides a scalar's type, through
+//! `scalar`, so that two parsers cannot disagree about it. Error-prone constructs are rejected with specific
 //! diagnostics: tags, duplicate keys, and an unquoted `${…}` inside `{…}`. This module does not interpret the keys.
 
 use std::ops::Range;

@@ -55,33 +55,38 @@ fn value_range_in_source(
 }
 
 /// The source range of the value's next character, `wanted`, searching from `at`.
-fn next_char_range(source: &str, at: usize, wanted: char, style: Style) -> Option<(usize, usize)> {
-    let rest = source.get(at..)?;
-    let found = rest.chars().next()?;
-    if style == Style::Double && found == '\\' {
-        let code = rest.chars().nth(1)?;
-        let length = match code {
-            'x' => 4,
-            'u' => 6,
-            'U' => 10,
-            // An escaped line break joins two lines and produces no character.
-            '\n' => {
-                let space = rest[2..].len() - rest[2..].trim_start().len();
-                return next_char_range(source, at + 2 + space, wanted, style);
-            }
-            other => 1 + other.len_utf8(),
-        };
-        return Some((at, at + length));
+fn next_char_range(
+    source: &str,
+    mut at: usize,
+    wanted: char,
+    style: Style,
+) -> Option<(usize, usize)> {
+    loop {
+        let rest = source.get(at..)?;
+        let found = rest.chars().next()?;
+        if style == Style::Double && found == '\\' {
+            let length = match rest.chars().nth(1)? {
+                'x' => 4,
+                'u' => 6,
+                'U' => 10,
+                // An escaped line break joins two lines and produces no character.
+                '\n' => {
+                    at += rest.len() - rest[2..].trim_start().len();
+                    continue;
+                }
+                other => 1 + other.len_utf8(),
+            };
+            return Some((at, at + length));
+        }
+        if style == Style::Single && found == '\'' && wanted == '\'' {
+            return Some((at, at + 2));
+        }
+        if found == wanted || (found.is_whitespace() && wanted.is_whitespace()) {
+            return Some((at, at + found.len_utf8()));
+        }
+        if !found.is_whitespace() {
+            return None;
+        }
+        at += rest.len() - rest.trim_start().len();
     }
-    if style == Style::Single && found == '\'' && wanted == '\'' {
-        return Some((at, at + 2));
-    }
-    if found == wanted || (found.is_whitespace() && wanted.is_whitespace()) {
-        return Some((at, at + found.len_utf8()));
-    }
-    if found.is_whitespace() {
-        let space = rest.len() - rest.trim_start().len();
-        return next_char_range(source, at + space, wanted, style);
-    }
-    None
 }

@@ -15,6 +15,12 @@ pub(super) fn parse_scalar(source: &str) -> Option<ScalarValue> {
     }
 }
 
+/// Whether an unquoted scalar has only the characters of numbers, booleans and null. Any other must not be passed to
+/// [`parse_scalar`]: `serde_yaml` would read `--- [&a x, *a]` as a document, outside the limits on depth and aliases.
+pub(super) fn may_be_non_string(value: &str) -> bool {
+    value.bytes().all(|c| c.is_ascii_alphanumeric() || b"+-._~".contains(&c))
+}
+
 /// A fast path for scalars that are obviously strings, as most are. Running a parser on each would dominate startup
 /// with ten thousand clusters.
 fn as_obvious_string(source: &str) -> Option<&str> {

@@ -140,3 +140,31 @@ fn alias_expansion_is_bounded() {
         assert_eq!(ids, ["Q006"]);
     }
 }
+
+#[test]
+fn plain_scalar_is_not_a_document() {
+    for value in ["--- x".to_owned(), format!("--- {}", "[".repeat(200_000))] {
+        let root = parse_root(&format!("a: {value}\n"));
+        assert_eq!(root.get("a").unwrap().as_str(), Some(value.as_str()));
+    }
+}
+
+#[test]
+fn syntax_hints_are_limited() {
+    let long_line = format!("{}x{}\n", " ".repeat(200_000), "[".repeat(200_000));
+    let text = format!("]\n{long_line}{}", "- !x\n".repeat(1000));
+    let ids: Vec<_> = documents(&text).1.iter().map(|(code, ..)| code.id).collect();
+    assert_eq!(ids, ["Q004"; 100]);
+}
+
+#[test]
+fn duplicate_keys_in_long_file() {
+    let (_, problems) = documents(&format!("{}{}", "\n".repeat(200_000), "a: b\n".repeat(9000)));
+    assert_eq!(problems.len(), 8999);
+    assert!(problems[8998].2.ends_with("line 200001"), "{}", problems[8998].2);
+}
+
+#[test]
+fn escaped_line_breaks_fit_stack() {
+    assert_source_location(&format!("a: \"x{}yy\"\n", "\\\n ".repeat(50_000)), "yy");
+}
