@@ -4,13 +4,21 @@ use regex::{Error, Regex, RegexBuilder};
 
 /// The size limit of a compiled pattern. It fits a few thousand alternatives, and bounds memory use.
 const BYTES_MAX: usize = 2 << 20;
+/// The length limit of a pattern, in bytes. It bounds the time and memory spent before [`BYTES_MAX`] applies.
+const LENGTH_MAX: usize = 128 << 10;
+
+const TOO_LARGE: &str =
+    "the pattern is too large: split it into several matchers, or use smaller repetition counts";
 
 /// Compiles a pattern. The error is a one-line message.
 pub(super) fn compile(pattern: &str) -> Result<Regex, String> {
+    if pattern.len() > LENGTH_MAX {
+        return Err(TOO_LARGE.into());
+    }
     let anchored = format!("^(?:{})$", translate_re2(pattern));
     RegexBuilder::new(&anchored).size_limit(BYTES_MAX).build().map_err(|error| {
         if matches!(error, Error::CompiledTooBig(_)) {
-            return "the pattern is too large: split it into several matchers, or use smaller repetition counts".into();
+            return TOO_LARGE.into();
         }
         error.to_string().lines().last().unwrap_or("bad pattern").to_owned()
     })
@@ -91,5 +99,10 @@ mod tests {
             assert!(compiled.is_match(hit) && !compiled.is_match(miss), "{pattern}");
         }
         assert!(compile(r"(\w{999}){999}").unwrap_err().contains("too large"));
+    }
+
+    #[test]
+    fn long_pattern_is_refused() {
+        assert!(compile(&"[:".repeat(100_000)).unwrap_err().contains("too large"));
     }
 }

@@ -10,7 +10,7 @@ use crate::{
     net::http::{self, get_with_credentials},
 };
 use quorate_domain::{
-    alert::labels::{Labels, Matchers},
+    alert::labels::{Labels, Matchers, PATTERNS_MAX},
     base::time::Time,
     inventory::Endpoint,
     rules::action::{ErrorKind, Failure},
@@ -153,9 +153,12 @@ fn parse_silences(body: &[u8]) -> Result<Vec<Matchers>, serde_json::Error> {
     let silences: Vec<AlertmanagerSilence> = serde_json::from_slice(body)?;
     let parse = |text: &str| Matchers::parse(&format!("{{{text}}}")).ok();
     let matchers = |silence: &AlertmanagerSilence| {
-        // Drop any matcher that quorate cannot parse, such as a regex that does not compile. The silence then covers
-        // more alerts, never fewer.
-        let texts = silence.matchers.iter().map(SilenceMatcher::to_matcher_string);
+        // Drop any matcher that quorate cannot parse, such as a regex that does not compile or is one too many. The
+        // silence then covers more alerts, never fewer.
+        let (patterns, plain): (Vec<_>, Vec<_>) =
+            silence.matchers.iter().partition(|matcher| matcher.is_regex);
+        let kept = plain.into_iter().chain(patterns.into_iter().take(PATTERNS_MAX));
+        let texts = kept.map(SilenceMatcher::to_matcher_string);
         parse(&texts.filter(|text| parse(text).is_some()).collect::<Vec<_>>().join(","))
     };
     Ok(silences.iter().filter(|one| one.status.state == "active").filter_map(matchers).collect())
@@ -174,6 +177,15 @@ fn parse_alerts(body: &[u8]) -> Result<Vec<AlertState>, serde_json::Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn silence_with_many_patterns_applies() {
+        let matcher = serde_json::json!({"name": "job", "value": "etcd.*", "isRegex": true});
+        let matchers = vec![matcher; PATTERNS_MAX + 1];
+        let body = serde_json::json!([{"status": {"state": "active"}, "matchers": matchers}]);
+        let silences = parse_silences(body.to_string().as_bytes()).unwrap();
+        assert!(silences[0].matches(&Labels::new([("job", "etcd")])));
+    }
 
     #[test]
     fn distinguishes_silenced_from_firing_alerts() {
