@@ -34,7 +34,7 @@ use axum::{
 };
 
 #[doc(hidden)]
-pub use self::routes::openapi::document as openapi_document;
+pub use self::routes::{openapi::document as openapi_document, payload::parse_recorded_body};
 use self::{error::Refusal, server::request_limits::RequestClass};
 pub use self::{
     routes::{alert_names::HEARTBEAT_ALERT, payload::parse_recording, plans::FRESH_PROBE_TIMEOUT},

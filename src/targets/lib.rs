@@ -39,6 +39,13 @@ pub use self::{
 pub use self::host::actions::protection::set_database_hosts;
 pub use self::kubernetes::{permissions, validate_kubeconfig as inspect_kubeconfig};
 
+// For the fuzz targets.
+#[doc(hidden)]
+pub use self::host::storage::{
+    wal::member_id as wal_member_id,
+    wal_tail::{WalPosition, last_position as last_wal_position},
+};
+
 // The simulator shares these with the real actions.
 #[doc(hidden)]
 pub use self::{

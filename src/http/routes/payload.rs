@@ -95,18 +95,17 @@ pub fn parse_recording(text: &[u8], now: Time) -> Result<Vec<Incoming>, String> 
         let body = text[from..body_budget.byte_offset()].trim_ascii_start();
         (from, nth) = (body_budget.byte_offset(), nth + 1);
         let wrong = |refusal: Refusal| format!("body {nth}: {}", refusal.message());
-        let read = if body.starts_with(b"[") {
-            parse_prometheus_alerts(body, now)
-        } else {
-            parse(body, now)
-        };
-        let mut delivery = read.and_then(WebhookDelivery::validate).map_err(wrong)?;
-        if !delivery.invalid.is_empty() {
-            return Err(wrong(delivery.invalid.swap_remove(0).into()));
-        }
-        alerts.append(&mut delivery.alerts);
+        alerts.extend(parse_recorded_body(body, now).map_err(wrong)?);
     }
     Ok(alerts)
+}
+
+/// Parses one body of either format, and refuses it if any alert is invalid.
+pub fn parse_recorded_body(body: &[u8], now: Time) -> Result<Vec<Incoming>, Refusal> {
+    let read =
+        if body.starts_with(b"[") { parse_prometheus_alerts(body, now) } else { parse(body, now) };
+    let WebhookDelivery { alerts, invalid, .. } = read?.validate()?;
+    invalid.into_iter().next().map_or(Ok(alerts), |first| Err(first.into()))
 }
 
 fn parse_json_body(

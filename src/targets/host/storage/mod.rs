@@ -10,6 +10,6 @@ pub(crate) mod lock;
 pub(crate) mod mounts;
 pub(crate) mod paths;
 mod volumes;
-pub(super) mod wal;
-pub(super) mod wal_tail;
+pub(crate) mod wal;
+pub(crate) mod wal_tail;
 mod walpb;

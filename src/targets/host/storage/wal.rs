@@ -48,7 +48,7 @@ pub(crate) fn fingerprint_of_dir(dir: &Path, stop: &AtomicBool) -> Result<Option
 }
 
 /// The ID of the member that wrote a WAL; `None` if it is unreadable.
-pub(crate) fn member_id(dir: &Path) -> Option<EtcdId> {
+pub fn member_id(dir: &Path) -> Option<EtcdId> {
     metadata(dir)?.member.map(EtcdId)
 }
 

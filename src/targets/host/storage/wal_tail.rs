@@ -21,7 +21,7 @@ use quorate_domain::{base::id::EtcdId, rules::action::Failure};
 
 /// The index and term at the end of a WAL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct WalPosition {
+pub struct WalPosition {
     pub(crate) index: u64,
     pub(crate) term: u64,
 }
@@ -50,7 +50,7 @@ struct WalTailSummary {
 ///
 /// A member that lags far behind receives a snapshot instead of entries, and its log then ends at that snapshot. As in
 /// etcd, a snapshot counts only once it is marked as committed.
-pub(crate) fn last_position(dir: &Path, stop: &AtomicBool) -> Result<Option<WalPosition>, Failure> {
+pub fn last_position(dir: &Path, stop: &AtomicBool) -> Result<Option<WalPosition>, Failure> {
     let found = scan_tail(dir, stop)?;
     let sent = found.snapshots.into_iter().filter(|one| (1..=found.commit).contains(&one.index));
     Ok(sent.chain(found.entry).max_by_key(|one| (one.term, one.index)))
