@@ -1,12 +1,12 @@
 //! Derives each component's settings from the configuration, at startup and on every reload.
 
-use std::{fmt, sync::Arc};
+use std::{env, fmt, sync::Arc, time::Duration};
 
 use rustix::process::{Resource, getrlimit};
 
 use crate::config::{self, Config, Token as TokenFile, WebhookAuth};
 use quorate_domain::{
-    base::id::ClusterName,
+    base::{id::ClusterName, time::parse_duration},
     inventory::{Cluster, Member},
     rules::{Rules, action::Catalogue, response::RepairComponent},
 };
@@ -41,6 +41,19 @@ fn max_waiting_probes() -> usize {
     usize::try_from(files / 2 / FILES_PER_PROBE).unwrap_or(usize::MAX)
 }
 
+/// Replaces `retention.finished` in `benches/run soak`, which needs many sweeps within an hour. The configuration does
+/// not allow less than an hour, because guards and notifications read recently finished runs.
+const BENCHMARK_RETENTION_ENV_VAR: &str = "QUORATE_BENCH_RETENTION";
+
+fn benchmark_retention() -> Option<Duration> {
+    let text = env::var(BENCHMARK_RETENTION_ENV_VAR).ok()?;
+    let retention = parse_duration(&text).ok()?;
+    tracing::warn!(
+        "{BENCHMARK_RETENTION_ENV_VAR} sets the retention to {text}; this is unsafe outside benchmarks"
+    );
+    Some(retention)
+}
+
 pub(super) fn declare_metrics(
     metrics: &Metrics,
     clusters: &[(Arc<Cluster>, Arc<dyn Target>)],
@@ -71,7 +84,7 @@ pub(super) fn engine_settings(
         looks_concurrent: (config.poll.concurrent as usize).min(max_waiting_probes() / 4),
         looks_waiting: max_waiting_probes(),
         runs_concurrent: config.runs_concurrent as usize,
-        retention: config.retention_finished,
+        retention: benchmark_retention().unwrap_or(config.retention_finished),
         store_on_target: config.postgres.is_none() && is_store_in_member_data(config),
         shutdown_grace: config.shutdown_grace,
     }

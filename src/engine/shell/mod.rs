@@ -47,8 +47,8 @@ use quorate_store::{Append, Batch, Committed, NewEntry, ObservedRow, Store, Stre
 use quorate_targets::Target;
 use quorate_telemetry::metrics::Metrics;
 
-/// How often expired alerts, incidents and runs are deleted.
-const SWEEP_EVERY: Duration = Duration::from_hours(1);
+/// The longest time between two deletions of expired alerts, incidents and runs.
+const SWEEP_INTERVAL_MAX: Duration = Duration::from_hours(1);
 /// How often an idle loop compares quorate's clock with the machine's clocks.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The most consecutive steps of one cell before other cells get a turn.
@@ -97,6 +97,11 @@ pub struct Engine {
     /// When the loop next wakes to check for a clock jump.
     compare_due: Time,
     pub(super) stopping: bool,
+}
+
+/// The time between two sweeps. A short retention shortens it, so that history is kept at most twice as long.
+fn sweep_interval(settings: &Settings) -> Duration {
+    settings.retention.clamp(Duration::from_secs(1), SWEEP_INTERVAL_MAX)
 }
 
 impl Engine {
@@ -168,7 +173,7 @@ impl Engine {
             committing: FuturesUnordered::new(),
             pending_replies: PendingReplies::default(),
             unwritten: LogThrottle::default(),
-            sweep_due: clock.now().after(SWEEP_EVERY),
+            sweep_due: clock.now().after(sweep_interval(&settings)),
             compare_due: clock.now(),
             stopping: false,
             settings,
@@ -294,7 +299,7 @@ impl Engine {
         timer.map_or(own, |at| at.min(own))
     }
 
-    /// Steps every cell whose timer has expired. Also checks for clock jumps, and starts the hourly removal of alerts
+    /// Steps every cell whose timer has expired. Also checks for clock jumps, and starts the periodic removal of alerts
     /// and history that are past their retention.
     pub(super) fn handle_due_timers(&mut self) {
         if let Some(news) = self.clock.detect_jump() {
@@ -315,7 +320,7 @@ impl Engine {
             self.advance_cell(&name);
         }
         if self.sweep_due <= now {
-            self.sweep_due = now.after(SWEEP_EVERY);
+            self.sweep_due = now.after(sweep_interval(&self.settings));
             let keep = self.settings.retention;
             // Keep alerts for at least the longest `stale_after`, since a response treats an alert as firing for that
             // long without a repeat.

@@ -17,7 +17,7 @@ use quorate_engine::{
     handle::SubmitAlertsError,
 };
 use quorate_sim::SimulatedMemberState;
-use quorate_store::Store as _;
+use quorate_store::{Store as _, StreamName};
 
 #[tokio::test(start_paused = true)]
 async fn refused_alert_is_stored_on_retry() {
@@ -142,6 +142,24 @@ async fn retention_keeps_ledgers_and_losses() {
         (attempts, state.losses.size(), state.follow_ups.len())
     });
     assert_eq!(kept.await, (1, 1, 1));
+}
+
+/// A false alarm leaves nothing behind, in memory or in the journal, without waiting for an hourly sweep.
+#[tokio::test(start_paused = true)]
+async fn short_retention_removes_flapping_history() {
+    let setup =
+        HarnessConfig { retention: Duration::from_mins(5), ..HarnessConfig::new(Mode::Observe) };
+    let bed = EngineHarness::start_probed(three_member_cluster(), setup).await;
+    let stream = StreamName::Cluster("c1".into());
+    let before = bed.store.read(&stream, 0).await.unwrap();
+    for firing in [true, false, true, false] {
+        bed.send_alert(QUORUM_ALERT, &[], firing).await;
+        bed.advance_secs(10).await;
+    }
+    assert!(!bed.incidents().await.is_empty());
+    bed.advance_secs(1200).await;
+    assert!(bed.incidents().await.is_empty());
+    assert_eq!(bed.store.read(&stream, 0).await.unwrap(), before);
 }
 
 /// A command with a huge duration must not store a time that the next startup cannot read.
