@@ -16,6 +16,8 @@
 //! fleet restart DIR CLUSTERS                   milliseconds to start on a store, and entries not in a snapshot
 //! fleet settle DIR CLUSTERS                    starts and waits until snapshots cover most of the journal
 //! fleet report DIR PROGRAM CLUSTERS INCIDENTS  the real server on such a store in DIR/journal: the period report
+//! fleet soak DIR PROGRAM URL CLUSTERS MINUTES SAMPLES_DIR
+//!                                              the real server on both stores: growth of its resources under load
 //! ```
 //!
 //! Each command prints one name and number per line.
@@ -29,8 +31,10 @@ mod pages;
 mod replicas;
 mod report;
 mod served;
+mod soak;
+mod soak_load;
 
-use std::path::Path;
+use std::{path::Path, time::Duration};
 
 use anyhow::Result;
 
@@ -70,6 +74,12 @@ fn main() -> Result<()> {
                 clusters.parse()?,
                 shards.parse()?,
             ))
+        }
+        ["soak", dir, program, url, clusters, minutes, samples_dir] => {
+            let (dir, samples_dir) = (Path::new(dir), Path::new(samples_dir));
+            let (clusters, duration) = (clusters.parse()?, Duration::from_mins(minutes.parse()?));
+            let soak = soak::Soak { dir, program, clusters, duration, samples_dir };
+            runtime()?.block_on(soak.run(url))
         }
         ["probes", dir] => runtime()?.block_on(served::bench_probe_costs(Path::new(dir))),
         ["history", dir, clusters, incidents, runs] => {

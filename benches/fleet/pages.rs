@@ -74,9 +74,20 @@ pub(crate) async fn bench_ui_pages(dir: &Path, program: &str, clusters: usize) -
 async fn simulate_open_page(base: String, delay: Duration) -> Result<()> {
     let client = Client::new();
     sleep(delay).await;
-    let mut events = client.get(format!("{base}/ui/events")).send().await?.error_for_status()?;
+    refresh_on_events(&client, &base, "/ui", "").await
+}
+
+/// Fetches `path` at each change of `cluster`, or of any cluster if that is empty, until the server ends the stream.
+pub(super) async fn refresh_on_events(
+    client: &Client,
+    base: &str,
+    path: &str,
+    cluster: &str,
+) -> Result<()> {
+    let request = client.get(format!("{base}/ui/events?cluster={cluster}"));
+    let mut events = request.send().await?.error_for_status()?;
     while events.chunk().await?.is_some() {
-        client.get(format!("{base}/ui")).send().await?.error_for_status()?.bytes().await?;
+        client.get(format!("{base}{path}")).send().await?.error_for_status()?.bytes().await?;
     }
     Ok(())
 }
