@@ -19,8 +19,8 @@ use serde_json::{Value, json};
 use crate::{
     harness::{
         ApiServerRunner, EtcdInstallKind, GENEROUS_TIMEOUT, HostNamespaces, LabControlPlanes,
-        LabEtcd, LabEtcdBuilder, LabEtcdPods, LabKubernetes, LabQuorate, LabSshClient, LabTools,
-        LabWebhookBody, Machines, QuorateSetup, create_healthy_lease, eventually, repo_path,
+        LabEtcd, LabEtcdBuilder, LabEtcdPods, LabKubernetes, LabQuorate, LabSshClient,
+        LabWebhookBody, Machines, create_healthy_lease, eventually, repo_path,
     },
     kubernetes::{
         nodes,
@@ -28,9 +28,8 @@ use crate::{
     },
     platforms::{stateful_sets, static_pods},
     steps::{
-        CLUSTER, REPAIR_TIMEOUT, SHORT_GRACE, assert_rebuilt, auto_mode_setup,
-        await_healthy_at_revision, await_incident_closed, await_run, await_verdict, cli_stdout,
-        incidents, lose_quorum, resolve_quorum_alert, runs, send_quorum_alert,
+        CLUSTER, assert_rebuilt, auto_mode_setup, await_healthy_at_revision, await_incident_closed,
+        await_run, await_verdict, incidents, resolve_quorum_alert, runs, send_quorum_alert,
     },
 };
 
@@ -38,6 +37,7 @@ mod defrag;
 mod failed_nodes;
 mod fencing;
 mod replay;
+mod restore;
 mod upload;
 
 /// Keys in the cluster that is rebuilt.
@@ -116,13 +116,17 @@ fn parse_timestamp(value: &Value) -> Timestamp {
     value.as_str().and_then(|text| text.parse().ok()).expect("a time")
 }
 
-/// The time from the incident's confirmation to the end of `run`.
-fn repair_duration(quorate: &LabQuorate, run: &Value) -> Duration {
+/// The time at which the loss of quorum was confirmed.
+fn confirmation_time(quorate: &LabQuorate) -> Timestamp {
     let incident = incidents(quorate, "etcd-quorum-lost").pop().unwrap();
     let events = incident["timeline"].as_array().unwrap();
     let is_it = |event: &&Value| event["text"].as_str().unwrap().starts_with("confirmed: ");
-    let confirmed = parse_timestamp(&events.iter().find(is_it).unwrap()["at"]);
-    parse_timestamp(&run["finished_at"]).duration_since(confirmed).unsigned_abs()
+    parse_timestamp(&events.iter().find(is_it).unwrap()["at"])
+}
+
+/// The time from the incident's confirmation to the end of `run`.
+fn repair_duration(quorate: &LabQuorate, run: &Value) -> Duration {
+    parse_timestamp(&run["finished_at"]).duration_since(confirmation_time(quorate)).unsigned_abs()
 }
 
 fn destroy_majority(etcd: &LabEtcd) {
@@ -190,53 +194,6 @@ fn of_three_machines_over_ssh() {
         report_duration("by_hand_ms", began.elapsed());
         assert_eq!(etcd.count_keys("m3", "k"), Some(i64::from(KEY_COUNT)));
     });
-}
-
-/// Times a write from `began` until it is accepted.
-fn time_to_first_write(etcd: &LabEtcd, began: Instant) -> Duration {
-    let has_leader = || etcd.status("m1").is_some_and(|status| status.leader.is_some());
-    while !has_leader() || etcd.put("m1", "first", "v").is_err() {
-        assert!(began.elapsed() < REPAIR_TIMEOUT, "no write is accepted");
-        std::thread::sleep(Duration::from_millis(20));
-    }
-    began.elapsed()
-}
-
-/// Times a large restore from the approval to the first accepted write, then the same restore by script.
-/// `QUORATE_BENCH_MB` sets the database size.
-#[test]
-#[ignore = "tier: all"]
-fn of_a_large_restore() {
-    let megabytes = env::var("QUORATE_BENCH_MB").map_or(150, |size| size.parse().unwrap());
-    let etcd = LabEtcdBuilder::with_members(3).arg("--quota-backend-bytes=8000000000").start();
-    let revision = etcd.put_megabytes("m1", megabytes);
-    let mut quorate =
-        QuorateSetup::for_cluster(&etcd, CLUSTER).with_grace_period(SHORT_GRACE).start();
-    lose_quorum(&etcd, &quorate, revision);
-    let id = await_run(&quorate, &["awaiting_approval"])["id"].as_str().unwrap().to_owned();
-    let (asked, prepared) = (Instant::now(), format!(".quorate/{id}/prepared.result"));
-    eventually(REPAIR_TIMEOUT, "the restore is prepared", || {
-        etcd.member("m1").data.join(&prepared).exists()
-    });
-    report_duration("prepared_ms", asked.elapsed());
-    let began = Instant::now();
-    cli_stdout(&quorate, &["approve", &id, "--reason", "two disks failed"]);
-    report_duration("restore_ms", time_to_first_write(&etcd, began));
-    await_run(&quorate, &["succeeded"]);
-    let status =
-        fs::read_to_string(format!("/proc/{}/status", quorate.daemon().pid().unwrap())).unwrap();
-    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
-    report_figure("peak_kb", peak.trim_end_matches("kB").trim());
-    eprintln!("{}", quorate.log());
-    quorate.sigterm();
-
-    destroy_majority(&etcd);
-    etcd.wait_leaderless("m1");
-    let (tools, began) = (LabTools::find(), Instant::now());
-    let mut script = Command::new(repo_path("benches/by-hand-restore.sh"));
-    script.arg(etcd.dir()).env("ETCDCTL", &tools.etcdctl).env("ETCDUTL", &tools.etcdutl);
-    assert!(script.status().unwrap().success());
-    report_duration("by_hand_ms", time_to_first_write(&etcd, began));
 }
 
 /// Times a rebuild after two members lose their data, first by quorate and then by script.
