@@ -272,28 +272,81 @@ pub(super) async fn stream_snapshot_to_file(
     let mut file = tokio::io::BufWriter::with_capacity(1 << 20, file);
     let mut chunks =
         call_with_timeout(RAFT_CALL_TIMEOUT, api.client().snapshot()).await.map_err(&failed)?;
-    let (mut whole, mut body, mut tail, mut bytes) = (Sha256::new(), Sha256::new(), Vec::new(), 0);
+    let (mut checksum, mut bytes) = (StreamChecksum::new(), 0);
     while let Some(chunk) =
         call_with_timeout(CHUNK_TIMEOUT, chunks.message()).await.map_err(&failed)?
     {
         let blob = chunk.blob();
         file.write_all(blob).await.map_err(unwritten)?;
-        whole.update(blob);
+        checksum.update(blob);
         bytes += blob.len() as u64;
         ByteProgress::current().set(bytes);
-        tail.extend_from_slice(blob);
-        let settled = tail.len().saturating_sub(CHECKSUM_BYTES);
-        body.update(&tail[..settled]);
-        tail.drain(..settled);
     }
     file.flush().await.map_err(unwritten)?;
     file.into_inner().sync_all().await.map_err(unwritten)?;
-    if tail.len() != CHECKSUM_BYTES || body.finalize()[..] != tail[..] {
+    let Some(sha256) = checksum.verify() else {
         let message = format!(
             "{what}: the received data ({}) does not match its checksum",
             text::bytes(bytes)
         );
         return Err(Failure::new(ErrorKind::Unavailable, message));
+    };
+    Ok((sha256, bytes))
+}
+
+/// Hashes a stream that ends with the SHA-256 of everything before it.
+struct StreamChecksum {
+    /// The hash of all bytes before `tail`.
+    body: Sha256,
+    /// The last bytes received, which are the checksum if the stream ends here.
+    tail: Vec<u8>,
+}
+
+impl StreamChecksum {
+    fn new() -> Self {
+        Self { body: Sha256::new(), tail: Vec::new() }
     }
-    Ok((hex(&whole.finalize()), bytes))
+
+    fn update(&mut self, chunk: &[u8]) {
+        self.tail.extend_from_slice(chunk);
+        let settled = self.tail.len().saturating_sub(CHECKSUM_BYTES);
+        self.body.update(&self.tail[..settled]);
+        self.tail.drain(..settled);
+    }
+
+    /// The SHA-256 of the whole stream in hex, or `None` if the stream does not match its checksum.
+    fn verify(self) -> Option<String> {
+        let mut whole = self.body.clone();
+        whole.update(&self.tail);
+        (self.body.finalize()[..] == self.tail[..]).then(|| hex(&whole.finalize()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn verify_in_chunks(stream: &[u8], size: usize) -> Option<String> {
+        let mut checksum = StreamChecksum::new();
+        for chunk in stream.chunks(size) {
+            checksum.update(chunk);
+        }
+        checksum.verify()
+    }
+
+    #[test]
+    fn stream_checksum_detects_damage() {
+        let mut stream = vec![7_u8; 200];
+        let trailer = Sha256::digest(&stream);
+        stream.extend_from_slice(&trailer);
+        let whole = hex(&Sha256::digest(&stream));
+        for size in [1, 31, 32, 200, 1000] {
+            assert_eq!(verify_in_chunks(&stream, size).as_ref(), Some(&whole), "{size}");
+        }
+        for length in [0, 31, 200, 231] {
+            assert_eq!(verify_in_chunks(&stream[..length], 64), None, "cut to {length}");
+        }
+        stream[100] ^= 1;
+        assert_eq!(verify_in_chunks(&stream, 64), None);
+    }
 }
