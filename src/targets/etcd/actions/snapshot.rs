@@ -6,7 +6,7 @@
 
 use std::{path::Path, time::Duration};
 
-use sha2::{Digest, Sha256};
+use ring::digest::{Context, SHA256};
 use tokio::io::AsyncWriteExt as _;
 
 use crate::{
@@ -297,14 +297,14 @@ pub(super) async fn stream_snapshot_to_file(
 /// Hashes a stream that ends with the SHA-256 of everything before it.
 struct StreamChecksum {
     /// The hash of all bytes before `tail`.
-    body: Sha256,
+    body: Context,
     /// The last bytes received, which are the checksum if the stream ends here.
     tail: Vec<u8>,
 }
 
 impl StreamChecksum {
     fn new() -> Self {
-        Self { body: Sha256::new(), tail: Vec::new() }
+        Self { body: Context::new(&SHA256), tail: Vec::new() }
     }
 
     fn update(&mut self, chunk: &[u8]) {
@@ -318,12 +318,14 @@ impl StreamChecksum {
     fn verify(self) -> Option<String> {
         let mut whole = self.body.clone();
         whole.update(&self.tail);
-        (self.body.finalize()[..] == self.tail[..]).then(|| hex(&whole.finalize()))
+        (self.body.finish().as_ref() == self.tail.as_slice()).then(|| hex(whole.finish().as_ref()))
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use sha2::{Digest as _, Sha256};
+
     use super::*;
 
     fn verify_in_chunks(stream: &[u8], size: usize) -> Option<String> {

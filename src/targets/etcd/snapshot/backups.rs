@@ -14,9 +14,9 @@ use std::{
     time::Duration,
 };
 
+use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
-use sha2::{Digest as _, Sha256};
 
 use crate::host::{
     questions::find_member,
@@ -202,10 +202,10 @@ pub(super) fn matches_checksum(
     stop: &AtomicBool,
 ) -> Result<bool, Failure> {
     let Ok(mut file) = File::open(path) else { return Ok(false) };
-    let (mut sum, mut chunk) = (Sha256::new(), vec![0; 1 << 20]);
+    let (mut sum, mut chunk) = (Context::new(&SHA256), vec![0; 1 << 20]);
     while !stop.load(Ordering::Relaxed) {
         match file.read(&mut chunk) {
-            Ok(0) => return Ok(note.snapshot["sha256"] == hex(&sum.finalize())),
+            Ok(0) => return Ok(note.snapshot["sha256"] == hex(sum.finish().as_ref())),
             Ok(count) => sum.update(&chunk[..count]),
             Err(_) => return Ok(false), // Perhaps a bad sector. An older backup may be intact.
         }

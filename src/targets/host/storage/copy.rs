@@ -11,7 +11,7 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
 };
 
-use sha2::{Digest, Sha256};
+use ring::digest::{Context, SHA256};
 
 use super::files::{
     exists, io_failure, make_dir, remove_created_path, rename, sorted_dir_entries, sync_dir,
@@ -189,15 +189,15 @@ fn verify_copy(
         );
         return Err(Failure::new(ErrorKind::Conflict, message));
     }
-    let mut all = Sha256::new();
+    let mut all = Context::new(&SHA256);
     for sum in &source {
-        all.update(format!("{}  {}\n", sum.sha256, sum.path.display()));
+        all.update(format!("{}  {}\n", sum.sha256, sum.path.display()).as_bytes());
     }
     let count = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
     Ok(CopySummary {
         files: count(source.len() as u64),
         bytes: count(source.iter().map(|sum| sum.bytes).sum()),
-        sha256: hex(&all.finalize()),
+        sha256: hex(all.finish().as_ref()),
     })
 }
 
@@ -227,15 +227,17 @@ fn collect_checksums(
 }
 
 /// A file's SHA-256 in hex, and its length.
+///
+/// Large data is hashed with `ring`, which has vector code for processors without SHA instructions. `sha2` has none.
 pub(crate) fn sha256_file(path: &Path, stop: &AtomicBool) -> Result<(String, u64), Failure> {
     let mut file = File::open(path).map_err(|error| io_failure("opening", path, &error))?;
-    let mut hash = Sha256::new();
+    let mut hash = Context::new(&SHA256);
     let mut sink = |chunk: &[u8]| {
         hash.update(chunk);
         Ok(())
     };
     let bytes = read_all(&mut file, path, stop, &mut sink)?;
-    Ok((hex(&hash.finalize()), bytes))
+    Ok((hex(hash.finish().as_ref()), bytes))
 }
 
 /// Lower-case hex.
