@@ -11,7 +11,10 @@ use crate::{
     },
     etcd::{
         built::record_cluster_id,
-        snapshot::etcdutl::{self, EtcdutlRestoreParams},
+        snapshot::{
+            etcdutl::{self, EtcdutlRestoreParams},
+            retention,
+        },
     },
     host::{
         process::command::DATA_DIR_TIMEOUT,
@@ -168,7 +171,14 @@ impl RestoreInputs {
             .await?
             .then_some(self.bump)
             .filter(|bump| *bump > 0);
-        let held = etcdutl::snapshot_status(cluster, &self.snapshot).await?;
+        // A snapshot that this run has verified is not read again. The restore checks its SHA-256, which detects any
+        // damage since then.
+        let paths = places.clone();
+        let verified = run_blocking(move |_| Ok(retention::verified_revision(&paths))).await?;
+        let revision = match verified {
+            Some(revision) => revision,
+            None => etcdutl::snapshot_status(cluster, &self.snapshot).await?.revision,
+        };
         let (data, wal) = (places.run_dir(to), places.separate_wal_in_run_dir(to));
         let parents: Vec<_> = [&data]
             .into_iter()
@@ -186,7 +196,7 @@ impl RestoreInputs {
             bump,
         };
         let (member_id, cluster_id) = etcdutl::restore(cluster, &restore).await?;
-        Ok(RestoredIdentity(member_id, cluster_id, held.revision.saturating_add(bump.unwrap_or(0))))
+        Ok(RestoredIdentity(member_id, cluster_id, revision.saturating_add(bump.unwrap_or(0))))
     }
 }
 

@@ -7,6 +7,7 @@
 use std::{fs, path::Path};
 
 use crate::host::storage::{
+    database::snapshot_revision,
     files::{exists, remove_created_path, sorted_dir_entries, write_atomic},
     paths::MemberRunPaths,
 };
@@ -17,7 +18,7 @@ const SNAPSHOTS_PER_MEMBER: usize = 3;
 /// The file beside a snapshot that records its cluster ID and revision.
 const METADATA_FILE: &str = "snapshot.holds";
 
-/// Records the cluster ID and revision of this run's snapshot, and removes those that it supersedes.
+/// Records the cluster ID and revision of this run's verified snapshot, and removes those that it supersedes.
 pub(in crate::etcd) fn record_and_prune(
     places: &MemberRunPaths,
     cluster: EtcdId,
@@ -45,10 +46,21 @@ pub(in crate::etcd) fn record_and_prune(
 
 /// Whether the snapshot in `dir` is known to be of this cluster and at or below this revision.
 fn is_superseded(dir: &Path, cluster: EtcdId, revision: i64) -> bool {
-    let held = fs::read_to_string(dir.join(METADATA_FILE)).unwrap_or_default();
-    let held = held.trim().split_once(' ');
-    held.and_then(|(of, at)| Some((EtcdId::parse(of)?, at.parse::<i64>().ok()?)))
-        .is_some_and(|(of, at)| of == cluster && at <= revision)
+    read_metadata(dir).is_some_and(|(of, at)| of == cluster && at <= revision)
+}
+
+/// The revision that was recorded when this run's snapshot was verified. `None` if there is no record, as for a backup,
+/// or if the file now has another revision.
+pub(in crate::etcd) fn verified_revision(places: &MemberRunPaths) -> Option<i64> {
+    let (_, recorded) = read_metadata(places.backup_dir())?;
+    snapshot_revision(&places.snapshot()).filter(|found| *found == recorded)
+}
+
+/// The recorded cluster ID and revision of the snapshot in `dir`.
+fn read_metadata(dir: &Path) -> Option<(EtcdId, i64)> {
+    let text = fs::read_to_string(dir.join(METADATA_FILE)).ok()?;
+    let (cluster, revision) = text.trim().split_once(' ')?;
+    Some((EtcdId::parse(cluster)?, revision.parse().ok()?))
 }
 
 #[cfg(test)]
@@ -56,6 +68,24 @@ mod tests {
     use super::*;
     use crate::testing::{missing_tools, mk_cluster};
     use quorate_domain::base::id::RunId;
+
+    #[test]
+    fn verified_revision_needs_matching_record() {
+        let dir = tempfile::tempdir().unwrap();
+        let cluster = mk_cluster(dir.path(), &[1, 2, 3], missing_tools());
+        let places =
+            MemberRunPaths::new(&cluster, &cluster.etcd.members[0], RunId(uuid::Uuid::nil()));
+        fs::create_dir_all(places.backup_dir()).unwrap();
+        let at_revision_9 = include_bytes!("../../../../tests/fixtures/etcd-snapshot.db");
+        fs::write(places.snapshot(), at_revision_9).unwrap();
+        assert_eq!(verified_revision(&places), None, "no record");
+        record_and_prune(&places, EtcdId(7), 8).unwrap();
+        assert_eq!(verified_revision(&places), None, "the record of another snapshot");
+        record_and_prune(&places, EtcdId(7), 9).unwrap();
+        assert_eq!(verified_revision(&places), Some(9));
+        fs::write(places.snapshot(), "damaged").unwrap();
+        assert_eq!(verified_revision(&places), None, "an unreadable snapshot");
+    }
 
     /// Covers requirement E15 (tests/README.md).
     #[test]

@@ -35,9 +35,7 @@ pub(crate) fn revision_bounds(places: &MemberRunPaths) -> Option<(i64, i64)> {
     let file = File::open(places.data_dir.join(DATABASE_PATH)).ok()?;
     file.try_lock_shared().ok()?; // a process that uses it holds the lock
     let store = BoltDatabase::from_file(file)?;
-    let (page, last) = store.find_key_or_last(store.bucket_root_page(b"key")?, None)?;
-    let newest =
-        i64::try_from(u64::from_be_bytes(*element_key(&page, last)?.first_chunk()?)).ok()?;
+    let newest = store.last_revision()?;
     let applied = store.applied_index()?;
     let log = wal_tail::last_position(&places.wal(), &AtomicBool::new(false)).ok()??;
     let beyond = i64::try_from(log.index.saturating_sub(applied)).ok()?;
@@ -96,6 +94,11 @@ pub(crate) struct SnapshotContents {
     pub(crate) entries: u64,
 }
 
+/// The revision of a snapshot's last write, from a few of its pages. `None` if they are unreadable or it has no keys.
+pub(crate) fn snapshot_revision(path: &Path) -> Option<i64> {
+    BoltDatabase::from_file(File::open(path).ok()?)?.last_revision()
+}
+
 /// Reads every entry of a snapshot, with only one path through the tree in memory. `None` if a page is unreadable or
 /// misplaced, keys are out of order, etcd's buckets are missing, or `stop` is set.
 pub(crate) fn read_snapshot(path: &Path, stop: &AtomicBool) -> Option<SnapshotContents> {
@@ -141,6 +144,12 @@ impl BoltDatabase {
         }
         let newest = heads.into_iter().max_by_key(|head| head.commit)?;
         Some(Self { file, page: newest.page, root: newest.root })
+    }
+
+    /// The revision of the last write.
+    fn last_revision(&self) -> Option<i64> {
+        let (page, last) = self.find_key_or_last(self.bucket_root_page(b"key")?, None)?;
+        i64::try_from(u64::from_be_bytes(*element_key(&page, last)?.first_chunk()?)).ok()
     }
 
     /// The index of the last WAL entry that was applied to the database.
