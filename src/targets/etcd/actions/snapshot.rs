@@ -272,17 +272,20 @@ pub(super) async fn stream_snapshot_to_file(
     let mut file = tokio::io::BufWriter::with_capacity(1 << 20, file);
     let mut chunks =
         call_with_timeout(RAFT_CALL_TIMEOUT, api.client().snapshot()).await.map_err(&failed)?;
-    let (mut checksum, mut bytes) = (StreamChecksum::new(), 0);
-    while let Some(chunk) =
-        call_with_timeout(CHUNK_TIMEOUT, chunks.message()).await.map_err(&failed)?
-    {
-        let blob = chunk.blob();
-        file.write_all(blob).await.map_err(unwritten)?;
-        checksum.update(blob);
-        bytes += blob.len() as u64;
-        ByteProgress::current().set(bytes);
-    }
-    file.flush().await.map_err(unwritten)?;
+    let (mut checksum, mut bytes) = (StreamChecksum::new(), 0_u64);
+    let receive = async {
+        while let Some(chunk) =
+            call_with_timeout(CHUNK_TIMEOUT, chunks.message()).await.map_err(&failed)?
+        {
+            let blob = chunk.blob();
+            file.write_all(blob).await.map_err(unwritten)?;
+            checksum.update(blob);
+            bytes += blob.len() as u64;
+            ByteProgress::current().set(bytes);
+        }
+        file.flush().await.map_err(unwritten)
+    };
+    files::with_writeback(to, Box::pin(receive)).await?;
     file.into_inner().sync_all().await.map_err(unwritten)?;
     let Some(sha256) = checksum.verify() else {
         let message = format!(

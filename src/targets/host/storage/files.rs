@@ -15,6 +15,8 @@ use std::{
     time::{Duration, UNIX_EPOCH},
 };
 
+use tokio_util::sync::CancellationToken;
+
 use super::paths::MemberRunPaths;
 use crate::dispatch::{deadline, progress::ByteProgress};
 use quorate_domain::{
@@ -22,6 +24,9 @@ use quorate_domain::{
     etcd::probe::evidence::DataState,
     rules::action::{ErrorKind, Failure},
 };
+
+/// The pause between two syncs of a file that is being written.
+const WRITEBACK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Converts an I/O error into a failure that names the operation and path, with a hint if there is one.
 pub(crate) fn io_failure(what: &str, path: &Path, error: &io::Error) -> Failure {
@@ -250,6 +255,38 @@ pub(crate) fn sync_tree(path: &Path, stop: &AtomicBool) -> Result<(), Failure> {
     sync_dir(path)
 }
 
+/// Syncs the file `path` repeatedly while `work` writes it. The kernel would otherwise keep gigabytes in memory, and the
+/// disk would be idle until the final sync, which is still the writer's job.
+///
+/// A failed sync fails the call, because the kernel may not report that error to the writer again.
+pub(crate) async fn with_writeback<T>(
+    path: &Path,
+    work: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
+    let finished = CancellationToken::new();
+    let writing = async {
+        let result = work.await;
+        finished.cancel();
+        result
+    };
+    let syncing = async {
+        while finished.run_until_cancelled(tokio::time::sleep(WRITEBACK_INTERVAL)).await.is_some() {
+            let file = path.to_owned();
+            run_blocking(move |_| sync_file_if_present(&file)).await?;
+        }
+        Ok::<(), Failure>(())
+    };
+    let (written, synced) = futures::future::join(writing, syncing).await;
+    written.and_then(|value| synced.map(|()| value))
+}
+
+fn sync_file_if_present(path: &Path) -> Result<(), Failure> {
+    match File::open(path).and_then(|file| file.sync_data()) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        result => result.map_err(|error| io_failure("syncing", path, &error)),
+    }
+}
+
 /// Renames, durably. The target must not exist; its parents are made.
 pub(crate) fn rename(from: &Path, to: &Path) -> Result<(), Failure> {
     ensure_no_symlink(from)?;
@@ -397,6 +434,21 @@ mod tests {
             Ok(2),
             "it answers again"
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn writeback_reports_sync_failures() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("db");
+        let work = || async {
+            tokio::time::sleep(WRITEBACK_INTERVAL * 3).await;
+            Ok::<_, Failure>(7)
+        };
+        assert_eq!(with_writeback(&file, work()).await, Ok(7), "the file does not exist yet");
+        fs::write(&file, "data").unwrap();
+        assert_eq!(with_writeback(&file, work()).await, Ok(7));
+        let failure = with_writeback(&file.join("below-a-file"), work()).await.unwrap_err();
+        assert!(failure.message.starts_with("syncing "), "{failure}");
     }
 
     /// Root writes to a directory that etcd's user can also write to. Covers requirement E2 (tests/README.md).
