@@ -19,7 +19,10 @@ use crate::{
             child::ChildLifetime,
             command::{FinishedCommand, run},
         },
-        storage::files::blocking_read_with_timeout,
+        storage::{
+            database::DATABASE_PATH,
+            files::{blocking_read_with_timeout, with_writeback},
+        },
     },
 };
 use quorate_domain::{
@@ -259,7 +262,10 @@ pub(crate) async fn restore(
     cluster: &Cluster,
     restore: &EtcdutlRestoreParams<'_>,
 ) -> Result<(EtcdId, EtcdId), Failure> {
-    let ran = run_etcdutl(cluster, restore.to_args(), FULL_DATABASE_TIMEOUT).await?;
+    // etcdutl copies the database, hashes the copy, and only then syncs it.
+    let database = restore.data.join(DATABASE_PATH);
+    let restoring = Box::pin(run_etcdutl(cluster, restore.to_args(), FULL_DATABASE_TIMEOUT));
+    let ran = with_writeback(&database, restoring).await?;
     let said = format!("{}\n{}", ran.stderr, ran.stdout);
     let id = |field: &str| {
         parse_id_from_log(&said, field).ok_or_else(|| {

@@ -18,7 +18,7 @@ use super::{files, paths::MemberRunPaths, wal_tail};
 use quorate_domain::{base::id::EtcdId, rules::action::Failure};
 
 /// The database's path within a data directory.
-const DATABASE_PATH: &str = "member/snap/db";
+pub(crate) const DATABASE_PATH: &str = "member/snap/db";
 /// The magic number of a bbolt meta page.
 const BBOLT_MAGIC: u32 = 0xED0C_DAED;
 /// The size in bytes of a page header, and also of one element.
