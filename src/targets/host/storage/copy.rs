@@ -48,11 +48,10 @@ pub(crate) fn copy(
     let partial = to.with_extension("partial");
     remove_created_path(&partial)?;
     if exists(to)? {
-        ByteProgress::current().set_passes(2);
         return verify_copy(parts, to, stop).map(|copied| (copied, false));
     }
-    // Progress covers three passes over the data: copying it, then reading the source and the copy to compare them.
-    ByteProgress::current().set_passes(3);
+    // Progress covers two passes over the data: copying it, then comparing the source with the copy.
+    ByteProgress::current().set_passes(2);
     let made = copy_parts(parts, &partial, stop).and_then(|()| verify_copy(parts, &partial, stop));
     match made {
         Ok(copied) => rename(&partial, to).map(|()| (copied, true)),
@@ -170,21 +169,16 @@ fn verify_copy(
     to: &Path,
     stop: &AtomicBool,
 ) -> Result<CopySummary, Failure> {
-    let (mut source, mut target) = (Vec::new(), Vec::new());
+    let (mut source, mut copied_files) = (Vec::new(), 0);
     for (from, name) in parts {
-        collect_checksums(from, Path::new(name), stop, &mut source)?;
-        collect_checksums(&to.join(name), Path::new(name), stop, &mut target)?;
+        compare_tree(from, Path::new(name), to, stop, &mut source)?;
+        copied_files += count_files(&to.join(name))?;
     }
-    if let Some((one, _)) = source.iter().zip(&target).find(|(a, b)| a != b) {
-        let message =
-            format!("the copy {} differs from its source at {}", to.display(), one.path.display());
-        return Err(Failure::new(ErrorKind::Conflict, message));
-    }
-    if source.len() != target.len() {
+    if source.len() != copied_files {
         let message = format!(
             "the copy {} has {}, but its source has {}",
             to.display(),
-            text::count(target.len(), "file"),
+            text::count(copied_files, "file"),
             source.len()
         );
         return Err(Failure::new(ErrorKind::Conflict, message));
@@ -201,29 +195,71 @@ fn verify_copy(
     })
 }
 
-#[derive(PartialEq, Eq)]
 struct FileChecksum {
     path: PathBuf,
     bytes: u64,
     sha256: String,
 }
 
-fn collect_checksums(
-    path: &Path,
+/// Fails unless each file under `from` equals its copy under `to/name`. Collects the files' checksums.
+fn compare_tree(
+    from: &Path,
     name: &Path,
+    to: &Path,
     stop: &AtomicBool,
     into: &mut Vec<FileChecksum>,
 ) -> Result<(), Failure> {
-    if path.is_dir() {
-        for entry in entries_except_quorate_dir(path)? {
+    if from.is_dir() {
+        for entry in entries_except_quorate_dir(from)? {
             let name = name.join(entry.file_name().unwrap_or_default());
-            collect_checksums(&entry, &name, stop, into)?;
+            compare_tree(&entry, &name, to, stop, into)?;
         }
-        return Ok(());
+    } else {
+        into.push(compare_file(from, name, to, stop)?);
     }
-    let (sha256, bytes) = sha256_file(path, stop)?;
-    into.push(FileChecksum { path: name.into(), bytes, sha256 });
     Ok(())
+}
+
+/// Fails unless the file `from` equals `to/name` byte for byte. Returns its checksum.
+fn compare_file(
+    from: &Path,
+    name: &Path,
+    to: &Path,
+    stop: &AtomicBool,
+) -> Result<FileChecksum, Failure> {
+    let copied = to.join(name);
+    let mismatch = || {
+        let message =
+            format!("the copy {} differs from its source at {}", to.display(), name.display());
+        Failure::new(ErrorKind::Conflict, message)
+    };
+    let unreadable = |error: io::Error| {
+        if matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::UnexpectedEof) {
+            mismatch()
+        } else {
+            io_failure("reading", &copied, &error)
+        }
+    };
+    let mut source = File::open(from).map_err(|error| io_failure("opening", from, &error))?;
+    let mut target = File::open(&copied).map_err(unreadable)?;
+    let (mut hash, mut buffer) = (Context::new(&SHA256), vec![0_u8; CHUNK_BYTES]);
+    let mut sink = |chunk: &[u8]| -> Result<(), Failure> {
+        hash.update(chunk);
+        target.read_exact(&mut buffer[..chunk.len()]).map_err(unreadable)?;
+        if buffer.starts_with(chunk) { Ok(()) } else { Err(mismatch()) }
+    };
+    let bytes = read_all(&mut source, from, stop, &mut sink)?;
+    if target.metadata().map_err(unreadable)?.len() != bytes {
+        return Err(mismatch());
+    }
+    Ok(FileChecksum { path: name.into(), bytes, sha256: hex(hash.finish().as_ref()) })
+}
+
+fn count_files(path: &Path) -> Result<usize, Failure> {
+    if !path.is_dir() {
+        return Ok(1);
+    }
+    entries_except_quorate_dir(path)?.iter().map(|entry| count_files(entry)).sum()
 }
 
 /// A file's SHA-256 in hex, and its length.
@@ -292,6 +328,25 @@ mod tests {
         assert_eq!(copy(&parts, &to, &going).unwrap(), (copied, false));
         fs::write(to.join("data/member/db"), b"xx").unwrap();
         assert_eq!(copy(&parts, &to, &going).unwrap_err().kind, ErrorKind::Conflict);
+    }
+
+    #[test]
+    fn altered_copy_is_refused() {
+        let dir = mk_tree();
+        let (parts, to) = ([(dir.path().join("data"), "data")], dir.path().join("backup"));
+        let verify = || copy(&parts, &to, &AtomicBool::new(false)).map(drop).map_err(|f| f.kind);
+        assert_eq!(verify(), Ok(()));
+        let database = to.join("data/member/db");
+        for content in ["d", "dbx"] {
+            fs::write(&database, content).unwrap();
+            assert_eq!(verify(), Err(ErrorKind::Conflict), "{content}");
+        }
+        fs::remove_file(&database).unwrap();
+        assert_eq!(verify(), Err(ErrorKind::Conflict), "a missing file");
+        fs::write(&database, "db").unwrap();
+        assert_eq!(verify(), Ok(()));
+        fs::write(to.join("data/extra"), "").unwrap();
+        assert_eq!(verify(), Err(ErrorKind::Conflict), "an extra file");
     }
 
     #[test]
