@@ -1,6 +1,6 @@
 //! Connects to one member's API and classifies its errors.
 //!
-//! Each request or action uses a new connection, so renewed certificates and passwords take effect. The library
+//! Each action uses a new connection, so renewed certificates and passwords take effect. The library
 //! connects lazily: only an answer proves that the member was reached. Every call has a timeout.
 
 pub(crate) mod auth;
@@ -12,7 +12,7 @@ use std::{future::Future, time::Duration};
 
 use etcd_client::{Client, GetOptions, Member as ApiMember};
 use futures::{StreamExt as _, stream::FuturesUnordered};
-use tonic::transport::Endpoint;
+use tonic::transport::{Channel, Endpoint};
 
 use self::{auth::EtcdUser, channel::ChannelError};
 use super::snapshot::scratch_tls;
@@ -199,26 +199,21 @@ pub(crate) const NOT_LEARNER_MESSAGE: &str = "can only promote a learner member"
 /// Part of a learner's error for a request that only voters serve.
 const LEARNER_UNSUPPORTED_MESSAGE: &str = "rpc not supported for learner";
 
-/// A connection to one member's API.
-pub(crate) struct EtcdConnection {
-    client: Client,
-    limit: Duration,
-    user: Option<EtcdUser>,
+/// The transport to one member's API. Clones share a connection, which is opened on first use.
+#[derive(Clone, Debug)]
+pub(crate) struct MemberChannel {
+    grpc: Channel,
 }
 
-impl EtcdConnection {
-    /// Connects with the client certificate and any cached token. `url` may be `unix:` and a socket path on this host.
-    ///
-    /// If `signed_in` is true, this also ensures a valid token by logging in if necessary, which may need a leader.
-    /// Reads that must work without a leader pass `false`.
-    pub(crate) async fn connect(
+impl MemberChannel {
+    /// Creates a channel with the client certificate. `url` may be `unix:` and a socket path on this host.
+    pub(crate) async fn open(
         etcd: &Etcd,
         url: &str,
-        signed_in: bool,
         limit: Duration,
     ) -> Result<Self, EtcdCallError> {
         let is_copy = url.strip_prefix(scratch_tls::TLS_SOCKET_SCHEME).zip(etcd.tls.as_ref());
-        let channel = if let Some((socket, files)) = is_copy {
+        let grpc = if let Some((socket, files)) = is_copy {
             scratch_tls::channel(files, socket, limit).await.map_err(|error| {
                 let detail = format!("cannot load quorate's client certificate: {error}");
                 let origin =
@@ -241,6 +236,40 @@ impl EtcdConnection {
                 endpoint.connect_lazy()
             }
         };
+        Ok(Self { grpc })
+    }
+}
+
+/// A connection to one member's API.
+pub(crate) struct EtcdConnection {
+    client: Client,
+    limit: Duration,
+    user: Option<EtcdUser>,
+}
+
+impl EtcdConnection {
+    /// Connects with the client certificate and any cached token. `url` may be `unix:` and a socket path on this host.
+    ///
+    /// If `signed_in` is true, this also ensures a valid token by logging in if necessary, which may need a leader.
+    /// Reads that must work without a leader pass `false`.
+    pub(crate) async fn connect(
+        etcd: &Etcd,
+        url: &str,
+        signed_in: bool,
+        limit: Duration,
+    ) -> Result<Self, EtcdCallError> {
+        Self::over(MemberChannel::open(etcd, url, limit).await?, etcd, url, signed_in, limit).await
+    }
+
+    /// Like `connect`, over an existing channel to `url`.
+    pub(crate) async fn over(
+        channel: MemberChannel,
+        etcd: &Etcd,
+        url: &str,
+        signed_in: bool,
+        limit: Duration,
+    ) -> Result<Self, EtcdCallError> {
+        let channel = channel.grpc;
         let user = EtcdUser::for_member(etcd, url);
         let channel = match &user {
             Some(user) if signed_in => user.clone().with_token_renewal(channel),
@@ -273,18 +302,12 @@ impl EtcdConnection {
 
     /// Keeps a member's token valid for a later outage, when logins are impossible. Every probe calls this. It uses the
     /// token to keep it alive, and replaces it if necessary while there is a leader.
-    pub(crate) async fn keep_token_alive(
-        etcd: &Etcd,
-        url: &str,
-        has_leader: bool,
-        limit: Duration,
-    ) {
-        let Ok(mut api) = Self::connect(etcd, url, false, limit).await else { return };
+    pub(crate) async fn keep_token_alive(&mut self, has_leader: bool) {
         // Login errors are reported by the calls that need the login.
         if has_leader {
-            api.sign_in().await.ok();
-        } else if let Some(user) = &api.user {
-            call_with_timeout(limit, user.is_token_accepted(&mut api.client)).await.ok();
+            self.sign_in().await.ok();
+        } else if let Some(user) = &self.user {
+            call_with_timeout(self.limit, user.is_token_accepted(&mut self.client)).await.ok();
         }
     }
 

@@ -3,6 +3,7 @@
 //! A check that gets no answer gives an unknown reading, so the probe as a whole never fails. An unresponsive member
 //! delays it by at most the probe timeout, or twice that if it names a leader and then does not answer a read.
 
+mod connections;
 mod control_targets;
 pub(crate) mod http_endpoints;
 pub(crate) mod metrics;
@@ -19,15 +20,13 @@ use std::{
 use futures::future::{join, join_all, join4};
 
 use self::{
+    connections::ProbeConnections,
     control_targets::probe_control_targets,
     http_endpoints::{ProbeHttpClients, fetch_metrics_view, fetch_peer_view},
     unresponsive::UnresponsiveSet,
     voters::ProbeClock,
 };
-use super::{
-    claims,
-    client::{EtcdCallError, EtcdConnection},
-};
+use super::{claims, client::EtcdCallError};
 use crate::{
     BRIEF_PROBE_TIMEOUT, Depth,
     host::{
@@ -69,11 +68,7 @@ pub(crate) async fn probe_cluster(
     silent: &UnresponsiveSet,
     now: ProbeClock<'_>,
 ) -> EtcdEvidence {
-    let brief = || Cluster {
-        probe_timeout: cluster.probe_timeout.min(BRIEF_PROBE_TIMEOUT),
-        ..cluster.clone()
-    };
-    let brief = (depth == Depth::Brief).then(brief);
+    let brief = (depth == Depth::Brief).then(|| with_brief_timeout(cluster));
     let cluster = brief.as_ref().unwrap_or(cluster);
     let is_hurried = |host: &HostName| depth == Depth::FailFast && silent.hosts.contains(host);
     let limit = |host: &HostName| {
@@ -84,22 +79,23 @@ pub(crate) async fn probe_cluster(
         }
     };
     let clients = ProbeHttpClients::for_cluster(cluster).await;
+    let connections = ProbeConnections::new(&cluster.etcd);
     let members = async {
         let looks = cluster.etcd.members.iter().map(|member| {
             let was_silent = silent.processes.get(&member.name).copied();
             let host =
                 MemberProbeContext { cluster, member, limit: limit(&member.host), was_silent };
-            probe_member(host, depth, &clients, now)
+            probe_member(host, depth, &clients, &connections, now)
         });
         let pods = statefulset::look::probe_member_pods(cluster, depth != Depth::Shallow);
         let (members, pods) = join(join_all(looks), pods).await;
         let mut members: EvidenceByMember = members.into_iter().collect();
         statefulset::look::merge_pod_readings(cluster, pods, &mut members).await;
         let (read, lists, metrics, ()) = join4(
-            voters::read_voter_sets(cluster, &members, now),
-            Box::pin(voters::read_local_member_lists(cluster, &members)),
+            voters::read_voter_sets(cluster, &members, &connections, now),
+            Box::pin(voters::read_local_member_lists(cluster, &members, &connections)),
             Box::pin(read_client_metrics(cluster, depth, &members, &clients)),
-            keep_tokens_alive(cluster, &members),
+            keep_tokens_alive(cluster, &members, &connections),
         )
         .await;
         (members, read, lists, metrics)
@@ -137,6 +133,10 @@ pub(crate) async fn probe_cluster(
         local_lists,
         client_metrics,
     }
+}
+
+fn with_brief_timeout(cluster: &Cluster) -> Cluster {
+    Cluster { probe_timeout: cluster.probe_timeout.min(BRIEF_PROBE_TIMEOUT), ..cluster.clone() }
 }
 
 /// Reads the metrics of each serving member that has no metrics listener from its client port. Only full probes do.
@@ -213,7 +213,11 @@ async fn free_bytes_by_host(
 }
 
 /// Keeps the auth token valid on every serving voter, if `etcd.auth` is set.
-async fn keep_tokens_alive(cluster: &Cluster, members: &EvidenceByMember) {
+async fn keep_tokens_alive(
+    cluster: &Cluster,
+    members: &EvidenceByMember,
+    connections: &ProbeConnections<'_>,
+) {
     let (etcd, limit) = (&cluster.etcd, cluster.probe_timeout);
     if etcd.auth.is_none() {
         return;
@@ -221,8 +225,11 @@ async fn keep_tokens_alive(cluster: &Cluster, members: &EvidenceByMember) {
     let visits = etcd.members.iter().filter_map(|member| {
         let status = members.get(&member.name)?.client.value()?;
         let has_leader = status.leader.is_some();
-        (!status.learner)
-            .then(|| EtcdConnection::keep_token_alive(etcd, &member.client, has_leader, limit))
+        (!status.learner).then_some(async move {
+            if let Ok(mut api) = connections.connect(&member.client, false, limit).await {
+                api.keep_token_alive(has_leader).await;
+            }
+        })
     });
     join_all(visits).await;
 }
@@ -283,12 +290,13 @@ async fn probe_member(
     host: MemberProbeContext<'_>,
     depth: Depth,
     clients: &ProbeHttpClients<'_>,
+    connections: &ProbeConnections<'_>,
     now: ProbeClock<'_>,
 ) -> (MemberName, MemberEvidence) {
     let MemberProbeContext { cluster, member, limit, .. } = host;
     let tls = cluster.etcd.tls.as_ref();
     // Each future is boxed, because an enclosing future stores it twice and hundreds of probes wait at once.
-    let client = timed_reading(now, Box::pin(fetch_member_status(cluster, &member.client, limit)));
+    let client = timed_reading(now, Box::pin(connections.status(&member.client, limit)));
     let data = timed_reading(now, Box::pin(host.query_agent(ReadDataState(member.name.clone()))));
     // A discovered member's peer port is often firewalled, and would delay every full probe by the timeout.
     let has_only_client = cluster.etcd.discovery.is_some();
@@ -343,7 +351,7 @@ async fn probe_member(
     // The client port answered, but the host reports no process or no data. The member may have exited between those
     // two readings, so ask the port again. The readings conflict only if it still answers.
     let client = if denies && client.value().is_some() {
-        timed_reading(now, fetch_member_status(cluster, &member.client, limit)).await
+        timed_reading(now, Box::pin(connections.status(&member.client, limit))).await
     } else {
         client
     };
@@ -505,17 +513,14 @@ async fn join_member_readings(
     (client, others)
 }
 
-/// Calls `Maintenance.Status` on a client port, logging in if etcd requires it.
+/// Calls `Maintenance.Status` on a new connection to a client port, logging in if etcd requires it.
 pub(crate) async fn fetch_member_status(
     cluster: &Cluster,
     url: &str,
     limit: Duration,
 ) -> Result<MemberStatus, RequestFailure> {
-    let asked = Box::pin(async {
-        let mut api = EtcdConnection::connect(&cluster.etcd, url, false, limit).await?;
-        Ok(api.status_with_login_fallback(&cluster.etcd).await?)
-    });
-    port_diagnosis::with_failure_diagnosis(cluster.etcd.tls.as_ref(), url, limit, asked).await
+    let connections = ProbeConnections::new(&cluster.etcd);
+    connections.status(url, limit).await
 }
 
 /// Distributes the result of the single Prometheus `up` query to the members.

@@ -4,8 +4,9 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 
+use super::connections::ProbeConnections;
 use crate::etcd::client::{
-    EtcdCallError, EtcdConnection,
+    EtcdCallError,
     member_names::{MemberNameResolver, MemberNamesById},
 };
 use quorate_domain::{
@@ -39,9 +40,10 @@ pub(in crate::etcd) struct ObservedVoterSets {
 }
 
 /// Reads each cluster's voter set from the first member that reports a leader and answers.
-pub(in crate::etcd) async fn read_voter_sets(
+pub(super) async fn read_voter_sets(
     cluster: &Cluster,
     members: &EvidenceByMember,
+    connections: &ProbeConnections<'_>,
     now: ProbeClock<'_>,
 ) -> ObservedVoterSets {
     let answers = members.iter().filter_map(|(name, member)| Some((name, member.client.value()?)));
@@ -49,7 +51,9 @@ pub(in crate::etcd) async fn read_voter_sets(
         answers.filter(|(_, status)| status.leader.is_some() && !status.learner).collect();
     let clusters: BTreeSet<EtcdId> = naming.iter().map(|(_, status)| status.cluster_id).collect();
     let read = join_all(
-        clusters.iter().map(|id| read_cluster_voters(cluster, members, &naming, *id, now)),
+        clusters
+            .iter()
+            .map(|id| read_cluster_voters(cluster, members, &naming, *id, connections, now)),
     )
     .await;
     let (mut sets, mut unread) = (Vec::new(), None::<VoterReadError>);
@@ -70,9 +74,10 @@ pub(in crate::etcd) async fn read_voter_sets(
 
 /// Reads the local member list from the client port of each voter that has no leader and whose peer port gave no
 /// answer.
-pub(in crate::etcd) async fn read_local_member_lists(
+pub(super) async fn read_local_member_lists(
     cluster: &Cluster,
     members: &EvidenceByMember,
+    connections: &ProbeConnections<'_>,
 ) -> SmallMap<MemberName, Vec<ListedMember>> {
     let leaderless = cluster.etcd.members.iter().filter(|member| {
         members.get(&member.name).is_some_and(|readings| {
@@ -84,8 +89,7 @@ pub(in crate::etcd) async fn read_local_member_lists(
     });
     let lists = leaderless.map(async |member| {
         let limit = cluster.probe_timeout.min(crate::BRIEF_PROBE_TIMEOUT);
-        let mut api =
-            EtcdConnection::connect(&cluster.etcd, &member.client, false, limit).await.ok()?;
+        let mut api = connections.connect(&member.client, false, limit).await.ok()?;
         Some((member.name.clone(), api.members().await.ok()?))
     });
     join_all(lists).await.into_iter().flatten().collect()
@@ -103,6 +107,7 @@ async fn read_cluster_voters(
     members: &EvidenceByMember,
     naming: &[(&MemberName, &MemberStatus)],
     id: EtcdId,
+    connections: &ProbeConnections<'_>,
     now: ProbeClock<'_>,
 ) -> Result<QuorumRead, VoterReadError> {
     let answers = members.iter().filter_map(|(name, member)| Some((name, member.client.value()?)));
@@ -113,7 +118,9 @@ async fn read_cluster_voters(
         .filter(|(_, status)| status.cluster_id == id)
         .filter_map(|(name, status)| Some((cluster.member(name.as_str())?, *status)))
         .map(async |(member, status)| {
-            (member, read_voters_linearizably(cluster, member, status, ids.clone(), now).await)
+            let read =
+                read_voters_linearizably(cluster, member, status, ids.clone(), connections, now);
+            (member, read.await)
         })
         .collect();
     let mut unread = Vec::new();
@@ -170,10 +177,10 @@ async fn read_voters_linearizably(
     member: &Member,
     status: &MemberStatus,
     ids: MemberNamesById,
+    connections: &ProbeConnections<'_>,
     now: ProbeClock<'_>,
 ) -> Result<QuorumRead, EtcdCallError> {
-    let mut api =
-        EtcdConnection::connect(&cluster.etcd, &member.client, true, cluster.probe_timeout).await?;
+    let mut api = connections.connect(&member.client, true, cluster.probe_timeout).await?;
     let began = now();
     let revision = api.linearizable_read().await?;
     let listed = api.members().await?;
