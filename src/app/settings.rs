@@ -80,7 +80,8 @@ pub(super) fn engine_settings(
         catalogue,
         look_every: config.poll.every,
         // Routine probes and probes of clusters with an open incident or run each get this many slots, so together they
-        // use at most a quarter of the open file limit. Probes that wait for unresponsive systems may use another half.
+        // use at most a quarter of the open file limit. Probes that wait for unresponsive systems may use another half,
+        // and connections that are kept between probes an eighth.
         looks_concurrent: (config.poll.concurrent as usize).min(max_waiting_probes() / 4),
         looks_waiting: max_waiting_probes(),
         runs_concurrent: config.runs_concurrent as usize,

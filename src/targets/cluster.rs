@@ -16,8 +16,10 @@ use super::{
         agent_requests, deadline, route,
     },
     etcd::{
-        self, claims, client::auth::EtcdTokenCache, discovery::Survey,
-        probe::unresponsive::UnresponsiveTracker,
+        self, claims,
+        client::auth::EtcdTokenCache,
+        discovery::Survey,
+        probe::{connections::KeptConnections, unresponsive::UnresponsiveTracker},
     },
     host::{node::look::probe_host, remote, storage::cleanup::RemoveRetainedFiles},
     kubernetes::{
@@ -72,6 +74,7 @@ pub struct InventoryTarget {
     certificates: CertificateExpiryCache,
     /// The hosts and processes that timed out in the last full probe. Unrelated to Alertmanager's silences.
     silences: UnresponsiveTracker,
+    connections: KeptConnections,
     tokens: EtcdTokenCache,
     forward: PortForwardAccess,
     status: StatusPublisher,
@@ -98,6 +101,7 @@ pub fn target_factory() -> impl Fn(Arc<Cluster>) -> Arc<dyn Target> + Send + Syn
             kubernetes,
             certificates,
             silences,
+            connections: KeptConnections::default(),
             tokens,
             forward,
             status,
@@ -127,8 +131,10 @@ impl InventoryTarget {
     ) -> EtcdEvidence {
         let look = async {
             let silent = self.silences.current_set();
-            let look = etcd::probe::probe_cluster(entry, depth, &silent, now);
+            let connections = self.connections.begin_probe(&entry.etcd, depth);
+            let look = etcd::probe::probe_cluster(entry, depth, &silent, &connections, now);
             let evidence = self.with_member_access(look).await;
+            self.connections.end_probe(&connections);
             self.silences.update_from_probe(&evidence, depth);
             evidence
         };

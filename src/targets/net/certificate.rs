@@ -1,6 +1,6 @@
 //! Reads the validity period of a certificate file.
 //!
-//! Nothing is verified here. The dates only tell operators which file to renew, and when.
+//! Nothing is verified here. The dates tell operators which file to renew, and probes when to reconnect.
 
 use rustls::pki_types::{CertificateDer, pem::PemObject as _};
 

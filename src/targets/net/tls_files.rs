@@ -23,7 +23,7 @@ use rustls::{
 
 use super::certificate::{Validity, is_v1};
 use crate::host::storage::files::{blocking_read_with_timeout, io_failure};
-use quorate_domain::{inventory::Tls, rules::action::Failure};
+use quorate_domain::{base::time::Time, inventory::Tls, rules::action::Failure};
 
 /// How long cached files are used without rereading them. One probe needs them many times.
 const CACHE_TTL: Duration = Duration::from_secs(1);
@@ -58,6 +58,8 @@ pub(crate) struct TlsFiles {
     pub(crate) authorities: Vec<u8>,
     /// quorate's client certificate and key, as PEM.
     pub(crate) own: Option<(Vec<u8>, Vec<u8>)>,
+    /// When each certificate in these files expires.
+    pub(crate) expiries: Vec<Time>,
     /// The TLS client configuration from these files, or why they are invalid.
     pub config: Result<ClientConfig, CredentialError>,
     /// An HTTP client with that configuration, built on first use.
@@ -122,8 +124,10 @@ impl TlsFiles {
         let same = |papers: &Arc<Self>| papers.authorities == authorities && papers.own == own;
         let papers = cached_within(files, Duration::MAX).filter(same).unwrap_or_else(|| {
             let config = build_client_config(Some(&authorities), own.as_ref());
+            let mut expiries = pem_expiries(&authorities);
+            expiries.extend(own.iter().flat_map(|(cert, _)| pem_expiries(cert)));
             let (files, http) = (files.clone(), OnceLock::new());
-            Arc::new(Self { files, authorities, own, config, http })
+            Arc::new(Self { files, authorities, own, expiries, config, http })
         });
         lock_cache().insert(files.clone(), (Instant::now(), papers.clone()));
         Ok(papers)
@@ -133,6 +137,11 @@ impl TlsFiles {
     pub(crate) fn client_cert_validity(&self) -> Option<Validity> {
         Validity::of_pem(&self.own.as_ref()?.0)
     }
+}
+
+fn pem_expiries(text: &[u8]) -> Vec<Time> {
+    let all = CertificateDer::pem_slice_iter(text).flatten();
+    all.filter_map(|der| Some(Validity::of_der(&der)?.until)).collect()
 }
 
 fn read_blocking(path: &Path) -> Result<Vec<u8>, Failure> {

@@ -3,7 +3,7 @@
 use crate::{
     Depth,
     dispatch::action::{Action, ActionContext, ActionFuture, empty_output},
-    etcd::probe::{self, unresponsive::UnresponsiveSet},
+    etcd::probe::{self, connections::ProbeConnections, unresponsive::UnresponsiveSet},
 };
 use quorate_domain::{
     base::time::Time,
@@ -43,10 +43,12 @@ impl Action for AssessCluster {
         _before: &'a Value,
     ) -> ActionFuture<'a, CallSuccess> {
         Box::pin(async move {
+            let connections = ProbeConnections::new(&on.cluster.etcd);
             let evidence = probe::probe_cluster(
                 on.cluster,
                 Depth::Full,
                 &UnresponsiveSet::default(),
+                &connections,
                 &wall_clock_now,
             )
             .await;

@@ -18,6 +18,7 @@ use tonic::{
 };
 use tower::ServiceExt as _;
 
+use super::handshake::LastHandshake;
 use crate::{
     kubernetes::forward::ForwardedPodPort,
     net::{
@@ -42,22 +43,25 @@ pub(super) enum ChannelError {
     Credentials(#[from] CredentialError),
 }
 
-/// A channel to an `https://` URL that connects on first use.
+/// A channel to an `https://` URL that connects on first use. It records each connection in `handshake`.
 pub(super) async fn tls_channel(
     files: Option<&Tls>,
     url: &str,
     limit: Duration,
+    handshake: LastHandshake,
 ) -> Result<Channel, ChannelError> {
     let name = ServerName::try_from(host(url).to_owned());
     let name = name.map_err(|source| ChannelError::Host { url: url.into(), source })?;
     let origin: Uri =
         url.parse().map_err(|source| ChannelError::Url { url: url.into(), source })?;
-    let connector = TlsConnector::from(Arc::new(grpc_tls_config(files).await?));
+    let (config, loaded) = grpc_tls_config(files).await?;
+    let connector = TlsConnector::from(Arc::new(config));
     let mut http = dns::connector();
     http.set_connect_timeout(Some(limit));
     let wanted = origin.clone();
     let connect = tower::service_fn(move |_: Uri| {
         let (connector, name) = (connector.clone(), name.clone());
+        let (handshake, loaded) = (handshake.clone(), loaded.clone());
         let connected = http.clone().oneshot(wanted.clone());
         async move {
             let stream = connected.await.map_err(io::Error::other)?.into_inner();
@@ -67,6 +71,7 @@ pub(super) async fn tls_channel(
                     "the port speaks TLS but not HTTP/2, so it is not an etcd client port",
                 ));
             }
+            handshake.record(&stream, loaded);
             Ok(TokioIo::new(stream))
         }
     });
@@ -88,7 +93,7 @@ pub(super) async fn port_forward_channel(
     let name = ServerName::try_from(host(url).to_owned());
     let name = name.map_err(|source| ChannelError::Host { url: url.into(), source })?;
     let is_secure = url.starts_with("https://");
-    let config = if is_secure { Some(Arc::new(grpc_tls_config(files).await?)) } else { None };
+    let config = if is_secure { Some(Arc::new(grpc_tls_config(files).await?.0)) } else { None };
     let connect = tower::service_fn(move |_: Uri| {
         let (port, config, name) = (port.clone(), config.clone(), name.clone());
         async move {
@@ -105,11 +110,18 @@ pub(super) async fn port_forward_channel(
     Ok(endpoint.connect_with_connector_lazy(connect))
 }
 
-async fn grpc_tls_config(files: Option<&Tls>) -> Result<ClientConfig, CredentialError> {
-    let mut config = match files {
-        Some(files) => TlsFiles::load(files).await?.config.clone()?,
+/// The TLS configuration for gRPC, and the files that it was built from.
+async fn grpc_tls_config(
+    files: Option<&Tls>,
+) -> Result<(ClientConfig, Option<Arc<TlsFiles>>), CredentialError> {
+    let loaded = match files {
+        Some(files) => Some(TlsFiles::load(files).await?),
+        None => None,
+    };
+    let mut config = match &loaded {
+        Some(loaded) => loaded.config.clone()?,
         None => tls_files::build_client_config(None, None)?,
     };
     config.alpn_protocols = vec![ALPN_HTTP2.to_vec()];
-    Ok(config)
+    Ok((config, loaded))
 }

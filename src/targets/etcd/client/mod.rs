@@ -6,6 +6,7 @@
 pub(crate) mod auth;
 mod channel;
 pub(super) mod endpoint_choice;
+pub(super) mod handshake;
 pub(super) mod member_names;
 
 use std::{future::Future, time::Duration};
@@ -14,7 +15,7 @@ use etcd_client::{Client, GetOptions, Member as ApiMember};
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use tonic::transport::{Channel, Endpoint};
 
-use self::{auth::EtcdUser, channel::ChannelError};
+use self::{auth::EtcdUser, channel::ChannelError, handshake::LastHandshake};
 use super::snapshot::scratch_tls;
 use crate::{
     kubernetes::forward::{self, ForwardError},
@@ -203,6 +204,7 @@ const LEARNER_UNSUPPORTED_MESSAGE: &str = "rpc not supported for learner";
 #[derive(Clone, Debug)]
 pub(crate) struct MemberChannel {
     grpc: Channel,
+    pub(crate) handshake: LastHandshake,
 }
 
 impl MemberChannel {
@@ -212,6 +214,7 @@ impl MemberChannel {
         url: &str,
         limit: Duration,
     ) -> Result<Self, EtcdCallError> {
+        let handshake = LastHandshake::default();
         let is_copy = url.strip_prefix(scratch_tls::TLS_SOCKET_SCHEME).zip(etcd.tls.as_ref());
         let grpc = if let Some((socket, files)) = is_copy {
             scratch_tls::channel(files, socket, limit).await.map_err(|error| {
@@ -223,7 +226,7 @@ impl MemberChannel {
         } else if let Some(port) = forward::pod_port_for_url(url) {
             channel::port_forward_channel(port, etcd.tls.as_ref(), url, limit).await?
         } else if url.starts_with("https://") {
-            channel::tls_channel(etcd.tls.as_ref(), url, limit).await?
+            channel::tls_channel(etcd.tls.as_ref(), url, limit, handshake.clone()).await?
         } else {
             let unusable = |error| EtcdCallError::from(etcd_client::Error::TransportError(error));
             let endpoint = Endpoint::from_shared(url.to_owned()).map_err(unusable)?;
@@ -236,7 +239,7 @@ impl MemberChannel {
                 endpoint.connect_lazy()
             }
         };
-        Ok(Self { grpc })
+        Ok(Self { grpc, handshake })
     }
 }
 

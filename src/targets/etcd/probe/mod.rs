@@ -1,9 +1,10 @@
 //! Probes every member's client port, peer port, metrics, process and data directory, in parallel.
 //!
 //! A check that gets no answer gives an unknown reading, so the probe as a whole never fails. An unresponsive member
-//! delays it by at most the probe timeout, or twice that if it names a leader and then does not answer a read.
+//! delays it by at most the probe timeout, or twice that if it names a leader and then does not answer a read. A
+//! shallow probe may first wait an eighth of the timeout on a kept connection.
 
-mod connections;
+pub(crate) mod connections;
 mod control_targets;
 pub(crate) mod http_endpoints;
 pub(crate) mod metrics;
@@ -66,6 +67,7 @@ pub(crate) async fn probe_cluster(
     cluster: &Cluster,
     depth: Depth,
     silent: &UnresponsiveSet,
+    connections: &ProbeConnections<'_>,
     now: ProbeClock<'_>,
 ) -> EtcdEvidence {
     let brief = (depth == Depth::Brief).then(|| with_brief_timeout(cluster));
@@ -79,23 +81,22 @@ pub(crate) async fn probe_cluster(
         }
     };
     let clients = ProbeHttpClients::for_cluster(cluster).await;
-    let connections = ProbeConnections::new(&cluster.etcd);
     let members = async {
         let looks = cluster.etcd.members.iter().map(|member| {
             let was_silent = silent.processes.get(&member.name).copied();
             let host =
                 MemberProbeContext { cluster, member, limit: limit(&member.host), was_silent };
-            probe_member(host, depth, &clients, &connections, now)
+            probe_member(host, depth, &clients, connections, now)
         });
         let pods = statefulset::look::probe_member_pods(cluster, depth != Depth::Shallow);
         let (members, pods) = join(join_all(looks), pods).await;
         let mut members: EvidenceByMember = members.into_iter().collect();
         statefulset::look::merge_pod_readings(cluster, pods, &mut members).await;
         let (read, lists, metrics, ()) = join4(
-            voters::read_voter_sets(cluster, &members, &connections, now),
-            Box::pin(voters::read_local_member_lists(cluster, &members, &connections)),
+            voters::read_voter_sets(cluster, &members, connections, now),
+            Box::pin(voters::read_local_member_lists(cluster, &members, connections)),
             Box::pin(read_client_metrics(cluster, depth, &members, &clients)),
-            keep_tokens_alive(cluster, &members, &connections),
+            keep_tokens_alive(cluster, &members, connections),
         )
         .await;
         (members, read, lists, metrics)

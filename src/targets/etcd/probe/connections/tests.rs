@@ -1,0 +1,213 @@
+//! Tests when probes reuse a connection, against a mock member that counts its connections.
+
+use std::{
+    fs,
+    path::Path,
+    sync::atomic::{AtomicUsize, Ordering::Relaxed},
+};
+
+use hyper::{HeaderMap, Response, body::Bytes, header::HeaderValue};
+use rcgen::{
+    BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, SanType, date_time_ymd,
+};
+use rustls::{ServerConfig, pki_types::PrivateKeyDer};
+use tempfile::TempDir;
+use tokio::{
+    net::{TcpListener, TcpStream},
+    task::{JoinHandle, JoinSet},
+};
+use tokio_rustls::TlsAcceptor;
+
+use super::*;
+use crate::testing::{missing_tools, mk_cluster};
+use quorate_domain::inventory::Tls;
+
+const LIMIT: Duration = Duration::from_mins(10);
+
+/// Answers every gRPC call with an empty message. Calls on the first `broken` connections are reset.
+async fn serve_grpc(
+    tcp: TcpStream,
+    acceptor: TlsAcceptor,
+    number: usize,
+    broken: Arc<AtomicUsize>,
+) -> Option<()> {
+    let mut connection = h2::server::handshake(acceptor.accept(tcp).await.ok()?).await.ok()?;
+    loop {
+        let (_request, mut respond) = connection.accept().await?.ok()?;
+        if number < broken.load(Relaxed) {
+            respond.send_reset(h2::Reason::INTERNAL_ERROR);
+            continue;
+        }
+        let (mut head, mut trailers) = (Response::new(()), HeaderMap::new());
+        head.headers_mut().insert("content-type", HeaderValue::from_static("application/grpc"));
+        trailers.insert("grpc-status", HeaderValue::from_static("0"));
+        let mut body = respond.send_response(head, false).ok()?;
+        body.send_data(Bytes::from_static(&[0; 5]), false).ok()?;
+        body.send_trailers(trailers).ok()?;
+    }
+}
+
+/// Writes a CA's certificate, and returns an acceptor with a certificate from that CA. Each expires at the start of its
+/// year.
+fn tls_acceptor(ca_file: &Path, ca_year: i32, member_year: i32) -> TlsAcceptor {
+    let mut authority = CertificateParams::default();
+    authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    authority.not_after = date_time_ymd(ca_year, 1, 1);
+    let issuer = CertifiedIssuer::self_signed(authority, KeyPair::generate().unwrap()).unwrap();
+    fs::write(ca_file, issuer.pem()).unwrap();
+    let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+    params.subject_alt_names = vec![SanType::IpAddress("127.0.0.1".parse().unwrap())];
+    params.not_after = date_time_ymd(member_year, 1, 1);
+    let chain = vec![params.signed_by(&key, &issuer).unwrap().der().clone()];
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let mut config = ServerConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(chain, PrivateKeyDer::try_from(key.serialize_der()).unwrap())
+        .unwrap();
+    config.alpn_protocols = vec![b"h2".to_vec()];
+    TlsAcceptor::from(Arc::new(config))
+}
+
+fn start_of(year: i32) -> Time {
+    Time(date_time_ymd(year, 1, 1).unix_timestamp() * 1000)
+}
+
+struct MockMember {
+    dir: TempDir,
+    etcd: Etcd,
+    url: String,
+    accepted: Arc<AtomicUsize>,
+    broken: Arc<AtomicUsize>,
+    server: JoinHandle<()>,
+    kept: KeptConnections,
+}
+
+impl MockMember {
+    async fn start() -> Self {
+        Self::with_expiries(2090, 2090).await
+    }
+
+    async fn with_expiries(ca_year: i32, member_year: i32) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let ca_file = dir.path().join("ca.crt");
+        let acceptor = tls_acceptor(&ca_file, ca_year, member_year);
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("https://{}", listener.local_addr().unwrap());
+        let (accepted, broken) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+        let counters = (accepted.clone(), broken.clone());
+        let server = tokio::spawn(async move {
+            let mut tasks = JoinSet::new();
+            while let Ok((tcp, _)) = listener.accept().await {
+                tcp.set_nodelay(true).unwrap();
+                let number = counters.0.fetch_add(1, Relaxed);
+                tasks.spawn(serve_grpc(tcp, acceptor.clone(), number, counters.1.clone()));
+            }
+        });
+        let mut etcd = mk_cluster(dir.path(), &[], missing_tools()).etcd;
+        etcd.tls = Some(Tls { ca_file, cert_file: None, key_file: None });
+        let kept = KeptConnections::with_slots(Arc::new(Semaphore::new(1)));
+        Self { dir, etcd, url, accepted, broken, server, kept }
+    }
+
+    /// Runs the calls of one probe, and returns how many connections it opened.
+    async fn probe(&self, depth: Depth) -> Result<usize, RequestFailure> {
+        let before = self.accepted.load(Relaxed);
+        let connections = self.kept.begin_probe(&self.etcd, depth);
+        connections.status(&self.url, LIMIT).await?;
+        let mut api = connections.connect(&self.url, true, LIMIT).await?;
+        api.linearizable_read().await?;
+        self.kept.end_probe(&connections);
+        Ok(self.accepted.load(Relaxed) - before)
+    }
+
+    async fn connected_channel(&self) -> MemberChannel {
+        let connections = ProbeConnections::new(&self.etcd);
+        connections.status(&self.url, LIMIT).await.unwrap();
+        let mut channels = std::mem::take(&mut *lock(&connections.answered));
+        channels.remove(&self.url).unwrap()
+    }
+}
+
+#[tokio::test]
+async fn only_shallow_probes_reuse_connections() {
+    let member = MockMember::start().await;
+    let probes = [
+        (Depth::Shallow, 1),
+        (Depth::Shallow, 0),
+        (Depth::Full, 1),
+        (Depth::Shallow, 0),
+        (Depth::Brief, 1),
+        (Depth::Shallow, 1),
+        (Depth::FailFast, 1),
+        (Depth::Shallow, 1),
+        (Depth::Full, 1),
+        (Depth::Full, 1),
+        (Depth::Shallow, 1),
+    ];
+    for (step, (depth, opened)) in probes.into_iter().enumerate() {
+        assert_eq!(member.probe(depth).await, Ok(opened), "probe {step}");
+    }
+}
+
+#[tokio::test]
+async fn connections_are_renewed_regularly() {
+    let member = MockMember::start().await;
+    for round in 0..=2 * PROBES_PER_CONNECTION {
+        let is_due = round.is_multiple_of(PROBES_PER_CONNECTION);
+        assert_eq!(member.probe(Depth::Shallow).await, Ok(usize::from(is_due)), "probe {round}");
+    }
+}
+
+#[tokio::test]
+async fn kept_connection_hides_no_exit() {
+    let mut member = MockMember::start().await;
+    assert_eq!(member.probe(Depth::Shallow).await, Ok(1));
+    member.server.abort();
+    (&mut member.server).await.unwrap_err();
+    member.probe(Depth::Shallow).await.unwrap_err();
+}
+
+#[tokio::test]
+async fn broken_connection_is_not_evidence() {
+    let member = MockMember::start().await;
+    assert_eq!(member.probe(Depth::Shallow).await, Ok(1));
+    member.broken.store(1, Relaxed);
+    assert_eq!(member.probe(Depth::Shallow).await, Ok(1));
+    assert_eq!(member.probe(Depth::Shallow).await, Ok(0));
+}
+
+#[tokio::test]
+async fn kept_connections_are_limited() {
+    let (first, mut second) = (MockMember::start().await, MockMember::start().await);
+    second.kept = KeptConnections::with_slots(first.kept.slots.clone());
+    assert_eq!(first.probe(Depth::Shallow).await, Ok(1));
+    assert_eq!(second.probe(Depth::Shallow).await, Ok(1));
+    assert_eq!(second.probe(Depth::Shallow).await, Ok(1), "the only slot is taken");
+    drop(first);
+    assert_eq!(second.probe(Depth::Shallow).await, Ok(1));
+    assert_eq!(second.probe(Depth::Shallow).await, Ok(0));
+}
+
+#[tokio::test]
+async fn changed_tls_files_end_reuse() {
+    let mut member = MockMember::start().await;
+    assert_eq!(member.probe(Depth::Shallow).await, Ok(1));
+    let ca_file = member.dir.path().join("other.crt");
+    tls_acceptor(&ca_file, 2090, 2090);
+    member.etcd.tls = Some(Tls { ca_file, cert_file: None, key_file: None });
+    member.probe(Depth::Shallow).await.unwrap_err();
+}
+
+#[tokio::test]
+async fn expiry_or_move_ends_reuse() {
+    for (ca_year, member_year) in [(2090, 2080), (2080, 2090)] {
+        let member = MockMember::with_expiries(ca_year, member_year).await;
+        let (handshake, tls) = (member.connected_channel().await.handshake, member.etcd.tls.as_ref());
+        assert!(handshake.is_current(tls, &member.url, start_of(2079)).await);
+        assert!(!handshake.is_current(tls, &member.url, start_of(2081)).await);
+        let moved = member.url.replace("127.0.0.1", "127.0.0.2");
+        assert!(!handshake.is_current(tls, &moved, start_of(2079)).await);
+    }
+}
