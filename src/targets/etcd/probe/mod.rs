@@ -93,7 +93,7 @@ pub(crate) async fn probe_cluster(
         let mut members: EvidenceByMember = members.into_iter().collect();
         statefulset::look::merge_pod_readings(cluster, pods, &mut members).await;
         let (read, lists, metrics, ()) = join4(
-            voters::read_voter_sets(cluster, &members, connections, now),
+            voters::read_voter_sets(cluster, depth, &members, connections, now),
             Box::pin(voters::read_local_member_lists(cluster, &members, connections)),
             Box::pin(read_client_metrics(cluster, depth, &members, &clients)),
             keep_tokens_alive(cluster, &members, connections),

@@ -1,13 +1,16 @@
 //! Reads the voter set with a linearizable read, or reports why that failed.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 
 use super::connections::ProbeConnections;
-use crate::etcd::client::{
-    EtcdCallError,
-    member_names::{MemberNameResolver, MemberNamesById},
+use crate::{
+    Depth,
+    etcd::client::{
+        EtcdCallError,
+        member_names::{MemberNameResolver, MemberNamesById},
+    },
 };
 use quorate_domain::{
     base::{
@@ -22,6 +25,10 @@ use quorate_domain::{
     inventory::{Cluster, Member},
     rules::action::ErrorKind,
 };
+
+/// How long a shallow probe waits for the leader's read before it asks the followers too. The first answer is used, so
+/// in a healthy cluster their reads would be wasted.
+const LEADER_HEAD_START: Duration = Duration::from_millis(250);
 
 /// The clock that timestamps a probe's readings.
 pub(in crate::etcd) type ProbeClock<'a> = &'a (dyn Fn() -> Time + Send + Sync);
@@ -42,6 +49,7 @@ pub(in crate::etcd) struct ObservedVoterSets {
 /// Reads each cluster's voter set from the first member that reports a leader and answers.
 pub(super) async fn read_voter_sets(
     cluster: &Cluster,
+    depth: Depth,
     members: &EvidenceByMember,
     connections: &ProbeConnections<'_>,
     now: ProbeClock<'_>,
@@ -53,7 +61,7 @@ pub(super) async fn read_voter_sets(
     let read = join_all(
         clusters
             .iter()
-            .map(|id| read_cluster_voters(cluster, members, &naming, *id, connections, now)),
+            .map(|id| read_cluster_voters(cluster, depth, members, &naming, *id, connections, now)),
     )
     .await;
     let (mut sets, mut unread) = (Vec::new(), None::<VoterReadError>);
@@ -104,6 +112,7 @@ struct VoterReadError {
 
 async fn read_cluster_voters(
     cluster: &Cluster,
+    depth: Depth,
     members: &EvidenceByMember,
     naming: &[(&MemberName, &MemberStatus)],
     id: EtcdId,
@@ -113,11 +122,16 @@ async fn read_cluster_voters(
     let answers = members.iter().filter_map(|(name, member)| Some((name, member.client.value()?)));
     let own = answers.filter(|(_, status)| status.cluster_id == id);
     let ids: MemberNamesById = own.map(|(name, status)| (status.member_id, name.clone())).collect();
+    let leader_goes_first = depth == Depth::Shallow
+        && naming.iter().any(|(_, status)| status.cluster_id == id && is_leader(status));
     let mut reads: FuturesUnordered<_> = naming
         .iter()
         .filter(|(_, status)| status.cluster_id == id)
         .filter_map(|(name, status)| Some((cluster.member(name.as_str())?, *status)))
         .map(async |(member, status)| {
+            if leader_goes_first && !is_leader(status) {
+                tokio::time::sleep(LEADER_HEAD_START).await;
+            }
             let read =
                 read_voters_linearizably(cluster, member, status, ids.clone(), connections, now);
             (member, read.await)
@@ -140,6 +154,10 @@ async fn read_cluster_voters(
     // Pick the error deterministically, because a different message in the next probe would count as a change.
     let told = unread.into_iter().min_by_key(|(name, unread)| (!unread.refused, *name));
     Err(told.map(|(_, unread)| unread).unwrap_or_default())
+}
+
+fn is_leader(status: &MemberStatus) -> bool {
+    status.leader == Some(status.member_id)
 }
 
 fn describe_read_error(member: &MemberName, trouble: &EtcdCallError) -> String {
