@@ -261,6 +261,23 @@ pub(crate) async fn get(
     fetch_success_body(client.get(url).query(query)).await
 }
 
+/// Sends two GET requests to a member's TLS port, one after the other, so that they need only one handshake. They share
+/// the time limit, and their connection is closed afterwards.
+pub(crate) async fn get_pair(
+    files: Option<&Tls>,
+    limit: Duration,
+    [first, second]: [&str; 2],
+) -> Result<[Vec<u8>; 2], RequestFailure> {
+    let config = member_tls_config(files).await?;
+    let builder =
+        direct_client_builder().pool_max_idle_per_host(1).pool_idle_timeout(None::<Duration>);
+    let http = build_client(builder.tls_backend_preconfigured(config))?;
+    let began = Instant::now();
+    let body = fetch_success_body(http.get(first).timeout(limit)).await?;
+    let left = limit.saturating_sub(began.elapsed());
+    Ok([body, fetch_success_body(http.get(second).timeout(left)).await?])
+}
+
 /// The TLS client configuration for a member's port, for a connection that the caller opens.
 pub(crate) async fn member_tls_config(
     files: Option<&Tls>,

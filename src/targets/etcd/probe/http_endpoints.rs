@@ -48,6 +48,16 @@ impl<'c> ProbeHttpClients<'c> {
         let client = if url.starts_with("https://") { &self.peers } else { &self.plain };
         http::get(client.as_ref().map_err(Clone::clone)?, url, &[]).await
     }
+
+    /// Gets two pages from the same port. The first page's error takes precedence.
+    async fn get_pair(&self, first: &str, second: &str) -> Result<[Vec<u8>; 2], RequestFailure> {
+        if first.starts_with("https://") && forward::pod_port_for_url(first).is_none() {
+            let (files, limit) = (self.cluster.etcd.tls.as_ref(), self.cluster.probe_timeout);
+            return Box::pin(http::get_pair(files, limit, [first, second])).await;
+        }
+        let pages = join(self.get(first), self.get(second)).await;
+        Ok([pages.0?, pages.1?])
+    }
 }
 
 /// Whether a member's peer port answers. A TLS or authentication refusal counts, because the port may accept only
@@ -124,15 +134,15 @@ pub(in crate::etcd) async fn fetch_peer_view(
     url: &str,
 ) -> Result<PeerPortReading, RequestFailure> {
     let (version_url, members_url) = (format!("{url}/version"), format!("{url}/members"));
-    let (version, members) = join(clients.get(&version_url), clients.get(&members_url)).await;
+    let [version, members] = clients.get_pair(&version_url, &members_url).await?;
     let garbled = |error: serde_json::Error| {
         RequestFailure::new(
             UnknownReadingCause::Unsupported,
             format!("cannot parse the response: {error}"),
         )
     };
-    let version: EtcdVersionResponse = serde_json::from_slice(&version?).map_err(garbled)?;
-    let members = parse_member_list(&members?).map_err(garbled)?;
+    let version: EtcdVersionResponse = serde_json::from_slice(&version).map_err(garbled)?;
+    let members = parse_member_list(&members).map_err(garbled)?;
     Ok(PeerPortReading { version: version.etcdserver, members })
 }
 
