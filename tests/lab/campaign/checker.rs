@@ -209,8 +209,9 @@ impl History {
     }
 
     fn find_unrecorded_loss(&self) -> Option<String> {
-        let mut unrecorded =
-            self.missing_writes().filter(|write| !self.losses.iter().any(|loss| loss.covers(write)));
+        let mut unrecorded = self
+            .missing_writes()
+            .filter(|write| !self.losses.iter().any(|loss| loss.covers(write)));
         let first = unrecorded.next()?;
         let more = unrecorded.count();
         Some(format!("{first:?} and {more} more are missing, and outside of {:?}", self.losses))
@@ -221,8 +222,9 @@ impl History {
         let minority = usize::from(self.size / 2);
         let times = self.wipes.iter().map(|wipe| wipe.at);
         let majority_lost_at = times.filter(|at| self.members_with_data(*at) <= minority).max();
-        let write =
-            self.missing_writes().find(|write| majority_lost_at.is_none_or(|at| at < write.sent))?;
+        let write = self
+            .missing_writes()
+            .find(|write| majority_lost_at.is_none_or(|at| at < write.sent))?;
         Some(format!("{write:?} is missing, although a majority kept its data: {:?}", self.wipes))
     }
 

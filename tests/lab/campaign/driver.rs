@@ -133,7 +133,8 @@ impl<'a> Driver<'a> {
         let has_survivor = self.events(size).has_survivor();
         let mut unsettled_at = Instant::now();
         let is_settled = self.poll_until(Instant::now() + RECOVERY_TIMEOUT, |it| {
-            let is_final = it.looks_healthy() || (!has_survivor && it.events(size).has_outage_page());
+            let is_final =
+                it.looks_healthy() || (!has_survivor && it.events(size).has_outage_page());
             if !is_final {
                 unsettled_at = Instant::now();
             }
@@ -212,7 +213,9 @@ impl<'a> Driver<'a> {
 
     fn looks_healthy(&self) -> bool {
         let view = || self.server.get(&format!("clusters/{CLUSTER}")).unwrap_or_default();
-        self.are_all_serving() && !self.runs.iter().any(is_open_repair) && view()["verdict"] == "healthy"
+        self.are_all_serving()
+            && !self.runs.iter().any(is_open_repair)
+            && view()["verdict"] == "healthy"
     }
 
     fn poll_for(&mut self, duration: Duration) {

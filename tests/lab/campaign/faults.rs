@@ -68,7 +68,8 @@ impl<'m> FaultInjector<'m> {
             self.run_if_on(host, &format!("{kill}; find {data} -mindepth 1 -delete"));
         } else {
             let data = self.machines.path_on_disk(host, &self.data_dir);
-            let status = Command::new("find").arg(data).args(["-mindepth", "1", "-delete"]).status();
+            let status =
+                Command::new("find").arg(data).args(["-mindepth", "1", "-delete"]).status();
             assert!(status.unwrap().success(), "cannot wipe h{host}");
         }
         self.wipes.push(Wipe { member: host, at: now_millis() });

@@ -44,7 +44,12 @@ impl Operator {
 
     /// Approves the open requests. Approving a rebuild states that unreachable hosts are off, so that waits until it is
     /// true.
-    pub(super) fn approve(&mut self, server: &Deployment, runs: &[Value], faults: &FaultInjector<'_>) {
+    pub(super) fn approve(
+        &mut self,
+        server: &Deployment,
+        runs: &[Value],
+        faults: &FaultInjector<'_>,
+    ) {
         for run in runs.iter().filter(|run| run["state"] == "awaiting_approval") {
             let is_rebuild = run["ask"]["survivor"].is_string();
             if !(is_rebuild && faults.has_hidden_running_host()) {
@@ -55,7 +60,12 @@ impl Operator {
     }
 
     /// Attests the members whose data is really gone, if quorate does not know that and needs help.
-    pub(super) fn attest(&mut self, server: &Deployment, clients: &Clients, faults: &FaultInjector<'_>) {
+    pub(super) fn attest(
+        &mut self,
+        server: &Deployment,
+        clients: &Clients,
+        faults: &FaultInjector<'_>,
+    ) {
         let mut gone = BTreeMap::new();
         for wipe in faults.wipes() {
             gone.insert(wipe.member, wipe.at);
@@ -81,7 +91,12 @@ impl Operator {
     }
 
     /// Starts the stopped members and resumes a parked run. Abandons a run that keeps parking.
-    pub(super) fn unpark(&mut self, server: &Deployment, runs: &[Value], faults: &FaultInjector<'_>) {
+    pub(super) fn unpark(
+        &mut self,
+        server: &Deployment,
+        runs: &[Value],
+        faults: &FaultInjector<'_>,
+    ) {
         let Some(run) = runs.iter().find(|run| run["state"] == "parked") else { return };
         if self.resume_at.is_none() {
             log_event("operator: starts the stopped members that have data");

@@ -220,7 +220,8 @@ fn campaign_covers_every_choice() {
     let plans: Vec<Plan> = (1..=super::seeds::CAMPAIGN_SEEDS).map(Plan::from_seed).collect();
     for size in [3, 5] {
         for store in [Store::Embedded, Store::Postgres] {
-            let count = plans.iter().filter(|plan| (plan.size, plan.store) == (size, store)).count();
+            let count =
+                plans.iter().filter(|plan| (plan.size, plan.store) == (size, store)).count();
             assert!(count >= 15, "{count} plans have {size} members and the store {store:?}");
         }
     }

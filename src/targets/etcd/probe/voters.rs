@@ -58,12 +58,11 @@ pub(super) async fn read_voter_sets(
     let naming: Vec<_> =
         answers.filter(|(_, status)| status.leader.is_some() && !status.learner).collect();
     let clusters: BTreeSet<EtcdId> = naming.iter().map(|(_, status)| status.cluster_id).collect();
-    let read = join_all(
-        clusters
-            .iter()
-            .map(|id| read_cluster_voters(cluster, depth, members, &naming, *id, connections, now)),
-    )
-    .await;
+    let read =
+        join_all(clusters.iter().map(|id| {
+            read_cluster_voters(cluster, depth, members, &naming, *id, connections, now)
+        }))
+        .await;
     let (mut sets, mut unread) = (Vec::new(), None::<VoterReadError>);
     for one in read {
         match one {

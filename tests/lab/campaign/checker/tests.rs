@@ -10,7 +10,14 @@ const NEW: u64 = 0xa;
 /// Adds a write that is sent at `second`, and acknowledged 10 ms later.
 fn add_write(history: &mut History, member: u8, cluster: u64, revision: i64, second: i64) {
     let (key, sent) = (format!("at {second}"), second * 1000);
-    history.writes.push(AcknowledgedWrite { key, member, cluster, revision, sent, acked: sent + 10 });
+    history.writes.push(AcknowledgedWrite {
+        key,
+        member,
+        cluster,
+        revision,
+        sent,
+        acked: sent + 10,
+    });
 }
 
 fn add_wipes(history: &mut History, members: &[u8], second: i64) {
@@ -157,7 +164,8 @@ fn replaced_member_counts_towards_majority() {
 #[test]
 fn rebuild_excuses_no_later_loss() {
     let mut history = rebuilt_with(&loss_json());
-    let later = json!({"state": "possible", "at": "1970-01-01T00:00:40Z", "retained_revision": 1002});
+    let later =
+        json!({"state": "possible", "at": "1970-01-01T00:00:40Z", "retained_revision": 1002});
     history.losses.push(RecordedLoss::from_json(&later));
     end_healthy(&mut history, NEW, &[2, 3, 23]);
     assert_violates(&history, &[Property::MajorityLosesNothing]);

@@ -204,7 +204,8 @@ async fn changed_tls_files_end_reuse() {
 async fn expiry_or_move_ends_reuse() {
     for (ca_year, member_year) in [(2090, 2080), (2080, 2090)] {
         let member = MockMember::with_expiries(ca_year, member_year).await;
-        let (handshake, tls) = (member.connected_channel().await.handshake, member.etcd.tls.as_ref());
+        let (handshake, tls) =
+            (member.connected_channel().await.handshake, member.etcd.tls.as_ref());
         assert!(handshake.is_current(tls, &member.url, start_of(2079)).await);
         assert!(!handshake.is_current(tls, &member.url, start_of(2081)).await);
         let moved = member.url.replace("127.0.0.1", "127.0.0.2");
