@@ -50,7 +50,7 @@ pub(crate) use self::{
         pods::{LabEtcdPods, STATEFULSET_PATH},
         power_controllers::{LabPowerController, POWER_PASSWORD},
         prometheus::LabPrometheus,
-        quorate::{AGENT_BINARY, LabQuorate, QUORATE_BINARY, QuorateSetup},
+        quorate::{AGENT_BINARY, LabQuorate, QUORATE_BINARY, QuorateSetup, program_under_test},
         s3::LabS3Server,
         workers::{LabWorkers, create_healthy_lease},
     },

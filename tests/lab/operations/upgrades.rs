@@ -11,12 +11,13 @@ use serde_json::json;
 
 use crate::{
     harness::{
-        GENEROUS_TIMEOUT, LabEtcd, LabEtcdBuilder, LabQuorate, QUORATE_BINARY, QuorateSetup,
-        eventually, eventually_some, repo_path,
+        GENEROUS_TIMEOUT, LabEtcd, LabEtcdBuilder, LabQuorate, LabWebhookBody, QUORATE_BINARY,
+        QuorateSetup, eventually, eventually_some, program_under_test, repo_path,
     },
     steps::{
         CLUSTER, REPAIR_TIMEOUT, SHORT_GRACE, assert_rebuilt, auto_mode_setup, await_run,
-        await_wrapper_blocked, cli_stdout, lose_quorum, runs, with_blocked_service_command,
+        await_verdict, await_wrapper_blocked, cli_stdout, lose_quorum, runs, send_route_test_alert,
+        with_blocked_service_command,
     },
 };
 
@@ -42,16 +43,33 @@ fn setup_for_release(etcd: &LabEtcd, release: &str, program: &Path) -> QuorateSe
         .current_dir(setup.dir())
         .status();
     assert!(tar.unwrap().success());
+    with_replaceable_server(setup, program).with_grace_period(SHORT_GRACE)
+}
+
+/// Runs `program` through a link that [`upgrade`] can replace.
+fn with_replaceable_server(setup: QuorateSetup, program: &Path) -> QuorateSetup {
     let link = setup.dir().join("server");
     symlink(program, &link).unwrap();
-    setup.with_server_binary(&link).with_grace_period(SHORT_GRACE)
+    setup.with_server_binary(&link)
 }
 
 fn upgrade(quorate: &mut LabQuorate) {
     quorate.kill9();
     fs::remove_file(quorate.path("server")).unwrap();
-    symlink(QUORATE_BINARY, quorate.path("server")).unwrap();
+    symlink(program_under_test(), quorate.path("server")).unwrap();
     quorate.start();
+}
+
+/// Follows `docs/upgrading.md`: backs up the running server's store, checks it and the configuration, and restarts.
+#[track_caller]
+fn upgrade_as_documented(quorate: &mut LabQuorate) {
+    let listed = quorate.cli_of(&quorate.path("server"), &["clusters"]);
+    assert!(listed.stdout.contains(CLUSTER), "{listed:?}");
+    cli_stdout(quorate, &["store", "backup", "data", "--to", "before"]);
+    cli_stdout(quorate, &["check", "quorate.yaml"]);
+    cli_stdout(quorate, &["store", "check", "before"]);
+    assert!(quorate.sigterm().success(), "{}", quorate.log());
+    upgrade(quorate);
 }
 
 #[track_caller]
@@ -122,6 +140,58 @@ fn rebuild_awaiting_approval_survives_upgrade() {
         approve_next_request(&quorate);
         await_run(&quorate, &["succeeded"]);
         assert_rebuilt(&etcd, &quorate, 100);
+    }
+}
+
+/// The built-in rules change with the program. `tests/run install` repeats this test with each installed program.
+#[test]
+#[ignore = "tier: all"]
+fn documented_upgrade_keeps_open_run() {
+    let old_program = build_release_binary(THIRD_RELEASE);
+    let etcd = LabEtcdBuilder::with_members(3).start();
+    let setup = QuorateSetup::for_cluster(&etcd, CLUSTER).without_rule_files();
+    let mut quorate = with_replaceable_server(setup, &old_program).start();
+    lose_quorum(&etcd, &quorate, etcd.put_many("m1", "k", 100));
+    let opened = await_run(&quorate, &["awaiting_approval"]);
+    assert_eq!(opened["playbook"], "etcd-rebuild-hosts");
+
+    upgrade_as_documented(&mut quorate);
+    await_verdict(&quorate, "lost");
+    let resumed = await_run(&quorate, &["awaiting_approval"]);
+    assert_eq!(resumed["id"], opened["id"]);
+
+    let id = opened["id"].as_str().unwrap();
+    cli_stdout(&quorate, &["approve", id, "--reason", "both disks failed"]);
+    assert_eq!(await_run(&quorate, &["succeeded"])["id"], id);
+    assert_rebuilt(&etcd, &quorate, 100);
+    send_route_test_alert(&quorate);
+    eventually(GENEROUS_TIMEOUT, "doctor passes", || {
+        let report = quorate.cli(&["doctor"]);
+        eprintln!("{}", report.stdout);
+        report.code == 0
+    });
+}
+
+/// Release d1308e97 had no response to fragmentation, so its users have not agreed to that repair by choosing `auto`.
+#[test]
+#[ignore = "tier: all"]
+fn repair_added_by_upgrade_needs_approval() {
+    let old_program = build_release_binary(THIRD_RELEASE);
+    let etcd = LabEtcdBuilder::with_members(3).start();
+    etcd.fragment_database("m1", 240);
+    let size = etcd.database_bytes("m1").0;
+    let setup = auto_mode_setup(&etcd).without_rule_files();
+    let mut quorate = with_replaceable_server(setup, &old_program).start();
+    await_verdict(&quorate, "healthy");
+
+    upgrade_as_documented(&mut quorate);
+    let alert =
+        LabWebhookBody::firing("etcdDatabaseHighFragmentationRatio", "2026-11-21T03:33:52.24Z");
+    assert_eq!(quorate.post_webhook(&alert.label("cluster", CLUSTER)).code, 200);
+    assert_eq!(await_run(&quorate, &["awaiting_approval"])["playbook"], "etcd-defragment");
+    assert_eq!(runs(&quorate).len(), 1);
+    for name in etcd.member_names() {
+        assert!(etcd.database_bytes(name).0 > size / 10 * 7, "{name} was defragmented");
     }
 }
 

@@ -30,6 +30,11 @@ pub(crate) const QUORATE_BINARY: &str = env!("CARGO_BIN_EXE_quorate");
 /// The path of the agent-only binary that is installed on hosts.
 pub(crate) const AGENT_BINARY: &str = env!("CARGO_BIN_EXE_quorate-agent");
 
+/// The program that runs as the server and the CLI. `tests/run install` sets it to an installed one.
+pub(crate) fn program_under_test() -> String {
+    std::env::var("QUORATE_LAB_SERVER").unwrap_or_else(|_| QUORATE_BINARY.to_owned())
+}
+
 /// A builder for a quorate server's configuration. It starts with one cluster and the shipped rules.
 #[derive(Debug)]
 pub(crate) struct QuorateSetup {
@@ -67,9 +72,7 @@ impl QuorateSetup {
                 "mode": "propose",
             }],
         });
-        // `tests/run install` tests an installed server.
-        let server =
-            std::env::var("QUORATE_LAB_SERVER").unwrap_or_else(|_| QUORATE_BINARY.to_owned());
+        let server = program_under_test();
         let setup = Self { dir, address, config, server, row: etcd.summary_row() };
         if std::env::var_os(USE_AGENTS_ENV).is_some() { setup.with_agents() } else { setup }
     }
@@ -446,7 +449,12 @@ impl LabQuorate {
 
     /// Runs a CLI command against this server.
     pub(crate) fn cli(&self, args: &[&str]) -> LabCliOutput {
-        let mut command = Command::new(QUORATE_BINARY);
+        self.cli_of(Path::new(&program_under_test()), args)
+    }
+
+    /// Runs a CLI command of another program, such as an earlier release, against this server.
+    pub(crate) fn cli_of(&self, program: &Path, args: &[&str]) -> LabCliOutput {
+        let mut command = Command::new(program);
         command.args(args).env("QUORATE_SERVER", &self.url).current_dir(self.dir.path());
         if self.token.is_some() {
             command.arg("--token-file").arg(self.dir.join("token"));
