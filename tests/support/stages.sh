@@ -69,11 +69,16 @@ run_lab() {
 }
 
 stage_lab() {
-    local status=0
+    local fixture status=0
     [ "$tier" = default ] || install_lab || return 1
     [[ " ${tiers[*]} " != *" full "* ]] || { deploy/lib/install.sh --power && load_env; } || return 1
-    # Build k3s first: during the tests it would starve them of CPU.
-    [ "$tier" != all ] || tests/versions/k3s >/dev/null || return 1
+    # Build k3s and the earlier releases first: during the tests they would starve them of CPU.
+    if [ "$tier" = all ]; then
+        tests/versions/k3s >/dev/null || return 1
+        for fixture in tests/fixtures/releases/*.tar.gz; do
+            tests/versions/release "$(basename "$fixture" .tar.gz)" >/dev/null || return 1
+        done
+    fi
     mkdir -p "$scratch/rows"
     QUORATE_LAB_TABLE=$scratch/rows run_lab "${tiers[@]}" || status=1
     # Each test reports its failure scenario, quorate's decision and the data lost.
@@ -159,13 +164,39 @@ stage_kubernetes() {
 
 stage_image() { deploy/lib/install.sh --image && bounded tests/image; }
 
-# Installs from the working tree and from the last commit. Each program must repair etcd without rule files.
+# try_installed PROGRAM: it must repair etcd without rule files, and take over an open run from the previous release.
+try_installed() {
+    local lab names=(rebuild::builtin::rebuilds_without_rule_files operations::upgrades::documented_upgrade_keeps_open_run)
+    lab=$(test_programs --test lab) || return 1
+    # libtest ignores a name that matches no test.
+    [ "$("$lab" --list --exact "${names[@]}" | grep -c ': test$')" = "${#names[@]}" ] ||
+        { fail "the lab lacks one of these tests: ${names[*]}" && return 1; }
+    QUORATE_LAB_SERVER=$1 CARGO_MANIFEST_DIR=$PWD bounded "$lab" --include-ignored --exact "${names[@]}" \
+        > >(tee -a "$scratch/output")
+}
+
+# unpack_package DIR: builds and unpacks the Debian package. It reuses the image's program if that is up to date.
+unpack_package() {
+    local program package options=()
+    if program=$(tests/image program); then options=(--program "$program"); fi
+    package=$(deploy/package "${options[@]}" --out "$1") && dpkg-deb --extract "$package" "$1/package"
+}
+
+# install_from_git DIR: installs the last commit from an empty target directory, and prints the time and the size.
+install_from_git() {
+    local started
+    # Download the crates first, so that the time does not depend on the network.
+    cargo fetch --locked --target "$(host_target)" || return 1
+    started=$(clock)
+    cargo install --locked --git "file://$PWD" quorate --root "$1" --target-dir "$scratch/install-target" || return 1
+    say "cargo install took $(since "$started") on $(nproc) cores. The program has $(stat --format %s "$1/bin/quorate") bytes."
+    rm -rf "$scratch/install-target"
+}
+
+# Tries the programs from the Debian package and from a git URL. Both stay in the cache until the next run.
 stage_install() {
-    local source
-    for source in "--path=." "--git=file://$PWD"; do
-        # Otherwise cargo reuses the program that it built from the other source.
-        cargo clean --locked --release --package quorate || return 1
-        cargo install --locked "$source" --force --root "$scratch/installed" --target-dir target || return 1
-        QUORATE_LAB_SERVER=$scratch/installed/bin/quorate bounded cargo test --locked --test lab builtin:: || return 1
-    done
+    local root=$QUORATE_CACHE/installed
+    tests/versions/release d1308e97 >/dev/null && rm -rf "$root" && mkdir "$root" || return 1
+    unpack_package "$root" && try_installed "$root/package/usr/bin/quorate" || return 1
+    install_from_git "$root/cargo" && try_installed "$root/cargo/bin/quorate"
 }
