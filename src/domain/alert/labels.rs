@@ -10,17 +10,15 @@ use serde::{
     de::{MapAccess, Visitor},
 };
 
-use super::packed;
+#[doc(hidden)]
+pub use super::pattern::LARGE_PATTERNS_MAX;
+use super::{packed, pattern::PatternCompiler};
 
 /// The initial capacity for a packed label set, which is enough for most sets.
 const PACKED_INITIAL_CAPACITY: usize = 256;
 
 /// The overhead of an `Arc` allocation: two reference counts and the allocator's header.
 const ARC_OVERHEAD_BYTES: usize = 24;
-
-/// The maximum number of regular expressions in a matcher list. A short one can compile to megabytes.
-#[doc(hidden)]
-pub const PATTERNS_MAX: usize = 32;
 
 /// A set of labels, sorted by name. As in Prometheus, a label with an empty value is omitted.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -221,7 +219,7 @@ pub struct Matchers {
 impl Matchers {
     /// Parses the `{name="value", …}` syntax.
     pub fn parse(text: &str) -> Result<Self, MatcherError> {
-        let mut at = MatcherParser { text, at: 0, patterns: 0 };
+        let mut at = MatcherParser { text, at: 0, patterns: PatternCompiler::default() };
         at.skip_whitespace();
         at.expect('{')?;
         let mut all = Vec::new();
@@ -317,8 +315,7 @@ pub struct MatcherError {
 struct MatcherParser<'t> {
     text: &'t str,
     at: usize,
-    /// The number of regular expressions so far.
-    patterns: usize,
+    patterns: PatternCompiler,
 }
 
 impl MatcherParser<'_> {
@@ -364,12 +361,7 @@ impl MatcherParser<'_> {
         let start = self.at;
         let value = self.parse_quoted()?;
         let test = if *is_pattern {
-            self.patterns += 1;
-            if self.patterns > PATTERNS_MAX {
-                let message = format!("more than {PATTERNS_MAX} patterns: join some with `|`");
-                return Err(MatcherError { message, at: start });
-            }
-            let compiled = super::pattern::compile(&value);
+            let compiled = self.patterns.compile(&value);
             MatcherValue::Pattern(
                 compiled.map_err(|message| MatcherError { message, at: start })?,
                 value.into(),
@@ -465,8 +457,8 @@ mod tests {
     #[test]
     fn pattern_count_is_limited() {
         let parse = |count| Matchers::parse(&format!("{{{}}}", r#"a=~"x",b="y","#.repeat(count)));
-        assert!(parse(PATTERNS_MAX).is_ok());
-        assert!(parse(PATTERNS_MAX + 1).unwrap_err().message.contains("more than 32 patterns"));
+        assert!(parse(1000).is_ok());
+        assert!(parse(1001).unwrap_err().message.contains("more than 1000 patterns"));
     }
 
     #[test]

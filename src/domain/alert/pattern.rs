@@ -7,21 +7,54 @@ const BYTES_MAX: usize = 2 << 20;
 /// The length limit of a pattern, in bytes. It bounds the time and memory spent before [`BYTES_MAX`] applies.
 const LENGTH_MAX: usize = 128 << 10;
 
+/// A pattern is large if it compiles to more than this. A list of a few dozen names is not.
+const SMALL_BYTES_MAX: usize = 64 << 10;
+/// The maximum number of large patterns in a matcher list. A dozen bytes can compile to megabytes.
+#[doc(hidden)]
+pub const LARGE_PATTERNS_MAX: usize = 32;
+/// The maximum number of patterns of any size in a matcher list.
+const PATTERNS_MAX: usize = 1000;
+
 const TOO_LARGE: &str =
     "the pattern is too large: split it into several matchers, or use smaller repetition counts";
 
-/// Compiles a pattern. The error is a one-line message.
-pub(super) fn compile(pattern: &str) -> Result<Regex, String> {
-    if pattern.len() > LENGTH_MAX {
-        return Err(TOO_LARGE.into());
-    }
-    let anchored = format!("^(?:{})$", translate_re2(pattern));
-    RegexBuilder::new(&anchored).size_limit(BYTES_MAX).build().map_err(|error| {
-        if matches!(error, Error::CompiledTooBig(_)) {
-            return TOO_LARGE.into();
+/// Compiles the patterns of one matcher list, and bounds the memory that they use together.
+#[derive(Default)]
+pub(super) struct PatternCompiler {
+    patterns: usize,
+    large_patterns: usize,
+}
+
+impl PatternCompiler {
+    /// Compiles the list's next pattern. The error is a one-line message.
+    pub(super) fn compile(&mut self, pattern: &str) -> Result<Regex, String> {
+        self.patterns += 1;
+        if self.patterns > PATTERNS_MAX {
+            return Err(format!("more than {PATTERNS_MAX} patterns: join some with `|`"));
         }
-        error.to_string().lines().last().unwrap_or("bad pattern").to_owned()
-    })
+        if pattern.len() > LENGTH_MAX {
+            return Err(TOO_LARGE.into());
+        }
+        let mut builder = RegexBuilder::new(&format!("^(?:{})$", translate_re2(pattern)));
+        let small = builder.size_limit(SMALL_BYTES_MAX).build();
+        if !matches!(small, Err(Error::CompiledTooBig(_))) {
+            return small.map_err(|error| describe_error(&error));
+        }
+        self.large_patterns += 1;
+        if self.large_patterns > LARGE_PATTERNS_MAX {
+            return Err(format!(
+                "more than {LARGE_PATTERNS_MAX} large patterns: use fewer alternatives, or smaller repetition counts"
+            ));
+        }
+        builder.size_limit(BYTES_MAX).build().map_err(|error| describe_error(&error))
+    }
+}
+
+fn describe_error(error: &Error) -> String {
+    if matches!(error, Error::CompiledTooBig(_)) {
+        return TOO_LARGE.into();
+    }
+    error.to_string().lines().last().unwrap_or("bad pattern").to_owned()
 }
 
 /// Translates RE2 syntax for the `regex` crate. In RE2, `\w`, `\d` and `\s` are ASCII-only, `\Q…\E` quotes text, and
@@ -80,7 +113,11 @@ fn translate_escape(letter: char) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
-    use super::compile;
+    use super::*;
+
+    fn compile(pattern: &str) -> Result<Regex, String> {
+        PatternCompiler::default().compile(pattern)
+    }
 
     #[test]
     fn patterns_follow_re2_semantics() {
@@ -99,6 +136,16 @@ mod tests {
             assert!(compiled.is_match(hit) && !compiled.is_match(miss), "{pattern}");
         }
         assert!(compile(r"(\w{999}){999}").unwrap_err().contains("too large"));
+    }
+
+    #[test]
+    fn large_patterns_are_limited() {
+        let mut compiler = PatternCompiler::default();
+        for _ in 0..LARGE_PATTERNS_MAX {
+            compiler.compile("x{3000}").unwrap();
+        }
+        compiler.compile(r"team-\w+-(prod|test)-.*").unwrap();
+        assert!(compiler.compile("x{3000}").unwrap_err().contains("more than 32 large patterns"));
     }
 
     #[test]

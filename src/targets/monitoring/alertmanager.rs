@@ -10,7 +10,7 @@ use crate::{
     net::http::{self, get_with_credentials},
 };
 use quorate_domain::{
-    alert::labels::{Labels, Matchers, PATTERNS_MAX},
+    alert::labels::{LARGE_PATTERNS_MAX, Labels, Matchers},
     base::time::Time,
     inventory::Endpoint,
     rules::action::{ErrorKind, Failure},
@@ -153,13 +153,14 @@ fn parse_silences(body: &[u8]) -> Result<Vec<Matchers>, serde_json::Error> {
     let silences: Vec<AlertmanagerSilence> = serde_json::from_slice(body)?;
     let parse = |text: &str| Matchers::parse(&format!("{{{text}}}")).ok();
     let matchers = |silence: &AlertmanagerSilence| {
-        // Drop any matcher that quorate cannot parse, such as a regex that does not compile or is one too many. The
-        // silence then covers more alerts, never fewer.
-        let (patterns, plain): (Vec<_>, Vec<_>) =
-            silence.matchers.iter().partition(|matcher| matcher.is_regex);
-        let kept = plain.into_iter().chain(patterns.into_iter().take(PATTERNS_MAX));
-        let texts = kept.map(SilenceMatcher::to_matcher_string);
-        parse(&texts.filter(|text| parse(text).is_some()).collect::<Vec<_>>().join(","))
+        // Drop any matcher that quorate cannot parse, such as a regex that does not compile. If the list has too many
+        // patterns, keep only its start. The silence then covers more alerts, never fewer.
+        let texts = silence.matchers.iter().map(SilenceMatcher::to_matcher_string);
+        let mut valid: Vec<_> = texts.filter(|text| parse(text).is_some()).collect();
+        parse(&valid.join(",")).or_else(|| {
+            valid.truncate(LARGE_PATTERNS_MAX);
+            parse(&valid.join(","))
+        })
     };
     Ok(silences.iter().filter(|one| one.status.state == "active").filter_map(matchers).collect())
 }
@@ -178,13 +179,24 @@ fn parse_alerts(body: &[u8]) -> Result<Vec<AlertState>, serde_json::Error> {
 mod tests {
     use super::*;
 
+    /// An active silence with `count` matchers for this pattern on `job`.
+    fn silence_with_patterns(pattern: &str, count: usize) -> Matchers {
+        let matcher = serde_json::json!({"name": "job", "value": pattern, "isRegex": true});
+        let matchers = vec![matcher; count];
+        let body = serde_json::json!([{"status": {"state": "active"}, "matchers": matchers}]);
+        parse_silences(body.to_string().as_bytes()).unwrap().remove(0)
+    }
+
+    #[test]
+    fn silence_keeps_all_small_patterns() {
+        assert_eq!(silence_with_patterns("etcd.*", 100).names().count(), 100);
+    }
+
     #[test]
     fn silence_with_many_patterns_applies() {
-        let matcher = serde_json::json!({"name": "job", "value": "etcd.*", "isRegex": true});
-        let matchers = vec![matcher; PATTERNS_MAX + 1];
-        let body = serde_json::json!([{"status": {"state": "active"}, "matchers": matchers}]);
-        let silences = parse_silences(body.to_string().as_bytes()).unwrap();
-        assert!(silences[0].matches(&Labels::new([("job", "etcd")])));
+        let silence = silence_with_patterns("etcd.*|x{3000}", LARGE_PATTERNS_MAX + 1);
+        assert_eq!(silence.names().count(), LARGE_PATTERNS_MAX);
+        assert!(silence.matches(&Labels::new([("job", "etcd")])));
     }
 
     #[test]
