@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use super::{
-    CompiledExpr, EvalError, MAX_HEIGHT, Value, Variables,
+    CompiledExpr, EvalError, FUEL, MAX_HEIGHT, Value, Variables,
     reply::selected_reply_error,
     trace::Tracer,
     tree::{ExprNode, ExprNodeKind, ExprRegex, Loop, LoopKind, PathSelector, PathStep},
@@ -28,7 +28,9 @@ pub(super) fn eval(
     let source = &compiled.source;
     let mut evaluator = Evaluator { bindings, source, slots, fuel, tracer, reply_reads: 0 };
     let value = evaluator.eval(&compiled.root)?;
-    charge_for_value(&value, evaluator.fuel, 0)?;
+    // The result has a budget of its own, so that its size takes nothing from the steps that an expression may use.
+    let mut result_fuel = FUEL;
+    charge_for_value(&value, &mut result_fuel, 0)?;
     Ok(value)
 }
 

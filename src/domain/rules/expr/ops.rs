@@ -124,7 +124,7 @@ impl Evaluator<'_, '_> {
         function: Function,
         args: &[Value],
     ) -> Result<Value, EvalError> {
-        self.charge_fuel_for_text(args.iter().filter_map(Value::as_str).map(str::len).sum())?;
+        self.charge_fuel_for_text(text_bytes_read(function, args))?;
         match function {
             Function::Age => self.call_age(node, args),
             Function::FormatBytes => call_format_bytes(node, args),
@@ -243,6 +243,18 @@ fn eval_float_arithmetic(node: &ExprNode, op: Op, a: f64, b: f64) -> Result<Valu
             return Err(invalid_operands_error(node, op, &Value::Double(a), &Value::Double(b)));
         }
     }))
+}
+
+/// An upper bound on the string bytes that a call reads from its arguments.
+fn text_bytes_read(function: Function, args: &[Value]) -> usize {
+    let mut lengths = args.iter().filter_map(Value::as_str).map(str::len);
+    if function == Function::String {
+        0 // A string is returned as it is.
+    } else if matches!(function, Function::StartsWith | Function::EndsWith | Function::Contains) {
+        lengths.next().unwrap_or(0) // A part that is longer than the text is not read.
+    } else {
+        lengths.sum()
+    }
 }
 
 fn call_size(node: &ExprNode, args: &[Value]) -> Result<Value, EvalError> {

@@ -183,6 +183,26 @@ fn calls_pay_for_large_arguments() {
 }
 
 #[test]
+fn unread_arguments_cost_nothing() {
+    let mut bindings = large_cluster_bindings();
+    bindings.0.insert("params".into(), Value::map([("long", Value::str("x".repeat(60_000)))]));
+    for body in ["!n.contains(params.long)", "size([string(params.long)]) == 1"] {
+        let expr = Expr::compile(&format!("nodes.all(n, {body})"), &schema()).unwrap();
+        assert_eq!(expr.eval_bool(&bindings), Ok(true), "{body}");
+    }
+}
+
+/// The condition and the result each need three quarters of the cost limit.
+#[test]
+fn result_has_its_own_budget() {
+    let mut bindings = bindings();
+    let long = Value::str("x".repeat(12_000_000));
+    bindings.0.insert("params".into(), Value::map([("long", long)]));
+    let expr = Expr::compile("params.long.startsWith('x') ? params.long : ''", &schema()).unwrap();
+    assert_eq!(expr.eval(&bindings).err(), None);
+}
+
+#[test]
 fn template_problems_are_limited() {
     let problems = Template::compile(&"${missing}".repeat(1000), &schema()).unwrap_err();
     assert_eq!(problems.len(), 100);
