@@ -269,8 +269,12 @@ pub(crate) async fn get_pair(
     [first, second]: [&str; 2],
 ) -> Result<[Vec<u8>; 2], RequestFailure> {
     let config = member_tls_config(files).await?;
-    let builder =
-        direct_client_builder().pool_max_idle_per_host(1).pool_idle_timeout(None::<Duration>);
+    // If the first connection returns to the pool late, the client starts another one and finishes it in the
+    // background. Only the connect timeout bounds that attempt.
+    let builder = direct_client_builder()
+        .pool_max_idle_per_host(1)
+        .pool_idle_timeout(None::<Duration>)
+        .connect_timeout(limit);
     let http = build_client(builder.tls_backend_preconfigured(config))?;
     let began = Instant::now();
     let body = fetch_success_body(http.get(first).timeout(limit)).await?;

@@ -1,8 +1,8 @@
 //! Shares one connection to each member's client port among the requests of a probe, and keeps it for later probes.
 //!
 //! A TLS handshake costs several times as much as a probe's requests. Only shallow probes use a kept connection, so
-//! every decision and every run rests on new ones. A kept connection is never evidence of a failure: unless the member
-//! answers on it promptly, the member is asked on a new one.
+//! the confirmation of a fault and a run's own probes rest on new ones. A kept connection is never evidence of a
+//! failure: unless the member answers on it promptly, the member is asked on a new one.
 
 use std::{
     collections::BTreeMap,

@@ -3,7 +3,7 @@
 use std::{
     fs,
     path::Path,
-    sync::atomic::{AtomicUsize, Ordering::Relaxed},
+    sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
 };
 
 use hyper::{HeaderMap, Response, body::Bytes, header::HeaderValue};
@@ -14,27 +14,48 @@ use rustls::{ServerConfig, pki_types::PrivateKeyDer};
 use tempfile::TempDir;
 use tokio::{
     net::{TcpListener, TcpStream},
+    sync::Notify,
     task::{JoinHandle, JoinSet},
 };
 use tokio_rustls::TlsAcceptor;
 
 use super::*;
 use crate::testing::{missing_tools, mk_cluster};
-use quorate_domain::inventory::Tls;
+use quorate_domain::{etcd::probe::reading::UnknownReadingCause, inventory::Tls};
 
 const LIMIT: Duration = Duration::from_mins(10);
 
-/// Answers every gRPC call with an empty message. Calls on the first `broken` connections are reset.
+/// Controls a mock member's connections.
+#[derive(Default)]
+struct MockControls {
+    /// Calls on this many of the first connections are reset.
+    broken: AtomicUsize,
+    /// While this is set, calls get no answer.
+    frozen: AtomicBool,
+    /// Makes a connection send GOAWAY, as etcd does when it stops.
+    stop: Notify,
+    /// Reports that the connection has closed after that.
+    stopped: Notify,
+}
+
+/// Answers every gRPC call with an empty message.
 async fn serve_grpc(
     tcp: TcpStream,
     acceptor: TlsAcceptor,
     number: usize,
-    broken: Arc<AtomicUsize>,
+    controls: Arc<MockControls>,
 ) -> Option<()> {
     let mut connection = h2::server::handshake(acceptor.accept(tcp).await.ok()?).await.ok()?;
     loop {
-        let (_request, mut respond) = connection.accept().await?.ok()?;
-        if number < broken.load(Relaxed) {
+        let call = tokio::select! {
+            call = connection.accept() => call?.ok()?,
+            () = controls.stop.notified() => break,
+        };
+        let (_request, mut respond) = call;
+        if controls.frozen.load(Relaxed) {
+            std::future::pending::<()>().await;
+        }
+        if number < controls.broken.load(Relaxed) {
             respond.send_reset(h2::Reason::INTERNAL_ERROR);
             continue;
         }
@@ -45,6 +66,10 @@ async fn serve_grpc(
         body.send_data(Bytes::from_static(&[0; 5]), false).ok()?;
         body.send_trailers(trailers).ok()?;
     }
+    connection.graceful_shutdown();
+    while let Some(Ok(_)) = connection.accept().await {}
+    controls.stopped.notify_one();
+    Some(())
 }
 
 /// Writes a CA's certificate, and returns an acceptor with a certificate from that CA. Each expires at the start of its
@@ -79,7 +104,7 @@ struct MockMember {
     etcd: Etcd,
     url: String,
     accepted: Arc<AtomicUsize>,
-    broken: Arc<AtomicUsize>,
+    controls: Arc<MockControls>,
     server: JoinHandle<()>,
     kept: KeptConnections,
 }
@@ -95,20 +120,21 @@ impl MockMember {
         let acceptor = tls_acceptor(&ca_file, ca_year, member_year);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("https://{}", listener.local_addr().unwrap());
-        let (accepted, broken) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
-        let counters = (accepted.clone(), broken.clone());
+        let accepted = Arc::new(AtomicUsize::new(0));
+        let controls = Arc::new(MockControls::default());
+        let shared = (accepted.clone(), controls.clone());
         let server = tokio::spawn(async move {
             let mut tasks = JoinSet::new();
             while let Ok((tcp, _)) = listener.accept().await {
                 tcp.set_nodelay(true).unwrap();
-                let number = counters.0.fetch_add(1, Relaxed);
-                tasks.spawn(serve_grpc(tcp, acceptor.clone(), number, counters.1.clone()));
+                let number = shared.0.fetch_add(1, Relaxed);
+                tasks.spawn(serve_grpc(tcp, acceptor.clone(), number, shared.1.clone()));
             }
         });
         let mut etcd = mk_cluster(dir.path(), &[], missing_tools()).etcd;
         etcd.tls = Some(Tls { ca_file, cert_file: None, key_file: None });
         let kept = KeptConnections::with_slots(Arc::new(Semaphore::new(1)));
-        Self { dir, etcd, url, accepted, broken, server, kept }
+        Self { dir, etcd, url, accepted, controls, server, kept }
     }
 
     /// Runs the calls of one probe, and returns how many connections it opened.
@@ -166,14 +192,34 @@ async fn kept_connection_hides_no_exit() {
     assert_eq!(member.probe(Depth::Shallow).await, Ok(1));
     member.server.abort();
     (&mut member.server).await.unwrap_err();
-    member.probe(Depth::Shallow).await.unwrap_err();
+    let failure = member.probe(Depth::Shallow).await.unwrap_err();
+    assert_eq!(failure.cause, UnknownReadingCause::Refused, "{failure:?}");
+}
+
+#[tokio::test]
+async fn kept_connection_hides_no_freeze() {
+    let member = MockMember::start().await;
+    assert_eq!(member.probe(Depth::Shallow).await, Ok(1));
+    member.controls.frozen.store(true, Relaxed);
+    let connections = member.kept.begin_probe(&member.etcd, Depth::Shallow);
+    let failure = connections.status(&member.url, Duration::from_millis(80)).await.unwrap_err();
+    assert_eq!(failure.cause, UnknownReadingCause::Timeout, "{failure:?}");
+}
+
+#[tokio::test]
+async fn idle_connection_allows_graceful_stop() {
+    let member = MockMember::start().await;
+    assert_eq!(member.probe(Depth::Shallow).await, Ok(1));
+    member.controls.stop.notify_one();
+    tokio::time::timeout(LIMIT, member.controls.stopped.notified()).await.unwrap();
+    assert_eq!(member.probe(Depth::Shallow).await, Ok(1));
 }
 
 #[tokio::test]
 async fn broken_connection_is_not_evidence() {
     let member = MockMember::start().await;
     assert_eq!(member.probe(Depth::Shallow).await, Ok(1));
-    member.broken.store(1, Relaxed);
+    member.controls.broken.store(1, Relaxed);
     assert_eq!(member.probe(Depth::Shallow).await, Ok(1));
     assert_eq!(member.probe(Depth::Shallow).await, Ok(0));
 }
@@ -197,7 +243,8 @@ async fn changed_tls_files_end_reuse() {
     let ca_file = member.dir.path().join("other.crt");
     tls_acceptor(&ca_file, 2090, 2090);
     member.etcd.tls = Some(Tls { ca_file, cert_file: None, key_file: None });
-    member.probe(Depth::Shallow).await.unwrap_err();
+    let failure = member.probe(Depth::Shallow).await.unwrap_err();
+    assert_eq!(failure.cause, UnknownReadingCause::Tls, "{failure:?}");
 }
 
 #[tokio::test]
