@@ -128,6 +128,7 @@ impl CellDraft {
                 self.forgotten.1.extend(runs);
                 self.incident_handler().drop_resolved_subjects();
             }
+            Input::HealthRecordsExpired(last) => self.cell.state.prune_health_records(*last),
             Input::Stopping => self.observer().prepare_shutdown(),
             Input::Wake => {}
         }

@@ -81,6 +81,9 @@ pub enum Input {
     Compacted(SummarizedIds),
     /// Drops the incidents and runs that ended before this time.
     Sweep(Time),
+    /// Drops the health records up to and including this journal position.
+    #[doc(hidden)]
+    HealthRecordsExpired(u64),
     /// How many milliseconds the system's wall clock is now ahead of quorate's internal clock. Negative if it is
     /// behind.
     Skew(i64),

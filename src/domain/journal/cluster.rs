@@ -6,6 +6,7 @@ use super::{
     disruptions::Disruptions,
     health::{ClusterComponent, ComponentHealthChange, UnhealthyState},
     health_history::{HealthHistory, UnhealthyPeriod},
+    health_index::HealthRecordIndex,
     kept::{RetainedFilesChanged, RetainedRunFiles},
     record::{FollowUp, FollowUpKind, FollowUpReport, Paused, Record},
     routine::PlaybookRunHistory,
@@ -76,6 +77,8 @@ pub struct ClusterState {
     /// The members of a cluster with only `etcd.endpoints`.
     #[doc(hidden)]
     pub discovered: Arc<DiscoveredMembers>,
+    /// The health records that retention will delete.
+    pub(super) health_index: Arc<HealthRecordIndex>,
     /// The open incident of each subject.
     open: SharedMap<Subject, IncidentId>,
     /// The number of open incidents whose subject has labels, such as a node, by response.
@@ -145,6 +148,7 @@ impl ClusterState {
             Record::MembersDiscovered(members) => self.discovered = Arc::new(members.clone()),
             Record::HealthChanged(record) => {
                 record.changes.iter().for_each(|change| self.apply_health_change(change, at));
+                self.index_health_record(n, at);
             }
         }
         Ok(())

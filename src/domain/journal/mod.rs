@@ -7,6 +7,7 @@ pub mod disruptions;
 pub mod health;
 #[doc(hidden)]
 pub mod health_history;
+mod health_index;
 pub mod kept;
 pub(crate) mod legacy_text;
 pub mod record;

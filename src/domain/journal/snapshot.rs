@@ -12,6 +12,7 @@ use super::{
     disruptions::Disruptions,
     health::{ClusterComponent, UnhealthyState},
     health_history::HealthHistory,
+    health_index::HealthRecordIndex,
     kept::RetainedRunFiles,
     record::{FollowUp, FollowUpReport, Paused},
     routine::PlaybookRunHistory,
@@ -33,10 +34,11 @@ use crate::{
 
 /// The snapshot format version that is written. Version 2 adds estimated loss bounds, version 3 loss records for causes
 /// other than a rebuild, and version 4 the incident outcome `deleted`, disruptions, power mappings, boot risks,
-/// discovered members, the health history and the playbooks that `observe` mode held back. Earlier versions are still read.
+/// discovered members, the health history and index, and the playbooks that `observe` mode held back. Earlier versions
+/// are still read.
 pub const SNAPSHOT_VERSION: u16 = 4;
 
-/// The first snapshot version that has the health history.
+/// The first snapshot version that has the health history and index.
 const HEALTH_HISTORY_VERSION: u16 = 4;
 
 /// The state produced by all records before one stream position.
@@ -72,6 +74,8 @@ pub struct Snapshot {
     discovered: Option<DiscoveredMembers>,
     #[serde(default, skip_serializing_if = "HealthHistory::is_empty")]
     health_history: HealthHistory,
+    #[serde(default, skip_serializing_if = "HealthRecordIndex::is_empty")]
+    health_index: HealthRecordIndex,
 }
 
 /// Why a snapshot cannot be used.
@@ -130,6 +134,7 @@ impl Snapshot {
             boot_risks: (*state.boot_risks).clone(),
             discovered: Some((*state.discovered).clone()).filter(|it| !it.members.is_empty()),
             health_history: (*state.health_history).clone(),
+            health_index: (*state.health_index).clone(),
         }
     }
 
@@ -189,6 +194,11 @@ impl Snapshot {
             HealthHistory { periods: Vec::new(), incomplete_until: Some(self.at) }.into()
         } else {
             self.health_history.into()
+        };
+        open.health_index = if self.ver < HEALTH_HISTORY_VERSION {
+            HealthRecordIndex::after_unindexed_records(!open.health.is_empty()).into()
+        } else {
+            self.health_index.into()
         };
         open.routines = self.routines;
         open.kept = self.kept.into_iter().collect();

@@ -95,6 +95,7 @@ impl Engine {
         let Some(CompletedSnapshot { upto, rested }) = done else { return };
         slot.tail = slot.cell.state.next - upto;
         self.send_cell_input(name, Input::Compacted(rested));
+        self.expire_health_records(name, upto);
         self.snapshot_if_tail_long(name);
     }
 }

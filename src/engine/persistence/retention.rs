@@ -1,4 +1,4 @@
-//! Deletes the journal entries of incidents and runs whose retention has ended.
+//! Deletes the journal entries of incidents, runs and health changes whose retention has ended.
 //!
 //! A failed deletion is retried later, also after a restart. No snapshot is taken until the entries that it omits are
 //! deleted, and startup finds the leftover entries of any incident or run whose first entry is already gone.
@@ -6,13 +6,22 @@
 use std::mem;
 
 use crate::shell::{Engine, event::EngineEvent};
-use quorate_domain::base::id::ClusterName;
+use quorate_domain::{base::id::ClusterName, cell::input::Input};
 use quorate_store::StreamName;
 
 /// The most entries deleted at once, so that the store's writer is never blocked for long.
 const DELETE_BATCH_SIZE: usize = 1_000;
 
 impl Engine {
+    /// Expires the old health records that a snapshot, just stored, covers up to `snapshot_end`.
+    pub(crate) fn expire_health_records(&mut self, name: &ClusterName, snapshot_end: u64) {
+        let Some(slot) = self.slots.get(name) else { return };
+        let before = self.clock.now().before(self.settings.retention);
+        if let Some(last) = slot.cell.state.last_expired_health_record(before, snapshot_end) {
+            self.send_cell_input(name, Input::HealthRecordsExpired(last));
+        }
+    }
+
     /// Deletes these entries from a cluster's stream, along with any left over from earlier attempts.
     pub(crate) fn delete_journal_entries(&mut self, name: &ClusterName, more: Vec<u64>) {
         let Some(slot) = self.slots.get_mut(name) else { return };

@@ -471,7 +471,8 @@ impl Engine {
         }
         let before = std::mem::replace(&mut slot.cell, Arc::new(step.next));
         let (incidents, runs) = &step.forgotten;
-        let dropped = before.state.record_positions(incidents, runs);
+        let mut dropped = before.state.record_positions(incidents, runs);
+        dropped.extend(before.state.pruned_health_positions(&slot.cell.state));
         let cell = slot.cell.clone();
         target.set_discovered_members(&cell.state.discovered);
         slot.cell_cancel.set_urgent(cell.has_open_incident_or_run());

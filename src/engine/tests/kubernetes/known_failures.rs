@@ -136,6 +136,34 @@ async fn health_only_persists_when_state_changes() {
     assert_eq!((since(&bed).await, health_record_count(&bed).await), (None, 2));
 }
 
+/// Only the record of the current fault outlasts the retention, and it is enough to rebuild an unreadable snapshot.
+#[tokio::test(start_paused = true)]
+async fn retention_deletes_old_health_records() {
+    let retention = std::time::Duration::from_hours(1);
+    let setup = HarnessConfig { retention, ..HarnessConfig::new(Mode::Observe) };
+    let bed = EngineHarness::start_probed(four_node_cluster(), setup).await;
+    bed.advance_secs(60).await;
+    // Enough records for a snapshot at the next startup.
+    for count in 1..=17 {
+        let node =
+            if count % 2 == 1 { SimulatedNodeState::NotReady } else { SimulatedNodeState::Ready };
+        bed.target.set_node("n4", node);
+        bed.wait_until(180, "a record", async |bed| health_record_count(bed).await == count).await;
+    }
+    let health = bed.read_cluster_state(|state| state.health.clone()).await;
+    assert_eq!(health.size(), 1);
+
+    let bed = bed.crash_with_downtime(2 * 3600).await;
+    bed.advance_secs(60).await;
+    assert_eq!(health_record_count(&bed).await, 1);
+
+    let heads = bed.store.streams().await.unwrap();
+    let head = heads.iter().find(|head| head.snapshot.is_some()).unwrap();
+    bed.store.compact(&head.stream, head.n, head.fence, b"{".to_vec()).await.unwrap();
+    let bed = bed.crash_and_restart().await;
+    assert_eq!(bed.read_cluster_state(|state| state.health.clone()).await, health);
+}
+
 /// Covers requirements B(g), C(a), C(m) (tests/README.md).
 #[tokio::test(start_paused = true)]
 #[ignore = "tier: ci"]
