@@ -1,7 +1,8 @@
 //! Runs the real server on both stores under a steady load, and measures whether its use of resources levels off.
 //!
 //! The first third of the run is warm-up. A resource's growth compares its median in the last third with its median in
-//! the second, because each retention sweep makes the samples rise and fall.
+//! the second, because each retention sweep makes the samples rise and fall. Growth is also reported for each repair,
+//! because a percentage of a large baseline can hide a steady leak.
 
 use std::{
     fs,
@@ -68,9 +69,16 @@ impl Soak<'_> {
         print_measurement(&format!("{name}_failures"), f64::from(load.failures.get()));
         let last = samples.last().context("no sample was taken")?;
         print_measurement(&format!("{name}_repairs"), last.repairs);
+        let (repairs_earlier, repairs_later) = self.medians(&samples, |sample| sample.repairs)?;
+        ensure!(repairs_later > repairs_earlier, "{name}: repairs stopped during the run");
         for (index, resource) in RESOURCES.iter().enumerate() {
-            let earlier = self.median_in_third(&samples, index, 1)?;
-            let later = self.median_in_third(&samples, index, 2)?;
+            let (earlier, later) = self.medians(&samples, |sample| sample.resources[index])?;
+            let increase = later - earlier;
+            print_measurement(&format!("{name}_{resource}_increase"), increase);
+            if matches!(*resource, "memory" | "store") {
+                let bytes = increase * BYTES_PER_MB / (repairs_later - repairs_earlier);
+                print_measurement(&format!("{name}_{resource}_per_repair"), bytes);
+            }
             print_measurement(&format!("{name}_{resource}_earlier"), earlier);
             print_measurement(&format!("{name}_{resource}_later"), later);
             print_measurement(&format!("{name}_{resource}_growth"), (later / earlier - 1.0) * 1e2);
@@ -131,14 +139,17 @@ impl Soak<'_> {
         Ok(samples)
     }
 
-    /// The median of the resource at `index` in one third of the run, counted from 0.
-    fn median_in_third(&self, samples: &[Sample], index: usize, third: u32) -> Result<f64> {
-        let period = self.duration * third / 3..self.duration * (third + 1) / 3;
-        let within = samples.iter().filter(|sample| period.contains(&sample.elapsed));
-        let mut values: Vec<f64> = within.map(|sample| sample.resources[index]).collect();
-        ensure!(!values.is_empty(), "a third of the run has no samples");
-        values.sort_by(f64::total_cmp);
-        Ok(values[values.len() / 2])
+    /// The medians of a quantity in the second and the last third of the run.
+    fn medians(&self, samples: &[Sample], quantity: impl Fn(&Sample) -> f64) -> Result<(f64, f64)> {
+        let median = |third: u32| -> Result<f64> {
+            let period = self.duration * third / 3..self.duration * (third + 1) / 3;
+            let within = samples.iter().filter(|sample| period.contains(&sample.elapsed));
+            let mut values: Vec<f64> = within.map(&quantity).collect();
+            ensure!(!values.is_empty(), "a third of the run has no samples");
+            values.sort_by(f64::total_cmp);
+            Ok(values[values.len() / 2])
+        };
+        Ok((median(1)?, median(2)?))
     }
 }
 
