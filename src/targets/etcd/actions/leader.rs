@@ -1,6 +1,7 @@
 //! `etcd.move_leader`, which transfers leadership away from a member before it is disrupted.
 //!
-//! An election would have the same result a second later, but a transfer loses no in-flight write.
+//! An election would stall writes for about a second. A transfer drops only those that arrive during it, which usually
+//! takes a few milliseconds.
 
 use super::in_sync::{ensure_voters_in_sync, wait_for_arg};
 use crate::{
