@@ -24,8 +24,8 @@ use quorate_domain::{
 
 /// Bytes per read: a cancelled copy stops within one of these.
 const CHUNK_BYTES: usize = 1 << 20;
-/// A chunk of zeros, for detecting the preallocated space in a WAL.
-static ZEROS: [u8; CHUNK_BYTES] = [0; CHUNK_BYTES];
+/// A page of zeros, for detecting the preallocated space in a WAL.
+static ZEROS: [u8; 4096] = [0; 4096];
 /// The most bytes written between syncs. A sync cannot be interrupted, so this bounds how long a cancellation waits.
 const UNSYNCED_BYTES_MAX: u64 = 32 << 20;
 
@@ -114,7 +114,7 @@ fn copy_file(from: &Path, to: &Path, stop: &AtomicBool) -> Result<(), Failure> {
     let mut sink = |chunk: &[u8]| {
         length += chunk.len() as u64;
         // A WAL is mostly preallocated zeros, 64 MiB at a time, so leave holes instead of writing them.
-        let written = if *chunk == ZEROS[..chunk.len()] {
+        let written = if chunk.chunks(ZEROS.len()).all(|page| ZEROS.starts_with(page)) {
             target.seek(SeekFrom::Start(length)).map(drop)
         } else {
             target.write_all(chunk)
