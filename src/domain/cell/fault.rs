@@ -39,6 +39,12 @@ pub trait FaultDomain: Debug + Sync {
         None
     }
 
+    /// When the subject last got worse, because another of its parts failed. `None` if it has no parts.
+    #[doc(hidden)]
+    fn latest_failure(&self, _: &Cell) -> Option<Time> {
+        None
+    }
+
     /// The candidate subjects for a response that opens incidents without an alert. The default is the whole cluster.
     fn ill(&self, cell: &Cell, response: &Response) -> Vec<Subject> {
         vec![cell.build_subject(response.name.as_str(), Vec::new())]
@@ -152,6 +158,10 @@ impl FaultDomain for EtcdFaultDomain {
         let is_of_node = subject.labels.iter().any(|(name, _)| name == "node");
         let is_whole = || cell.non_voting_members().is_empty() || cell.was_rebuilt() || is_of_node;
         cell.last_observation()?.judgement.is_fully_healthy(is_whole)
+    }
+
+    fn latest_failure(&self, cell: &Cell) -> Option<Time> {
+        cell.sight.voter_stopped_at
     }
 
     fn has_readings(&self, _: &Cell, _: &Subject) -> bool {

@@ -170,6 +170,8 @@ pub struct ProbeState {
     told_old: BTreeSet<MemberName>,
     /// The voters that do not follow the leader.
     away: BTreeMap<MemberName, VoterAbsence>,
+    /// When a probe last found a voter stopped that the previous probe had not found stopped.
+    voter_stopped_at: Option<Time>,
     /// The warnings from the last full probe.
     pub warnings: Box<[Warning]>,
     /// A hash of each member's probe configuration. After a change, a report that the member is down or has no data may
@@ -253,6 +255,7 @@ impl Cell {
             foreign: BTreeMap::new(),
             told_old: BTreeSet::new(),
             away: BTreeMap::new(),
+            voter_stopped_at: None,
             warnings: Box::default(),
             ways: Arc::default(),
             earned: None,

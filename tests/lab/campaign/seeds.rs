@@ -26,7 +26,11 @@ seed_tests! {
 }
 
 // Seeds that once failed. Name each after the fault that it found.
-seed_tests! {}
+seed_tests! {
+    last_member_dies_during_start: 8,
+    survivor_dies_during_start: 32,
+    hidden_member_dies_during_start: 60,
+}
 
 /// Runs the seed in `QUORATE_CAMPAIGN_SEED`, which `tests/campaign` sets. By default, the test run's seed selects one.
 #[test]

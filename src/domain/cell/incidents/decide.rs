@@ -181,8 +181,8 @@ impl IncidentHandler<'_> {
     }
 
     /// Whether to restart the ladder from its first rung. It restarts if guards block the next rung's playbook, and an
-    /// earlier rung has become eligible again after being ineligible. It does not restart if only one attempt is left,
-    /// which is reserved for the later rungs.
+    /// earlier rung may work now: it has become eligible again, or another member has failed since the last run began.
+    /// It does not restart if only one attempt is left, which is reserved for the later rungs.
     fn should_restart_ladder(
         &self,
         id: IncidentId,
@@ -194,9 +194,17 @@ impl IncidentHandler<'_> {
         let tried = self.draft.cell.state.ledgers.get(&incident.subject);
         let tried = tried.map_or(0, |ledger| ledger.attempts_within(limit.per, self.draft.now));
         decision.reason.is_some_and(Reason::is_playbook_specific)
-            && !self.draft.cell.streaks_of(id).is_tried
+            && (!self.draft.cell.streaks_of(id).is_tried || self.has_worsened(incident, response))
             && tried + 1 < limit.max as usize
             && self.earlier_rung_applies(incident, response)
+    }
+
+    /// Whether another part of the subject has failed since the incident's last run began.
+    fn has_worsened(&self, incident: &Incident, response: &Response) -> bool {
+        let cell = &self.draft.cell;
+        let run = incident.runs.last().and_then(|(run, ..)| cell.state.runs.get(run));
+        let failure = domain_of(response.about).latest_failure(cell);
+        run.zip(failure).is_some_and(|(run, failure)| failure > run.started_at)
     }
 
     /// Whether a rung before the next one applies.

@@ -70,6 +70,20 @@ impl ProbeState {
         }
     }
 
+    /// Notes the time if `look` finds another voter stopped: down, on a host that answers.
+    fn note_stopped_voters(&mut self, look: &Observation, now: Time) {
+        let is_stopped = |look: &Observation, name: &MemberName| {
+            look.judgement.members.get(name).is_some_and(|member| {
+                let host = look.evidence.hosts.get(&member.host);
+                member.alive == Some(false) && host.is_some_and(|host| host.reachable)
+            })
+        };
+        let was_stopped = |name| self.look.as_ref().is_some_and(|before| is_stopped(before, name));
+        if look.judgement.voters.iter().any(|name| is_stopped(look, name) && !was_stopped(name)) {
+            self.voter_stopped_at = Some(now);
+        }
+    }
+
     /// The voters that have not followed the leader for at least `span`.
     pub(in crate::cell) fn voters_absent_for(
         &self,
@@ -238,6 +252,7 @@ impl Observer<'_> {
         self.report_foreign_members(&look.evidence);
         self.draft.command_handler().end_contradicted_attestations(&look);
         self.draft.cell.sight.update_voter_absences(&look, now);
+        self.draft.cell.sight.note_stopped_voters(&look, now);
         // Store a clone to save memory: cloned strings have no spare capacity.
         self.draft.cell.sight.look = Some(Arc::new(look.clone()));
         if is_unsure {

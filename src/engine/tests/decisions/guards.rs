@@ -68,6 +68,28 @@ async fn start_is_retried_when_hosts_return() {
     assert_eq!(bed.runs().await[1].plan.playbook.as_str(), "etcd-start-members");
 }
 
+/// The failed run did not know about the member that stopped later, so starting the members may work now.
+#[tokio::test(start_paused = true)]
+async fn start_is_retried_when_another_member_stops() {
+    let target =
+        three_member_cluster().fail_from_nth_call("host.service.start", 1, ErrorKind::Tool);
+    let bed = EngineHarness::start(target, Mode::Auto, 3).await;
+    bed.advance_secs(30).await;
+    bed.target.set_member_state("m2", SimulatedMemberState::Stopped);
+    bed.target.set_member_state("m3", SimulatedMemberState::Stopped);
+    bed.send_alert(QUORUM_ALERT, &[], true).await;
+    bed.wait_for_decision_reason(300, "permanence").await;
+    bed.target.clear_action_faults("host.service.start");
+    bed.advance_secs(300).await;
+    assert_eq!(bed.runs().await.len(), 1, "nothing has changed");
+    bed.target.set_member_state("m1", SimulatedMemberState::Stopped);
+    let is_repaired = async |bed: &EngineHarness| {
+        let runs = bed.runs().await;
+        runs.len() == 2 && runs[1].state() == "succeeded"
+    };
+    bed.wait_until(900, "the second run succeeds", is_repaired).await;
+}
+
 async fn wait_for_run_outcome(bed: &EngineHarness) -> Option<Outcome> {
     let run = bed.wait_until_finished_or_parked(900).await;
     run.finished.map(|(outcome, ..)| outcome)
