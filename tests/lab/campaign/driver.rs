@@ -45,6 +45,8 @@ const READ_ATTEMPTS: u32 = 3;
 /// The read-only playbook, which is not a repair.
 const DIAGNOSIS_PLAYBOOK: &str = "etcd-leaderless";
 
+const REBUILD_PLAYBOOK: &str = "etcd-rebuild-hosts";
+
 #[derive(Debug)]
 pub(super) struct Driver<'a> {
     etcd: &'a LabEtcd,
@@ -82,19 +84,47 @@ impl<'a> Driver<'a> {
     /// Returns the history, and the name of the outcome.
     pub(super) fn run(mut self, plan: &Plan) -> (History, &'static str) {
         eventually(GENEROUS_TIMEOUT, "every member accepts writes", || self.are_all_serving());
+        let missed = self.perform_steps(&plan.steps);
+        self.hold_and_lift_faults(plan.hold);
+        let should_repeat = |it: &Self| !missed.is_empty() && it.is_rebuild_past_return();
+        let is_interrupted = self.await_recovery(plan.size, should_repeat);
+        if is_interrupted {
+            self.repeat_faults(&missed);
+            self.hold_and_lift_faults(plan.hold);
+            self.await_recovery(plan.size, |_| false);
+        }
+        let history = self.read_history(plan.size);
+        let outcome = self.outcome(&history);
+        (history, outcome)
+    }
+
+    /// Performs every step in order, and returns the faults that were not triggered.
+    ///
+    /// Such a fault is not postponed, because the steps after it, and the seeds that once failed, depend on its effect.
+    fn perform_steps<'p>(&mut self, steps: &'p [Step]) -> Vec<&'p Step> {
         let window_end = Instant::now() + TRIGGER_WINDOW;
-        for step in &plan.steps {
+        let mut missed = Vec::new();
+        for step in steps {
             let is_triggered = self.poll_until(window_end, |it| it.is_triggered(step.trigger));
             self.poll_for(step.delay);
             log_event(format!("{step}{}", if is_triggered { "" } else { " (not triggered)" }));
             self.perform(step);
+            if !is_triggered && !matches!(step.action, Action::Return | Action::Heal) {
+                missed.push(step);
+            }
         }
-        self.poll_for(plan.hold);
-        self.lift_faults();
-        self.await_recovery(plan.size);
-        let history = self.read_history(plan.size);
-        let outcome = self.outcome(&history);
-        (history, outcome)
+        missed
+    }
+
+    /// Injects the faults again, now that a rebuild is past its point of no return.
+    fn repeat_faults(&mut self, steps: &[&Step]) {
+        self.are_faults_lifted = false;
+        for step in steps {
+            self.poll_for(step.delay);
+            let note = if self.is_rebuild_past_return() { "" } else { ", not triggered" };
+            log_event(format!("{step} (repeated{note})"));
+            self.perform(step);
+        }
     }
 
     fn perform(&mut self, step: &Step) {
@@ -118,8 +148,9 @@ impl<'a> Driver<'a> {
         }
     }
 
-    /// Ends partitions, freezes and power cuts. Killed and wiped members are left to quorate.
-    fn lift_faults(&mut self) {
+    /// After `hold`, ends partitions, freezes and power cuts. Killed and wiped members are left to quorate.
+    fn hold_and_lift_faults(&mut self, hold: Duration) {
+        self.poll_for(hold);
         log_event("lifting all faults");
         self.faults.heal_partitions();
         for host in self.faults.all_hosts() {
@@ -129,7 +160,9 @@ impl<'a> Driver<'a> {
     }
 
     /// Waits until the cluster is healthy or, without a survivor, until a page is open. The checker judges a timeout.
-    fn await_recovery(&mut self, size: u8) {
+    ///
+    /// Returns true if `should_interrupt` ended the wait instead.
+    fn await_recovery(&mut self, size: u8, should_interrupt: impl Fn(&Self) -> bool) -> bool {
         let has_survivor = self.events(size).has_survivor();
         let mut unsettled_at = Instant::now();
         let is_settled = self.poll_until(Instant::now() + RECOVERY_TIMEOUT, |it| {
@@ -138,9 +171,13 @@ impl<'a> Driver<'a> {
             if !is_final {
                 unsettled_at = Instant::now();
             }
-            unsettled_at.elapsed() >= SETTLE_TIME
+            should_interrupt(it) || unsettled_at.elapsed() >= SETTLE_TIME
         });
+        if should_interrupt(self) {
+            return true;
+        }
         log_event(if is_settled { "settled" } else { "the recovery timed out" });
+        false
     }
 
     /// The history without the final state of etcd and of quorate's store.
@@ -204,6 +241,11 @@ impl<'a> Driver<'a> {
             Trigger::DuringRepair => running.next().is_some(),
             Trigger::PastReturn => running.any(|run| run["past_return"].is_string()),
         }
+    }
+
+    fn is_rebuild_past_return(&self) -> bool {
+        let mut rebuilds = self.runs.iter().filter(|run| run["playbook"] == REBUILD_PLAYBOOK);
+        rebuilds.any(|run| run["state"] == "running" && run["past_return"].is_string())
     }
 
     fn are_all_serving(&self) -> bool {
