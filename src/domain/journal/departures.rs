@@ -52,11 +52,17 @@ impl Run {
             .any(|id| !self.has_removed_member(id))
     }
 
-    /// Whether the run started to remove the member with this ID, in a step or in a cleanup entry.
     pub(crate) fn has_removed_member(&self, id: EtcdId) -> bool {
+        self.removed_members().any(|removed| removed == id)
+    }
+
+    /// The IDs of the members that the run started to remove, in a step or in a cleanup entry.
+    pub(crate) fn removed_members(&self) -> impl Iterator<Item = EtcdId> {
         let steps = self.started_actions().filter(|(_, call, _)| call.traits.is_final);
         let entries = self.entries.values().filter(|row| row.started);
-        steps.map(|(.., row)| row).chain(entries).any(|row| parse_id_field(&row.args) == Some(id))
+        let rows = steps.map(|(.., row)| row).chain(entries);
+        let earlier = self.removed_before_resume.iter().copied();
+        rows.filter_map(|row| parse_id_field(&row.args)).chain(earlier)
     }
 
     /// The inventory members that the run removed, dropped in a rebuild, or tried to add.

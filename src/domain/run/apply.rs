@@ -290,6 +290,7 @@ impl Run {
         self.parked = None;
         self.unverified = None;
         self.waited = at.since(self.started_at);
+        self.removed_before_resume = self.removed_members().collect();
         for path in retry {
             resume::reset_for_retry(self, path);
         }

@@ -1,6 +1,10 @@
 //! The state of a run, built from its records. [`super::apply::apply`] is the only function that changes it.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
@@ -227,6 +231,8 @@ pub struct Run {
     pub(super) requested_at: Vec<Time>,
     /// The total time for which earlier approval requests were open. Zero in a summary.
     pub(super) approval_waited: Duration,
+    /// The etcd members that the run had started to remove before its last resume, which resets the retried steps.
+    pub(crate) removed_before_resume: BTreeSet<EtcdId>,
     pub(super) next_order: usize,
 }
 
@@ -273,6 +279,7 @@ impl Run {
             finished: None,
             asked_at: None,
             requested_at: Vec::new(),
+            removed_before_resume: BTreeSet::new(),
             approval_waited: Duration::ZERO,
             next_order: 0,
         }

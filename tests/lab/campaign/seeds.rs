@@ -30,6 +30,7 @@ seed_tests! {
     last_member_dies_during_start: 8,
     survivor_dies_during_start: 32,
     hidden_member_dies_during_start: 60,
+    members_return_after_resumed_rebuild: 77,
 }
 
 /// Runs the seed in `QUORATE_CAMPAIGN_SEED`, which `tests/campaign` sets. By default, the test run's seed selects one.
