@@ -58,6 +58,9 @@ fn fresh_install_passes_doctor() {
         let shell = machines.shell();
         build_and_install_package(shell, 1, &["--program", QUORATE_BINARY]);
         build_and_install_package(shell, 2, &["--agent", "--program", AGENT_BINARY]);
+        let linked =
+            "LICENSE docs/ui.png deploy/examples/sudoers deploy/hooks/k3s-service rules/playbooks";
+        shell.run(1, &format!("cd /usr/share/doc/quorate && ls -Ld {linked}"));
         assert!(shell.try_run(2, "quorate serve --help").is_err(), "a host has no server");
         shell.run(
             2,
