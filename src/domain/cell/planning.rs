@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{
     Cell,
-    suitability::{is_for_kubernetes, why_unsuitable},
+    suitability::{lacks_kubernetes_for, why_unsuitable},
 };
 use crate::{
     rules::{
@@ -38,8 +38,7 @@ impl Cell {
     #[doc(hidden)]
     pub fn is_suitable(&self, playbook: &Playbook) -> bool {
         let cluster = self.inventory();
-        let has_kubernetes = cluster.kubernetes.is_some() || cluster.etcd.stateful_set().is_some();
-        (has_kubernetes || !is_for_kubernetes(playbook))
+        !lacks_kubernetes_for(playbook, cluster)
             && why_unsuitable(playbook, cluster, &self.setup.catalogue).is_none()
     }
 

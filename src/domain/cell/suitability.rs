@@ -53,8 +53,15 @@ fn why_layout_is_unsuitable(playbook: &Playbook, cluster: &Cluster) -> Option<St
     (!opens_volumes && calls_without_layout_check(&playbook.steps, is_for_hosts)).then_some(why)
 }
 
+/// Whether the playbook is for Kubernetes, and the cluster is plain etcd.
+pub(super) fn lacks_kubernetes_for(playbook: &Playbook, cluster: &Cluster) -> bool {
+    cluster.kubernetes.is_none()
+        && cluster.etcd.stateful_set().is_none()
+        && is_for_kubernetes(playbook)
+}
+
 /// Whether the playbook is for k3s, takes a node, or always acts on Kubernetes.
-pub(super) fn is_for_kubernetes(playbook: &Playbook) -> bool {
+fn is_for_kubernetes(playbook: &Playbook) -> bool {
     playbook.name.as_str().starts_with("k3s-")
         || playbook.params.iter().any(|param| param.required && matches!(param.ty, ParamType::Node))
         || always_uses_kubernetes(&playbook.steps)
@@ -128,8 +135,8 @@ pub fn second_source_warning(cluster: &Cluster) -> Option<&'static str> {
 }
 
 /// Lists the playbooks of the etcd responses that can work on the cluster, and those that host access would add.
-/// Playbooks that repair by switching power are left out unless it is configured. A playbook that only takes a backup
-/// is listed if it needs no parameters and works on every platform. `None` for a cluster without etcd.
+/// Playbooks that need power control or Kubernetes are left out unless that is configured. A playbook that only takes a
+/// backup is listed if it needs no parameters and works on every platform. `None` for a cluster without etcd.
 pub fn describe_etcd_repairs(
     cluster: &Cluster,
     rules: &Rules,
@@ -156,7 +163,8 @@ pub fn describe_etcd_repairs(
         } else {
             rungs.contains(&playbook.name)
         };
-        if !is_listed || (is_about_power && !cluster.has_power()) {
+        let lacks_power = is_about_power && !cluster.has_power();
+        if !is_listed || lacks_power || lacks_kubernetes_for(playbook, cluster) {
             continue;
         }
         if why_unsuitable(playbook, cluster, catalogue).is_none() {

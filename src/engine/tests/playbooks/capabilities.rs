@@ -88,7 +88,7 @@ fn repairs_are_listed_by_platform() {
     let mut cluster = sample::cluster(["m1", "m2", "m3"]);
     let on_hosts = describe_etcd_repairs(&cluster, &loaded, &catalogue()).unwrap();
     assert!(on_hosts.contains("etcd-rebuild-hosts"), "{on_hosts}");
-    for absent in ["etcd-rebuild-statefulset", "etcd-power-on", "would add"] {
+    for absent in ["etcd-rebuild-statefulset", "etcd-power-on", "node-join-revert", "would add"] {
         assert!(!on_hosts.contains(absent), "{on_hosts}");
     }
 
