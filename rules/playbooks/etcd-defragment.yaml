@@ -12,16 +12,7 @@ spec:
   timeout: 2h
   steps:
     # Request approval, showing what there is to gain.
-    - name: sizes
-      foreach:
-        in: 'etcd.following.filter(m, has(etcd.members[m].used_bytes))'
-        as: m
-        do:
-          - name: size
-            record:
-              note: >-
-                The database of ${m} takes ${format_bytes(etcd.members[m].size_bytes)}, of which
-                ${format_bytes(etcd.members[m].used_bytes)} are in use.
+    - use: report-sizes
     - name: ask
       approve: {show: [evidence, commands]}
 
