@@ -1,4 +1,5 @@
 title: Check the voters
+after: [report-sizes]
 before: [defragment-members]
 needs_approval: true
 steps:
