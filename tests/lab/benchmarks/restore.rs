@@ -49,7 +49,9 @@ fn await_first_write(etcd: &LabEtcd) {
 
 /// Reports each step that began before `until`: its start in milliseconds after `from`, its duration and its path.
 fn report_steps(run: &Value, from: Timestamp, until: Timestamp) {
-    for step in run["steps"].as_array().unwrap().iter().filter(|step| step["state"] == "done") {
+    // Loops and calls have no times of their own.
+    let is_timed = |step: &&Value| step["state"] == "done" && step["started_at"].is_string();
+    for step in run["steps"].as_array().unwrap().iter().filter(is_timed) {
         let began = parse_timestamp(&step["started_at"]);
         if began < until {
             let offset = began.duration_since(from).as_millis();
