@@ -231,7 +231,8 @@ pub struct Run {
     pub(super) requested_at: Vec<Time>,
     /// The total time for which earlier approval requests were open. Zero in a summary.
     pub(super) approval_waited: Duration,
-    /// The etcd members that the run had started to remove before its last resume, which resets the retried steps.
+    /// The etcd members that the run had started to remove before its last resume. Resuming clears the retried steps
+    /// from `steps` and `entries`, so these removals would otherwise be forgotten.
     pub(crate) removed_before_resume: BTreeSet<EtcdId>,
     pub(super) next_order: usize,
 }
