@@ -54,6 +54,8 @@ pub(super) struct SimNode {
     pub(super) taints: BTreeMap<(String, String), String>,
     /// Whether the node's pods were evicted.
     pub(super) is_drained: bool,
+    /// Whether the out-of-service taint has removed the node's pods.
+    pub(super) is_cleared: bool,
     /// The status of each condition other than `Ready`.
     pub(super) conditions: BTreeMap<String, bool>,
 }
@@ -70,6 +72,7 @@ impl SimNode {
             paused_by: None,
             taints: BTreeMap::new(),
             is_drained: false,
+            is_cleared: false,
             conditions: BTreeMap::new(),
         }
     }

@@ -142,9 +142,7 @@ pub(super) const ACTION_MODELS: &[ActionModel] = &[
     ),
     rerunnable_action("http.request", replies::send_request),
     rerunnable_action("kubernetes.apply", nodes::apply_manifest),
-    rerunnable_action("kubernetes.await_pods_gone", |world, call| {
-        nodes::await_pods_gone(world, call)
-    }),
+    rerunnable_action("kubernetes.await_pods_gone", nodes::await_pods_gone),
     rerunnable_action("kubernetes.check_drain", nodes::check_drain),
     rerunnable_action("kubernetes.check_healers", nodes::check_remediation_controllers),
     rerunnable_action("kubernetes.cordon", nodes::cordon),

@@ -47,11 +47,10 @@ pub(super) fn cordon(world: &mut SimClusterModel, call: &Call) -> Result<CallSuc
 }
 
 pub(super) fn uncordon(world: &mut SimClusterModel, call: &Call) -> Result<CallSuccess, Failure> {
-    let run = call.run.to_string();
-    Ok(done_with_fields(
-        [],
-        call_node_mut(world, call)?.cordoned_by.take_if(|by| *by == run).is_some(),
-    ))
+    let (node, run) = (call_node_mut(world, call)?, call.run.to_string());
+    let is_ours = node.cordoned_by.take_if(|by| *by == run).is_some();
+    node.is_cleared &= !is_ours;
+    Ok(done_with_fields([], is_ours))
 }
 
 fn taint_key_and_effect(call: &Call) -> (String, String) {
@@ -67,13 +66,15 @@ pub(super) fn taint(world: &mut SimClusterModel, call: &Call) -> Result<CallSucc
     Ok(done_with_fields([uid_field(call)], is_ours))
 }
 
-/// A node's pods go at once if it has the out-of-service taint, and otherwise never.
+/// A node's pods go at once if it has the out-of-service taint, and otherwise never. They return when it is uncordoned.
 pub(super) fn await_pods_gone(
-    world: &SimClusterModel,
+    world: &mut SimClusterModel,
     call: &Call,
 ) -> Result<CallSuccess, Failure> {
-    require_api_server(world)?;
-    if world.is_out_of_service(&call_node_name(call)) {
+    let is_out_of_service = world.is_out_of_service(&call_node_name(call));
+    let node = call_node_mut(world, call)?;
+    node.is_cleared |= is_out_of_service;
+    if node.is_cleared {
         return Ok(done_with_fields([], false));
     }
     Err(action_failure(ErrorKind::Timeout, "the node still has pods"))

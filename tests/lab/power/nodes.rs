@@ -14,11 +14,13 @@ use crate::{
         SlowLink, add_summary_note, eventually, eventually_some,
     },
     kubernetes::rbac::{approve, await_node_verdict},
-    steps::{CLUSTER, await_run, runs, step_output, step_state_at, step_states},
+    steps::{CLUSTER, await_run, cli_stdout, runs, step_output, step_state_at, step_states},
 };
 
 /// The timeout for a whole fencing run, including restarts of quorate.
 const FENCING_TIMEOUT: Duration = Duration::from_mins(8);
+
+const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
 /// The steps of `node-fence` that change something or wait.
 const MAIN_STEPS: [&str; 9] = [
@@ -165,6 +167,68 @@ fn fencing_survives_kill_at_every_step() {
                 "{step} is not in {interrupted:?}"
             );
         }
+    });
+}
+
+/// Makes the API server refuse quorate's removal of the out-of-service taint.
+#[track_caller]
+fn refuse_untaint(cluster: &WorkerCluster<'_>) {
+    let is_tainted = |node: &str| {
+        format!(
+            "has({node}.spec.taints) && {node}.spec.taints.exists(t, t.key == '{OUT_OF_SERVICE}')"
+        )
+    };
+    let is_allowed = format!(
+        "!request.userInfo.username.contains('quorate') || !({}) || {}",
+        is_tainted("oldObject"),
+        is_tainted("object")
+    );
+    let updates = json!({"apiGroups": [""], "apiVersions": ["v1"], "operations": ["UPDATE"], "resources": ["nodes"]});
+    let policy = json!({"matchConstraints": {"resourceRules": [updates]}, "validations": [{"expression": is_allowed}]});
+    let binding = json!({"policyName": "keep-taint", "validationActions": ["Deny"]});
+    for (resource, spec) in [("policies", policy), ("policybindings", binding)] {
+        cluster.kubernetes.create_object(
+            &format!("/apis/admissionregistration.k8s.io/v1/validatingadmission{resource}"),
+            &json!({"metadata": {"name": "keep-taint"}, "spec": spec}),
+        );
+    }
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn fencing_resumes_after_manual_untaint() {
+    with_workers("power::nodes::fencing_resumes_after_manual_untaint", |cluster| {
+        refuse_untaint(cluster);
+        let fencing =
+            FencingRun::await_request(cluster, cluster.quorate_setup("node-fence").start());
+        let (quorate, kubernetes) = (&fencing.quorate, &cluster.kubernetes);
+        let resume = || cli_stdout(quorate, &["resume", &fencing.id, "--reason", "fixed"]);
+        approve(quorate, &fencing.fetch());
+        let run = await_run(quorate, &["parked"]);
+        assert_eq!(step_state_at(&run, "in_service"), "failed", "{run:#}");
+
+        let node = kubernetes.get(&cluster.victim_path());
+        let mut taints = node["spec"]["taints"].as_array().unwrap().clone();
+        taints.retain(|taint| taint["key"] != OUT_OF_SERVICE);
+        kubernetes.patch(&cluster.victim_path(), &json!({"spec": {"taints": taints}}));
+
+        // Without the taint, nothing deletes a remaining pod, so the machine must stay off.
+        let pods = "/api/v1/namespaces/default/pods";
+        let spec = json!({
+            "nodeName": cluster.victim_name(),
+            "containers": [{"name": "main", "image": "unused"}],
+        });
+        kubernetes.create_object(pods, &json!({"metadata": {"name": "remaining"}, "spec": spec}));
+        resume();
+        let run = await_run(quorate, &["parked"]);
+        assert!(run.to_string().contains("does not have the taint"), "{run:#}");
+        assert!(!cluster.machines.power_switch(cluster.victim).is_on());
+
+        kubernetes.delete(&format!("{pods}/remaining?gracePeriodSeconds=0"));
+        resume();
+        await_run(quorate, &["succeeded"]);
+        cluster.await_victim_clean();
+        cluster.assert_writes_never_interleaved();
     });
 }
 

@@ -5,7 +5,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use serde::Deserialize;
-use serde_json::Value as Json;
+use serde_json::{Value as Json, json};
 use tokio::time::{sleep, timeout};
 
 use super::subject::{
@@ -61,7 +61,7 @@ impl AwaitPodsGone {
                 ChangeScope::Nothing,
                 OnResume::Rerun,
                 "Waits until the pods that do not tolerate a node's out-of-service taint are gone, and their volumes \
-                 are detached. Fails if the node does not have that taint.",
+                 are detached. Fails if any remain and the node does not have that taint.",
             )
             .with_args(vec![node_arg(), uid_arg()])
             .with_timeout(DEFAULT_TIMEOUT)
@@ -143,17 +143,34 @@ async fn read_remains(on: ActionContext<'_>) -> Result<Remains, Failure> {
         .iter()
         .filter(|taint| taint["key"] == OUT_OF_SERVICE_TAINT)
         .collect();
-    if taints.is_empty() {
+    if !taints.is_empty() {
+        return list_remains(on, &node, &taints).await;
+    }
+    // A resumed run repeats this step, possibly after the node was cleared and its taint removed.
+    let standard =
+        json!({"key": OUT_OF_SERVICE_TAINT, "value": "nodeshutdown", "effect": "NoExecute"});
+    let remains = list_remains(on, &node, &[&standard]).await?;
+    if matches!(remains, Remains::Pending(_)) {
         let message = format!(
             "{name} does not have the taint {OUT_OF_SERVICE_TAINT}, so its pods are not deleted. Check who removed it"
         );
         return Err(Failure::new(ErrorKind::Conflict, message));
     }
+    Ok(remains)
+}
+
+/// What the node holds that these taints would remove.
+async fn list_remains(
+    on: ActionContext<'_>,
+    node: &FetchedObject,
+    taints: &[&Json],
+) -> Result<Remains, Failure> {
+    let name = node.name();
     let path = format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{name}");
     let pods = node.server.list(&path).await?;
     let leaving: Vec<String> = pods
         .iter()
-        .filter(|pod| must_leave(pod, &taints))
+        .filter(|pod| must_leave(pod, taints))
         .map(|pod| display_object_name("Pod", pod))
         .collect();
     if !leaving.is_empty() {
