@@ -66,7 +66,8 @@ pub(super) fn taint(world: &mut SimClusterModel, call: &Call) -> Result<CallSucc
     Ok(done_with_fields([uid_field(call)], is_ours))
 }
 
-/// A node's pods go at once if it has the out-of-service taint, and otherwise never. They return when it is uncordoned.
+/// Succeeds if the node has the out-of-service taint, which removes its pods at once. They stay gone, even without the
+/// taint, until the run uncordons the node.
 pub(super) fn await_pods_gone(
     world: &mut SimClusterModel,
     call: &Call,

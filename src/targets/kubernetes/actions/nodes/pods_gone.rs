@@ -146,7 +146,8 @@ async fn read_remains(on: ActionContext<'_>) -> Result<Remains, Failure> {
     if !taints.is_empty() {
         return list_remains(on, &node, &taints).await;
     }
-    // A resumed run repeats this step, possibly after the node was cleared and its taint removed.
+    // A resumed run repeats this step, possibly after the pods have gone and the taint was removed.
+    // So check whether the taint, with its usual value and effect, would still remove anything.
     let standard =
         json!({"key": OUT_OF_SERVICE_TAINT, "value": "nodeshutdown", "effect": "NoExecute"});
     let remains = list_remains(on, &node, &[&standard]).await?;
@@ -159,7 +160,7 @@ async fn read_remains(on: ActionContext<'_>) -> Result<Remains, Failure> {
     Ok(remains)
 }
 
-/// What the node holds that these taints would remove.
+/// Lists the node's pods and volume attachments that these taints have yet to remove.
 async fn list_remains(
     on: ActionContext<'_>,
     node: &FetchedObject,
