@@ -103,6 +103,23 @@ spec:
 apiVersion: quorate/v1
 kind: Scenario
 metadata:
+  name: kubeadm-certificates-expiring-parks
+  description: A manifest that cannot be moved back parks the run. quorate tries again before it ends the run.
+spec:
+  response: kubeadm-certificates-expiring
+  cluster: {mode: auto, etcd: {layout: static_pods}, nodes: [n1, n2, n3], control_planes: [m1, m2, m3]}
+  timeline:
+    - {at: 0s, state: {certificates: {m1: expiring, m2: expiring, m3: expiring}}}
+    - {at: 0s, alert: {labels: {alertname: etcdCertificateRenewalDue}}}
+    - {at: 0s, fail: {action: host.static_pod.move_in, error: denied, times: 2}}
+    - {at: 2m, approve: true}
+  expect:
+    - {at: 2m25s, run: parked, state: {api.verdict: degraded}}
+    - {at: 5m, run: failed, state: {api.verdict: up, size(etcd.certificates.due): 2}}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
   name: kubeadm-certificates-expiring-cooldown
   description: Certificates that are due again soon after a renewal wait for the cooldown.
 spec:

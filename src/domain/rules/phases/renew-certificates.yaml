@@ -55,7 +55,9 @@ steps:
               timeout: 2m
               poll: 2s
               message: "${m} does not serve its renewed certificate. Check which files its manifest names."
+          # A failed item ends with its `finally`, so a manifest that cannot be moved back parks the run.
           - name: pods
+            on_error: continue
             foreach:
               in: 'steps.state.output.services'
               as: service
@@ -67,6 +69,12 @@ steps:
                   host.static_pod.move_in: {host: "${hosts.of_member(m)}", service: "${service}"}
                 - name: ready
                   host.service.await_ready: {host: "${hosts.of_member(m)}", service: "${service}"}
+          - name: restarted
+            expect:
+              that: 'size(steps.pods.failed) == 0'
+              message: >-
+                The renewal stopped at the host of ${m}.
+                ${steps.pods.failed.map(s, s + ": " + steps.pods.why[s]).join(" | ")}
 
     - name: own_certificate
       when: 'etcd.certificates.own_expired'
