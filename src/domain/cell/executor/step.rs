@@ -362,6 +362,10 @@ impl RunExecutor<'_> {
         at: &LocatedStep<'_>,
     ) -> MadeProgress {
         let place = CallSite::Step(at.path.clone());
+        // A retry that was prepared before the rollback began will never start, so no result would end the wait for it.
+        if self.is_call_prepared(&place) {
+            self.work.under_way.remove(&place);
+        }
         if let Some(under_way) = self.work.under_way.get(&place) {
             if matches!(under_way, InFlightCall::Acting)
                 && run.unwind.is_some()

@@ -169,7 +169,7 @@ impl RunExecutor<'_> {
         false
     }
 
-    fn is_call_prepared(&self, place: &CallSite) -> bool {
+    pub(super) fn is_call_prepared(&self, place: &CallSite) -> bool {
         matches!(self.work.under_way.get(place), Some(InFlightCall::Ready { .. }))
     }
 

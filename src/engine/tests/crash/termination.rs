@@ -107,6 +107,35 @@ async fn lose_quorum_with_steps(target: FakeTarget, steps: &str) -> EngineHarnes
     bed
 }
 
+/// Parallel items whose retries are all due at once. The items in `IDLE` only wait, and end at that moment too.
+const PARALLEL_RETRY_STEPS: &str = r#"
+    - name: all
+      foreach:
+        in: '["a", "b", "c", "d", "e", "f", "g", "h"]'
+        as: item
+        mode: {parallel: 8}
+        do:
+          - name: call
+            when: '!(item in IDLE)'
+            http.request: {method: POST, url: "http://api/${item}", changes: nothing}
+            retry: {attempts: 2, delay: 1s, on: [unavailable]}
+          - name: pause
+            wait: {until: 'true', for: 1s, timeout: 1m}
+"#;
+
+/// The executor yields after a fixed number of turns, so one item's last failure can arrive after another item's retry
+/// was prepared and before it starts. The number of idle items shifts that point.
+#[tokio::test(start_paused = true)]
+async fn prepared_retry_does_not_block_rollback() {
+    for idle in [r#"["a"]"#, r#"["a", "b"]"#] {
+        let target =
+            three_member_cluster().fail_from_nth_call("http.request", 1, ErrorKind::Unavailable);
+        let bed = lose_quorum_with_steps(target, &PARALLEL_RETRY_STEPS.replace("IDLE", idle)).await;
+        let run = bed.wait_until_finished_or_parked(600).await;
+        assert_eq!(run.finished.map(|end| end.0), Some(Outcome::Undone), "{idle}");
+    }
+}
+
 /// A playbook that leaves the member's arguments set if its `finally` step fails.
 const SET_AND_RESET_ARGS_STEPS: &str = r#"
     - name: ask
