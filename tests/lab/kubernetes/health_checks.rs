@@ -282,7 +282,7 @@ impl<'k> HealthCheckFixture<'k> {
     /// Checks that a repair is refused, even with `despite`, while medik8s remediates the node. If medik8s remediates
     /// only other nodes, quorate takes this node's medik8s lease instead of pausing the whole `NodeHealthCheck`.
     fn check_active_remediation_refused(&self) {
-        let Self { kubernetes, ours, of_nodes, .. } = self;
+        let Self { kubernetes, above, ours, of_nodes, .. } = self;
         kubernetes
             .create_object("/api/v1/namespaces", &json!({"metadata": {"name": "medik8s-leases"}}));
         let repairs = |node: &str| json!({"name": node, "remediations": [{"started": "2026-01-02T03:04:05Z"}]});
@@ -307,7 +307,7 @@ impl<'k> HealthCheckFixture<'k> {
         assert_eq!([&paused[0], &paused[3]], ["medik8s", "NodeHealthCheck workers"]);
         assert_eq!(pause_requests(kubernetes, of_nodes), Value::Null);
         assert_refused(
-            &ActionTestDriver::for_cluster(kubernetes),
+            &ActionTestDriver::with_management_cluster(kubernetes, Some(above)),
             PAUSE_ACTION,
             &despite,
             "holds the Lease node-n4",

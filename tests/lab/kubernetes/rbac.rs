@@ -430,7 +430,9 @@ fn drain_yields_to_quorum_repair() {
     await_healthy_at_revision(&quorate, 1);
     start_and_approve(&quorate, &["node-drain", "--set=node=n1"]);
     eventually(GENEROUS_TIMEOUT, "it drains", || {
-        kubernetes.requested_paths().iter().any(|path| path.contains("/eviction"))
+        // The check before the approval also requests evictions, as a dry run.
+        let is_eviction = |path: &String| path.contains("/eviction") && !path.contains("dryRun");
+        kubernetes.requested_paths().iter().any(is_eviction)
     });
     kubernetes.patch("/api/v1/nodes/n1", &json!({"spec": {"unschedulable": null}}));
     let run = await_run(&quorate, &["failed"]);
