@@ -89,7 +89,7 @@ pub(super) fn check_data_accounted_for(facts: &SafetyCheckInput<'_>) -> SafetyCh
     facts.prefetch(members.iter().map(|member| SafetyRead::Service((*member).to_owned())))?;
     for member in members {
         match facts.try_read(SafetyRead::Service(member.to_owned()))? {
-            // A member that hangs reports its WAL but not the state of its data, so nothing suggests that data is missing.
+            // The data directory of a member that hangs is not inspected, so its data is unknown, not missing.
             Ok(service) if service["data"].is_null() && service["repointed"].is_null() => {}
             Ok(service) => check_data_really_gone(facts, member, ServiceReading(service))?,
             Err(failure)

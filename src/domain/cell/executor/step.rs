@@ -362,7 +362,7 @@ impl RunExecutor<'_> {
         at: &LocatedStep<'_>,
     ) -> MadeProgress {
         let place = CallSite::Step(at.path.clone());
-        // A retry that was prepared before the rollback began will never start, so no result would end the wait for it.
+        // Drop a retry that was prepared but not started. A rollback never starts it, and would wait for it forever.
         if self.is_call_prepared(&place) {
             self.work.under_way.remove(&place);
         }

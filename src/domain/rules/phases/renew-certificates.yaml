@@ -55,7 +55,7 @@ steps:
               timeout: 2m
               poll: 2s
               message: "${m} does not serve its renewed certificate. Check which files its manifest names."
-          # A failed item ends with its `finally`, so a manifest that cannot be moved back parks the run.
+          # With `on_error: continue`, a failed `finally` parks the run. In a rollback, it would end the run instead.
           - name: pods
             on_error: continue
             foreach:
