@@ -28,7 +28,8 @@ const SLOW_PROBE_GRACE: &str = "{for: 4s, samples: 3, max_gap: 4s}";
 #[track_caller]
 pub(crate) fn assert_loss_records_accurate(etcd: &LabEtcd, quorate: &LabQuorate) {
     let losses = quorate.get("losses").json()["items"].clone();
-    for loss in losses.as_array().into_iter().flatten().filter(|loss| !is_old_majority_loss(loss)) {
+    let has_bounds = |loss: &&Value| !is_old_majority_loss(loss) && !is_lost_history_loss(loss);
+    for loss in losses.as_array().into_iter().flatten().filter(has_bounds) {
         let run = quorate.get(&format!("runs/{}", loss["run"].as_str().unwrap())).json();
         let is_forced = !step_output(&run, "rebuild.choose").is_null();
         let choose = if is_forced { "rebuild.choose" } else { "choose" };
@@ -44,6 +45,11 @@ pub(crate) fn assert_loss_records_accurate(etcd: &LabEtcd, quorate: &LabQuorate)
 /// Whether a record is about writes that the replaced members accepted after a rebuild. It has no bounds to test.
 fn is_old_majority_loss(loss: &Value) -> bool {
     loss.to_string().contains("the replaced members formed a cluster again")
+}
+
+/// Whether a record is about an election among emptied members. It has no run, and no upper bound to test.
+fn is_lost_history_loss(loss: &Value) -> bool {
+    loss.to_string().contains("most voters lost their data and then elected a leader")
 }
 
 /// Waits for the `count`th loss record, and asserts that it has no upper bound and that the metrics show it.

@@ -238,7 +238,7 @@ impl Observer<'_> {
         sight.tools = looked.tools.clone().or(sight.tools.take());
         let read_before = sight.observed.as_ref().map(|row| row.voters.revision);
         if !self.draft.cell.inventory().etcd.members.is_empty() {
-            self.check_for_lost_writes(&look);
+            self.check_for_lost_writes(&look, &looked.evidence);
             self.update_last_known_state(&mut look);
             self.check_old_majority(&look);
         }

@@ -10,7 +10,7 @@ use crate::{
     base::id::{EtcdId, LossId, RunId},
     etcd::{
         probe::{
-            evidence::{DataState, LastKnownState, QuorumRead},
+            evidence::{DataState, EtcdEvidence, LastKnownState, QuorumRead},
             observation::Observation,
         },
         recovery::loss::{
@@ -85,11 +85,12 @@ impl Observer<'_> {
 
     /// Records a loss if the cluster has a leader that may lack writes of the last quorum read. Raft prevents that
     /// only while a majority keeps its data. Must run before the probe updates the stored observation.
-    pub(super) fn check_for_lost_writes(&mut self, look: &Observation) {
+    ///
+    /// The quorum read comes from `raw`, the probe's own evidence, because `look` omits a read that is not trusted.
+    pub(super) fn check_for_lost_writes(&mut self, look: &Observation, raw: &EtcdEvidence) {
         let cell = &self.draft.cell;
-        let (Some(row), Some(now)) = (cell.sight.observed.as_deref(), &look.evidence.voters) else {
-            return;
-        };
+        let read = look.evidence.voters.as_ref().or(raw.voters.as_ref());
+        let (Some(row), Some(now)) = (cell.sight.observed.as_deref(), read) else { return };
         // A rebuild with `--force-new-cluster` keeps the cluster ID but records its own loss, so do not record it
         // twice.
         let is_rebuilt = cell.state.control_plane_run().is_some_and(|run| run.built.is_some());

@@ -81,12 +81,14 @@ fn recommended_template_waits_for_rebuild() {
         eventually(GENEROUS_TIMEOUT, "they are not believed", || {
             cluster_view(&quorate)["reason"].to_string().contains("vote under their old IDs")
         });
-        crate::rebuild::losses::await_unbounded_loss(&quorate, 1);
+        let loss = crate::rebuild::losses::await_unbounded_loss(&quorate, 1);
         cli_stdout(
             &quorate,
             &["attest", CLUSTER, "etcd-1", "--gone", "--despite-data", "--reason", "it is kept"],
         );
         await_verdict(&quorate, "healthy");
+        // With an open loss, the rebuild would wait for approval.
+        cli_stdout(&quorate, &["ack", loss["id"].as_str().unwrap(), "--reason", "no client wrote"]);
         let nobody =
             told.split_whitespace().find(|word| word.starts_with("initial-cluster=")).unwrap();
         roll_out_edited_args(&pods, |word| {
@@ -100,6 +102,7 @@ fn recommended_template_waits_for_rebuild() {
         send_quorum_alert(&quorate);
         await_run(&quorate, &["succeeded"]);
         assert_rebuilt(&pods.etcd, &quorate, 100);
+        assert_eq!(quorate.get("losses").json()["items"].as_array().map(Vec::len), Some(2));
         assert_new_cluster(&pods.etcd, &ids);
         assert_statefulset_restored(&pods, &before);
     });
