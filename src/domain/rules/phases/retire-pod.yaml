@@ -50,7 +50,10 @@ steps:
         in: 'steps.listed.output.map(id, id)'
         as: id
         do:
+          # After a missed probe, `etcd.voters` is unknown, so the step waits for another probe instead of being skipped.
           - name: remove
-            when: 'has(etcd.members[params.member].started) && etcd.members[params.member].id == id'
+            when: >-
+              (params.member in etcd.voters || has(etcd.members[params.member].started))
+              && etcd.members[params.member].id == id
             etcd.member_remove: {id: "${id}"}
             retry: {attempts: 20, delay: 500ms, on: [unhealthy_cluster, unavailable, timeout]}

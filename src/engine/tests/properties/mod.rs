@@ -8,6 +8,7 @@ mod cases;
 mod commits;
 mod failures;
 mod kills;
+mod probes;
 mod several;
 mod simulation;
 
