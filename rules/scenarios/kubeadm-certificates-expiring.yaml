@@ -15,7 +15,7 @@ spec:
     - {at: 1m55s, run: awaiting_approval, playbook: kubeadm-renew-certificates, state: {size(etcd.certificates.due): 3}}
     - by: 5m
       run: succeeded
-      steps: [files, may_renew, ask, healthy, state, kubelet, renew, served, out, in, ready]
+      steps: [files, may_renew, ask, healthy, state, kubelet, renew, served, out, in, ready, restarted]
     - {at: 5m, state: {size(etcd.certificates.due): 0, api.verdict: up}}
 ---
 apiVersion: quorate/v1
@@ -116,6 +116,22 @@ spec:
   expect:
     - {at: 2m25s, run: parked, state: {api.verdict: degraded}}
     - {at: 5m, run: failed, state: {api.verdict: up, size(etcd.certificates.due): 2}}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: kubeadm-certificates-expiring-stops
+  description: A pod that does not become ready stops the renewal before the next host.
+spec:
+  response: kubeadm-certificates-expiring
+  cluster: {mode: auto, etcd: {layout: static_pods}, nodes: [n1, n2, n3], control_planes: [m1, m2, m3]}
+  timeline:
+    - {at: 0s, state: {certificates: {m1: expiring, m2: expiring, m3: expiring}}}
+    - {at: 0s, alert: {labels: {alertname: etcdCertificateRenewalDue}}}
+    - {at: 0s, fail: {action: host.service.await_ready, error: timeout, times: 1}}
+    - {at: 2m, approve: true}
+  expect:
+    - {at: 5m, run: failed, state: {size(etcd.certificates.due): 2}}
 ---
 apiVersion: quorate/v1
 kind: Scenario
