@@ -12,7 +12,7 @@ use crate::{
     platforms::stateful_sets::seed_and_start_quorate,
     steps::{
         CLUSTER, auto_mode_setup, await_incident_closed, await_run, await_verdict, cli_stdout,
-        cluster_view, member_pids, step_output, step_state_at, step_states,
+        cluster_view, member_pids, runs, step_output, step_state_at, step_states,
     },
 };
 
@@ -186,6 +186,10 @@ fn leadership_leaves_slow_disk() {
     let _disk = SlowDisk::attach(&etcd, &slow);
     BackgroundEtcdWriter::write_during(&etcd, |writer| {
         send_alert(&quorate, "etcdHighFsyncDurations");
+        // The diagnostic runs first if no follower's latency is known yet.
+        eventually(GENEROUS_TIMEOUT, "the move is proposed", || {
+            runs(&quorate).iter().any(|run| run["playbook"] == "etcd-move-leader")
+        });
         approve_request(&quorate, "etcd-move-leader");
         await_run(&quorate, &["succeeded"]);
         assert_ne!(etcd.wait_leader(), slow);
