@@ -37,6 +37,10 @@ fn send_alert(quorate: &LabQuorate, name: &str) {
 /// Waits for the playbook's approval request, approves it and returns the run as it was then.
 #[track_caller]
 fn approve_request(quorate: &LabQuorate, playbook: &str) -> Value {
+    // A diagnostic playbook may run first, and `await_run` would fail when that run ends.
+    eventually(GENEROUS_TIMEOUT, &format!("a run of {playbook} starts"), || {
+        runs(quorate).iter().any(|run| run["playbook"] == playbook)
+    });
     let run = await_run(quorate, &["awaiting_approval"]);
     assert_eq!(run["playbook"], playbook);
     cli_stdout(quorate, &["approve", run["id"].as_str().unwrap(), "--reason", "go ahead"]);
@@ -186,10 +190,6 @@ fn leadership_leaves_slow_disk() {
     let _disk = SlowDisk::attach(&etcd, &slow);
     BackgroundEtcdWriter::write_during(&etcd, |writer| {
         send_alert(&quorate, "etcdHighFsyncDurations");
-        // The diagnostic runs first if no follower's latency is known yet.
-        eventually(GENEROUS_TIMEOUT, "the move is proposed", || {
-            runs(&quorate).iter().any(|run| run["playbook"] == "etcd-move-leader")
-        });
         approve_request(&quorate, "etcd-move-leader");
         await_run(&quorate, &["succeeded"]);
         assert_ne!(etcd.wait_leader(), slow);
