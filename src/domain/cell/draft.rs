@@ -86,6 +86,13 @@ impl CellDraft {
     }
 
     pub(super) fn apply_input(&mut self, input: &Input) {
+        self.route_input(input);
+        if matches!(input, Input::Looked(_) | Input::LookFailed(_) | Input::NodesLooked(_)) {
+            self.cell.update_onsets(self.now);
+        }
+    }
+
+    fn route_input(&mut self, input: &Input) {
         match input {
             Input::Alerts { alerts, forgotten, arrived } => {
                 self.incident_handler().ingest_alerts(alerts, forgotten, *arrived);

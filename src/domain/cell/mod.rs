@@ -19,7 +19,8 @@
 //! | [`commands`] | `CommandHandler` | Executes operator commands |
 //! | `cleanup` | `RunCleaner` | Retention and follow-up checks |
 //!
-//! [`guards`] evaluates what can hold back a repair. [`fault`] abstracts over etcd, API servers, nodes and the network.
+//! `problems` lists what is wrong now. [`guards`] evaluates what can hold back a repair. [`fault`]
+//! abstracts over etcd, API servers, nodes and the network.
 
 #[doc(hidden)]
 pub mod admission;
@@ -38,6 +39,8 @@ mod instance;
 mod observe;
 mod own_alerts;
 mod planning;
+#[doc(hidden)]
+pub mod problems;
 mod reload;
 mod setup;
 mod simulation;
@@ -187,6 +190,8 @@ pub struct ProbeState {
     pub needless: u32,
     /// Since when every probe has shown that the cluster has no quorum.
     without_quorum: Option<Time>,
+    /// When each current problem was first seen.
+    onsets: problems::Onsets,
     /// Why the last probe returned no result, if so.
     pub failed: Option<String>,
     /// When the etcd probe in flight was requested.
@@ -262,6 +267,7 @@ impl Cell {
             eager: 0,
             needless: 0,
             without_quorum: None,
+            onsets: problems::Onsets::default(),
             failed: None,
             looking: None,
             seen_from: Time::default(),

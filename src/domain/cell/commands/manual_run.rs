@@ -23,7 +23,7 @@ use crate::{
 };
 
 /// The guards that an operator may override.
-const OVERRIDABLE_GUARDS: [Reason; 7] = [
+pub(in crate::cell) const OVERRIDABLE_GUARDS: [Reason; 7] = [
     Reason::Paused,
     Reason::Maintenance,
     Reason::Cooldown,

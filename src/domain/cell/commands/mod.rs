@@ -5,6 +5,8 @@ mod handlers;
 mod manual_run;
 pub mod types;
 
+pub(super) use self::manual_run::OVERRIDABLE_GUARDS;
+
 use super::CellDraft;
 
 /// Executes operator commands.

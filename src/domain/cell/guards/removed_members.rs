@@ -64,13 +64,7 @@ impl Cell {
 
     /// A warning for each member that only a manual run adds back, with the command that adds it.
     pub(in crate::cell) fn removal_warnings(&self, judgement: &Judgement) -> Vec<Warning> {
-        // A voter with no host in the inventory may be about to be replaced. An inventory member that etcd does not
-        // list may then be its replacement, and not a member that was removed.
-        let is_moving =
-            judgement.members.values().any(|one| one.voter && one.host.as_str().is_empty());
-        let removals = self.removals(judgement).filter(|one| one.by.is_some() || !is_moving);
-        let has_pods = self.inventory().etcd.stateful_set().is_some();
-        let playbook = if has_pods { "etcd-rejoin-pod" } else { "etcd-rejoin-member" };
+        let playbook = self.rejoin_playbook();
         let warn = |removal: RemovedMember<'_>| {
             let (member, cluster) = (removal.member, self.name());
             let text = format!(
@@ -80,7 +74,32 @@ impl Cell {
             );
             Warning { about: WarningKind::Removed, text }
         };
-        removals.map(warn).collect()
+        self.reported_removals(judgement).map(warn).collect()
+    }
+
+    /// Why only a manual run adds this member back, and the playbook that does so. `None` for any other member.
+    pub(in crate::cell) fn removal_cause_and_remedy(
+        &self,
+        member: &MemberName,
+    ) -> Option<(String, &'static str)> {
+        let mut removals = self.reported_removals(&self.last_observation()?.judgement);
+        Some((removals.find(|one| one.member == member)?.describe_cause(), self.rejoin_playbook()))
+    }
+
+    fn rejoin_playbook(&self) -> &'static str {
+        let has_pods = self.inventory().etcd.stateful_set().is_some();
+        if has_pods { "etcd-rejoin-pod" } else { "etcd-rejoin-member" }
+    }
+
+    /// A voter with no host in the inventory may be about to be replaced. An inventory member that etcd does not list
+    /// may then be its replacement, and not a member that was removed.
+    fn reported_removals<'a>(
+        &'a self,
+        judgement: &'a Judgement,
+    ) -> impl Iterator<Item = RemovedMember<'a>> {
+        let is_moving =
+            judgement.members.values().any(|one| one.voter && one.host.as_str().is_empty());
+        self.removals(judgement).filter(move |one| one.by.is_some() || !is_moving)
     }
 
     /// Holds back a response's playbook that would add a member which may have been removed on purpose.

@@ -1,0 +1,202 @@
+//! The commands that a next step can advise. The CLI prints one as a command line, and the UI as a button.
+
+use std::collections::BTreeMap;
+
+use crate::{
+    base::id::{ClusterName, LossId, MemberName, PlaybookName, RunId},
+    incident::reason::Reason,
+    rules::expr::Value,
+};
+
+const REASON_FLAG: &str = "--reason '…'";
+
+/// Something that an operator can do.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Command {
+    /// Start a playbook.
+    Run {
+        /// The cluster.
+        cluster: ClusterName,
+        /// The playbook.
+        playbook: PlaybookName,
+        /// The parameters that differ from their defaults.
+        params: BTreeMap<String, Value>,
+        /// The guards that would otherwise refuse it.
+        overrides: Vec<Reason>,
+    },
+    /// Approve a run's request, which has this short digest.
+    Approve(RunId, String),
+    /// Deny a run's request.
+    Deny(RunId),
+    /// Continue a parked run.
+    Resume(RunId),
+    /// End a parked run.
+    Abandon(RunId),
+    /// State that a member is permanently lost.
+    Attest {
+        /// The cluster.
+        cluster: ClusterName,
+        /// The member.
+        member: MemberName,
+        /// Whether its data may still exist.
+        despite_data: bool,
+    },
+    /// Acknowledge a data loss.
+    Acknowledge(LossId),
+    /// Pause a cluster's repairs.
+    Pause(ClusterName),
+    /// End a pause.
+    Unpause(ClusterName),
+    /// Close the circuit breaker.
+    ResetBreaker(ClusterName),
+    /// See why a run waits, and the commands that answer it.
+    ReviewRun(RunId),
+    /// See a loss record, and the command that acknowledges it.
+    ReviewLoss(LossId),
+    /// See a run's progress.
+    FollowRun(RunId),
+    /// See every step of a run.
+    InspectRun(RunId),
+    /// List a cluster's runs.
+    ListRuns(ClusterName),
+    /// See every probe of a cluster.
+    InspectCluster(ClusterName),
+    /// Check the prerequisites of repairs.
+    Doctor(ClusterName),
+    /// Lines for a shell, which run other programs than quorate.
+    Shell(Vec<String>),
+}
+
+impl Command {
+    /// The name used in JSON.
+    pub fn label(&self) -> &'static str {
+        match self {
+            Self::Run { .. } => "run",
+            Self::Approve(..) => "approve",
+            Self::Deny(_) => "deny",
+            Self::Resume(_) => "resume",
+            Self::Abandon(_) => "abandon",
+            Self::Attest { .. } => "attest",
+            Self::Acknowledge(_) => "acknowledge",
+            Self::Pause(_) => "pause",
+            Self::Unpause(_) => "unpause",
+            Self::ResetBreaker(_) => "reset_breaker",
+            Self::ReviewRun(_) | Self::ReviewLoss(_) => "review",
+            Self::FollowRun(_)
+            | Self::InspectRun(_)
+            | Self::ListRuns(_)
+            | Self::InspectCluster(_) => "inspect",
+            Self::Doctor(_) => "doctor",
+            Self::Shell(_) => "shell",
+        }
+    }
+
+    /// The text to paste into a shell. Only [`Command::Shell`] can have several lines.
+    pub fn line(&self) -> String {
+        match self {
+            Self::Run { cluster, playbook, params, overrides } => {
+                let settings = params
+                    .iter()
+                    .map(|(name, value)| format!("--set {}", quote(&setting(name, value))));
+                let overrides = overrides.iter().map(|reason| format!("--override {reason}"));
+                let options: Vec<_> =
+                    settings.chain(overrides).chain([REASON_FLAG.to_owned()]).collect();
+                format!("quorate run {playbook} --cluster {cluster} {}", options.join(" "))
+            }
+            Self::Approve(run, digest) => {
+                format!("quorate approve {} --digest {digest} {REASON_FLAG}", run.short())
+            }
+            Self::Deny(run) => format!("quorate deny {} {REASON_FLAG}", run.short()),
+            Self::Resume(run) => format!("quorate resume {} {REASON_FLAG}", run.short()),
+            Self::Abandon(run) => format!("quorate abandon {} {REASON_FLAG}", run.short()),
+            Self::Attest { cluster, member, despite_data } => {
+                let despite = if *despite_data { " --despite-data" } else { "" };
+                format!(
+                    "quorate attest {cluster} {} --gone{despite} {REASON_FLAG}",
+                    quote(member.as_str())
+                )
+            }
+            Self::Acknowledge(loss) => format!("quorate ack {} {REASON_FLAG}", loss.short()),
+            Self::Pause(cluster) => format!("quorate pause {cluster} {REASON_FLAG}"),
+            Self::Unpause(cluster) => format!("quorate unpause {cluster} {REASON_FLAG}"),
+            Self::ResetBreaker(cluster) => format!("quorate reset-breaker {cluster} {REASON_FLAG}"),
+            Self::ReviewRun(run) => format!("quorate why {}", run.short()),
+            Self::ReviewLoss(loss) => format!("quorate why {}", loss.short()),
+            Self::FollowRun(run) => format!("quorate runs {}", run.short()),
+            Self::InspectRun(run) => format!("quorate runs {} --full", run.short()),
+            Self::ListRuns(cluster) => format!("quorate runs --cluster {cluster}"),
+            Self::InspectCluster(cluster) => format!("quorate clusters {cluster}"),
+            Self::Doctor(cluster) => format!("quorate doctor {cluster}"),
+            Self::Shell(lines) => lines.join("\n"),
+        }
+    }
+}
+
+/// A parameter as `--set` takes it. The CLI reads a value as JSON if it can, so a string that is valid JSON is quoted.
+fn setting(name: &str, value: &Value) -> String {
+    let json = value.to_json();
+    match json.as_str().filter(|text| serde_json::from_str::<serde_json::Value>(text).is_err()) {
+        Some(text) => format!("{name}={text}"),
+        None => format!("{name}={json}"),
+    }
+}
+
+/// Quotes a word for a POSIX shell if it needs that. Parameters can come from the labels of alerts.
+fn quote(word: &str) -> String {
+    if word.chars().all(|c| c.is_ascii_alphanumeric() || "-_.,:/=@+".contains(c)) {
+        return word.to_owned();
+    }
+    format!("'{}'", word.replace('\'', r"'\''"))
+}
+
+/// A sentence for an operator, with the command that carries it out.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Instruction {
+    /// What to do. If there is a command, the text leads up to it and has no final punctuation.
+    pub text: String,
+    /// The command, if there is one.
+    pub command: Option<Command>,
+}
+
+impl Instruction {
+    /// An instruction without a command.
+    pub fn say(text: impl Into<String>) -> Self {
+        Self { text: text.into(), command: None }
+    }
+
+    /// An instruction with a command.
+    pub fn with(text: impl Into<String>, command: Command) -> Self {
+        Self { text: text.into(), command: Some(command) }
+    }
+
+    /// The instruction as lines of text. A command ends its line, so that it can be pasted.
+    pub fn lines(&self) -> Vec<String> {
+        match &self.command {
+            None => vec![self.text.clone()],
+            Some(Command::Shell(lines)) => {
+                let indented = lines.iter().map(|line| format!("  {line}"));
+                [self.text.clone()].into_iter().chain(indented).collect()
+            }
+            Some(command) => vec![format!("{}: {}", self.text, command.line())],
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parameters_survive_shell_and_cli() {
+        for (value, expected) in [
+            (Value::str("m1"), "x=m1"),
+            (Value::str("007"), "x=007"),
+            (Value::str("7"), r#"'x="7"'"#),
+            (Value::str("it's $HOME"), r"'x=it'\''s $HOME'"),
+            (Value::Bool(true), "x=true"),
+            (Value::list(vec![Value::str("a,b")]), r#"'x=["a,b"]'"#),
+        ] {
+            assert_eq!(quote(&setting("x", &value)), expected);
+        }
+    }
+}

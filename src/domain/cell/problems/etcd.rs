@@ -1,0 +1,173 @@
+//! The problems that the last etcd probe shows.
+
+use std::time::Duration;
+
+use super::{Problem, ProblemKind, ProblemSubject};
+use crate::{
+    base::{text, time::Time},
+    cell::Cell,
+    etcd::{
+        health::{alarm, warnings::WarningKind},
+        probe::{observation::Observation, reading::UnknownReadingCause},
+        verdict::Quorum,
+    },
+    journal::health::ClusterComponent,
+};
+
+/// How long the first probe of a cluster may take before the lack of a result is a problem.
+const FIRST_PROBE_PATIENCE: Duration = Duration::from_secs(30);
+
+impl Cell {
+    pub(super) fn add_etcd_problems(&self, now: Time, all: &mut Vec<Problem>) {
+        if !self.inventory().has_etcd() {
+            return;
+        }
+        let (name, look) = (self.name(), self.last_observation());
+        let of_cluster = |kind, summary| Problem::new(kind, ProblemSubject::Cluster, now, summary);
+        let quorum = look.and_then(|look| self.quorum_problem(look));
+        let quorum = quorum.or_else(|| self.unprobed_problem(now));
+        all.extend(quorum.map(|(kind, summary)| of_cluster(kind, summary)));
+        for warning in &self.sight.warnings {
+            match warning.about {
+                WarningKind::Split => all.push(of_cluster(
+                    ProblemKind::Split,
+                    format!("etcd in {name} has split into two clusters, each with a leader."),
+                )),
+                // The missing member and the parked run are problems of their own.
+                WarningKind::Removed | WarningKind::Blocked => {}
+                topic @ (WarningKind::Diverged
+                | WarningKind::Unread
+                | WarningKind::Refused
+                | WarningKind::Members
+                | WarningKind::Vantage
+                | WarningKind::ForceNewCluster
+                | WarningKind::Certificate
+                | WarningKind::Claimed) => {
+                    let (subject, summary) = (ProblemSubject::Topic(topic), warning.text.clone());
+                    all.push(Problem::new(ProblemKind::Warning, subject, now, summary));
+                }
+            }
+        }
+        let Some(look) = look else { return };
+        for kind in look.judgement.alarms.iter().flatten() {
+            let (kind, cause) = match kind.as_str() {
+                alarm::NOSPACE => (ProblemKind::NoSpace, "its database is full"),
+                alarm::CORRUPT => (ProblemKind::Corrupt, "a member's data is corrupt"),
+                _ => continue,
+            };
+            all.push(of_cluster(kind, format!("etcd in {name} rejects writes, because {cause}.")));
+        }
+        if look.judgement.has_quorum() {
+            self.add_member_problems(look, now, all);
+        }
+    }
+
+    /// Why a probe proves no quorum. `None` if it proves one.
+    fn quorum_problem(&self, look: &Observation) -> Option<(ProblemKind, String)> {
+        let (name, judgement) = (self.name(), &look.judgement);
+        let kind = match judgement.quorum {
+            _ if judgement.has_quorum() => return None,
+            Quorum::NotConfigured | Quorum::Healthy | Quorum::Degraded { .. } => return None,
+            Quorum::Forming => ProblemKind::Forming,
+            Quorum::Lost { .. } => ProblemKind::QuorumLost,
+            Quorum::LeaderlessAlive => ProblemKind::NoLeader,
+            Quorum::Single if judgement.is_only_voter_down() => ProblemKind::QuorumLost,
+            Quorum::Single | Quorum::Unknown => classify_unproven(look),
+        };
+        let voters = judgement.voters.iter().filter_map(|name| judgement.members.get(name));
+        let down = voters.filter(|member| member.alive == Some(false)).count();
+        #[expect(clippy::wildcard_enum_match_arm, reason = "no other kind is chosen above")]
+        let summary = match kind {
+            ProblemKind::Forming => format!("etcd in {name} has never been seen with quorum."),
+            ProblemKind::QuorumLost if judgement.voters.len() == 1 => {
+                format!("etcd in {name} is down: its only voter is not running.")
+            }
+            ProblemKind::QuorumLost => format!(
+                "etcd in {name} has lost quorum ({down} of {} members down).",
+                judgement.voters.len()
+            ),
+            ProblemKind::NoLeader => {
+                format!("etcd in {name} accepts no writes: the members that answer have no leader.")
+            }
+            ProblemKind::NoMemberAnswers => format!("No etcd member in {name} answers."),
+            ProblemKind::NotServing => {
+                format!("etcd in {name} serves no reads, although its members report a leader.")
+            }
+            ProblemKind::HistoryChanged => {
+                format!("etcd in {name} answers, but may not have the data that quorate last saw.")
+            }
+            ProblemKind::Isolated => {
+                format!("The state of etcd in {name} is unknown: quorate may be network-isolated.")
+            }
+            _ => format!("The state of etcd in {name} is unknown."),
+        };
+        Some((kind, summary))
+    }
+
+    /// The problem of a cluster whose last probe failed, or that has none although it is late or was unhealthy.
+    fn unprobed_problem(&self, now: Time) -> Option<(ProblemKind, String)> {
+        let (name, sight) = (self.name(), &self.sight);
+        if let Some(why) = &sight.failed {
+            let summary = format!("etcd in {name} could not be probed: {}", text::sentence(why));
+            return Some((ProblemKind::EtcdUnknown, summary));
+        }
+        let is_late = now.since(sight.looking.unwrap_or(sight.look_due)) >= FIRST_PROBE_PATIENCE;
+        let was_unhealthy = sight.onsets.was_without_quorum()
+            || self.state.health.contains_key(&ClusterComponent::Etcd);
+        (sight.look.is_none() && (is_late || was_unhealthy))
+            .then(|| (ProblemKind::EtcdUnknown, format!("etcd in {name} has not been probed yet.")))
+    }
+
+    fn add_member_problems(&self, look: &Observation, now: Time, all: &mut Vec<Problem>) {
+        let cluster = self.name();
+        for (name, member) in &look.judgement.members {
+            let (kind, state) = match (member.voter, member.alive) {
+                (true, _) if member.follows == Some(true) && !member.quiesced => continue,
+                (true, _) if !matches!(look.judgement.quorum, Quorum::Degraded { .. }) => continue,
+                (true, _) if member.quiesced => {
+                    (ProblemKind::MemberDown, "is stopped for a repair")
+                }
+                (true, Some(false)) => (ProblemKind::MemberDown, "is down"),
+                (true, Some(true)) => (ProblemKind::MemberDown, "does not follow the leader"),
+                (true, None) => (ProblemKind::MemberDown, "does not answer"),
+                (false, _) if member.host.as_str().is_empty() => continue,
+                (false, _) if member.learner == Some(true) => {
+                    (ProblemKind::MemberMissing, "is a learner, and does not vote")
+                }
+                (false, _) => (ProblemKind::MemberMissing, "is not in the member list"),
+            };
+            let summary = format!("etcd member {name} in {cluster} {state}.");
+            all.push(Problem::new(kind, ProblemSubject::Member(name.clone()), now, summary));
+        }
+    }
+}
+
+/// Tells an outage from a fault of quorate's own view, when the verdict proves neither.
+fn classify_unproven(look: &Observation) -> ProblemKind {
+    let (evidence, judgement) = (&look.evidence, &look.judgement);
+    if judgement.blind.is_some() {
+        return ProblemKind::Isolated;
+    }
+    if evidence.voters.is_some() {
+        // A read has succeeded. It is either not trusted, or one of two clusters answered it.
+        let is_trusted = judgement.voters_current;
+        return if is_trusted { ProblemKind::EtcdUnknown } else { ProblemKind::HistoryChanged };
+    }
+    let voters = || judgement.voters.iter().filter_map(|name| evidence.members.get(name));
+    let answers = || voters().filter_map(|readings| readings.client.value());
+    if answers().any(|status| status.leader.is_some()) {
+        return if evidence.refused { ProblemKind::EtcdUnknown } else { ProblemKind::NotServing };
+    }
+    let metrics = || voters().filter_map(|readings| readings.metrics.value()?.has_leader);
+    if metrics().any(|has_leader| has_leader) {
+        return ProblemKind::EtcdUnknown;
+    }
+    if answers().next().is_some() || metrics().next().is_some() {
+        return ProblemKind::NoLeader;
+    }
+    let is_rejected = voters().any(|readings| {
+        use UnknownReadingCause::{Auth, Blind, Tls};
+        matches!(readings.client.cause(), Some(Tls | Auth | Blind))
+    });
+    if is_rejected { ProblemKind::EtcdUnknown } else { ProblemKind::NoMemberAnswers }
+}

@@ -1,0 +1,155 @@
+//! The problems that the journal shows: open incidents and runs, what runs have left behind, and holds.
+
+use super::{Problem, ProblemKind, ProblemSubject, decision_reason};
+use crate::{
+    base::{text, time::Time},
+    cell::Cell,
+    incident::{Incident, reason::Reason},
+    journal::record::FollowUpKind,
+    rules::response::RepairComponent,
+    run::{parking, state::Run},
+};
+
+/// A scheduled playbook is overdue once it has not succeeded for this many intervals.
+const OVERDUE_INTERVALS: u32 = 2;
+
+impl Cell {
+    /// The problem behind an open incident that no probe's problem covers. `None` if its fault is refuted or over.
+    pub(super) fn incident_problem(&self, incident: &Incident) -> Option<Problem> {
+        let subject = &incident.subject;
+        let response = self.response(subject.response.as_str())?;
+        let streaks = self.streaks_of(incident.id);
+        let is_seen = incident.confirmed_at.is_some()
+            || incident.is_repairing()
+            || incident.operator_call.is_some()
+            || streaks.confirming.progress().samples > 0
+            || (response.about.uses_custom_evidence() && streaks.first_sample.is_none());
+        let is_unchecked = decision_reason(incident) == Some(Reason::Unknown);
+        if !is_seen && !is_unchecked {
+            return None;
+        }
+        let kind = if is_unchecked { ProblemKind::AlertUnchecked } else { ProblemKind::Incident };
+        let summary = self.custom_alert_status(subject).unwrap_or_else(|| {
+            let name = self.subject_name(response.about, subject);
+            if is_unchecked {
+                format!("quorate cannot check the alerts of {} for {name}.", response.name)
+            } else {
+                let described = format!(
+                    "{} has an open incident for {name}. {}",
+                    response.name, response.description
+                );
+                text::sentence(&described)
+            }
+        });
+        let about = match subject.node() {
+            Some(node) if response.about == RepairComponent::Node => {
+                ProblemSubject::Node(node.into())
+            }
+            Some(_) => ProblemSubject::Labels(subject.labels.clone()),
+            None => ProblemSubject::Cluster,
+        };
+        Some(Problem {
+            incident: Some(incident.id),
+            run: self.open_run_of(incident).map(|run| run.id),
+            ..Problem::new(kind, about, incident.opened_at, summary)
+        })
+    }
+
+    /// The problem of a run that waits for an operator.
+    pub(super) fn waiting_run_problem(&self, run: &Run) -> Option<Problem> {
+        let name = format!("{} in {} ({})", run.plan.playbook, self.name(), run.id.short());
+        let (kind, since, summary) = match &run.parked {
+            Some(parked) => {
+                let summary =
+                    format!("{name} is parked: {}", text::sentence(parking::cause(parked)));
+                (ProblemKind::RunParked, parked.at, summary)
+            }
+            None if run.is_awaiting_approval() => {
+                let since = run.approval_request_times().last().copied().unwrap_or(run.at);
+                (ProblemKind::ApprovalNeeded, since, format!("{name} is waiting for approval."))
+            }
+            None => return None,
+        };
+        Some(Problem {
+            incident: run.incident,
+            run: Some(run.id),
+            ..Problem::new(kind, ProblemSubject::Run(run.id), since, summary)
+        })
+    }
+
+    /// Adds the problems whose start the journal's state does not keep.
+    pub(super) fn add_undated_journal_problems(&self, now: Time, all: &mut Vec<Problem>) {
+        if let Some(pause) = self.state.pause(now) {
+            let summary = format!(
+                "Repairs are paused by {}. Reason: {}",
+                pause.said.by,
+                text::sentence(&pause.said.reason)
+            );
+            all.push(Problem::new(ProblemKind::Paused, ProblemSubject::Cluster, now, summary));
+        }
+        let findings = self.state.findings.values();
+        for finding in findings.filter(|finding| finding.kind != FollowUpKind::Leftovers) {
+            let summary =
+                format!("After {}: {}", finding.run.short(), text::sentence(&finding.text));
+            let subject = ProblemSubject::Run(finding.run);
+            all.push(Problem::new(ProblemKind::RecoveryCheck, subject, now, summary));
+        }
+        for (playbook, every) in &self.inventory().schedule {
+            let Some(last) = self.state.routines.get(playbook) else { continue };
+            let rules = self.setup.rules.playbooks.get(playbook);
+            let late =
+                last.succeeded_at.map(|at| at.after(every.saturating_mul(OVERDUE_INTERVALS)));
+            let late =
+                late.filter(|late| *late < now && rules.is_some_and(|it| it.may_be_scheduled()));
+            let (since, what) = match (&last.failed_at, late.zip(last.succeeded_at)) {
+                (_, Some((late, at))) => {
+                    (late, format!("has not succeeded since {}", text::time(at)))
+                }
+                (Some(_), None) => (last.ended_at, "failed in its last run".to_owned()),
+                (None, None) => continue,
+            };
+            let summary = format!("The scheduled {playbook} of {} {what}.", self.name());
+            let subject = ProblemSubject::Playbook(playbook.clone());
+            all.push(Problem::new(ProblemKind::Overdue, subject, since, summary));
+        }
+    }
+
+    pub(super) fn add_journal_problems(&self, now: Time, all: &mut Vec<Problem>) {
+        let name = self.name();
+        for loss in self.state.losses.values().filter(|loss| loss.needs_acknowledgement()) {
+            let summary = format!("Possible data loss in {name}: {}.", loss.loss.describe());
+            all.push(Problem::new(
+                ProblemKind::DataLoss,
+                ProblemSubject::Loss(loss.id),
+                loss.at,
+                summary,
+            ));
+        }
+        let left = self.state.follow_ups.iter().filter(|one| one.kind == FollowUpKind::Leftovers);
+        for run in left.filter_map(|follow_up| self.state.runs.get(&follow_up.run)) {
+            let summary = format!(
+                "{} in {name} ({}) has left work to finish by hand.",
+                run.plan.playbook,
+                run.id.short()
+            );
+            let since = run.at.min(now);
+            all.push(Problem::new(
+                ProblemKind::ManualWork,
+                ProblemSubject::Run(run.id),
+                since,
+                summary,
+            ));
+        }
+        if let Some(breaker) = &self.state.disruptions.breaker {
+            let summary = format!(
+                "The circuit breaker of {name} is open, so every cordon, drain or deletion needs approval."
+            );
+            all.push(Problem::new(
+                ProblemKind::BreakerOpen,
+                ProblemSubject::Cluster,
+                breaker.at,
+                summary,
+            ));
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! The problems that the last probe of the API servers and nodes shows.
+
+use super::{Impact, Problem, ProblemKind, ProblemSubject};
+use crate::{
+    api_server::verdict::ApiServerVerdict,
+    base::{id::NodeName, text, time::Time},
+    cell::Cell,
+    journal::health::ClusterComponent,
+    node::verdict::{NodeState, NodeVerdict},
+};
+
+impl Cell {
+    pub(super) fn add_kubernetes_problems(&self, now: Time, all: &mut Vec<Problem>) {
+        let Some(seen) = self.last_nodes_observation() else { return };
+        let name = self.name();
+        let unread = seen
+            .nodes
+            .as_ref()
+            .map_or(Some("they were never listed"), |nodes| nodes.unread.as_deref());
+        // An etcd outage explains why Kubernetes cannot be read.
+        let is_explained = all.iter().any(|problem| problem.impact == Impact::Outage);
+        let mut add = |kind, since: Option<Time>, summary| {
+            if is_explained && kind == ProblemKind::KubernetesUnknown {
+                return;
+            }
+            all.push(Problem::new(kind, ProblemSubject::Cluster, since.unwrap_or(now), summary));
+        };
+        let record = self.state.health.get(&ClusterComponent::Api);
+        let since = record.map(|record| record.changed.unwrap_or(record.since));
+        match seen.servers.verdict {
+            ApiServerVerdict::Down => {
+                add(ProblemKind::ApiDown, since, format!("The Kubernetes API of {name} is down."));
+            }
+            ApiServerVerdict::Degraded => {
+                let summary = format!("The Kubernetes API of {name} is degraded.");
+                add(ProblemKind::ApiDegraded, since, summary);
+            }
+            ApiServerVerdict::Unknown => {
+                let why = text::sentence(&seen.servers.reason);
+                let summary =
+                    format!("The state of the Kubernetes API of {name} is unknown: {why}");
+                add(ProblemKind::KubernetesUnknown, None, summary);
+            }
+            ApiServerVerdict::Up => {}
+        }
+        if let Some(why) = unread.filter(|_| seen.servers.is_answering()) {
+            let summary = format!("The nodes of {name} cannot be read: {}", text::sentence(why));
+            add(ProblemKind::KubernetesUnknown, None, summary);
+        }
+        let nodes = seen.nodes.iter().filter(|_| unread.is_none()).flat_map(|nodes| &nodes.nodes);
+        all.extend(nodes.filter_map(|(node, state)| self.node_problem(node, state, now)));
+    }
+
+    /// A node that an operator or another controller has taken out of service has no problem.
+    fn node_problem(&self, node: &NodeName, state: &NodeState, now: Time) -> Option<Problem> {
+        let record = || self.state.health.get(&ClusterComponent::Node(node.clone()));
+        let down_since = || record().map_or(state.since, |record| record.since);
+        let disrupted = self.state.disruptions.nodes.get(node);
+        let is_left = disrupted.is_some_and(|one| {
+            self.state.runs.get(&one.run).is_none_or(|run| run.finished.is_some())
+        });
+        let (kind, since, what) = match state.verdict {
+            NodeVerdict::NotReady | NodeVerdict::Unreachable => {
+                let verdict = state.verdict.label().replace('_', " ");
+                (
+                    ProblemKind::NodeDown,
+                    down_since(),
+                    format!("is {verdict} ({})", state.describe()),
+                )
+            }
+            NodeVerdict::Excluded if disrupted.is_some() && state.node.cordoned => {
+                let kind =
+                    if is_left { ProblemKind::NodeOutOfService } else { ProblemKind::NodeDown };
+                (kind, down_since(), "is not ready, and quorate has cordoned it".into())
+            }
+            NodeVerdict::Unknown if record().is_some() => (
+                ProblemKind::NodeDown,
+                down_since(),
+                format!("was down, and has not been seen ready since ({})", state.why),
+            ),
+            NodeVerdict::Ready if is_left => (
+                ProblemKind::NodeOutOfService,
+                now,
+                "is ready, but quorate has left it out of service".into(),
+            ),
+            NodeVerdict::Ready if !state.problems.is_empty() => {
+                let names = text::list(state.problems.iter().map(|problem| &problem.name));
+                (ProblemKind::NodeCondition, now, format!("is ready, but has {names}"))
+            }
+            NodeVerdict::Ready | NodeVerdict::Excluded | NodeVerdict::Unknown => return None,
+        };
+        let summary = format!("Node {node} in {} {what}.", self.name());
+        Some(Problem::new(kind, ProblemSubject::Node(node.clone()), since, summary))
+    }
+}

@@ -1,0 +1,121 @@
+//! Finds the manual run that repairs a problem. It passes the checks of `quorate run` before it is advised.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use super::{Command, Problem};
+use crate::{
+    base::time::Time,
+    cell::{
+        Cell,
+        commands::OVERRIDABLE_GUARDS,
+        guards::{manual_run_decision, rung_params},
+        variables::{response_bindings, subject_signals},
+    },
+    incident::{
+        backoff::Subject,
+        decision::{Decision, DecisionAction},
+    },
+    rules::{
+        expr::Value,
+        playbook::{params::ParamType, reads::steps_read},
+        response::Response,
+        vocabulary::ALERT_VARIABLE,
+    },
+};
+
+/// Whether an operator can start a repair now.
+pub(super) enum ManualRepair {
+    /// This command starts it.
+    Ready(Command),
+    /// A guard that cannot be overridden refuses it.
+    Refused(Decision),
+    /// Its playbook reads `alert`, which a manual run does not have.
+    NeedsAlert,
+    /// No playbook applies.
+    None,
+}
+
+impl Cell {
+    /// The subject under which a response would handle a problem.
+    pub(super) fn subject_for_problem(&self, problem: &Problem, response: &Response) -> Subject {
+        let label = response.subject.iter().find(|label| *label != "cluster");
+        let named =
+            label.zip(problem.node()).map(|(label, node)| (label.clone(), node.to_string()));
+        self.build_subject(response.name.as_str(), named.into_iter().collect())
+    }
+
+    /// The first rung that applies, as a manual run. An incident's ladder is entered at its next rung. Without an
+    /// incident, a rung is left out until the problem has lasted for its `after`.
+    pub(super) fn manual_repair(
+        &self,
+        problem: &Problem,
+        response: &Response,
+        now: Time,
+    ) -> ManualRepair {
+        let incident = problem.incident.and_then(|id| self.state.incidents.get(&id));
+        let subject = incident
+            .map_or_else(|| self.subject_for_problem(problem, response), |one| one.subject.clone());
+        let signals = subject_signals(self, &subject, response, now);
+        let mut bindings = response_bindings(self, &subject, &signals, now);
+        // An operator need not wait for a member's grace period.
+        let away = self.sight.voters_absent_for(Duration::ZERO, now).map(Value::str);
+        bindings.values.insert("away".into(), Value::list(away.collect()));
+        let (next, end) = (incident.map_or(0, |one| one.rung), response.ladder.len());
+        let rung = response.first_eligible_rung(next..end, &bindings);
+        let rung = rung.or_else(|| response.first_eligible_rung(0..next, &bindings));
+        let rung =
+            rung.filter(|(_, rung)| incident.is_some() || now.since(problem.since) >= rung.after);
+        let Some((_, rung)) = rung else { return ManualRepair::None };
+        let Ok(params) = rung_params(rung, &bindings) else { return ManualRepair::None };
+        self.checked_manual_run(rung.playbook.as_str(), params, now)
+    }
+
+    /// The command that starts a playbook, with the overrides that it needs now.
+    pub(super) fn checked_manual_run(
+        &self,
+        playbook: &str,
+        mut params: BTreeMap<String, Value>,
+        now: Time,
+    ) -> ManualRepair {
+        let rules = &self.setup.rules;
+        let Some(playbook) = rules.playbooks.get(playbook) else { return ManualRepair::None };
+        if steps_read(&playbook.steps, ALERT_VARIABLE) {
+            return ManualRepair::NeedsAlert;
+        }
+        let implied = rules.manual_params(&playbook.name, BTreeMap::new());
+        for param in &playbook.params {
+            if let (ParamType::Host, Some(Value::Str(instance))) =
+                (param.ty, params.get_mut(&param.name))
+                && let Ok(host) = self.host_of_instance(instance)
+            {
+                *instance = host.as_str().into();
+            }
+            if params.get(&param.name) == implied.get(&param.name).or(param.default.as_ref()) {
+                params.remove(&param.name);
+            }
+        }
+        let Ok(mut plan) = self.plan(playbook, rules.manual_params(&playbook.name, params.clone()))
+        else {
+            return ManualRepair::None;
+        };
+        let aim = self.manual_plan_subject(&plan, now);
+        plan.scope = self.run_scope(&plan, &aim, now);
+        let mut overrides = Vec::new();
+        // Each round adds one of the overridable guards, or returns.
+        loop {
+            let decision = manual_run_decision(self, (playbook, &plan, &aim), &overrides, now);
+            if decision.action == DecisionAction::Run {
+                let (cluster, playbook) = (self.name().clone(), playbook.name.clone());
+                return ManualRepair::Ready(Command::Run { cluster, playbook, params, overrides });
+            }
+            match decision.reason {
+                Some(reason)
+                    if OVERRIDABLE_GUARDS.contains(&reason) && !overrides.contains(&reason) =>
+                {
+                    overrides.push(reason);
+                }
+                Some(_) | None => return ManualRepair::Refused(decision),
+            }
+        }
+    }
+}

@@ -1,0 +1,378 @@
+//! Says who acts next on a problem, and what an operator can do.
+//!
+//! While a repair works on the control plane, advice that would have the operator change the cluster is withheld.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use super::{
+    Command, Instruction, Problem, ProblemKind, ProblemSubject, decision_reason,
+    manual::ManualRepair,
+};
+use crate::{
+    base::{
+        id::{NodeName, RunId},
+        text,
+        time::Time,
+    },
+    cell::{Cell, variables::subject_signals},
+    etcd::{recovery::manual::ManualRecovery, verdict::Quorum},
+    incident::{Incident, reason::Reason},
+    journal::record::FollowUpKind,
+    node::verdict::NodeVerdict,
+    rules::{expr::Value, response::Response},
+    run::state::Run,
+};
+
+/// Who acts next on a problem.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Handling {
+    /// This run is working on it, or on something that must be repaired first.
+    Repairing(RunId),
+    /// quorate continues by itself, at this time if it is known.
+    Due(Option<Time>),
+    /// An operator has chosen to hold it: with a pause, a silence, maintenance or `observe` mode.
+    Held(Reason),
+    /// Nothing happens until an operator acts.
+    Operator,
+}
+
+impl Handling {
+    /// The name used in JSON.
+    pub fn label(self) -> &'static str {
+        match self {
+            Self::Repairing(_) => "repairing",
+            Self::Due(_) => "due",
+            Self::Held(_) => "held",
+            Self::Operator => "operator",
+        }
+    }
+}
+
+/// What happens next about a problem.
+#[derive(Clone, Debug, PartialEq)]
+pub struct NextStep {
+    /// Who acts next.
+    pub handling: Handling,
+    /// What an operator should know or do, in order. Empty only if the problem's summary says it.
+    pub instructions: Vec<Instruction>,
+}
+
+impl NextStep {
+    fn operator(instructions: impl Into<Vec<Instruction>>) -> Self {
+        Self { handling: Handling::Operator, instructions: instructions.into() }
+    }
+}
+
+impl Cell {
+    /// The next step for one of [`Cell::problems`]. A [`Command::Run`] in it would be accepted now.
+    pub fn next_step(&self, problem: &Problem, now: Time) -> NextStep {
+        if let Some(run) = problem.run.and_then(|id| self.state.runs.get(&id)) {
+            return self.step_for_run(run);
+        }
+        if let Some(step) = self.step_without_repair(problem) {
+            return step;
+        }
+        if let Some(run) = self.active_repair_run().filter(|run| run.plan.scope.is_wide()) {
+            return self.step_for_run(run);
+        }
+        let mut step = match problem.incident.and_then(|id| self.state.incidents.get(&id)) {
+            Some(incident) => self.step_for_incident(problem, incident, now),
+            None => self.step_without_incident(problem, now),
+        };
+        if problem.kind.is_without_quorum() {
+            step.instructions.extend(self.manual_recovery_instructions(now));
+        }
+        step
+    }
+
+    pub(super) fn step_for_run(&self, run: &Run) -> NextStep {
+        let (id, playbook) = (run.id, &run.plan.playbook);
+        if run.waits_for_operator() {
+            let text = if run.parked.is_some() {
+                format!("{playbook} is parked. Review it, then resume or abandon it")
+            } else {
+                format!("{playbook} needs approval. Review it, then approve or deny it")
+            };
+            return NextStep::operator([Instruction::with(text, Command::ReviewRun(id))]);
+        }
+        let (handling, text) = if self.needs_admission(run) {
+            (Handling::Due(None), "A repair is queued, and starts by itself. Follow it")
+        } else {
+            (Handling::Repairing(id), "A repair is in progress. Follow it")
+        };
+        NextStep { handling, instructions: vec![Instruction::with(text, Command::FollowRun(id))] }
+    }
+
+    /// The step for a problem that no response repairs. `None` for any other.
+    fn step_without_repair(&self, problem: &Problem) -> Option<NextStep> {
+        let name = || self.name().clone();
+        let instruction = match (problem.kind, &problem.subject) {
+            (ProblemKind::Split, _) => Instruction::say(format!(
+                "Urgent: {}",
+                text::sentence(self.split_brain_description()?)
+            )),
+            (ProblemKind::Paused, _) => {
+                let unpause = Instruction::with("To allow repairs again", Command::Unpause(name()));
+                return Some(NextStep {
+                    handling: Handling::Held(Reason::Paused),
+                    instructions: vec![unpause],
+                });
+            }
+            (ProblemKind::DataLoss, ProblemSubject::Loss(loss)) => Instruction::with(
+                "Review the loss, then acknowledge it",
+                Command::ReviewLoss(*loss),
+            ),
+            (ProblemKind::BreakerOpen, _) => Instruction::with(
+                "Check whether the alerts are false. Then reset the breaker",
+                Command::ResetBreaker(name()),
+            ),
+            (ProblemKind::KubernetesUnknown, _) => {
+                Instruction::with("Check quorate's access to Kubernetes", Command::Doctor(name()))
+            }
+            (ProblemKind::Overdue, ProblemSubject::Playbook(playbook)) => {
+                let mut runs = self.state.runs.values().rev();
+                let last =
+                    runs.find(|run| run.plan.playbook == *playbook && run.finished.is_some());
+                match last.filter(|run| run.state() == "failed") {
+                    Some(run) => Instruction::with(
+                        "Find out why its last run failed",
+                        Command::InspectRun(run.id),
+                    ),
+                    None => Instruction::with(
+                        "It runs only while etcd has a trusted quorum and repairs are not paused. See the cluster's state",
+                        Command::InspectCluster(name()),
+                    ),
+                }
+            }
+            (ProblemKind::ManualWork, ProblemSubject::Run(run)) => manual_work_instruction(*run),
+            (ProblemKind::NodeOutOfService, ProblemSubject::Node(node)) => {
+                self.return_to_service_instruction(node)
+            }
+            (ProblemKind::Warning | ProblemKind::RecoveryCheck, _) => {
+                return Some(NextStep::operator([]));
+            }
+            _ => return None,
+        };
+        Some(NextStep::operator([instruction]))
+    }
+
+    fn return_to_service_instruction(&self, node: &NodeName) -> Instruction {
+        let is_ready =
+            self.node(node.as_str()).is_some_and(|state| state.verdict == NodeVerdict::Ready);
+        let disruption = self.state.disruptions.nodes.get(node);
+        // A taint may guard volumes that are in use elsewhere. The run that set it says when it can go.
+        if let Some(one) = disruption
+            .filter(|one| !one.taints.is_empty() && self.state.runs.contains_key(&one.run))
+        {
+            let text = format!(
+                "It still has the taint {}. See how to finish its repair",
+                text::list(&one.taints)
+            );
+            return Instruction::with(text, Command::ReviewRun(one.run));
+        }
+        let first = if is_ready {
+            "If it is fit for work"
+        } else {
+            "Delete the node, or repair it. Once it is ready"
+        };
+        Instruction::with(
+            format!("It counts against the disruption budget. {first}, uncordon it:"),
+            Command::Shell(vec![format!("kubectl uncordon {node}")]),
+        )
+    }
+
+    /// The shipped response whose ladder repairs a problem that has no incident.
+    fn response_for_problem(&self, problem: &Problem) -> Option<&Arc<Response>> {
+        let look = self.last_observation();
+        if problem.kind == ProblemKind::NoLeader
+            && look?.judgement.quorum == Quorum::LeaderlessAlive
+        {
+            return self.response("etcd-leaderless");
+        }
+        self.response(problem.kind.responses().first()?)
+    }
+
+    fn step_without_incident(&self, problem: &Problem, now: Time) -> NextStep {
+        if let Some(instructions) = self.unreadable_etcd_instructions(problem) {
+            return NextStep::operator(instructions);
+        }
+        // An abandoned run knows better than a ladder what each member needs.
+        let abandoned =
+            self.state.follow_ups.iter().find(|one| one.kind == FollowUpKind::Leftovers);
+        if let (Some(abandoned), ProblemSubject::Member(_)) = (abandoned, &problem.subject) {
+            return NextStep::operator([manual_work_instruction(abandoned.run)]);
+        }
+        if problem.kind == ProblemKind::QuorumLost && self.sight.observed.is_none() {
+            return NextStep::operator([
+                self.restore_instruction("Bring a member's data back if you can.", now)
+            ]);
+        }
+        let Some(response) = self.response_for_problem(problem) else {
+            return NextStep::operator(self.unrepairable_instructions(problem));
+        };
+        let signals =
+            subject_signals(self, &self.subject_for_problem(problem, response), response, now);
+        let (mut handling, lead) = if signals.iter().any(|signal| signal.silenced > 0) {
+            (Handling::Held(Reason::Silenced), "Its alert is silenced, so no repair starts.")
+        } else {
+            (Handling::Operator, "No alert has opened an incident, so no repair starts by itself.")
+        };
+        let instructions = match self.manual_repair(problem, response, now) {
+            ManualRepair::Ready(command) => {
+                if let Command::Run { overrides, .. } = &command {
+                    let holds = [Reason::Paused, Reason::Maintenance];
+                    let hold = holds.into_iter().find(|hold| overrides.contains(hold));
+                    handling = hold.map_or(handling, Handling::Held);
+                }
+                vec![Instruction::with(format!("{lead} To start one now"), command)]
+            }
+            ManualRepair::Refused(decision) => {
+                if decision.reason == Some(Reason::Observe) {
+                    handling = Handling::Held(Reason::Observe);
+                }
+                let remedy =
+                    decision.reason.and_then(|reason| self.remedy_for(reason, problem, now));
+                remedy.unwrap_or_else(|| vec![Instruction::say(text::sentence(&decision.text))])
+            }
+            ManualRepair::NeedsAlert | ManualRepair::None => {
+                self.unrepairable_instructions(problem)
+            }
+        };
+        NextStep { handling, instructions: self.with_removal_note(problem, instructions, now) }
+    }
+
+    fn step_for_incident(&self, problem: &Problem, incident: &Incident, now: Time) -> NextStep {
+        let response = self.response(incident.subject.response.as_str());
+        let decision = incident.standing.as_ref();
+        let (Some(response), Some(decision), Some(reason)) =
+            (response, decision, decision_reason(incident))
+        else {
+            let wait = Instruction::say("quorate is checking it, and continues by itself.");
+            return NextStep { handling: Handling::Due(None), instructions: vec![wait] };
+        };
+        let handling = match reason {
+            Reason::Observe | Reason::Paused | Reason::Maintenance | Reason::Silenced => {
+                Handling::Held(reason)
+            }
+            Reason::Grace
+            | Reason::Cooldown
+            | Reason::Tolerance
+            | Reason::Backoff
+            | Reason::Approval => Handling::Due(decision.until),
+            Reason::Inhibited | Reason::Conflict | Reason::Budget
+                if decision.action == "skip" && self.is_queued_or_waiting(incident, reason) =>
+            {
+                Handling::Due(None)
+            }
+            Reason::Forming
+            | Reason::NotConfirmed
+            | Reason::Unknown
+            | Reason::Blind
+            | Reason::Inhibited
+            | Reason::Conflict
+            | Reason::Attempts
+            | Reason::Budget
+            | Reason::Version
+            | Reason::Capability
+            | Reason::Permanence
+            | Reason::NoSurvivor
+            | Reason::LossBudget
+            | Reason::LossOpen
+            | Reason::DailyLimit
+            | Reason::OwnStore
+            | Reason::NoPlaybook
+            | Reason::Removed => Handling::Operator,
+        };
+        if reason == Reason::Conflict
+            && let Some(run) = self.run_in_the_way(incident, response, now)
+        {
+            return self.step_for_run(run);
+        }
+        let instructions = self
+            .remedy_for(reason, problem, now)
+            .or_else(|| {
+                self.held_repair_instructions(
+                    problem,
+                    (incident, response),
+                    (reason, handling),
+                    now,
+                )
+            })
+            .unwrap_or_else(|| vec![Instruction::say(text::sentence(&decision.text))]);
+        NextStep { handling, instructions: self.with_removal_note(problem, instructions, now) }
+    }
+
+    /// How to deal with a member that may have been removed on purpose. Any other problem keeps its `instructions`.
+    fn with_removal_note(
+        &self,
+        problem: &Problem,
+        instructions: Vec<Instruction>,
+        now: Time,
+    ) -> Vec<Instruction> {
+        let ProblemSubject::Member(member) = &problem.subject else { return instructions };
+        let Some((cause, playbook)) = self.removal_cause_and_remedy(member) else {
+            return instructions;
+        };
+        let lead =
+            format!("{cause} If {member} is no longer wanted, delete it from `etcd.members`.");
+        let params = BTreeMap::from([("member".to_owned(), Value::str(member.as_str()))]);
+        match self.checked_manual_run(playbook, params, now) {
+            ManualRepair::Ready(command) => {
+                vec![Instruction::with(format!("{lead} To add it"), command)]
+            }
+            ManualRepair::Refused(decision) => {
+                vec![Instruction::say(lead), Instruction::say(decision.text)]
+            }
+            ManualRepair::NeedsAlert | ManualRepair::None => vec![Instruction::say(lead)],
+        }
+    }
+
+    /// Advice for a cluster without a quorum that quorate cannot rebuild, because it has only `etcd.endpoints`.
+    fn manual_recovery_instructions(&self, now: Time) -> Vec<Instruction> {
+        let recovery = self
+            .last_observation()
+            .and_then(|look| ManualRecovery::for_probe(&self.inventory().etcd, look));
+        let Some(ManualRecovery { survivor, procedure }) = recovery else { return Vec::new() };
+        let save = survivor.map(|(name, revision)| {
+            let lead = format!(
+                "The best reachable survivor is {name}, at revision {revision}. A member that does not answer may \
+                 have newer data."
+            );
+            let params = BTreeMap::from([("member".to_owned(), Value::str(name.as_str()))]);
+            match self.checked_manual_run("etcd-save-survivor", params, now) {
+                _ if self.has_saved_survivor() => Instruction::say(format!("{lead} A survivor's data has been saved.")),
+                ManualRepair::Ready(command) => Instruction::with(format!("{lead} Save the survivor's data"), command),
+                ManualRepair::Refused(_) | ManualRepair::NeedsAlert | ManualRepair::None => Instruction::say(lead),
+            }
+        });
+        vec![
+            Instruction::say(
+                "Bring the members back if you can. That loses no data. quorate cannot inspect their hosts, so their \
+                 data may be intact.",
+            ),
+            save.unwrap_or_else(|| {
+                Instruction::say("No voter with data answers, so quorate cannot name a survivor.")
+            }),
+            Instruction::say(format!(
+                "If a majority is permanently lost, follow the manual procedure: {procedure}"
+            )),
+        ]
+    }
+
+    /// Whether a survivor was saved since the cluster last had a quorum.
+    fn has_saved_survivor(&self) -> bool {
+        let last_quorum = self.sight.observed.as_ref().map(|row| row.voters.began);
+        let mut since =
+            self.state.runs.values().rev().take_while(|run| Some(run.started_at) > last_quorum);
+        since.any(|run| {
+            run.plan.playbook.as_str() == "etcd-save-survivor" && run.state() == "succeeded"
+        })
+    }
+}
+
+fn manual_work_instruction(run: RunId) -> Instruction {
+    Instruction::with(
+        "See what the abandoned run has left, with the commands",
+        Command::ReviewRun(run),
+    )
+}

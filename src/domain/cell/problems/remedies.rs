@@ -1,0 +1,331 @@
+//! What an operator can do about each reason that holds a repair back.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use super::{
+    Command, Handling, Instruction, Problem, ProblemKind, ProblemSubject, manual::ManualRepair,
+};
+use crate::{
+    base::{id::MemberName, text, time::Time},
+    cell::{
+        Cell,
+        admission::Waiter,
+        variables::{response_bindings, subject_signals},
+    },
+    etcd::{
+        probe::evidence::{DataState, Permanence},
+        recovery::manual::ManualRecovery,
+        verdict::MemberState,
+    },
+    host::power::PowerState,
+    incident::{Incident, reason::Reason},
+    rules::response::Response,
+    run::state::Run,
+};
+
+impl Cell {
+    /// The remedy for a guard that also refuses a manual run. `None` for any other reason.
+    pub(super) fn remedy_for(
+        &self,
+        reason: Reason,
+        problem: &Problem,
+        now: Time,
+    ) -> Option<Vec<Instruction>> {
+        let name = self.name().clone();
+        let instruction = match reason {
+            Reason::Observe => Instruction::say(format!(
+                "To allow repairs, set `mode: propose` (with approval) or `mode: auto` for {name} in the \
+                 configuration. quorate reloads it within seconds."
+            )),
+            Reason::Paused => Instruction::with("To allow repairs again", Command::Unpause(name)),
+            Reason::Permanence => return Some(self.attestation_instructions(now)),
+            Reason::LossOpen => Instruction::with(
+                "Acknowledge the earlier data loss",
+                Command::Acknowledge(self.state.oldest_unacknowledged_loss()?.id),
+            ),
+            Reason::NoSurvivor => {
+                let lead = "Look for data that an earlier repair moved aside (`.quorate/*/old` in the data directories).";
+                self.restore_instruction(lead, now)
+            }
+            Reason::Capability | Reason::Version => {
+                Instruction::with("A repair lacks a prerequisite. Check it", Command::Doctor(name))
+            }
+            Reason::OwnStore => Instruction::say("Move quorate's store off this cluster's hosts."),
+            Reason::Blind
+            | Reason::Forming
+            | Reason::NotConfirmed
+            | Reason::Unknown
+            | Reason::NoPlaybook => {
+                let unreadable = self.unreadable_etcd_instructions(problem);
+                return Some(
+                    unreadable
+                        .unwrap_or_else(|| self.unconfirmed_instructions(problem, reason, now)),
+                );
+            }
+            Reason::Grace
+            | Reason::Inhibited
+            | Reason::Maintenance
+            | Reason::Silenced
+            | Reason::Conflict
+            | Reason::Cooldown
+            | Reason::Tolerance
+            | Reason::Backoff
+            | Reason::Attempts
+            | Reason::Budget
+            | Reason::LossBudget
+            | Reason::DailyLimit
+            | Reason::Approval
+            | Reason::Removed => return None,
+        };
+        Some(vec![instruction])
+    }
+
+    /// Says why an incident's repair waits, and gives the manual run that does not. `None` if the decision says it all.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the decision explains any other reason")]
+    pub(super) fn held_repair_instructions(
+        &self,
+        problem: &Problem,
+        (incident, response): (&Incident, &Response),
+        (reason, handling): (Reason, Handling),
+        now: Time,
+    ) -> Option<Vec<Instruction>> {
+        let name = || self.name().clone();
+        let until = incident.standing.as_ref()?.until.map(text::time);
+        let last_run = incident.runs.last().map(|(run, ..)| *run);
+        let mut all = Vec::new();
+        let (lead, offer) = match reason {
+            Reason::Grace | Reason::Cooldown | Reason::Tolerance => {
+                let text = format!("quorate keeps probing, and continues by itself at {} if the fault lasts.", until?);
+                return Some(vec![Instruction::say(text)]);
+            }
+            Reason::Approval => (format!("quorate requests approval again at {}.", until?), "To get a new request now"),
+            Reason::Backoff => {
+                let text = "Fix the cause of the last failure, or the next attempt may fail too. See every step";
+                all.extend(last_run.map(|run| Instruction::with(text, Command::InspectRun(run))));
+                (format!("quorate tries again at {}.", until?), "To retry without waiting")
+            }
+            Reason::Attempts => {
+                let text = format!(
+                    "Fix the cause of the failed runs. Then wait until the oldest leaves the window, or raise \
+                     `guards.attempts` of {} with an override. List the runs",
+                    response.name
+                );
+                return Some(vec![Instruction::with(text, Command::ListRuns(name()))]);
+            }
+            Reason::Silenced => ("Expire the silence in Alertmanager to allow the repair.".into(), "To start it manually"),
+            Reason::Maintenance => match until {
+                Some(until) => (format!("The maintenance window ends at {until}."), "To repair now"),
+                None => return None,
+            },
+            Reason::Budget if handling != Handling::Operator => return None,
+            Reason::Budget if self.queue_entry(Waiter::Incident(incident.id)).is_some() => (
+                "Uncordon or delete the nodes that use the disruption budget, or raise `disruption_budget`.".into(),
+                "To repair this node anyway",
+            ),
+            Reason::Budget => ("Look for a common cause of the failures.".into(), "To repair this node anyway"),
+            _ => return None,
+        };
+        all.push(match self.manual_repair(problem, response, now) {
+            ManualRepair::Ready(command) => Instruction::with(format!("{lead} {offer}"), command),
+            ManualRepair::NeedsAlert => Instruction::say(format!(
+                "{lead} Its playbook reads the alert, so it cannot be started manually."
+            )),
+            ManualRepair::Refused(_) | ManualRepair::None => Instruction::say(lead),
+        });
+        if reason == Reason::Approval {
+            all.push(Instruction::with("To stop repairs and requests", Command::Pause(name())));
+        }
+        Some(all)
+    }
+
+    /// Whether an incident that is held back continues without an operator. A limit on unhealthy nodes does not lift by
+    /// itself, but a place in the queue does.
+    pub(super) fn is_queued_or_waiting(&self, incident: &Incident, reason: Reason) -> bool {
+        reason != Reason::Budget || self.queue_entry(Waiter::Incident(incident.id)).is_some()
+    }
+
+    /// The open run that keeps an incident's next rung from starting.
+    pub(super) fn run_in_the_way(
+        &self,
+        incident: &Incident,
+        response: &Arc<Response>,
+        now: Time,
+    ) -> Option<&Run> {
+        let signals = subject_signals(self, &incident.subject, response, now);
+        let bindings = response_bindings(self, &incident.subject, &signals, now);
+        let (_, rung) =
+            response.first_eligible_rung(incident.rung..response.ladder.len(), &bindings)?;
+        self.blocking_run(&self.rung_request(incident.id, response, rung)?).map(|(run, _)| run)
+    }
+
+    /// Advice for a problem whose cause may lie in quorate's own view of etcd. `None` for any other.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the other kinds have readings")]
+    pub(super) fn unreadable_etcd_instructions(
+        &self,
+        problem: &Problem,
+    ) -> Option<Vec<Instruction>> {
+        let name = self.name().clone();
+        let reason = self
+            .last_observation()
+            .map(|look| text::capitalize(&text::sentence(&look.judgement.reason)));
+        Some(match problem.kind {
+            ProblemKind::Isolated => {
+                vec![Instruction::say(
+                    "Check quorate's own network. It cannot reach enough of its `control_targets`.",
+                )]
+            }
+            ProblemKind::Forming => vec![
+                Instruction::with(
+                    "Check that quorate can read the cluster",
+                    Command::Doctor(name.clone()),
+                ),
+                Instruction::say(format!(
+                    "If all its data is lost, prepare a restore by attesting every member with `quorate attest {name} \
+                     MEMBER --gone --despite-data --reason '…'`."
+                )),
+            ],
+            ProblemKind::EtcdUnknown => {
+                vec![Instruction::with(
+                    "Find out which probes fail, and why",
+                    Command::InspectCluster(name),
+                )]
+            }
+            ProblemKind::HistoryChanged | ProblemKind::NotServing => {
+                vec![Instruction::with(
+                    format!("{} See every probe", reason?),
+                    Command::InspectCluster(name),
+                )]
+            }
+            _ => return None,
+        })
+    }
+
+    /// Advice for a problem whose incident is not confirmed, or has no playbook.
+    fn unconfirmed_instructions(
+        &self,
+        problem: &Problem,
+        reason: Reason,
+        now: Time,
+    ) -> Vec<Instruction> {
+        let incident = problem.incident.and_then(|id| self.state.incidents.get(&id));
+        let response = incident.and_then(|one| self.response(one.subject.response.as_str()));
+        if response.is_some_and(|response| response.about.uses_custom_evidence()) {
+            return vec![Instruction::say(if reason == Reason::Unknown {
+                "Check the alert's labels, and try the response's queries in Prometheus."
+            } else {
+                "No playbook covers this alert, so deal with it manually."
+            })];
+        }
+        if problem.kind == ProblemKind::AlertUnchecked {
+            let command = Command::InspectCluster(self.name().clone());
+            return vec![Instruction::with("Find out which probes fail, and why", command)];
+        }
+        let is_majority_alive =
+            self.last_observation().is_some_and(|look| look.judgement.is_majority_alive());
+        if problem.kind == ProblemKind::NoLeader
+            && is_majority_alive
+            && let ManualRepair::Ready(command) =
+                self.checked_manual_run("etcd-leaderless", BTreeMap::new(), now)
+        {
+            return vec![Instruction::with("Find out why there is no leader", command)];
+        }
+        self.unrepairable_instructions(problem)
+    }
+
+    /// Advice for a problem that no playbook can repair now.
+    pub(super) fn unrepairable_instructions(&self, problem: &Problem) -> Vec<Instruction> {
+        let inspect = Command::InspectCluster(self.name().clone());
+        if let Some(node) = problem.node() {
+            let describe = Command::Shell(vec![format!("kubectl describe node {node}")]);
+            return vec![Instruction::with(
+                "No playbook applies now. Check the node's machine and its kubelet:",
+                describe,
+            )];
+        }
+        if problem.kind.is_without_quorum() {
+            let look = self.last_observation();
+            if look.is_some_and(|look| {
+                ManualRecovery::for_probe(&self.inventory().etcd, look).is_some()
+            }) {
+                return Vec::new(); // The manual recovery follows.
+            }
+            let text = "Bring the members back if you can. That loses no data. See every probe";
+            return vec![Instruction::with(text, inspect)];
+        }
+        if let ProblemSubject::Member(name) = &problem.subject
+            && let Some(member) =
+                self.last_observation().and_then(|look| look.judgement.members.get(name))
+            && member.permanence == Some(Permanence::Attested)
+            && !member.host.as_str().is_empty()
+        {
+            return vec![Instruction::say(format!(
+                "{name} is attested lost, and {} is unreachable. To move {name} to another machine, change its `host`, \
+                 `client`, `peer` and `metrics` in `etcd.members`. quorate reloads the configuration within seconds.",
+                member.host
+            ))];
+        }
+        vec![Instruction::with(
+            "No playbook covers this, so repair it manually. See every probe",
+            inspect,
+        )]
+    }
+
+    /// `lead`, followed by the restore of a backup on the cluster's platform.
+    pub(super) fn restore_instruction(&self, lead: &str, now: Time) -> Instruction {
+        let has_pods = self.inventory().etcd.stateful_set().is_some();
+        let playbook = if has_pods { "etcd-restore-statefulset" } else { "etcd-restore-backup" };
+        match self.checked_manual_run(playbook, BTreeMap::new(), now) {
+            ManualRepair::Ready(command) => {
+                Instruction::with(format!("{lead} Otherwise, restore a backup"), command)
+            }
+            ManualRepair::Refused(decision) => Instruction::say(format!(
+                "{lead} {playbook} cannot restore a backup yet: {}",
+                text::sentence(&decision.text)
+            )),
+            ManualRepair::NeedsAlert | ManualRepair::None => {
+                Instruction::say(format!("{lead} Otherwise, restore a backup with {playbook}."))
+            }
+        }
+    }
+
+    fn attestation_instructions(&self, now: Time) -> Vec<Instruction> {
+        let members = self.last_observation().into_iter().flat_map(|look| &look.judgement.members);
+        let down = members.filter(|(_, one)| {
+            one.voter && one.alive != Some(true) && one.permanence != Some(Permanence::Attested)
+        });
+        let (without_data, others): (Vec<_>, Vec<_>) =
+            down.partition(|(_, one)| one.permanence.is_some());
+        // List the members whose permanent loss is not established. If there are none, list those whose data is missing:
+        // missing data proves the loss only if the host also reports whether the member runs.
+        let unsettled = if others.is_empty() { without_data } else { others };
+        let is_off = |member: &MemberState| {
+            self.power_reading(&member.host, now)
+                .is_some_and(|(_, reading)| reading.state() == Some(PowerState::Off))
+        };
+        let off = unsettled.iter().filter(|(_, member)| is_off(member));
+        let off = off.map(|(name, _)| {
+            format!("The host of {name} is off. That does not mean that its data is lost.")
+        });
+        let advice = [
+            "Bring the members back if you can. That loses no data.",
+            "Otherwise, power their machines off first: members that are only unreachable could form a second cluster.",
+            "Then attest each member that is permanently lost. This gives up its data.",
+        ];
+        let attest = |(name, member): &(&MemberName, &MemberState)| {
+            // Without `--despite-data`, an attestation is refused unless the host shows that the member and its data are
+            // gone.
+            let is_proven = member.alive == Some(false)
+                && member.gone
+                && member.data != Some(DataState::Present);
+            let despite_data = !is_proven || member.host.as_str().is_empty();
+            let command = Command::Attest {
+                cluster: self.name().clone(),
+                member: (*name).clone(),
+                despite_data,
+            };
+            Instruction::with(format!("For {name}"), command)
+        };
+        let said = off.chain(advice.map(str::to_owned)).map(Instruction::say);
+        said.chain(unsettled.iter().map(attest)).collect()
+    }
+}
