@@ -645,6 +645,7 @@ spec:
 
         - alert: KubeNodeHeartbeatLost
           # Not in the mixin. Lets quorate fence a dead node early. It is too quick for a pager, so route it only to quorate.
+          # With the severity `info`, kube-prometheus's InfoInhibitor would hold it back until another alert fires.
           expr: |
             kube_node_spec_taint{job="kube-state-metrics", key="node.kubernetes.io/unreachable", effect="NoSchedule"} == 1
             unless on (cluster, node)
@@ -652,7 +653,7 @@ spec:
             unless on (cluster, node)
             kube_node_spec_unschedulable{job="kube-state-metrics"} == 1
           for: 1m
-          labels: {severity: info}
+          labels: {severity: none}
           annotations:
             runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#kubenodeheartbeatlost
             summary: A node has stopped sending heartbeats.

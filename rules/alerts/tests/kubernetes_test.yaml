@@ -81,6 +81,20 @@ tests:
         exp_samples:
           - {labels: '{cluster="c", node="n1"}', value: 1}
 
+  - name: KubeNodeHeartbeatLost escapes kube-prometheus's InfoInhibitor, and has no severity that pages
+    interval: 30s
+    input_series:
+      - {series: 'kube_node_spec_taint{job="kube-state-metrics", namespace="monitoring", node="n1", key="node.kubernetes.io/unreachable", effect="NoSchedule"}', values: '1x10'}
+    promql_expr_test:
+      - expr: count by (alertname, severity) (ALERTS{alertstate="firing"})
+        eval_time: 1m
+        exp_samples:
+          - {labels: '{alertname="KubeNodeHeartbeatLost", severity="none"}', value: 1}
+      # The condition of InfoInhibitor
+      - expr: ALERTS{severity="info"} unless on (namespace) ALERTS{severity=~"warning|critical", alertstate="firing"}
+        eval_time: 1m
+        exp_samples: []
+
   - name: KubeNodeProblem fires after 2m, only for a listed condition that is true
     interval: 30s
     input_series:
