@@ -34,6 +34,10 @@ use quorate_domain::{
     rules::{Rules, action::Catalogue},
 };
 
+// The names that these items had in quorate 0.2.0.
+#[doc(hidden)]
+pub use self::{EngineReload as Reload, format_error_chain as chain};
+
 /// The clusters of other shards. They take part in matching, so that an alert that matches clusters in two shards is
 /// ignored in both.
 #[doc(hidden)]

@@ -8,8 +8,6 @@ pub use crate::engine::persistence::journal;
 pub use crate::engine::report::feed;
 #[doc(hidden)]
 pub use quorate_domain::cell::executor::evidence_lines;
-#[doc(hidden)]
-pub use quorate_engine::{EngineReload as Reload, format_error_chain as chain};
 
 /// See [`quorate_engine::alerts`].
 pub mod alerts {

@@ -10,11 +10,6 @@ pub use crate::http::routes::reload;
 pub use quorate_http::auth::local_token as local;
 #[doc(hidden)]
 pub use quorate_http::server::tls;
-#[doc(hidden)]
-pub use quorate_http::{
-    FRESH_PROBE_TIMEOUT as LOOK_WITHIN, HEARTBEAT_ALERT as HEARTBEAT,
-    RESPONSE_TIMEOUT as ANSWER_WITHIN, TlsProvider as Entrance, parse_recording as recorded,
-};
 
 /// See [`quorate_http::auth`].
 pub mod auth {

@@ -2,13 +2,6 @@
 
 pub use quorate_sim::*;
 
-#[doc(hidden)]
-pub use quorate_sim::{
-    ControlPlaneState as PlaneState, FaultBehavior as Wrong, FaultTiming as Moment,
-    FaultedRequestKind as Ask, QuotaFullCause as Filled, SimulatedApiState as ApiState,
-    SimulatedMemberState as State, SimulatedNodeState as NodeState,
-};
-
 /// See [`quorate_sim::lives`].
 #[cfg(feature = "sim")]
 pub mod lives {

@@ -45,6 +45,13 @@ pub use self::{
     state::{ApiState, Settings},
 };
 
+// The names that these items had in quorate 0.2.0.
+#[doc(hidden)]
+pub use self::{
+    FRESH_PROBE_TIMEOUT as LOOK_WITHIN, HEARTBEAT_ALERT as HEARTBEAT,
+    RESPONSE_TIMEOUT as ANSWER_WITHIN, TlsProvider as Entrance, parse_recording as recorded,
+};
+
 /// Builds the router. Each route belongs to a class, such as webhooks or commands, which determines its authentication
 /// and concurrency limit.
 pub fn router(api: Arc<ApiState>) -> Router {

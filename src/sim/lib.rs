@@ -59,6 +59,14 @@ use quorate_domain::{
 };
 use quorate_targets::AlertState;
 
+// The names that these items had in quorate 0.2.0.
+#[doc(hidden)]
+pub use self::{
+    ControlPlaneState as PlaneState, FaultBehavior as Wrong, FaultTiming as Moment,
+    FaultedRequestKind as Ask, QuotaFullCause as Filled, SimulatedApiState as ApiState,
+    SimulatedMemberState as State, SimulatedNodeState as NodeState,
+};
+
 /// A simulated target cluster. Clones share their state, so a restarted engine finds what the previous one left.
 #[derive(Clone)]
 pub struct FakeTarget {

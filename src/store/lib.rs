@@ -50,6 +50,10 @@ pub use self::{
     memory::{MemoryStore, memory},
 };
 
+// The names that these items had in quorate 0.2.0.
+#[doc(hidden)]
+pub use self::{CommitFuture as Pending, StoreErrorSource as Cause};
+
 /// The maximum number of batches waiting for the writer. It exceeds what all connections and runs can have in flight.
 /// One sync of about 2 ms drains the queue, so a full queue means that the disk is hung.
 pub const QUEUED_MAX: usize = 4096;

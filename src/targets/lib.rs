@@ -78,6 +78,13 @@ use quorate_domain::{
     },
 };
 
+// The names that these items had in quorate 0.2.0.
+#[doc(hidden)]
+pub use self::{
+    BRIEF_PROBE_TIMEOUT as BRIEF, HostAllowlists as Limits,
+    set_supervisor_program as bind_children_by,
+};
+
 /// Validates a kubeconfig offline. The error says what is wrong with it.
 pub fn check_kubeconfig(way: &quorate_domain::inventory::Kubernetes) -> Result<(), String> {
     kubernetes::validate_kubeconfig(way).map(drop)

@@ -43,6 +43,13 @@ pub use self::{
 };
 use self::{connection::PostgresConnection, endpoint::PostgresEndpoint};
 
+// The names that these items had in quorate 0.2.0.
+#[doc(hidden)]
+pub use self::{
+    BaselineWriter as BareWriter, LeaseTiming as Timing, ReplicaRegistration as Replica,
+    StoreContentSummary as Summary,
+};
+
 /// One installation's database. Clones share a connection, which reconnects on demand.
 #[derive(Clone, Debug)]
 pub struct Database {

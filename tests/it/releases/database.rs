@@ -13,13 +13,11 @@ mod postgres;
 /// A PostgreSQL database from an earlier release must still be fully readable. The test copies it to an embedded store,
 /// which reads every table. The server then starts on that copy, with its clock set to the time when the fixture was
 /// recorded.
-#[tokio::test]
-#[ignore = "tier: ci"]
-async fn database_of_d1308e97_opens_whole() {
+async fn assert_database_opens_whole(release: &str) {
     let server = postgres::TestPostgres::start();
     let url = postgres::connection_url(&[server.port]);
     for state in ["postgres-at-rest", "postgres-awaiting-approval", "postgres-past-no-return"] {
-        let fixture = ReleaseFixture::unpack("d1308e97", state);
+        let fixture = ReleaseFixture::unpack(release, state);
         let path = |name: &str| fixture.dir.path().join(name).display().to_string();
         server.sql("DROP SCHEMA IF EXISTS quorate CASCADE");
         let password = fs::read_to_string(server.password_file()).unwrap();
@@ -46,4 +44,16 @@ async fn database_of_d1308e97_opens_whole() {
         assert_eq!(run["outcome"], old["outcome"], "{state}: {run:#}");
         app.stop().await;
     }
+}
+
+#[tokio::test]
+#[ignore = "tier: ci"]
+async fn database_of_d1308e97_opens_whole() {
+    assert_database_opens_whole("d1308e97").await;
+}
+
+#[tokio::test]
+#[ignore = "tier: ci"]
+async fn database_of_ee616119_opens_whole() {
+    assert_database_opens_whole("ee616119").await;
 }

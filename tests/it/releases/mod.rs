@@ -4,6 +4,7 @@
 mod database;
 mod rust_35097a75;
 mod rust_d1308e97;
+mod rust_ee616119;
 mod rust_f74fbeb2;
 mod stores;
 mod surface;
@@ -19,7 +20,7 @@ use tempfile::TempDir;
 
 use crate::harness::{TestApp, repo_path};
 
-const RELEASES: [&str; 3] = ["35097a75", "f74fbeb2", "d1308e97"];
+const RELEASES: [&str; 4] = ["35097a75", "f74fbeb2", "d1308e97", "ee616119"];
 const RECORDED_STATES: [&str; 3] = ["at-rest", "awaiting-approval", "past-no-return"];
 
 /// One recorded state of a release, unpacked beside that release's configuration and rules.

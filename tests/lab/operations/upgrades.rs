@@ -24,6 +24,7 @@ use crate::{
 const FIRST_RELEASE: &str = "35097a75";
 const SECOND_RELEASE: &str = "f74fbeb2";
 const THIRD_RELEASE: &str = "d1308e97";
+const FOURTH_RELEASE: &str = "ee616119";
 
 fn build_release_binary(release: &str) -> PathBuf {
     let built = Command::new(repo_path("tests/versions/release")).arg(release).output().unwrap();
@@ -110,9 +111,15 @@ fn rules_of_d1308e97_rebuild_a_cluster() {
 }
 
 #[test]
+#[ignore = "tier: full"]
+fn rules_of_ee616119_rebuild_a_cluster() {
+    assert_old_rules_rebuild(FOURTH_RELEASE);
+}
+
+#[test]
 #[ignore = "tier: all"]
 fn rebuild_awaiting_approval_survives_upgrade() {
-    for release in [FIRST_RELEASE, SECOND_RELEASE, THIRD_RELEASE] {
+    for release in [FIRST_RELEASE, SECOND_RELEASE, THIRD_RELEASE, FOURTH_RELEASE] {
         let etcd = LabEtcdBuilder::with_members(3).start();
         let mut quorate = setup_for_release(&etcd, release, &build_release_binary(release))
             .edit_rules("responses", crate::steps::shorten_cooldown_and_backoff)
@@ -198,7 +205,7 @@ fn repair_added_by_upgrade_needs_approval() {
 #[test]
 #[ignore = "tier: all"]
 fn upgrade_after_restore_completes_rebuild() {
-    for release in [FIRST_RELEASE, SECOND_RELEASE, THIRD_RELEASE] {
+    for release in [FIRST_RELEASE, SECOND_RELEASE, THIRD_RELEASE, FOURTH_RELEASE] {
         let etcd = LabEtcdBuilder::with_members(3).start();
         let (setup, hold) = with_blocked_service_command(
             setup_for_release(&etcd, release, &build_release_binary(release)),
