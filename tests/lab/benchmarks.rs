@@ -36,6 +36,7 @@ use crate::{
 mod defrag;
 mod failed_nodes;
 mod fencing;
+mod incidents;
 mod replay;
 mod restore;
 mod upload;

@@ -52,6 +52,7 @@ pub(crate) use self::{
         prometheus::LabPrometheus,
         quorate::{AGENT_BINARY, LabQuorate, QUORATE_BINARY, QuorateSetup, program_under_test},
         s3::LabS3Server,
+        stock_monitoring,
         workers::{LabWorkers, create_healthy_lease},
     },
     tools::{LabTools, repo_path},

@@ -2,6 +2,7 @@
 
 mod deployments;
 pub(crate) mod history;
+mod inhibition;
 mod notices;
 mod notifications;
 mod own_alerts;

@@ -33,6 +33,7 @@ pub(crate) struct AlertmanagerBuilder {
     repeat_interval: String,
     inhibit_rules: Vec<Value>,
     web_config: Option<PathBuf>,
+    config: Option<Value>,
 }
 
 impl AlertmanagerBuilder {
@@ -66,6 +67,12 @@ impl AlertmanagerBuilder {
         self
     }
 
+    /// Uses this configuration instead of the builder's route, inhibit rules and receiver.
+    pub(crate) fn with_config(mut self, config: Value) -> Self {
+        self.config = Some(config);
+        self
+    }
+
     /// Requires mutual TLS.
     pub(crate) fn tls(mut self, certs: &Certs) -> Self {
         self.web_config = Some(certs.write_web_config());
@@ -91,6 +98,7 @@ impl AlertmanagerBuilder {
                 "webhook_configs": [{"url": self.webhook, "http_config": http_config}],
             }],
         });
+        let config = self.config.unwrap_or(config);
         fs::write(dir.join("alertmanager.yml"), config.to_string()).unwrap();
         let tools = LabTools::find();
         let program = match self.generation {
@@ -138,6 +146,7 @@ impl LabAlertmanager {
             repeat_interval: "1h".to_owned(),
             inhibit_rules: Vec::new(),
             web_config: None,
+            config: None,
         }
     }
 

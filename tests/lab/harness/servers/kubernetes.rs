@@ -40,8 +40,17 @@ impl LabKubernetes {
     pub(crate) fn start_with_nodes(etcd: &LabEtcd, nodes: &[&str]) -> Self {
         let mut kubernetes = Self::start_api_server_only(etcd);
         kubernetes.start_controllers("");
-        kubernetes.start_kubelets();
+        kubernetes.start_kubelets(NODE_LEASE_SECONDS);
         kubernetes.add_nodes(nodes);
+        kubernetes
+    }
+
+    /// Starts a control plane without nodes, whose leases and node controller have the default timings of Kubernetes.
+    #[track_caller]
+    pub(crate) fn start_with_default_timings(etcd: &LabEtcd) -> Self {
+        let mut kubernetes = Self::start_api_server_only(etcd);
+        kubernetes.start_controllers_with_flags("", "");
+        kubernetes.start_kubelets(40);
         kubernetes
     }
 
@@ -139,7 +148,7 @@ impl LabKubernetes {
 
     /// Starts kwok to simulate the kubelets. An exec in a pod runs a program from this control plane's directory on the
     /// local machine.
-    fn start_kubelets(&mut self) {
+    fn start_kubelets(&mut self, lease_seconds: u8) {
         let exec = json!({
             "apiVersion": "kwok.x-k8s.io/v1alpha1", "kind": "ClusterExec",
             "metadata": {"name": "here"}, "spec": {"execs": [{"local": {}}]},
@@ -148,7 +157,7 @@ impl LabKubernetes {
         fs::write(self.dir.join("kwok.yaml"), config).unwrap();
         let args = format!(
             "--kubeconfig=kubeconfig --manage-nodes-with-label-selector={KUBELET_ALIVE_LABEL}=true --config=kwok.yaml \
-             --node-lease-duration-seconds={NODE_LEASE_SECONDS} --node-port={port} --server-address=127.0.0.1:{port} \
+             --node-lease-duration-seconds={lease_seconds} --node-port={port} --server-address=127.0.0.1:{port} \
              --tls-cert-file=certs/apiserver.crt --tls-private-key-file=certs/apiserver.key",
             port = free_port()
         );

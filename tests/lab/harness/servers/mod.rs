@@ -10,4 +10,5 @@ pub(super) mod power_controllers;
 pub(super) mod prometheus;
 pub(super) mod quorate;
 pub(super) mod s3;
+pub(crate) mod stock_monitoring;
 pub(super) mod workers;

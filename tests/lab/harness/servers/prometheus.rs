@@ -1,4 +1,4 @@
-//! A real Prometheus that scrapes and evaluates every second.
+//! A real Prometheus that scrapes and evaluates every second by default.
 
 use std::{fs, path::PathBuf, process::Command};
 
@@ -20,6 +20,9 @@ pub(crate) struct PrometheusBuilder {
     web_config: Option<PathBuf>,
     history: Option<String>,
     flags: Vec<String>,
+    interval: &'static str,
+    /// How often alerts are sent again while they fire.
+    resend_delay: &'static str,
 }
 
 impl PrometheusBuilder {
@@ -60,6 +63,18 @@ impl PrometheusBuilder {
     /// Loads the shipped alert rules as they are.
     pub(crate) fn unchanged_shipped_rules(mut self) -> Self {
         self.rules = Some(shipped_rules_text());
+        self
+    }
+
+    /// Loads this rule file.
+    pub(crate) fn with_rules(mut self, rules: &Value) -> Self {
+        self.rules = Some(rules.to_string());
+        self
+    }
+
+    /// Scrapes, evaluates and resends at the intervals of kube-prometheus-stack.
+    pub(crate) fn with_stock_intervals(mut self) -> Self {
+        (self.interval, self.resend_delay) = ("30s", "1m");
         self
     }
 
@@ -118,7 +133,7 @@ impl PrometheusBuilder {
         });
         let targets: Vec<&str> = self.alertmanagers.iter().map(|url| host_of(url)).collect();
         let config = json!({
-            "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
+            "global": {"scrape_interval": self.interval, "evaluation_interval": self.interval},
             "rule_files": rules.into_iter().collect::<Vec<_>>(),
             "alerting": {"alertmanagers": [{"static_configs": [{"targets": targets}]}]},
             "scrape_configs": self.scrapes,
@@ -130,8 +145,7 @@ impl PrometheusBuilder {
             self.program.display().to_string(),
             "--config.file=prometheus.yml".to_owned(),
             "--storage.tsdb.path=data".to_owned(),
-            // Alerts are sent again this often while they fire; the default is a minute.
-            "--rules.alert.resend-delay=5s".to_owned(),
+            format!("--rules.alert.resend-delay={}", self.resend_delay),
             format!("--web.listen-address={address}"),
         ];
         argv.extend(
@@ -167,6 +181,8 @@ impl LabPrometheus {
             web_config: None,
             history: None,
             flags: Vec::new(),
+            interval: "1s",
+            resend_delay: "5s",
         }
     }
 

@@ -94,11 +94,17 @@ impl<'k> LabWorkers<'k> {
     #[track_caller]
     pub(crate) fn stop_kubelet(&self, node: &str) {
         self.set_reporting(node, false);
-        assert!(self.systemctl(node, "stop"), "the kubelet of {node} did not stop");
+        self.stop_kubelet_process(node);
         let lease = json!({"spec": {"leaseDurationSeconds": STOPPED_LEASE_SECONDS}});
         self.kubernetes.patch(&format!("{LEASES_PATH}/{node}"), &lease);
         let status = json!({"status": ready_status("Unknown")});
         self.kubernetes.patch(&format!("/api/v1/nodes/{node}/status"), &status);
+    }
+
+    /// Stops a node's kubelet, and leaves its Node and lease as they are.
+    #[track_caller]
+    pub(crate) fn stop_kubelet_process(&self, node: &str) {
+        assert!(self.systemctl(node, "stop"), "the kubelet of {node} did not stop");
     }
 
     /// Sets whether a node's kubelet, while it runs, marks the node Ready and renews its lease. A node that has reported

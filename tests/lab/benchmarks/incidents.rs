@@ -1,0 +1,114 @@
+//! Measures what a user waits for after a fault, with the shipped timers and a stock monitoring stack.
+//!
+//! `benches/incidents` runs one process for each case. `QUORATE_LAB_SERVER` can name an older release, so the
+//! configuration comes from that program's own `init`.
+
+use std::{
+    env,
+    path::Path,
+    thread,
+    time::{Duration, Instant},
+};
+
+use serde_json::Value;
+
+use self::deployment::Deployment;
+use super::{report_duration, report_figure};
+use crate::harness::HostNamespaces;
+
+mod deployment;
+mod members;
+mod nodes;
+
+const TEST: &str = "benchmarks::incidents::of_one_case";
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Pages are counted this long after the end of a case, because notifications about several nodes are batched.
+const PAGE_DELAY: Duration = Duration::from_secs(20);
+
+/// The settings of one case.
+struct Case {
+    stops_monitoring: bool,
+    /// The time after the fault at which the case is given up.
+    limit: Duration,
+}
+
+impl Case {
+    fn from_env() -> Self {
+        let minutes = env::var("QUORATE_BENCH_MINUTES").map_or(10, |text| text.parse().unwrap());
+        Self {
+            stops_monitoring: env::var("QUORATE_BENCH_MONITORING").is_ok_and(|it| it == "stopped"),
+            limit: Duration::from_mins(minutes),
+        }
+    }
+
+    /// Causes the fault, and reports the time until `is_done` and the number of pages. `is_done` also acts as the
+    /// operator.
+    fn measure(
+        &self,
+        deployment: &mut Deployment,
+        fault: impl FnOnce(),
+        mut is_done: impl FnMut(&Deployment) -> bool,
+    ) {
+        report_figure("started", "1");
+        deployment.await_monitoring();
+        report_figure("ready", "1");
+        await_start_signal();
+        let earlier_pages = deployment.pages().len();
+        if self.stops_monitoring {
+            deployment.stop_monitoring();
+        }
+        fault();
+        let began = Instant::now();
+        let took = loop {
+            if is_done(deployment) {
+                break Some(began.elapsed());
+            }
+            if began.elapsed() > self.limit {
+                break None;
+            }
+            thread::sleep(POLL_INTERVAL);
+        };
+        if let Some(took) = took {
+            report_duration("took_ms", took);
+            thread::sleep(PAGE_DELAY);
+        }
+        report_figure("pages", &(deployment.pages().len() - earlier_pages).to_string());
+        deployment.print_state();
+        assert!(took.is_some(), "not finished within {:?}", self.limit);
+    }
+}
+
+/// Waits for the file that `QUORATE_BENCH_START` names, so that no case is timed while another one boots.
+fn await_start_signal() {
+    let Some(file) = env::var_os("QUORATE_BENCH_START") else { return };
+    let file = Path::new(&file);
+    while !file.exists() {
+        assert!(file.parent().is_some_and(Path::exists), "the benchmark has ended");
+        thread::sleep(POLL_INTERVAL);
+    }
+}
+
+fn text_of(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+/// Runs the row that `QUORATE_BENCH_ROW` names. `benches/incidents` lists the rows.
+#[test]
+#[ignore = "tier: all"]
+fn of_one_case() {
+    let row = env::var("QUORATE_BENCH_ROW").unwrap_or_else(|_| "two-killed".to_owned());
+    let (hosts, run): (u8, fn(&Case, &HostNamespaces)) = match row.as_str() {
+        "two-killed" => (3, members::two_killed),
+        "two-destroyed" => (3, members::two_destroyed),
+        "two-vanished" => (3, members::two_vanished),
+        "one-killed" => (3, members::one_killed),
+        "nospace" => (3, members::no_space),
+        "torn-wal" => (3, members::torn_wal),
+        "kubelet" => (1, nodes::kubelet_stopped),
+        "node-fenced" => (1, nodes::one_fenced),
+        "node-attested" => (1, nodes::one_attested),
+        "eight-nodes" => (1, nodes::eight_fenced),
+        _ => panic!("unknown row {row}"),
+    };
+    HostNamespaces::run_test(hosts, TEST, |hosts| run(&Case::from_env(), hosts));
+}

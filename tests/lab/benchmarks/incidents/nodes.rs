@@ -1,0 +1,173 @@
+//! Faults of worker nodes. The control plane is real and has its default timings. kwok simulates the kubelets, and a
+//! script the power controllers. A dead machine never boots again.
+
+use std::{collections::BTreeMap, fs};
+
+use serde_json::{Value, json};
+
+use super::{Case, Deployment, text_of};
+use crate::{
+    harness::{
+        GENEROUS_TIMEOUT, HostNamespaces, LabEtcdBuilder, LabKubernetes, LabWorkers, TestDir,
+        eventually, program_under_test,
+    },
+    steps::{CLUSTER, write_script},
+};
+
+/// Runs the agent of the node `$1`, unless its machine is dead.
+const TRANSPORT: &str = r#"[ ! -e "${0%/*}/$1.dead" ] || { echo "no route to $1" >&2 && exit 255; }
+shift && exec "$@""#;
+
+/// A fence agent that keeps each machine's power state in a file.
+const FENCE_AGENT: &str = r#"while IFS== read -r key value; do
+    case $key in plug) off=${0%/*}/$value.off ;; action) action=$value ;; esac
+done
+case $action in
+off) : >"$off" ;;
+on) /bin/rm -f "$off" ;;
+*) if [ -e "$off" ]; then echo 'Status: OFF' && exit 2; else echo 'Status: ON'; fi ;;
+esac"#;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum PowerControl {
+    Present,
+    Absent,
+}
+
+/// Nodes that run the pods of one `StatefulSet`.
+struct Workload<'k> {
+    kubernetes: &'k LabKubernetes,
+    workers: LabWorkers<'k>,
+    dir: TestDir,
+}
+
+impl Workload<'_> {
+    /// The node of each running pod, by the pod's UID.
+    fn running_pods(&self) -> BTreeMap<String, String> {
+        let list = self.kubernetes.get("/api/v1/namespaces/default/pods");
+        let pods = list["items"].as_array().into_iter().flatten();
+        let text = |value: &Value| text_of(value).to_owned();
+        pods.filter(|pod| pod["status"]["phase"] == "Running")
+            .map(|pod| (text(&pod["metadata"]["uid"]), text(&pod["spec"]["nodeName"])))
+            .collect()
+    }
+
+    /// This many nodes that have pods.
+    fn victims(&self, count: usize) -> Vec<String> {
+        let mut nodes: Vec<String> = self.running_pods().into_values().collect();
+        nodes.sort_unstable();
+        nodes.dedup();
+        nodes[..count].to_vec()
+    }
+
+    fn kill_machine(&self, node: &str) {
+        fs::write(self.dir.join(&format!("{node}.dead")), "").unwrap();
+        self.kubernetes.set_kubelet_running(node, false);
+    }
+
+    /// Kills `count` machines, and measures until all pods run on the others.
+    fn measure_move(
+        &self,
+        case: &Case,
+        deployment: &mut Deployment,
+        count: usize,
+        mut operate: impl FnMut(&Deployment, &[String]),
+    ) {
+        let (victims, pods) = (self.victims(count), self.running_pods().len());
+        let fault = || victims.iter().for_each(|node| self.kill_machine(node));
+        case.measure(deployment, fault, |deployment| {
+            operate(deployment, &victims);
+            self.running_pods().values().filter(|node| !victims.contains(node)).count() == pods
+        });
+    }
+}
+
+/// Runs `body` once quorate has seen `count` ready nodes, which run as many pods.
+fn with_nodes(count: u8, power: PowerControl, body: impl FnOnce(&Workload<'_>, &mut Deployment)) {
+    let etcd = LabEtcdBuilder::with_members(1).start();
+    let mut kubernetes = LabKubernetes::start_with_default_timings(&etcd);
+    let metrics = [kubernetes.start_state_metrics()];
+    let _scheduler = kubernetes.start_scheduler();
+    let names: Vec<String> = (1..=count).map(|n| format!("n{n}")).collect();
+    kubernetes.add_nodes(&names.iter().map(String::as_str).collect::<Vec<_>>());
+    let (workers, dir) = (LabWorkers::new(&kubernetes), TestDir::new("nodes"));
+    for (n, node) in (101_u8..).zip(&names) {
+        // An unused address on the test's own bridge.
+        let addresses = json!([{"type": "InternalIP", "address": format!("10.99.0.{n}")}]);
+        let status = json!({"status": {"addresses": addresses}});
+        kubernetes.patch(&format!("/api/v1/nodes/{node}/status"), &status);
+        workers.start_kubelet(node);
+        eventually(GENEROUS_TIMEOUT, "the node accepts pods", || {
+            kubernetes.get(&format!("/api/v1/nodes/{node}"))["spec"]["taints"].is_null()
+        });
+    }
+    kubernetes.create_object("/apis/apps/v1/namespaces/default/statefulsets", &stateful_set(count));
+
+    let mut nodes = workers.kubernetes_config_section(&program_under_test())["nodes"].take();
+    let transport = write_script(dir.path(), "transport", TRANSPORT);
+    let command = nodes["transport"]["command"].as_array_mut().unwrap();
+    command.splice(..0, [json!(transport), json!("${node}")]);
+    if power == PowerControl::Present {
+        let program = write_script(dir.path(), "fence_lab", FENCE_AGENT);
+        nodes["power"] =
+            json!({"fence_agent": {"program": program, "options": {"plug": "${node}"}}});
+    }
+    let flags = [format!("--kubeconfig={}", kubernetes.kubeconfig().display())];
+    let mut deployment =
+        Deployment::start(&etcd, ("kube-state-metrics", &metrics), &flags, |cluster| {
+            cluster["kubernetes"]["nodes"] = nodes;
+        });
+    let workload = Workload { kubernetes: &kubernetes, workers, dir };
+    eventually(GENEROUS_TIMEOUT, "all nodes are ready and all pods run", || {
+        let ready = deployment.quorate.metric("quorate_nodes", &[("verdict", "ready")]);
+        ready == Some(f64::from(count)) && workload.running_pods().len() == usize::from(count)
+    });
+    body(&workload, &mut deployment);
+}
+
+fn stateful_set(replicas: u8) -> Value {
+    let labels = json!({"app": "store"});
+    // The request makes the scheduler prefer empty nodes.
+    let container = json!({"name": "store", "image": "lab.example/base", "resources": {"requests": {"cpu": "8"}}});
+    let pod = json!({"containers": [container]});
+    json!({"metadata": {"name": "store"}, "spec": {
+        "replicas": replicas, "podManagementPolicy": "Parallel", "selector": {"matchLabels": labels},
+        "template": {"metadata": {"labels": labels}, "spec": pod},
+    }})
+}
+
+pub(super) fn kubelet_stopped(case: &Case, _: &HostNamespaces) {
+    with_nodes(5, PowerControl::Absent, |workload, deployment| {
+        let fault = || {
+            workload.workers.stop_kubelet_process("n1");
+            workload.kubernetes.set_kubelet_running("n1", false);
+        };
+        case.measure(deployment, fault, |it| it.has_request("node-restart-kubelet"));
+    });
+}
+
+pub(super) fn one_fenced(case: &Case, _: &HostNamespaces) {
+    with_nodes(5, PowerControl::Present, |workload, deployment| {
+        workload.measure_move(case, deployment, 1, |it, _| it.approve("node-fence"));
+    });
+}
+
+pub(super) fn eight_fenced(case: &Case, _: &HostNamespaces) {
+    with_nodes(30, PowerControl::Present, |workload, deployment| {
+        workload.measure_move(case, deployment, 8, |it, _| it.approve("node-fence"));
+    });
+}
+
+/// The operator attests as soon as quorate has confirmed the failure, and tries again while that is refused.
+pub(super) fn one_attested(case: &Case, _: &HostNamespaces) {
+    with_nodes(5, PowerControl::Absent, |workload, deployment| {
+        let mut is_attested = false;
+        workload.measure_move(case, deployment, 1, |it, victims| {
+            let incidents = it.list("incidents");
+            if !is_attested && incidents.iter().any(|one| one["confirmed_at"].is_string()) {
+                let attest = ["attest", CLUSTER, &victims[0], "--off", "--reason", "benchmark"];
+                is_attested = it.quorate.cli(&attest).code == 0;
+            }
+        });
+    });
+}
