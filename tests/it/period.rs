@@ -29,7 +29,11 @@ async fn report_covers_a_rebuild() {
     let report = app.eventually(REPORT_PATH, |report| report["incidents"]["repaired"] == 1).await;
     let run = app.get(&format!("/api/v1/runs/{run}")).await.json;
     let incident = app.get("/api/v1/incidents?state=recovered").await.json;
-    let took = time_of(&run["finished_at"]).since(time_of(&incident["items"][0]["opened_at"]));
+    let id = incident["items"][0]["id"].as_str().unwrap();
+    let periods =
+        &app.get(&format!("/api/v1/incidents/{id}/report")).await.json["impact"]["periods"];
+    let outage = periods.as_array().unwrap().iter().find(|one| one["condition"] == "down").unwrap();
+    let took = time_of(&run["finished_at"]).since(time_of(&outage["from"]));
     let seconds = u64::try_from(took.as_millis().div_ceil(1000)).unwrap();
     assert_eq!(report["incidents"]["time_to_repair"]["median_seconds"], seconds);
     assert_eq!(report["losses"][0]["id"], run["losses"][0]["id"]);

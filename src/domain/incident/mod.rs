@@ -291,8 +291,8 @@ pub struct Incident {
     #[serde(skip)]
     #[doc(hidden)]
     pub operator_call: Option<CurrentDecision>,
-    /// The moments that separate its stages. Empty in a summary.
-    #[serde(skip)]
+    /// The moments that separate its stages. A summary keeps only the first failed probe.
+    #[serde(default, skip_serializing_if = "IncidentMilestones::has_no_failure")]
     #[doc(hidden)]
     pub milestones: IncidentMilestones,
     /// Its runs, oldest first, each with its outcome once it has ended.
@@ -532,7 +532,7 @@ impl Incident {
             cause: self.cause,
             standing: self.standing.clone(),
             operator_call: None,
-            milestones: IncidentMilestones::default(),
+            milestones: self.milestones.to_summary(),
             runs: self.runs.clone(),
             diagnostics: self.diagnostics.iter().map(IncidentDiagnostic::without_output).collect(),
             observed_playbooks: self.observed_playbooks.clone(),

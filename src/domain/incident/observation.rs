@@ -7,11 +7,14 @@ use crate::base::{
     time::Time,
 };
 
+/// The verdict of an observation in which etcd has a quorum, but an alarm blocks all writes.
+pub(crate) const WRITES_BLOCKED: &str = "writes_blocked";
+
 /// How badly an incident's subject is affected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SubjectCondition {
-    /// etcd has no quorum, or the Kubernetes API is down.
+    /// etcd has no quorum or rejects all writes, or the Kubernetes API is down.
     Down,
     /// Probes show any other fault.
     Unhealthy,
@@ -68,6 +71,9 @@ impl SubjectObservation {
             (SubjectCondition::Down, "down") => "The Kubernetes API was down",
             (SubjectCondition::Down, "leaderless_alive") => {
                 "etcd had no leader and accepted no writes"
+            }
+            (SubjectCondition::Down, WRITES_BLOCKED) => {
+                "etcd had a quorum, but an alarm blocked all writes"
             }
             (SubjectCondition::Down, _) => "etcd had no quorum and accepted no writes",
             (_, "single") => "etcd was running with a single voter",

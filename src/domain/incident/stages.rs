@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
+
 use super::{
     Incident,
     observation::{SubjectCondition, SubjectObservation},
@@ -57,19 +59,39 @@ impl RepairStage {
     }
 }
 
-/// The moments of an incident that separate its stages.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+/// The moments of an incident that separate its stages. Snapshots store only `failed_at`, which summaries keep.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IncidentMilestones {
     /// When the subject entered the condition in which it was first confirmed. If one member is down for days before
     /// quorum is lost, this is the loss of quorum.
     failed_at: Option<Time>,
+    #[serde(skip)]
     first_confirmed_at: Option<Time>,
     /// The current condition, and when it began.
+    #[serde(skip)]
     condition: Option<(SubjectCondition, Time)>,
+    #[serde(skip)]
     verdict: String,
 }
 
+impl Incident {
+    /// The first probe that showed this failure or, if none was recorded, the opening of the incident.
+    #[doc(hidden)]
+    pub fn failed_at(&self) -> Time {
+        self.milestones.failed_at.unwrap_or(self.opened_at)
+    }
+}
+
 impl IncidentMilestones {
+    /// The part that an incident's summary keeps.
+    pub(super) fn to_summary(&self) -> Self {
+        Self { failed_at: self.failed_at, ..Self::default() }
+    }
+
+    pub(super) fn has_no_failure(&self) -> bool {
+        self.failed_at.is_none()
+    }
+
     /// The last observed condition.
     pub(crate) fn condition(&self) -> Option<SubjectCondition> {
         self.condition.map(|(condition, _)| condition)
@@ -123,7 +145,7 @@ pub fn stage_durations(
         Some(run) => end_of(run).max(recovered),
         None => recovered,
     };
-    let grace_began = incident.opened_at.max(milestones.failed_at.unwrap_or(incident.opened_at));
+    let grace_began = incident.opened_at.max(incident.failed_at());
     let confirmed = milestones.first_confirmed_at.unwrap_or(end);
     let in_runs: Duration = runs.iter().map(|run| end_of(run).since(run.started_at)).sum();
     let approval: Duration = runs.iter().map(|run| run.approval_time(end_of(run))).sum();

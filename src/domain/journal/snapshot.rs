@@ -34,9 +34,9 @@ use crate::{
 
 /// The snapshot format version that is written. Version 2 adds estimated loss bounds, version 3 loss records for causes
 /// other than a rebuild, and version 4 the incident outcome `deleted`, disruptions, power mappings, boot risks,
-/// discovered members, the health history and index, and the playbooks that `observe` mode held back. Earlier versions
-/// are still read.
-pub const SNAPSHOT_VERSION: u16 = 4;
+/// discovered members, the health history and index, and the playbooks that `observe` mode held back. Version 5 adds
+/// each incident's first failed probe. Earlier versions are still read.
+pub const SNAPSHOT_VERSION: u16 = 5;
 
 /// The first snapshot version that has the health history and index.
 const HEALTH_HISTORY_VERSION: u16 = 4;

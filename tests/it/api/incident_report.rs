@@ -1,9 +1,12 @@
 //! An incident's report and timeline, in the API, the CLI and the web UI.
 
-use quorate::sim::SimulatedMemberState;
+use quorate::{
+    domain::rules::scenario::state::SimulatedChange,
+    sim::{FakeTarget, QuotaFullCause, SimulatedMemberState},
+};
 use serde_json::{Value, json};
 
-use crate::harness::{TestApp, quorum_alert, short_id};
+use crate::harness::{TestApp, firing_alert, quorum_alert, short_id};
 
 const REASON: &str = "disks <b>gone</b> | see [ticket](7)";
 
@@ -133,4 +136,39 @@ async fn unknown_incident_has_no_report() {
         assert!(ended.stderr.contains(message), "{ended:?}");
     }
     app.stop().await;
+}
+
+/// Raises an alarm, approves its repair, and returns the report of the closed incident.
+async fn report_of_alarm(alert: &str, raise: impl FnOnce(&FakeTarget)) -> Value {
+    let app = TestApp::start().await;
+    app.eventually("/api/v1/clusters/c1", |cluster| cluster["verdict"] == "healthy").await;
+    raise(&app.patient);
+    app.eventually("/api/v1/clusters/c1", |cluster| cluster["verdict"] == "degraded").await;
+    app.post_alerts(&json!([firing_alert(&json!({"alertname": alert, "cluster": "c1"}))])).await;
+    let asking = "/api/v1/runs?state=awaiting_approval";
+    let run = app.eventually(asking, |runs| runs["items"][0].is_object()).await["items"][0].take();
+    let approve = format!("/api/v1/runs/{}/approve", run["id"].as_str().unwrap());
+    assert_eq!(app.post(&approve, &json!({"reason": "a test"})).await.code, 200);
+    let path = format!("/api/v1/incidents/{}/report", run["incident"].as_str().unwrap());
+    let report = app.eventually(&path, |report| report["outcome"] == "recovered").await;
+    app.stop().await;
+    report
+}
+
+#[tokio::test]
+async fn full_database_is_an_outage() {
+    let fill = |etcd: &FakeTarget| etcd.change(&SimulatedChange::Full(QuotaFullCause::History));
+    let report = report_of_alarm("etcdDatabaseQuotaLowSpace", fill).await;
+    let (summary, impact) = (&report["summary"], &report["impact"]);
+    assert!(summary["failure"].to_string().contains("an alarm blocked all writes"), "{summary}");
+    assert!(summary["duration"].to_string().contains("The outage lasted"), "{summary}");
+    assert!(impact["outage_seconds"].as_f64() > Some(0.0), "{impact}");
+    assert!(impact["last_quorum_at"].is_null(), "{impact}");
+}
+
+#[tokio::test]
+async fn replaced_member_is_not_left_as_corrupt() {
+    let report = report_of_alarm("etcdCorruptAlarm", |etcd| etcd.corrupt_member("m2")).await;
+    assert!(report["evidence"].to_string().contains("m2 was found corrupt"), "{report:#}");
+    assert!(!report["next"].to_string().contains("corrupt"), "{}", report["next"]);
 }

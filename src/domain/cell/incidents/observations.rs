@@ -4,9 +4,10 @@ use super::{IncidentHandler, subject::RunSubject};
 use crate::{
     base::id::IncidentId,
     cell::fault::domain_of,
+    etcd::{health::alarm, verdict::Judgement},
     incident::{
         IncidentEvent,
-        observation::{SubjectCondition, SubjectObservation},
+        observation::{SubjectCondition, SubjectObservation, WRITES_BLOCKED},
     },
     rules::response::RepairComponent,
 };
@@ -33,9 +34,13 @@ impl IncidentHandler<'_> {
         let (cell, domain) = (&self.draft.cell, domain_of(about));
         let incident = self.draft.incident(id)?;
         let (subject, before) = (&incident.subject, incident.milestones.condition());
+        let etcd = cell.last_observation().filter(|_| about == RepairComponent::Etcd);
+        let blocked = etcd.map(|look| &look.judgement).filter(|it| are_writes_blocked(it));
         let condition = match healthy {
             Some(true) => SubjectCondition::Healthy,
-            Some(false) if domain.is_in_question(cell) => SubjectCondition::Down,
+            Some(false) if blocked.is_some() || domain.is_in_question(cell) => {
+                SubjectCondition::Down
+            }
             Some(false) => SubjectCondition::Unhealthy,
             // A single voter ends an outage, even if it is unknown whether other members are expected.
             None if before == Some(SubjectCondition::Down)
@@ -46,23 +51,36 @@ impl IncidentHandler<'_> {
             None => return None,
         };
         let (verdict, text) = domain.verdict(cell, subject);
-        if verdict == "unknown" || !incident.milestones.is_change(condition, &verdict) {
+        let label = if blocked.is_some() { WRITES_BLOCKED } else { verdict.as_str() };
+        if verdict == "unknown" || !incident.milestones.is_change(condition, label) {
             return None;
         }
         // Probes usually see a failure before its alert arrives, so the first observation comes from the health record.
         let target = RunSubject { response: None, subject: subject.clone(), about };
         let known =
             target.health_record(cell).filter(|ill| before.is_none() && ill.is.verdict == verdict);
+        // An alarm and a member that is down both give `degraded`, so the record may date the member's failure.
+        let known = known.filter(|_| blocked.is_none_or(do_all_voters_follow));
         let since = known.map_or(self.draft.now, |ill| ill.changed.unwrap_or(ill.since));
-        let lacks_quorum = about == RepairComponent::Etcd && condition == SubjectCondition::Down;
+        let lacks_quorum =
+            etcd.is_some() && blocked.is_none() && condition == SubjectCondition::Down;
         let last_read = cell.sight.observed.as_ref().map(|row| row.voters.began);
         Some(SubjectObservation {
             condition,
-            verdict,
+            verdict: label.to_owned(),
             text: known.map_or(text, |ill| ill.is.why.clone()),
             since,
             unhealthy_since: known.map(|ill| ill.since).filter(|at| *at < since),
             last_quorum_at: last_read.filter(|at| lacks_quorum && *at <= since),
         })
     }
+}
+
+fn are_writes_blocked(judgement: &Judgement) -> bool {
+    let mut alarms = judgement.alarms.iter().flatten();
+    judgement.has_quorum() && alarms.any(|kind| kind == alarm::NOSPACE || kind == alarm::CORRUPT)
+}
+
+fn do_all_voters_follow(judgement: &Judgement) -> bool {
+    judgement.members.values().all(|member| !member.voter || member.follows == Some(true))
 }

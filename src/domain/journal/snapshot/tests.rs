@@ -8,10 +8,11 @@ const SAMPLE_V1: &str = include_str!("../../../../tests/fixtures/journal/snapsho
 const SAMPLE_V2: &str = include_str!("../../../../tests/fixtures/journal/snapshot-v2.json");
 const SAMPLE_V3: &str = include_str!("../../../../tests/fixtures/journal/snapshot-v3.json");
 const SAMPLE_V4: &str = include_str!("../../../../tests/fixtures/journal/snapshot-v4.json");
+const SAMPLE_V5: &str = include_str!("../../../../tests/fixtures/journal/snapshot-v5.json");
 
 #[test]
 fn snapshot_fixtures_round_trip() {
-    for sample in [SAMPLE_V1, SAMPLE_V2, SAMPLE_V3, SAMPLE_V4] {
+    for sample in [SAMPLE_V1, SAMPLE_V2, SAMPLE_V3, SAMPLE_V4, SAMPLE_V5] {
         let snapshot = Snapshot::decode(sample.trim_end().as_bytes()).unwrap();
         assert!(!snapshot.incidents.is_empty() && !snapshot.runs.is_empty());
         assert!(!snapshot.ledgers.is_empty() && !snapshot.losses.is_empty());

@@ -22,5 +22,5 @@ steps:
         note: >-
           ${steps.corrupt.output.member == ""
           ? "All voters have the same data, so no member is replaced"
-          : steps.corrupt.output.member + " is corrupt, because a majority of the voters has other data"}:
+          : steps.corrupt.output.member + " was found corrupt, because a majority of the voters had other data"}:
           ${steps.corrupt.output.hashes}.

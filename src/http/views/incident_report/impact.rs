@@ -31,7 +31,7 @@ pub struct ImpactView {
 /// A period in which an incident's subject had one verdict and was not healthy.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct ImpactPeriodView {
-    /// `down` if etcd had no quorum or the Kubernetes API was down, and otherwise `unhealthy`.
+    /// `down` if etcd accepted no writes or the Kubernetes API was down, and otherwise `unhealthy`.
     pub condition: String,
     /// The first probe with this verdict.
     #[schema(value_type = String, format = DateTime)]

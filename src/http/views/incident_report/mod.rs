@@ -120,6 +120,8 @@ impl IncidentReportView {
         let impact = ImpactView::new(incident, records, now);
         let (timeline, decisions) = timeline::build(incident, &impact, records, &runs, &losses);
         let linked = linked_incidents(cell, incident);
+        let evidence = evidence(records);
+        let next = remaining_work(cell, incident, &runs, &losses, &evidence);
         let stages = stage_durations(&cell.state, incident, now).into_iter();
         let stages = stages.map(|(stage, took)| StageDurationView {
             stage: stage.label().into(),
@@ -142,13 +144,13 @@ impl IncidentReportView {
             runs: related.iter().copied().map(RunView::summary).collect(),
             linked,
             timeline,
-            evidence: evidence(records),
+            evidence,
             diagnostics: incident
                 .diagnostics
                 .iter()
                 .map(IncidentDiagnosticView::detailed)
                 .collect(),
-            next: remaining_work(cell, incident, &runs, &losses),
+            next,
             gaps: sources::gaps(&cell.state, incident, records.len()),
             impact,
             losses,
@@ -208,6 +210,7 @@ fn remaining_work(
     incident: &Incident,
     runs: &[RunView],
     losses: &[LossView],
+    evidence: &[String],
 ) -> Vec<String> {
     let mut next = Vec::new();
     if incident.closed.is_none() {
@@ -221,7 +224,12 @@ fn remaining_work(
     for run in runs {
         let findings = cell.state.findings.values().filter(|finding| finding.run == run.id);
         next.extend(findings.map(|finding| finding.text.clone()));
-        next.extend(advice::operator_notes(run).map(str::to_owned));
+        // A note in the approval request describes the state before the repair.
+        let is_outdated = |note: &str| {
+            run.outcome.as_deref() == Some("succeeded")
+                && evidence.iter().any(|line| line.contains(note))
+        };
+        next.extend(advice::operator_notes(run).filter(|it| !is_outdated(it)).map(str::to_owned));
         if run.kept.as_ref().is_some_and(|kept| kept.state == "kept") {
             let id = run.id.short();
             next.push(format!(

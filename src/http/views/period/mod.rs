@@ -86,14 +86,17 @@ pub struct IncidentStats {
     pub linked: u32,
     /// Still open.
     pub open: u32,
-    /// `repaired` divided by the sum of `repaired`, `recovered_by_itself`, `escalated` and `abandoned`. Null if that
-    /// is 0.
+    /// The part of `recovered_by_itself`, `escalated` and `abandoned` for which only diagnostics ran.
+    #[serde(default)]
+    pub only_diagnosed: u32,
+    /// `repaired` divided by the sum of `repaired`, `recovered_by_itself`, `escalated` and `abandoned`, less
+    /// `only_diagnosed`. Null if that is 0.
     pub repaired_share: Option<f64>,
     /// The times to repair. Null if nothing was repaired.
     pub time_to_repair: Option<RepairTimes>,
 }
 
-/// The times from the opening of an incident to the end of the run that repaired it.
+/// The times from the first failed probe of an incident to the end of the run that repaired it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct RepairTimes {
     /// The number of repairs.
@@ -244,6 +247,7 @@ impl IncidentStats {
 
     /// The number of closed incidents that needed a repair of their own. It is the divisor of `repaired_share`.
     fn repairable(&self) -> u32 {
-        self.repaired + self.recovered_by_itself + self.escalated + self.abandoned
+        let unrepaired = self.recovered_by_itself + self.escalated + self.abandoned;
+        self.repaired + unrepaired.saturating_sub(self.only_diagnosed)
     }
 }

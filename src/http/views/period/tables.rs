@@ -140,10 +140,10 @@ impl PeriodReport {
             Vec::from(cells.map(ReportCell::Text))
         });
         let note = if self.incidents.repairable() == 0 {
-            "No confirmed incident of this period has closed."
+            "No incident of this period that needed a repair has closed."
         } else {
-            "The share is of the confirmed incidents that have closed, except linked ones. The time to repair runs \
-             from the opening of an incident to the end of its successful run."
+            "The share is of the confirmed incidents that have closed, except those that were linked or only diagnosed. \
+             The time to repair runs from the first failed probe to the end of the successful run."
         };
         ReportTable {
             title: "Repairs",

@@ -95,14 +95,21 @@ fn was_rejected(incident: &Incident) -> bool {
         && !matches!(reason, Some(Reason::Unknown | Reason::Blind))
 }
 
-/// The seconds from a repaired incident's opening to the end of its successful run, rounded up. If the repair was a
-/// manual run, or retention has deleted the run, the incident's closing counts as the end.
+/// Whether quorate's only response to the incident was to diagnose it, so that no repair was expected.
+fn was_only_diagnosed(incident: &Incident) -> bool {
+    !incident.diagnostics.is_empty()
+        && incident.runs.is_empty()
+        && incident.observed_playbooks.is_empty()
+}
+
+/// The seconds from a repaired incident's first failed probe to the end of its successful run, rounded up. If the repair
+/// was a manual run, or retention has deleted the run, the incident's closing counts as the end.
 fn repair_seconds(state: &ClusterState, incident: &Incident) -> Option<u64> {
     let (_, closed_at) =
         incident.closed.filter(|(outcome, _)| *outcome == IncidentOutcome::Recovered)?;
     let run = incident.runs.iter().rfind(|(.., outcome)| *outcome == Some(Outcome::Succeeded));
     let finished = run.and_then(|(id, ..)| state.runs.get(id)?.finished.as_ref());
-    let span = finished.map_or(closed_at, |(.., at)| *at).since(incident.opened_at);
+    let span = finished.map_or(closed_at, |(.., at)| *at).since(incident.failed_at());
     Some(span.as_secs() + u64::from(span.subsec_millis() > 0))
 }
 
@@ -110,13 +117,19 @@ fn repair_seconds(state: &ClusterState, incident: &Incident) -> Option<u64> {
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct IncidentTally {
     outcomes: [u32; 7],
+    #[serde(default)]
+    only_diagnosed: u32,
     /// The number of repairs that took each number of seconds. Unlike percentiles, these counts can be merged.
     repair_seconds: BTreeMap<u64, u32>,
 }
 
 impl IncidentTally {
-    fn add(&mut self, outcome: CountedOutcome, seconds: Option<u64>) {
+    fn add(&mut self, incident: &Incident, seconds: Option<u64>) {
+        use CountedOutcome::{Abandoned, Escalated, RecoveredByItself};
+        let outcome = CountedOutcome::of(incident);
         self.outcomes[outcome as usize] += 1;
+        let is_unrepaired = [RecoveredByItself, Escalated, Abandoned].contains(&outcome);
+        self.only_diagnosed += u32::from(is_unrepaired && was_only_diagnosed(incident));
         if let Some(seconds) = seconds {
             *self.repair_seconds.entry(seconds).or_default() += 1;
         }
@@ -126,6 +139,7 @@ impl IncidentTally {
         for (sum, count) in self.outcomes.iter_mut().zip(other.outcomes) {
             *sum += count;
         }
+        self.only_diagnosed += other.only_diagnosed;
         for (seconds, count) in &other.repair_seconds {
             *self.repair_seconds.entry(*seconds).or_default() += count;
         }
@@ -161,6 +175,7 @@ impl IncidentTally {
             not_confirmed,
             linked,
             open,
+            only_diagnosed: self.only_diagnosed,
             repaired_share: None,
             time_to_repair: self.repair_times(),
         };
@@ -198,11 +213,13 @@ impl PeriodTally {
         let incidents: Vec<&Incident> =
             state.incidents.values().filter(|one| one.opened_at >= period.from).collect();
         for incident in &incidents {
-            let (outcome, seconds) =
-                (CountedOutcome::of(incident), repair_seconds(state, incident));
+            let seconds = repair_seconds(state, incident);
             let start = period.interval_start(incident.opened_at);
-            self.causes.entry(incident.subject.response.clone()).or_default().add(outcome, seconds);
-            self.intervals.entry(start).or_default().add(outcome, seconds);
+            self.causes
+                .entry(incident.subject.response.clone())
+                .or_default()
+                .add(incident, seconds);
+            self.intervals.entry(start).or_default().add(incident, seconds);
         }
         self.add_false_alerts(&incidents);
         self.add_repeat_offenders(&incidents);

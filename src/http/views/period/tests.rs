@@ -11,9 +11,14 @@ use super::{
 use quorate_domain::{
     alert::labels::Labels,
     base::{id::IncidentId, time::Time},
-    incident::{IncidentEvent, IncidentOutcome, IncidentRecord, backoff::Subject},
+    incident::{
+        IncidentEvent, IncidentOutcome, IncidentRecord,
+        backoff::Subject,
+        observation::{SubjectCondition, SubjectObservation},
+    },
     inventory::Cluster,
-    journal::{cluster::ClusterState, record::Record},
+    journal::{cluster::ClusterState, record::Record, snapshot::Snapshot},
+    run::event::Outcome,
 };
 
 const DAY: i64 = 86_400_000;
@@ -102,6 +107,50 @@ fn outcomes_partition_the_incidents() {
     assert_eq!(report.false_alert_count, 1);
     let daily: Vec<_> = report.intervals.iter().map(|one| one.incidents.total).collect();
     assert_eq!((daily.len(), daily[0], daily[1], daily[2]), (31, 1, 0, 6));
+}
+
+#[test]
+fn repair_is_timed_from_first_failed_probe() {
+    let mut history = ClusterHistory::new("c1");
+    let observation = SubjectObservation {
+        condition: SubjectCondition::Unhealthy,
+        verdict: "degraded".into(),
+        text: String::new(),
+        since: history.now,
+        unhealthy_since: None,
+        last_quorum_at: None,
+    };
+    history.now = history.now.after(Duration::from_mins(20));
+    let id = history.open("member-down", "n1");
+    history.record(id, IncidentEvent::IncidentObserved(observation));
+    history.confirm(id);
+    history.now = history.now.after(Duration::from_mins(5));
+    history.close(id, IncidentOutcome::Recovered);
+    let longest = |it: &ClusterHistory| it.report().incidents.time_to_repair.unwrap().max_seconds;
+    assert_eq!(longest(&history), 25 * 60);
+
+    let stored = Snapshot::capture(&history.state, history.now).encode().unwrap();
+    history.state = Snapshot::decode(&stored).unwrap().restore(ClusterState::default(), 0);
+    assert_eq!(longest(&history), 25 * 60);
+}
+
+#[test]
+fn diagnosed_incident_is_not_unrepaired() {
+    let mut history = ClusterHistory::new("c1");
+    history.add_fault("n1", IncidentOutcome::Recovered, 10);
+    history.add_fault("n2", IncidentOutcome::Escalated, 10);
+    let id = history.open("node-slow", "n3");
+    history.confirm(id);
+    let (playbook, output) = ("node-diagnose".into(), String::new());
+    history.record(
+        id,
+        IncidentEvent::DiagnosticEnded { playbook, outcome: Outcome::Succeeded, output },
+    );
+    history.close(id, IncidentOutcome::Escalated);
+
+    let report = history.report();
+    assert_eq!((report.incidents.escalated, report.incidents.only_diagnosed), (2, 1));
+    assert_eq!(report.headline()[1].1, "50% (1 of 2)");
 }
 
 #[test]
