@@ -165,6 +165,19 @@ pub(crate) enum CliSubcommand {
     },
     /// Attest that a member is permanently lost.
     Attest(AttestArgs),
+    /// Accept a cluster that was restored or recreated outside quorate.
+    ///
+    /// This gives up the previous data, and resumes backups and repairs. It needs the approver role, and is refused
+    /// while a member of the previous cluster still runs.
+    AcceptHistory {
+        /// The cluster.
+        cluster: String,
+        /// State that the previous members that quorate cannot observe are permanently off.
+        #[arg(long)]
+        others_off: bool,
+        #[command(flatten)]
+        because: ReasonArgs,
+    },
     /// Pause repairs of a cluster.
     ///
     /// This also cancels and rolls back most runs that have not passed their point of no return, even approved

@@ -125,6 +125,11 @@ fn run_subcommand_once(
         CliSubcommand::Unpause { cluster, because } => {
             post_command(asker, &["clusters", cluster, "unpause"], &reason_body(because), out)
         }
+        CliSubcommand::AcceptHistory { cluster, others_off, because } => {
+            let mut body = reason_body(because);
+            body["others_off"] = json!(others_off);
+            post_command(asker, &["clusters", cluster, "accept-history"], &body, out)
+        }
         CliSubcommand::ResetBreaker { cluster, because } => {
             post_command(asker, &["clusters", cluster, "reset-breaker"], &reason_body(because), out)
         }

@@ -83,6 +83,7 @@ pub(super) fn cluster_of(
         }
         OperatorCommand::Attest { cluster, .. }
         | OperatorCommand::Revoke(cluster, ..)
+        | OperatorCommand::AcceptHistory { cluster, .. }
         | OperatorCommand::Pause { cluster, .. }
         | OperatorCommand::Unpause(cluster, _)
         | OperatorCommand::ResetBreaker(cluster, _)

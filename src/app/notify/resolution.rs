@@ -68,6 +68,11 @@ pub(super) fn resolution_text(state: &EngineState, told: &Notification) -> Optio
             format!("Resolved: quorate reaches the control targets of {cluster} again.")
         }
         ("deaf", ..) => format!("Resolved: heartbeat alerts from {cluster} arrive again."),
+        ("history", ..) if cell.last_observation().is_some_and(|it| it.judgement.has_quorum()) => {
+            format!(
+                "Resolved: quorate trusts etcd in {cluster} again, so backups and repairs resume."
+            )
+        }
         ("split", ..) => {
             format!(
                 "Resolved: only one cluster has a leader now. {}",

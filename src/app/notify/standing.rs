@@ -39,6 +39,10 @@ const REBUILDING_NOTIFY_DELAY: Duration = Duration::from_mins(30);
 /// repeat interval of five minutes.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_mins(15);
 
+/// How long a cluster must serve with a new history before that is reported. A host that misses a probe can delay the
+/// proof that the history is the known one.
+const NEW_HISTORY_NOTIFY_DELAY: Duration = Duration::from_secs(30);
+
 /// How long delivery of a playbook's message is attempted.
 const MESSAGE_DELIVERY_WINDOW: Duration = Duration::from_mins(10);
 
@@ -82,6 +86,7 @@ pub(super) fn active_notifications(
             .chain(quorum_lost_notification(state, cell, &id, memory));
         all.extend(consolidate(cell, memory, repairs.collect()));
         all.extend(split_cluster_notification(cell, &id).map(|one| (one, Duration::ZERO)));
+        all.extend(new_history_notification(cell, &id).map(|one| (one, NEW_HISTORY_NOTIFY_DELAY)));
     }
     all.extend(
         super::replica::rollback_notification(state, memory.epoch).map(|one| (one, Duration::ZERO)),
@@ -113,7 +118,7 @@ fn cluster_notification(
     Notification {
         key: notification_key(kind, id),
         kind,
-        is_critical: !["loss", "capability"].contains(&kind),
+        is_critical: !["loss", "capability", "history"].contains(&kind),
         cluster: cell.name().clone(),
         alertmanager: cell.inventory().alertmanager.clone(),
         text,
@@ -312,6 +317,14 @@ fn split_cluster_notification(cell: &Cell, id: &str) -> Option<Notification> {
     let name = cell.name();
     let text = format!("Split cluster in {name}: {}", sentence(cell.split_brain_description()?));
     Some(cluster_notification(cell, "split", id, text, format!("quorate clusters {name}")))
+}
+
+/// The notification for a cluster that was restored or recreated. No hold suppresses it, because backups stay off when
+/// the hold ends.
+fn new_history_notification(cell: &Cell, id: &str) -> Option<Notification> {
+    let text = format!("Operator needed: {}", cell.describe_new_history()?);
+    let command = format!("quorate accept-history {} --reason '…'", cell.name());
+    Some(cluster_notification(cell, "history", id, text, command))
 }
 
 /// Whether the last quorum was seen in a maintenance window.

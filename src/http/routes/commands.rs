@@ -1,11 +1,11 @@
-//! The routes for approve, deny, stop, resume, abandon, acknowledge, attest, pause and reset-breaker.
+//! The routes for approve, deny, stop, resume, abandon, acknowledge, attest, accept-history, pause and reset-breaker.
 //!
 //! These handlers check the caller's role and require a reason. The engine decides whether the command is possible.
 //!
 //! | Command | Minimum role |
 //! |---|---|
 //! | approve | what the response's `approval.role` says, else approver |
-//! | attest | approver: it allows a member's data to be discarded |
+//! | attest, accept-history | approver: they allow a member's data to be discarded |
 //! | clean | approver: it deletes data |
 //! | reset-breaker | approver: it lets repairs disrupt nodes without approval again |
 //! | deny, stop, resume, abandon, ack, pause, unpause | operator |
@@ -20,7 +20,7 @@ use axum::{
 use serde::{Deserialize, de::DeserializeOwned};
 
 use crate::{
-    API_BODY_MAX, ApiState,
+    API_BODY_MAX, ApiState, FRESH_PROBE_TIMEOUT,
     audit::middleware::CapturedCommandBody,
     auth::{Caller, identity::CallerIdentity},
     error::Refusal,
@@ -119,6 +119,18 @@ pub(crate) struct AttestRequest {
     /// Withdraw the attestation.
     #[serde(default)]
     revoke: bool,
+}
+
+/// The acceptance of a cluster's new history.
+#[derive(Debug, Deserialize, utoipa::ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct AcceptHistoryRequest {
+    /// The reason for the audit log, 1 to 2,000 characters.
+    #[schema(value_type = String)]
+    reason: Option<String>,
+    /// The previous members that quorate cannot observe are permanently off.
+    #[serde(default)]
+    others_off: bool,
 }
 
 /// A pause of repairs.
@@ -345,6 +357,28 @@ pub(crate) async fn attest(
     let AttestRequest { since, despite_data, new_machine, .. } = order;
     let terms = AttestationOptions { lasts, since, despite_data, new_machine };
     api.send_command(commands::OperatorCommand::Attest { cluster, member, said, terms }).await
+}
+
+/// Accept a cluster that was restored or recreated outside quorate. Refused while the previous cluster answers.
+#[utoipa::path(
+    post, path = "/api/v1/clusters/{name}/accept-history", security(("token" = ["approver"])),
+    params(("name" = String, Path)), request_body = AcceptHistoryRequest,
+    responses((status = OK, body = CommandResultView))
+)]
+pub(crate) async fn accept_history(
+    State(api): State<Arc<ApiState>>,
+    caller: Caller,
+    Path(name): Path<String>,
+    AuditedJson(order): AuditedJson<AcceptHistoryRequest>,
+) -> CommandResponse {
+    caller.require(Role::Approver)?;
+    let (cluster, said) = (ClusterName::from(name), caller.into_attribution(order.reason)?);
+    // Probe first, because a previous member may have returned since the last probe.
+    let probed = api.handle.probe_now(cluster.clone());
+    tokio::time::timeout(FRESH_PROBE_TIMEOUT, probed).await.unwrap_or_default();
+    let are_others_off = order.others_off;
+    api.send_command(commands::OperatorCommand::AcceptHistory { cluster, said, are_others_off })
+        .await
 }
 
 /// Pause repairs of a cluster. The response says which open runs this cancels.

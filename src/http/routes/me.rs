@@ -16,7 +16,7 @@ const COMMANDS_BY_ROLE: [(Role, &[&str]); 2] = [
         Role::Operator,
         &["run", "deny", "stop", "resume", "abandon", "ack", "pause", "unpause", "reload"],
     ),
-    (Role::Approver, &["approve", "attest", "clean", "reset-breaker"]),
+    (Role::Approver, &["approve", "attest", "clean", "reset-breaker", "accept-history"]),
 ];
 
 /// The caller.

@@ -84,6 +84,7 @@ fn command_routes() -> Vec<Route> {
         routes!(commands::clean),
         routes!(commands::ack),
         routes!(commands::attest),
+        routes!(commands::accept_history),
         routes!(commands::pause),
         routes!(commands::unpause),
         routes!(commands::reset_breaker),

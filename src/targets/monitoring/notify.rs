@@ -39,7 +39,7 @@ pub const NOTE: &str = "note";
 pub const FINISHED: &str = "finished";
 
 /// Each kind of notification, and what it is sent for.
-pub const KINDS: [(&str, &str); 14] = [
+pub const KINDS: [(&str, &str); 15] = [
     ("ask", "A run needs approval, or an incident needs an attestation."),
     ("park", "A run is parked and needs an operator."),
     ("loss", "A possible data loss has not been acknowledged."),
@@ -47,6 +47,7 @@ pub const KINDS: [(&str, &str); 14] = [
     ("breaker", "The circuit breaker is open, so disrupting a node needs approval."),
     ("down", "Quorum has been lost for 5m, or for 30m while a rebuild proceeds without failures."),
     ("split", "The members form two clusters, each with a leader. Clients may write to both."),
+    ("history", "etcd was restored or recreated outside quorate, which has stopped its backups."),
     ("capability", "A prerequisite for repairs is missing. `quorate doctor` names it."),
     ("blind", "quorate cannot reach any control target, and may be network-isolated."),
     (

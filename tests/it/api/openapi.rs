@@ -163,6 +163,7 @@ async fn every_operation_matches_its_schema() {
         .await;
     api.call_read_operations().await;
     api.call_and_validate("unpause", "c1", Some(&reason), 200).await;
+    api.call_and_validate("accept_history", "c1", Some(&reason), 409).await;
     api.call_and_validate("reset_breaker", "c1", Some(&reason), 409).await;
     api.call_and_validate("attest", "c9", Some(&json!({"reason": "a test", "member": "m1"})), 404)
         .await;

@@ -39,6 +39,7 @@ fn command_role_cases() -> Vec<(String, Value, Role, u16)> {
         (run("abandon"), because.clone(), Role::Operator, 404),
         (format!("/api/v1/losses/{UNKNOWN_LOSS_ID}/ack"), because.clone(), Role::Operator, 404),
         (cluster("attest"), attest, Role::Approver, 404),
+        (cluster("accept-history"), because.clone(), Role::Approver, 404),
         (cluster("pause"), because.clone(), Role::Operator, 404),
         (cluster("reset-breaker"), because.clone(), Role::Approver, 404),
         (cluster("unpause"), because, Role::Operator, 404),

@@ -1,9 +1,18 @@
 //! A cluster that an operator restored from an older backup is never stopped.
 
-use std::{fs, path::Path, process::Command};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use serde_json::json;
 
 use crate::{
-    harness::{GENEROUS_TIMEOUT, LabEtcd, LabEtcdBuilder, LabTools, eventually},
+    harness::{
+        GENEROUS_TIMEOUT, LabEtcd, LabEtcdBuilder, LabEtcdMember, LabTools, RecordingRelay,
+        eventually,
+    },
     rebuild::abandoned::etcdctl,
     steps::{
         CLUSTER, assert_no_repair_starts, attest, auto_mode_setup, await_healthy_at_revision,
@@ -21,9 +30,15 @@ fn run_checked(command: &mut Command) {
 /// Restores every member from `backup`, as etcd's disaster recovery guide describes.
 #[track_caller]
 fn restore_all_members(etcd: &LabEtcd, backup: &Path, token: &str) {
-    let members = etcd.members();
+    restore_members(etcd, etcd.members(), backup, token);
+    etcd.wait_leader();
+}
+
+/// Restores `members` from `backup` as a cluster of their own, and starts them.
+#[track_caller]
+fn restore_members(etcd: &LabEtcd, members: &[LabEtcdMember], backup: &Path, token: &str) {
     let all: Vec<String> = members.iter().map(|one| format!("{}={}", one.name, one.peer)).collect();
-    etcd.member_names().for_each(|name| etcd.stop(name));
+    members.iter().for_each(|member| etcd.stop(&member.name));
     for member in members {
         fs::rename(&member.data, etcd.dir().join(format!("{}-before", member.name))).unwrap();
         let mut restore = Command::new(&LabTools::find().etcdutl);
@@ -32,19 +47,24 @@ fn restore_all_members(etcd: &LabEtcd, backup: &Path, token: &str) {
         restore.args(["--initial-cluster-token", token]);
         run_checked(restore.args(["--initial-advertise-peer-urls", &member.peer]));
     }
-    etcd.start_all();
-    etcd.wait_leader();
+    members.iter().for_each(|member| etcd.start(&member.name));
 }
 
+/// Writes 50 keys, saves a snapshot, and writes 200 more. Returns the snapshot and the last revision.
 #[track_caller]
-fn check_manual_restore(token: &str) {
-    let etcd = LabEtcdBuilder::with_members(3).start();
+fn write_past_snapshot(etcd: &LabEtcd) -> (PathBuf, i64) {
     etcd.put_many("m1", "k", 50);
     let backup = etcd.dir().join("backup.db");
     let mut save = Command::new(&LabTools::find().etcdctl);
     save.args(["--endpoints", &etcd.member("m1").client, "snapshot", "save"]);
     run_checked(save.arg(&backup));
-    let revision = etcd.put_many("m1", "late", 200);
+    (backup, etcd.put_many("m1", "late", 200))
+}
+
+#[track_caller]
+fn check_manual_restore(token: &str) {
+    let etcd = LabEtcdBuilder::with_members(3).start();
+    let (backup, revision) = write_past_snapshot(&etcd);
     let quorate = auto_mode_setup(&etcd).start();
     await_healthy_at_revision(&quorate, revision);
     restore_all_members(&etcd, &backup, token);
@@ -76,6 +96,94 @@ fn restore_with_old_ids_needs_attestation() {
 #[ignore = "tier: full"]
 fn restore_with_new_ids_needs_attestation() {
     check_manual_restore("restored");
+}
+
+const ACCEPT: [&str; 4] = ["accept-history", CLUSTER, "--reason", "restored on purpose"];
+
+/// A restore is reported and accepted with one command, and the last backup of the previous history stays.
+#[track_caller]
+fn check_acceptance(token: &str) {
+    let (etcd, chat) = (LabEtcdBuilder::with_members(3).start(), RecordingRelay::start());
+    let (snapshot, revision) = write_past_snapshot(&etcd);
+    let setup = auto_mode_setup(&etcd).set("/clusters/0/etcd/backups/keep", json!(1));
+    let url_file = setup.dir().join("chat");
+    fs::write(&url_file, chat.url()).unwrap();
+    let quorate = setup.set("/notify/webhook", json!({"url_file": url_file})).start();
+    let await_message = |part: &str| {
+        eventually(GENEROUS_TIMEOUT, part, || {
+            chat.received_requests().iter().any(|it| it.body["text"].to_string().contains(part))
+        });
+    };
+    let order = ["run", "etcd-backup", "--cluster", CLUSTER, "--reason", "a test"];
+    let back_up = |count: usize| {
+        cli_stdout(&quorate, &order);
+        eventually(GENEROUS_TIMEOUT, "the backup ends", || {
+            runs(&quorate).iter().filter(|run| run["state"] == "succeeded").count() == count
+        });
+        let run = runs(&quorate).pop().unwrap();
+        let mut outputs = run["steps"].as_array().unwrap().iter().map(|step| &step["output"]);
+        let kept = outputs.find(|output| output["backup_bytes"].is_number()).unwrap();
+        PathBuf::from(kept["path"].as_str().unwrap())
+    };
+    await_healthy_at_revision(&quorate, revision);
+    assert!(quorate.cli(&ACCEPT).stderr.contains("nothing to accept"));
+    let old_backup = back_up(1);
+
+    restore_all_members(&etcd, &snapshot, token);
+    let pids = member_pids(&etcd);
+    await_message("quorate accept-history lab");
+    let refused = quorate.cli(&["attest", CLUSTER, "m1", "--gone", "--reason", "restored"]);
+    let reply = refused.stdout + &refused.stderr;
+    assert!(reply.contains("accept-history") && !reply.contains("Power it off"), "{reply}");
+    quorate.cli(&order);
+    eventually(GENEROUS_TIMEOUT, "no run is open", || {
+        runs(&quorate).iter().all(|run| run["finished_at"].is_string())
+    });
+
+    assert!(cli_stdout(&quorate, &ACCEPT).contains(&format!("reached revision {revision}")));
+    await_verdict(&quorate, "healthy");
+    await_message("backups and repairs resume");
+    assert_eq!(cluster_view(&quorate)["attested"], json!([]));
+    assert_eq!(member_pids(&etcd), pids);
+    let new_backup = back_up(2);
+    assert!(old_backup.exists() && new_backup.exists());
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn restore_with_old_ids_is_accepted() {
+    check_acceptance("lab");
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn restore_with_new_ids_is_accepted() {
+    check_acceptance("restored");
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn restore_is_refused_while_old_members_run() {
+    let etcd = LabEtcdBuilder::with_members(3).start();
+    let (snapshot, revision) = write_past_snapshot(&etcd);
+    let quorate = auto_mode_setup(&etcd).start();
+    await_healthy_at_revision(&quorate, revision);
+    restore_members(&etcd, &etcd.members()[..1], &snapshot, "restored");
+    eventually(GENEROUS_TIMEOUT, "m1 leads", || etcd.put("m1", "new", "history").is_ok());
+    let await_refusal = |part: &str| {
+        eventually(GENEROUS_TIMEOUT, part, || {
+            let reply = quorate.cli(&[&ACCEPT[..], &["--others-off"]].concat());
+            assert_ne!(reply.code, 0, "{reply:?}");
+            reply.stderr.contains(part)
+        });
+    };
+    await_refusal("Two clusters answer");
+    etcd.stop("m2");
+    await_refusal("may still run on m3");
+
+    etcd.stop("m3");
+    cli_stdout(&quorate, &ACCEPT);
+    await_verdict(&quorate, "single");
 }
 
 /// An operator starts a stopped member with a manual run. No alert has fired.

@@ -93,7 +93,11 @@ impl CommandHandler<'_> {
         let new_machine = self.replacement_machine_id(&member, terms)?;
         let is_settled = terms.despite_data || new_machine.is_some();
         if !is_settled && self.draft.cell.may_run_unobserved(observation, &member) {
-            return Err(unknown_liveness_error(&member, &state));
+            return Err(if is_doubted {
+                restored_member_error(&member, cluster)
+            } else {
+                unknown_liveness_error(&member, &state)
+            });
         }
         let (at, until) = (self.draft.now, self.draft.now.after(terms.lasts));
         let mut text = attested_message(&member, cluster, until, in_its_place, is_doubted);
@@ -146,10 +150,13 @@ impl CommandHandler<'_> {
         }
         let run =
             self.draft.cell.state.control_plane_run().filter(|_| state.quiesced && !is_doubted);
-        Err(run.map_or_else(
-            || member_alive_error(member, is_doubted),
-            |run| out_of_service_error(member, run.id),
-        ))
+        Err(match run {
+            Some(run) => out_of_service_error(member, run.id),
+            None if is_doubted => restored_member_error(member, self.draft.cell.name()),
+            None => OperatorCommandError::Invalid(format!(
+                "{member} is alive, so it cannot be attested as lost. To give it up, stop it first."
+            )),
+        })
     }
 
     /// Whether the member is the current leader. The others can report this even of a member that is outside the
@@ -364,8 +371,8 @@ fn attested_message(
         ),
         Some(id) => format!(
             "The attestation for {member} of {cluster} is valid until {}, but has no effect while another member \
-             ({id}) answers in its place. Stop that member. If the whole cluster was restored on purpose, attest \
-             each of its previous members instead.",
+             ({id}) answers in its place. If the cluster was restored on purpose, run \
+             `quorate accept-history {cluster} --reason '…'`. Otherwise stop that member.",
             text::time(until)
         ),
     }
@@ -399,15 +406,12 @@ fn unknown_liveness_error(member: &MemberName, state: &MemberState) -> OperatorC
     ))
 }
 
-/// The error for an attempt to attest a live member.
-fn member_alive_error(member: &MemberName, is_doubted: bool) -> OperatorCommandError {
-    let way = if is_doubted {
-        "To accept its current data as the cluster, even if writes are missing, add --despite-data."
-    } else {
-        "To give it up, stop it first."
-    };
+/// The error for an attempt to attest a member that serves in a cluster with a new history.
+fn restored_member_error(member: &MemberName, cluster: &ClusterName) -> OperatorCommandError {
     OperatorCommandError::Invalid(format!(
-        "{member} is alive, so it cannot be attested as lost. {way}"
+        "{member} is alive in a cluster with a different history. To keep that cluster, even if writes are missing, \
+         run `quorate accept-history {cluster} --reason '…'`. To give up only the previous data of {member}, add \
+         --despite-data."
     ))
 }
 

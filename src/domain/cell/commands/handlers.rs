@@ -102,6 +102,9 @@ impl CommandHandler<'_> {
             }
             OperatorCommand::Attest { member, said, terms, .. } => self.attest(member, said, terms),
             OperatorCommand::Revoke(_, member, said) => self.revoke_attestation(member, &said),
+            OperatorCommand::AcceptHistory { said, are_others_off, .. } => {
+                self.accept_history(&said, are_others_off)
+            }
             OperatorCommand::Pause { said, lasts, .. } => {
                 let until = lasts.map(|lasts| self.draft.now.after(lasts));
                 self.draft.apply_record(Record::Paused(Paused { said, until }));

@@ -3,6 +3,7 @@
 pub(super) mod attestations;
 mod handlers;
 mod manual_run;
+mod new_history;
 pub mod types;
 
 pub(super) use self::manual_run::OVERRIDABLE_GUARDS;

@@ -72,6 +72,15 @@ pub enum OperatorCommand {
     },
     /// Withdraws a member's attestation.
     Revoke(ClusterName, MemberName, Attribution),
+    /// Accepts the cluster that now answers, although it does not continue the known history.
+    AcceptHistory {
+        /// The cluster.
+        cluster: ClusterName,
+        /// The operator and the reason.
+        said: Attribution,
+        /// Whether the operator states that the previous members that quorate cannot observe are off.
+        are_others_off: bool,
+    },
     /// Pauses repairs of a cluster.
     Pause {
         /// The cluster.

@@ -7,5 +7,6 @@ pub mod election;
 pub mod loss;
 #[doc(hidden)]
 pub mod manual;
+pub(crate) mod new_history;
 pub(crate) mod total_loss;
 pub mod write_cutoff;

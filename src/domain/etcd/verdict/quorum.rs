@@ -190,15 +190,11 @@ fn untrusted_cluster_reason(
         Lineage::Lagging => "a different history (it continues from members that lagged)".into(),
         Lineage::Unbroken | Lineage::Unread => "a different history".into(),
     };
-    let voters: Vec<MemberName> =
-        last_known.voters.voters().map(|(name, _)| name.clone()).collect();
     format!(
         "the responding cluster accepts writes at revision {} (last seen: {}), but has {difference}, so it is not trusted \
          and may lack acknowledged writes; find out who started it before stopping it, and to keep it, use \
-         `quorate attest` on each previous voter ({})",
-        other.revision,
-        last_known.voters.revision,
-        join_names(&voters)
+         `quorate accept-history`",
+        other.revision, last_known.voters.revision
     )
 }
 

@@ -95,9 +95,10 @@ impl Action for KeepBackup {
             // happen before the disk fills: old backups are removed only here, and on a full disk a backup fails before
             // it reaches this step.
             let factor = on.cluster.etcd.backups.min_free_factor * 1.5;
-            let rebuilds = open_rebuild_runs(on);
+            let mut rebuilds = open_rebuild_runs(on);
             run_blocking(move |_| {
                 backups.put(&places.snapshot(), &note)?;
+                rebuilds.extend(backups.runs_after_revision_drops()?);
                 remove_run_files(&places)?;
                 let mut gone = backups.apply_retention(run, &rebuilds, at)?;
                 let needed = scale_bytes(files::directory_bytes(&places.data_dir)?, factor);

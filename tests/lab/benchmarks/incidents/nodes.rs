@@ -127,8 +127,8 @@ fn with_nodes(count: u8, power: PowerControl, body: impl FnOnce(&Workload<'_>, &
 
 fn stateful_set(replicas: u8) -> Value {
     let labels = json!({"app": "store"});
-    // The request makes the scheduler prefer empty nodes.
-    let container = json!({"name": "store", "image": "lab.example/base", "resources": {"requests": {"cpu": "8"}}});
+    // A tenth of a simulated node's CPUs makes the scheduler prefer empty nodes.
+    let container = json!({"name": "store", "image": "lab.example/base", "resources": {"requests": {"cpu": "100"}}});
     let pod = json!({"containers": [container]});
     json!({"metadata": {"name": "store"}, "spec": {
         "replicas": replicas, "podManagementPolicy": "Parallel", "selector": {"matchLabels": labels},

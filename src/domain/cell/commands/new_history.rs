@@ -1,0 +1,122 @@
+//! Accepts a cluster that an operator has restored or recreated.
+//!
+//! The command attests every previous voter at once, which makes the next probe trust the cluster that answers.
+
+use std::time::Duration;
+
+use super::{CommandHandler, types::OperatorCommandError};
+use crate::{
+    base::{id::MemberName, text},
+    cell::Cell,
+    etcd::{probe::evidence::Attestation, recovery::new_history::NewHistory},
+    journal::record::{AttestedRecord, Attribution, Record},
+};
+
+/// How long the attestations last. The probe that uses them starts at once.
+const ACCEPTANCE_VALIDITY: Duration = Duration::from_mins(2);
+
+impl Cell {
+    fn new_history(&self) -> Option<NewHistory<'_>> {
+        NewHistory::find(self.last_observation()?, self.sight.observed.as_deref()?)
+    }
+
+    /// Describes a cluster that serves with a history that nobody has accepted, and what that means. `None` while a
+    /// repair is changing the cluster.
+    #[doc(hidden)]
+    pub fn describe_new_history(&self) -> Option<String> {
+        let is_repairing =
+            self.state.control_plane_run().is_some_and(|run| run.past_return.is_some());
+        let NewHistory { read, previous, .. } = self.new_history().filter(|_| !is_repairing)?;
+        Some(format!(
+            "etcd in {} serves at revision {}, but may not have the data that quorate last saw at revision {}. It was \
+             probably restored or recreated. quorate neither backs it up nor repairs it until an approver accepts it.",
+            self.name(),
+            read.revision,
+            previous.voters.revision
+        ))
+    }
+
+    /// The new history, unless something of the previous cluster may still serve.
+    fn acceptable_history(
+        &self,
+        are_others_off: bool,
+    ) -> Result<NewHistory<'_>, OperatorCommandError> {
+        let name = self.name();
+        let conflict = |message| OperatorCommandError::Conflict { message, run: None };
+        if let Some(run) = self.state.control_plane_run() {
+            let message = format!(
+                "{id} is still open in {name}. End it first; `quorate why {id}` shows how.",
+                id = run.id.short()
+            );
+            return Err(OperatorCommandError::Conflict { message, run: Some(run.id) });
+        }
+        let look = self.last_observation();
+        if look.is_some_and(|look| !look.evidence.rivals.is_empty()) {
+            return Err(conflict(format!(
+                "Two clusters answer in {name}, each with a leader. Stop the one that you are giving up, then try again."
+            )));
+        }
+        let Some(history) = self.new_history() else {
+            return Err(conflict(format!(
+                "The last probe of {name} found no cluster with a new history, so there is nothing to accept. Run \
+                 `quorate why {name}` for its state."
+            )));
+        };
+        let running: Vec<&MemberName> = history.running_old_members().collect();
+        if !running.is_empty() {
+            return Err(conflict(format!(
+                "The previous cluster of {name} may still run on {}, and may hold writes that the new one lacks. Stop \
+                 etcd there, or restore it too. Then try again.",
+                text::list(&running)
+            )));
+        }
+        let unseen: Vec<&MemberName> =
+            history.omitted_members().filter(|it| self.may_run_unobserved(look, it)).collect();
+        if !unseen.is_empty() && !are_others_off {
+            return Err(OperatorCommandError::Invalid(format!(
+                "quorate cannot tell whether the previous cluster of {name} still runs on {}. Make sure that etcd \
+                 cannot run there, then add --others-off.",
+                text::list(&unseen)
+            )));
+        }
+        Ok(history)
+    }
+}
+
+impl CommandHandler<'_> {
+    /// Gives up the previous history for that of the cluster that now answers.
+    pub(super) fn accept_history(
+        &mut self,
+        said: &Attribution,
+        are_others_off: bool,
+    ) -> Result<String, OperatorCommandError> {
+        let (cell, now) = (&self.draft.cell, self.draft.now);
+        let NewHistory { read, previous, .. } = cell.acceptable_history(are_others_off)?;
+        let reply = format!(
+            "The new history of {} is accepted at revision {}. The previous one had reached revision {} by {}. Backups \
+             and repairs resume. Restart the clients that cache etcd data, such as Kubernetes API servers.",
+            cell.name(),
+            read.revision,
+            previous.voters.revision,
+            text::time(previous.at)
+        );
+        let records = previous.voters.voters().map(|(member, listed)| {
+            let attestation = Attestation {
+                by: said.by.clone(),
+                reason: format!("a new history was accepted: {}", said.reason),
+                at: now,
+                until: now.after(ACCEPTANCE_VALIDITY),
+                since: None,
+                id: Some(listed.id),
+                epoch: Some(previous.epoch),
+                despite_data: true,
+                new_machine: None,
+            };
+            Record::Attested(AttestedRecord { member: member.clone(), attestation })
+        });
+        for record in records.collect::<Vec<_>>() {
+            self.draft.apply_record(record);
+        }
+        Ok(reply)
+    }
+}

@@ -1,0 +1,96 @@
+//! Describes a cluster that serves at the known addresses with another history, as after a manual restore, and what is
+//! left of the previous cluster.
+
+use crate::{
+    base::id::MemberName,
+    etcd::probe::{
+        evidence::{EtcdEvidence, LastKnownState, MemberEvidence, QuorumRead},
+        observation::Observation,
+    },
+};
+
+/// A cluster that has a leader, but is not trusted to continue the known history.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct NewHistory<'a> {
+    /// The read of the new cluster.
+    pub(crate) read: &'a QuorumRead,
+    /// The last known state of the previous cluster.
+    pub(crate) previous: &'a LastKnownState,
+    evidence: &'a EtcdEvidence,
+}
+
+impl<'a> NewHistory<'a> {
+    /// The new history that a probe found, if any.
+    pub(crate) fn find(look: &'a Observation, previous: &'a LastKnownState) -> Option<Self> {
+        let read = look.evidence.voters.as_ref().filter(|_| !look.judgement.voters_current)?;
+        Some(Self { read, previous, evidence: &look.evidence })
+    }
+
+    /// The previous voters that answer or run, but not as a part of the new history.
+    pub(crate) fn running_old_members(self) -> impl Iterator<Item = &'a MemberName> {
+        self.previous.voters.voters().map(|(name, _)| name).filter(move |name| {
+            self.evidence.members.get(*name).is_some_and(|it| self.runs_old_history(name, it))
+        })
+    }
+
+    /// The previous voters whose places the new cluster does not use.
+    pub(crate) fn omitted_members(self) -> impl Iterator<Item = &'a MemberName> {
+        let names = self.previous.voters.voters().map(|(name, _)| name);
+        names.filter(move |name| !self.read.members.contains_key(*name))
+    }
+
+    fn runs_old_history(self, name: &MemberName, readings: &MemberEvidence) -> bool {
+        let Some(status) = readings.client.value() else {
+            // A member that has restarted without a quorum answers no status request. Being listed does not clear it.
+            return readings.shows_sign_of_life()
+                || matches!(readings.process.value(), Some(Some(_)));
+        };
+        let is_listed = self.read.members.values().any(|one| one.id == status.member_id);
+        // A restore with the previous cluster token keeps all IDs, so only the data tells the two apart.
+        let last = self.previous.voters.revision;
+        let has_old_revision = self.read.revision < last && status.revision >= last;
+        let has_old_wal = self.has_same_wal(name) == Some(true)
+            && self.read.voters().any(|(other, listed)| {
+                let then = self.previous.voters.members.get(other);
+                then.is_some_and(|it| it.id == listed.id) && self.has_same_wal(other) == Some(false)
+            });
+        status.cluster_id != self.read.cluster_id || !is_listed || has_old_revision || has_old_wal
+    }
+
+    /// Whether a member has the WAL directory that it last served with. `None` if unknown.
+    fn has_same_wal(self, name: &MemberName) -> Option<bool> {
+        let now = self.evidence.members.get(name)?.data.value()?.mark.as_ref()?;
+        Some(self.previous.marks.get(name)? == now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{base::id::EtcdId, etcd::verdict::fixtures::*};
+
+    #[test]
+    fn finds_members_of_the_previous_cluster() {
+        let restored = |revision| running_member(revision).with_leader("m1").with_wal_mark("new");
+        let all = ["m1", "m2", "m3"];
+        for (what, m3, listed, revision, is_old) in [
+            ("restored too", restored(50), 3, 50, false),
+            ("stopped", stopped_member(), 2, 50, false),
+            ("unreachable", unreachable_member(), 2, 50, false),
+            ("hung", unresponsive_member().with_pid(7), 2, 50, true),
+            ("not listed", restored(50), 2, 50, true),
+            ("other cluster", restored(50).with_cluster_id(EtcdId(9)), 3, 50, true),
+            ("old revision", running_member(100).without_host_readings(), 3, 50, true),
+            ("old WAL", running_member(120).with_wal_mark("wal-m3"), 3, 120, true),
+        ] {
+            let case =
+                empty_case().with_members(&all[..2], &restored(revision)).with_member("m3", m3);
+            let read = quorum_read_of(&all[..listed], revision);
+            let previous = case.observed.as_ref().unwrap();
+            let found = NewHistory { read: &read, previous, evidence: &case.evidence };
+            let old: Vec<_> = found.running_old_members().map(MemberName::as_str).collect();
+            assert_eq!(old, &["m3"][..usize::from(is_old)], "{what}");
+            assert_eq!(found.omitted_members().count(), 3 - listed, "{what}");
+        }
+    }
+}
