@@ -110,7 +110,7 @@ pub(crate) enum CliSubcommand {
     Report(super::report::ReportArgs),
     /// Show what is wrong, what quorate is doing and what to do next.
     Why {
-        /// A cluster name, an id (inc_…, run_…, loss_…) or an alert's fingerprint.
+        /// A cluster, a node (NODE or CLUSTER/NODE), an id (inc_…, run_…, loss_…) or an alert's fingerprint.
         id: String,
         /// Also show every alert, probe, step and command.
         #[arg(long)]

@@ -13,13 +13,13 @@ use super::{
     },
     client::BlockingApiClient,
     contexts::ServerContext,
-    focus, lists,
+    lists,
     out::{CliOutput, escape_control_chars, print_error},
     output,
+    why::run_why,
 };
 use quorate_http::views::{
-    AlertView, ApprovalRequestView, ClusterView, CommandResultView, DoctorView, Page, PlanView,
-    RunView, WhySubject, WhyView,
+    AlertView, ApprovalRequestView, CommandResultView, DoctorView, Page, PlanView, RunView,
 };
 
 /// The polling interval of `--watch`.
@@ -259,61 +259,6 @@ pub(super) fn expand_id(asker: &BlockingApiClient, id: &str) -> Result<String, C
             Err(CliError::Usage(format!("Several ids match {id}: {}", several.join(", "))))
         }
     }
-}
-
-/// Fetches one page of a collection, newest first.
-fn fetch_page<T: DeserializeOwned>(
-    asker: &BlockingApiClient,
-    kind: &str,
-    query: &[(&str, &str)],
-) -> Result<Vec<T>, CliError> {
-    let page = serde_json::from_value::<Page<T>>(asker.get(&[kind], query)?);
-    let unexpected =
-        |error| CliError::Unreachable(format!("unexpected response from the server: {error}"));
-    page.map(|page| page.items).map_err(unexpected)
-}
-
-/// Explains an id, an alert, or the most urgent item of a cluster.
-fn run_why(
-    asker: &BlockingApiClient,
-    id: &str,
-    shown: &OutputArgs,
-    full: bool,
-    out: &mut CliOutput,
-) -> Result<(), CliError> {
-    let mut id = expand_id(asker, id)?;
-    let is_cluster = WhySubject::parse(&id).is_none();
-    if is_cluster {
-        let cluster = match asker.get(&["clusters", &id], &[]) {
-            Err(none @ CliError::No(_)) if id.bytes().all(|byte| byte.is_ascii_hexdigit()) => {
-                let alert = match asker.get(&["alerts", &id], &[]) {
-                    Err(CliError::No(_)) => return Err(none),
-                    alert => alert?,
-                };
-                let print =
-                    alert["fingerprint"].as_str().filter(|it| WhySubject::parse(it).is_some());
-                return run_why(asker, print.ok_or(none)?, shown, full, out);
-            }
-            cluster => cluster?,
-        };
-        let of_cluster = ("cluster", id.as_str());
-        let incidents = fetch_page(asker, "incidents", &[of_cluster, ("limit", "1000")])?;
-        let runs = fetch_page(asker, "runs", &[of_cluster, ("limit", "100")])?;
-        let losses =
-            fetch_page(asker, "losses", &[of_cluster, ("state", "possible"), ("limit", "1")])?;
-        let view: ClusterView = serde_json::from_value(cluster.clone()).map_err(|error| {
-            CliError::Unreachable(format!("unexpected response from the server: {error}"))
-        })?;
-        let Some(chosen) = focus::most_urgent_id(&view, &incidents, &runs, losses.first()) else {
-            let text = |view| output::cluster::render_why_without_incident(&view, full);
-            return print_if_changed(cluster, shown, out, text).map(drop);
-        };
-        id = chosen;
-    }
-    print_if_changed::<WhyView>(asker.get(&["why", &id], &[])?, shown, out, |view| {
-        output::why::render_why(&view, is_cluster, full)
-    })
-    .map(drop)
 }
 
 /// Prints one item in detail if an id is given, and otherwise the list.

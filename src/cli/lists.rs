@@ -1,9 +1,12 @@
 //! Formats lists of clusters, alerts, incidents, runs and losses as tables.
 
 use super::out::format_table;
-use quorate_domain::base::{
-    id::RunId,
-    text::{duration, time},
+use quorate_domain::{
+    base::{
+        id::RunId,
+        text::{duration, time},
+    },
+    cell::problems::ProblemKind,
 };
 use quorate_http::{
     HEARTBEAT_ALERT,
@@ -24,15 +27,17 @@ pub(super) fn format_upper_bound(upper: Option<u64>) -> String {
 
 pub(super) fn clusters_table(items: &[ClusterView]) -> String {
     let row = |one: &ClusterView| {
-        let note = match (&one.paused, &one.blind, &one.open_loss) {
-            (Some(pause), ..) => format!("paused by {}: {}", pause.by, pause.reason),
-            (None, Some(blind), _) => blind.clone(),
-            (None, None, _) if one.disruption.breaker.is_some() => {
-                "the circuit breaker is open".into()
+        let pause =
+            one.paused.as_ref().map(|pause| format!("paused by {}: {}", pause.by, pause.reason));
+        let mut problems = one.problems.iter().filter(|problem| !problem.is(ProblemKind::Paused));
+        let worst = problems.next().map(|problem| {
+            match one.problems_total.saturating_sub(1 + usize::from(pause.is_some())) {
+                0 => problem.summary.clone(),
+                more => format!("{} (+{more} more)", problem.summary),
             }
-            (None, None, Some(_)) => "a possible data loss is not acknowledged".into(),
-            (None, None, None) => one.reason.clone(),
-        };
+        });
+        let notes: Vec<_> = pause.into_iter().chain(worst).collect();
+        let note = if notes.is_empty() { one.reason.clone() } else { notes.join("; ") };
         vec![
             one.name.to_string(),
             if one.has_etcd() { one.verdict.clone() } else { EMPTY_CELL.into() },

@@ -34,6 +34,7 @@ mod rules;
 mod schema;
 mod store;
 mod trial;
+mod why;
 
 use std::{env, process::ExitCode};
 

@@ -105,7 +105,7 @@ await step("a parked run shows its script's output as text, and is resumed", asy
   await see(approver, "Parked: failing-script");
   await see(approver, "<img src=x onerror=alert(1)>");
   assert.equal(await approver.locator("main img").count(), 0);
-  await see(approver.locator("#next-steps"), "select Resume on the run's page");
+  await see(approver.locator("#next-steps"), "select Resume on this page");
   await see(approver.locator("#outcome"), "Runs your own program on a host");
   await inspect(approver, "run-parked");
   writeFileSync(fixed, "");

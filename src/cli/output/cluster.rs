@@ -1,83 +1,25 @@
 //! A cluster with every member's readings.
 
-use super::{TextPage, Tone, health, nodes, repairs, write_next_steps};
+use super::{TextPage, Tone, health, nodes, problems, repairs};
 use crate::cli::lists::or_empty_cell;
 use quorate_domain::base::{id::LossId, text::time};
 use quorate_http::views::{
-    AttestationView, ClusterView, LastLeaderObservation, MemberView, NodeView, PowerView, advice,
+    AttestationView, ClusterView, LastLeaderObservation, MemberView, PowerView,
 };
 
 pub(in crate::cli) fn render_cluster(view: &ClusterView) -> String {
     let mut page = TextPage::new();
-    page.status_line(Tone::Bad, &advice::for_breaker(view).unwrap_or_default());
+    let breaker = view.disruption.breaker.as_ref();
+    page.status_line(Tone::Bad, breaker.map_or("", |breaker| &breaker.text));
     page.heading(&format!("Cluster {}", view.name));
     write_fields(view, &mut page);
+    problems::write_problems(view, &mut page);
     repairs::write_open_runs(view, "Open runs", |_| true, &mut page);
     repairs::write_queue(view, &mut page);
     write_members(view, &mut page);
     nodes::write_unready_nodes(view, &mut page);
     nodes::write_problem_nodes(view, &mut page);
     health::write_health_table(view, &mut page);
-    page.text
-}
-
-/// `why` for a cluster that has no incident.
-pub(in crate::cli) fn render_why_without_incident(view: &ClusterView, full: bool) -> String {
-    let mut page = TextPage::new();
-    let name = &view.name;
-    let are_nodes_healthy = view.api.as_ref().is_none_or(|api| api.verdict == "up")
-        && !view.nodes.values().any(NodeView::has_problems)
-        && view.node_counts.keys().all(|verdict| ["ready", "excluded"].contains(&verdict.as_str()));
-    let is_healthy = if view.has_etcd() { view.verdict == "healthy" } else { are_nodes_healthy };
-    let (tone, status) = match view.verdict.as_str() {
-        _ if !view.has_etcd() => (
-            if is_healthy { Tone::Good } else { Tone::Attention },
-            format!("{} There is no incident.", view.reason),
-        ),
-        "healthy" => (Tone::Good, format!("etcd in {name} is healthy, and there is no incident.")),
-        "lost" => (
-            Tone::Bad,
-            format!("etcd in {name} has lost quorum, but no alert has opened an incident."),
-        ),
-        verdict => (
-            Tone::Attention,
-            format!("etcd in {name} has the verdict `{verdict}`, and there is no incident."),
-        ),
-    };
-    page.status_line(tone, &status);
-    let is_idle = view.run.is_none() && is_healthy && view.warnings.is_empty();
-    let manual = advice::for_manual_recovery(view);
-    let next = (!is_idle && (manual.is_empty() || view.run.is_some())).then(|| match view.run {
-        Some(run) => format!("A run is open. See its status: quorate why {}", run.short()),
-        None if is_healthy => "Deal with the warnings below.".into(),
-        None if view.verdict == "lost" && view.last_seen.is_none() => format!(
-            "Restore a backup (for pods, with etcd-restore-statefulset): quorate run etcd-restore-backup --cluster \
-             {name} --reason '…'"
-        ),
-        None if view.verdict == "forming" => format!(
-            "Check that quorate can read the cluster with `quorate doctor {name}`. If all its data is lost, prepare a \
-             restore by attesting every member: quorate attest {name} MEMBER --gone --despite-data --reason '…'"
-        ),
-        None => "No repair starts without an alert. See which alerts have arrived: quorate alerts"
-            .into(),
-    });
-    let stopped = view.stopped.as_ref().map(|_| advice::RESTART_ADVICE.to_owned());
-    let blockers: Vec<_> = stopped
-        .into_iter()
-        .chain(advice::for_pause(view))
-        .chain(advice::for_breaker(view))
-        .chain(manual)
-        .collect();
-    let steps = blockers.iter().map(String::as_str).chain(next.as_deref());
-    write_next_steps(&steps.collect::<Vec<_>>(), "No action is needed.", &[], full, &mut page);
-    page.heading("Evidence");
-    write_fields(view, &mut page);
-    nodes::write_problem_nodes(view, &mut page);
-    if full {
-        write_members(view, &mut page);
-        nodes::write_unready_nodes(view, &mut page);
-        health::write_health_table(view, &mut page);
-    }
     page.text
 }
 

@@ -9,7 +9,7 @@ pub(in crate::cli) fn render_loss_record(view: &LossView) -> String {
     write_fields(view, &mut page);
     let next = advice::for_loss(view);
     let next: Vec<&str> = next.iter().map(String::as_str).collect();
-    write_next_steps(&next, "No action is needed.", &[], true, &mut page);
+    write_next_steps(&next, "This record needs no acknowledgement.", &[], true, &mut page);
     page.text
 }
 

@@ -80,11 +80,15 @@ impl TextPage {
 
     /// A line of advice. A command at its end is highlighted.
     pub(super) fn advice_line(&mut self, text: &str) {
+        self.indented_advice_line("  ", text);
+    }
+
+    pub(super) fn indented_advice_line(&mut self, indent: &str, text: &str) {
         let start = text.find(": quorate ").map(|colon| colon + 2);
         let start = start.or(text.starts_with("  ").then_some(0)).unwrap_or(text.len());
         let (words, command) = text.split_at(start);
         self.push_line(&format!(
-            "  {}{}",
+            "{indent}{}{}",
             escape_control_chars(words),
             self.paint(COMMAND_STYLE, command)
         ));

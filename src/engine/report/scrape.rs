@@ -59,6 +59,7 @@ impl EngineState {
             if left > 0 {
                 scrape.repair_leftovers.push((name.clone(), left as u64));
             }
+            scrape_problems(cell, now, &mut scrape);
             scrape_losses(cell, &mut scrape);
             scrape_ledgers(cell, now, &mut scrape);
             if !cell.setup.is_retired {
@@ -201,6 +202,17 @@ fn count_labels(
         *counts.entry(label).or_default() += 1;
     }
     counts.into_iter().map(|(label, count)| (cluster.clone(), label, count)).collect()
+}
+
+fn scrape_problems(cell: &Cell, now: Time, scrape: &mut Scrape) {
+    let mut counts = BTreeMap::<_, u64>::new();
+    for problem in cell.problems(now) {
+        *counts.entry((problem.kind.label(), problem.impact.label())).or_default() += 1;
+    }
+    let rows = counts
+        .into_iter()
+        .map(|((kind, impact), count)| (cell.name().clone(), kind, impact, count));
+    scrape.problems.extend(rows);
 }
 
 fn scrape_losses(cell: &Cell, scrape: &mut Scrape) {

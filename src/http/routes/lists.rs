@@ -57,6 +57,8 @@ pub(crate) struct ListQuery {
     state: Option<String>,
     /// Only incidents of this response.
     response: Option<String>,
+    /// Only clusters that have a node of this name.
+    node: Option<String>,
     /// Only runs of this playbook.
     playbook: Option<String>,
     /// Only incidents, runs or loss records whose id starts with this string, or whose short id equals it.
@@ -176,6 +178,8 @@ pub(crate) async fn clusters(
             paging.matches_filters(cell.name().as_str(), &[verdict])
         });
         let name = |cell: &&Arc<Cell>| cell.name().to_string();
+        let cells = cells
+            .filter(|cell| paging.node.as_deref().is_none_or(|node| cell.node(node).is_some()));
         paging.build_page(cells, name, |cell| ClusterView::summary(state, cell))
     };
     api.read_state_blocking(page).await.map(Json)

@@ -1,13 +1,13 @@
-//! Shows quorate's own messages in the UI's terms.
+//! Shows messages that exist only as text in the UI's terms: those stored in journals, and those of playbooks.
 //!
-//! Advice is written once, with commands for the CLI, and much of it is stored in journals or comes from playbooks. Here
-//! a command is replaced with the button or page that does the same. A command that the UI lacks stays as it is.
+//! A command between backticks is replaced with the button or page that does the same. A command that the UI lacks stays
+//! as it is. Next steps have typed commands instead, which `steps` renders.
 
 use maud::{Markup, html};
 
 use super::{
     pages::run_form::filled_form_path,
-    widgets::{card, link, percent_encode, with_unbroken_times},
+    widgets::{link, percent_encode, with_unbroken_times},
 };
 use crate::views::status::with_verdict_names;
 use quorate_domain::{
@@ -27,44 +27,6 @@ pub(super) fn text_with_code_spans(text: &str) -> Markup {
     html! {
         @for pair in parts.chunks(2) {
             @if let Some(code) = pair.get(1) { (render_span(pair[0], code, needs_cli)) } @else { (with_unbroken_times(pair[0])) }
-        }
-    }
-}
-
-/// Renders the "Next steps" card from the lines of `views::advice`. Indented lines are commands.
-pub(super) fn render_next_steps(lines: &[String]) -> Markup {
-    let is_manual = |line: &String| line.starts_with("  ") && ui_equivalent(line).is_none();
-    let body = html! {
-        @for group in lines.chunk_by(|one, next| is_manual(one) && is_manual(next)) {
-            @if is_manual(&group[0]) { (render_manual_commands(group)) } @else { div { (render_step(&group[0])) } }
-        }
-    };
-    html! { @if !lines.is_empty() { (card("Next steps", body)) } }
-}
-
-fn render_step(line: &str) -> Markup {
-    let start = line.rfind(": quorate ").filter(|_| !line.ends_with('.')).map(|colon| colon + 1);
-    let (words, command) =
-        line.split_at(if line.starts_with("  ") { 0 } else { start.unwrap_or(line.len()) });
-    html! {
-        (text_with_code_spans(words))
-        @if let Some(control) = ui_equivalent(command) {
-            @if words.is_empty() { (capitalize(control.verb())) } @else { " " (control.verb()) }
-            " " (control.render_name(false)) "."
-        } @else if !command.is_empty() {
-            pre.command { (command.trim()) }
-        }
-    }
-}
-
-/// Commands to type on a host. A procedure needs its waits and conditions, so it is folded instead of shortened.
-fn render_manual_commands(lines: &[String]) -> Markup {
-    let lines: Vec<&str> = lines.iter().map(|line| line.trim()).collect();
-    html! {
-        @if lines.iter().any(|line| line.starts_with('#')) {
-            details { summary { "Commands, with their waits and conditions" } pre { (lines.join("\n")) } }
-        } @else {
-            pre.command { (lines.join("\n")) }
         }
     }
 }
@@ -302,27 +264,28 @@ mod tests {
     }
 
     #[test]
-    fn next_step_links_filled_form() {
-        let line = "To retry: quorate run fix --cluster c1 --set 'note=a&b=c' --override backoff --reason '…'";
-        let step = render_step(line);
+    fn stored_command_links_filled_form() {
+        let shown = text_with_code_spans(
+            "Run `quorate run fix --cluster c1 --set 'note=a&b=c' --override backoff`.",
+        );
         assert_eq!(
-            visible_text(&step),
-            "To retry: open the form for fix (select Preview and tick “backoff” under “Override guards”)."
+            visible_text(&shown),
+            "Open the form for fix (select Preview and tick “backoff” under “Override guards”)."
         );
         let href = "href=\"/ui/clusters/c1/run?playbook=fix&amp;param.note=a%26b%3Dc\"";
-        assert!(step.0.contains(href), "{}", step.0);
+        assert!(shown.0.contains(href), "{}", shown.0);
     }
 
     #[test]
     fn incomplete_command_names_form_inputs() {
         assert_eq!(
-            visible_text(&render_step(
-                "To retry: quorate run fix --cluster CLUSTER --set member=m2"
+            visible_text(&text_with_code_spans(
+                "Run `quorate run fix --cluster CLUSTER --set member=m2`."
             )),
-            "To retry: select Run a playbook on the cluster's page (choose fix and set member to m2)."
+            "Select Run a playbook on the cluster's page (choose fix and set member to m2)."
         );
-        let step = render_step("To retry: quorate run PLAYBOOK --cluster c1");
-        assert!(step.0.contains("href=\"/ui/clusters/c1\""), "{}", step.0);
+        let shown = text_with_code_spans("Run `quorate run PLAYBOOK --cluster c1`.");
+        assert!(shown.0.contains("href=\"/ui/clusters/c1\""), "{}", shown.0);
     }
 
     #[test]

@@ -10,6 +10,7 @@ pub(crate) mod layout;
 mod login;
 mod messages;
 mod pages;
+mod steps;
 mod widgets;
 
 use std::sync::Arc;

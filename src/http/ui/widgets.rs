@@ -8,7 +8,7 @@ use std::{
 
 use maud::{Markup, Render, html};
 
-pub(super) use super::messages::{render_next_steps, text_with_code_spans};
+pub(super) use super::{messages::text_with_code_spans, steps::render_next_steps};
 use quorate_domain::base::{id::ClusterName, text, time::Time};
 
 /// The CSS class that colours a verdict or state.

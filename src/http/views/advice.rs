@@ -1,131 +1,170 @@
-//! Tells an operator what to do next. It reads only views.
-//!
-//! A command stands at the end of its line, so that it can be pasted. While a repair is working on the subject or on the
-//! control plane, advice that would have the operator change the cluster is withheld.
+//! Arranges an operator's next steps: those of the run that a page shows, then those of the cluster's current problems.
+//! It reads only views.
 
 pub use super::status::summary;
-use super::{ClusterView, DecisionView, LossView, MemberView, RunView, StepView, WhyView};
+use super::{
+    ClusterView, LossView, MemberView, NextStepView, ProblemView, RunView, StepView, WhyView,
+    problems::{STORE_FAILING, UNMANAGED},
+};
 use quorate_domain::{
-    base::{
-        id::{LossId, PlaybookName},
-        text::{self, sentence},
-    },
+    base::text::{self, sentence},
+    cell::problems::{Command, Impact, ProblemKind},
     host::machines::OUT_OF_SERVICE_TAINT,
 };
 
-const REASON_FLAG: &str = "--reason '…'";
-
-/// The step for a cluster whose cell has stopped.
-#[doc(hidden)]
-pub const RESTART_ADVICE: &str = "Restart quorate. It has stopped managing this cluster.";
+/// The most problems whose steps a page shows beside those of its own subject.
+const OTHER_PROBLEMS_MAX: usize = 5;
 
 /// The operator's next steps, most urgent first. Empty if there are none.
 pub fn next_steps(view: &WhyView) -> Vec<String> {
-    let split = view.evidence.as_ref().and_then(|cluster| cluster.split.as_deref());
-    let mut next = Vec::from_iter(split.map(|split| format!("Urgent: {}", sentence(split))));
-    if view.evidence.as_ref().is_some_and(|cluster| cluster.stopped.is_some()) {
-        next.push(RESTART_ADVICE.into());
-    }
-    next.extend(for_rebuilt_member(view));
+    lines(&steps(view))
+}
+
+fn lines(steps: &[NextStepView]) -> Vec<String> {
+    steps.iter().flat_map(NextStepView::lines).collect()
+}
+
+pub(super) fn steps(view: &WhyView) -> Vec<NextStepView> {
+    let problems = view.evidence.iter().flat_map(|cluster| &cluster.problems);
+    let (urgent, problems): (Vec<_>, Vec<_>) = problems.partition(|problem| {
+        problem.is(ProblemKind::Split)
+            || [STORE_FAILING, UNMANAGED].contains(&problem.kind.as_str())
+    });
+    let mut next: Vec<_> = urgent.iter().flat_map(|problem| problem.next.clone()).collect();
+    next.extend(for_rebuilt_member(view).map(NextStepView::say));
     // An earlier run's advice is outdated, except for what that run left behind.
     if let Some((last, earlier)) = view.runs.split_last() {
-        next.extend(for_run(last));
+        next.extend(run_steps(last));
         next.extend(earlier.iter().rev().flat_map(leftover_steps));
     }
-    next.extend(view.losses.iter().flat_map(for_loss));
-    let open = view.incident.as_ref().filter(|incident| incident.outcome.is_none());
-    let decision = open.and_then(|incident| incident.decision.as_ref());
-    if let Some(cluster) = &view.evidence {
-        if let Some(run) = cluster.cluster_wide_repair() {
-            if view.runs.iter().all(|own| own.id != run) {
-                next.push(format!(
-                    "A repair is in progress. Follow it: quorate runs {}",
-                    run.short()
-                ));
-            }
-        } else if !view.runs.iter().any(is_repair_in_progress) {
-            next.extend(
-                decision.map(|it| for_decision_reason(view, cluster, it)).unwrap_or_default(),
-            );
-            next.extend(for_manual_recovery(cluster));
-            next.extend(for_missing_members(cluster));
-            let given = next.join("\n");
-            next.extend(cluster.warnings.iter().filter(|one| !given.contains(*one)).cloned());
+    next.extend(view.losses.iter().flat_map(loss_steps));
+    let incident = view.incident.as_ref().map(|incident| incident.id);
+    let problems = problems.into_iter().filter(|problem| !is_advised_by_records(view, problem));
+    let (own, others): (Vec<_>, Vec<_>) =
+        problems.partition(|problem| incident.is_some() && problem.incident == incident);
+    let is_busy = !own.is_empty() || view.runs.iter().any(|run| run.finished_at.is_none());
+    for step in own.iter().flat_map(|problem| &problem.next) {
+        if !next.contains(step) {
+            next.push(step.clone());
         }
     }
-    if !next.iter().any(|line| line.contains("quorate unpause")) {
-        next.extend(view.evidence.as_ref().and_then(for_pause));
+    next.extend(
+        failure_step(view).filter(|step| next.iter().all(|one| one.command != step.command)),
+    );
+    let others =
+        others.into_iter().filter(|problem| !is_busy || is_worth_mentioning(view, problem));
+    if let Some(cluster) = &view.evidence {
+        add_problem_steps(cluster, others, &mut next);
     }
-    // The breaker concerns only nodes, so it must not displace the advice for a lost quorum.
-    next.extend(view.evidence.as_ref().filter(|it| !lacks_quorum(it)).and_then(for_breaker));
-    let open_loss = view.evidence.as_ref().and_then(|cluster| cluster.open_loss).map(LossId::short);
-    if let Some(loss) = open_loss.filter(|loss| !next.iter().any(|line| line.contains(loss))) {
-        next.push(format!(
-            "A possible data loss has not been acknowledged. Review it: quorate why {loss}"
-        ));
-    }
-    next.extend(view.runs.iter().flat_map(operator_notes).map(str::to_owned));
-    next.extend(for_unmatched_alert(view).map(str::to_owned));
+    next.extend(view.runs.iter().flat_map(operator_notes).map(NextStepView::say));
+    next.extend(for_unmatched_alert(view).map(NextStepView::say));
     next
 }
 
-fn is_repair_in_progress(run: &RunView) -> bool {
-    !run.routine && ["planned", "running", "undoing", "finalizing"].contains(&run.state.as_str())
+/// The step for a last run that failed, unless its incident has closed since.
+fn failure_step(view: &WhyView) -> Option<NextStepView> {
+    let is_open = view.incident.as_ref().is_none_or(|incident| incident.outcome.is_none());
+    let run = view
+        .runs
+        .last()
+        .filter(|run| is_open && run.state == "failed" && run.leftovers.is_empty())?;
+    let text = "Fix the cause above, or the next attempt may fail too. See every step";
+    Some(NextStepView::with(text, Command::InspectRun(run.id)))
 }
 
-/// Says why the cluster's circuit breaker is open, and how to reset it.
-#[doc(hidden)]
-pub fn for_breaker(cluster: &ClusterView) -> Option<String> {
-    cluster.disruption.breaker.as_ref().map(|breaker| breaker.text.clone())
+/// Whether the steps of the page's own runs and loss records already deal with a problem.
+fn is_advised_by_records(view: &WhyView, problem: &ProblemView) -> bool {
+    let names = |label: &str, id: String| problem.subject.get(label) == Some(&id);
+    view.losses.iter().any(|loss| names("loss", loss.id.to_string()))
+        || view.runs.iter().any(|run| {
+            let has_leftovers = !run.leftovers.is_empty();
+            let reviews = |step: &NextStepView| step.typed == Some(Command::ReviewRun(run.id));
+            problem.run == Some(run.id) || (has_leftovers && problem.next.iter().any(reviews))
+        })
 }
 
-/// Says who has paused the cluster's repairs, and how to end the pause.
+/// Whether another problem belongs on the page of a repair that is under way. One with an incident or a run has a page
+/// of its own, and no advice may have the operator change a cluster that a run is working on.
+fn is_worth_mentioning(view: &WhyView, problem: &ProblemView) -> bool {
+    let Some(cluster) = &view.evidence else { return false };
+    let is_working = |run: &RunView| {
+        !run.routine
+            && ["planned", "running", "undoing", "finalizing"].contains(&run.state.as_str())
+    };
+    let is_repairing = cluster.cluster_wide_repair().is_some() || view.runs.iter().any(is_working);
+    let has_outage = cluster.problems.iter().any(|one| one.has_impact(Impact::Outage));
+    match problem {
+        _ if problem.is(ProblemKind::Paused) || problem.is(ProblemKind::DataLoss) => true,
+        _ if problem.incident.is_some() || problem.run.is_some() => false,
+        _ if problem.is(ProblemKind::Warning) => !is_repairing,
+        _ if has_outage && !problem.has_impact(Impact::Outage) => false,
+        _ => problem.is(ProblemKind::BreakerOpen) || !is_repairing,
+    }
+}
+
+/// Adds the steps of the first few problems, each introduced by its summary. A step that was given is not repeated.
+fn add_problem_steps<'a>(
+    cluster: &ClusterView,
+    problems: impl Iterator<Item = &'a ProblemView>,
+    next: &mut Vec<NextStepView>,
+) {
+    let mut problems = problems.peekable();
+    for problem in problems.by_ref().take(OTHER_PROBLEMS_MAX) {
+        let is_given = |step: &NextStepView| {
+            step.command.is_some() && next.iter().any(|one| one.command == step.command)
+        };
+        if !problem.next.is_empty() && problem.next.iter().all(is_given) {
+            next.push(NextStepView::say(&problem.summary));
+        } else {
+            next.extend(problem.introduced_steps());
+        }
+    }
+    if problems.peek().is_some() {
+        let text = format!("See {}", text::count(problems.count(), "more problem"));
+        next.push(NextStepView::with(text, Command::InspectCluster(cluster.name.clone())));
+    }
+}
+
+/// The steps for some of a cluster's problems, on a page that states the first of them in its heading.
 #[doc(hidden)]
-pub fn for_pause(cluster: &ClusterView) -> Option<String> {
-    let pause = cluster.paused.as_ref()?;
-    Some(format!(
-        "Repairs are paused by {}. Reason: {} To allow them again: quorate unpause {} {REASON_FLAG}",
-        pause.by,
-        sentence(&pause.reason),
-        cluster.name
-    ))
+pub fn for_problems(cluster: &ClusterView, problems: &[&ProblemView]) -> Vec<String> {
+    let Some((first, others)) = problems.split_first() else { return Vec::new() };
+    let mut next =
+        if first.next.is_empty() { first.introduced_steps() } else { first.next.clone() };
+    add_problem_steps(cluster, others.iter().copied(), &mut next);
+    lines(&next)
+}
+
+/// The steps for some of a cluster's problems, on a page that states none of them elsewhere.
+#[doc(hidden)]
+pub fn for_unstated_problems(cluster: &ClusterView, problems: &[&ProblemView]) -> Vec<String> {
+    let mut next = Vec::new();
+    add_problem_steps(cluster, problems.iter().copied(), &mut next);
+    lines(&next)
 }
 
 /// What to say when [`next_steps`] has no step for the operator.
 #[doc(hidden)]
 pub fn idle_message(view: &WhyView) -> String {
-    let open = view.incident.as_ref().filter(|incident| incident.outcome.is_none());
-    let reason = open.and_then(|incident| incident.decision.as_ref()?.reason.as_deref());
-    match view.runs.last() {
-        Some(run) if run.finished_at.is_none() => idle_run_message(run),
-        Some(run) if (open.is_some() || view.incident.is_none()) && run.state == "failed" => {
-            fix_cause_advice(run)
-        }
-        _ if view.evidence.as_ref().is_some_and(lacks_quorum) => {
-            "etcd has no quorum and accepts no writes. Bring its members back if you can. quorate keeps probing.".into()
-        }
-        _ if open.is_some() && reason != Some("not_confirmed") => {
-            "No action is needed yet. quorate keeps probing and continues by itself.".into()
-        }
-        _ => "No action is needed.".into(),
+    match (view.runs.last(), &view.evidence) {
+        (Some(run), _) if run.finished_at.is_none() => idle_run_message(run),
+        (_, Some(cluster)) => idle_cluster_message(cluster),
+        (_, None) => NO_ACTION.into(),
     }
 }
 
-fn lacks_quorum(cluster: &ClusterView) -> bool {
-    let is_down = |member: &MemberView| {
-        member.role == "voter" && ["gone", "down"].contains(&member.state.as_str())
-    };
-    match cluster.verdict.as_str() {
-        "single" => cluster.members.iter().any(is_down),
-        verdict => ["lost", "leaderless_alive"].contains(&verdict),
-    }
-}
+const NO_ACTION: &str = "No action is needed.";
 
-fn fix_cause_advice(failed: &RunView) -> String {
-    format!(
-        "Fix the cause above, or the next attempt may fail too. See every step: quorate runs {} --full",
-        failed.id.short()
-    )
+/// What to say when no problem of a cluster has a step to show.
+#[doc(hidden)]
+pub fn idle_cluster_message(cluster: &ClusterView) -> String {
+    // Servers before 0.4.0 list no problems, and a cluster has none until its first probe.
+    let is_verdict_good =
+        ["healthy", "single", "not_configured"].contains(&cluster.verdict.as_str());
+    if cluster.problems.is_empty() && is_verdict_good {
+        return NO_ACTION.into();
+    }
+    format!("See the cluster's state: quorate clusters {}", cluster.name)
 }
 
 /// What to say when [`for_run`] has no step for the operator.
@@ -155,30 +194,41 @@ pub fn idle_run_message(run: &RunView) -> String {
 /// The steps for a run that needs approval, is parked, or has left changes behind.
 #[doc(hidden)]
 pub fn for_run(run: &RunView) -> Vec<String> {
-    let (id, mut next) = (run.id.short(), Vec::new());
+    lines(&run_steps(run))
+}
+
+fn run_steps(run: &RunView) -> Vec<NextStepView> {
+    let (id, mut next) = (run.id, Vec::new());
     if let Some(ask) = run.ask.as_ref().filter(|ask| ask.open) {
-        next.push(format!("To approve: {}", ask.approve_command(run.id)));
-        next.push(format!("To deny and roll back: quorate deny {id} {REASON_FLAG}"));
-        next.push(format!(
+        next.push(NextStepView::with(
+            "To approve",
+            Command::Approve(id, ask.short_digest().to_owned()),
+        ));
+        next.push(NextStepView::with("To deny and roll back", Command::Deny(id)));
+        next.push(NextStepView::say(format!(
             "The request expires at {}. The run is then rolled back.",
             text::time(ask.until)
-        ));
+        )));
     }
-    next.extend(run.waits.as_deref().map(sentence));
-    next.extend(for_fenced_node(run));
+    next.extend(run.waits.as_deref().map(sentence).map(NextStepView::say));
+    next.extend(for_fenced_node(run).map(NextStepView::say));
     if run.parked.is_some() {
-        next.push(format!(
-            "Fix the cause, then continue the run: quorate resume {id} {REASON_FLAG}"
-        ));
+        next.push(NextStepView::with("Fix the cause, then continue the run", Command::Resume(id)));
         let effect = if run.past_return.is_none() {
             "it is rolled back as far as possible"
         } else {
             "its changes stay, and only its cleanup runs"
         };
-        next.push(format!("Or abandon the run ({effect}): quorate abandon {id} {REASON_FLAG}"));
+        next.push(NextStepView::with(
+            format!("Or abandon the run ({effect})"),
+            Command::Abandon(id),
+        ));
     }
     if run.outcome.as_deref() == Some("failed") && run.past_return.is_none() {
-        next.push(format!("Check which changes were not rolled back: quorate runs {id} --full"));
+        next.push(NextStepView::with(
+            "Check which changes were not rolled back",
+            Command::InspectRun(id),
+        ));
     }
     next.extend(leftover_steps(run));
     next
@@ -208,10 +258,14 @@ fn for_fenced_node(run: &RunView) -> Option<String> {
     Some(format!("{warning}The node stays cordoned until the run finishes or you uncordon it."))
 }
 
-fn leftover_steps(run: &RunView) -> impl Iterator<Item = String> {
-    run.leftovers.iter().flat_map(|left| {
-        let commands = left.commands.iter().map(|command| format!("  {command}"));
-        [format!("Finish manually: {}", left.what)].into_iter().chain(commands)
+fn leftover_steps(run: &RunView) -> impl Iterator<Item = NextStepView> {
+    run.leftovers.iter().map(|left| {
+        let text = format!("Finish manually: {}", left.what);
+        if left.commands.is_empty() {
+            NextStepView::say(text)
+        } else {
+            NextStepView::with(text, Command::Shell(left.commands.clone()))
+        }
     })
 }
 
@@ -224,17 +278,20 @@ pub fn operator_notes(run: &RunView) -> impl Iterator<Item = &str> {
 /// The steps for a loss that has not been acknowledged.
 #[doc(hidden)]
 pub fn for_loss(loss: &LossView) -> Vec<String> {
+    lines(&loss_steps(loss))
+}
+
+pub(crate) fn loss_steps(loss: &LossView) -> Vec<NextStepView> {
     if loss.state != "possible" {
         return Vec::new();
     }
     let which = if loss.bounds.lower == 0 { "whether any" } else { "which" };
-    let acknowledge = format!(
-        "Check with the applications' owners {which} writes after revision {} are missing. Then acknowledge the \
-         loss: quorate ack {} {REASON_FLAG}",
-        loss.retained_revision,
-        loss.id.short()
+    let text = format!(
+        "Check with the applications' owners {which} writes after revision {} are missing. Then acknowledge the loss",
+        loss.retained_revision
     );
-    loss.restart.iter().cloned().chain([acknowledge]).collect()
+    let acknowledge = NextStepView::with(text, Command::Acknowledge(loss.id));
+    loss.restart.iter().map(NextStepView::say).chain([acknowledge]).collect()
 }
 
 /// Advice for when the member that a cluster was rebuilt on goes down before the run ends. Until a probe has read the
@@ -263,50 +320,6 @@ fn is_attested(member: &MemberView) -> bool {
     member.permanence.as_deref() == Some("attested")
 }
 
-/// Advice for a cluster without a quorum that quorate cannot rebuild, because it has only `etcd.endpoints`.
-#[doc(hidden)]
-pub fn for_manual_recovery(cluster: &ClusterView) -> Vec<String> {
-    let Some(recovery) = &cluster.manual_recovery else { return Vec::new() };
-    let survivor = match recovery.survivor.as_ref().zip(recovery.revision) {
-        Some((name, revision)) => format!(
-            "The best reachable survivor is {name}, at revision {revision}. A member that does not answer may have newer \
-             data. Save the survivor's data: quorate run etcd-save-survivor --cluster {} --set member={name} {REASON_FLAG}",
-            cluster.name
-        ),
-        None => "No voter with data answers, so quorate cannot name a survivor.".into(),
-    };
-    vec![
-        "Bring the members back if you can. That loses no data. quorate cannot inspect their hosts, so their data may \
-         be intact."
-            .into(),
-        survivor,
-        format!("If a majority is permanently lost, follow the manual procedure: {}", recovery.procedure),
-    ]
-}
-
-/// Advice for a cluster that is left with one voter, when no run that could change its members is open.
-fn for_missing_members(cluster: &ClusterView) -> Vec<String> {
-    let applies = cluster.verdict == "single"
-        && cluster.alive == 1
-        && cluster.run.is_none_or(|run| cluster.is_local_run(run));
-    let missing = cluster
-        .members
-        .iter()
-        .filter(|member| applies && member.role == "none" && !member.host.as_str().is_empty());
-    // Skip a member that has a warning about its removal. The warning gives the same command, and also the cause.
-    let missing = missing.filter(|member| {
-        let argument = format!("--set member={} ", member.name);
-        !cluster.warnings.iter().any(|warning| warning.contains(&argument))
-    });
-    let rejoin = |MemberView { name, .. }: &MemberView| {
-        format!(
-            "Add {name} back to the cluster (its old data is moved aside and kept): quorate run etcd-rejoin-member --cluster {} --set member={name} {REASON_FLAG}",
-            cluster.name
-        )
-    };
-    missing.map(rejoin).collect()
-}
-
 fn for_unmatched_alert(view: &WhyView) -> Option<&'static str> {
     let alert = view.alerts.first().filter(|_| view.incident.is_none())?;
     if !alert.ambiguous.is_empty() {
@@ -318,192 +331,4 @@ fn for_unmatched_alert(view: &WhyView) -> Option<&'static str> {
     } else {
         None
     }
-}
-
-fn for_decision_reason(
-    view: &WhyView,
-    cluster: &ClusterView,
-    decision: &DecisionView,
-) -> Vec<String> {
-    let name = &cluster.name;
-    let run = format!("quorate run {} --cluster {name}", playbook_to_run(view));
-    let line = match decision.reason.as_deref().unwrap_or_default() {
-        "unknown" if view.is_own_alert() => {
-            "Check the alert's labels, and try the response's queries in Prometheus.".into()
-        }
-        "not_confirmed" | "no_playbook" if view.is_own_alert() => return Vec::new(),
-        "observe" => format!(
-            "To allow repairs, set `mode: propose` (with approval) or `mode: auto` for {name} in the \
-             configuration. quorate reloads it within seconds."
-        ),
-        "approval" => {
-            return vec![
-                format!("To skip the wait and get a new approval request now: {run} --override approval {REASON_FLAG}"),
-                format!("To stop repairs and requests: quorate pause {name} {REASON_FLAG}"),
-            ];
-        }
-        "backoff" => {
-            let retry = format!("To retry without waiting: {run} --override backoff {REASON_FLAG}");
-            return view.runs.last().map(fix_cause_advice).into_iter().chain([retry]).collect();
-        }
-        "budget" => return for_budget(view, cluster, decision),
-        "silenced" => {
-            format!("Expire the silence in Alertmanager, or start the repair manually: {run} {REASON_FLAG}")
-        }
-        "paused" => format!("To allow repairs again: quorate unpause {name} {REASON_FLAG}"),
-        "maintenance" => {
-            let Some(until) = cluster.maintenance_until.map(text::time) else { return Vec::new() };
-            format!("Wait until {until}, or repair now: {run} --override maintenance {REASON_FLAG}")
-        }
-        "permanence" => return for_unconfirmed_permanence(cluster),
-        "loss_open" => match cluster.open_loss {
-            Some(loss) => {
-                format!("Acknowledge the earlier data loss: quorate ack {} {REASON_FLAG}", loss.short())
-            }
-            None => "Find and acknowledge the earlier data loss: quorate losses".into(),
-        },
-        "blind" => "Check quorate's own network. It cannot reach any of its `control_targets`.".into(),
-        "forming" => format!("Check that quorate can read the cluster: quorate doctor {name}"),
-        "not_confirmed" => return for_unconfirmed_problem(cluster),
-        "unknown" => format!("Find out which probes fail, and why: quorate clusters {name}"),
-        "no_survivor" => format!(
-            "Look for data that an earlier repair moved aside (`.quorate/*/old` in the data directories). \
-             Otherwise, restore a backup: quorate run etcd-restore-backup --cluster {name} {REASON_FLAG}"
-        ),
-        "no_playbook" => for_lost_host(cluster).unwrap_or_else(|| {
-            format!("No playbook covers this, so repair it manually. See every probe: quorate clusters {name}")
-        }),
-        "capability" | "version" => {
-            format!("Fix the missing prerequisite, and quorate continues. Check it: quorate doctor {name}")
-        }
-        "own_store" => "Move quorate's store off this cluster's hosts.".into(),
-        "conflict" => return for_conflicting_run(view, cluster, decision),
-        "attempts" => format!(
-            "Fix the cause of the failed runs. Then wait until the oldest leaves the window, or raise \
-             `guards.attempts` of {} with an override. List the runs: quorate runs --cluster {name}",
-            view.response.as_ref().map_or("the response", |response| response.name.as_str())
-        ),
-        _ => return Vec::new(),
-    };
-    vec![line]
-}
-
-fn for_unconfirmed_problem(cluster: &ClusterView) -> Vec<String> {
-    let name = &cluster.name;
-    match cluster.verdict.as_str() {
-        "leaderless_alive" => vec![format!(
-            "Find out why there is no leader: quorate run etcd-leaderless --cluster {name} {REASON_FLAG}"
-        )],
-        "single" if !lacks_quorum(cluster) => Vec::new(),
-        "healthy" => Vec::new(),
-        _ => vec![format!(
-            "This response does not cover the problem. See every probe: quorate clusters {name}"
-        )],
-    }
-}
-
-fn is_queued(view: &WhyView) -> bool {
-    view.incident.as_ref().is_some_and(|incident| incident.queue.is_some())
-}
-
-/// A queued incident waits for the disruption budget. Any other is held back by a guard, such as `max_unhealthy_nodes`.
-fn for_budget(view: &WhyView, cluster: &ClusterView, decision: &DecisionView) -> Vec<String> {
-    let name = &cluster.name;
-    let first = match (is_queued(view), decision.action.as_str()) {
-        (false, _) => "Look for a common cause of the failures.",
-        (true, "ask") => {
-            "Uncordon or delete the nodes that use the disruption budget, or raise `disruption_budget`."
-        }
-        // Runs in progress may free the budget.
-        (true, _) => return Vec::new(),
-    };
-    let playbook = playbook_for_node(view);
-    let node = view.incident.as_ref().and_then(|incident| incident.subject.get("node"));
-    let Some((playbook, node)) = playbook.zip(node) else { return vec![first.to_owned()] };
-    vec![format!(
-        "{first} To repair this node anyway: quorate run {playbook} --cluster {name} --set node={node} {REASON_FLAG}"
-    )]
-}
-
-/// The first playbook of the ladder, unless the node is ready and has a problem that needs more than a diagnosis.
-fn playbook_for_node(view: &WhyView) -> Option<&PlaybookName> {
-    let ladder = &view.response.as_ref()?.ladder;
-    let ready = view.node().filter(|node| node.verdict == "ready");
-    let remedy = ready.and_then(|node| node.problems.first()).map(|one| one.remedy.as_str());
-    let wanted = match remedy {
-        Some("reboot") => "node-reboot",
-        Some("replace") => "node-drain",
-        _ => return ladder.first(),
-    };
-    ladder.iter().find(|playbook| playbook.as_str() == wanted).or(ladder.first())
-}
-
-fn for_conflicting_run(
-    view: &WhyView,
-    cluster: &ClusterView,
-    decision: &DecisionView,
-) -> Vec<String> {
-    // The decision names the run that is in the way.
-    let blocking = cluster.run_details.iter().find(|run| decision.text.contains(&run.id.short()));
-    let line = match blocking {
-        Some(run) if view.runs.iter().any(|own| own.id == run.id) => return Vec::new(),
-        Some(run) if run.waits_for_operator() => {
-            format!("Deal with the open run first: quorate runs {}", run.id.short())
-        }
-        Some(run) => format!("A repair is in progress. Follow it: quorate runs {}", run.id.short()),
-        None if is_queued(view) || cluster.run.is_some() => return Vec::new(),
-        None => "Check that run on the quorate server that started it.".into(),
-    };
-    vec![line]
-}
-
-fn for_unconfirmed_permanence(cluster: &ClusterView) -> Vec<String> {
-    let down = cluster.members.iter();
-    let down = down.filter(|one| one.role == "voter" && one.state != "alive" && !is_attested(one));
-    let (without_data, others): (Vec<_>, Vec<_>) = down.partition(|one| one.permanence.is_some());
-    // List the members whose permanent loss is not established. If there are none, list those whose data is missing:
-    // missing data proves the loss only if the host also reports whether the member runs.
-    let unsettled = if others.is_empty() { without_data } else { others };
-    let attest = |member: &MemberView| {
-        // Without `--despite-data`, an attestation is refused unless the host shows that the member and its data are
-        // gone.
-        let is_proven = member.state == "gone" && member.data.as_deref() != Some("present");
-        let despite =
-            if !is_proven || member.host.as_str().is_empty() { " --despite-data" } else { "" };
-        format!("  quorate attest {} {} --gone{despite} {REASON_FLAG}", cluster.name, member.name)
-    };
-    let advice = [
-        "Bring the members back if you can. That loses no data.",
-        "Otherwise, power their machines off first: members that are only unreachable could form a second cluster.",
-        "Then attest each member that is permanently lost. This gives up its data:",
-    ];
-    let off = unsettled.iter().filter(|member| {
-        member.power.as_ref().is_some_and(|power| power.state.as_deref() == Some("off"))
-    });
-    let mut next: Vec<String> = off
-        .map(|one| {
-            format!("The host of {} is off. That does not mean that its data is lost.", one.name)
-        })
-        .collect();
-    next.extend(advice.into_iter().map(str::to_owned).chain(unsettled.into_iter().map(attest)));
-    next
-}
-
-/// The incident's last playbook with its parameters, or else the first of the ladder.
-fn playbook_to_run(view: &WhyView) -> &str {
-    let last = view.incident.as_ref().and_then(|incident| incident.runs.last());
-    let has_no_subject = view.incident.as_ref().is_some_and(|one| one.subject.is_empty());
-    let first = || view.response.as_ref()?.ladder.first().filter(|_| has_no_subject);
-    last.map_or_else(|| first().map_or("PLAYBOOK", |name| name.as_str()), |run| &run.again)
-}
-
-/// Advice for a member that was attested lost together with its machine.
-fn for_lost_host(cluster: &ClusterView) -> Option<String> {
-    let MemberView { name, host, .. } = cluster.members.iter().find(|member| {
-        member.role == "voter" && is_attested(member) && !member.host.as_str().is_empty()
-    })?;
-    Some(format!(
-        "{name} is attested lost, and {host} is unreachable. To move {name} to another machine, change its `host`, \
-         `client`, `peer` and `metrics` in `etcd.members`. quorate reloads the configuration within seconds."
-    ))
 }

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use super::{
-    AlertView, ClusterView, IncidentView, LossBounds, LossView, RunView, advice, problem,
+    AlertView, ClusterView, IncidentView, LossBounds, LossView, NextStepView, ProblemView, RunView,
+    advice, problem,
     why::{GracePeriodView, MatcherHitView, ResponseView, WhyContext, WhySubject, WhyView},
 };
 use quorate_domain::{
@@ -21,9 +22,6 @@ use quorate_engine::state::EngineState;
 
 /// The maximum number of an incident's alerts that are shown. Thousands would bury the explanation.
 const ALERTS_MAX: usize = 20;
-
-pub(super) const JOURNAL_FAILING_ADVICE: &str = "Check the disk of quorate's store, which is failing or hanging. Until it accepts \
-    writes again, nothing is repaired and this status may be out of date.";
 
 impl WhyView {
     /// Builds the explanation. Returns `None` if the object does not exist.
@@ -51,11 +49,8 @@ impl WhyView {
                 }
             }
         };
-        view.next = advice::next_steps(&view);
-        if !state.is_journal_healthy() {
-            view.next.retain(|line| line != JOURNAL_FAILING_ADVICE);
-            view.next.insert(0, JOURNAL_FAILING_ADVICE.into());
-        }
+        view.steps = advice::steps(&view);
+        view.next = view.steps.iter().flat_map(NextStepView::lines).collect();
         view.summary = advice::summary(&view);
         Some(view)
     }
@@ -77,6 +72,7 @@ impl WhyView {
             runs: Vec::new(),
             losses: Vec::new(),
             next: Vec::new(),
+            steps: Vec::new(),
         }
     }
 
@@ -94,6 +90,7 @@ impl WhyView {
     fn of_incident(state: &EngineState, id: &str, cell: &Cell, incident: &Incident) -> Self {
         let mut view = Self::of_cluster(state, id, cell);
         view.problem = problem::describe_subject(cell, &incident.subject);
+        view.advise_own_problem(cell, incident, state.now());
         let alerts = cell.signals.alerts_of(&incident.subject);
         let mut alerts: Vec<Arc<Alert>> = alerts.into_iter().cloned().collect();
         if alerts.is_empty() {
@@ -119,6 +116,18 @@ impl WhyView {
         let losses = cell.state.losses.values().filter(|loss| of_these(loss.run));
         view.losses = losses.map(LossView::new).collect();
         view
+    }
+
+    /// Adds the next step to an incident's problem if it is too far down the cluster's list to have one.
+    fn advise_own_problem(&mut self, cell: &Cell, incident: &Incident, now: Time) {
+        let mut listed = self.evidence.iter_mut().flat_map(|cluster| &mut cluster.problems);
+        if let Some(view) =
+            listed.find(|one| one.incident == Some(incident.id) && one.handling.is_none())
+            && let Some(own) =
+                cell.problems(now).iter().find(|one| one.incident == Some(incident.id))
+        {
+            *view = ProblemView::advised(cell, own, now);
+        }
     }
 
     fn of_run(state: &EngineState, id: &str, cell: &Cell, run: &Run) -> Self {

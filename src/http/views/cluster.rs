@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{
-    DisruptionView, OpenRunView, OutageView, PowerView, QueueEntryView,
+    DisruptionView, OpenRunView, OutageView, PowerView, ProblemView, QueueEntryView,
     health::HealthView,
     nodes::{self, ApiServersView, NodeView},
 };
@@ -27,6 +27,9 @@ use quorate_domain::{
 };
 use quorate_engine::state::EngineState;
 
+/// The most problems of a cluster that a list shows.
+const LISTED_PROBLEMS_MAX: usize = 3;
+
 /// A cluster.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct ClusterView {
@@ -41,6 +44,12 @@ pub struct ClusterView {
     pub verdict: String,
     /// The reason.
     pub reason: String,
+    /// What is wrong now, the most urgent first. Lists show the first three.
+    #[serde(default)]
+    pub problems: Vec<ProblemView>,
+    /// How many problems there are.
+    #[serde(default)]
+    pub problems_total: usize,
     /// Why quorate has stopped managing the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped: Option<String>,
@@ -303,6 +312,12 @@ impl ClusterView {
 
     /// The summary view, for lists.
     pub fn summary(state: &EngineState, cell: &Cell) -> Self {
+        Self::with_problems(state, cell, LISTED_PROBLEMS_MAX)
+    }
+
+    /// The summary view with at most `limit` problems.
+    fn with_problems(state: &EngineState, cell: &Cell, limit: usize) -> Self {
+        let (problems, problems_total) = ProblemView::list(state, cell, limit);
         let look = cell.last_observation();
         let judgement = look.map(|look| &look.judgement);
         let voters = judgement.map_or(&[][..], |judgement| &judgement.voters);
@@ -327,6 +342,8 @@ impl ClusterView {
             mode: cell.inventory().mode.label().into(),
             verdict: judgement.map_or("unknown", |judgement| judgement.quorum.label()).into(),
             reason: stopped.as_ref().map_or_else(seen, not_worked_on),
+            problems,
+            problems_total,
             stopped,
             leader: judgement.and_then(|judgement| judgement.leader.clone()),
             looked_at: look.map(|look| look.evidence.at),
@@ -376,9 +393,9 @@ impl ClusterView {
 
     /// The full view, including members, nodes and attestations.
     pub fn detailed(state: &EngineState, cell: &Cell) -> Self {
-        let (mut view, now) = (Self::summary(state, cell), state.now());
+        let (mut view, now) = (Self::with_problems(state, cell, usize::MAX), state.now());
         if !state.is_journal_healthy() {
-            view.warnings.insert(0, super::chain::JOURNAL_FAILING_ADVICE.into());
+            view.warnings.insert(0, super::problems::JOURNAL_FAILING_ADVICE.into());
         }
         if let Some(look) = cell.last_observation() {
             let members = look.judgement.members.iter();

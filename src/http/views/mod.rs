@@ -29,6 +29,7 @@ mod plan;
 mod power;
 #[doc(hidden)]
 pub mod problem;
+mod problems;
 mod progress;
 pub(crate) mod queue;
 mod replicas;
@@ -61,6 +62,7 @@ pub use self::{
     phases::PhaseView,
     plan::{GuardView, PlanExplanation, PlanView},
     power::PowerView,
+    problems::{NextStepView, ProblemView},
     progress::TransferView,
     queue::{BreakerView, DisruptionView, OpenRunView, QueueEntryView, describe_locks},
     replicas::{ReplicaView, ReplicasView},

@@ -6,7 +6,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{
-    AlertView, ClusterView, IncidentView, LossBounds, LossView, NodeView, OutageView, RunView,
+    AlertView, ClusterView, IncidentView, LossBounds, LossView, NextStepView, NodeView, OutageView,
+    RunView,
 };
 use quorate_domain::{
     alert::Alert,
@@ -53,6 +54,9 @@ pub struct WhyView {
     pub losses: Vec<LossView>,
     /// Suggested next steps.
     pub next: Vec<String>,
+    /// The same steps, each with its command as a separate field.
+    #[serde(default)]
+    pub steps: Vec<NextStepView>,
 }
 
 /// A matcher that selected alerts.

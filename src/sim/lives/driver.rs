@@ -272,6 +272,11 @@ impl FaultSimulation {
         } else if slot.led_since.is_none() {
             slot.led_since = Some(self.now);
         }
+        let world = &slot.world;
+        let is_whole = world.cluster_with_leader().is_some_and(|cluster| {
+            MEMBERS.iter().all(|name| world.is_member_serving(&(*name).into(), cluster))
+        });
+        slot.laws.record_health(is_whole, self.now);
     }
 
     /// Clears all pending faults, and starts quorate if it is down.

@@ -8,6 +8,7 @@ use quorate_domain::{
     cell::{
         CellTransition,
         effect::{ActionCallRequest, CallSite},
+        problems::{Impact, ProblemKind},
     },
     incident::{IncidentEvent, IncidentOutcome, backoff::Ledger},
     journal::{cluster::ClusterState, record::Record},
@@ -25,6 +26,8 @@ const HEALTHY_OBSERVED_WITHIN: Duration = Duration::from_secs(15);
 /// More state transitions of a cell per second than this count as a busy loop. A run causes a few dozen in its busiest
 /// second.
 const STEPS_PER_SECOND_MAX: u32 = 200;
+/// A probe that ends this long after a fault began has seen it, however slow the probe was.
+const FAULT_SEEN_WITHIN: Duration = Duration::from_mins(2);
 
 /// The state needed to check one cluster's invariants.
 #[derive(Debug, Default)]
@@ -40,6 +43,8 @@ pub(super) struct InvariantChecker {
     /// The start of the current one-second window, whose steps `steps` counts.
     second: Time,
     steps: u32,
+    /// Since when, in true time, the cluster has lacked a leader or a serving member without a break.
+    faulty_since: Option<Time>,
 }
 
 impl InvariantChecker {
@@ -51,6 +56,44 @@ impl InvariantChecker {
         self.steps += 1;
         if self.steps > STEPS_PER_SECOND_MAX {
             return Err(format!("a cell spins: {} steps in a second", self.steps));
+        }
+        Ok(())
+    }
+
+    /// Notes whether the modelled cluster has a leader and all its members.
+    pub(super) fn record_health(&mut self, is_whole: bool, now: Time) {
+        self.faulty_since = (!is_whole).then(|| self.faulty_since.unwrap_or(now));
+    }
+
+    /// Checks that no status can say "No action is needed" about a fault that probes have seen. Only an empty list of
+    /// problems prints that. `now` is on quorate's clock, which is `ahead` of the true time by so many milliseconds.
+    pub(super) fn check_problems(
+        &self,
+        step: &CellTransition,
+        now: Time,
+        ahead: i64,
+    ) -> Result<(), String> {
+        let cell = &step.next;
+        let Some(look) = cell.last_observation() else { return Ok(()) };
+        let probed = Time(look.evidence.at.0 - ahead);
+        let has_lasted =
+            self.faulty_since.is_some_and(|since| probed.since(since) >= FAULT_SEEN_WITHIN);
+        if look.judgement.is_healthy() && !has_lasted {
+            return Ok(());
+        }
+        let problems = cell.problems(now);
+        let Some(first) = problems.first().filter(|first| first.impact != Impact::Upkeep) else {
+            return Err(format!("a fault is not listed as a problem: {}", look.judgement.reason));
+        };
+        if look.judgement.lacks_quorum() && first.impact != Impact::Outage {
+            return Err(format!("a lost quorum is not listed as an outage: {}", first.summary));
+        }
+        // Next steps are costly, so check them only when something has changed.
+        if !step.records.is_empty()
+            && first.kind != ProblemKind::RecoveryCheck
+            && cell.next_step(first, now).instructions.is_empty()
+        {
+            return Err(format!("a problem has no next step: {}", first.summary));
         }
         Ok(())
     }

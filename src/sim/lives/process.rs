@@ -261,6 +261,7 @@ impl FaultSimulation {
         if let Some(observed) = &committing.step.observed {
             slot.observed = Some(observed.as_ref().clone());
         }
+        slot.laws.check_problems(&committing.step, committing.at, self.ahead)?;
         let before = slot.cell.as_ref().map(|cell| &cell.state);
         let led_since = slot.led_since;
         InvariantChecker::check_durable_step(

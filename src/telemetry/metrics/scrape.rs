@@ -60,6 +60,9 @@ pub struct Scrape {
     pub certificates_due: Vec<(ClusterName, u64)>,
     /// The number of manual cleanup tasks that abandoned repairs left.
     pub repair_leftovers: Vec<(ClusterName, u64)>,
+    /// The number of current problems, by cluster, kind and impact.
+    #[doc(hidden)]
+    pub problems: Vec<(ClusterName, &'static str, &'static str, u64)>,
     /// The number of warnings about each cluster, by topic.
     pub cluster_warnings: Vec<(ClusterName, &'static str, u64)>,
     /// Whether each prerequisite for repairs passed its last check.
@@ -357,6 +360,10 @@ fn fill_all_series(to: &mut Scraped, from: Scrape) {
     }
     for (cluster, count) in from.repair_leftovers {
         to.repair_leftovers.insert(labels!(cluster: cluster), count_as_f64(count));
+    }
+    for (cluster, kind, impact, count) in from.problems {
+        to.problems
+            .insert(labels!(cluster: cluster, kind: kind, impact: impact), count_as_f64(count));
     }
     for (cluster, about, count) in from.cluster_warnings {
         to.cluster_warnings.insert(labels!(cluster: cluster, about: about), count_as_f64(count));

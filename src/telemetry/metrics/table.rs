@@ -267,6 +267,8 @@ scraped! {
     certificates_due: gauge;
     /// Manual cleanup tasks left by repairs that were abandoned after their point of no return
     repair_leftovers: gauge;
+    /// Current problems of a cluster, by kind and impact; absent if there are none
+    problems: gauge;
     /// Warnings about a cluster or its configuration that do not affect the verdict, by topic
     cluster_warnings: gauge;
     /// Configured interval between runs of a scheduled playbook, in seconds

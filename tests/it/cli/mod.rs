@@ -3,6 +3,7 @@
 mod approval_page;
 mod incidents;
 mod plan_explain;
+mod problems;
 mod store;
 mod supervisor;
 mod trial;

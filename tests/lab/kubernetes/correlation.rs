@@ -143,7 +143,8 @@ impl CorrelationCase {
         if decided.contains(&("node-not-ready", "budget")) {
             let held = incidents(quorate, "node-not-ready").pop().unwrap();
             let why = cli_stdout(quorate, &["why", held["id"].as_str().unwrap()]);
-            assert!(why.contains("quorate run node-restart-kubelet"), "{why}");
+            // `observe` mode refuses a manual run, so none is advised.
+            assert!(why.contains("common cause") && !why.contains("quorate run "), "{why}");
         }
         let took = began.elapsed();
         let verdicts = format!("etcd {of_etcd}, API {of_api}, nodes {}", node_verdicts(quorate));

@@ -494,7 +494,11 @@ pub(super) fn manual_run_decision(
     if ignores(Reason::Approval) {
         ledger.denials = 0;
     }
-    let declares = GuardInputs::at_dispatch(plan.destroys, plan.destroyed.clone(), &plan.steps);
+    let mut declares = GuardInputs::at_dispatch(plan.destroys, plan.destroyed.clone(), &plan.steps);
+    // Only advice passes this over. Tools that were never checked then count as usable, but a failed check still blocks.
+    if ignores(Reason::Capability) {
+        declares.loss = LossEstimateSource::Chosen(None);
+    }
     let despite_pause = pause_text(cell, now).filter(|_| ignores(Reason::Paused));
     // Limits on unavailable nodes are checked later, before the run's first change.
     let mut of_domain = if only_reads { Vec::new() } else { aim.fault_domain_guards(cell, true) };

@@ -182,12 +182,14 @@ impl ProblemKind {
     fn repair(self) -> Option<(RepairComponent, &'static [&'static str])> {
         use RepairComponent::{Api, Etcd, Node};
         Some(match self {
-            Self::QuorumLost | Self::NoMemberAnswers | Self::NoLeader | Self::NotServing => {
+            Self::NoMemberAnswers | Self::NoLeader | Self::NotServing => {
                 (Etcd, &["etcd-quorum-lost", "etcd-leaderless"])
             }
-            Self::HistoryChanged | Self::Isolated | Self::EtcdUnknown | Self::Forming => {
-                (Etcd, &["etcd-quorum-lost"])
-            }
+            Self::QuorumLost
+            | Self::HistoryChanged
+            | Self::Isolated
+            | Self::EtcdUnknown
+            | Self::Forming => (Etcd, &["etcd-quorum-lost"]),
             Self::NoSpace => (Etcd, &["etcd-no-space"]),
             Self::Corrupt => (Etcd, &["etcd-corrupt"]),
             Self::MemberDown | Self::MemberMissing => (Etcd, &["etcd-member-down"]),

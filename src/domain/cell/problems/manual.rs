@@ -13,7 +13,7 @@ use crate::{
     },
     incident::{
         backoff::Subject,
-        decision::{Decision, DecisionAction},
+        decision::{Decision, DecisionAction, Reason},
     },
     rules::{
         expr::Value,
@@ -103,7 +103,9 @@ impl Cell {
         let mut overrides = Vec::new();
         // Each round adds one of the overridable guards, or returns.
         loop {
-            let decision = manual_run_decision(self, (playbook, &plan, &aim), &overrides, now);
+            // `quorate run` has the etcd tools checked first. Without an incident, no probe has done that yet.
+            let passed_over = [overrides.as_slice(), &[Reason::Capability]].concat();
+            let decision = manual_run_decision(self, (playbook, &plan, &aim), &passed_over, now);
             if decision.action == DecisionAction::Run {
                 let (cluster, playbook) = (self.name().clone(), playbook.name.clone());
                 return ManualRepair::Ready(Command::Run { cluster, playbook, params, overrides });

@@ -215,7 +215,10 @@ impl Cell {
         let (mut handling, lead) = if signals.iter().any(|signal| signal.silenced > 0) {
             (Handling::Held(Reason::Silenced), "Its alert is silenced, so no repair starts.")
         } else {
-            (Handling::Operator, "No alert has opened an incident, so no repair starts by itself.")
+            (
+                Handling::Operator,
+                "No repair starts by itself, because no alert has opened an incident.",
+            )
         };
         let instructions = match self.manual_repair(problem, response, now) {
             ManualRepair::Ready(command) => {
@@ -232,7 +235,9 @@ impl Cell {
                 }
                 let remedy =
                     decision.reason.and_then(|reason| self.remedy_for(reason, problem, now));
-                remedy.unwrap_or_else(|| vec![Instruction::say(text::sentence(&decision.text))])
+                let remedy = remedy
+                    .unwrap_or_else(|| vec![Instruction::say(text::sentence(&decision.text))]);
+                remedy.into_iter().chain([Instruction::say(lead)]).collect()
             }
             ManualRepair::NeedsAlert | ManualRepair::None => {
                 self.unrepairable_instructions(problem)

@@ -130,7 +130,11 @@ impl Cell {
             ManualRepair::NeedsAlert => Instruction::say(format!(
                 "{lead} Its playbook reads the alert, so it cannot be started manually."
             )),
-            ManualRepair::Refused(_) | ManualRepair::None => Instruction::say(lead),
+            ManualRepair::Refused(decision) => Instruction::say(format!(
+                "{lead} A manual run would be refused: {}",
+                text::sentence(&decision.text)
+            )),
+            ManualRepair::None => Instruction::say(lead),
         });
         if reason == Reason::Approval {
             all.push(Instruction::with("To stop repairs and requests", Command::Pause(name())));
@@ -249,7 +253,7 @@ impl Cell {
             }) {
                 return Vec::new(); // The manual recovery follows.
             }
-            let text = "Bring the members back if you can. That loses no data. See every probe";
+            let text = "No playbook covers this. Bring the members back if you can, which loses no data. See every probe";
             return vec![Instruction::with(text, inspect)];
         }
         if let ProblemSubject::Member(name) = &problem.subject

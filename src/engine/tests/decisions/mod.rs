@@ -8,4 +8,5 @@ mod guards;
 pub(crate) mod maintenance;
 mod modes;
 mod preflight;
+pub(crate) mod problems;
 mod schedules;

@@ -4,6 +4,7 @@ mod annotations;
 mod confirmation;
 mod diagnostics;
 mod labels;
+mod problems;
 mod runs;
 
 use crate::harness::{EngineHarness, HarnessConfig, shipped_rules};

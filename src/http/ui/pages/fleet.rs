@@ -217,7 +217,7 @@ fn cluster_row(state: &EngineState, condition: ClusterCondition, cell: &Cell) ->
         html! {
             @if let Some(run) = cell.state.open_run() {
                 (link("runs", run.id, run.plan.playbook.as_str()))
-            } @else if let Some(incident) = attention::main_incident(cell, None) {
+            } @else if let Some(incident) = attention::main_incident(cell) {
                 (link("incidents", incident.id, incident.subject.response.as_str()))
             }
             @if view.runs.len() > 1 { small { (view.runs.len()) " open runs" } }

@@ -65,7 +65,7 @@ pub(super) async fn page(
                 @if !incident.diagnostics.is_empty() { (card("Diagnostics", render_diagnostics(&incident.diagnostics))) }
                 (timeline_card(&why, incident))
                 (run::runs_card(&why.runs, now))
-                (render_next_steps(&why.next))
+                (render_next_steps(&why.steps, &format!("/ui/incidents/{}", incident.id)))
                 @if is_open && is_about_etcd(&cell, incident) { (members::members_card(&identity, &cell, cluster)) }
             }
             div.stack {

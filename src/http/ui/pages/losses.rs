@@ -122,11 +122,7 @@ pub(super) fn loss_headline(bounds: &LossBounds, now: Time) -> Markup {
 
 /// The advice to acknowledge the loss, which here needs no link.
 fn next_step_card(loss: &LossView) -> Markup {
-    let step = advice::for_loss(loss).pop().map(|line| match line.rsplit_once(": quorate ") {
-        Some((words, _)) => format!("{words}: select “Acknowledge” on this page."),
-        None => line,
-    });
-    render_next_steps(step.as_slice())
+    render_next_steps(advice::loss_steps(loss).pop().as_slice(), &format!("/ui/losses/{}", loss.id))
 }
 
 fn loss_extent_card(identity: &CallerIdentity, loss: &LossView) -> Markup {

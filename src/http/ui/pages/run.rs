@@ -75,7 +75,7 @@ pub(super) async fn page(
             }
             div.stack {
                 @if let Some(cluster) = why.evidence.as_ref().filter(|_| shows_quorum) { (members::quorum_diagram(&cell, cluster)) }
-                @if approval.is_none() { (render_next_steps(&why.next)) }
+                @if approval.is_none() { (render_next_steps(&why.steps, &format!("/ui/runs/{}", run.id))) }
                 @if approval.is_some() { (alerts::incident_alerts_card(&why, state.now())) }
                 (details_card(run))
                 (retained_data_card(&identity, run))
