@@ -6,6 +6,7 @@ store: {embedded: {path: /var/lib/quorate}}
 clusters:
   - name: prod
     match: '{cluster="prod"}'      # selects this cluster's alerts
+    triggers: [alerts, probes]     # probes open incidents even if monitoring is down
     mode: observe                  # only reports decisions; `propose` requests approval, and `auto` repairs
     prometheus: {url: http://10.0.1.1:9090}
     alertmanager: {url: http://10.0.1.1:9093}

@@ -10,6 +10,7 @@ api:
 clusters:
   - name: prod
     match: '{cluster="prod"}'      # which alerts are about it
+    triggers: [alerts, probes]     # probes open incidents even if monitoring is down
     mode: observe                  # tells what it would do; then `propose` asks a person, and `auto` repairs
     prometheus: {url: http://prometheus-operated.monitoring:9090}
     alertmanager: {url: http://alertmanager-operated.monitoring:9093}

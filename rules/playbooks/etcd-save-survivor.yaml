@@ -10,7 +10,7 @@ spec:
   destroys: nothing
   params:
     member: {type: member, required: true}
-    fail: {type: bool, default: false}  # whether to fail after saving; a rung sets it, because success would count as a repair
+    fail: {type: bool, default: false}  # whether to fail after saving
   timeout: 2h
   steps:
     - name: save

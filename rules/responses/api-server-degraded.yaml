@@ -13,6 +13,7 @@ spec:
     instance: '{alertname="KubeAPIInstanceUnreachable"}'
     outage: '{alertname=~"KubeAPIDown|KubernetesApiserverDown|ApiServerNotReachable"}'
   when: 'signals.instance.firing > 0 && signals.outage.firing == 0'
+  watch: auto
   memory: 30m
   stale_after: 8h5m
 

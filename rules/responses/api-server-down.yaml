@@ -13,6 +13,7 @@ spec:
     api: '{alertname=~"KubeAPIDown|KubeAPIInstanceUnreachable|KubernetesApiserverDown|ApiServerNotReachable"}'
     outage: '{alertname=~"KubeAPIDown|KubernetesApiserverDown|ApiServerNotReachable"}'   # kubermatic, Gardener
   when: 'signals.api.firing > 0'
+  watch: auto
   memory: 30m
   stale_after: 8h5m
 

@@ -12,6 +12,7 @@ spec:
   signals:
     alarm: '{alertname="etcdCorruptAlarm"}'
   when: 'signals.alarm.firing > 0'
+  watch: auto
   memory: 30m
   stale_after: 8h5m
 

@@ -13,6 +13,7 @@ spec:
     fragmentation: '{alertname="etcdDatabaseHighFragmentationRatio"}'
     quota: '{alertname=~"etcdDatabaseNearQuota|etcdDatabaseQuotaLowSpace|etcdExcessiveDatabaseGrowth"}'
   when: 'signals.fragmentation.firing + signals.quota.firing > 0'
+  watch: auto
   memory: 30m
   stale_after: 8h5m
 

@@ -1,7 +1,8 @@
 # yaml-language-server: $schema=../schemas/response.schema.json
 # A majority is running, but has no leader or keeps changing it. The cause is outside etcd: a certificate, a firewall,
 # DNS or a disk. quorate diagnoses it, and an operator fixes it. If a member has exited, quorate first starts it,
-# because the others may then elect a leader.
+# because the others may then elect a leader. The response also covers a survivor without a leader whose peers cannot
+# be shown to be down. That justifies no rebuild, but it does justify a start or a backup.
 apiVersion: quorate/v1
 kind: Response
 metadata:
@@ -14,6 +15,7 @@ spec:
     no_leader: '{alertname=~"[eE]tcdNoLeader|KubeEtcd3MainNoLeader"}'
     changes: '{alertname="etcdHighNumberOfLeaderChanges"}'
   when: 'signals.no_leader.firing + signals.changes.firing > 0'
+  watch: auto
   memory: 30m
   stale_after: 8h5m
 
@@ -22,6 +24,8 @@ spec:
   confirm: >-
     signals.changes.firing > 0 || etcd.verdict == "leaderless_alive"
     || (size(etcd.alive) >= quorum(size(etcd.voters)) && size(etcd.following) == 0)
+    || (!has(etcd.verdict) && size(etcd.leaderless) > 0
+      && (size(etcd.exited) > 0 || !("read_data" in cluster.etcd.capabilities)))
 
   guards:
     cooldown: 10m                             # do not repeat the diagnosis sooner
@@ -35,5 +39,14 @@ spec:
     - playbook: etcd-start-members
       let:
         may_start: '"host_access" in cluster.etcd.capabilities && cluster.mode != "observe"'
-      when: 'may_start && etcd.verdict == "leaderless_alive" && size(etcd.exited) > 0'
+        no_leader: 'has(etcd.verdict) ? etcd.verdict == "leaderless_alive" : size(etcd.leaderless) > 0'
+      when: 'may_start && no_leader && size(etcd.exited) > 0'
+    # Without access to the members, save the best survivor's data while etcd's token is still valid.
+    - playbook: etcd-save-survivor
+      mode: auto
+      optional: true
+      let:
+        best: 'etcd.leaderless.filter(m, etcd.leaderless.all(v, etcd.members[v].revision <= etcd.members[m].revision))'
+      when: '!has(etcd.verdict) && !("read_data" in cluster.etcd.capabilities) && ledger.incident_attempts == 0 && size(best) > 0'
+      with: {member: "${best[0]}"}
     - {playbook: etcd-leaderless, mode: auto}   # read-only

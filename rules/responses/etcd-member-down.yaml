@@ -12,6 +12,7 @@ spec:
   signals:
     members: '{alertname=~"etcdMembersDown|[eE]tcdNoLeader|KubeEtcd3MainNoLeader"}'      # etcdNoLeader fires per member
   when: 'signals.members.firing > 0'
+  watch: auto
   memory: 30m
   stale_after: 8h5m
 

@@ -12,6 +12,7 @@ spec:
   signals:
     space: '{alertname=~"etcdDatabaseQuotaLowSpace|etcdExcessiveDatabaseGrowth"}'
   when: 'signals.space.firing > 0'
+  watch: auto
   memory: 30m
   stale_after: 8h5m
 

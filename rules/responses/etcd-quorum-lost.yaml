@@ -8,7 +8,8 @@ spec:
   about: etcd
   subject: [cluster]
 
-  # The alerts that open an incident. No repair starts until probes satisfy `confirm`.
+  # The alerts that open an incident. With the cluster's `probes` trigger, none is needed. No repair
+  # starts until probes satisfy `confirm`.
   signals:
     quorum:                                   # any of these; a `pod` label on the first indicates a broken rule
       - '{alertname="etcdInsufficientMembers", pod=""}'
@@ -20,6 +21,7 @@ spec:
     nodes: '{alertname=~"KubeNodeNotReady|KubeNodeUnreachable"}'
     api: '{alertname=~"KubeAPIDown|KubeAPIInstanceUnreachable"}'
   when: 'signals.quorum.firing > 0'
+  watch: auto
   memory: 30m
   stale_after: 8h5m
 
@@ -77,5 +79,5 @@ spec:
         serving: 'etcd.alive.filter(m, etcd.members[m].serving && has(etcd.members[m].revision))'
         best: 'serving.filter(m, serving.all(v, etcd.members[v].revision <= etcd.members[m].revision))'
       when: '!("read_data" in cluster.etcd.capabilities) && ledger.incident_attempts == 0 && size(best) > 0'
-      with: {member: "${best[0]}", fail: true}
+      with: {member: "${best[0]}"}
   approval: {role: approver, timeout: 15m}

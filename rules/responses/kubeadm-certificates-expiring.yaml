@@ -12,11 +12,12 @@ spec:
   signals:
     due: '{alertname="etcdCertificateRenewalDue"}'
   when: 'signals.due.firing > 0 && cluster.etcd.layout == "static_pods"'
+  watch: auto
   memory: 30m
   stale_after: 8h5m
 
   grace: {for: 1m, samples: 4, max_gap: 30s}
-  confirm: 'has(etcd.certificates) && size(etcd.certificates.due) > 0'
+  confirm: 'cluster.etcd.layout == "static_pods" && has(etcd.certificates) && size(etcd.certificates.due) > 0'
 
   guards:
     cooldown: 15m

@@ -10,6 +10,7 @@ spec:
   signals:
     not_ready: '{alertname=~"KubeNodeNotReady|KubeNodeUnreachable|KubeNodeHeartbeatLost|KubernetesNodeNotReady", node!=""}'
   when: 'signals.not_ready.firing > 0'
+  watch: auto
   memory: 30m
   stale_after: 8h5m
 

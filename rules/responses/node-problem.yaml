@@ -11,6 +11,7 @@ spec:
   signals:
     problem: '{alertname=~"KubeNodeProblem|KubeNodeDiskPressure|KubeNodeReadinessFlapping", node!=""}'
   when: 'signals.problem.firing > 0'
+  watch: auto
   memory: 30m
   stale_after: 8h5m
 

@@ -9,6 +9,7 @@ pub mod platform;
 pub mod power;
 pub mod s3;
 pub mod sample;
+mod triggers;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,6 +20,7 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
+pub use self::triggers::Triggers;
 use super::{
     alert::labels::Matchers,
     base::{
@@ -127,6 +129,8 @@ pub struct Cluster {
     pub control_targets: Vec<String>,
     /// How much quorate may do without approval.
     pub mode: Mode,
+    /// What opens incidents.
+    pub triggers: Triggers,
     /// The data loss that `auto` mode accepts. With `None`, any loss needs approval.
     pub loss_budget: Option<LossBudget>,
     /// The limits on disrupted nodes.
@@ -525,6 +529,7 @@ impl Cluster {
             alertmanager: None,
             control_targets: Vec::new(),
             mode: Mode::Propose,
+            triggers: Triggers::default(),
             loss_budget: None,
             disruption_budget: DisruptionBudget::default(),
             schedule: Vec::new(),
@@ -532,6 +537,12 @@ impl Cluster {
             maintenance: Vec::new(),
             probe_timeout: Duration::from_secs(1),
         }
+    }
+
+    /// Whether `triggers` lists `probes`.
+    #[doc(hidden)]
+    pub fn has_probe_trigger(&self) -> bool {
+        self.triggers != Triggers::Alerts
     }
 
     /// Whether quorate watches this cluster's etcd.

@@ -382,6 +382,12 @@ impl FakeTarget {
         self.lock_model().partitioned = partitioned;
     }
 
+    /// Sets the silences that Alertmanager lists.
+    #[doc(hidden)]
+    pub fn set_silences(&self, silences: Vec<quorate_domain::alert::silence::Silence>) {
+        self.lock_model().silences = silences;
+    }
+
     /// Sets the alerts that Alertmanager lists. `None` means that there is no Alertmanager.
     pub fn set_alerts(&self, alerts: Option<Vec<AlertState>>) {
         self.lock_model().alerts = alerts;

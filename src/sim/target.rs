@@ -316,6 +316,12 @@ impl Target for FakeTarget {
         Box::pin(async move { self.lock_model().revision_max })
     }
 
+    fn silences(
+        &self,
+    ) -> BoxFuture<'_, Result<Vec<quorate_domain::alert::silence::Silence>, Failure>> {
+        Box::pin(async move { Ok(self.lock_model().silences.clone()) })
+    }
+
     fn alerts(&self) -> BoxFuture<'_, Option<Result<Vec<AlertState>, Failure>>> {
         Box::pin(async move { self.lock_model().alerts.clone().map(Ok) })
     }

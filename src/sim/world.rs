@@ -151,6 +151,8 @@ pub(super) struct SimClusterModel {
     /// Set if quorate has only endpoints for this cluster.
     pub(super) discovery: Option<SimDiscovery>,
     pub(super) alerts: Option<Vec<AlertState>>,
+    /// The silences that Alertmanager lists.
+    pub(super) silences: Vec<quorate_domain::alert::silence::Silence>,
     pub(super) queries: Vec<ScriptedQuery>,
     pub(super) replies: Vec<ActiveScript>,
     pub(super) objects: SimObjects,
@@ -218,6 +220,7 @@ impl SimClusterModel {
             partitioned: false,
             discovery: None,
             alerts: None,
+            silences: Vec::new(),
             queries: Vec::new(),
             replies: Vec::new(),
             objects: SimObjects::default(),

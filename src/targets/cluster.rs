@@ -36,7 +36,7 @@ use super::{
     power,
 };
 use quorate_domain::{
-    alert::labels::Matchers,
+    alert::{labels::Labels, silence::Silence},
     api_server::evidence::ApiServerEvidence,
     base::{
         id::{HostName, MemberName, RunId},
@@ -556,10 +556,19 @@ impl Target for InventoryTarget {
         })
     }
 
-    fn active_silences(&self) -> BoxFuture<'_, Result<Vec<Matchers>, Failure>> {
+    fn silences(&self) -> BoxFuture<'_, Result<Vec<Silence>, Failure>> {
         Box::pin(async move {
             let Some(endpoint) = &self.cluster.alertmanager else { return Ok(Vec::new()) };
-            alertmanager::active_silences(endpoint, self.cluster.probe_timeout).await
+            alertmanager::fetch_silences(endpoint, self.cluster.probe_timeout).await
         })
+    }
+
+    fn target_labels(&self) -> BoxFuture<'_, std::collections::BTreeMap<MemberName, Labels>> {
+        let read = async move {
+            let endpoint = self.cluster.prometheus.as_ref()?;
+            let client = http::client_for(endpoint, self.cluster.probe_timeout).await.ok()?;
+            prometheus::target_labels(&client, endpoint, &self.entry()).await
+        };
+        Box::pin(async move { read.await.unwrap_or_default() })
     }
 }

@@ -54,13 +54,21 @@ pub use self::{
     kubernetes::actions::resources::patch::restoring_patch,
 };
 
-use std::{collections::BTreeSet, fmt::Debug, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Debug,
+    sync::Arc,
+    time::Duration,
+};
 
 use futures::future::BoxFuture;
 
 pub use quorate_domain::etcd::health::versions::{Tool, Toolset, Toolsets};
 use quorate_domain::{
-    alert::labels::Matchers,
+    alert::{
+        labels::{Labels, Matchers},
+        silence::Silence,
+    },
     api_server::evidence::ApiServerEvidence,
     base::{
         id::{HostName, MemberName, RunId},
@@ -258,7 +266,22 @@ pub trait Target: Send + Sync + Debug {
 
     /// The matchers of each active silence in the cluster's Alertmanager.
     fn active_silences(&self) -> BoxFuture<'_, Result<Vec<Matchers>, Failure>> {
+        Box::pin(async move {
+            let active = self.silences().await?.into_iter().filter(|one| one.starts_at.is_none());
+            Ok(active.map(|one| one.matchers).collect())
+        })
+    }
+
+    /// The active and pending silences in the cluster's Alertmanager.
+    #[doc(hidden)]
+    fn silences(&self) -> BoxFuture<'_, Result<Vec<Silence>, Failure>> {
         Box::pin(std::future::ready(Ok(Vec::new())))
+    }
+
+    /// The labels of the members' Prometheus targets, as far as they can be read.
+    #[doc(hidden)]
+    fn target_labels(&self) -> BoxFuture<'_, BTreeMap<MemberName, Labels>> {
+        Box::pin(std::future::ready(BTreeMap::new()))
     }
 }
 
@@ -266,7 +289,7 @@ pub trait Target: Send + Sync + Debug {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AlertState {
     /// The alert's labels.
-    pub labels: quorate_domain::alert::labels::Labels,
+    pub labels: Labels,
     /// When the alert started to fire, according to Alertmanager.
     pub starts_at: Time,
     /// Whether the alert is silenced, inhibited or muted.

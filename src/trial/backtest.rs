@@ -106,9 +106,9 @@ impl<'r> Backtest<'r> {
                 match self.rules.for_cluster_ref(&subject.cluster).responses.get(&subject.response)
                 {
                     None => "the response is disabled or no longer exists".to_owned(),
-                    Some(response) if alert.is_empty() => {
-                        (!response.opens_by_poll).then(|| "`watch` is off".to_owned())?
-                    }
+                    Some(response) if alert.is_empty() => (!response.opens_by_poll
+                        && !response.follows_triggers)
+                        .then(|| "`watch` is off".to_owned())?,
                     Some(response) => response
                         .matching_signals(alert)
                         .next()

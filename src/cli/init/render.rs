@@ -34,6 +34,7 @@ fn write_cluster(
     file.line(2, format!("# {}.", entry.summary()));
     file.line(2, format!("- name: {}", yaml_scalar(&entry.name)));
     file.line(4, "mode: observe  # only reports decisions; `propose` enables repairs");
+    file.line(4, "triggers: [alerts, probes]  # probes open incidents even if monitoring is down");
     if let Some(matchers) = draft.alert_matchers(entry) {
         file.line_with_guess(
             4,

@@ -16,7 +16,7 @@ use quorate_domain::{
     node::conditions::ConditionTable,
     rules::{
         codes,
-        entry::{disruption_budget, labels, loss_budget},
+        entry::{disruption_budget, labels, loss_budget, triggers},
         response::parse::matchers,
         yaml::{
             Node,
@@ -50,6 +50,7 @@ pub(in crate::config) fn read(
     let words = Mode::ALL.map(Mode::label);
     let mode =
         fields.get("mode").and_then(|node| read_keyword(node, &words, sink)).and_then(Mode::parse);
+    let triggers = fields.get("triggers").and_then(|node| triggers(node, sink));
     let budget_at = fields.get("loss_budget");
     let budget = budget_at.and_then(|node| loss_budget(node, sink));
     let disruptions = fields.get("disruption_budget").map(|node| disruption_budget(node, sink));
@@ -83,6 +84,7 @@ pub(in crate::config) fn read(
         alertmanager: manager,
         control_targets: shared.control_targets.unwrap_or_default().to_vec(),
         mode: mode.unwrap_or(Mode::Propose),
+        triggers: triggers.unwrap_or_default(),
         loss_budget: budget,
         disruption_budget: disruptions.unwrap_or_default(),
         schedule: schedule.intervals,

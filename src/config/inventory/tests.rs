@@ -281,3 +281,14 @@ clusters:
     let sets = clusters[0].managed_sets.as_deref().unwrap();
     assert_eq!(sets.iter().collect::<Vec<_>>(), [&("db".to_owned(), "etcd".to_owned())]);
 }
+
+#[test]
+fn bad_triggers_are_rejected_at_their_line() {
+    for (triggers, column) in [("[]", 11), ("[alerts, probe]", 20)] {
+        let text = format!("triggers: {triggers}\n{}", cluster_entry_yaml("a", 2379));
+        let inventory =
+            InventoryFixture::new(&[("quorate.yaml", "clusters: [a.yaml]\n"), ("a.yaml", &text)]);
+        let code = if triggers == "[]" { "Q107" } else { "Q104" };
+        inventory.assert_diagnostics(&[(code, "a.yaml", 1, column)]);
+    }
+}

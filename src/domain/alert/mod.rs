@@ -17,6 +17,8 @@ mod packed;
 mod pattern;
 mod room;
 mod row;
+#[doc(hidden)]
+pub mod silence;
 #[cfg(test)]
 mod tests;
 

@@ -107,6 +107,10 @@ impl CellDraft {
             Input::RunLooked(looked) => self.deliver_run_probe(looked),
             Input::Called(answer) => self.executor(answer.key.run).apply_call_result(answer),
             Input::Reconciled => self.cell.sight.reconciling = false,
+            Input::SilencesRead(known) => {
+                self.cell.sight.reconciling = false;
+                self.cell.adopt_silences(known);
+            }
             Input::Examined(found) => self.observer().apply_preflight_results(found),
             Input::Unmarked(follow_up, is_done) => {
                 self.cleaner().record_mark_removal(follow_up, *is_done);

@@ -248,6 +248,7 @@ impl FaultDomain for NodeFaultDomain {
         let nodes = nodes.into_iter().flat_map(|nodes| &nodes.nodes);
         let ill = nodes.filter(|(_, state)| {
             matches!(state.verdict, node::NodeVerdict::NotReady | node::NodeVerdict::Unreachable)
+                || (response.follows_triggers && !state.problems.is_empty())
         });
         let named = |name: &NodeName| vec![(label.clone(), name.to_string())];
         ill.map(|(name, _)| cell.build_subject(response.name.as_str(), named(name))).collect()

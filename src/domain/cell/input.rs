@@ -63,6 +63,9 @@ pub enum Input {
     Called(Box<ActionCallResult>),
     /// The request to the cluster's Alertmanager has finished, successfully or not.
     Reconciled,
+    /// Like `Reconciled`, with the silences that the Alertmanager gave.
+    #[doc(hidden)]
+    SilencesRead(Arc<crate::alert::silence::KnownSilences>),
     /// The results of the preflight checks. Empty if they timed out.
     Examined(Vec<Finding>),
     /// The data comparison after a rebuild has finished. True if all members have the same data, false if they differ,

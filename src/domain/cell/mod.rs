@@ -74,6 +74,7 @@ pub use self::{
 #[doc(hidden)]
 pub use self::{instance::alerted_host, simulation::QueryLookup};
 use crate::{
+    alert::silence::KnownSilences,
     base::{
         id::{ClusterName, EtcdId, IncidentId, MemberName, RunId},
         ids::IdGenerator,
@@ -207,6 +208,8 @@ pub struct ProbeState {
     /// Whether a query of the Alertmanager is in flight.
     reconciling: bool,
     reconcile_due: Time,
+    /// The last known silences. `None` until the Alertmanager has answered.
+    silences: Option<Arc<KnownSilences>>,
     /// Whether a comparison of the members' data after a rebuild is in flight.
     proving: bool,
     /// Whether a run's files are being removed.
@@ -276,6 +279,7 @@ impl Cell {
             full_due: now,
             reconciling: false,
             reconcile_due: now,
+            silences: None,
             proving: false,
             cleaning: false,
             unmarking: BTreeSet::new(),

@@ -39,6 +39,7 @@ impl ProbeState {
         self.eager = EARLY_PROBES_MAX;
         self.ways = Arc::new(probe_config_hashes(cluster));
         if let Some(row) = &mut self.observed {
+            Arc::make_mut(row).split_combined_hashes(cluster, &self.ways);
             // A check's failures are trusted only after it has seen its member serving, which cannot happen while the
             // member is down. So keep the state from before the change in `earned`, to restore that trust if the
             // inventory entry is reverted.
@@ -48,18 +49,7 @@ impl ProbeState {
             Arc::make_mut(&mut earned).rename_to_match_inventory(&cluster.etcd.members, &self.ways);
             let row = Arc::make_mut(row);
             row.rename_to_match_inventory(&cluster.etcd.members, &self.ways);
-            row.vantages.retain(|name, _| row.ways.get(name) == self.ways.get(name));
-            row.former.retain(|name, _| row.ways.get(name) == self.ways.get(name));
-            for (name, _) in
-                self.ways.iter().filter(|(name, way)| earned.ways.get(*name) == Some(way))
-            {
-                if let Some(had) = earned.vantages.get(name) {
-                    row.vantages.get_or_insert_with(name.clone(), || had.clone());
-                }
-                if let Some(had) = earned.former.get(name) {
-                    row.former.get_or_insert_with(name.clone(), || had.clone());
-                }
-            }
+            row.retain_trust(&self.ways, &earned);
             row.ways.clone_from(&self.ways);
             self.earned = Some(earned).filter(|earned| earned.ways != self.ways);
         }
@@ -118,6 +108,7 @@ impl CellDraft {
         let is_same = Arc::ptr_eq(&before.cluster, &setup.cluster);
         if !is_same || before.is_retired != setup.is_retired {
             self.cell.sight.discard_results(self.now);
+            self.cell.sight.reconcile_due = self.now;
             self.cell.polls = QueryPolls::new_sync();
             self.cell.refresh_inventory();
             for id in self.active_run_ids() {

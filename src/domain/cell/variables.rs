@@ -90,6 +90,10 @@ pub(super) fn add_etcd_variables(values: &mut BTreeMap<String, Value>, look: &Ob
     {
         Arc::make_mut(fields).insert("certificates".into(), certificates);
     }
+    if let Value::Map(fields) = &mut etcd {
+        let names = look.leaderless_voters().into_iter().map(|name| Value::str(name.as_str()));
+        Arc::make_mut(fields).insert("leaderless".into(), Value::list(names.collect()));
+    }
     values.insert("etcd".into(), etcd);
     values.insert("hosts".into(), bindings::hosts_value(&look.evidence));
     derived::add_to(values);

@@ -65,7 +65,7 @@ pub struct Facts<'a> {
     pub paused: Option<String>,
     /// The end of the current maintenance window, if any.
     pub maintenance: Option<Time>,
-    /// Whether every firing alert of the trigger is silenced.
+    /// Whether a silence holds the incident.
     pub silenced: bool,
     /// A sentence that names the response that inhibits this one, if any.
     pub inhibited: Option<String>,
@@ -157,7 +157,7 @@ fn check_cluster_state(facts: &Facts<'_>) -> Option<Decision> {
         return blocking_decision(
             DecisionAction::Skip,
             Reason::Silenced,
-            "All firing alerts that trigger this response are silenced.",
+            "The alerts that trigger this response are silenced.",
         );
     }
     if let Some(first) = &facts.inhibited {
@@ -176,7 +176,7 @@ fn check_confirmation(facts: &Facts<'_>) -> Option<Decision> {
         let text = if grace.holds == Some(true) {
             format!("The grace period lasts until at least {until}.")
         } else {
-            format!("The alert is new, so quorate keeps probing until at least {until}.")
+            format!("The incident is new, so quorate keeps probing until at least {until}.")
         };
         return blocking_decision(DecisionAction::Wait(grace.until), Reason::Grace, text);
     }

@@ -11,7 +11,7 @@
 //! | up | `Unknown` | not observed | unreachable |
 //!
 //! A node that would be not ready or unreachable is excluded if its absence is expected: it is being deleted, is
-//! cordoned, is new, or is marked by another controller.
+//! cordoned, is new, has just reported a graceful shutdown, or is marked by another controller.
 
 use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 
@@ -38,6 +38,9 @@ const FLAPPING_WINDOW: Duration = Duration::from_mins(30);
 
 /// The time that a new node has to become ready. Image pulls and network plugins take minutes.
 const NEW_NODE_GRACE: Duration = Duration::from_mins(10);
+
+/// The time that a node has to come back after it reported a graceful shutdown.
+const SHUTDOWN_GRACE: Duration = Duration::from_mins(10);
 
 /// Unreachable nodes are attributed to one connectivity fault if they are at least three and at least 55 % of the
 /// nodes. The node controller uses the same thresholds for an unhealthy zone.
@@ -157,6 +160,8 @@ pub struct NodeState {
     /// When the node last recovered since it booted, and the time before that.
     #[doc(hidden)]
     pub recoveries: [Option<Time>; 2],
+    /// When the kubelet was first seen to report a graceful shutdown, unless the node has been ready since.
+    shutdown_at: Option<Time>,
     /// The conditions that call for a remedy, the most serious first.
     #[doc(hidden)]
     pub problems: Vec<NodeProblem>,
@@ -240,9 +245,10 @@ pub fn judge(look: &NodeVerdictInputs<'_>, before: Option<&Judgement>) -> Judgem
         let last = last.filter(|last| last.node.uid == node.uid);
         let pulse = look.beats.lease_state(name);
         let was_ready = last.is_some_and(|last| last.was_ready);
+        let shutdown_at = shutdown_time(node, last.and_then(|last| last.shutdown_at), look.now);
         let (verdict, why) = match &unread {
             Some(why) => (NodeVerdict::Unknown, NodeVerdictReason::Unread(why.clone())),
-            None => assess_node(node, pulse, was_ready, look),
+            None => assess_node(node, pulse, (was_ready, shutdown_at), look),
         };
         let was_ill = last.is_some_and(|last| {
             matches!(last.verdict, NodeVerdict::NotReady | NodeVerdict::Unreachable)
@@ -252,6 +258,7 @@ pub fn judge(look: &NodeVerdictInputs<'_>, before: Option<&Judgement>) -> Judgem
         let earlier = same_boot.map_or([None; 2], |last| last.recoveries);
         let state = NodeState {
             recoveries: if recovered_at.is_some() { [recovered_at, earlier[0]] } else { earlier },
+            shutdown_at,
             problems: Vec::new(),
             recovered_at: recovered_at.or_else(|| last?.recovered_at),
             verdict,
@@ -277,11 +284,18 @@ pub fn judge(look: &NodeVerdictInputs<'_>, before: Option<&Judgement>) -> Judgem
     judgement
 }
 
+/// When a graceful shutdown was first reported. It must be remembered, because the node controller replaces the
+/// kubelet's message within a minute.
+fn shutdown_time(node: &Node, before: Option<Time>, now: Time) -> Option<Time> {
+    let ready = node.ready.as_ref().filter(|ready| ready.holds != Some(true))?;
+    before.or(ready.message.contains("node is shutting down").then_some(now))
+}
+
 /// Computes one node's verdict while the API server is responding.
 fn assess_node(
     node: &Node,
     pulse: NodeLeaseState,
-    was_ready: bool,
+    (was_ready, shutdown_at): (bool, Option<Time>),
     look: &NodeVerdictInputs<'_>,
 ) -> (NodeVerdict, NodeVerdictReason) {
     let ready = node.ready.as_ref();
@@ -310,7 +324,10 @@ fn assess_node(
         }
         (NodeLeaseState::Unheard, None) => (NodeVerdict::Unreachable, NodeVerdictReason::Lost),
     };
+    let is_shut_down = shutdown_at.is_some_and(|at| look.now.since(at) < SHUTDOWN_GRACE);
     exclusion_reason(node, was_ready, look.now)
+        .or(is_shut_down
+            .then_some(NodeVerdictReason::AtWork("the node has reported a graceful shutdown")))
         .map_or((verdict, why), |why| (NodeVerdict::Excluded, why))
 }
 

@@ -131,6 +131,10 @@ pub fn cluster_value(cluster: &Cluster) -> Value {
         ("name", Value::str(cluster.name.as_str())),
         ("labels", Value::map(labels)),
         ("mode", Value::str(cluster.mode.label())),
+        (
+            "triggers",
+            Value::list(cluster.triggers.words().iter().copied().map(Value::str).collect()),
+        ),
         ("has_power", Value::Bool(cluster.has_power())),
         ("etcd", Value::map(bucket.chain(platform))),
         ("hosts", Value::map(hosts)),

@@ -8,10 +8,12 @@ use super::{
     response::parse::guards::{NODE_COUNT_RANGE, parse_node_limit},
     yaml::{
         Node,
-        read::{DiagnosticSink, MapReader, duration, first_line_span, int, text},
+        read::{
+            DiagnosticSink, MapReader, duration, first_line_span, int, list, read_keyword, text,
+        },
     },
 };
-use crate::inventory::{DisruptionBudget, LossBudget};
+use crate::inventory::{DisruptionBudget, LossBudget, Triggers};
 
 /// The allowed range of `loss_budget.window`: from one second to one day.
 const LOSS_WINDOW_RANGE: RangeInclusive<Duration> =
@@ -83,4 +85,28 @@ pub fn disruption_budget_schema() -> ValueSchema {
         optional_key("per_hour", limit(), "How many nodes may be disrupted in an hour before the circuit breaker trips. A percentage \
             above 0 allows at least two.").with_default("10%"),
     ])
+}
+
+/// Reads `triggers`, such as `[alerts, probes]`.
+#[doc(hidden)]
+pub fn triggers(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Triggers> {
+    let items = list(node, sink)?;
+    if items.is_empty() {
+        let help = "use `[alerts, probes]`; to start no repairs, set `mode: observe`";
+        sink.add_help(&codes::OUT_OF_RANGE, &node.span, "`triggers` is empty", help);
+    }
+    let words: Vec<_> =
+        items.iter().filter_map(|item| read_keyword(item, Triggers::WORDS, sink)).collect();
+    match (words.contains(&"alerts"), words.contains(&"probes")) {
+        (true, true) => Some(Triggers::Both),
+        (true, false) => Some(Triggers::Alerts),
+        (false, true) => Some(Triggers::Probes),
+        (false, false) => None,
+    }
+}
+
+/// The schema of the value that [`triggers`] reads.
+#[doc(hidden)]
+pub fn triggers_schema() -> ValueSchema {
+    ValueSchema::non_empty_list(ValueSchema::one_of_strings(Triggers::WORDS))
 }

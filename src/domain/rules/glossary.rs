@@ -19,6 +19,7 @@ const VARIABLES: &[(&str, &str)] = &[
     ("cluster.name", "The name of the cluster."),
     ("cluster.labels[NAME]", "A value from the cluster's `labels`."),
     ("cluster.mode", "The cluster's `mode`, which determines what runs without approval."),
+    ("cluster.triggers", "The cluster's `triggers`."),
     ("cluster.has_power", "Whether a host or the node template has `power`."),
     ("cluster.etcd.bucket", "The S3 bucket for backups, if one is configured."),
     ("cluster.etcd.capabilities", "What the members' platform lets quorate do. `control_members`: start, stop and block members, and set their join arguments. `read_data`: inspect, copy and move data directories. `host_access`: run commands and edit files on the members' hosts."),
@@ -76,6 +77,8 @@ const VARIABLES: &[(&str, &str)] = &[
     ("etcd.operational", "Whether the verdict is `healthy` or `degraded`. False if it is unknown, or `single`."),
     ("etcd.has_quorum", "Whether a linearizable read succeeds. \
         Use this for a cluster with one voter, whose verdict stays `single` while that voter is down."),
+    ("etcd.leaderless", "The voters that answer and report no leader. Empty if any voter reports one. The verdict may be \
+        unknown, because the voters that do not answer could have a leader."),
     ("etcd.alarms", "The types of the active alarms."),
     ("etcd.certificates.due", "The members whose client or peer port serves a certificate that has expired or is due for \
         renewal: it expires within 30 days, or within a tenth of its lifetime if that is shorter. A port that does not answer \

@@ -82,6 +82,7 @@ pub(super) struct Override<'d> {
     /// The changes to the response's rungs. The first comes from the override's top-level keys, and the others from the
     /// entries of its `ladder`.
     changes: Vec<RungChange<'d>>,
+    watch: Option<&'d Node>,
     grace: Option<&'d Node>,
     guards: Option<&'d Node>,
     concurrency: Option<&'d Node>,
@@ -110,8 +111,9 @@ impl<'d> Override<'d> {
         let clusters = fields.get("clusters").map(|node| read_cluster_names(node, sink));
         let is_disabled = fields.get("disabled").and_then(|node| boolean(node, sink));
         let mut changes = vec![RungChange::from_fields(&mut fields)];
-        let [ladder, grace, guards, concurrency, approval] =
-            ["ladder", "grace", "guards", "concurrency", "approval"].map(|key| fields.get(key));
+        let [ladder, watch, grace, guards, concurrency, approval] =
+            ["ladder", "watch", "grace", "guards", "concurrency", "approval"]
+                .map(|key| fields.get(key));
         fields.finish(sink);
         let entries = ladder.and_then(|node| list(node, sink)).unwrap_or_default();
         changes
@@ -124,6 +126,7 @@ impl<'d> Override<'d> {
             clusters: clusters.unwrap_or_default(),
             is_disabled: is_disabled.unwrap_or(false),
             changes,
+            watch,
             grace,
             guards,
             concurrency,
@@ -139,6 +142,9 @@ impl<'d> Override<'d> {
         // The response is missing if it has errors, or if another override has disabled it.
         let Some(response) = rules.responses.remove(self.response_name()) else { return };
         let mut response = Arc::unwrap_or_clone(response);
+        if let Some(node) = self.watch {
+            parse::watch::apply(node, &mut response, sink);
+        }
         let grace =
             self.grace.and_then(|node| parse::parse_grace(node, Some(response.grace), sink));
         response.grace = grace.unwrap_or(response.grace);
@@ -368,6 +374,7 @@ pub fn override_schema() -> FileSchema {
     spec.extend(change());
     spec.extend([
         optional_key("ladder", ValueSchema::list(ValueSchema::Keys(change())), "Changes to several rungs. Each entry needs `playbook` or `rung`."),
+        optional_key("watch", parse::watch::schema(), "As in a response. `true` and `false` take precedence over the cluster's `triggers`."),
         optional_key("grace", optional(response_keys::grace_keys()), "As in a response. An inherited `samples` or `max_gap` is lowered to fit a shorter `for`."),
         optional_key("guards", optional(response_keys::guard_keys()), "As in a response."),
         optional_key("concurrency", parse::concurrency::schema(), "As in a response. It replaces the whole setting."),

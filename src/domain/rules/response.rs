@@ -12,7 +12,7 @@ use super::{
 use crate::{
     alert::labels::{Labels, Matchers},
     base::id::{PlaybookName, ResponseName},
-    inventory::{Mode, platform::PlatformCapability},
+    inventory::{Cluster, Mode, Triggers, platform::PlatformCapability},
 };
 
 mod definitions;
@@ -91,6 +91,9 @@ pub struct Response {
     pub when: Expr,
     /// Whether quorate's own probes can open an incident without an alert (`watch` in YAML).
     pub opens_by_poll: bool,
+    /// Whether the cluster's `triggers` decide what opens an incident (`watch: auto` in YAML).
+    #[doc(hidden)]
+    pub follows_triggers: bool,
     /// How long after it is resolved an alert is still counted in the variable `signals.NAME.resolved`.
     pub memory: Duration,
     /// How long an alert still counts as firing if it is not repeated.
@@ -121,8 +124,19 @@ pub struct Response {
 }
 
 impl Response {
+    /// Whether probes open this response's incidents in `cluster`.
+    #[doc(hidden)]
+    pub fn is_watched_in(&self, cluster: &Cluster) -> bool {
+        self.opens_by_poll || (self.follows_triggers && cluster.has_probe_trigger())
+    }
+
+    /// Whether alerts open this response's incidents in `cluster`.
+    pub(crate) fn is_alerted_in(&self, cluster: &Cluster) -> bool {
+        !self.follows_triggers || cluster.triggers != Triggers::Probes
+    }
+
     /// Evaluates `confirm`, with two exceptions. For a response about `host` or `custom`, the result is false while
-    /// none of its alerts is firing. That also holds for a `node` response without `watch`, if the node is ready.
+    /// none of its alerts is firing. That also holds for a `node` response that probes do not open, if the node is ready.
     /// Otherwise it is unknown while one of the Prometheus queries has no value, or while
     /// the host that a `host` response is about is not found.
     pub(crate) fn evaluate_confirm(&self, known: &dyn Variables) -> Result<bool, EvalError> {
@@ -133,7 +147,12 @@ impl Response {
             let node =
                 read("subject", label.or(self.subject.iter().find(|label| *label != "cluster"))?)?;
             let is_ready = read("nodes", node.as_str()?)?.get("verdict")?.as_str()? == "ready";
-            Some(is_ready && !self.opens_by_poll)
+            let has_probe_trigger = read("cluster", "triggers").is_some_and(|triggers| {
+                triggers
+                    .as_list()
+                    .is_some_and(|all| all.iter().any(|it| it.as_str() == Some("probes")))
+            });
+            Some(is_ready && !self.opens_by_poll && !(self.follows_triggers && has_probe_trigger))
         };
         if (self.about.uses_custom_evidence()
             || (self.about == RepairComponent::Node && rests_on_alert() == Some(true)))

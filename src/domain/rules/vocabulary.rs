@@ -120,6 +120,7 @@ fn cluster_type() -> Type {
         ("name", Type::Str),
         ("labels", Type::map(Type::Str)),
         ("mode", Type::Word(MODES)),
+        ("triggers", Type::list(Type::Word(crate::inventory::Triggers::WORDS))),
         ("has_power", Type::Bool),
         (
             "etcd",
@@ -151,7 +152,8 @@ fn etcd_type() -> Type {
         ("own_expired", Type::Bool),
     ]);
     let fields = etcd_fields().into_iter().chain(derived::etcd_types());
-    Type::record_of(fields.chain([(Arc::from("certificates"), certificates)]))
+    let probed = [("certificates", certificates), ("leaderless", Type::list(Type::Str))];
+    Type::record_of(fields.chain(probed.map(|(name, ty)| (Arc::from(name), ty))))
 }
 
 /// The fields of `etcd` that hold readings. The output of `etcd.assess` has them too.

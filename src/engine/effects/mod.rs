@@ -392,12 +392,17 @@ impl EffectRunner {
     /// Fetches the alert list from a cluster's Alertmanager and passes it to the intake.
     pub(super) fn spawn_alert_reconcile(
         &self,
-        name: &ClusterName,
+        cell: &Cell,
         target: &Arc<dyn Target>,
         intake: &IntakeHandle,
         cell_cancel: &CellCancelTokens,
     ) {
         let (target, intake, asked) = (target.clone(), intake.clone(), self.clock.now());
+        let (name, inventory) = (cell.name(), cell.inventory().clone());
+        // The page for an outage needs no alert either, so it also depends on the silences.
+        let needs_silences =
+            cell.last_observation().is_some_and(|look| look.judgement.may_be_down())
+                || cell.setup.rules.responses.values().any(|it| it.is_watched_in(&inventory));
         let cluster = name.clone();
         let work = async move {
             match target.alerts().await {
@@ -410,6 +415,9 @@ impl EffectRunner {
                     )
                     .await;
                     intake.reconcile(cluster, asked, alerts);
+                    if needs_silences {
+                        return silences::read_silences(&inventory, target.as_ref()).await;
+                    }
                 }
                 Some(Err(error)) => {
                     tracing::warn!(cluster = %cluster, error = %error, "cannot read the alert list from Alertmanager");

@@ -496,7 +496,12 @@ impl Engine {
                     self.pending_replies.send_reply(ticket, result.map_err(Into::into));
                 }
                 Effect::Reconcile if !self.stopping => {
-                    self.performer.spawn_alert_reconcile(name, &target, &self.intake, &cell_cancel);
+                    self.performer.spawn_alert_reconcile(
+                        &cell,
+                        &target,
+                        &self.intake,
+                        &cell_cancel,
+                    );
                 }
                 effect if !self.stopping => {
                     self.performer.perform(name, &cell, &target, effect, (&cell_cancel, last));

@@ -10,7 +10,10 @@ use crate::{
     net::http::{self, get_with_credentials},
 };
 use quorate_domain::{
-    alert::labels::{LARGE_PATTERNS_MAX, Labels, Matchers},
+    alert::{
+        labels::{LARGE_PATTERNS_MAX, Labels, Matchers},
+        silence::Silence,
+    },
     base::time::Time,
     inventory::Endpoint,
     rules::action::{ErrorKind, Failure},
@@ -84,11 +87,11 @@ pub(crate) async fn fetch_instance_alerts(
     get(endpoint, &format!("{url}/api/v2/alerts"), &query, timeout, parse_alerts).await
 }
 
-/// The matchers of each silence that is active at any instance.
-pub(crate) async fn active_silences(
+/// Each silence that is active or pending at any instance.
+pub(crate) async fn fetch_silences(
     endpoint: &Endpoint,
     timeout: Duration,
-) -> Result<Vec<Matchers>, Failure> {
+) -> Result<Vec<Silence>, Failure> {
     let urls: Vec<_> = endpoint.urls().map(|url| format!("{url}/api/v2/silences")).collect();
     merge_instance_results(
         join_all(urls.iter().map(|url| get(endpoint, url, &[], timeout, parse_silences))).await,
@@ -122,7 +125,10 @@ async fn get<T>(
 }
 
 #[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
 struct AlertmanagerSilence {
+    starts_at: Option<Time>,
+    ends_at: Option<Time>,
     matchers: Vec<SilenceMatcher>,
     status: AlertmanagerStatus,
 }
@@ -149,7 +155,7 @@ impl SilenceMatcher {
     }
 }
 
-fn parse_silences(body: &[u8]) -> Result<Vec<Matchers>, serde_json::Error> {
+fn parse_silences(body: &[u8]) -> Result<Vec<Silence>, serde_json::Error> {
     let silences: Vec<AlertmanagerSilence> = serde_json::from_slice(body)?;
     let parse = |text: &str| Matchers::parse(&format!("{{{text}}}")).ok();
     let matchers = |silence: &AlertmanagerSilence| {
@@ -162,7 +168,15 @@ fn parse_silences(body: &[u8]) -> Result<Vec<Matchers>, serde_json::Error> {
             parse(&valid.join(","))
         })
     };
-    Ok(silences.iter().filter(|one| one.status.state == "active").filter_map(matchers).collect())
+    let current = silences.iter().filter_map(|one| {
+        let starts_at = match one.status.state.as_str() {
+            "active" => None,
+            "pending" => Some(one.starts_at?),
+            _ => return None,
+        };
+        Some(Silence::new(matchers(one)?, starts_at, one.ends_at.unwrap_or(Time::MAX)))
+    });
+    Ok(current.collect())
 }
 
 fn parse_alerts(body: &[u8]) -> Result<Vec<AlertState>, serde_json::Error> {
@@ -184,7 +198,7 @@ mod tests {
         let matcher = serde_json::json!({"name": "job", "value": pattern, "isRegex": true});
         let matchers = vec![matcher; count];
         let body = serde_json::json!([{"status": {"state": "active"}, "matchers": matchers}]);
-        parse_silences(body.to_string().as_bytes()).unwrap().remove(0)
+        parse_silences(body.to_string().as_bytes()).unwrap().remove(0).matchers
     }
 
     #[test]
@@ -218,8 +232,8 @@ mod tests {
             {"name":"a","value":"x\"\\n","isRegex":false},
             {"name":"b","value":"m\\d","isRegex":true,"isEqual":false},
             {"name":"c","value":"(","isRegex":true}]}]"#;
-        let [silence]: [Matchers; 1] = parse_silences(body).unwrap().try_into().unwrap();
-        let covers = |a, b| silence.matches(&Labels::new([("a", a), ("b", b)]));
+        let [silence]: [Silence; 1] = parse_silences(body).unwrap().try_into().unwrap();
+        let covers = |a, b| silence.matchers.matches(&Labels::new([("a", a), ("b", b)]));
         assert!(covers("x\"\\n", "m12") && !covers("x\"\\n", "m1") && !covers("x", "m12"));
     }
 

@@ -17,6 +17,7 @@ use serde::Deserialize;
 use super::query_api;
 use crate::net::http::{RequestFailure, TimedHttpClient, authority};
 use quorate_domain::{
+    alert::labels::Labels,
     base::{id::MemberName, text, time::Time},
     etcd::probe::reading::UnknownReadingCause,
     inventory::{Cluster, Endpoint, Member},
@@ -160,6 +161,21 @@ pub(crate) async fn revision_max(
     unambiguous
         .filter_map(|one| crate::etcd::probe::metrics::parse_integer(&one.value.as_ref()?.1))
         .max()
+}
+
+/// The labels of each member's target.
+pub(crate) async fn target_labels(
+    client: &TimedHttpClient,
+    endpoint: &Endpoint,
+    cluster: &Cluster,
+) -> Option<BTreeMap<MemberName, Labels>> {
+    let query = [("query", format!("up{}", members_selector(endpoint, cluster)))];
+    let series = query_series(client, endpoint, &query).await.ok()?;
+    let labels = cluster.etcd.members.iter().filter_map(|member| {
+        let own = series.iter().find(|one| one.belongs_to_member(member))?;
+        Some((member.name.clone(), Labels::new(&own.metric)))
+    });
+    Some(labels.collect())
 }
 
 /// Prometheus's current time, in seconds.

@@ -464,3 +464,17 @@ async fn plan_predicts_failing_step() {
     }
     app.stop().await;
 }
+
+#[tokio::test]
+async fn override_lets_probes_open_one_response() {
+    let watch =
+        "{response: etcd-quorum-lost, watch: true, grace: {for: 2s, samples: 2, max_gap: 2s}}";
+    let dir = config_dir_with_rules("propose", &override_document(watch));
+    let cluster = FakeTarget::new(["m1", "m2", "m3"]).with_cluster_name("c1").revision(100);
+    let app = TestApp::start_from_folder(dir, Clock::start().now(), cluster).await;
+    app.eventually("/api/v1/clusters/c1", |cluster| cluster["verdict"] == "healthy").await;
+    app.patient.set_member_state("m2", SimulatedMemberState::Gone);
+    app.patient.set_member_state("m3", SimulatedMemberState::Gone);
+    app.eventually("/api/v1/runs", |runs| runs["items"][0]["ask"]["open"] == true).await;
+    app.stop().await;
+}

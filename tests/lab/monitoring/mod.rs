@@ -7,3 +7,4 @@ mod notices;
 mod notifications;
 mod own_alerts;
 mod pipeline;
+mod probe_triggers;

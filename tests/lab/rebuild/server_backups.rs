@@ -115,17 +115,34 @@ fn survivor_is_saved_without_leader() {
         runs(&quorate).into_iter().find(|run| !run["outcome"].is_null())
     });
     assert_eq!(run["playbook"], "etcd-save-survivor");
-    assert_eq!(run["state"], "failed", "{run:#}");
+    assert_eq!(run["state"], "succeeded", "{run:#}");
     let backup = backup_path(&quorate.path("backups"), &run);
     assert_holds_revision(&backup, revision);
-    let message = run["failure"]["message"].as_str().unwrap();
-    assert!(message.contains(backup.to_str().unwrap()), "{message}");
+    let shown = quorate.cli(&["runs", run["id"].as_str().unwrap()]).stdout;
+    assert!(shown.contains(backup.to_str().unwrap()), "{shown}");
     await_decision_reason(&quorate, "no_playbook");
     assert!(incidents(&quorate, "etcd-quorum-lost")[0]["outcome"].is_null());
 
-    let again = ["etcd-save-survivor", "--set", "member=m2", "--override", "backoff"];
+    let again = ["etcd-save-survivor", "--set", "member=m2"];
     let manual = run_until(&quorate, &again, "succeeded");
     assert_ne!(manual["id"], run["id"]);
     assert_holds_revision(&backup_path(&quorate.path("backups"), &manual), revision);
     assert!(incidents(&quorate, "etcd-quorum-lost")[0]["outcome"].is_null());
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn survivor_is_saved_without_second_source() {
+    let etcd = LabEtcdBuilder::with_members(3).start();
+    let quorate = endpoints_setup(&etcd).set("/clusters/0/triggers", json!(["probes"])).start();
+    let revision = etcd.put_many("m1", "k", 100);
+    await_member_at(&etcd, "m2", revision);
+    await_healthy_at_revision(&quorate, revision);
+    etcd.kill9("m1");
+    etcd.kill9("m3");
+    let run = await_run(&quorate, &["succeeded"]);
+    assert_eq!(run["playbook"], "etcd-save-survivor");
+    assert_holds_revision(&backup_path(&quorate.path("backups"), &run), revision);
+    await_verdict(&quorate, "unknown");
+    assert!(incidents(&quorate, "etcd-leaderless")[0]["outcome"].is_null());
 }

@@ -1,15 +1,18 @@
 //! Evaluates the guards that can hold back a repair, from the cell's state and the playbook's declarations.
 
 mod foreign_claims;
+pub(super) mod harm;
 mod maintenance;
 pub(super) mod nodes;
 pub mod preview;
 mod removed_members;
 mod restore_warnings;
+pub(super) mod silences;
 mod unfenced_members;
 
 use std::{collections::BTreeMap, time::Duration};
 
+use self::harm::Harm;
 use super::{
     Cell,
     fault::{FaultDomain, domain_of},
@@ -43,7 +46,7 @@ use crate::{
     rules::{
         bindings::Bindings,
         expr::Value,
-        playbook::model::{DestructionLevel, Playbook, Step, needs_no_survivor},
+        playbook::model::{DestructionLevel, Playbook, Step, needs_no_survivor, only_backs_up},
         response::{Guards, Response, Rung},
     },
     run::plan::Plan,
@@ -79,7 +82,9 @@ pub(super) fn decision_with_conflict(
     let params = rung.as_ref().and_then(|(_, rung)| rung_params(rung, &bindings).ok());
     let observed = rung.as_ref().filter(|(_, rung)| rung.mode == Some(Mode::Observe));
     let ledger = cell.state.ledgers.get(subject).cloned().unwrap_or_default();
+    let harm = playbook.map_or(Harm::Some, |one| cell.harm_of(one.destroys, &one.steps));
     let facts = Facts {
+        blind: harm.objection(cell.last_observation(), true),
         has_rung: rung.is_some(),
         rung_from: rung
             .as_ref()
@@ -138,7 +143,7 @@ fn incident_facts<'a>(
         blind: cell.last_observation().and_then(|look| look.judgement.blind.as_deref()),
         paused: pause_message(cell, now, None),
         maintenance: cell.maintenance_end(None, now),
-        silenced: signals.iter().any(|s| s.silenced > 0) && signals.iter().all(|s| s.firing == 0),
+        silenced: cell.is_silenced(response, &incident.subject, signals, now),
         inhibited: inhibition_reason(cell, &incident.subject.response, now),
         grace: grace_facts(cell, incident, response, bindings, now),
         has_rung: true,
@@ -266,6 +271,8 @@ pub(super) struct GuardInputs {
     pub destroys: DestructionLevel,
     /// The members that it destroys, if `destroys` is `member`.
     pub destroyed: Vec<MemberName>,
+    /// The harm that it can do.
+    pub harm: Harm,
     /// Whether it restores a backup.
     pub needs_no_survivor: bool,
     /// True if an approver decides on the loss budget, unacknowledged losses and the daily limit, so that these guards
@@ -304,6 +311,7 @@ impl GuardInputs {
         Self {
             destroys,
             destroyed,
+            harm: Harm::Some,
             needs_no_survivor: destroys == DestructionLevel::Data && needs_no_survivor(steps),
             by_person: true,
             loss: LossEstimateSource::FromLook,
@@ -468,8 +476,8 @@ pub(super) fn manual_run_decision(
 ) -> Decision {
     let only_reads = playbook.only_reads();
     let (mut guards, mut ledger) = (decision::no_guards(), Ledger::default());
-    if !only_reads {
-        // A read-only playbook has no rate limits.
+    if !only_reads && !only_backs_up(&plan.steps) {
+        // Read-only playbooks and backups have no rate limits.
         guards = aim.guard_settings();
         // Playbooks without a response share one attempt history but are unrelated, so that history is ignored.
         let ledger_of = aim.response.and_then(|_| cell.state.ledgers.get(&aim.subject));
@@ -509,8 +517,9 @@ pub(super) fn manual_run_decision(
         || (playbook.may_be_scheduled()
             && playbook.action_calls().iter().any(|call| call.traits.measures));
     let despite_maintenance = ignores(Reason::Maintenance).then_some(Time::MAX);
+    let harm = cell.harm_of(plan.destroys, &plan.steps);
     let declares =
-        GuardInputs { despite_pause, despite_maintenance, only_reads, of_domain, ..declares };
+        GuardInputs { harm, despite_pause, despite_maintenance, only_reads, of_domain, ..declares };
     let pace = (&ledger, &guards);
     decision::decide(&facts_without_incident(
         cell,
@@ -561,7 +570,7 @@ pub(super) fn facts_without_incident<'a>(
         ever_healthy: domain
             .ever_healthy(cell)
             .map(|seen| seen || restores_total_loss(cell, declares, look)),
-        blind: look.and_then(|look| look.judgement.blind.as_deref()),
+        blind: declares.harm.objection(look, declares.by_person),
         paused: pause_message(cell, now, declares.despite_pause.as_ref()),
         maintenance: cell.maintenance_end(declares.despite_maintenance, now),
         silenced: false,

@@ -30,6 +30,7 @@ pub fn preview_guards(cell: &Cell, plan: &Plan, now: Time) -> GuardPreview {
     let aim = cell.manual_plan_subject(plan, now);
     let declares = |by_person| GuardInputs {
         by_person,
+        harm: cell.harm_of(plan.destroys, &plan.steps),
         of_domain: aim.fault_domain_guards(cell, false),
         ..GuardInputs::at_dispatch(plan.destroys, plan.destroyed.clone(), &plan.steps)
     };

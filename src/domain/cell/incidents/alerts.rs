@@ -23,6 +23,7 @@ use crate::{
         bounds::{INCIDENTS_MAX, SUBJECTS_MAX, is_subject_to_limits},
     },
     journal::record::Record,
+    rules::response::Response,
 };
 
 impl IncidentHandler<'_> {
@@ -89,20 +90,33 @@ impl IncidentHandler<'_> {
         for subject in subjects {
             self.open_incident_if_triggered(&subject, None);
         }
-        self.open_probe_detected_incidents();
+        self.open_probe_detected_incidents(|response| response.opens_by_poll);
     }
 
-    /// Opens incidents for responses that need no alert, if the last probe confirms them.
-    fn open_probe_detected_incidents(&mut self) {
+    /// Opens the incidents that the cluster's `triggers` leave to probes, after a node probe if `of_nodes` is true, and
+    /// otherwise after a full etcd probe. Any etcd fault that affects clients makes the next probe a full one.
+    pub(in crate::cell) fn open_triggered_incidents(&mut self, of_nodes: bool) {
+        if self.draft.cell.setup.cluster.has_probe_trigger() {
+            self.open_probe_detected_incidents(|response| {
+                response.follows_triggers && response.about.is_of_kubernetes() == of_nodes
+            });
+        }
+    }
+
+    /// Opens incidents for the selected responses without an alert, if the last probe confirms them.
+    fn open_probe_detected_incidents(&mut self, is_selected: impl Fn(&Response) -> bool) {
         let rules = self.draft.cell.setup.rules.clone();
-        let polled = rules.responses.values().filter(|response| response.opens_by_poll);
+        let polled = rules.responses.values().filter(|response| is_selected(response));
         for response in polled {
             for subject in domain_of(response.about).ill(&self.draft.cell, response) {
                 let is_open = self.draft.cell.state.open_incident_for(&subject).is_some();
                 if !is_open
+                    && !self.is_at_incident_limit(&subject)
                     && self.draft.cell.is_fault_confirmed(response, &subject, None, self.draft.now)
                 {
                     self.open_incident(&subject, Labels::new([("", ""); 0]), None);
+                    // Monitoring may fail with the cluster, so read its silences while it still answers.
+                    self.draft.cell.sight.reconcile_due = self.draft.now;
                 }
             }
         }
@@ -116,6 +130,7 @@ impl IncidentHandler<'_> {
         };
         if self.draft.cell.state.open_incident_for(subject).is_some()
             || self.draft.cell.setup.is_retired
+            || !response.is_alerted_in(self.draft.cell.inventory())
         {
             return;
         }

@@ -85,7 +85,7 @@ impl IncidentHandler<'_> {
             match self.plan_rung(id, &response, &rung) {
                 Ok((aim, plan)) => {
                     let request =
-                        self.draft.cell.plan_request(&aim, &plan, self.rung_mode(&rung, &plan));
+                        self.draft.cell.plan_request(&aim, &plan, self.rung_mode(id, &rung, &plan));
                     return self.enqueue(id, index, request);
                 }
                 Err(wrong) => decision = unplannable_decision(&rung, &wrong),
@@ -302,9 +302,13 @@ impl IncidentHandler<'_> {
     }
 
     /// The mode in which a rung's plan runs.
-    fn rung_mode(&self, rung: &Rung, plan: &Plan) -> Mode {
-        let mode = rung.mode.unwrap_or(self.draft.cell.inventory().mode);
-        if self.draft.cell.has_approval_only_action(plan) { Mode::Propose } else { mode }
+    fn rung_mode(&self, id: IncidentId, rung: &Rung, plan: &Plan) -> Mode {
+        let cell = &self.draft.cell;
+        let mode = rung.mode.unwrap_or(cell.inventory().mode);
+        let is_in_doubt = mode == Mode::Auto
+            && !rung.is_diagnostic
+            && cell.reasons_to_ask(Some(id), plan, self.draft.now).is_some();
+        if is_in_doubt || cell.has_approval_only_action(plan) { Mode::Propose } else { mode }
     }
 
     /// Journals the start of a run. The executor begins it in the same call of `Cell::step`.
@@ -323,7 +327,7 @@ impl IncidentHandler<'_> {
             IncidentEvent::Dispatched { run, playbook, rung: index }
         };
         self.write_incident_event(id, dispatched);
-        let mode = self.rung_mode(rung, &plan);
+        let mode = self.rung_mode(id, rung, &plan);
         let event = RunEvent::RunStarted {
             incident: Some(id),
             plan: Arc::new(plan),

@@ -13,10 +13,14 @@ use crate::{
         variables::{missing_reading_or_error, response_bindings, subject_signals},
     },
     incident::{
-        IncidentEvent, IncidentOutcome, IncidentRecord, backoff::Subject, decision::Reason,
+        Incident, IncidentEvent, IncidentOutcome, IncidentRecord, backoff::Subject,
+        decision::Reason,
     },
     journal::record::Record,
-    rules::response::{RepairComponent, Response},
+    rules::{
+        playbook::model::only_backs_up,
+        response::{RepairComponent, Response},
+    },
 };
 
 impl Cell {
@@ -31,10 +35,13 @@ impl Cell {
 impl IncidentHandler<'_> {
     /// Evaluates the open incidents against the etcd probe that was requested at `began`, and decides what to do about
     /// each.
-    pub(in crate::cell) fn sample_etcd_probe(&mut self, began: Time) {
+    pub(in crate::cell) fn sample_etcd_probe(&mut self, began: Time, is_shallow: bool) {
         self.draft.cancel_needless_runs();
         self.end_runs_blocking_repairs();
         self.open_alerted_incidents();
+        if !is_shallow {
+            self.open_triggered_incidents(false);
+        }
         self.sample_open_incidents(false);
         self.draft.observer().schedule_incident_probe(began);
     }
@@ -144,7 +151,7 @@ impl IncidentHandler<'_> {
             return false;
         }
         let outcome =
-            if is_well { incident.outcome_if_healthy() } else { IncidentOutcome::NotConfirmed };
+            if is_well { self.outcome_if_healthy(incident) } else { IncidentOutcome::NotConfirmed };
         let open = self.draft.cell.state.control_plane_run();
         let is_rebuilt_manually = response.about == RepairComponent::Etcd
             && open.is_some_and(|run| run.incident.is_none() && run.built.is_some());
@@ -180,6 +187,15 @@ impl IncidentHandler<'_> {
             .filter(|_| is_well && is_unattended && !response.about.uses_custom_evidence());
         self.close_incident(id, outcome, why);
         true
+    }
+
+    /// The outcome of an incident whose subject is healthy again. A backup repairs nothing, so it is left out.
+    fn outcome_if_healthy(&self, incident: &Incident) -> IncidentOutcome {
+        let is_backup = |run| {
+            self.draft.cell.state.runs.get(run).is_some_and(|run| only_backs_up(&run.plan.steps))
+        };
+        let runs = incident.runs.iter().filter(|(run, ..)| !is_backup(run)).cloned().collect();
+        Incident { runs, ..incident.clone() }.outcome_if_healthy()
     }
 
     /// Whether the subject names a node that no longer exists. An etcd incident still lasts until etcd is healthy,

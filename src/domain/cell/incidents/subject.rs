@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use crate::{
-    base::time::Time,
+    base::{id::IncidentId, time::Time},
     cell::{
         Cell,
         fault::{FaultDomain, domain_of},
@@ -12,7 +12,10 @@ use crate::{
     incident::{backoff::Subject, decision, guard::Guard},
     inventory::Mode,
     journal::health::{ClusterComponent, UnhealthyState},
-    rules::response::{Guards, RepairComponent, Response},
+    rules::{
+        playbook::model::only_backs_up,
+        response::{Guards, RepairComponent, Response},
+    },
     run::{
         plan::Plan,
         state::{Run, StepRun, StepStatus},
@@ -133,6 +136,20 @@ impl<'c> RunSubject<'c> {
 }
 
 impl Cell {
+    /// Why a plan that would run unattended needs approval: the monitoring is down, or a silence may hold its incident.
+    pub(in crate::cell) fn reasons_to_ask(
+        &self,
+        incident: Option<IncidentId>,
+        plan: &Plan,
+        now: Time,
+    ) -> Option<String> {
+        let incident = incident.and_then(|id| self.state.incidents.get(&id));
+        let incident = incident.filter(|_| !only_backs_up(&plan.steps));
+        let silence = incident.and_then(|one| self.reason_to_ask_for_silence(&one.subject, now));
+        let reasons = self.reason_to_ask_without_monitoring(plan).into_iter().chain(silence);
+        reasons.reduce(|all, one| format!("{all} {one}"))
+    }
+
     /// Whether a plan has an action that always needs approval, however the run was started.
     pub(in crate::cell) fn has_approval_only_action(&self, plan: &Plan) -> bool {
         let playbook = self.setup.rules.playbooks.get(&plan.playbook);

@@ -22,6 +22,7 @@ use crate::{
         },
         probe::{
             evidence::{EtcdEvidence, LastKnownState, QuorumRead},
+            isolation,
             observation::Observation,
         },
         recovery::cutoff_detection::ProbeWithoutQuorum,
@@ -266,7 +267,7 @@ impl Observer<'_> {
             self.reply_to_probe_waiters();
         }
         self.record_etcd_health();
-        self.draft.incident_handler().sample_etcd_probe(asked);
+        self.draft.incident_handler().sample_etcd_probe(asked, looked.is_shallow);
         self.draft.cleaner().check_follow_ups();
         self.draft.cleaner().start_next_file_removal();
         self.draft.incident_handler().start_scheduled_playbook();
@@ -330,13 +331,25 @@ impl Observer<'_> {
     }
 
     /// Computes the verdict, allowing for the members that the open run has taken down.
-    pub(in crate::cell) fn assess_evidence(&self, evidence: EtcdEvidence) -> Observation {
+    pub(in crate::cell) fn assess_evidence(&self, mut evidence: EtcdEvidence) -> Observation {
+        let (cell, inventory) = (&self.draft.cell, self.draft.cell.inventory());
+        let has_answered = || {
+            let has_api = cell.last_nodes_observation().is_some_and(|it| it.servers.is_answering());
+            isolation::has_etcd_answered(&evidence) || (!inventory.has_etcd() && has_api)
+        };
+        let counted = (isolation::is_only_monitoring_silent(&evidence, inventory)
+            && has_answered())
+        .then(|| isolation::without_silent_monitoring(&evidence.control, inventory));
+        let all = counted.map(|counted| std::mem::replace(&mut evidence.control, counted));
         let mut look = Observation::from_evidence(
             evidence,
             &self.draft.cell.quiesced_members(),
             self.draft.cell.verdict_context(),
             self.draft.now,
         );
+        if let Some(all) = all {
+            look.evidence.control = all; // The guards still weigh the silent targets.
+        }
         add_storage(&mut look, self.draft.cell.last_observation());
         look
     }

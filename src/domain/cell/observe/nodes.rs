@@ -22,7 +22,7 @@ use crate::{
         effect::{Effect, NodeProbeRequest},
         input::NodeProbeResult,
     },
-    etcd::probe::evidence::EtcdEvidence,
+    etcd::probe::{evidence::EtcdEvidence, isolation, observation::Observation},
     host::evidence::HostReadings,
     node::{
         discovered,
@@ -203,6 +203,7 @@ impl Observer<'_> {
             self.draft.executor(id).cancel_if_node_replaced();
         }
         self.draft.incident_handler().open_alerted_incidents();
+        self.draft.incident_handler().open_triggered_incidents(true);
         self.draft.incident_handler().sample_open_incidents(true);
         let gap = self.smallest_max_gap(true);
         let sight = &mut self.draft.cell.sight.nodes;
@@ -215,7 +216,14 @@ impl Observer<'_> {
             look.filter(|look| self.draft.now.since(look.evidence.at) < HOST_READING_AGE_MAX);
         let reachable = recent.map(|look| responding_hosts(&look.evidence)).unwrap_or_default();
         let blind = look.and_then(|look| look.judgement.blind.as_deref());
-        servers::judge(&looked.servers, blind, &reachable, &looked.hosts)
+        let judge = |blind| servers::judge(&looked.servers, blind, &reachable, &looked.hosts);
+        // Without etcd, only the API servers can show that quorate reaches the cluster.
+        let inventory = self.draft.cell.inventory();
+        let is_refutable = |look: &Observation| {
+            !inventory.has_etcd() && isolation::is_only_monitoring_silent(&look.evidence, inventory)
+        };
+        let direct = (blind.is_some() && look.is_some_and(is_refutable)).then(|| judge(None));
+        direct.filter(Servers::is_answering).unwrap_or_else(|| judge(blind))
     }
 
     /// The verdicts on the nodes; none where they were never read.

@@ -53,6 +53,21 @@ pub struct VerdictContext<'a> {
 }
 
 impl Observation {
+    /// The voters that answer under their own IDs and report no leader. Empty if any voter reports one.
+    #[doc(hidden)]
+    pub fn leaderless_voters(&self) -> Vec<&MemberName> {
+        let reports = self.judgement.voters.iter().filter_map(|name| {
+            let status = self.evidence.members.get(name)?.client.value()?;
+            let is_own = self.judgement.members.get(name)?.id == Some(status.member_id);
+            is_own.then_some((name, status.leader))
+        });
+        let leaderless = reports.map(|(name, leader)| leader.is_none().then_some(name));
+        leaderless
+            .collect::<Option<_>>()
+            .filter(|_| !self.judgement.voters_current)
+            .unwrap_or_default()
+    }
+
     /// Discards untrusted readings, computes the verdict and estimates the loss.
     pub fn from_evidence(
         evidence: EtcdEvidence,

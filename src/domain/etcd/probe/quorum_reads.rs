@@ -252,7 +252,7 @@ impl LastKnownState {
     /// because that member was already identified by the ID that it reported to a probe.
     pub fn rename_to_match_inventory(&mut self, inventory: &[Member], ways: &ProbeConfigHashes) {
         let named = |(old, listed): (&MemberName, &ListedMember)| {
-            let is_kept = ways.get(old).is_some_and(|way| self.ways.get(old) == Some(way));
+            let is_kept = super::source_config::is_same_host(ways.get(old), self.ways.get(old));
             let found = inventory
                 .iter()
                 .find(|entry| has_same_peer_address(listed, entry))

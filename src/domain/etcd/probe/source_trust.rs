@@ -5,24 +5,21 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use sha2::{Digest, Sha256};
 use uuid::Uuid;
 
+pub use super::source_config::probe_config_hashes;
 use super::{
     evidence::{
         Attestation, DataDirReading, DataState, EtcdEvidence, EvidenceByMember, LastKnownState,
-        ListedMember, MemberEvidence, Permanence, ProbeConfigHashes, Process,
+        ListedMember, MemberEvidence, Permanence, Process,
     },
     reading::{Reading, ReadingValue, SourceKind, UnknownReadingCause},
     source_history::{FileSystemId, MemberSourceTrust, SourceTrust, Volume},
 };
-use crate::{
-    base::{
-        id::{EtcdId, HostName, MemberName},
-        text,
-        time::Time,
-    },
-    inventory::{Cluster, Member, Transport},
+use crate::base::{
+    id::{EtcdId, HostName, MemberName},
+    text,
+    time::Time,
 };
 
 /// How long Prometheus must report a serving member as down before it counts as wrong. Its data lags by a scrape, so it
@@ -140,29 +137,6 @@ fn name_argument(process: &Process) -> Option<&str> {
         }
     }
     None
-}
-
-/// Hashes each member's probe configuration. When the hash changes, its sources must see it serving again to be
-/// trusted.
-pub fn probe_config_hashes(cluster: &Cluster) -> ProbeConfigHashes {
-    let prometheus = cluster.prometheus.as_ref().map(|endpoint| &endpoint.url);
-    let way = |one: &Member| {
-        // A changed transport may lead to another machine under the same host name.
-        let host = cluster.hosts.get(&one.host).map(|host| &host.transport);
-        let host = host.filter(|transport| **transport != Transport::Local);
-        let places = (&one.host, host, &one.data_dir, &one.wal_dir);
-        let text = format!(
-            "{places:?} {:?} {:?} {prometheus:?}",
-            one.service.probe_identity(),
-            one.metrics
-        );
-        // Appended only if set, so that stored digests stay valid.
-        let selector = cluster.prometheus.as_ref().and_then(|endpoint| endpoint.selector.as_ref());
-        let series = selector.map(ToString::to_string).into_iter().chain(one.instance.clone());
-        let digest = Sha256::digest(series.fold(text, |text, part| format!("{text} {part}")));
-        (one.name.clone(), digest.first_chunk().map_or(0, |head| u64::from_be_bytes(*head)))
-    };
-    cluster.etcd.members.iter().map(way).collect()
 }
 
 /// Changes untrusted readings to unknown: negative reports from sources that did not see the member serving, and

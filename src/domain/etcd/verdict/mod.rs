@@ -10,7 +10,8 @@
 //!
 //! 1. An earlier linearizable read gave the voter list, and it has at least two voters. Learners do not count.
 //! 2. quorate is not network-isolated: at least half of its control targets (endpoints outside the cluster) answer, or
-//!    none is configured.
+//!    none is configured. Prometheus and Alertmanager do not count while every member or its host answers
+//!    (`probe::isolation`).
 //! 3. No trusted linearizable read succeeds now, and no member reports a leader. A read is trusted if it continues the
 //!    known history (see `lineage`). Reports from learners, from members with an unexpected ID and from voters that
 //!    lost their data are ignored.

@@ -18,9 +18,11 @@ use crate::{
     },
     etcd::{
         health::alarm,
-        probe::evidence::{
-            Attestation, ControlReading, DataState, EtcdEvidence, LastKnownState, QuiescedMembers,
-            QuorumRead,
+        probe::{
+            evidence::{
+                Attestation, DataState, EtcdEvidence, LastKnownState, QuiescedMembers, QuorumRead,
+            },
+            isolation::isolation_reason,
         },
     },
 };
@@ -65,7 +67,7 @@ pub fn judge(
     count_unstarted_as_down(&mut members, set.filter(|_| current.is_none()));
     mark_stranded_pods(&mut members, evidence);
 
-    let isolation = network_isolation_reason(&evidence.control);
+    let isolation = isolation_reason(&evidence.control);
     let source_kinds: BTreeSet<_> =
         evidence.members.values().flat_map(member::probed_source_kinds).collect();
     let split_reason = evidence.unread.as_deref().unwrap_or(SPLIT_BRAIN_REASON);
@@ -264,19 +266,6 @@ fn state_with_leader(
         }
     };
     state
-}
-
-fn network_isolation_reason(control: &[ControlReading]) -> Option<String> {
-    let reached = control.iter().filter(|target| target.reachable).count();
-    if control.is_empty() || (reached > 0 && reached * 2 >= control.len()) {
-        return None;
-    }
-    let lost: Vec<_> = control.iter().filter(|t| !t.reachable).map(|t| t.target.as_str()).collect();
-    Some(format!(
-        "only {reached} of {} control targets respond (unresponsive: {})",
-        control.len(),
-        lost.join(", ")
-    ))
 }
 
 /// A confirmed leader. `id` is `None` if a linearizable read succeeded but no member named the leader.

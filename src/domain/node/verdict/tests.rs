@@ -258,3 +258,34 @@ fn reboot_ends_flapping() {
         assert!(!is_flapping_after(&[&twice[..], &reboot[..]].concat()), "{reboot:?}");
     }
 }
+
+#[test]
+fn graceful_shutdown_excludes_node_for_a_while() {
+    let mut shutting_down = ready_condition(Some(false));
+    shutting_down.as_mut().unwrap().message = "node is shutting down".into();
+    let (beats, hosts, mut before) = (Heartbeats::default(), BTreeMap::new(), None);
+    for (minute, ready, expected) in [
+        (0, shutting_down.clone(), NodeVerdict::Excluded),
+        (9, ready_condition(None), NodeVerdict::Excluded),
+        (10, ready_condition(None), NodeVerdict::Unreachable),
+        (11, ready_condition(Some(true)), NodeVerdict::Ready),
+        (12, shutting_down, NodeVerdict::Excluded),
+        (13, ready_condition(Some(true)), NodeVerdict::Ready),
+        (14, ready_condition(None), NodeVerdict::Unreachable),
+    ] {
+        let nodes: Nodes =
+            [("n1".into(), Arc::new(Node { ready, ..ready_node() }))].into_iter().collect();
+        let now = NOW.after(Duration::from_mins(minute));
+        let look = NodeVerdictInputs {
+            nodes: &nodes,
+            unread: None,
+            beats: &beats,
+            is_settled: true,
+            hosts: &hosts,
+            now,
+        };
+        let judgement = judge(&look, before.as_ref());
+        assert_eq!(judgement.nodes["n1"].verdict, expected, "at minute {minute}");
+        before = Some(judgement);
+    }
+}

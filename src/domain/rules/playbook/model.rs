@@ -137,6 +137,13 @@ pub fn collect_action_calls(steps: &[Step]) -> Vec<&ActionCall> {
     all
 }
 
+/// Whether these steps take a backup, and change nothing in the cluster.
+pub(crate) fn only_backs_up(steps: &[Step]) -> bool {
+    let calls = collect_action_calls(steps);
+    calls.iter().any(|call| call.traits.measures)
+        && calls.iter().all(|call| !call.traits.changes.affects_cluster())
+}
+
 /// Whether these steps change etcd's store, and nothing else in the cluster.
 pub(crate) fn changes_only_store(steps: &[Step]) -> bool {
     let calls = collect_action_calls(steps);

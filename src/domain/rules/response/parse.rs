@@ -32,6 +32,7 @@ mod definitions;
 pub mod grammar;
 pub(in crate::rules) mod guards;
 pub(in crate::rules) mod queries;
+pub(in crate::rules) mod watch;
 
 /// The allowed range of most durations. More than a week is probably a mistyped unit.
 pub(in crate::rules) const DURATION_RANGE: Bounds<Duration> =
@@ -84,33 +85,23 @@ pub fn response(
     sink: &mut DiagnosticSink<'_>,
 ) -> (Option<Response>, ResponseSpans) {
     let mut places = ResponseSpans { name: head.name_span.clone(), ..ResponseSpans::default() };
-    let response = read_response_spec(head, document, sink, &mut places);
-    if let Some(response) = &response {
-        reject_probe_settings(response, head, &places, sink);
+    let mut response = read_response_spec(head, document, sink, &mut places);
+    if let Some(response) = &mut response {
+        if let Some(node) = head.spec.get("watch") {
+            watch::apply(node, response, sink);
+        }
+        reject_custom_inhibits(response, &places, sink);
     }
     (response, places)
 }
 
-/// Rejects the settings that only work with quorate's own probes.
-fn reject_probe_settings(
+/// Rejects `inhibits` in a response that has no probes of its own.
+fn reject_custom_inhibits(
     response: &Response,
-    head: &DocumentHeader<'_>,
     places: &ResponseSpans,
     sink: &mut DiagnosticSink<'_>,
 ) {
     let is_own = response.about.uses_custom_evidence();
-    if let Some(node) = head.spec.get("watch")
-        && response.opens_by_poll
-        && (is_own || !response.queries.is_empty())
-    {
-        let message = "`watch` cannot be used with `queries`, `about: host` or `about: custom`";
-        sink.add_help(
-            &codes::OUT_OF_RANGE,
-            &node.span,
-            message,
-            "remove it, and route an alert to quorate",
-        );
-    }
     if let Some(place) = places.inhibits.first().filter(|_| is_own) {
         let message = "`inhibits` cannot be used with `about: host` or `about: custom`";
         sink.add_help(
@@ -145,7 +136,7 @@ fn read_response_spec(
     let signals =
         fields.require("signals", sink).map(|node| parse_signals(node, sink)).unwrap_or_default();
     let when = fields.require("when", sink);
-    let watch = fields.get("watch").and_then(|node| boolean(node, sink));
+    fields.get("watch"); // Its validity depends on the other settings, so the caller applies it.
     let memory = fields.get("memory").and_then(|node| duration(node, &DURATION_RANGE, sink));
     let stale_after =
         fields.get("stale_after").and_then(|node| duration(node, &DURATION_RANGE, sink));
@@ -185,7 +176,8 @@ fn read_response_spec(
         subject,
         signals,
         when: when?,
-        opens_by_poll: watch.unwrap_or(false),
+        opens_by_poll: false,
+        follows_triggers: false,
         memory: memory.unwrap_or(DEFAULT_ALERT_MEMORY),
         stale_after: stale_after.unwrap_or(DEFAULT_STALE_AFTER),
         grace: grace?,

@@ -54,6 +54,7 @@ fn cluster_keys() -> Vec<KeySchema> {
         optional_key("name", ValueSchema::name(NamingConvention::Kebab), "The name of the cluster.").with_default(usual.name.as_str()),
         optional_key("mode", ValueSchema::one_of_strings(&Mode::ALL.map(Mode::label)), "As in `quorate.yaml`.").with_default(usual.mode.label()),
         optional_key("labels", ValueSchema::map(ValueSchema::TEXT), "As in `quorate.yaml`."),
+        optional_key("triggers", entry::triggers_schema(), "As in `quorate.yaml`.").with_default(["alerts"]),
         optional_key("loss_budget", entry::loss_budget_schema(), "As in `quorate.yaml`."),
         optional_key("disruption_budget", entry::disruption_budget_schema(), "As in `quorate.yaml`."),
         optional_key("etcd", ValueSchema::Keys(etcd), "The etcd settings."),

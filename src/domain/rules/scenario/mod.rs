@@ -66,6 +66,8 @@ pub struct ScenarioCluster {
     pub labels: BTreeMap<String, String>,
     /// How much quorate may do without approval.
     pub mode: Mode,
+    /// What opens incidents.
+    pub triggers: crate::inventory::Triggers,
     /// The data loss that `auto` mode accepts without approval.
     pub loss_budget: Option<LossBudget>,
     /// How the etcd members are deployed.
@@ -99,6 +101,7 @@ impl ScenarioCluster {
             is_named: false,
             labels: BTreeMap::new(),
             mode: Mode::Propose,
+            triggers: crate::inventory::Triggers::default(),
             loss_budget: None,
             layout: "hosts",
             members: ["m1", "m2", "m3"].map(String::from).into(),

@@ -18,7 +18,7 @@ use crate::{
         codes,
         diagnostic::line_and_column,
         document::DocumentHeader,
-        entry::{disruption_budget, labels, loss_budget},
+        entry::{disruption_budget, labels, loss_budget, triggers},
         vocabulary::LAYOUTS,
         yaml::{
             Node,
@@ -79,6 +79,8 @@ fn parse_cluster(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<ScenarioC
     let modes = Mode::ALL.map(|mode| (mode.label(), mode));
     let mode = fields.get("mode").and_then(|node| read_keyword_value(node, &modes, sink));
     cluster.mode = mode.unwrap_or(cluster.mode);
+    cluster.triggers =
+        fields.get("triggers").and_then(|node| triggers(node, sink)).unwrap_or_default();
     cluster.labels = fields.get("labels").map(|node| labels(node, sink)).unwrap_or_default();
     cluster.loss_budget = fields.get("loss_budget").and_then(|node| loss_budget(node, sink));
     if let Some(node) = fields.get("disruption_budget") {

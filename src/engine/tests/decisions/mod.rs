@@ -10,3 +10,4 @@ mod modes;
 mod preflight;
 pub(crate) mod problems;
 mod schedules;
+mod silences;

@@ -386,6 +386,12 @@ impl Target for GatedTarget {
         self.0.tools()
     }
 
+    fn silences(
+        &self,
+    ) -> BoxFuture<'_, Result<Vec<quorate_domain::alert::silence::Silence>, Failure>> {
+        self.0.silences()
+    }
+
     fn alerts(&self) -> BoxFuture<'_, Option<Result<Vec<AlertState>, Failure>>> {
         self.1.reconciled.fetch_add(1, Ordering::SeqCst);
         let breaks = self.1.next_question.lock().unwrap().take();

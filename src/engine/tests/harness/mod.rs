@@ -19,7 +19,7 @@ use quorate_domain::{
     incident::{Incident, IncidentOutcome},
     inventory::{
         Cluster, DisruptionBudget, Endpoint, Kubernetes, LossBudget, Mode, Service, StatefulSet,
-        sample,
+        Triggers, sample,
     },
     journal::{cluster::ClusterState, record::Attribution},
     rules::{self, Rules, playbook::phases},
@@ -90,6 +90,7 @@ pub(super) fn three_member_cluster() -> FakeTarget {
 #[expect(clippy::struct_excessive_bools, reason = "each is an independent setting")]
 pub(super) struct HarnessConfig {
     pub(super) mode: Mode,
+    pub(super) triggers: Triggers,
     /// How many revisions may be lost in mode `auto`.
     pub(super) budget: u64,
     pub(super) members: Vec<&'static str>,
@@ -121,6 +122,7 @@ impl HarnessConfig {
     pub(super) fn new(mode: Mode) -> Self {
         Self {
             mode,
+            triggers: Triggers::Alerts,
             budget: 1000,
             members: vec!["m1", "m2", "m3"],
             alertmanager: false,
@@ -142,6 +144,7 @@ fn inventory_entry(setup: &HarnessConfig) -> Cluster {
         alertmanager: setup.alertmanager.then(|| endpoint("http://alertmanager:9093")),
         control_targets: Vec::new(),
         mode: setup.mode,
+        triggers: setup.triggers,
         disruption_budget: setup.disruption_budget,
         loss_budget: Some(LossBudget::Revisions(setup.budget)),
         ..sample::cluster(setup.members.iter().copied())

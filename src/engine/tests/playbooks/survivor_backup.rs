@@ -23,9 +23,9 @@ async fn saved_survivor_is_no_repair() {
     let bed = start_with_only_saving_rung().await;
     bed.stop_majority_and_alert().await;
     let run = bed.wait_until_finished_or_parked(900).await;
-    let finished = format!("{:?}", run.finished);
-    assert!(finished.contains("snapshot of m1 at revision"), "{finished}");
-    assert_eq!(run.finished.as_ref().map(|(outcome, ..)| *outcome), Some(Outcome::Undone));
+    assert_eq!(run.finished.as_ref().map(|(outcome, ..)| *outcome), Some(Outcome::Succeeded));
+    let note = run.step("saved_at").and_then(|row| row.output()?["note"].as_str()).unwrap();
+    assert!(note.starts_with("The backup of m1 is "), "{note}");
 
     bed.advance_secs(600).await;
     assert_eq!(bed.runs().await.len(), 1, "one snapshot is saved per incident");

@@ -167,7 +167,8 @@ impl RunExecutor<'_> {
         if !is_auto {
             let shortage = self.draft.cell.budget_warning(run, self.draft.now);
             let why = join_reasons(self.guard_objections(run, false), shortage);
-            let why = join_reasons(why, risks);
+            let doubts = self.draft.cell.reasons_to_ask(run.incident, &run.plan, self.draft.now);
+            let why = join_reasons(join_reasons(why, risks), doubts);
             return Ok(Some(OperatorApprovalNeeded { why }));
         }
         let of_engine = join_reasons(self.draft.reason_to_ask_for_disruption(run), risks);
@@ -430,6 +431,7 @@ impl RunExecutor<'_> {
         let declares = GuardInputs {
             destroys: run.plan.destroys,
             destroyed: run.plan.destroyed.clone(),
+            harm: self.draft.cell.harm_of(run.plan.destroys, &run.plan.steps),
             needs_no_survivor: needs_no_survivor(&run.plan.steps),
             by_person: approved,
             loss: LossEstimateSource::Chosen(self.estimate_loss(chosen).map(Box::new)),

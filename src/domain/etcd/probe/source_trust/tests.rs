@@ -9,7 +9,7 @@ use crate::{
         probe::evidence::{HostEvidence, RetainedReadings},
         verdict::{Judgement, Quorum, fixtures::*},
     },
-    inventory::{Host, sample},
+    inventory::{Cluster, Host, Member, Transport, sample},
 };
 
 const ALL_MEMBERS: [&str; 3] = ["m1", "m2", "m3"];

@@ -33,7 +33,8 @@ pub fn grammar() -> FileSchema {
             choice. In a list, any entry may match. Patterns are anchored, and a missing label counts as empty."),
         required_key("when", ValueSchema::Condition, "The condition that opens an incident. \
             It can read alerts, but not probe results."),
-        optional_key("watch", ValueSchema::Bool, "Whether quorate's own probes can also open an incident, without an alert.").with_default(false),
+        optional_key("watch", super::watch::schema(), "Whether quorate's own probes can also open an incident, without an alert. \
+            With `auto`, the cluster's `triggers` decide.").with_default(false),
         optional_key("memory", DURATION_FORM, "How long an alert still counts as context after it is resolved.").with_default_duration(DEFAULT_ALERT_MEMORY),
         optional_key("stale_after", DURATION_FORM, "How long an alert still counts as firing if Alertmanager does not repeat it.")
             .with_default_duration(DEFAULT_STALE_AFTER),

@@ -1,0 +1,184 @@
+//! Decides whether a silence holds an incident.
+//!
+//! An alert that Alertmanager has delivered settles the question. Otherwise, if probes open the response's incidents,
+//! the last known silences are tested against the alerts that would fire.
+
+use std::sync::Arc;
+
+use crate::{
+    alert::{
+        labels::{Labels, Matchers},
+        silence::{Coverage, KnownSilences, Silence},
+    },
+    base::{id::MemberName, time::Time},
+    cell::{
+        Cell,
+        variables::{response_bindings, subject_signals},
+    },
+    incident::{backoff::Subject, correlation::Signal},
+    rules::{
+        expr::Value,
+        response::{RepairComponent, Response},
+    },
+};
+
+/// The number of alerts that are assumed to fire when testing whether a signal can open an incident.
+const MANY_ALERTS: usize = 1000;
+
+impl Cell {
+    /// Adopts the result of reading the silences. The target labels are kept if Prometheus gave none.
+    pub(in crate::cell) fn adopt_silences(&mut self, read: &Arc<KnownSilences>) {
+        let mut known = read.clone();
+        if let Some(before) =
+            self.sight.silences.as_ref().filter(|before| !before.targets.is_empty())
+        {
+            let targets = &mut Arc::make_mut(&mut known).targets;
+            for (name, labels) in &before.targets {
+                targets.entry(name.clone()).or_insert_with(|| labels.clone());
+            }
+        }
+        self.sight.silences = Some(known);
+    }
+
+    /// Whether a silence holds the subject's incident.
+    pub(super) fn is_silenced(
+        &self,
+        response: &Response,
+        subject: &Subject,
+        signals: &[Signal],
+        now: Time,
+    ) -> bool {
+        if response.is_watched_in(self.inventory()) {
+            return self.silence_coverage(response, subject, signals, now) == Coverage::Yes;
+        }
+        signals.iter().any(|one| one.silenced > 0) && signals.iter().all(|one| one.firing == 0)
+    }
+
+    /// Whether a silence covers the alerts for a lost quorum, whether or not they fire.
+    #[doc(hidden)]
+    pub fn is_quorum_loss_silenced(&self, now: Time) -> bool {
+        self.setup.rules.responses.values().filter(|it| self.repairs_quorum(it)).any(|response| {
+            let subject = self.build_subject(response.name.as_str(), Vec::new());
+            let signals = subject_signals(self, &subject, response, now);
+            self.silence_coverage(response, &subject, &signals, now) == Coverage::Yes
+        })
+    }
+
+    /// Why a repair of the subject needs approval, if quorate cannot tell whether a silence holds it.
+    pub(in crate::cell) fn reason_to_ask_for_silence(
+        &self,
+        subject: &Subject,
+        now: Time,
+    ) -> Option<String> {
+        let response = self.response(subject.response.as_str());
+        let response = response.filter(|it| it.is_watched_in(self.inventory()))?;
+        let signals = subject_signals(self, subject, response, now);
+        (self.silence_coverage(response, subject, &signals, now) == Coverage::Unknown).then(|| {
+            let cause = if self.sight.silences.is_some() {
+                "A silence in Alertmanager may cover this fault, but no alert has fired that would show it."
+            } else {
+                "Alertmanager has not answered since quorate started, so its silences are unknown."
+            };
+            format!("{cause} Check that nobody is working on the cluster.")
+        })
+    }
+
+    fn silence_coverage(
+        &self,
+        response: &Response,
+        subject: &Subject,
+        signals: &[Signal],
+        now: Time,
+    ) -> Coverage {
+        let silences = self.sight.silences.iter().flat_map(|known| &known.silences);
+        let active: Vec<_> = silences.filter(|one| one.is_active_at(now)).collect();
+        // A user's `watch: true` has never needed an Alertmanager that answers.
+        let is_unread = self.inventory().alertmanager.is_some()
+            && self.sight.silences.is_none()
+            && response.follows_triggers;
+        if !is_unread && active.is_empty() && signals.iter().all(|one| one.silenced == 0) {
+            return Coverage::No;
+        }
+        let triggers = self.triggering_signals(response, subject, signals, now);
+        if triggers.iter().any(|signal| signal.firing > 0) {
+            return Coverage::No;
+        }
+        let matchers = triggers.iter().filter_map(|signal| response.signals.get(&signal.name));
+        let matchers: Vec<&Matchers> = matchers.flatten().collect();
+        let is_suppressed = self.signals.alerts_of(subject).into_iter().any(|alert| {
+            alert.firing
+                && alert.silenced
+                && now.since(alert.seen_at) < response.stale_after
+                && matchers.iter().any(|one| one.matches(&alert.labels))
+        });
+        match (is_suppressed, is_unread) {
+            (true, _) => Coverage::Yes,
+            (false, true) => Coverage::Unknown,
+            (false, false) => self.coverage_by(&active, &matchers, subject, response.about),
+        }
+    }
+
+    /// The signals that can open an incident by themselves. The others only give context.
+    fn triggering_signals<'s>(
+        &self,
+        response: &Response,
+        subject: &Subject,
+        signals: &'s [Signal],
+        now: Time,
+    ) -> Vec<&'s Signal> {
+        let mut bindings = response_bindings(self, subject, signals, now);
+        let opens = |chosen: &&Signal| {
+            let assumed = signals.iter().map(|signal| {
+                let firing = if signal.name == chosen.name { MANY_ALERTS } else { 0 };
+                (signal.name.as_str(), Signal { firing, ..signal.clone() }.value(now))
+            });
+            bindings.values.insert("signals".into(), Value::map(assumed));
+            response.when.eval_bool(&bindings) != Ok(false)
+        };
+        let triggers: Vec<_> = signals.iter().filter(opens).collect();
+        if triggers.is_empty() { signals.iter().collect() } else { triggers }
+    }
+
+    /// Tests the silences for each member that has the fault. If only some of them are silenced, a person must decide.
+    fn coverage_by(
+        &self,
+        silences: &[&Silence],
+        signals: &[&Matchers],
+        subject: &Subject,
+        about: RepairComponent,
+    ) -> Coverage {
+        let cluster = &self.inventory().matches;
+        let of_target = |target: Option<&Labels>| {
+            let of_pair = |silence: &Silence, signal: &Matchers| {
+                silence.covers(signal, |name| {
+                    let own = subject.labels.iter().find(|(label, _)| label == name);
+                    let scraped = target.map(|labels| labels.get(name)).filter(|it| !it.is_empty());
+                    // The inventory's name need not be the label's value, so only a match counts.
+                    let named = Some(subject.cluster.as_str())
+                        .filter(|own| name == "cluster" && silence.matchers.allows(name, own));
+                    let own = own.map(|(_, value)| value.as_str());
+                    own.or_else(|| cluster.required_value(name)).or(scraped).or(named)
+                })
+            };
+            let silences = silences.iter().filter(|silence| silence.may_overlap(cluster));
+            let pairs = silences.flat_map(|silence| signals.iter().map(|it| of_pair(silence, it)));
+            pairs.max().unwrap_or(Coverage::No)
+        };
+        let members =
+            if about == RepairComponent::Etcd { self.affected_members() } else { Vec::new() };
+        let target = |name: &MemberName| self.sight.silences.as_ref()?.targets.get(name);
+        let each = members.into_iter().map(|name| of_target(target(name)));
+        let agreed = each.reduce(|one, other| if one == other { one } else { Coverage::Unknown });
+        agreed.unwrap_or_else(|| of_target(None))
+    }
+
+    /// The members that do not answer, or all if every member answers.
+    fn affected_members(&self) -> Vec<&MemberName> {
+        let all = || self.last_observation().into_iter().flat_map(|look| &look.judgement.members);
+        let are_all_serving = all().all(|(_, member)| member.serving);
+        all()
+            .filter(|(_, member)| are_all_serving || !member.serving)
+            .map(|(name, _)| name)
+            .collect()
+    }
+}

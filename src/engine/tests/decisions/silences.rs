@@ -1,0 +1,75 @@
+//! Silences hold the incidents that probes open, although no alert has fired.
+
+use std::time::Duration;
+
+use crate::harness::{EngineHarness, HarnessConfig, QUORUM_ALERT, three_member_cluster};
+use quorate_domain::{
+    alert::{labels::Matchers, silence::Silence},
+    inventory::{Mode, Triggers},
+};
+use quorate_sim::SimulatedMemberState;
+
+/// Stops two members, after Alertmanager has listed a silence that lasts ten minutes.
+async fn start_outage_with_silence(matchers: Option<&str>) -> EngineHarness {
+    let setup = HarnessConfig {
+        alertmanager: true,
+        triggers: Triggers::Both,
+        ..HarnessConfig::new(Mode::Propose)
+    };
+    let bed = EngineHarness::start_probed(three_member_cluster(), setup).await;
+    if let Some(matchers) = matchers {
+        let ends_at = bed.now().after(Duration::from_mins(10));
+        bed.target.set_silences(vec![Silence::new(
+            Matchers::parse(matchers).unwrap(),
+            None,
+            ends_at,
+        )]);
+        bed.target.set_alerts(Some(Vec::new()));
+    }
+    bed.target.set_member_state("m2", SimulatedMemberState::Stopped);
+    bed.target.set_member_state("m3", SimulatedMemberState::Stopped);
+    bed
+}
+
+#[tokio::test(start_paused = true)]
+async fn last_known_silence_holds_until_it_expires() {
+    let bed = start_outage_with_silence(Some(r#"{alertname=~"etcd.*", cluster="c1"}"#)).await;
+    bed.wait_for_decision_reason(30, "silenced").await;
+    bed.target.set_alerts(None);
+    bed.advance_secs(540).await;
+    assert!(bed.runs().await.is_empty());
+    assert_eq!(bed.wait_until_finished_or_parked(120).await.state(), "succeeded");
+}
+
+#[tokio::test(start_paused = true)]
+async fn unrelated_silences_hold_nothing() {
+    // The node alert is one of the response's signals, but only as context.
+    for matchers in [r#"{alertname="KubeNodeNotReady"}"#, r#"{cluster="c2"}"#] {
+        let bed = start_outage_with_silence(Some(matchers)).await;
+        assert_eq!(bed.wait_until_finished_or_parked(90).await.state(), "succeeded", "{matchers}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn undecidable_silence_asks() {
+    for (matchers, reason) in [(Some(r#"{team="db"}"#), "may cover"), (None, "has not answered")] {
+        let run = start_outage_with_silence(matchers).await.wait_for_approval_request().await;
+        let why = run.ask.unwrap().1.why.unwrap();
+        assert!(why.contains(reason), "{why}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn delivered_alert_settles_the_doubt() {
+    let bed = start_outage_with_silence(Some(r#"{team="db"}"#)).await;
+    bed.target.set_alerts(Some(vec![bed.listed_alert(QUORUM_ALERT, false)]));
+    bed.send_alert(QUORUM_ALERT, &[], true).await;
+    assert_eq!(bed.wait_until_finished_or_parked(90).await.state(), "succeeded");
+}
+
+#[tokio::test(start_paused = true)]
+async fn alert_without_route_is_no_silence() {
+    let bed = start_outage_with_silence(Some(r#"{cluster="c2"}"#)).await;
+    bed.target.set_alerts(Some(vec![bed.listed_alert(QUORUM_ALERT, false)]));
+    assert_eq!(bed.wait_until_finished_or_parked(90).await.state(), "succeeded");
+}
