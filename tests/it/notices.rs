@@ -360,7 +360,7 @@ async fn lost_quorum_notifies_without_alert() {
     app.patient.set_member_state("m2", SimulatedMemberState::Gone);
     app.patient.set_member_state("m3", SimulatedMemberState::Gone);
     let (_, text) = await_down_message(&mut messages).await;
-    assert!(text.contains("No alert has arrived"), "{text}");
+    assert!(text.contains("No alert has opened an incident"), "{text}");
     app.stop().await;
 }
 
@@ -413,5 +413,46 @@ async fn changed_channel_is_notified_immediately() {
     app.replace_in_file("quorate.yaml", "url_file: chat", "url_file: other");
     assert_eq!(app.reload().await.code, 200);
     while !next_message(&mut later).await["text"].to_string().contains(DOWN_LABEL) {}
+    app.stop().await;
+}
+
+/// Starts a server whose cluster has these `triggers`, and returns it with its chat messages.
+async fn start_with_triggers(triggers: &str) -> (TestApp, mpsc::UnboundedReceiver<Value>) {
+    let ((chat, messages), app) = (start_flaky_receiver().await, TestApp::start_from_files().await);
+    fs::write(app.path("chat"), &chat).unwrap();
+    app.replace_in_file("quorate.yaml", "watch:", "notify: {webhook: {url_file: chat}}\nwatch:");
+    app.replace_in_file("clusters.d/c1.yaml", "etcd:\n", &format!("triggers: {triggers}\netcd:\n"));
+    assert_eq!(app.reload().await.code, 200);
+    app.eventually("/api/v1/clusters/c1", |c| c["verdict"] == "healthy").await;
+    (app, messages)
+}
+
+/// Two machines vanish together with Prometheus, so the verdict stays unknown.
+#[tokio::test]
+async fn survivor_without_leader_pages_without_alert() {
+    let (app, mut messages) = start_with_triggers("[alerts]").await;
+    app.patient.set_member_state("m2", SimulatedMemberState::Unknown);
+    app.patient.set_member_state("m3", SimulatedMemberState::Unknown);
+    app.eventually("/api/v1/clusters/c1", |c| c["verdict"] == "unknown").await;
+    let (_, text) = await_down_message(&mut messages).await;
+    assert!(text.contains("the members that answer have no leader"), "{text}");
+    assert_eq!(app.get("/api/v1/runs").await.json["items"], json!([]));
+    app.stop().await;
+}
+
+#[tokio::test]
+async fn probe_triggers_expect_heartbeat_only_after_one() {
+    let (app, mut messages) = start_with_triggers("[alerts, probes]").await;
+    for _ in 0..25 {
+        tokio::time::pause();
+        tokio::time::advance(Duration::from_mins(1)).await;
+        tokio::time::resume();
+        let message = tokio::time::timeout(Duration::from_millis(40), messages.recv()).await;
+        assert!(message.is_err(), "{message:?}");
+    }
+    let heartbeat = firing_alert(&json!({"alertname": "QuorateHeartbeat", "cluster": "c1"}));
+    app.post_alerts(&json!([heartbeat])).await;
+    let is_missing = |told: &Value| told["text"].to_string().contains("Heartbeat missing");
+    assert!(await_matching_message(&mut messages, is_missing).await.0 > 15);
     app.stop().await;
 }

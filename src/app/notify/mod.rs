@@ -5,6 +5,7 @@
 //! active conditions are sent again, and those that ended meanwhile are resolved. Reports of finished runs are not
 //! repeated.
 
+mod down;
 mod first_probe;
 mod groups;
 mod links;

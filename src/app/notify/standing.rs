@@ -2,9 +2,12 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::{memory::NotificationTracker, outages::consolidate};
+use super::{
+    down::{OUTAGE_DELAY, down_notification},
+    memory::NotificationTracker,
+    outages::consolidate,
+};
 use quorate_domain::{
-    alert::Alert,
     base::{
         id::ClusterName,
         text::{self, sentence},
@@ -12,29 +15,25 @@ use quorate_domain::{
     },
     cell::Cell,
     etcd::health::preflight::Capability,
-    incident::{Incident, backoff::Subject, reason::Reason},
-    inventory::Mode,
+    incident::Incident,
     rules::{
-        playbook::model::{ActionCall, DestructionLevel, StepKind},
+        playbook::model::{ActionCall, StepKind},
         response::RepairComponent,
     },
     run::{
         event::{CleanupList, RunMode},
-        state::{Run, StepRun, StepStatus},
+        state::{Run, StepRun},
     },
 };
 use quorate_engine::state::EngineState;
-use quorate_http::views::{ApprovalRequestView, RunView, WhySubject, WhyView, problem, status};
+use quorate_http::{
+    HEARTBEAT_ALERT,
+    views::{ApprovalRequestView, RunView, problem, status},
+};
 use quorate_targets::monitoring::notify::{Channel, NOTE, Notification};
 
 /// How long a condition that may be transient must last before it is reported.
 const TRANSIENT_NOTIFY_DELAY: Duration = Duration::from_mins(2);
-/// How long a cluster must lack quorum before a `down` notification is sent. This is twice the duration of a rebuild,
-/// including its grace period.
-const DOWN_NOTIFY_DELAY: Duration = Duration::from_mins(5);
-/// Replaces `DOWN_NOTIFY_DELAY` while a rebuild is progressing without failures. It allows for a large database, but
-/// still pages if the run hangs.
-const REBUILDING_NOTIFY_DELAY: Duration = Duration::from_mins(30);
 /// How long a cluster's heartbeat alert may be missing before that is reported. This is three times the recommended
 /// repeat interval of five minutes.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_mins(15);
@@ -60,7 +59,15 @@ pub(super) fn active_notifications(
     let (now, mut all) = (state.now(), Vec::new());
     let before = std::mem::take(known);
     for cell in state.cells().iter().filter(|cell| !cell.setup.is_retired) {
-        let since = before.get(cell.name()).copied().unwrap_or(now);
+        let mut since = before.get(cell.name()).copied().unwrap_or(now);
+        // With probe triggers, alerts are optional, so a heartbeat is expected only once one has been stored.
+        if cell.inventory().has_probe_trigger()
+            && !heartbeats.contains_key(cell.name())
+            && now.since(since) > HEARTBEAT_TIMEOUT
+            && !state.alerts.has_delivered(cell.name(), HEARTBEAT_ALERT)
+        {
+            since = now;
+        }
         known.insert(cell.name().clone(), since);
         // The time of the last heartbeat alert is not kept across a restart. If none has arrived since then, measure
         // the gap from `since`, so that an alert route that was already broken is still reported.
@@ -83,11 +90,12 @@ pub(super) fn active_notifications(
             .chain(playbook_message_notifications(cell, now))
             .chain(super::outcome::recent_outcome_notifications(cell, now))
             .map(|one| (one, Duration::ZERO))
-            .chain(quorum_lost_notification(state, cell, &id, memory));
+            .chain(down_notification(cell, &id, memory, now));
         all.extend(consolidate(cell, memory, repairs.collect()));
         all.extend(split_cluster_notification(cell, &id).map(|one| (one, Duration::ZERO)));
         all.extend(new_history_notification(cell, &id).map(|one| (one, NEW_HISTORY_NOTIFY_DELAY)));
     }
+    all.extend(isolation_notification(state, memory).map(|one| (one, OUTAGE_DELAY)));
     all.extend(
         super::replica::rollback_notification(state, memory.epoch).map(|one| (one, Duration::ZERO)),
     );
@@ -104,11 +112,11 @@ pub(super) fn inherited_missing_heartbeats(
     deaf.map(move |told| (told.cluster.clone(), now.before(HEARTBEAT_TIMEOUT)))
 }
 
-fn notification_key(kind: &str, id: &str) -> String {
+pub(super) fn notification_key(kind: &str, id: &str) -> String {
     format!("quorate/{kind}/{id}")
 }
 
-fn cluster_notification(
+pub(super) fn cluster_notification(
     cell: &Cell,
     kind: &'static str,
     id: &str,
@@ -217,100 +225,6 @@ fn approval_request_text(run: &RunView, ask: &ApprovalRequestView) -> String {
     lines.join(" ")
 }
 
-/// The `down` notification for a lost quorum, and the delay before it is sent. It stays active until quorum returns,
-/// whatever quorate decides meanwhile. No other notification lasts for the whole outage: an approval request expires,
-/// and an `unknown` verdict notifies nobody. A pause, a silence or `observe` mode prevents this page, but does not
-/// resolve one that is already open.
-fn quorum_lost_notification(
-    state: &EngineState,
-    cell: &Cell,
-    id: &str,
-    memory: &NotificationTracker,
-) -> Option<(Notification, Duration)> {
-    let judgement = &cell.last_observation().filter(|look| look.judgement.may_be_down())?.judgement;
-    let is_ours = |incident: &&Incident| match decision_reason(incident) {
-        // A maintenance window suppresses the page only if the outage began during maintenance.
-        Some(Reason::Maintenance) => !outage_began_in_maintenance(cell),
-        reason => !matches!(reason, Some(Reason::Paused | Reason::Silenced)),
-    };
-    let incidents =
-        || cell.state.open_incidents().filter(|one| is_about_etcd(cell, one)).filter(is_ours);
-    let rank = |one: &&Incident| {
-        (Reason::incident_sort_key(decision_reason(one), one.is_repairing()), one.id)
-    };
-    let next = if cell.inventory().mode == Mode::Observe {
-        None
-    } else if let Some(telling) = incidents().min_by_key(rank) {
-        let question = WhySubject::Incident(telling.id);
-        let why = WhyView::new(state, "", &question, &question.resolve(state));
-        Some(why.map_or_else(String::new, |why| match why.next.first() {
-            Some(step) => format!("{} {step}", why.summary),
-            None => why.summary,
-        }))
-    } else {
-        unalerted_outage_advice(cell, state.now())
-    };
-    let is_paged = || memory.is_open(&notification_key("down", id));
-    let next = next.or_else(|| is_paged().then(|| "quorate is not repairing it.".to_owned()))?;
-    let evidence = if next.contains(&judgement.reason) {
-        String::new()
-    } else {
-        format!(" Evidence: {}", sentence(&judgement.reason))
-    };
-    let text = format!("Not repaired yet: {}{evidence} {next}", problem::describe_etcd(cell));
-    let run = cell.state.control_plane_run().filter(|run| !run.plan.is_routine());
-    let subject = run.map_or_else(|| cell.name().to_string(), |run| run.id.short());
-    let command = format!("quorate why {subject}");
-    let wait = if run.is_some_and(|run| is_rebuild_progressing(cell, run)) {
-        REBUILDING_NOTIFY_DELAY
-    } else {
-        DOWN_NOTIFY_DELAY
-    };
-    Some((cluster_notification(cell, "down", id, text, command), wait))
-}
-
-/// The next step for a lost quorum that no alert has reported. `None` if an incident, a pause, a silence or maintenance
-/// covers it.
-fn unalerted_outage_advice(cell: &Cell, now: Time) -> Option<String> {
-    let is_lost = cell.last_observation()?.judgement.is_lost() == Some(true);
-    let responses = || cell.setup.rules.responses.values();
-    // An alert about a node can match an etcd response too. Treat an alert as being about etcd only if it matches no
-    // response for another component.
-    let is_of_etcd = |alert: &Alert| {
-        responses().all(|it| {
-            it.about == RepairComponent::Etcd || it.matching_signals(&alert.labels).next().is_none()
-        })
-    };
-    // An incident or a silence covers this outage only if it belongs to an etcd response whose fault the probes
-    // confirm. Otherwise an unrelated alert, such as one for a filling database that has been silenced for days, would
-    // suppress the page.
-    let is_about_this = |subject: &Subject| {
-        let response =
-            cell.response(subject.response.as_str()).filter(|it| it.about == RepairComponent::Etcd);
-        response.is_some_and(|response| cell.is_fault_confirmed(response, subject, None, now))
-    };
-    let is_silenced = |subject: &Subject| {
-        let alerts = cell.signals.alerts_of(subject);
-        alerts.iter().any(|alert| alert.firing && alert.silenced && is_of_etcd(alert))
-    };
-    let is_kept_out = || {
-        cell.state.pause(now).is_some()
-            || (cell.maintenance_end(None, now).is_some() && outage_began_in_maintenance(cell))
-            || cell.state.open_incidents().any(|one| is_about_this(&one.subject))
-            || cell.signals.subjects().any(|one| is_silenced(one) && is_about_this(one))
-    };
-    (is_lost && !is_kept_out()).then(|| {
-        if let Some(run) = cell.state.control_plane_run().filter(|run| !run.plan.is_routine()) {
-            return status::run_status(&RunView::with_locks_and_queue(cell, run));
-        }
-        format!(
-            "No alert has arrived, so quorate will not start a repair. Check Prometheus and the Alertmanager route, \
-             or start with `quorate run etcd-start-members --cluster {} --reason '…'`.",
-            cell.name()
-        )
-    })
-}
-
 /// The notification for a split cluster. It is sent at once and cannot be suppressed, because every write to the wrong
 /// half will be lost.
 fn split_cluster_notification(cell: &Cell, id: &str) -> Option<Notification> {
@@ -327,28 +241,9 @@ fn new_history_notification(cell: &Cell, id: &str) -> Option<Notification> {
     Some(cluster_notification(cell, "history", id, text, command))
 }
 
-/// Whether the last quorum was seen in a maintenance window.
-fn outage_began_in_maintenance(cell: &Cell) -> bool {
-    cell.sight.observed.as_ref().is_none_or(|row| cell.maintenance_end(None, row.at).is_some())
-}
-
 pub(super) fn is_about_etcd(cell: &Cell, incident: &Incident) -> bool {
     cell.response(incident.subject.response.as_str())
         .is_some_and(|it| it.about == RepairComponent::Etcd)
-}
-
-fn decision_reason(incident: &Incident) -> Option<Reason> {
-    Reason::parse(incident.standing.as_ref()?.reason.as_ref()?)
-}
-
-/// Whether the run is a rebuild that is making progress: it is not waiting for an operator, a host or a retry.
-fn is_rebuild_progressing(cell: &Cell, run: &Run) -> bool {
-    let is_tried_again =
-        |row: &StepRun| matches!(row.stage, StepStatus::Failed { last: false, .. });
-    run.plan.destroys == DestructionLevel::Data
-        && run.state() == "running"
-        && cell.describe_host_wait(run).is_none()
-        && !run.steps.values().any(is_tried_again)
 }
 
 /// The messages that playbook steps have sent recently.
@@ -437,8 +332,8 @@ fn loss_and_incident_notifications(cell: &Cell) -> impl Iterator<Item = Notifica
     losses.chain(calls)
 }
 
-/// Notifications about problems that would keep quorate from repairing a cluster: isolation, a missing heartbeat or
-/// failed preflight checks.
+/// Notifications about problems that would keep quorate from repairing a cluster: a missing heartbeat or failed
+/// preflight checks.
 ///
 /// The check that alerts arrive is left out, because a cluster that has always been healthy has never sent one.
 fn self_check_notifications(
@@ -463,25 +358,37 @@ fn self_check_notifications(
             command,
         )
     });
-    let blind =
-        cell.last_observation().and_then(|look| look.judgement.blind.as_deref()).map(|cause| {
-            format!(
-                "Repairs of {name} are suspended, because quorate may be network-isolated: {}",
-                sentence(cause)
-            )
-        });
     let deaf = silent_since.map(|at| {
-        format!(
+        let text = format!(
             "Heartbeat missing: no QuorateHeartbeat has arrived from {name} since {}. Either its alerts do not \
              reach quorate, or the heartbeat is not routed to it.",
             text::time(*at)
-        )
+        );
+        cluster_notification(cell, "deaf", id, text, format!("quorate doctor {name}"))
     });
-    let all = [("blind", blind, "clusters"), ("deaf", deaf, "doctor")];
-    all.into_iter()
-        .filter_map(|(kind, text, verb)| {
-            Some(cluster_notification(cell, kind, id, text?, format!("quorate {verb} {name}")))
-        })
-        .chain(lacks)
-        .collect()
+    deaf.into_iter().chain(lacks).collect()
+}
+
+/// The server's one notification that it appears network-isolated. It stays with its cluster while that is affected.
+fn isolation_notification(
+    state: &EngineState,
+    memory: &NotificationTracker,
+) -> Option<Notification> {
+    let cells = state.cells();
+    let affected = cells.iter().filter(|cell| !cell.setup.is_retired);
+    let affected: Vec<_> = affected
+        .filter_map(|cell| Some((cell, cell.last_observation()?.judgement.blind.as_deref()?)))
+        .collect();
+    let id = |cell: &Cell| format!("{}/{}", cell.name(), memory.epoch.0);
+    let open =
+        affected.iter().find(|(cell, _)| memory.is_open(&notification_key("blind", &id(cell))));
+    let (cell, cause) = open.or(affected.first())?;
+    let text = format!(
+        "Most repairs of {} are suspended, because quorate may be network-isolated: {} If its network works, the \
+         cluster may have failed together with its monitoring.",
+        super::groups::short_list(affected.iter().map(|(cell, _)| cell.name().to_string())),
+        sentence(cause)
+    );
+    let command = format!("quorate clusters {}", cell.name());
+    Some(cluster_notification(cell, "blind", &id(cell), text, command))
 }

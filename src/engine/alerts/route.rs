@@ -71,6 +71,21 @@ impl AlertTable {
         Finding::new(Capability::Alerts, &cluster.name, found)
     }
 
+    /// Whether a webhook has delivered an alert with this name for the cluster. Alerts are stored, so this outlasts a
+    /// restart.
+    #[doc(hidden)]
+    pub fn has_delivered(
+        &self,
+        cluster: &quorate_domain::base::id::ClusterName,
+        name: &str,
+    ) -> bool {
+        let is_meant = |alert: &Alert| {
+            (alert.delivered || alert.ends_at.is_some()) && alert.labels.get("alertname") == name
+        };
+        let owner = self.current_cluster_index().owner_id_for_cluster(cluster);
+        owner.is_some_and(|owner| self.has_matching_alert(owner, &is_meant))
+    }
+
     /// A label that this cluster's `match` requires, and that some unmatched alert (the heartbeat, for example) lacks.
     fn label_missing_for(&self, cluster: &Cluster) -> Option<String> {
         let owners = self.owners();

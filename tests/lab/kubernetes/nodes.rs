@@ -194,3 +194,21 @@ fn hostile_node_status_is_sanitized() {
         assert!(!text.contains('\u{1b}') && !text.contains("\nERROR forged"), "{text}");
     }
 }
+
+#[test]
+#[ignore = "tier: full"]
+fn probes_leave_first_boot_alone() {
+    let etcd = LabEtcdBuilder::with_members(1).start();
+    let kubernetes = LabKubernetes::start_with_nodes(&etcd, &NODES);
+    let quorate = QuorateSetup::for_cluster(&etcd, CLUSTER)
+        .set("/clusters/0/triggers", json!(["alerts", "probes"]))
+        .set("/clusters/0/kubernetes", json!({"kubeconfig": kubernetes.kubeconfig()}))
+        .start();
+    await_node_verdicts(&quorate, "up", ["ready"; 3]);
+    kubernetes.create_object("/api/v1/nodes", &json!({"metadata": {"name": "n4"}}));
+    kubernetes.set_kubelet_running("n3", false);
+    await_node_verdicts(&quorate, "up", ["ready", "ready", "unreachable"]);
+    assert_eq!(cluster_view(&quorate)["nodes"]["n4"]["verdict"], "excluded");
+    let opened = incidents(&quorate, "node-not-ready");
+    assert!(opened.len() == 1 && opened[0]["subject"].to_string().contains("n3"), "{opened:#?}");
+}

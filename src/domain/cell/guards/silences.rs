@@ -90,7 +90,8 @@ impl Cell {
         signals: &[Signal],
         now: Time,
     ) -> Coverage {
-        let silences = self.sight.silences.iter().flat_map(|known| &known.silences);
+        let known = self.sight.silences.iter().filter(|_| self.inventory().alertmanager.is_some());
+        let silences = known.flat_map(|known| &known.silences);
         let active: Vec<_> = silences.filter(|one| one.is_active_at(now)).collect();
         // A user's `watch: true` has never needed an Alertmanager that answers.
         let is_unread = self.inventory().alertmanager.is_some()

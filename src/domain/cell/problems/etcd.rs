@@ -145,7 +145,7 @@ impl Cell {
 /// Tells an outage from a fault of quorate's own view, when the verdict proves neither.
 fn classify_unproven(look: &Observation) -> ProblemKind {
     let (evidence, judgement) = (&look.evidence, &look.judgement);
-    if judgement.blind.is_some() {
+    if judgement.blind.is_some() && look.leaderless_voters().is_empty() {
         return ProblemKind::Isolated;
     }
     if evidence.voters.is_some() {

@@ -1,0 +1,93 @@
+//! The `down` page for an etcd that serves nobody.
+//!
+//! No other notification lasts for the whole outage, so this one stays active until quorum returns, whatever quorate
+//! decides meanwhile. A pause, a silence, maintenance or `observe` mode prevents it, but does not resolve an open page.
+
+use std::time::Duration;
+
+use super::{
+    memory::NotificationTracker,
+    standing::{cluster_notification, is_about_etcd, notification_key},
+};
+use quorate_domain::{
+    base::{text::sentence, time::Time},
+    cell::{
+        Cell,
+        problems::{Instruction, Problem, ProblemKind},
+    },
+    inventory::Mode,
+    rules::playbook::model::{DestructionLevel, collect_action_calls},
+    run::state::{Run, StepRun, StepStatus},
+};
+use quorate_http::views::{RunView, status};
+use quorate_targets::monitoring::notify::Notification;
+
+/// How long a cluster must serve nobody before the page is sent. It exceeds the grace period, so a repair starts first.
+pub(super) const OUTAGE_DELAY: Duration = Duration::from_secs(90);
+/// Replaces `OUTAGE_DELAY` while a repair is progressing. It still pages if the run hangs.
+const REPAIRING_DELAY: Duration = Duration::from_mins(5);
+/// The same for a rebuild, which may have a large database to restore.
+const REBUILDING_DELAY: Duration = Duration::from_mins(30);
+
+/// The cluster's `down` notification, and how long its condition must last before it is sent.
+pub(super) fn down_notification(
+    cell: &Cell,
+    id: &str,
+    memory: &NotificationTracker,
+    now: Time,
+) -> Option<(Notification, Duration)> {
+    let judgement = &cell.last_observation().filter(|look| look.judgement.may_be_down())?.judgement;
+    let problem = cell.problems(now).into_iter().find(|one| one.kind.is_without_quorum())?;
+    let is_due = is_worth_a_page(cell, &problem) && !is_held(cell, now);
+    if !is_due && !memory.is_open(&notification_key("down", id)) {
+        return None;
+    }
+    let run = cell.state.control_plane_run().filter(|run| !run.plan.is_routine());
+    let next = if let Some(run) = run {
+        status::run_status(&RunView::with_locks_and_queue(cell, run))
+    } else {
+        let step = cell.next_step(&problem, now);
+        step.instructions.first().map(Instruction::lines).unwrap_or_default().join(" ")
+    };
+    let (summary, evidence) = (&problem.summary, sentence(&judgement.reason));
+    let text = format!("Not repaired yet: {summary} Evidence: {evidence} {next}");
+    let subject = run.map_or_else(|| cell.name().to_string(), |run| run.id.short());
+    let wait = match run.filter(|run| is_progressing(cell, run)) {
+        Some(run) if run.plan.destroys == DestructionLevel::Data => REBUILDING_DELAY,
+        Some(_) => REPAIRING_DELAY,
+        None => OUTAGE_DELAY,
+    };
+    Some((cluster_notification(cell, "down", id, text, format!("quorate why {subject}")), wait))
+}
+
+/// Whether the problem is certain enough. Members that do not answer may still serve others, so they page only with
+/// probe triggers or an incident.
+fn is_worth_a_page(cell: &Cell, problem: &Problem) -> bool {
+    let is_proven = matches!(problem.kind, ProblemKind::QuorumLost | ProblemKind::NoLeader);
+    let is_likely = matches!(problem.kind, ProblemKind::NoMemberAnswers | ProblemKind::NotServing);
+    is_proven
+        || (is_likely && cell.inventory().has_probe_trigger())
+        || problem.incident.is_some()
+        || cell.state.open_incidents().any(|one| !one.alert.is_empty() && is_about_etcd(cell, one))
+}
+
+/// Whether an operator has chosen to hold the outage. Maintenance counts only if the last quorum was seen during it.
+fn is_held(cell: &Cell, now: Time) -> bool {
+    let is_in_maintenance = |at| cell.maintenance_end(None, at).is_some();
+    let last_quorum = cell.sight.observed.as_ref().map_or(now, |row| row.at);
+    cell.inventory().mode == Mode::Observe
+        || cell.state.pause(now).is_some()
+        || (is_in_maintenance(now) && is_in_maintenance(last_quorum))
+        || cell.is_quorum_loss_silenced(now)
+}
+
+/// Whether the run is a repair that is not waiting for an operator, a host or a retry.
+fn is_progressing(cell: &Cell, run: &Run) -> bool {
+    let is_retried = |row: &StepRun| matches!(row.stage, StepStatus::Failed { last: false, .. });
+    run.state() == "running"
+        && collect_action_calls(&run.plan.steps)
+            .iter()
+            .any(|it| it.traits.changes.affects_cluster())
+        && cell.describe_host_wait(run).is_none()
+        && !run.steps.values().any(is_retried)
+}
