@@ -128,7 +128,7 @@ pub(crate) enum CliSubcommand {
     Run(RunArgs),
     /// Check that everything a repair needs is in place.
     ///
-    /// Exits with 1 if a check fails.
+    /// Exits with 1 if a check fails. Warnings do not affect the exit code.
     Doctor {
         /// Check only this cluster.
         cluster: Option<String>,

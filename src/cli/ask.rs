@@ -19,7 +19,7 @@ use super::{
     why::run_why,
 };
 use quorate_http::views::{
-    AlertView, ApprovalRequestView, CommandResultView, DoctorView, Page, PlanView, RunView,
+    AlertView, ApprovalRequestView, CommandResultView, DoctorReport, Page, PlanView, RunView,
 };
 
 /// The polling interval of `--watch`.
@@ -455,7 +455,7 @@ fn print_preflight_checks(
     let is_well = all.try_fold(is_fleet_healthy, |is_well, cluster| {
         let json = asker.get(&["doctor", &cluster], &[])?;
         let ok = json["ok"] == json!(true);
-        print_if_changed::<DoctorView>(json, shown, out, |view| {
+        print_if_changed::<DoctorReport>(json, shown, out, |view| {
             output::doctor::render_doctor_report(&view)
         })?;
         Ok::<_, CliError>(is_well && ok)

@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
-use futures::{StreamExt as _, future::join3, stream};
+use futures::{StreamExt as _, future::join4, stream};
 
 use super::{
     CliError,
@@ -18,6 +18,7 @@ use crate::{
     config::{self, Config, Postgres},
 };
 use quorate_domain::{
+    cell::coverage::MonitoringSurvey,
     etcd::{
         health::{
             preflight::{Capability, Finding},
@@ -34,7 +35,7 @@ use quorate_domain::{
     rules::{Rules, diagnostic::Severity, expr::nearest_name},
 };
 use quorate_engine::clock::Clock;
-use quorate_http::views::{DoctorView, PreflightCheckView};
+use quorate_http::views::{DoctorReport, DoctorView, PreflightCheckView};
 use quorate_store::postgres::Database;
 use quorate_targets::{Depth, Target, dispatch::catalogue::catalogue, permissions};
 
@@ -74,10 +75,10 @@ pub(super) fn doctor(
         let (mut views, mut passed) = (checks.buffered(CONCURRENCY), true);
         while let Some(mut view) = views.next().await {
             if let Some(database) = &database {
-                view.ok &= database.ok;
-                view.findings.push(database.clone());
+                view.checks.ok &= database.ok;
+                view.checks.findings.push(database.clone());
             }
-            passed &= view.ok;
+            passed &= view.checks.ok;
             print_if_changed(serde_json::json!(view), shown, out, |view| {
                 output::doctor::render_doctor_report(&view)
             })?;
@@ -106,7 +107,7 @@ async fn preflight_database(config: &Config, postgres: &Postgres) -> PreflightCh
     PreflightCheckView { what, of, ok, text: result.unwrap_or_else(|error| error.to_string()) }
 }
 
-async fn preflight_cluster(cluster: &Arc<Cluster>, rules: &Rules) -> DoctorView {
+async fn preflight_cluster(cluster: &Arc<Cluster>, rules: &Rules) -> DoctorReport {
     let (target, clock) =
         (quorate_targets::cluster::create_target(cluster.clone()), Clock::start());
     let failed = |what, text: String| Finding::new(what, &cluster.name, Err(text));
@@ -114,10 +115,11 @@ async fn preflight_cluster(cluster: &Arc<Cluster>, rules: &Rules) -> DoctorView 
     needed.retain(|_| cluster.mode != Mode::Observe);
     // Besides running checks, `examine` removes what earlier runs left on the members passed to it, such as systemd
     // drop-ins. Pass no members, because a running server may be repairing the cluster and still need those files.
-    let checks = join3(
+    let checks = join4(
         target.examine(Vec::new()),
         target.review_permissions(needed),
         inventory_problems(cluster, &*target, &clock),
+        target.survey_monitoring(),
     );
     let watch_nodes = async {
         target.follow().await;
@@ -127,35 +129,24 @@ async fn preflight_cluster(cluster: &Arc<Cluster>, rules: &Rules) -> DoctorView 
         result = tokio::time::timeout(TIMEOUT, checks) => result,
         never = watch_nodes => never,
     };
-    let mut findings = match result {
-        Ok((findings, role, problems)) => {
+    let (mut findings, survey) = match result {
+        Ok((findings, role, problems, survey)) => {
             let problems = problems.into_iter().map(|text| failed(Capability::Inventory, text));
-            findings.into_iter().chain(role).chain(problems).collect()
+            (findings.into_iter().chain(role).chain(problems).collect(), survey)
         }
-        Err(_) => vec![failed(Capability::Host, "The checks timed out.".into())],
+        Err(_) => (
+            vec![failed(Capability::Host, "The checks timed out.".into())],
+            MonitoringSurvey::default(),
+        ),
     };
     if rules.responses.is_empty() {
         let text = "No response is loaded, so no alert can start a repair. Check `rules` in the configuration.";
         findings.push(failed(Capability::Rules, text.into()));
     }
     findings.sort_by_key(|finding| finding.what);
-    let row = |Finding { what, of, ok, text }| PreflightCheckView {
-        what: what.label().into(),
-        of,
-        ok,
-        text,
-    };
-    let repairs = PreflightCheckView::for_repairs(
-        cluster,
-        rules.for_cluster_ref(&cluster.name),
-        &catalogue(),
-    );
-    DoctorView {
-        cluster: cluster.name.to_string(),
-        at: clock.now(),
-        ok: findings.iter().all(|finding| finding.ok),
-        findings: findings.into_iter().map(row).chain(repairs).collect(),
-    }
+    let (rules, catalogue) = (rules.for_cluster_ref(&cluster.name), catalogue());
+    let checks = DoctorView::new(cluster, rules, &catalogue, clock.now(), findings);
+    DoctorReport::without_server(checks, cluster, &survey.gaps(cluster, rules, &catalogue))
 }
 
 /// Probes the cluster once, and lists how it differs from its inventory entry. A running server finds these differences

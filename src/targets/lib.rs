@@ -74,7 +74,7 @@ use quorate_domain::{
         id::{HostName, MemberName, RunId},
         time::Time,
     },
-    cell::effect::NamedPrometheusQuery,
+    cell::{coverage::MonitoringSurvey, effect::NamedPrometheusQuery},
     etcd::{health::preflight::Finding, probe::evidence::EtcdEvidence},
     host::evidence::HostReadings,
     inventory::discovery::DiscoveredMembers,
@@ -259,6 +259,12 @@ pub trait Target: Send + Sync + Debug {
         _needed: BTreeSet<quorate_domain::rules::action::RequiredRbacRule>,
     ) -> BoxFuture<'_, Option<Finding>> {
         Box::pin(std::future::ready(None))
+    }
+
+    /// Finds out which alerting rules, scrape targets and metrics the cluster has.
+    #[doc(hidden)]
+    fn survey_monitoring(&self) -> BoxFuture<'_, MonitoringSurvey> {
+        Box::pin(std::future::ready(MonitoringSurvey::default()))
     }
 
     /// The firing and suppressed alerts (`GET /api/v2/alerts`). `None` if the cluster has no Alertmanager.

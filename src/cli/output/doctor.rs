@@ -2,27 +2,34 @@
 
 use super::{TextPage, Tone};
 use quorate_domain::base::text::count;
-use quorate_http::views::{DoctorView, PreflightCheckView};
+use quorate_http::views::{DoctorReport, DoctorWarningView, PreflightCheckView};
 
-pub(in crate::cli) fn render_doctor_report(view: &DoctorView) -> String {
-    let mut page = TextPage::new();
+pub(in crate::cli) fn render_doctor_report(report: &DoctorReport) -> String {
+    let (mut page, view) = (TextPage::new(), &report.checks);
     let failed = view.findings.iter().filter(|finding| !finding.ok).count();
-    let state = if view.ok {
-        "ready for repairs".into()
-    } else {
-        format!("not ready for repairs ({} failed)", count(failed, "check"))
+    let state = match (view.ok, report.warnings.len()) {
+        (true, 0) => "ready for repairs".into(),
+        (true, warnings) => format!("ready for some repairs ({})", count(warnings, "warning")),
+        (false, _) => format!("not ready for repairs ({} failed)", count(failed, "check")),
     };
     page.heading(&format!("Cluster {}: {state}", view.cluster));
-    write_findings(&mut page, &view.findings);
+    write_findings(&mut page, &view.findings, &report.warnings);
     page.text
 }
 
-pub(super) fn write_findings(page: &mut TextPage, findings: &[PreflightCheckView]) {
-    let row = |found: &PreflightCheckView| {
-        let result = if found.ok { "ok" } else { "FAIL" };
-        [result, &found.what, &found.of, &found.text].map(str::to_owned).to_vec()
+pub(super) fn write_findings(
+    page: &mut TextPage,
+    findings: &[PreflightCheckView],
+    warnings: &[DoctorWarningView],
+) {
+    let checks =
+        findings.iter().map(|it| [if it.ok { "ok" } else { "FAIL" }, &it.what, &it.of, &it.text]);
+    let warnings = warnings.iter().map(|it| ["WARN", &it.what, &it.of, &it.text]);
+    let rows: Vec<_> = checks.chain(warnings).map(|row| row.map(str::to_owned).to_vec()).collect();
+    let tone = |row: &[String]| match row[0].as_str() {
+        "ok" => Tone::Plain,
+        "WARN" => Tone::Attention,
+        _ => Tone::Bad,
     };
-    let rows: Vec<Vec<String>> = findings.iter().map(row).collect();
-    let tone = |row: &[String]| if row[0] == "ok" { Tone::Plain } else { Tone::Bad };
     page.table(&["", "CHECK", "TARGET", "RESULT"], &rows, tone);
 }

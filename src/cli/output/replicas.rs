@@ -15,6 +15,6 @@ pub(in crate::cli) fn render_replicas(view: &ReplicasView) -> String {
     let (mut page, rows) = (TextPage::new(), view.replicas.iter().map(row).collect::<Vec<_>>());
     page.table(&["REPLICA", "ROLE", "VERSION", "CONFIGURATION"], &rows, |_| Tone::Plain);
     page.text.push('\n');
-    doctor::write_findings(&mut page, &view.findings);
+    doctor::write_findings(&mut page, &view.findings, &[]);
     page.text
 }

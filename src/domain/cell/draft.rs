@@ -112,6 +112,7 @@ impl CellDraft {
                 self.cell.adopt_silences(known);
             }
             Input::Examined(found) => self.observer().apply_preflight_results(found),
+            Input::MonitoringSurveyed(survey) => self.observer().apply_monitoring_survey(survey),
             Input::Unmarked(follow_up, is_done) => {
                 self.cleaner().record_mark_removal(follow_up, *is_done);
             }

@@ -68,6 +68,9 @@ pub enum Input {
     SilencesRead(Arc<crate::alert::silence::KnownSilences>),
     /// The results of the preflight checks. Empty if they timed out.
     Examined(Vec<Finding>),
+    /// What the preflight checks found out about the cluster's monitoring. It precedes their results.
+    #[doc(hidden)]
+    MonitoringSurveyed(Box<super::coverage::MonitoringSurvey>),
     /// The data comparison after a rebuild has finished. True if all members have the same data, false if they differ,
     /// `None` if they could not be compared.
     Proved(FollowUp, Option<bool>),

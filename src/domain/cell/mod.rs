@@ -26,6 +26,8 @@
 pub mod admission;
 mod cleanup;
 pub mod commands;
+#[doc(hidden)]
+pub mod coverage;
 mod descriptions;
 mod discovery;
 mod draft;
@@ -132,6 +134,8 @@ pub struct Cell {
 pub struct PreflightState {
     /// The time and the findings of the last checks.
     pub last: Option<(Time, Arc<Findings>)>,
+    /// The gaps in monitoring that the last checks found.
+    gaps: Option<Arc<[coverage::CoverageGap]>>,
     /// When the checks in flight were requested.
     under_way: Option<Time>,
     /// Whether the last preflight checks ran during an incident. If so, they are repeated as soon as it ends, because

@@ -129,8 +129,8 @@ pub fn second_source_warning(cluster: &Cluster) -> Option<&'static str> {
         && cluster.etcd.capabilities().is_empty()
         && cluster.prometheus.is_none();
     has_no_source.then_some(
-        "Warning: `prometheus` is not set, so a member that stops answering stays `unknown`. A loss of quorum is then \
-         not confirmed, and no survivor's snapshot is saved automatically.",
+        "`prometheus` is not set, so a member that stops answering stays `unknown`, and a loss of quorum is not \
+         confirmed. Add `prometheus` to the cluster's entry before an outage.",
     )
 }
 

@@ -35,6 +35,7 @@ use quorate_domain::{
     },
     cell::{
         Cell,
+        coverage::MonitoringSurvey,
         effect::{Effect, EtcdProbeRequest, ProbePace},
         input::{EtcdProbeResult, Input, RunProbeResult},
     },
@@ -230,6 +231,7 @@ impl EffectRunner {
                 let (probe_limits, hurry) = (self.probe_limits.clone(), cell_cancel.hurry.clone());
                 let routine = self.routine_probe_runtime(cell);
                 let needed = permissions_to_review(cell);
+                let (events, cluster) = (self.events.clone(), name.clone());
                 let work = async move {
                     let attempt = || {
                         let found =
@@ -240,7 +242,13 @@ impl EffectRunner {
                         )
                     };
                     let found = probe_limits.run_within_limits(last, &hurry, attempt).await;
-                    Input::Examined(found.unwrap_or_default())
+                    let (found, survey) = found.unwrap_or_default();
+                    if !found.is_empty() {
+                        let survey = Input::MonitoringSurveyed(Box::new(survey));
+                        // If the engine has stopped, it needs no results either.
+                        events.send(EngineEvent::Input(cluster, survey)).await.ok();
+                    }
+                    Input::Examined(found)
                 };
                 let failed = |_| Input::Examined(Vec::new());
                 self.spawn_cell_task(name, cell_cancel.looks.clone(), Duration::MAX, work, failed);
@@ -491,9 +499,10 @@ async fn run_preflight_checks(
     target: Arc<dyn Target>,
     at_rest: Vec<MemberName>,
     permissions: BTreeSet<RequiredRbacRule>,
-) -> Vec<Finding> {
-    let mut findings = target.examine(at_rest).await;
+) -> (Vec<Finding>, MonitoringSurvey) {
+    let (mut findings, survey) =
+        futures::future::join(target.examine(at_rest), target.survey_monitoring()).await;
     findings.extend(target.review_permissions(permissions).await);
     findings.sort_by_key(|finding| finding.what);
-    findings
+    (findings, survey)
 }

@@ -28,7 +28,7 @@ pub(super) fn state_css_class(state: &str) -> &'static str {
         | "accepted" => "ok",
         "degraded" | "awaiting_approval" | "confirmed" | "undoing" | "undone" | "rolled_back"
         | "done_with_errors" | "in_doubt" | "paused" | "firing" | "escalated" | "abandoned"
-        | "stopped_intact" | "operator_needed" => "warn",
+        | "stopped_intact" | "operator_needed" | "warning" => "warn",
         "down" | "gone" | "not_ready" | "unreachable" | "failed" | "undo_failed" | "parked"
         | "possible" | "refused" => "bad",
         "running" | "repairing" | "finalizing" | "quarantine" | "maintenance" => "info",

@@ -5,7 +5,11 @@ use utoipa::ToSchema;
 
 use quorate_domain::{
     base::{id::ClusterName, time::Time},
-    cell::suitability::{describe_etcd_repairs, second_source_warning},
+    cell::{
+        Cell,
+        coverage::{CoverageGap, configuration_gaps},
+        suitability::describe_etcd_repairs,
+    },
     etcd::health::preflight::{Capability, Finding},
     inventory::Cluster,
     rules::{Rules, action::Catalogue},
@@ -40,21 +44,67 @@ pub struct PreflightCheckView {
     pub text: String,
 }
 
-impl PreflightCheckView {
-    /// The rows that say which etcd repairs the cluster's platform allows, and what limits them. They never fail.
+/// The results of the preflight checks, and the warnings.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct DoctorReport {
+    /// The checks.
+    #[serde(flatten)]
+    pub checks: DoctorView,
+    /// Gaps that leave some faults unrepaired. They do not affect `ok`.
+    #[serde(default)]
+    pub warnings: Vec<DoctorWarningView>,
+}
+
+/// A gap that leaves some faults unrepaired, although no check fails because of it.
+#[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
+#[non_exhaustive]
+pub struct DoctorWarningView {
+    /// The kind of gap, such as `triggers`, `prometheus` or `metrics`.
+    pub what: String,
+    /// The cluster, member or API.
+    pub of: String,
+    /// The gap, its effect and the remedy.
+    pub text: String,
+}
+
+impl DoctorWarningView {
+    /// Creates a warning of the kind `what` about `of`.
     #[doc(hidden)]
-    pub fn for_repairs(cluster: &Cluster, rules: &Rules, catalogue: &Catalogue) -> Vec<Self> {
-        let row = |what: &str, text: String| Self {
-            what: what.into(),
-            of: cluster.name.to_string(),
-            ok: true,
-            text,
-        };
-        let warning = second_source_warning(cluster)
-            .map(|text| row(Capability::Prometheus.label(), text.to_owned()));
-        let repairs =
-            describe_etcd_repairs(cluster, rules, catalogue).map(|text| row("repairs", text));
-        warning.into_iter().chain(repairs).collect()
+    pub fn new(what: &str, of: &(impl ToString + ?Sized), text: impl Into<String>) -> Self {
+        Self { what: what.into(), of: of.to_string(), text: text.into() }
+    }
+
+    /// The warnings about a cluster that a server watches.
+    pub(crate) fn for_cell(cell: &Cell) -> Vec<Self> {
+        Self::for_entry(cell.inventory(), cell.monitoring_gaps())
+    }
+
+    /// The warnings that follow from an inventory entry, and those that its checks have found.
+    fn for_entry(cluster: &Cluster, found: &[CoverageGap]) -> Vec<Self> {
+        let configured = configuration_gaps(cluster);
+        configured
+            .iter()
+            .chain(found)
+            .map(|gap| Self::new(gap.what, &cluster.name, gap.text.as_str()))
+            .collect()
+    }
+}
+
+impl DoctorReport {
+    /// The report on checks that ran without a server.
+    #[doc(hidden)]
+    pub fn without_server(checks: DoctorView, cluster: &Cluster, gaps: &[CoverageGap]) -> Self {
+        Self { checks, warnings: DoctorWarningView::for_entry(cluster, gaps) }
+    }
+
+    /// The results of a cluster's latest preflight checks, or `None` if none have run.
+    pub(crate) fn for_cluster(state: &EngineState, cluster: &ClusterName) -> Option<Self> {
+        let cell = state.cell(cluster.as_str())?;
+        let (at, found) = cell.preflight_findings()?;
+        let setup = &cell.setup;
+        let checks = DoctorView::new(&setup.cluster, &setup.rules, &setup.catalogue, at, found);
+        Some(Self { checks, warnings: DoctorWarningView::for_cell(&cell) })
     }
 }
 
@@ -72,24 +122,25 @@ impl DoctorView {
         self
     }
 
-    /// The results of a cluster's latest preflight checks, or `None` if none have run.
-    pub(crate) fn for_cluster(state: &EngineState, cluster: &ClusterName) -> Option<Self> {
-        let cell = state.cell(cluster.as_str())?;
-        let (at, found) = cell.preflight_findings()?;
-        let tried = |found: &Finding| PreflightCheckView {
-            what: found.what.label().to_owned(),
-            of: found.of.clone(),
-            ok: found.ok,
-            text: found.text.clone(),
-        };
-        let setup = &cell.setup;
-        let repairs =
-            PreflightCheckView::for_repairs(&setup.cluster, &setup.rules, &setup.catalogue);
-        Some(Self {
-            cluster: cluster.to_string(),
-            at,
-            ok: found.iter().all(|found| found.ok),
-            findings: found.iter().map(tried).chain(repairs).collect(),
-        })
+    /// The findings, and a row that says which etcd repairs the cluster's platform allows.
+    #[doc(hidden)]
+    pub fn new(
+        cluster: &Cluster,
+        rules: &Rules,
+        catalogue: &Catalogue,
+        at: Time,
+        found: Vec<Finding>,
+    ) -> Self {
+        let (name, ok) = (cluster.name.to_string(), found.iter().all(|found| found.ok));
+        let checks = found.into_iter().map(|Finding { what, of, ok, text }| PreflightCheckView {
+            what: what.label().into(),
+            of,
+            ok,
+            text,
+        });
+        let repairs = describe_etcd_repairs(cluster, rules, catalogue).map(|text| {
+            PreflightCheckView { what: "repairs".into(), of: name.clone(), ok: true, text }
+        });
+        Self { cluster: name, at, ok, findings: checks.chain(repairs).collect() }
     }
 }

@@ -52,7 +52,7 @@ pub use self::{
     },
     commands::{CommandPhaseView, CommandView},
     diagnostic::IncidentDiagnosticView,
-    doctor::{DoctorView, PreflightCheckView},
+    doctor::{DoctorReport, DoctorView, DoctorWarningView, PreflightCheckView},
     health::HealthView,
     incident::{DecisionView, IncidentView, RunLink, SignalView, TimelineEntryView},
     kept::RetainedDataView,

@@ -15,7 +15,7 @@ fn real_responses_match_their_schemas() {
     compiler.enable_format_assertions();
     compiler.add_resource("urn:quorate:openapi", quorate.get("openapi.json").json()).unwrap();
     for (route, name, list) in
-        [("doctor", "DoctorView", "findings"), ("clusters", "ClusterView", "members")]
+        [("doctor", "DoctorReport", "findings"), ("clusters", "ClusterView", "members")]
     {
         let response = quorate.get(&format!("{route}/{CLUSTER}")).json();
         assert!(response[list][0].is_object(), "{response}");

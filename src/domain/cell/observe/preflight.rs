@@ -8,6 +8,7 @@ use crate::{
     cell::{
         Cell, PreflightState,
         commands::types::{CommandReply, OperatorCommandError, Ticket},
+        coverage::{CoverageGap, MonitoringSurvey},
         effect::Effect,
     },
     etcd::{
@@ -42,7 +43,7 @@ impl PreflightState {
 
     /// Discards the results after an inventory change.
     pub(in crate::cell) fn discard_results(&mut self) {
-        self.last = None;
+        (self.last, self.gaps) = (None, None);
     }
 
     /// Removes and returns the waiting callers.
@@ -58,7 +59,13 @@ impl Cell {
         Some((*at, found.iter().chain(self.configuration_findings()).collect()))
     }
 
-    /// The same findings without their texts.
+    /// The gaps in monitoring that the last preflight checks found.
+    #[doc(hidden)]
+    pub fn monitoring_gaps(&self) -> &[CoverageGap] {
+        self.sight.examination.gaps.as_deref().unwrap_or_default()
+    }
+
+    /// The preflight findings without their texts.
     pub fn preflight_outcomes(&self) -> Option<Vec<(Capability, bool)>> {
         let (_, found) = self.sight.examination.last.as_ref()?;
         Some(
@@ -153,6 +160,13 @@ impl Observer<'_> {
         self.draft.cell.sight.examination.waiting.push((ticket, self.draft.now));
         self.draft.cell.sight.power.recheck_mappings();
         self.fail_waiters_if_retired();
+    }
+
+    /// Stores the gaps that a survey shows.
+    pub(in crate::cell) fn apply_monitoring_survey(&mut self, survey: &MonitoringSurvey) {
+        let setup = &self.draft.cell.setup;
+        let gaps = survey.gaps(&setup.cluster, &setup.rules, &setup.catalogue);
+        self.draft.cell.sight.examination.gaps = (!gaps.is_empty()).then(|| gaps.into());
     }
 
     /// Stores the results of the checks, and replies to the waiting callers.

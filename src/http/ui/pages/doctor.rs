@@ -20,7 +20,7 @@ use crate::{
             table, text_with_code_spans,
         },
     },
-    views::DoctorView,
+    views::{DoctorReport, DoctorWarningView},
 };
 use quorate_domain::{base::text, cell::Cell};
 use quorate_engine::state::EngineState;
@@ -76,32 +76,34 @@ pub(super) fn reload_error_notice(api: &ApiState) -> Markup {
     }
 }
 
-/// The overall result of a cluster's preflight checks. In alphabetical order, the labels sort worst first.
-fn preflight_result_label(cell: &Cell) -> &'static str {
+/// The overall result of a cluster's preflight checks: its rank, worst first, and its label.
+fn preflight_result(cell: &Cell) -> (u8, &'static str) {
     match cell.preflight_outcomes() {
-        Some(checks) if checks.iter().any(|(_, ok)| !ok) => "failed",
-        None => "not_checked",
-        Some(_) => "passed",
+        Some(checks) if checks.iter().any(|(_, ok)| !ok) => (0, "failed"),
+        None => (1, "not_checked"),
+        Some(_) if !DoctorWarningView::for_cell(cell).is_empty() => (2, "warning"),
+        Some(_) => (3, "passed"),
     }
 }
 
 fn cluster_rows(state: &EngineState, window: Range<usize>) -> RenderedRows {
     let mut cells = state.cells();
-    cells.sort_by_cached_key(|cell| preflight_result_label(cell));
+    cells.sort_by_cached_key(|cell| preflight_result(cell));
     let rows = cells.iter().take(window.end).skip(window.start).map(|cell| {
         let (at, checks) = cell.preflight_findings().unzip();
         let checks = checks.unwrap_or_default();
         let failed: Vec<_> = checks.iter().filter(|check| !check.ok).collect();
+        let (warnings, (rank, result)) = (DoctorWarningView::for_cell(cell), preflight_result(cell));
         let row = [
             html! { a href={ "?cluster=" (percent_encode(cell.name().as_str())) } { (cell.name()) } },
-            badge(preflight_result_label(cell)),
+            badge(result),
             html! {
                 @for check in failed.iter().take(FAILURES_MAX) { p.wrap { strong { (check.of) } ": " (text_with_code_spans(&check.text)) } }
-                @if at.is_some() { small { (checks.len() - failed.len()) " of " (text::count(checks.len(), "check")) " passed" } }
+                @if at.is_some() { small { (checks.len() - failed.len()) " of " (text::count(checks.len(), "check")) " passed" @if !warnings.is_empty() { ", " (text::count(warnings.len(), "warning")) } } }
             },
             at.map(|at| relative_time(at, state.now())).unwrap_or_default(),
         ];
-        (format!("{} {}", preflight_result_label(cell), cell.name()), row)
+        (format!("{rank} {}", cell.name()), row)
     });
     RenderedRows::new(window.start, cells.len(), rows)
 }
@@ -123,28 +125,30 @@ fn render_overview(rows: &RenderedRows, offset: usize) -> Markup {
 
 fn render_findings(state: &EngineState, name: &str) -> Result<Markup, Refusal> {
     let cell = state.cell(name).ok_or_else(|| not_found("cluster", name))?;
-    let (at, checks) =
-        DoctorView::for_cluster(state, cell.name()).map(|view| (view.at, view.findings)).unzip();
-    let mut checks = checks.unwrap_or_default();
-    checks.sort_by_key(|check| check.ok);
-    let rows = checks.iter().map(|check| {
-        let result = badge(if check.ok { "passed" } else { "failed" });
+    let report = DoctorReport::for_cluster(state, cell.name());
+    let at = report.as_ref().map(|report| report.checks.at);
+    let (checks, warnings) = report.map(|it| (it.checks.findings, it.warnings)).unwrap_or_default();
+    let row = |result, what: &str, of: &str, text: &str| {
         [
-            check.what.render(),
-            result,
-            check.of.render(),
-            html! { p.wrap { (text_with_code_spans(&check.text)) } },
+            what.render(),
+            badge(result),
+            of.render(),
+            html! { p.wrap { (text_with_code_spans(text)) } },
         ]
-    });
+    };
+    let (passed, failed): (Vec<_>, Vec<_>) = checks.iter().partition(|check| check.ok);
+    let rows = (failed.iter().map(|it| row("failed", &it.what, &it.of, &it.text)))
+        .chain(warnings.iter().map(|it| row("warning", &it.what, &it.of, &it.text)))
+        .chain(passed.iter().map(|it| row("passed", &it.what, &it.of, &it.text)));
     Ok(html! {
         header.title {
             (breadcrumbs(cell.name(), "Doctor"))
-            h1 { "Doctor: " (name) } (badge(preflight_result_label(&cell)))
+            h1 { "Doctor: " (name) } (badge(preflight_result(&cell).1))
             form.actions method="dialog" data-success="Checks finished." data-check={ "/api/v1/doctor/" (percent_encode(name)) } { button { "Run checks now" } }
             @if let Some(at) = at { p { "Checked " (relative_time(at, state.now())) "." } }
         }
         section.card {
-            @if checks.is_empty() {
+            @if at.is_none() {
                 (empty_placeholder("Not checked yet", "Run the checks to see whether a repair could proceed."))
             } @else {
                 (table(["Check", "Result", "Target", "Finding"], rows))
