@@ -16,7 +16,11 @@ spec:
   stale_after: 8h5m
 
   grace: {for: 2m, samples: 8, max_gap: 30s}
-  confirm: 'etcd.leaders.exists(m, m in etcd.slow_disks) && size(etcd.not_following) == 0'
+  # The second line is unknown while the leader's latency is, so that a missing reading does not refute the alert.
+  confirm: >-
+    (etcd.leaders.exists(m, m in etcd.slow_disks)
+    || !etcd.leaders.all(m, etcd.members[m].fsync_ms >= 0))
+    && size(etcd.not_following) == 0
 
   concurrency: 1                    # locks only the control plane, so worker nodes can be repaired meanwhile
   # At most one move an hour, also after a failure: the load may follow the leadership.

@@ -30,7 +30,8 @@ use super::{
     monitoring::{
         alertmanager,
         notice::{Notice, RecoveryStatus},
-        prometheus, query,
+        prometheus::{self, matching::KnownMemberIds},
+        query,
     },
     net::{expiry::CertificateExpiryCache, http},
     power,
@@ -42,7 +43,7 @@ use quorate_domain::{
         id::{HostName, MemberName, RunId},
         time::Time,
     },
-    cell::effect::NamedPrometheusQuery,
+    cell::{coverage::MonitoringSurvey, effect::NamedPrometheusQuery},
     etcd::{
         health::preflight::{Capability, Finding},
         probe::evidence::EtcdEvidence,
@@ -70,6 +71,8 @@ pub struct InventoryTarget {
     cluster: Arc<Cluster>,
     /// The journaled members, if the entry has only `etcd.endpoints`.
     discovered: Mutex<Arc<DiscoveredMembers>>,
+    /// The journaled members' IDs, or else those with which the members last answered. Empty without a Prometheus.
+    member_ids: KnownMemberIds,
     kubernetes: Option<KubernetesTarget>,
     certificates: CertificateExpiryCache,
     /// The hosts and processes that timed out in the last full probe. Unrelated to Alertmanager's silences.
@@ -98,6 +101,7 @@ pub fn target_factory() -> impl Fn(Arc<Cluster>) -> Arc<dyn Target> + Send + Syn
         Arc::new(InventoryTarget {
             cluster,
             discovered: Mutex::default(),
+            member_ids: KnownMemberIds::default(),
             kubernetes,
             certificates,
             silences,
@@ -122,6 +126,15 @@ impl InventoryTarget {
         Arc::new(self.cluster.with_discovered_members(&self.known_members()))
     }
 
+    fn remember_member_ids(&self, evidence: &EtcdEvidence) {
+        if self.cluster.prometheus.is_some() && self.cluster.etcd.discovery.is_none() {
+            let answers = evidence.members.iter().filter_map(|(name, readings)| {
+                Some((name.clone(), readings.client.value()?.member_id))
+            });
+            self.member_ids.update(|ids| ids.extend(answers));
+        }
+    }
+
     /// Probes the members of `entry`.
     async fn probe_members(
         &self,
@@ -135,6 +148,7 @@ impl InventoryTarget {
             let look = etcd::probe::probe_cluster(entry, depth, &silent, &connections, now);
             let evidence = self.with_member_access(look).await;
             self.connections.end_probe(&connections);
+            self.remember_member_ids(&evidence);
             self.silences.update_from_probe(&evidence, depth);
             evidence
         };
@@ -190,9 +204,9 @@ impl InventoryTarget {
         (Arc::new(self.cluster.with_discovered_members(&found)), findings)
     }
 
-    /// Runs `work` with the port forwards and auth tokens needed to reach the members.
+    /// Runs `work` with the port forwards, auth tokens and IDs needed to probe the members.
     fn with_member_access<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
-        self.forward.scope(self.tokens.scope(work))
+        self.forward.scope(self.tokens.scope(self.member_ids.scope(work)))
     }
 
     /// The inventory entry that contains a host. A node that was discovered through Kubernetes, and is not listed in
@@ -261,8 +275,9 @@ impl InventoryTarget {
     async fn check_systems(&self, at_rest: &[MemberName]) -> Vec<Finding> {
         let (entry, of_endpoints) = Box::pin(self.check_endpoints()).await;
         let certificates = self.certificates.for_cluster(&entry).await;
+        let ids = self.member_ids.get();
         let of_etcd =
-            Box::pin(etcd::preflight::run_preflight_checks(&entry, &certificates, at_rest));
+            Box::pin(etcd::preflight::run_preflight_checks(&entry, &certificates, &ids, at_rest));
         let epochs = Box::pin(crate::epoch::takeover::failed_epoch_checks(&self.cluster));
         let (mut all, api, epochs) =
             futures::join!(of_etcd, Box::pin(kubernetes::check_api_access(&self.cluster)), epochs);
@@ -359,6 +374,10 @@ impl Target for InventoryTarget {
 
     fn set_discovered_members(&self, known: &Arc<DiscoveredMembers>) {
         *self.discovered.lock().unwrap_or_else(PoisonError::into_inner) = Arc::clone(known);
+        if self.cluster.prometheus.is_some() && self.cluster.etcd.discovery.is_some() {
+            let listed = known.members.iter().map(|one| (one.name.clone(), one.id));
+            self.member_ids.update(|ids| *ids = listed.collect());
+        }
     }
 
     fn follow(&self) -> BoxFuture<'_, ()> {
@@ -503,7 +522,8 @@ impl Target for InventoryTarget {
             let endpoint = self.cluster.prometheus.as_ref()?;
             let client = http::client_for(endpoint, self.cluster.probe_timeout).await.ok()?;
             let entry = self.entry();
-            prometheus::revision_max(&client, endpoint, &entry, from, until).await
+            prometheus::revision_max(&client, endpoint, &entry, &self.member_ids.get(), from, until)
+                .await
         })
     }
 
@@ -530,6 +550,16 @@ impl Target for InventoryTarget {
             all.extend(of_power);
             all.sort_by_key(|found| found.what);
             all
+        }))
+    }
+
+    fn survey_monitoring(&self) -> BoxFuture<'_, MonitoringSurvey> {
+        Box::pin(self.with_member_access(async {
+            let mut entry = self.entry();
+            if entry.etcd.members.is_empty() {
+                entry = Box::pin(self.check_endpoints()).await.0;
+            }
+            Box::pin(etcd::preflight::monitoring::survey(&entry, &self.member_ids.get())).await
         }))
     }
 

@@ -105,7 +105,10 @@ impl CellDraft {
                 self.observer().apply_query_results(*incident, *began, results);
             }
             Input::RunLooked(looked) => self.deliver_run_probe(looked),
-            Input::Called(answer) => self.executor(answer.key.run).apply_call_result(answer),
+            Input::Called(answer) => {
+                self.executor(answer.key.run).apply_call_result(answer);
+                self.observer().keep_hash_comparison(&answer.key);
+            }
             Input::Reconciled => self.cell.sight.reconciling = false,
             Input::SilencesRead(known) => {
                 self.cell.sight.reconciling = false;
@@ -129,6 +132,7 @@ impl CellDraft {
             Input::Skew(skew) => self.observer().apply_clock_skew(*skew),
             Input::Started => {
                 self.observer().mark_downtime();
+                self.observer().restore_hash_comparison();
                 self.apply_offline_config_changes();
             }
             Input::Compacted(rested) => {

@@ -21,6 +21,7 @@ use crate::{
     incident::{backoff::Subject, guard::Guard},
     node::verdict::{self as node, NodeState},
     rules::{
+        expr::EvalError,
         playbook::model::DestructionLevel,
         response::{Guards, RepairComponent, Response},
     },
@@ -92,7 +93,8 @@ impl Cell {
     /// Whether a response's subject is healthy. `None` if unknown.
     ///
     /// A subject is unhealthy while the response confirms its fault, whatever the verdict. For example, all voters may
-    /// follow a leader while an inventory member is not a voter.
+    /// follow a leader while an inventory member is not a voter. A missing reading does not refute an alert, so the
+    /// subject is not known to be healthy while its alert is active and `confirm` is unknown.
     pub fn is_response_subject_healthy(
         &self,
         response: &Response,
@@ -104,10 +106,14 @@ impl Cell {
             // subject as unhealthy while an alert is active, so that the incident stays open.
             return Some(!self.has_active_alert(response, subject, now));
         }
-        if self.is_fault_confirmed(response, subject, None, now) {
-            return Some(false);
+        let is_healthy = || domain_of(response.about).is_well(self, subject);
+        match self.evaluate_confirm(response, subject, None, now) {
+            Ok(true) => Some(false),
+            Err(EvalError::Unknown { .. }) if self.has_active_alert(response, subject, now) => {
+                is_healthy().filter(|is_healthy| !is_healthy)
+            }
+            Ok(false) | Err(_) => is_healthy(),
         }
-        domain_of(response.about).is_well(self, subject)
     }
 
     /// Whether the response's `confirm` holds for `look`, or else for the last probe.
@@ -118,13 +124,23 @@ impl Cell {
         look: Option<&Observation>,
         now: Time,
     ) -> bool {
+        self.evaluate_confirm(response, subject, look, now) == Ok(true)
+    }
+
+    fn evaluate_confirm(
+        &self,
+        response: &Response,
+        subject: &Subject,
+        look: Option<&Observation>,
+        now: Time,
+    ) -> Result<bool, EvalError> {
         let signals = subject_signals(self, subject, response, now);
         let mut bindings = response_bindings(self, subject, &signals, now);
         if let Some(look) = look {
             add_etcd_variables(&mut bindings.values, look);
             add_power_variables(&mut bindings.values, self, now);
         }
-        response.evaluate_confirm(&bindings) == Ok(true)
+        response.evaluate_confirm(&bindings)
     }
 }
 

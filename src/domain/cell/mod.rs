@@ -180,6 +180,8 @@ pub struct ProbeState {
     away: BTreeMap<MemberName, VoterAbsence>,
     /// When a probe last found a voter stopped that the previous probe had not found stopped.
     voter_stopped_at: Option<Time>,
+    /// The voters whose hashes differed from the majority at the last comparison.
+    divergent: Box<[EtcdId]>,
     /// The warnings from the last full probe.
     pub warnings: Box<[Warning]>,
     /// A hash of each member's probe configuration. After a change, a report that the member is down or has no data may
@@ -284,6 +286,7 @@ impl Cell {
             reconciling: false,
             reconcile_due: now,
             silences: None,
+            divergent: Box::default(),
             proving: false,
             cleaning: false,
             unmarking: BTreeSet::new(),

@@ -1,10 +1,16 @@
-//! Simulated corruption of members' data, and the action that finds it.
+//! Simulated corruption of members' data, and the actions that find it.
 
 use super::{action_failure, etcd::data_hash};
 use crate::world::{SimClusterModel, SimMemberData};
 use quorate_domain::{
-    etcd::health::corruption::{StoreHash, VoterHashes, judge_hashes},
-    rules::action::{CallSuccess, ErrorKind, Failure},
+    etcd::health::{
+        corruption::{StoreHash, VoterHashes, judge_hashes},
+        divergence::{ComparedVoters, judge_rounds, uncompared},
+    },
+    rules::{
+        action::{Call, CallSuccess, ErrorKind, Failure},
+        expr::Value,
+    },
 };
 
 /// The hash that a running member reports. Every corrupt member has a different one.
@@ -26,4 +32,24 @@ pub(super) fn find_corrupt_member(world: &SimClusterModel) -> Result<CallSuccess
         hashes.insert(name, StoreHash { revision: data.revision, compact_revision: -1, hash });
     }
     judge_hashes(&hashes, &hashes)
+}
+
+pub(super) fn compare_hashes(world: &SimClusterModel, call: &Call) -> Result<CallSuccess, Failure> {
+    let Some(cluster) = world.cluster_with_leader() else {
+        return Ok(uncompared("the cluster has no leader"));
+    };
+    let ignored = call.args.get("ignore").and_then(Value::as_list).unwrap_or_default();
+    let (mut voters, mut hashes) = (ComparedVoters::new(), VoterHashes::new());
+    for name in world.voters(cluster) {
+        if ignored.iter().any(|one| one.as_str() == Some(name.as_str())) {
+            continue;
+        }
+        let data = world.machines.get(&name).and_then(|machine| machine.data.as_ref());
+        voters.insert(name.clone(), data.map(|data| data.id).unwrap_or_default());
+        if let Some(data) = data.filter(|_| world.is_member_serving(&name, cluster)) {
+            let hash = served_hash(world, data);
+            hashes.insert(name, StoreHash { revision: data.revision, compact_revision: -1, hash });
+        }
+    }
+    judge_rounds(&voters, &hashes, &hashes)
 }

@@ -68,6 +68,7 @@ pub(super) const ACTION_MODELS: &[ActionModel] = &[
     rerunnable_action("etcd.claim", etcd::acquire_claim),
     rerunnable_action("etcd.compact", upkeep::compact),
     rerunnable_action("etcd.compare", |world, call| membership::compare_members(world, call)),
+    rerunnable_action("etcd.compare_hashes", |world, call| corruption::compare_hashes(world, call)),
     rerunnable_action("etcd.data_copy", host::copy_data),
     probed_action("etcd.data_in", host::move_data_in, host::probe_move_in),
     probed_action("etcd.data_out", host::move_data_out, host::probe_move_out),

@@ -8,10 +8,10 @@ use std::{
     time::Duration,
 };
 
-use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
+use futures::future::join_all;
 
 use super::{
-    client::{EtcdCallError, EtcdConnection},
+    client::{EtcdCallError, EtcdConnection, hedge::first_success},
     probe::fetch_member_status,
 };
 use crate::{
@@ -104,16 +104,11 @@ impl<'a> Survey<'a> {
     /// that is first seen during an outage is still diagnosed.
     async fn read_member_list(&self) -> Result<(EtcdId, Vec<ListedMember>), DiscoveryError> {
         let (sources, has_leader) = self.list_sources()?;
-        let mut reads: FuturesUnordered<_> =
-            sources.iter().map(|(url, status)| self.list_at(url, status, has_leader)).collect();
-        let mut failures = BTreeSet::new();
-        while let Some(read) = reads.next().await {
-            match read {
-                Ok(list) => return Ok(list),
-                Err(error) => failures.insert(error.detail),
-            };
-        }
-        Err(DiscoveryError::Unread(failures.pop_first().unwrap_or_default()))
+        let reads = sources.iter().map(|(url, status)| self.list_at(url, status, has_leader));
+        first_success(reads.collect()).await.map_err(|failures| {
+            let details = failures.into_iter().map(|failure| failure.detail);
+            DiscoveryError::Unread(details.min().unwrap_or_default())
+        })
     }
 
     /// The URLs to read the member list from, and whether their members have a leader.

@@ -1,5 +1,6 @@
 //! Clients for Prometheus, Alertmanager and notification channels.
 
+pub(crate) mod alert_rules;
 pub(crate) mod alertmanager;
 #[doc(hidden)]
 pub mod history;

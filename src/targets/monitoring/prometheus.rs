@@ -1,10 +1,12 @@
-//! Reads the members' `up` series and their highest revision from Prometheus.
+//! Reads the members' `up` series, their storage metrics and their highest revision from Prometheus.
 //!
 //! A sample is used only if it is less than three scrape intervals old. The interval is measured from the samples. A
 //! member's `up` is unknown if its series is missing, if the response is partial, or if several series share its
 //! `instance` and so may belong to different clusters.
 //!
 //! Ages are computed with Prometheus's clock, which may differ from quorate's.
+
+pub(crate) mod matching;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,12 +16,16 @@ use std::{
 use futures::future::try_join;
 use serde::Deserialize;
 
+use self::matching::{MemberIds, match_by_id_or_address};
 use super::query_api;
-use crate::net::http::{RequestFailure, TimedHttpClient, authority};
+use crate::{
+    etcd::probe::metrics::{parse_integer, parse_metrics_page},
+    net::http::{RequestFailure, TimedHttpClient, authority},
+};
 use quorate_domain::{
     alert::labels::Labels,
     base::{id::MemberName, text, time::Time},
-    etcd::probe::reading::UnknownReadingCause,
+    etcd::probe::{evidence::MetricsView, reading::UnknownReadingCause},
     inventory::{Cluster, Endpoint, Member},
 };
 
@@ -31,6 +37,25 @@ const FRESH_INTERVALS: f64 = 3.0;
 
 /// Labels that tell apart the replicas of an HA Prometheus, which scrape the same target.
 const REPLICA_LABELS: [&str; 3] = ["prometheus_replica", "replica", "__replica__"];
+
+/// The series from which a member's quota and disk latency are read.
+const STORAGE_SERIES: &str = "etcd_server_quota_backend_bytes|etcd_disk_(wal_fsync|backend_commit)_duration_seconds_(sum|count)";
+
+/// The remedy for a target that Prometheus cannot scrape although its member is serving.
+pub(crate) const SCRAPE_FAILURE_ADVICE: &str = "If etcd serves its metrics only on 127.0.0.1, as under kubeadm, add the \
+    host's address to `--listen-metrics-urls`. Otherwise see the target's error in Prometheus";
+
+/// What Prometheus knows about one member.
+#[derive(Clone, Debug)]
+pub(crate) struct ScrapeTarget {
+    /// The `instance` labels of its series.
+    pub(crate) instances: Vec<String>,
+    /// True if any of its fresh `up` series is 1.
+    pub(crate) up: Result<bool, RequestFailure>,
+}
+
+/// The scrape target of each member.
+pub(crate) type ScrapeTargets = BTreeMap<MemberName, ScrapeTarget>;
 
 #[derive(Deserialize)]
 struct PrometheusResults {
@@ -46,54 +71,112 @@ struct PrometheusSeries {
     value: Option<(f64, String)>,
 }
 
-/// Each member's `up` value. It is true if any of the member's fresh series is up.
-pub(crate) async fn query_members_up(
+/// Finds each member's scrape target: by its expected `instance`, or else by its ID in `ids` or its address.
+pub(crate) async fn find_targets(
     client: &TimedHttpClient,
     endpoint: &Endpoint,
     cluster: &Cluster,
-) -> Result<BTreeMap<MemberName, Result<bool, RequestFailure>>, RequestFailure> {
+    ids: &MemberIds,
+) -> Result<ScrapeTargets, RequestFailure> {
     if cluster.etcd.members.is_empty() {
         return query_server_time(client, endpoint).await.map(|_| BTreeMap::new());
     }
-    let query = [("query", format!("up{}[5m]", members_selector(endpoint, cluster)))];
+    let expected = any_of(cluster.etcd.members.iter().flat_map(instance_label_values));
     let (series, now) =
-        try_join(query_series(client, endpoint, &query), query_server_time(client, endpoint))
+        try_join(query_up(client, endpoint, &expected), query_server_time(client, endpoint))
             .await?;
-    let of = |member: &Member| {
-        let ours = || series.iter().filter(|series| series.belongs_to_member(member));
-        let current: Vec<&PrometheusSeries> =
-            ours().filter(|one| latest_up_if_fresh(&one.values, now).is_ok()).collect();
-        if let Some(label) = differing_label(&current) {
-            let detail = format!(
-                "several series have the member's `instance` and differ in `{label}`, so they are ignored. Set \
-                 `prometheus.selector` to select one"
-            );
-            return (
-                member.name.clone(),
-                Err(RequestFailure::new(UnknownReadingCause::Unsupported, detail)),
-            );
-        }
-        let wanted = instance_label_values(member).collect::<Vec<_>>().join(" or ");
-        let selector =
-            if endpoint.selector.is_some() { "Check `prometheus.selector`. " } else { "" };
-        let advice = if cluster.etcd.discovery.is_some() {
-            "If it is scraped on another port, set `etcd.scrape_port`"
-        } else {
-            "If it is scraped under another address, set the member's `instance`"
-        };
-        let detail =
-            format!("Prometheus has no such target (instance {wanted}). {selector}{advice}");
-        let mut answer = Err(RequestFailure::new(UnknownReadingCause::Vanished, detail));
-        for one in ours() {
-            answer = match (answer, latest_up_if_fresh(&one.values, now)) {
-                (Ok(true), _) | (_, Ok(true)) => Ok(true),
-                (_, Ok(false)) | (Ok(false), _) => Ok(false),
-                (Err(_), Err(stale)) => Err(stale),
-            };
-        }
-        (member.name.clone(), answer)
+    let (mut targets, mut unmatched) = (ScrapeTargets::new(), Vec::new());
+    for member in &cluster.etcd.members {
+        let instances: Vec<String> = instance_label_values(member).map(str::to_owned).collect();
+        let own: Vec<_> = series.iter().filter(|one| one.has_instance_in(&instances)).collect();
+        let up = judge_up(&own, now).unwrap_or_else(|| {
+            // A discovered member's `instance` is only a guess from `etcd.scrape_port`.
+            if member.instance.is_none() || cluster.etcd.discovery.is_some() {
+                unmatched.push(member);
+            }
+            Err(no_target_failure(member, endpoint, cluster))
+        });
+        targets.insert(member.name.clone(), ScrapeTarget { instances, up });
+    }
+    if !unmatched.is_empty() {
+        let found = match_by_id_or_address(client, endpoint, cluster, &unmatched, ids, now);
+        // If these queries fail, the other members' readings still hold.
+        let found = Box::pin(found).await.unwrap_or_default();
+        let taken: BTreeSet<_> = series.iter().filter_map(|one| one.label("instance")).collect();
+        let is_free =
+            |target: &ScrapeTarget| target.instances.iter().all(|it| !taken.contains(it.as_str()));
+        targets.extend(found.into_iter().filter(|(_, target)| is_free(target)));
+    }
+    Ok(targets)
+}
+
+/// The recent samples of `up` for the instances that match a regex.
+async fn query_up(
+    client: &TimedHttpClient,
+    endpoint: &Endpoint,
+    instances: &str,
+) -> Result<Vec<PrometheusSeries>, RequestFailure> {
+    let selector = selector(endpoint, &[("instance", instances)]);
+    query_series(client, endpoint, &[("query", format!("up{selector}[5m]"))]).await
+}
+
+/// Whether any fresh one of a member's `up` series is up. `None` without series.
+fn judge_up(series: &[&PrometheusSeries], now: f64) -> Option<Result<bool, RequestFailure>> {
+    let current: Vec<_> =
+        series.iter().copied().filter(|one| latest_up_if_fresh(&one.values, now).is_ok()).collect();
+    if let Some(label) = differing_label(&current) {
+        return Some(Err(ambiguity_failure(label)));
+    }
+    let readings = series.iter().map(|one| latest_up_if_fresh(&one.values, now));
+    readings.max_by_key(|up| up.as_ref().ok().copied())
+}
+
+fn ambiguity_failure(label: &str) -> RequestFailure {
+    let detail = format!(
+        "several series match the member and differ in `{label}`, so they are ignored. Set `prometheus.selector` to \
+         select one"
+    );
+    RequestFailure::new(UnknownReadingCause::Unsupported, detail)
+}
+
+fn no_target_failure(member: &Member, endpoint: &Endpoint, cluster: &Cluster) -> RequestFailure {
+    let wanted = instance_label_values(member).collect::<Vec<_>>().join(" or ");
+    let selector = if endpoint.selector.is_some() { "Check `prometheus.selector`. " } else { "" };
+    let advice = if member.instance.is_some() && cluster.etcd.discovery.is_none() {
+        "Correct or remove the member's `instance`"
+    } else {
+        "Add the member to a scrape job that has `etcd` in its name"
     };
-    Ok(cluster.etcd.members.iter().map(of).collect())
+    let detail = format!("Prometheus has no such target (instance {wanted}). {selector}{advice}");
+    RequestFailure::new(UnknownReadingCause::Vanished, detail)
+}
+
+/// The quota and disk latency of the members in `ids` that Prometheus scrapes.
+pub(crate) async fn query_storage_metrics(
+    client: &TimedHttpClient,
+    endpoint: &Endpoint,
+    targets: &ScrapeTargets,
+    ids: &MemberIds,
+) -> Vec<(MemberName, MetricsView)> {
+    let scraped =
+        targets.iter().filter(|(name, one)| one.up == Ok(true) && ids.contains_key(*name));
+    let scraped: Vec<_> = scraped.collect();
+    if scraped.is_empty() {
+        return Vec::new();
+    }
+    let instances = any_of(scraped.iter().flat_map(|(_, one)| &one.instances).map(String::as_str));
+    let query = selector(endpoint, &[("__name__", STORAGE_SERIES), ("instance", &instances)]);
+    let series = query_series(client, endpoint, &[("query", query)]).await.unwrap_or_default();
+    let views = scraped.into_iter().filter_map(|(name, target)| {
+        let own = series.iter().filter(|one| one.has_instance_in(&target.instances));
+        let lines = own.filter_map(|one| {
+            Some(format!("{} {}", one.label("__name__")?, one.value.as_ref()?.1))
+        });
+        let page = lines.collect::<Vec<_>>().join("\n");
+        let view = MetricsView { member_id: ids.get(name).copied(), ..parse_metrics_page(&page) };
+        (!page.is_empty()).then(|| (name.clone(), view))
+    });
+    views.collect()
 }
 
 impl PrometheusSeries {
@@ -101,8 +184,8 @@ impl PrometheusSeries {
         self.metric.get(name).map(String::as_str)
     }
 
-    fn belongs_to_member(&self, member: &Member) -> bool {
-        instance_label_values(member).any(|instance| self.label("instance") == Some(instance))
+    fn has_instance_in(&self, instances: &[String]) -> bool {
+        instances.iter().any(|instance| self.label("instance") == Some(instance))
     }
 }
 
@@ -142,25 +225,26 @@ pub(crate) async fn revision_max(
     client: &TimedHttpClient,
     endpoint: &Endpoint,
     cluster: &Cluster,
+    ids: &MemberIds,
     from: Time,
     until: Time,
 ) -> Option<i64> {
     let span = until.since(from).as_millis().max(1);
-    let selector = members_selector(endpoint, cluster);
+    let targets = find_targets(client, endpoint, cluster, ids).await.ok()?;
+    let instances = any_of(targets.values().flat_map(|one| &one.instances).map(String::as_str));
+    let selector = selector(endpoint, &[("instance", &instances)]);
     let query = format!("max_over_time(etcd_debugging_mvcc_current_revision{selector}[{span}ms])");
     let ours = SystemTime::now().duration_since(UNIX_EPOCH).ok()?.as_secs_f64();
     let ahead = query_server_time(client, endpoint).await.ok()? - ours;
     #[expect(clippy::cast_precision_loss, reason = "a time in milliseconds has 41 bits")]
     let at = format!("{:.3}", until.0 as f64 / 1000.0 + ahead);
     let series = query_series(client, endpoint, &[("query", query), ("time", at)]).await.ok()?;
-    let unambiguous = cluster.etcd.members.iter().flat_map(|member| {
+    let unambiguous = targets.values().flat_map(|target| {
         let own: Vec<&PrometheusSeries> =
-            series.iter().filter(|one| one.belongs_to_member(member)).collect();
+            series.iter().filter(|one| one.has_instance_in(&target.instances)).collect();
         if differing_label(&own).is_some() { Vec::new() } else { own }
     });
-    unambiguous
-        .filter_map(|one| crate::etcd::probe::metrics::parse_integer(&one.value.as_ref()?.1))
-        .max()
+    unambiguous.filter_map(|one| parse_integer(&one.value.as_ref()?.1)).max()
 }
 
 /// The labels of each member's target.
@@ -210,8 +294,8 @@ fn instance_label_values(member: &Member) -> impl Iterator<Item = &str> {
     member.instance.as_deref().into_iter().chain(addresses.filter(|_| member.instance.is_none()))
 }
 
-/// The `PromQL` selector of all members' series.
-fn members_selector(endpoint: &Endpoint, cluster: &Cluster) -> String {
+/// The configured `PromQL` selector, narrowed by a regex for each of these labels.
+fn selector(endpoint: &Endpoint, patterns: &[(&str, &str)]) -> String {
     let configured =
         endpoint.selector.iter().flat_map(quorate_domain::alert::labels::Matchers::as_tuples);
     let configured = configured.map(|(name, value, is_pattern, is_negated)| {
@@ -223,16 +307,14 @@ fn members_selector(endpoint: &Endpoint, cluster: &Cluster) -> String {
         };
         format!("{name}{operator}{}", serde_json::json!(value))
     });
-    let all: Vec<_> =
-        configured.chain([format!("instance=~\"{}\"", instances_regex(cluster))]).collect();
+    let own = patterns.iter().map(|(name, regex)| format!("{name}=~{}", serde_json::json!(regex)));
+    let all: Vec<_> = configured.chain(own).collect();
     format!("{{{}}}", all.join(","))
 }
 
-/// A regex that matches all members' instances, escaped for a `PromQL` string.
-fn instances_regex(cluster: &Cluster) -> String {
-    let all: Vec<String> =
-        cluster.etcd.members.iter().flat_map(instance_label_values).map(regex::escape).collect();
-    all.join("|").replace('\\', "\\\\").replace('"', "\\\"")
+/// A regex that matches exactly these values.
+fn any_of<'v>(values: impl Iterator<Item = &'v str>) -> String {
+    values.map(regex::escape).collect::<Vec<_>>().join("|")
 }
 
 #[cfg(test)]
@@ -290,15 +372,15 @@ mod tests {
         let cluster = mk_cluster(Path::new("/x"), &[1, 2, 3, 4, 5, 6], missing_tools());
         let endpoint = Endpoint::unauthenticated(url);
         let client = http::client(TrustedCas::Nobody, Duration::from_secs(20)).await.unwrap();
-        let up = query_members_up(&client, &endpoint, &cluster).await.unwrap();
-        assert_eq!(up["m1"], Ok(true));
+        let up = find_targets(&client, &endpoint, &cluster, &MemberIds::new()).await.unwrap();
+        assert_eq!(up["m1"].up, Ok(true));
         assert_eq!(
-            up["m2"].as_ref().unwrap_err().cause,
+            up["m2"].up.as_ref().unwrap_err().cause,
             UnknownReadingCause::Stale,
             "it only looks fresh"
         );
         let now = Time(jiff::Timestamp::now().as_millisecond());
-        let seen = revision_max(&client, &endpoint, &cluster, now, now).await;
+        let seen = revision_max(&client, &endpoint, &cluster, &MemberIds::new(), now, now).await;
         assert_eq!(seen, Some(7), "the latest samples bear a time that is still to come here");
         served.abort();
     }
@@ -326,6 +408,10 @@ mod tests {
     #[test]
     fn instances_are_matched_literally() {
         let cluster = mk_cluster(Path::new("/x"), &[1, 2, 3], missing_tools());
-        assert_eq!(instances_regex(&cluster), r"127\\.0\\.0\\.1:1|127\\.0\\.0\\.1:3");
+        let instances = any_of(cluster.etcd.members.iter().flat_map(instance_label_values));
+        assert_eq!(
+            selector(&Endpoint::unauthenticated("http://x"), &[("instance", &instances)]),
+            r#"{instance=~"127\\.0\\.0\\.1:1|127\\.0\\.0\\.1:3"}"#
+        );
     }
 }

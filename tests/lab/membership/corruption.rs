@@ -11,10 +11,10 @@ use crate::{
         LabQuorate, LabWebhookBody, Machines, eventually,
     },
     platforms::static_pods::{restart_kubelet, start_kubeadm_cluster},
-    rebuild::abandoned::etcdctl_at,
+    rebuild::{abandoned::etcdctl_at, bucket::run_until, server_backups::endpoints_setup},
     steps::{
         CLUSTER, assert_rebuilt, await_healthy_at_revision, await_incident_closed, await_member_at,
-        await_run, cli_stdout, member_and_cluster_ids, member_pids, step_output,
+        await_run, await_verdict, cli_stdout, member_and_cluster_ids, member_pids, step_output,
         write_failing_wrapper,
     },
 };
@@ -88,6 +88,44 @@ fn assert_repaired(etcd: &LabEtcd, quorate: &LabQuorate, keys: usize) {
 /// The path of the database that a run moved aside.
 fn kept_database(data: &Path, run: &str) -> String {
     format!("{}/.quorate/{run}/old/member/snap/db", data.display())
+}
+
+/// etcd's own checks are off, so no alarm is raised.
+#[test]
+#[ignore = "tier: full, versions"]
+fn backups_leave_out_divergent_voter() {
+    let etcd = LabEtcdBuilder::with_members(3).start();
+    put_marker(&etcd);
+    // The server would otherwise save the first follower.
+    let odd = if etcd.wait_leader() == "m1" { "m2" } else { "m1" };
+    corrupt_database(&etcd, odd, BAD);
+    for (setup, copies) in [(endpoints_setup(&etcd), 1), (long_grace_setup(&etcd), 2)] {
+        let backups = setup.dir().join("checked-backups");
+        let mut quorate = setup.set("/clusters/0/etcd/backups/dir", json!(backups)).start();
+        await_verdict(&quorate, "healthy");
+        let run = BackgroundEtcdWriter::write_during(&etcd, |writer| {
+            eventually(GENEROUS_TIMEOUT, "the client writes", || writer.acks().len() > 10);
+            run_until(&quorate, &["etcd-backup"], "succeeded")
+        });
+        let kept = fs::read_dir(backups.join("kept").join(CLUSTER)).unwrap().flatten();
+        let kept = kept.flat_map(|entry| {
+            [entry.path(), entry.path().join(format!("{}.db", run["id"].as_str().unwrap()))]
+        });
+        let kept =
+            kept.filter(|path| path.is_file() && path.extension().is_some_and(|it| it == "db"));
+        let is_good: Vec<_> =
+            kept.map(|path| position_of(BAD, &fs::read(path).unwrap()).is_none()).collect();
+        assert_eq!(is_good, vec![true; copies], "{run:#}");
+        assert!(run.to_string().contains(&format!("The data of {odd} differs")), "{run:#}");
+        let labels = [("cluster", CLUSTER), ("about", "diverged")];
+        for _ in ["running", "restarted"] {
+            eventually(GENEROUS_TIMEOUT, "the member is reported", || {
+                quorate.metric("quorate_cluster_warnings", &labels) == Some(1.0)
+            });
+            quorate.kill9();
+            quorate.start();
+        }
+    }
 }
 
 /// The corrupt member is the leader, and the alarm names a healthy member.

@@ -68,6 +68,10 @@ fn member_is_found_by_instance_label() {
         .with_scrape_job(json!({"job_name": "etcd", "static_configs": [scraped]}))
         .start();
     let quorate = QuorateSetup::for_cluster(&etcd, CLUSTER).prometheus(&prometheus).start();
+    await_passing_check(&quorate, "prometheus");
+    quorate.edit_config(|config| {
+        config["clusters"][0]["etcd"]["members"][0]["instance"] = json!("etcd-b");
+    });
     await_failing_check(&quorate, &["prometheus", "`instance`"]);
     quorate.edit_config(|config| {
         config["clusters"][0]["etcd"]["members"][0]["instance"] = json!("etcd-a");

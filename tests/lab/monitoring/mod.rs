@@ -1,5 +1,6 @@
 //! Real Prometheus and Alertmanager servers, and notification channels.
 
+mod coverage;
 mod deployments;
 pub(crate) mod history;
 mod inhibition;

@@ -4,15 +4,19 @@ use std::{
     fs,
     path::{Path, PathBuf},
     process::Command,
+    time::Instant,
 };
 
 use serde_json::{Value, json};
 
-use super::bucket::{S3_SETTINGS_POINTER, await_all_lost, run_until};
+use super::{
+    bucket::{S3_SETTINGS_POINTER, await_all_lost, run_until},
+    etcd_auth::{PASSWORD, with_password},
+};
 use crate::{
     harness::{
         GENEROUS_TIMEOUT, LabEtcd, LabEtcdBuilder, LabPrometheus, LabS3Server, LabTools,
-        QuorateSetup, eventually, eventually_some,
+        QuorateSetup, eventually, eventually_some, traffic::http,
     },
     kubernetes::rbac::approve,
     steps::{
@@ -145,4 +149,28 @@ fn survivor_is_saved_without_second_source() {
     assert_holds_revision(&backup_path(&quorate.path("backups"), &run), revision);
     await_verdict(&quorate, "unknown");
     assert!(incidents(&quorate, "etcd-leaderless")[0]["outcome"].is_null());
+}
+
+#[test]
+#[ignore = "tier: full, versions"]
+fn expired_token_is_named_when_save_fails() {
+    let key = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&key, "a key of the members").unwrap();
+    let tokens =
+        format!("--auth-token=jwt,priv-key={},sign-method=HS256,ttl=3s", key.path().display());
+    let etcd = LabEtcdBuilder::with_members(3).arg(&tokens).start();
+    etcd.enable_auth(PASSWORD, "client");
+    let quorate = with_password(endpoints_setup(&etcd)).start();
+    await_verdict(&quorate, "healthy");
+    etcd.kill9("m1");
+    etcd.kill9("m3");
+    let metrics = format!("{}/metrics", etcd.member("m2").metrics);
+    let killed = Instant::now();
+    eventually(GENEROUS_TIMEOUT, "m2 has no leader and every token has expired", || {
+        http::get(&metrics).text.contains("etcd_server_has_leader 0")
+            && killed.elapsed().as_secs() >= 5
+    });
+    let run = run_until(&quorate, &["etcd-save-survivor", "--set", "member=m2"], "failed");
+    let message = run["failure"]["message"].as_str().unwrap();
+    assert!(message.contains("token has expired") && !message.contains("root role"), "{message}");
 }

@@ -6,7 +6,7 @@ use crate::{
     crash::restart::libfaketime,
     harness::{
         EtcdInstallKind, GENEROUS_TIMEOUT, HostNamespaces, LabEtcdBuilder, LabQuorate, Machines,
-        QUORATE_BINARY, eventually,
+        QUORATE_BINARY, eventually, eventually_some,
     },
     rebuild::{
         abandoned::etcdctl,
@@ -63,6 +63,18 @@ pub(crate) fn await_failing_check(quorate: &LabQuorate, words: &[&str]) {
         eprintln!("{told}");
         told.lines().any(|line| ["FAIL"].iter().chain(words).all(|word| line.contains(word)))
     });
+}
+
+/// Waits until `doctor` gives a warning that contains all of `words`, and returns it.
+#[track_caller]
+pub(crate) fn await_warning(quorate: &LabQuorate, words: &[&str]) -> String {
+    eventually_some(GENEROUS_TIMEOUT, &format!("the doctor warns of {words:?}"), || {
+        let report: Value = quorate.get(&format!("doctor/{CLUSTER}")).json();
+        eprintln!("{}", report["warnings"]);
+        let mut texts =
+            report["warnings"].as_array()?.iter().filter_map(|one| one["text"].as_str());
+        texts.find(|text| words.iter().all(|word| text.contains(word))).map(str::to_owned)
+    })
 }
 
 /// Waits until `doctor` has a line for this check, and none that fails.

@@ -295,9 +295,11 @@ impl Observer<'_> {
         let other = self.draft.cell.foreign_claim(look).map(ToString::to_string);
         let blocked = self.draft.cell.blocking_run_advice(look);
         let removed = self.draft.cell.removal_warnings(&look.judgement);
+        let divergent = self.draft.cell.divergent_voter_warnings(look);
         let sight = &mut self.draft.cell.sight;
         let mut found = warnings(&inventory.etcd, look, sight.observed.as_deref(), self.draft.now);
         found.extend(divergence_warnings(look, read_before, &sight.warnings));
+        found.extend(divergent);
         found.extend(late);
         found.extend(removed);
         found.extend(other.map(|text| Warning { about: WarningKind::Claimed, text }));

@@ -1,5 +1,6 @@
 //! Schedules probes and applies their results to the cell.
 
+mod divergence;
 mod etcd;
 mod health;
 mod hosts;

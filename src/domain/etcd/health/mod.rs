@@ -5,6 +5,8 @@ pub mod certificate;
 #[doc(hidden)]
 pub mod corruption;
 pub mod diagnosis;
+#[doc(hidden)]
+pub mod divergence;
 pub mod preflight;
 #[doc(hidden)]
 pub mod storage;

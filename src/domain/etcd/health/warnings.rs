@@ -11,6 +11,7 @@ use crate::{
         probe::{
             evidence::{DataState, EtcdEvidence, LastKnownState, ListedMember, MemberEvidence},
             observation::Observation,
+            reading::SourceKind,
         },
         verdict::{Quorum, describe_never_started},
     },
@@ -338,9 +339,13 @@ fn untrusted_source_warnings(row: Option<&LastKnownState>) -> impl Iterator<Item
     let all = row.into_iter().flat_map(LastKnownState::source_contradictions);
     all.map(|one| {
         let (said, member) = (&one.said, &one.member);
+        let advice = if one.vantage == SourceKind::Prometheus {
+            "Check the target's error in Prometheus, and etcd's `--listen-metrics-urls`".to_owned()
+        } else {
+            format!("Check `host`, `service`, `data_dir` and `metrics` of {member} in the inventory")
+        };
         let text = format!(
-            "{member} is serving, but {said}. quorate ignores this source until that is fixed. Check `host`, \
-             `service`, `data_dir` and `metrics` of {member} in the inventory."
+            "{member} is serving, but {said}. quorate ignores this source until that is fixed. {advice}."
         );
         Warning { about: WarningKind::Vantage, text }
     })

@@ -355,7 +355,8 @@ pub struct EtcdEvidence {
     #[doc(hidden)]
     #[serde(skip)]
     pub local_lists: SmallMap<MemberName, Vec<ListedMember>>,
-    /// The metrics of members that have no metrics listener, read at the client port. The verdict does not use them.
+    /// The metrics of members whose metrics listener gave none, from another port or from Prometheus. The verdict does
+    /// not use them.
     #[doc(hidden)]
     #[serde(skip)]
     pub client_metrics: SmallMap<MemberName, MetricsView>,

@@ -1,11 +1,20 @@
 title: Back up each voter
 steps:
+    # A restored copy matches its own member even if that member's data is wrong, so compare the voters first.
+    - name: voter_hashes
+      etcd.compare_hashes:
+        ignore: '${etcd.following.filter(m, has(etcd.members[m].replaced) && !etcd.voters.all(v, has(etcd.members[v].replaced)))}'
+    - name: voter_hashes_warning
+      when: 'steps.voter_hashes.output.warning != ""'
+      record: {note: 'Warning: ${steps.voter_hashes.output.warning}'}
+
     # One full disk must not prevent the other backups. A voter whose data was replaced is skipped, unless all were.
     - name: each
       on_error: continue
       foreach:
         in: >-
           etcd.following.filter(m, "read_data" in cluster.etcd.capabilities && etcd.members[m].host != ""
+            && !(m in steps.voter_hashes.output.excluded)
             && (!has(etcd.members[m].replaced) || etcd.voters.all(v, has(etcd.members[v].replaced)))
             && (cluster.etcd.layout == "statefulset" || hosts[etcd.members[m].host].reachable))
         as: m
@@ -41,6 +50,7 @@ steps:
         in: >-
           "read_data" in cluster.etcd.capabilities ? [] :
             (etcd.following.filter(m, !(m in etcd.leaders)) + etcd.following.filter(m, m in etcd.leaders))
+            .filter(m, !(m in steps.voter_hashes.output.excluded))
             .filter(m, !has(etcd.members[m].replaced) || etcd.voters.all(v, has(etcd.members[v].replaced)))
         as: m
         until: 'size(steps.to_server.output) > 0'
@@ -58,7 +68,7 @@ steps:
         that: 'size(steps.each.output) + size(steps.to_server.output) > 0'
         message: >-
           No backup was made. ${size(steps.each.failed) + size(steps.to_server.failed) == 0 ?
-          "No voter follows a leader and has a reachable host." :
+          "No voter follows a leader, has the majority's data and has a reachable host." :
           (steps.each.failed.map(m, m + ": " + steps.each.why[m])
           + steps.to_server.failed.map(m, m + ": " + steps.to_server.why[m])).join(" | ")}
     - name: missing

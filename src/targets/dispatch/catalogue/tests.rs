@@ -31,6 +31,7 @@ const EXPECTED_SPECS: &[&str] = &[
     "etcd.claim(given_up?) own files; Rerun",
     "etcd.compact(keep?) store; Rerun",
     "etcd.compare(cluster_id?, ids?, members?, sentinel_on?) nothing; Rerun proves",
+    "etcd.compare_hashes(ignore?) nothing; Rerun",
     "etcd.data_copy(member, to, from?) own files; Rerun",
     "etcd.data_in(member, from) data; Probe quiesces",
     "etcd.data_out(member, to) data; Probe quiesces fences",

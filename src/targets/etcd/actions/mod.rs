@@ -8,6 +8,7 @@ mod claim;
 mod compare;
 mod corruption;
 mod diagnose;
+mod divergence;
 pub mod force;
 mod in_sync;
 mod key_usage;
@@ -39,6 +40,7 @@ pub(crate) fn all() -> Vec<Box<dyn Action>> {
         Box::new(claim::UnclaimCluster::new()),
         Box::new(choose::ChooseSurvivor::new()),
         Box::new(compare::CompareMembers::new()),
+        Box::new(divergence::CompareHashes::new()),
         Box::new(corruption::FindCorruptMember::new()),
         Box::new(diagnose::DiagnoseEtcd::new()),
         Box::new(snapshot::TakeSnapshot::new()),

@@ -42,6 +42,10 @@ const SAVE_TIMEOUT: Duration = Duration::from_mins(30);
 /// The file that receives a snapshot. Each attempt replaces the remains of the last one.
 const PARTIAL_SNAPSHOT_FILE: &str = "snapshot.partial";
 
+const NO_TOKEN_ADVICE: &str = ". quorate's token has expired or was lost in a restart, and a new login needs a quorum. \
+    Leave the member running, and copy its data directory instead. To avoid this, authenticate with a client \
+    certificate or raise the lifetime of etcd's tokens";
+
 /// The `etcd.save_backup` action.
 #[derive(Debug)]
 pub(super) struct SaveBackup(ActionSpec);
@@ -146,7 +150,9 @@ async fn save_backup(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
 async fn receive_snapshot(cluster: &Cluster, member: &Member, to: &Path) -> Result<Json, Failure> {
     let what = format!("taking a snapshot of {}", member.name);
     let failed = |mut error: EtcdCallError| {
-        if error.cause == UnknownReadingCause::Auth {
+        if cluster.etcd.auth.is_some() && error.lacks_valid_token() {
+            error.detail.push_str(NO_TOKEN_ADVICE);
+        } else if error.cause == UnknownReadingCause::Auth {
             error.detail.push_str(". A snapshot needs a user with the root role in `etcd.auth`");
         }
         error.to_failure(&what)

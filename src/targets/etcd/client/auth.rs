@@ -39,7 +39,7 @@ const EXPIRY_MARGIN_SECONDS: i64 = 2;
 const TOKEN_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// etcd's error messages for an expired or missing token.
-const INVALID_TOKEN_MESSAGES: &[&str] =
+pub(super) const INVALID_TOKEN_MESSAGES: &[&str] =
     &["invalid auth token", "revision of auth store is old", "user name is empty"];
 
 /// The key of a cached token: the member's client URL and the user name.

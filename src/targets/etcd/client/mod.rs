@@ -7,6 +7,7 @@ pub(crate) mod auth;
 mod channel;
 pub(super) mod endpoint_choice;
 pub(super) mod handshake;
+pub(super) mod hedge;
 pub(super) mod member_names;
 
 use std::{future::Future, time::Duration};
@@ -56,6 +57,11 @@ impl EtcdCallError {
     /// Converts to a `Failure`, prefixed with the operation `what`.
     pub(crate) fn to_failure(&self, what: &str) -> Failure {
         Failure::new(self.kind, format!("{what}: {}", self.detail))
+    }
+
+    /// Whether etcd refused the call because its token is missing or has expired.
+    pub(crate) fn lacks_valid_token(&self) -> bool {
+        auth::INVALID_TOKEN_MESSAGES.iter().any(|text| self.detail.contains(text))
     }
 
     pub(crate) fn new(

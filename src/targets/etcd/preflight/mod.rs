@@ -1,6 +1,7 @@
 //! Preflight checks: tries everything that a repair needs while the cluster is healthy.
 
 pub(crate) mod hosts;
+pub(crate) mod monitoring;
 
 use std::{
     collections::BTreeMap,
@@ -8,15 +9,11 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use futures::{
-    StreamExt as _,
-    future::{join, join_all, join4},
-    stream::FuturesUnordered,
-};
+use futures::future::{join, join_all, join4};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    client::{EtcdCallError, EtcdConnection, auth::EtcdTokenCache},
+    client::{EtcdCallError, EtcdConnection, auth::EtcdTokenCache, hedge::first_success},
     probe::fetch_member_status,
 };
 use crate::{
@@ -32,8 +29,7 @@ use crate::{
             paths::MemberRunPaths,
         },
     },
-    monitoring::{alertmanager, prometheus},
-    net::http,
+    monitoring::{alertmanager, prometheus::matching::MemberIds},
 };
 use quorate_domain::{
     base::{
@@ -235,6 +231,7 @@ async fn member_findings(
 pub(crate) async fn run_preflight_checks(
     cluster: &Cluster,
     certificates: &[CertificateValidity],
+    ids: &MemberIds,
     at_rest: &[MemberName],
 ) -> Vec<Finding> {
     // A StatefulSet's helper pods exist only while a run needs them.
@@ -242,7 +239,7 @@ pub(crate) async fn run_preflight_checks(
     let hosts = hosts.map(|host| host_findings(cluster, host, at_rest));
     let members = cluster.etcd.members.iter().map(|member| client_port_finding(cluster, member));
     let apis = join(
-        join(prometheus_finding(cluster), alertmanager_findings(cluster)),
+        join(monitoring::prometheus_finding(cluster, ids), alertmanager_findings(cluster)),
         super::bucket::preflight::bucket_access_finding(cluster),
     );
     let all = join4(
@@ -397,29 +394,23 @@ async fn client_port_finding(cluster: &Cluster, member: &Member) -> Finding {
 
 /// Checks a linearizable read, and that quorate's user has the root role.
 async fn read_and_role_findings(cluster: &Cluster) -> Vec<Finding> {
-    let mut asked: FuturesUnordered<_> =
-        cluster.etcd.members.iter().map(|member| linearizable_read_via(cluster, member)).collect();
-    let mut last = None;
-    while let Some(read) = asked.next().await {
-        let (mut api, revision) = match read {
-            Ok(read) => read,
-            Err(why) => {
-                last = Some(why);
-                continue;
-            }
-        };
-        let may =
-            api.check_root_role().await.map(|()| "all required permissions granted".to_owned());
-        let may = may.map_err(|trouble| {
-            format!("{}. Grant the root role to quorate's etcd user.", trouble.detail)
-        });
-        let read = Ok(format!("linearizable read succeeded at revision {revision}"));
-        return vec![
-            Finding::new(Capability::Read, &cluster.name, read),
-            Finding::new(Capability::Rights, &cluster.name, may),
-        ];
-    }
-    Vec::from_iter(last.map(|why| Finding::new(Capability::Read, &cluster.name, Err(why))))
+    let reads = cluster.etcd.members.iter().map(|member| linearizable_read_via(cluster, member));
+    let (mut api, revision) = match first_success(reads.collect()).await {
+        Ok(read) => read,
+        Err(mut failures) => {
+            let failed = |why| Finding::new(Capability::Read, &cluster.name, Err(why));
+            return Vec::from_iter(failures.pop().map(failed));
+        }
+    };
+    let may = api.check_root_role().await.map(|()| "all required permissions granted".to_owned());
+    let may = may.map_err(|trouble| {
+        format!("{}. Grant the root role to quorate's etcd user.", trouble.detail)
+    });
+    let read = Ok(format!("linearizable read succeeded at revision {revision}"));
+    vec![
+        Finding::new(Capability::Read, &cluster.name, read),
+        Finding::new(Capability::Rights, &cluster.name, may),
+    ]
 }
 
 /// Performs a linearizable read through one member. Returns the connection and the revision, or an error that names the
@@ -439,33 +430,6 @@ async fn linearizable_read_via(
     // it.
     let read = EtcdTokenCache::default().scope(read);
     read.await.map_err(|trouble| format!("{}: {}", member.name, trouble.detail))
-}
-
-async fn prometheus_finding(cluster: &Cluster) -> Option<Finding> {
-    let api = cluster.prometheus.as_ref()?;
-    let up = async {
-        let client = http::client_for(api, cluster.probe_timeout).await?;
-        prometheus::query_members_up(&client, api, cluster).await
-    };
-    let found = up.await.map_err(|silence| silence.detail).and_then(|up| {
-        let silent = up.iter().filter_map(|(member, up)| Some((member, up.as_ref().err()?)));
-        let silent: Vec<String> =
-            silent.map(|(member, silence)| format!("{member}: {}", silence.detail)).collect();
-        if up.is_empty() {
-            Ok("answers queries".to_owned())
-        } else if silent.is_empty() {
-            Ok("has a scrape target for every member".to_owned())
-        } else if cluster.etcd.discovery.is_some() {
-            // Pods are often scraped by IP address, which the entry cannot express. No repair depends on the match.
-            Ok(format!(
-                "answers queries, but cannot confirm that these members are down: {}",
-                silent.join("; ")
-            ))
-        } else {
-            Err(silent.join("; "))
-        }
-    });
-    Some(Finding::new(Capability::Prometheus, &api.url, found))
 }
 
 async fn alertmanager_findings(cluster: &Cluster) -> Vec<Finding> {

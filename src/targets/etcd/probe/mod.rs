@@ -9,6 +9,7 @@ mod control_targets;
 pub(crate) mod http_endpoints;
 pub(crate) mod metrics;
 pub(crate) mod peer_connectivity;
+pub(super) mod storage_metrics;
 pub(crate) mod unresponsive;
 mod voters;
 
@@ -38,6 +39,7 @@ use crate::{
         remote::{HostRequest, machine_identity, remote_transport, request_on_host},
     },
     kubernetes::statefulset,
+    monitoring::prometheus::{self, ScrapeTargets, matching::KnownMemberIds},
     net::{
         http::{self, RequestFailure},
         port_diagnosis,
@@ -93,9 +95,9 @@ pub(crate) async fn probe_cluster(
         let mut members: EvidenceByMember = members.into_iter().collect();
         statefulset::look::merge_pod_readings(cluster, pods, &mut members).await;
         let (read, lists, metrics, ()) = join4(
-            voters::read_voter_sets(cluster, depth, &members, connections, now),
+            voters::read_voter_sets(cluster, &members, connections, now),
             Box::pin(voters::read_local_member_lists(cluster, &members, connections)),
-            Box::pin(read_client_metrics(cluster, depth, &members, &clients)),
+            Box::pin(read_other_metrics(cluster, depth, &members, &clients)),
             keep_tokens_alive(cluster, &members, connections),
         )
         .await;
@@ -111,9 +113,16 @@ pub(crate) async fn probe_cluster(
     };
     let control = probe_control_targets(cluster, &clients.plain);
     let all = join4(members, up, control, join(free_bytes_by_host(cluster, &limit), claims)).await;
-    let ((mut members, read, local_lists, client_metrics), up, control, (free, claims)) = all;
+    let ((mut members, read, local_lists, mut client_metrics), up, control, (free, claims)) = all;
     if let Some(up) = up {
         assign_up_readings(&mut members, &up);
+        if let Some(targets) = up.value() {
+            let mut lacking = lacking_metrics(cluster, depth, &members);
+            lacking.retain(|(member, _)| client_metrics.get(&member.name).is_none());
+            let scraped =
+                Box::pin(storage_metrics::read_from_prometheus(cluster, targets, &lacking));
+            client_metrics.extend(scraped.await);
+        }
     }
     let hosts = summarize_hosts(cluster, &members, &free).collect();
     let cluster = cluster.name.clone();
@@ -140,22 +149,29 @@ fn with_brief_timeout(cluster: &Cluster) -> Cluster {
     Cluster { probe_timeout: cluster.probe_timeout.min(BRIEF_PROBE_TIMEOUT), ..cluster.clone() }
 }
 
-/// Reads the metrics of each serving member that has no metrics listener from its client port. Only full probes do.
-async fn read_client_metrics(
+/// The serving members whose metrics a full probe did not get at their `metrics` URL. Empty for other probes.
+fn lacking_metrics<'a>(
+    cluster: &'a Cluster,
+    depth: Depth,
+    members: &'a EvidenceByMember,
+) -> Vec<(&'a Member, &'a MemberStatus)> {
+    let all = cluster.etcd.members.iter().filter(|_| depth == Depth::Full);
+    let lacking = all.filter_map(|member| {
+        let readings = members.get(&member.name).filter(|one| one.metrics.value().is_none())?;
+        Some((member, readings.client.value()?))
+    });
+    lacking.collect()
+}
+
+/// Reads the missing metrics at the members' other ports.
+async fn read_other_metrics(
     cluster: &Cluster,
     depth: Depth,
     members: &EvidenceByMember,
     clients: &ProbeHttpClients<'_>,
 ) -> SmallMap<MemberName, MetricsView> {
-    let asked = cluster.etcd.members.iter().filter(|member| {
-        let is_serving = members.get(&member.name).is_some_and(|one| one.client.value().is_some());
-        depth == Depth::Full && member.metrics.is_none() && is_serving
-    });
-    let reads = asked.map(async |member| {
-        Some((member.name.clone(), fetch_metrics_view(clients, &member.client).await.ok()?))
-    });
-    let reads: Vec<_> = reads.collect();
-    join_all(reads).await.into_iter().flatten().collect()
+    let lacking = lacking_metrics(cluster, depth, members);
+    storage_metrics::read_from_members(cluster, clients, &lacking).await.into_iter().collect()
 }
 
 /// Asks Prometheus which members are up. `None` if the probe covers only the client ports, or the cluster has no
@@ -164,11 +180,12 @@ async fn probe_prometheus(
     cluster: &Cluster,
     depth: Depth,
     now: ProbeClock<'_>,
-) -> Option<Reading<BTreeMap<MemberName, Result<bool, RequestFailure>>>> {
+) -> Option<Reading<ScrapeTargets>> {
     let endpoint = cluster.prometheus.as_ref().filter(|_| depth != Depth::Shallow)?;
     let up = async {
         let client = http::client_for(endpoint, cluster.probe_timeout).await?;
-        crate::monitoring::prometheus::query_members_up(&client, endpoint, cluster).await
+        Box::pin(prometheus::find_targets(&client, endpoint, cluster, &KnownMemberIds::current()))
+            .await
     };
     Some(timed_reading(now, up).await)
 }
@@ -525,12 +542,9 @@ pub(crate) async fn fetch_member_status(
 }
 
 /// Distributes the result of the single Prometheus `up` query to the members.
-fn assign_up_readings(
-    members: &mut EvidenceByMember,
-    up: &Reading<BTreeMap<MemberName, Result<bool, RequestFailure>>>,
-) {
+fn assign_up_readings(members: &mut EvidenceByMember, up: &Reading<ScrapeTargets>) {
     for (name, member) in members {
-        let own = up.value().and_then(|all| all.get(name));
+        let own = up.value().and_then(|all| Some(&all.get(name)?.up));
         member.up = match (own, &up.answer) {
             (Some(Ok(up_now)), _) => Reading::known(*up_now, up.at, up.took_ms),
             (Some(Err(silence)), _) => {

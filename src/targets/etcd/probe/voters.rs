@@ -1,16 +1,14 @@
 //! Reads the voter set with a linearizable read, or reports why that failed.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc};
 
-use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
+use futures::{TryFutureExt as _, future::join_all};
 
 use super::connections::ProbeConnections;
-use crate::{
-    Depth,
-    etcd::client::{
-        EtcdCallError,
-        member_names::{MemberNameResolver, MemberNamesById},
-    },
+use crate::etcd::client::{
+    EtcdCallError,
+    hedge::first_success,
+    member_names::{MemberNameResolver, MemberNamesById},
 };
 use quorate_domain::{
     base::{
@@ -25,10 +23,6 @@ use quorate_domain::{
     inventory::{Cluster, Member},
     rules::action::ErrorKind,
 };
-
-/// How long a shallow probe waits for the leader's read before it asks the followers too. The first answer is used, so
-/// in a healthy cluster their reads would be wasted.
-const LEADER_HEAD_START: Duration = Duration::from_millis(250);
 
 /// The clock that timestamps a probe's readings.
 pub(in crate::etcd) type ProbeClock<'a> = &'a (dyn Fn() -> Time + Send + Sync);
@@ -46,10 +40,9 @@ pub(in crate::etcd) struct ObservedVoterSets {
     pub(in crate::etcd) refused: bool,
 }
 
-/// Reads each cluster's voter set from the first member that reports a leader and answers.
+/// Reads each cluster's voter set from its leader, or else from the first follower that answers.
 pub(super) async fn read_voter_sets(
     cluster: &Cluster,
-    depth: Depth,
     members: &EvidenceByMember,
     connections: &ProbeConnections<'_>,
     now: ProbeClock<'_>,
@@ -58,11 +51,12 @@ pub(super) async fn read_voter_sets(
     let naming: Vec<_> =
         answers.filter(|(_, status)| status.leader.is_some() && !status.learner).collect();
     let clusters: BTreeSet<EtcdId> = naming.iter().map(|(_, status)| status.cluster_id).collect();
-    let read =
-        join_all(clusters.iter().map(|id| {
-            read_cluster_voters(cluster, depth, members, &naming, *id, connections, now)
-        }))
-        .await;
+    let read = join_all(
+        clusters
+            .iter()
+            .map(|id| read_cluster_voters(cluster, members, &naming, *id, connections, now)),
+    )
+    .await;
     let (mut sets, mut unread) = (Vec::new(), None::<VoterReadError>);
     for one in read {
         match one {
@@ -111,7 +105,6 @@ struct VoterReadError {
 
 async fn read_cluster_voters(
     cluster: &Cluster,
-    depth: Depth,
     members: &EvidenceByMember,
     naming: &[(&MemberName, &MemberStatus)],
     id: EtcdId,
@@ -121,37 +114,24 @@ async fn read_cluster_voters(
     let answers = members.iter().filter_map(|(name, member)| Some((name, member.client.value()?)));
     let own = answers.filter(|(_, status)| status.cluster_id == id);
     let ids: MemberNamesById = own.map(|(name, status)| (status.member_id, name.clone())).collect();
-    let leader_goes_first = depth == Depth::Shallow
-        && naming.iter().any(|(_, status)| status.cluster_id == id && is_leader(status));
-    let mut reads: FuturesUnordered<_> = naming
-        .iter()
-        .filter(|(_, status)| status.cluster_id == id)
-        .filter_map(|(name, status)| Some((cluster.member(name.as_str())?, *status)))
-        .map(async |(member, status)| {
-            if leader_goes_first && !is_leader(status) {
-                tokio::time::sleep(LEADER_HEAD_START).await;
-            }
-            let read =
-                read_voters_linearizably(cluster, member, status, ids.clone(), connections, now);
-            (member, read.await)
-        })
-        .collect();
-    let mut unread = Vec::new();
-    while let Some((member, read)) = reads.next().await {
-        match read {
-            Ok(set) => return Ok(set),
-            Err(trouble) => {
-                let refused =
-                    matches!(trouble.cause, UnknownReadingCause::Auth | UnknownReadingCause::Tls);
-                unread.push((
-                    &member.name,
-                    VoterReadError { why: describe_read_error(&member.name, &trouble), refused },
-                ));
-            }
-        }
-    }
+    let own = naming.iter().filter(|(_, status)| status.cluster_id == id);
+    let mut asked: Vec<_> =
+        own.filter_map(|(name, status)| Some((cluster.member(name.as_str())?, *status))).collect();
+    asked.sort_by_key(|(_, status)| !is_leader(status));
+    let reads = asked.into_iter().map(|(member, status)| {
+        read_voters_linearizably(cluster, member, status, ids.clone(), connections, now)
+            .map_err(move |trouble| (&member.name, trouble))
+    });
+    let failures = match first_success(reads.collect()).await {
+        Ok(set) => return Ok(set),
+        Err(failures) => failures,
+    };
+    let unread = failures.into_iter().map(|(name, trouble)| {
+        let refused = matches!(trouble.cause, UnknownReadingCause::Auth | UnknownReadingCause::Tls);
+        (name, VoterReadError { why: describe_read_error(name, &trouble), refused })
+    });
     // Pick the error deterministically, because a different message in the next probe would count as a change.
-    let told = unread.into_iter().min_by_key(|(name, unread)| (!unread.refused, *name));
+    let told = unread.min_by_key(|(name, unread)| (!unread.refused, *name));
     Err(told.map(|(_, unread)| unread).unwrap_or_default())
 }
 
