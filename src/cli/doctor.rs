@@ -146,7 +146,7 @@ async fn preflight_cluster(cluster: &Arc<Cluster>, rules: &Rules) -> DoctorRepor
     findings.sort_by_key(|finding| finding.what);
     let (rules, catalogue) = (rules.for_cluster_ref(&cluster.name), catalogue());
     let checks = DoctorView::new(cluster, rules, &catalogue, clock.now(), findings);
-    DoctorReport::without_server(checks, cluster, &survey.gaps(cluster, rules, &catalogue))
+    DoctorReport::without_server(checks, cluster, rules, &survey.gaps(cluster, rules, &catalogue))
 }
 
 /// Probes the cluster once, and lists how it differs from its inventory entry. A running server finds these differences

@@ -13,7 +13,7 @@ use quorate_domain::{
         text::{self, sentence},
         time::Time,
     },
-    cell::Cell,
+    cell::{Cell, problems::Command},
     etcd::health::preflight::Capability,
     incident::Incident,
     rules::{
@@ -237,7 +237,7 @@ fn split_cluster_notification(cell: &Cell, id: &str) -> Option<Notification> {
 /// the hold ends.
 fn new_history_notification(cell: &Cell, id: &str) -> Option<Notification> {
     let text = format!("Operator needed: {}", cell.describe_new_history()?);
-    let command = format!("quorate accept-history {} --reason '…'", cell.name());
+    let command = Command::AcceptHistory(cell.name().clone()).line();
     Some(cluster_notification(cell, "history", id, text, command))
 }
 

@@ -7,12 +7,14 @@ use quorate_http::views::{DoctorReport, DoctorWarningView, PreflightCheckView};
 pub(in crate::cli) fn render_doctor_report(report: &DoctorReport) -> String {
     let (mut page, view) = (TextPage::new(), &report.checks);
     let failed = view.findings.iter().filter(|finding| !finding.ok).count();
-    let state = match (view.ok, report.warnings.len()) {
+    let problems = report.warnings.iter().filter(|warning| warning.is_problem()).count();
+    let state = match (view.ok, report.warnings.len() - problems) {
         (true, 0) => "ready for repairs".into(),
         (true, warnings) => format!("ready for some repairs ({})", count(warnings, "warning")),
         (false, _) => format!("not ready for repairs ({} failed)", count(failed, "check")),
     };
-    page.heading(&format!("Cluster {}: {state}", view.cluster));
+    let current = if problems == 0 { "" } else { ", with current problems" };
+    page.heading(&format!("Cluster {}: {state}{current}", view.cluster));
     write_findings(&mut page, &view.findings, &report.warnings);
     page.text
 }

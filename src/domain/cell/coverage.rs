@@ -52,11 +52,20 @@ pub struct MonitoringSurvey {
     pub without_metrics: Vec<MemberName>,
 }
 
-/// The gaps that follow from the inventory entry alone.
-pub fn configuration_gaps(cluster: &Cluster) -> Vec<CoverageGap> {
+/// The gaps that follow from the inventory entry and the rules alone.
+pub fn configuration_gaps(cluster: &Cluster, rules: &Rules) -> Vec<CoverageGap> {
+    let waits_for_alerts = !cluster.has_probe_trigger()
+        && (cluster.has_etcd() || cluster.kubernetes.is_some())
+        && rules.responses.values().any(|response| response.follows_triggers);
+    let triggers = waits_for_alerts.then(|| CoverageGap {
+        what: "triggers",
+        text: "Only alerts start repairs, so a repair waits for its alert, and none starts while monitoring is \
+               down. Add `triggers: [alerts, probes]` to the cluster's entry."
+            .into(),
+    });
     let second_source = second_source_warning(cluster)
         .map(|text| CoverageGap { what: "prometheus", text: text.into() });
-    second_source.into_iter().collect()
+    triggers.into_iter().chain(second_source).collect()
 }
 
 impl MonitoringSurvey {
@@ -76,7 +85,7 @@ impl MonitoringSurvey {
                 && can_trigger(response, &entry, |_| true)
         });
         let usable: Vec<&Response> = usable.collect();
-        let by_alert = usable.iter().copied().filter(|response| !response.opens_by_poll);
+        let by_alert = usable.iter().copied().filter(|response| !response.is_watched_in(cluster));
         let by_alert: Vec<&Response> = by_alert.collect();
         let gaps = [
             ("triggers", self.missing_rules(&by_alert, &entry)),

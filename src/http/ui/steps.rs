@@ -23,7 +23,7 @@ struct StepButton {
 }
 
 impl StepButton {
-    /// `None` for a command that runs another program.
+    /// `None` for a command that the UI cannot carry out.
     fn for_command(command: &Command) -> Option<Self> {
         let act = |label: &str, path| Self { label: label.into(), path, acts: true, hint: None };
         let open = |label: &str, path| Self { acts: false, ..act(label, path) };
@@ -71,7 +71,7 @@ impl StepButton {
             Command::Doctor(cluster) => {
                 open("Open Doctor", format!("/ui/doctor?cluster={}", name(cluster)))
             }
-            Command::Shell(_) => return None,
+            Command::AcceptHistory(_) | Command::Shell(_) => return None,
         })
     }
 }
@@ -88,7 +88,7 @@ pub(super) fn render_step(step: &NextStepView, here: &str) -> Markup {
         return html! { div { (words) } (render_shell_commands(lines)) };
     }
     let Some(button) = step.typed.as_ref().and_then(StepButton::for_command) else {
-        return html! { div { (words) } };
+        return html! { div { (words) } @if let Some(line) = &step.command { pre.command { (line) } } };
     };
     html! {
         div {

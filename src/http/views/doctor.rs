@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use super::ProblemView;
 use quorate_domain::{
     base::{id::ClusterName, time::Time},
     cell::{
@@ -15,6 +16,11 @@ use quorate_domain::{
     rules::{Rules, action::Catalogue},
 };
 use quorate_engine::state::EngineState;
+
+/// The kind of warning that reports a current problem.
+const PROBLEM: &str = "problem";
+/// The most problems that a report lists.
+const PROBLEMS_MAX: usize = 10;
 
 /// The results of the preflight checks.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
@@ -51,16 +57,16 @@ pub struct DoctorReport {
     /// The checks.
     #[serde(flatten)]
     pub checks: DoctorView,
-    /// Gaps that leave some faults unrepaired. They do not affect `ok`.
+    /// The first ten current problems, then the gaps that leave some faults unrepaired. They do not affect `ok`.
     #[serde(default)]
     pub warnings: Vec<DoctorWarningView>,
 }
 
-/// A gap that leaves some faults unrepaired, although no check fails because of it.
+/// A current problem, or a gap that leaves some faults unrepaired. No check fails because of it.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[non_exhaustive]
 pub struct DoctorWarningView {
-    /// The kind of gap, such as `triggers`, `prometheus` or `metrics`.
+    /// `problem`, or the kind of gap, such as `triggers`, `prometheus` or `metrics`.
     pub what: String,
     /// The cluster, member or API.
     pub of: String,
@@ -77,25 +83,36 @@ impl DoctorWarningView {
 
     /// The warnings about a cluster that a server watches.
     pub(crate) fn for_cell(cell: &Cell) -> Vec<Self> {
-        Self::for_entry(cell.inventory(), cell.monitoring_gaps())
+        Self::for_entry(cell.inventory(), &cell.setup.rules, cell.monitoring_gaps())
     }
 
     /// The warnings that follow from an inventory entry, and those that its checks have found.
-    fn for_entry(cluster: &Cluster, found: &[CoverageGap]) -> Vec<Self> {
-        let configured = configuration_gaps(cluster);
+    fn for_entry(cluster: &Cluster, rules: &Rules, found: &[CoverageGap]) -> Vec<Self> {
+        let configured = configuration_gaps(cluster, rules);
         configured
             .iter()
             .chain(found)
             .map(|gap| Self::new(gap.what, &cluster.name, gap.text.as_str()))
             .collect()
     }
+
+    /// Whether this is one of the cluster's current problems, and not a gap in its repairs.
+    #[doc(hidden)]
+    pub fn is_problem(&self) -> bool {
+        self.what == PROBLEM
+    }
 }
 
 impl DoctorReport {
     /// The report on checks that ran without a server.
     #[doc(hidden)]
-    pub fn without_server(checks: DoctorView, cluster: &Cluster, gaps: &[CoverageGap]) -> Self {
-        Self { checks, warnings: DoctorWarningView::for_entry(cluster, gaps) }
+    pub fn without_server(
+        checks: DoctorView,
+        cluster: &Cluster,
+        rules: &Rules,
+        gaps: &[CoverageGap],
+    ) -> Self {
+        Self { checks, warnings: DoctorWarningView::for_entry(cluster, rules, gaps) }
     }
 
     /// The results of a cluster's latest preflight checks, or `None` if none have run.
@@ -104,7 +121,13 @@ impl DoctorReport {
         let (at, found) = cell.preflight_findings()?;
         let setup = &cell.setup;
         let checks = DoctorView::new(&setup.cluster, &setup.rules, &setup.catalogue, at, found);
-        Some(Self { checks, warnings: DoctorWarningView::for_cell(&cell) })
+        let (problems, _) = ProblemView::list(state, &cell, PROBLEMS_MAX);
+        let problems = problems.iter().map(|problem| {
+            let text = format!("{} See `quorate why {cluster}`.", problem.summary);
+            DoctorWarningView::new(PROBLEM, cluster, text)
+        });
+        let warnings = problems.chain(DoctorWarningView::for_cell(&cell)).collect();
+        Some(Self { checks, warnings })
     }
 }
 

@@ -45,11 +45,11 @@ pub const KINDS: [(&str, &str); 15] = [
     ("loss", "A possible data loss has not been acknowledged."),
     ("escalate", "quorate has stopped trying to repair an incident."),
     ("breaker", "The circuit breaker is open, so disrupting a node needs approval."),
-    ("down", "Quorum has been lost for 5m, or for 30m while a rebuild proceeds without failures."),
+    ("down", "etcd has served nobody for 90s: for 5m during a repair, or 30m during a rebuild."),
     ("split", "The members form two clusters, each with a leader. Clients may write to both."),
     ("history", "etcd was restored or recreated outside quorate, which has stopped its backups."),
     ("capability", "A prerequisite for repairs is missing. `quorate doctor` names it."),
-    ("blind", "quorate cannot reach any control target, and may be network-isolated."),
+    ("blind", "quorate may be network-isolated. One notification covers all affected clusters."),
     (
         "deaf",
         "No heartbeat alert has arrived for 15m, so the cluster's alerts may not reach quorate.",

@@ -46,6 +46,23 @@ impl PreflightState {
         (self.last, self.gaps) = (None, None);
     }
 
+    /// Stores a round's findings. If probes start the repairs, a broken alert route is a gap instead of a failure.
+    fn store_findings(&mut self, found: &[Finding], needs_alerts: bool, now: Time) {
+        let what = Capability::Alerts.label();
+        let (broken, checks): (Vec<_>, Vec<_>) = found
+            .iter()
+            .cloned()
+            .partition(|one| !needs_alerts && !one.ok && one.what == Capability::Alerts);
+        let route = broken.into_iter().map(|one| CoverageGap {
+            what,
+            text: format!("Only probes can start repairs: {}", one.text),
+        });
+        let others = self.gaps.as_deref().unwrap_or_default().iter().filter(|gap| gap.what != what);
+        let gaps: Vec<_> = others.cloned().chain(route).collect();
+        self.gaps = (!gaps.is_empty()).then(|| gaps.into());
+        self.last = Some((now, Arc::new(checks.into())));
+    }
+
     /// Removes and returns the waiting callers.
     pub(in crate::cell) fn take_waiters(&mut self) -> Vec<(Ticket, Time)> {
         std::mem::take(&mut self.waiting)
@@ -175,11 +192,12 @@ impl Observer<'_> {
         let examination = &mut self.draft.cell.sight.examination;
         let began = examination.under_way.take().unwrap_or(now);
         let seen_from = self.draft.cell.sight.seen_from;
+        let needs_alerts = !self.draft.cell.inventory().has_probe_trigger();
         let examination = &mut self.draft.cell.sight.examination;
         if began < seen_from {
             return; // The checks used an old inventory entry, and the next round is already due.
         }
-        examination.last = Some((now, Arc::new(found.into())));
+        examination.store_findings(found, needs_alerts, now);
         // A cluster that has never alerted fails the `alerts` check, and that is no reason to repeat all others.
         let has_failed = found.iter().any(|one| !one.ok && one.what != Capability::Alerts);
         examination.failures = if has_failed { examination.failures.saturating_add(1) } else { 0 };

@@ -41,6 +41,8 @@ pub enum Command {
         /// Whether its data may still exist.
         despite_data: bool,
     },
+    /// Accept a cluster that was restored or recreated.
+    AcceptHistory(ClusterName),
     /// Acknowledge a data loss.
     Acknowledge(LossId),
     /// Pause a cluster's repairs.
@@ -78,6 +80,7 @@ impl Command {
             Self::Abandon(_) => "abandon",
             Self::Attest { .. } => "attest",
             Self::Acknowledge(_) => "acknowledge",
+            Self::AcceptHistory(_) => "accept_history",
             Self::Pause(_) => "pause",
             Self::Unpause(_) => "unpause",
             Self::ResetBreaker(_) => "reset_breaker",
@@ -117,6 +120,9 @@ impl Command {
                 )
             }
             Self::Acknowledge(loss) => format!("quorate ack {} {REASON_FLAG}", loss.short()),
+            Self::AcceptHistory(cluster) => {
+                format!("quorate accept-history {cluster} {REASON_FLAG}")
+            }
             Self::Pause(cluster) => format!("quorate pause {cluster} {REASON_FLAG}"),
             Self::Unpause(cluster) => format!("quorate unpause {cluster} {REASON_FLAG}"),
             Self::ResetBreaker(cluster) => format!("quorate reset-breaker {cluster} {REASON_FLAG}"),

@@ -194,6 +194,16 @@ impl Cell {
                     Command::InspectCluster(name),
                 )]
             }
+            ProblemKind::HistoryChanged if self.describe_new_history().is_some() => vec![
+                Instruction::with(
+                    format!("{} See every probe", reason?),
+                    Command::InspectCluster(name.clone()),
+                ),
+                Instruction::with(
+                    "Backups and repairs have stopped. If the cluster was restored or recreated on purpose, accept it",
+                    Command::AcceptHistory(name),
+                ),
+            ],
             ProblemKind::HistoryChanged | ProblemKind::NotServing => {
                 vec![Instruction::with(
                     format!("{} See every probe", reason?),
