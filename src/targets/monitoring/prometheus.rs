@@ -252,12 +252,15 @@ pub(crate) async fn target_labels(
     client: &TimedHttpClient,
     endpoint: &Endpoint,
     cluster: &Cluster,
+    ids: &MemberIds,
 ) -> Option<BTreeMap<MemberName, Labels>> {
-    let query = [("query", format!("up{}", members_selector(endpoint, cluster)))];
-    let series = query_series(client, endpoint, &query).await.ok()?;
-    let labels = cluster.etcd.members.iter().filter_map(|member| {
-        let own = series.iter().find(|one| one.belongs_to_member(member))?;
-        Some((member.name.clone(), Labels::new(&own.metric)))
+    let targets = find_targets(client, endpoint, cluster, ids).await.ok()?;
+    let instances = any_of(targets.values().flat_map(|one| &one.instances).map(String::as_str));
+    let query = format!("up{}", selector(endpoint, &[("instance", &instances)]));
+    let series = query_series(client, endpoint, &[("query", query)]).await.ok()?;
+    let labels = targets.into_iter().filter_map(|(name, target)| {
+        let own = series.iter().find(|one| one.has_instance_in(&target.instances))?;
+        Some((name, Labels::new(&own.metric)))
     });
     Some(labels.collect())
 }

@@ -60,7 +60,7 @@ impl PreflightState {
         let others = self.gaps.as_deref().unwrap_or_default().iter().filter(|gap| gap.what != what);
         let gaps: Vec<_> = others.cloned().chain(route).collect();
         self.gaps = (!gaps.is_empty()).then(|| gaps.into());
-        self.last = Some((now, Arc::new(checks.into())));
+        self.last = Some((now, Arc::new(checks.as_slice().into())));
     }
 
     /// Removes and returns the waiting callers.

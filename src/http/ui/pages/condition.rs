@@ -61,7 +61,7 @@ impl ClusterCondition {
             .unwrap_or(Self(ConditionSeverity::Unknown, "Not probed"))
     }
 
-    fn of_etcd(cell: &Cell) -> Self {
+    pub(super) fn of_etcd(cell: &Cell) -> Self {
         let Some(judgement) = cell.last_observation().map(|look| &look.judgement) else {
             return UNKNOWN;
         };
