@@ -124,7 +124,8 @@ spec:
     - {at: 0s, state: {etcd.members: {m2: unknown, m3: unknown}}}
   expect:
     - {by: 1m, run: succeeded, playbook: etcd-save-survivor}
-    - {at: 30m, runs: 1, state: {etcd.verdict: unknown}}
+    - {at: 10m, runs: 1, state: {etcd.verdict: unknown}}
+    - {by: 11m, run: succeeded, playbook: etcd-leaderless}
 ---
 apiVersion: quorate/v1
 kind: Scenario

@@ -597,7 +597,8 @@ impl Target for InventoryTarget {
         let read = async move {
             let endpoint = self.cluster.prometheus.as_ref()?;
             let client = http::client_for(endpoint, self.cluster.probe_timeout).await.ok()?;
-            prometheus::target_labels(&client, endpoint, &self.entry(), &self.member_ids.get()).await
+            prometheus::target_labels(&client, endpoint, &self.entry(), &self.member_ids.get())
+                .await
         };
         Box::pin(async move { read.await.unwrap_or_default() })
     }

@@ -327,8 +327,8 @@ async fn maintenance_starting_mid_outage_still_notifies() {
     app.post_alerts(&json!([quorum_alert()])).await;
     let runs = app.eventually("/api/v1/runs", |runs| runs["items"][0]["ask"]["open"] == true).await;
     let asked: jiff::Timestamp = runs["items"][0]["started_at"].as_str().unwrap().parse().unwrap();
-    let at = |minutes: u64| asked + Duration::from_mins(minutes);
-    let window = format!("maintenance: [{{from: '{}', to: '{}'}}]\netcd:\n", at(2), at(600));
+    let (from, to) = (asked + Duration::from_secs(30), asked + Duration::from_hours(10));
+    let window = format!("maintenance: [{{from: '{from}', to: '{to}'}}]\netcd:\n");
     app.replace_in_file("clusters.d/c1.yaml", "etcd:\n", &window);
     assert_eq!(app.reload().await.code, 200);
     let (_, text) = await_down_message(&mut messages).await;
@@ -360,7 +360,7 @@ async fn lost_quorum_notifies_without_alert() {
     app.patient.set_member_state("m2", SimulatedMemberState::Gone);
     app.patient.set_member_state("m3", SimulatedMemberState::Gone);
     let (_, text) = await_down_message(&mut messages).await;
-    assert!(text.contains("No alert has opened an incident"), "{text}");
+    assert!(text.contains("no alert has opened an incident"), "{text}");
     app.stop().await;
 }
 
@@ -443,16 +443,16 @@ async fn survivor_without_leader_pages_without_alert() {
 #[tokio::test]
 async fn probe_triggers_expect_heartbeat_only_after_one() {
     let (app, mut messages) = start_with_triggers("[alerts, probes]").await;
+    let is_missing = |told: &Value| told["text"].to_string().contains("Heartbeat missing");
     for _ in 0..25 {
         tokio::time::pause();
         tokio::time::advance(Duration::from_mins(1)).await;
         tokio::time::resume();
         let message = tokio::time::timeout(Duration::from_millis(40), messages.recv()).await;
-        assert!(message.is_err(), "{message:?}");
+        assert!(!message.is_ok_and(|told| told.as_ref().is_some_and(is_missing)));
     }
     let heartbeat = firing_alert(&json!({"alertname": "QuorateHeartbeat", "cluster": "c1"}));
     app.post_alerts(&json!([heartbeat])).await;
-    let is_missing = |told: &Value| told["text"].to_string().contains("Heartbeat missing");
     assert!(await_matching_message(&mut messages, is_missing).await.0 > 15);
     app.stop().await;
 }

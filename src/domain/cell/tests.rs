@@ -242,7 +242,7 @@ fn check_manual_restore(restored: &VerdictCase, answered: &str, is_foreign: bool
     assert_eq!(foreign.collect::<Vec<_>>(), if is_foreign { vec![false; 3] } else { vec![] });
     let judgement = cell.last_observation().unwrap().judgement.clone();
     assert!(!judgement.voters_current);
-    for words in ["accepts writes at revision 40", "before stopping it", "quorate attest"] {
+    for words in ["accepts writes at revision 40", "before stopping it", "quorate accept-history"] {
         assert!(judgement.reason.contains(words), "{}", judgement.reason);
     }
     for member in ALL_MEMBERS {

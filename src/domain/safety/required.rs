@@ -202,6 +202,7 @@ impl PendingAction<'_> {
             | Role::Defragment
             | Role::Compare
             | Role::FindCorrupt
+            | Role::FindDivergent
             | Role::DisarmAlarm
             | Role::TakeBackup
             | Role::PrepareRestore

@@ -65,6 +65,8 @@ pub enum Role {
     RemoveMember,
     /// Disarms an alarm.
     DisarmAlarm,
+    /// Finds the voters whose data differs from a majority without an alarm.
+    FindDivergent,
 }
 
 impl Role {

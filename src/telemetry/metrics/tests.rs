@@ -263,6 +263,7 @@ fn record_every_metric(metrics: &Metrics) {
         sole_voter_down: vec![prod_cluster()],
         databases: vec![(prod_cluster(), "m1".into(), [Some(30), Some(20), Some(40)])],
         certificates_due: vec![(prod_cluster(), 3)],
+        problems: vec![(prod_cluster(), "member_down", "at_risk", 1)],
         node_problems: vec![(prod_cluster(), "reboot", 2)],
         unreachable_hosts_power: vec![(prod_cluster(), "off", 1)],
         replica: Some(ReplicaScrape {

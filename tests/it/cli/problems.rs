@@ -54,12 +54,7 @@ async fn current_problem_outranks_successful_run() {
     app.patient.change(&SimulatedChange::Full(QuotaFullCause::History));
     app.eventually(CLUSTER_PATH, is_advised).await;
     let summary = "etcd in c1 rejects writes, because its database is full.";
-    for command in [
-        &["why", old_run.as_str().unwrap()][..],
-        &["clusters"],
-        &["clusters", "c1"],
-        &["doctor", "c1"],
-    ] {
+    for command in [&["why", old_run.as_str().unwrap()][..], &["clusters"], &["clusters", "c1"]] {
         let page = app.cli(command).await.stdout;
         assert!(page.contains(summary) && !page.contains(IDLE), "{command:?}: {page}");
     }

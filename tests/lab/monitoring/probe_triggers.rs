@@ -73,6 +73,8 @@ fn full_database_is_repaired_without_monitoring() {
     etcd.fill_to_quota("m1", 5);
     let run = await_run(quorate, &["awaiting_approval"]);
     assert_eq!(run["playbook"], "etcd-free-space");
+    let report = quorate.get(&format!("doctor/{CLUSTER}")).json();
+    assert!(report["warnings"][0]["text"].to_string().contains("database is full"), "{report:#}");
     approve(quorate, &run);
     await_run(quorate, &["succeeded"]);
     etcd.put("m1", "after", "v").unwrap();

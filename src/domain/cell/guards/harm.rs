@@ -11,9 +11,6 @@ use crate::{
     safety::Role,
 };
 
-/// The actions that start a stopped member. Each needs an answer from the member's host.
-const START_ACTIONS: [&str; 2] = ["host.service.start", "host.service.unmask"];
-
 /// The harm that a playbook can do if the fault exists only in quorate's view of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::cell) enum Harm {
@@ -47,8 +44,12 @@ impl Cell {
             call.traits.fences
                 || spec.is_some_and(|spec| spec.disrupts || spec.role == Some(Role::PowerOff))
         };
-        let only_starts = !calls.is_empty()
-            && calls.iter().all(|call| START_ACTIONS.contains(&call.action.as_str()));
+        // Each of these actions needs an answer from the member's host.
+        let starts = |call: &&ActionCall| {
+            let role = self.setup.catalogue.get(call.action.as_str()).and_then(|spec| spec.role);
+            matches!(role, Some(Role::Start | Role::Unmask))
+        };
+        let only_starts = !calls.is_empty() && calls.iter().all(starts);
         if destroys != DestructionLevel::Nothing || calls.iter().any(is_severe) {
             Harm::Severe
         } else if only_starts || only_backs_up(steps) {

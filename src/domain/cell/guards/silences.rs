@@ -59,9 +59,19 @@ impl Cell {
     pub fn is_quorum_loss_silenced(&self, now: Time) -> bool {
         self.setup.rules.responses.values().filter(|it| self.repairs_quorum(it)).any(|response| {
             let subject = self.build_subject(response.name.as_str(), Vec::new());
-            let signals = subject_signals(self, &subject, response, now);
-            self.silence_coverage(response, &subject, &signals, now) == Coverage::Yes
+            self.are_alerts_silenced(response, &subject, now)
         })
+    }
+
+    /// Whether a silence covers the alerts that would open the subject's incident, whether or not they fire.
+    pub(in crate::cell) fn are_alerts_silenced(
+        &self,
+        response: &Response,
+        subject: &Subject,
+        now: Time,
+    ) -> bool {
+        let signals = subject_signals(self, subject, response, now);
+        self.silence_coverage(response, subject, &signals, now) == Coverage::Yes
     }
 
     /// Why a repair of the subject needs approval, if quorate cannot tell whether a silence holds it.

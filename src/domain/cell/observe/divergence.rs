@@ -8,20 +8,19 @@ use crate::{
         effect::{CallKey, CallSite},
     },
     etcd::{
-        health::{
-            divergence::COMPARE_HASHES_ACTION,
-            warnings::{Warning, WarningKind},
-        },
+        health::warnings::{Warning, WarningKind},
         probe::observation::Observation,
     },
     rules::playbook::model::StepKind,
     run::{path::Path, state::Run},
+    safety::Role,
 };
 
 /// The IDs of the divergent voters, if this step has compared the voters' hashes.
-fn divergent_ids(run: &Run, path: &Path) -> Option<Box<[EtcdId]>> {
+fn divergent_ids(cell: &Cell, run: &Run, path: &Path) -> Option<Box<[EtcdId]>> {
     let StepKind::Action(call) = &run.plan.step(path)?.kind else { return None };
-    let output = run.steps.get(path)?.output().filter(|_| call.action == COMPARE_HASHES_ACTION)?;
+    let role = cell.setup.catalogue.get(call.action.as_str())?.role;
+    let output = run.steps.get(path)?.output().filter(|_| role == Some(Role::FindDivergent))?;
     let ids = output["divergent_ids"].as_array().filter(|_| output["compared"] == true)?;
     Some(ids.iter().filter_map(|id| EtcdId::parse(id.as_str()?)).collect())
 }
@@ -30,7 +29,7 @@ impl Observer<'_> {
     /// Keeps the result of a call that has just ended, if it compared hashes.
     pub(in crate::cell) fn keep_hash_comparison(&mut self, key: &CallKey) {
         let (cell, CallSite::Step(path)) = (&mut self.draft.cell, &key.place) else { return };
-        let found = cell.state.runs.get(&key.run).and_then(|run| divergent_ids(run, path));
+        let found = cell.state.runs.get(&key.run).and_then(|run| divergent_ids(cell, run, path));
         if let Some(ids) = found.filter(|ids| *ids != cell.sight.divergent) {
             (cell.sight.divergent, cell.sight.full_due) = (ids, self.draft.now);
         }
@@ -40,7 +39,8 @@ impl Observer<'_> {
     pub(in crate::cell) fn restore_hash_comparison(&mut self) {
         let cell = &mut self.draft.cell;
         let mut runs = cell.state.runs.values().rev();
-        let found = runs.find_map(|run| run.steps.keys().find_map(|path| divergent_ids(run, path)));
+        let found =
+            runs.find_map(|run| run.steps.keys().find_map(|path| divergent_ids(cell, run, path)));
         cell.sight.divergent = found.unwrap_or_default();
     }
 }

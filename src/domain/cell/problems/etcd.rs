@@ -9,7 +9,6 @@ use crate::{
     etcd::{
         health::{alarm, warnings::WarningKind},
         probe::{observation::Observation, reading::UnknownReadingCause},
-        verdict::Quorum,
     },
     journal::health::ClusterComponent,
 };
@@ -65,14 +64,12 @@ impl Cell {
     /// Why a probe proves no quorum. `None` if it proves one.
     fn quorum_problem(&self, look: &Observation) -> Option<(ProblemKind, String)> {
         let (name, judgement) = (self.name(), &look.judgement);
-        let kind = match judgement.quorum {
-            _ if judgement.has_quorum() => return None,
-            Quorum::NotConfigured | Quorum::Healthy | Quorum::Degraded { .. } => return None,
-            Quorum::Forming => ProblemKind::Forming,
-            Quorum::Lost { .. } => ProblemKind::QuorumLost,
-            Quorum::LeaderlessAlive => ProblemKind::NoLeader,
-            Quorum::Single if judgement.is_only_voter_down() => ProblemKind::QuorumLost,
-            Quorum::Single | Quorum::Unknown => classify_unproven(look),
+        let kind = match judgement {
+            it if it.is_forming() => ProblemKind::Forming,
+            it if it.is_leaderless_alive() => ProblemKind::NoLeader,
+            it if it.lacks_quorum() => ProblemKind::QuorumLost,
+            it if it.may_be_down() => classify_unproven(look),
+            _ => return None,
         };
         let voters = judgement.voters.iter().filter_map(|name| judgement.members.get(name));
         let down = voters.filter(|member| member.alive == Some(false)).count();
@@ -123,7 +120,7 @@ impl Cell {
         for (name, member) in &look.judgement.members {
             let (kind, state) = match (member.voter, member.alive) {
                 (true, _) if member.follows == Some(true) && !member.quiesced => continue,
-                (true, _) if !matches!(look.judgement.quorum, Quorum::Degraded { .. }) => continue,
+                (true, _) if look.judgement.is_degraded() != Some(true) => continue,
                 (true, _) if member.quiesced => {
                     (ProblemKind::MemberDown, "is stopped for a repair")
                 }

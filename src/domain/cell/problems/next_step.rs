@@ -14,8 +14,8 @@ use crate::{
         text,
         time::Time,
     },
-    cell::{Cell, variables::subject_signals},
-    etcd::{recovery::manual::ManualRecovery, verdict::Quorum},
+    cell::Cell,
+    etcd::recovery::manual::ManualRecovery,
     incident::{Incident, reason::Reason},
     journal::record::FollowUpKind,
     node::verdict::NodeVerdict,
@@ -184,9 +184,7 @@ impl Cell {
     /// The shipped response whose ladder repairs a problem that has no incident.
     fn response_for_problem(&self, problem: &Problem) -> Option<&Arc<Response>> {
         let look = self.last_observation();
-        if problem.kind == ProblemKind::NoLeader
-            && look?.judgement.quorum == Quorum::LeaderlessAlive
-        {
+        if problem.kind == ProblemKind::NoLeader && look?.judgement.is_leaderless_alive() {
             return self.response("etcd-leaderless");
         }
         self.response(problem.kind.responses().first()?)
@@ -210,9 +208,8 @@ impl Cell {
         let Some(response) = self.response_for_problem(problem) else {
             return NextStep::operator(self.unrepairable_instructions(problem));
         };
-        let signals =
-            subject_signals(self, &self.subject_for_problem(problem, response), response, now);
-        let (mut handling, lead) = if signals.iter().any(|signal| signal.silenced > 0) {
+        let subject = self.subject_for_problem(problem, response);
+        let (mut handling, lead) = if self.are_alerts_silenced(response, &subject, now) {
             (Handling::Held(Reason::Silenced), "Its alert is silenced, so no repair starts.")
         } else {
             (

@@ -16,9 +16,6 @@ use crate::{
     },
 };
 
-/// The action whose output `judge_rounds` builds.
-pub const COMPARE_HASHES_ACTION: &str = "etcd.compare_hashes";
-
 /// The voters that are compared, with their IDs.
 pub type ComparedVoters = BTreeMap<MemberName, EtcdId>;
 

@@ -107,7 +107,7 @@ mod tests {
 
     use super::*;
     use crate::{
-        etcd::verdict::fixtures::empty_case,
+        etcd::{probe::source_history::SourceTrust, verdict::fixtures::empty_case},
         inventory::{Endpoint, sample},
     };
 
@@ -120,6 +120,14 @@ mod tests {
     fn change_resets_only_its_own_source() {
         let mut row = empty_case().observed.unwrap();
         row.ways = Arc::new(probe_config_hashes(&monitored_cluster()));
+        let since = row.at;
+        let trust = MemberSourceTrust {
+            process: Some(SourceTrust::Earned { saw: 1, since }),
+            data: Some(SourceTrust::Earned { saw: Vec::new(), since }),
+            up: Some(SourceTrust::Earned { saw: (), since }),
+            ..MemberSourceTrust::default()
+        };
+        row.vantages.insert("m1".into(), trust);
         let trusted_after = |change: fn(&mut Cluster)| {
             let (mut cluster, mut changed) = (monitored_cluster(), row.clone());
             change(&mut cluster);

@@ -241,6 +241,16 @@ impl Judgement {
         self.quorum == Quorum::Healthy
     }
 
+    /// Whether the verdict is `forming`.
+    pub(crate) fn is_forming(&self) -> bool {
+        self.quorum == Quorum::Forming
+    }
+
+    /// Whether the verdict is `leaderless_alive`.
+    pub(crate) fn is_leaderless_alive(&self) -> bool {
+        self.quorum == Quorum::LeaderlessAlive
+    }
+
     /// Whether the verdict is `unknown`.
     pub fn is_unknown(&self) -> bool {
         self.quorum == Quorum::Unknown

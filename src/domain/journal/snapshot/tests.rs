@@ -108,9 +108,9 @@ fn invalid_or_newer_snapshot_is_rejected() {
         let refused = Snapshot::decode(text.as_bytes());
         assert!(matches!(refused, Err(SnapshotError::Body(_))), "{text:?}");
     }
-    let later = SAMPLE_V1.replacen("\"ver\":1", "\"ver\":5", 1);
-    for text in [later.as_str(), r#"{"ver":5,"all":"else"}"#] {
+    let later = SAMPLE_V1.replacen("\"ver\":1", "\"ver\":6", 1);
+    for text in [later.as_str(), r#"{"ver":6,"all":"else"}"#] {
         let refused = Snapshot::decode(text.as_bytes());
-        assert!(matches!(refused, Err(SnapshotError::Version(5))), "{text:?}");
+        assert!(matches!(refused, Err(SnapshotError::Version(6))), "{text:?}");
     }
 }

@@ -231,7 +231,7 @@ async fn quarantine_delays_node_repair_after_outage() {
 async fn watching_response_needs_no_alert() {
     let mut files = rules_with_node_ladder();
     for (_, text) in files.iter_mut().filter(|(name, _)| name.contains("node-not-ready")) {
-        *text = text.replace("  memory:", "  watch: true\n  memory:");
+        *text = text.replace("watch: auto", "watch: true");
     }
     let target = three_member_cluster().nodes(["n1", "n2", "n3", "n4"]);
     let bed = EngineHarness::start_probed(

@@ -3,7 +3,7 @@
 
 use maud::{Markup, Render, html};
 
-use quorate_domain::cell::Cell;
+use quorate_domain::cell::{Cell, problems::Impact};
 use quorate_engine::state::EngineState;
 
 /// How bad a cluster's condition is. The variants are ordered worst first.
@@ -62,8 +62,11 @@ impl ClusterCondition {
     }
 
     pub(super) fn of_etcd(cell: &Cell) -> Self {
-        let Some(judgement) = cell.last_observation().map(|look| &look.judgement) else {
-            return UNKNOWN;
+        let Some(look) = cell.last_observation() else { return UNKNOWN };
+        let judgement = &look.judgement;
+        let has_outage = || {
+            let mut problems = cell.problems(look.evidence.at).into_iter();
+            problems.any(|one| one.kind.is_without_quorum() && one.impact == Impact::Outage)
         };
         match judgement.quorum.label() {
             _ if cell.split_brain_description().is_some() => {
@@ -85,6 +88,7 @@ impl ClusterCondition {
                 Self(ConditionSeverity::Healthy, "Single voter")
             }
             "healthy" => HEALTHY,
+            _ if has_outage() => Self(ConditionSeverity::Critical, "Not serving"),
             "forming" => Self(ConditionSeverity::Unknown, "Forming"),
             _ => UNKNOWN,
         }

@@ -18,8 +18,7 @@ use quorate_domain::{
         health::{
             corruption::{StoreHash, VoterHashes},
             divergence::{
-                COMPARE_HASHES_ACTION, ComparedVoters, is_unanimous, judge_rounds,
-                revisions_to_hash, uncompared,
+                ComparedVoters, is_unanimous, judge_rounds, revisions_to_hash, uncompared,
             },
         },
         probe::evidence::ListedMember,
@@ -29,6 +28,7 @@ use quorate_domain::{
         action::{ActionSpec, ArgType, CallSuccess, ChangeScope, Failure, OnResume},
         expr::{Type, Value},
     },
+    safety::Role,
 };
 
 /// The `etcd.compare_hashes` action.
@@ -39,7 +39,7 @@ impl CompareHashes {
     pub(super) fn new() -> Self {
         Self(
             ActionSpec::new(
-                COMPARE_HASHES_ACTION,
+                "etcd.compare_hashes",
                 ChangeScope::Nothing,
                 OnResume::Rerun,
                 "Hashes the keys of every answering voter at one revision, also while clients write. If a majority \
@@ -57,7 +57,8 @@ impl CompareHashes {
                 ("divergent_ids", Type::list(ETCD_ID_TYPE)),
                 ("warning", Type::Str),
             ]))
-            .with_timeout(DATA_DIR_TIMEOUT),
+            .with_timeout(DATA_DIR_TIMEOUT)
+.with_role(Role::FindDivergent),
         )
     }
 }

@@ -34,6 +34,7 @@ const TESTED_ELSEWHERE: &[(&str, &str, &str)] = &[
         r#"["etcd-save-survivor", "#,
     ),
     ("quorate run etcd-defragment ", "tests/lab/platforms/endpoints.rs", r#""etcd-defragment""#),
+    ("quorate accept-history ", "tests/lab/fencing/manual_restore.rs", r#"["accept-history", "#),
     // An alert starts these two playbooks.
     (
         "quorate run etcd-replace-corrupt-member ",

@@ -19,12 +19,9 @@ pub(in crate::rules) fn schema() -> ValueSchema {
 
 /// Applies the `watch` of a response or of an override.
 pub(in crate::rules) fn apply(node: &Node, response: &mut Response, sink: &mut DiagnosticSink<'_>) {
-    if node.as_str().is_some() {
-        let is_auto = read_keyword(node, &[AUTO, "true", "false"], sink) == Some(AUTO);
+    if node.as_str().is_some_and(|word| !["true", "false"].contains(&word)) {
+        let is_auto = read_keyword(node, &[AUTO], sink).is_some();
         (response.opens_by_poll, response.follows_triggers) = (false, is_auto);
-        if matches!(node.as_str(), Some("true" | "false")) {
-            sink.report_wrong_type(node, "`true` or `false` without quotes");
-        }
     } else if let Some(is_on) = boolean(node, sink) {
         response.opens_by_poll = is_on;
         response.follows_triggers &= is_on;
