@@ -106,7 +106,7 @@ pub(super) fn command() -> Command {
             .expect("writing to a string cannot fail");
         for one in names.iter().filter_map(|name| command.find_subcommand(name)) {
             let (name, about) = (one.get_name(), one.get_about().cloned().unwrap_or_default());
-            writeln!(template, "  {literal}{name:<14}{literal:#} {about}")
+            writeln!(template, "  {literal}{name:<15}{literal:#} {about}")
                 .expect("writing to a string cannot fail");
         }
     }
