@@ -157,6 +157,8 @@ struct VoterAbsence {
     runs: Option<Time>,
     /// Whether its host answers.
     has_host: bool,
+    /// Whether a verdict has confirmed the absence.
+    is_proven: bool,
 }
 
 /// A cell's probe state: the latest results, the schedule, and the requests in flight.

@@ -323,3 +323,20 @@ fn rolled_back_majority_stays_untrusted() {
         assert_eq!(found.members["m1"].replaced.is_none(), is_believed);
     }
 }
+
+#[test]
+fn absence_starts_before_prometheus_confirms_it() {
+    let serving = running_member(100).with_leader("m1");
+    let healthy = empty_case()
+        .with_members(&ALL_MEMBERS, &serving)
+        .with_quorum_read(quorum_read_of(&ALL_MEMBERS, 100));
+    let stopped = |up| healthy.clone().with_member("m3", stopped_member().with_prometheus_up(up));
+    let at = |seconds: i64| Time(NOW.0 + seconds * 1000);
+    let absent =
+        |cell: &Cell| cell.sight.voters_absent_for(Duration::from_secs(30), at(40)).count();
+    let (cell, _) = apply_probe(&probed_cell(), &healthy, NOW);
+    let (cell, _) = apply_probe(&cell, &stopped(true), at(10));
+    assert_eq!(absent(&cell), 0, "the last scrape still contradicts the host");
+    let (cell, _) = apply_probe(&cell, &stopped(false), at(40));
+    assert_eq!(absent(&cell), 1);
+}

@@ -47,14 +47,25 @@ const PROMETHEUS_LOOKBACK: Duration = Duration::from_hours(1);
 const STATE_PERSIST_INTERVAL: Duration = Duration::from_mins(1);
 
 impl ProbeState {
-    /// Updates which voters do not follow the leader. A voter for which that is unknown keeps its state.
+    /// Updates which voters do not follow the leader. A voter for which that is unknown keeps its state. Its timer
+    /// still starts once its host reports no process, because Prometheus confirms that up to a scrape interval later.
     fn update_voter_absences(&mut self, look: &Observation, now: Time) {
         let judgement = &look.judgement;
         self.away.retain(|name, _| judgement.voters.contains(name));
         let members = judgement.voters.iter();
         let members = members.filter_map(|name| Some((name, judgement.members.get(name)?)));
         for (name, member) in members {
-            let Some(follows) = member.follows else { continue };
+            let Some(follows) = member.follows else {
+                let process = look.evidence.members.get(name).and_then(|it| it.process.value());
+                if !member.serving && process.is_some_and(Option::is_none) {
+                    let absence =
+                        VoterAbsence { since: now, runs: None, has_host: true, is_proven: false };
+                    self.away.entry(name.clone()).or_insert(absence);
+                } else if self.away.get(name).is_some_and(|absence| !absence.is_proven) {
+                    self.away.remove(name);
+                }
+                continue;
+            };
             let before = self.away.remove(name);
             if follows {
                 continue;
@@ -66,6 +77,7 @@ impl ProbeState {
                 since: stands.map_or(now, |before| before.since),
                 runs: (member.alive == Some(true)).then(|| ran.unwrap_or(now)),
                 has_host,
+                is_proven: true,
             };
             self.away.insert(name.clone(), away);
         }
@@ -92,7 +104,7 @@ impl ProbeState {
         now: Time,
     ) -> impl Iterator<Item = &str> {
         let is_over = move |(_, away): &(&MemberName, &VoterAbsence)| {
-            now.since(away.runs.unwrap_or(away.since)) >= span
+            away.is_proven && now.since(away.runs.unwrap_or(away.since)) >= span
         };
         self.away.iter().filter(is_over).map(|(name, _)| name.as_str())
     }
