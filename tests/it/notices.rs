@@ -15,8 +15,10 @@ use std::{
 
 use axum::{Json, Router, http::StatusCode, routing::post};
 use quorate::{
-    domain::{alert::labels::Labels, base::time::Time},
-    sim::{Fault, FaultBehavior, FaultTiming, FaultedRequestKind, SimulatedMemberState},
+    domain::{alert::labels::Labels, base::time::Time, rules::scenario::state::SimulatedChange},
+    sim::{
+        Fault, FaultBehavior, FaultTiming, FaultedRequestKind, QuotaFullCause, SimulatedMemberState,
+    },
     targets::{AlertState, notify::Channel},
 };
 use serde_json::{Value, json};
@@ -454,5 +456,22 @@ async fn probe_triggers_expect_heartbeat_only_after_one() {
     let heartbeat = firing_alert(&json!({"alertname": "QuorateHeartbeat", "cluster": "c1"}));
     app.post_alerts(&json!([heartbeat])).await;
     assert!(await_matching_message(&mut messages, is_missing).await.0 > 15);
+    app.stop().await;
+}
+
+/// The database fills up again during the cooldown, so no request reports it.
+#[tokio::test]
+async fn alarm_without_repair_pages() {
+    let (app, mut messages) = start_with_triggers("[alerts, probes]").await;
+    let fill = SimulatedChange::Full(QuotaFullCause::History);
+    app.patient.change(&fill);
+    let runs = app.eventually("/api/v1/runs", |runs| runs["items"][0]["ask"]["open"] == true).await;
+    let id = runs["items"][0]["id"].as_str().unwrap();
+    assert_eq!(app.cli(&["approve", id, "--reason", "test"]).await.code, 0);
+    app.eventually("/api/v1/runs", |runs| runs["items"][0]["state"] == "succeeded").await;
+    app.patient.change(&fill);
+    let (_, text) = await_down_message(&mut messages).await;
+    assert!(text.contains("database is full"), "{text}");
+    assert_eq!(app.get("/api/v1/runs").await.json["items"][0]["id"], id);
     app.stop().await;
 }

@@ -1,6 +1,6 @@
-//! The `down` page for an etcd that serves nobody.
+//! The `down` page for an etcd that serves nobody, or rejects all writes.
 //!
-//! No other notification lasts for the whole outage, so this one stays active until quorum returns, whatever quorate
+//! No other notification lasts for the whole outage, so this one stays active until etcd serves again, whatever quorate
 //! decides meanwhile. A pause, a silence, maintenance or `observe` mode prevents it, but does not resolve an open page.
 
 use std::time::Duration;
@@ -13,7 +13,7 @@ use quorate_domain::{
     base::{text::sentence, time::Time},
     cell::{
         Cell,
-        problems::{Instruction, Problem, ProblemKind},
+        problems::{Impact, Instruction, Problem, ProblemKind},
     },
     inventory::Mode,
     rules::playbook::model::{DestructionLevel, collect_action_calls},
@@ -36,8 +36,12 @@ pub(super) fn down_notification(
     memory: &NotificationTracker,
     now: Time,
 ) -> Option<(Notification, Duration)> {
-    let judgement = &cell.last_observation().filter(|look| look.judgement.may_be_down())?.judgement;
-    let problem = cell.problems(now).into_iter().find(|one| one.kind.is_without_quorum())?;
+    let judgement = &cell.last_observation()?.judgement;
+    if !judgement.may_be_down() && judgement.alarms.iter().flatten().next().is_none() {
+        return None;
+    }
+    let mut problems = cell.problems(now).into_iter();
+    let problem = problems.find(|one| one.kind.is_without_quorum() || is_alarm(one))?;
     let is_due = is_worth_a_page(cell, &problem) && !is_held(cell, now);
     if !is_due && !memory.is_open(&notification_key("down", id)) {
         return None;
@@ -60,9 +64,22 @@ pub(super) fn down_notification(
     Some((cluster_notification(cell, "down", id, text, format!("quorate why {subject}")), wait))
 }
 
+fn is_alarm(problem: &Problem) -> bool {
+    matches!(problem.kind, ProblemKind::NoSpace | ProblemKind::Corrupt)
+}
+
 /// Whether the problem is certain enough. Members that do not answer may still serve others, so they page only with
-/// probe triggers or an incident.
+/// probe triggers or an incident. An alarm pages only with probe triggers, and only if nothing else reports it.
 fn is_worth_a_page(cell: &Cell, problem: &Problem) -> bool {
+    if is_alarm(problem) {
+        let incident = problem.incident.and_then(|id| cell.state.incidents.get(&id));
+        return cell.inventory().has_probe_trigger()
+            && problem.run.is_none()
+            && incident.is_none_or(|one| one.operator_call.is_none());
+    }
+    if problem.kind == ProblemKind::HistoryChanged {
+        return problem.impact == Impact::Outage; // Otherwise it has only its own notification.
+    }
     let is_proven = matches!(problem.kind, ProblemKind::QuorumLost | ProblemKind::NoLeader);
     let is_likely = matches!(problem.kind, ProblemKind::NoMemberAnswers | ProblemKind::NotServing);
     is_proven

@@ -80,7 +80,7 @@ pub(super) fn resolution_text(state: &EngineState, told: &Notification) -> Optio
             )
         }
         _ if cell.last_observation().is_some_and(|look| !look.judgement.may_be_down()) => {
-            format!("Resolved: etcd in {cluster} has quorum again.")
+            format!("Resolved: etcd in {cluster} has quorum again, and accepts writes.")
         }
         _ => format!(
             "Closed, but etcd may still be down: {} Run `quorate why {cluster}`.",

@@ -320,7 +320,11 @@ fn loss_and_incident_notifications(cell: &Cell) -> impl Iterator<Item = Notifica
             _ => return None,
         };
         let problem = problem::describe_subject(cell, &incident.subject);
-        let text = format!("{label}: {problem} {effect}. {}", sentence(&standing.text));
+        // A guard's advice assumes that no cluster serves, and could overwrite one that was restored on purpose.
+        let text = match cell.describe_new_history().filter(|_| is_about_etcd(cell, incident)) {
+            Some(history) => format!("{label}: {history}"),
+            None => format!("{label}: {problem} {effect}. {}", sentence(&standing.text)),
+        };
         Some(cluster_notification(
             cell,
             kind,
@@ -377,7 +381,12 @@ fn isolation_notification(
     let cells = state.cells();
     let affected = cells.iter().filter(|cell| !cell.setup.is_retired);
     let affected: Vec<_> = affected
-        .filter_map(|cell| Some((cell, cell.last_observation()?.judgement.blind.as_deref()?)))
+        .filter_map(|cell| {
+            // Members that answer without a leader are an outage, which has a page of its own.
+            let look =
+                cell.last_observation().filter(|look| look.leaderless_voters().is_empty())?;
+            Some((cell, look.judgement.blind.as_deref()?))
+        })
         .collect();
     let id = |cell: &Cell| format!("{}/{}", cell.name(), memory.epoch.0);
     let open =

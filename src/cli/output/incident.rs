@@ -35,7 +35,8 @@ pub(super) fn write_fields(view: &IncidentView, page: &mut TextPage) {
     page.note_omitted_items(view.symptoms.len(), SYMPTOMS_MAX, "-o json");
     let outcome = view.outcome.as_ref().map(|outcome| format!(" ({outcome})")).unwrap_or_default();
     page.field("Phase", format!("{}{outcome}", view.phase));
-    page.field("Opened", format!("{} by {}", time(view.opened_at), format_labels(&view.alert)));
+    let cause = if view.alert.is_empty() { "a probe".into() } else { format_labels(&view.alert) };
+    page.field("Opened", format!("{} by {cause}", time(view.opened_at)));
     page.optional_field("Confirmed", view.confirmed_at.map(time));
     page.optional_field("Closed", view.closed_at.map(time));
     for signal in &view.signals {

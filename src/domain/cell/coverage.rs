@@ -177,9 +177,10 @@ fn has_usable_playbook(
     rules: &Rules,
     catalogue: &Catalogue,
 ) -> bool {
-    let has_component = match response.about {
-        RepairComponent::Etcd => cluster.has_etcd(),
-        about => !about.is_of_kubernetes() || cluster.kubernetes.is_some(),
+    let has_component = if response.about == RepairComponent::Etcd {
+        cluster.has_etcd()
+    } else {
+        !response.about.is_of_kubernetes() || cluster.kubernetes.is_some()
     };
     let mut playbooks =
         response.ladder.iter().filter_map(|rung| rules.playbooks.get(&rung.playbook));

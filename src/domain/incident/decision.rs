@@ -216,7 +216,7 @@ fn check_timing(facts: &Facts<'_>) -> Option<Decision> {
     }
     let until = ledger.last_success().map(|at| at.after(guards.cooldown)).filter(|at| *at > now);
     if let Some(until) = until {
-        let text = format!("A repair succeeded recently. In cooldown until {}.", text::time(until));
+        let text = format!("The last run ended recently. In cooldown until {}.", text::time(until));
         return blocking_decision(DecisionAction::Wait(until), Reason::Cooldown, text);
     }
     let ripe = ledger.unhealthy_since.unwrap_or(now).after(guards.tolerance);

@@ -118,8 +118,8 @@ pub fn describe_etcd(cell: &Cell) -> String {
     let Some(judgement) = cell.last_observation().map(|look| &look.judgement) else {
         return format!("etcd in {cluster} has not been probed yet.");
     };
-    if cell.split_brain_description().is_some() {
-        return format!("etcd in {cluster} has split into two clusters, each with a leader.");
+    if let Some(summary) = cell.describe_etcd_failure() {
+        return summary;
     }
     let voters = judgement.voters.iter().filter_map(|name| judgement.members.get(name));
     let down = voters.filter(|member| member.alive == Some(false)).count();
@@ -140,11 +140,7 @@ pub fn describe_etcd(cell: &Cell) -> String {
     let condition = match judgement.quorum.label() {
         "healthy" => "is healthy",
         "degraded" => "has quorum but is degraded",
-        "lost" => "has lost quorum",
-        "leaderless_alive" => "has no leader, although most members are running",
-        "single" if judgement.is_only_voter_down() => "is down",
         "single" => "has a single voter",
-        "forming" => "has never been seen with quorum",
         _ => return format!("The state of etcd in {cluster} is unknown{details}."),
     };
     format!("etcd in {cluster} {condition}{details}.")

@@ -132,6 +132,9 @@ fn check_acceptance(token: &str) {
     restore_all_members(&etcd, &snapshot, token);
     let pids = member_pids(&etcd);
     await_message("quorate accept-history lab");
+    let problem = cluster_view(&quorate)["problems"][0].take();
+    assert_eq!(problem["kind"], "history_changed", "{problem:#}");
+    assert_eq!(problem["next"][0]["action"], "accept_history", "{problem:#}");
     let refused = quorate.cli(&["attest", CLUSTER, "m1", "--gone", "--reason", "restored"]);
     let reply = refused.stdout + &refused.stderr;
     assert!(reply.contains("accept-history") && !reply.contains("Power it off"), "{reply}");
@@ -143,7 +146,7 @@ fn check_acceptance(token: &str) {
     assert!(cli_stdout(&quorate, &ACCEPT).contains(&format!("reached revision {revision}")));
     await_verdict(&quorate, "healthy");
     await_message("backups and repairs resume");
-    assert_eq!(cluster_view(&quorate)["attested"], json!([]));
+    assert_eq!(cluster_view(&quorate)["attested"], json!(null));
     assert_eq!(member_pids(&etcd), pids);
     let new_backup = back_up(2);
     assert!(old_backup.exists() && new_backup.exists());
@@ -250,7 +253,7 @@ fn check_unobserved_new_cluster(etcd: &LabEtcd, begin: impl FnOnce()) {
     assert_no_repair_starts(etcd, &quorate);
     let seen = cluster_view(&quorate);
     assert_eq!(seen["last_seen"]["revision"], revision, "{seen:#}");
-    assert!(seen["reason"].to_string().contains("`quorate attest"), "{seen:#}");
+    assert!(seen["reason"].to_string().contains("`quorate accept-history"), "{seen:#}");
     attest(&quorate, &["m1", "m2", "m3"]);
     eventually(GENEROUS_TIMEOUT, "it is believed", || {
         cluster_view(&quorate)["last_seen"]["revision"] == 61

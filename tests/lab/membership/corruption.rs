@@ -68,7 +68,7 @@ fn approve_replacement(quorate: &LabQuorate, member: &str) -> String {
     send_corrupt_alert(quorate);
     let run = await_run(quorate, &["awaiting_approval"]);
     assert_eq!(step_output(&run, "corrupt")["member"], member, "{run:#}");
-    assert!(run["ask"].to_string().contains(&format!("{member} is corrupt")), "{run:#}");
+    assert!(run["ask"].to_string().contains(&format!("{member} was found corrupt")), "{run:#}");
     let id = run["id"].as_str().unwrap();
     cli_stdout(quorate, &["approve", id, "--reason", "the others agree"]);
     id.to_owned()

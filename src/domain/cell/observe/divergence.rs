@@ -18,8 +18,8 @@ use crate::{
 
 /// The IDs of the divergent voters, if this step has compared the voters' hashes.
 fn divergent_ids(cell: &Cell, run: &Run, path: &Path) -> Option<Box<[EtcdId]>> {
-    let StepKind::Action(call) = &run.plan.step(path)?.kind else { return None };
-    let role = cell.setup.catalogue.get(call.action.as_str())?.role;
+    let StepKind::Action(step) = &run.plan.step(path)?.kind else { return None };
+    let role = cell.setup.catalogue.get(step.action.as_str())?.role;
     let output = run.steps.get(path)?.output().filter(|_| role == Some(Role::FindDivergent))?;
     let ids = output["divergent_ids"].as_array().filter(|_| output["compared"] == true)?;
     Some(ids.iter().filter_map(|id| EtcdId::parse(id.as_str()?)).collect())

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Problem, ProblemKind, ProblemSubject};
+use super::{Impact, Problem, ProblemKind, ProblemSubject};
 use crate::{
     base::{text, time::Time},
     cell::Cell,
@@ -25,7 +25,12 @@ impl Cell {
         let of_cluster = |kind, summary| Problem::new(kind, ProblemSubject::Cluster, now, summary);
         let quorum = look.and_then(|look| self.quorum_problem(look));
         let quorum = quorum.or_else(|| self.unprobed_problem(now));
-        all.extend(quorum.map(|(kind, summary)| of_cluster(kind, summary)));
+        // The known cluster may be lost although another history serves in its place.
+        let is_lost = look.is_some_and(|look| look.judgement.lacks_quorum());
+        all.extend(quorum.map(|(kind, summary)| Problem {
+            impact: if is_lost { Impact::Outage } else { kind.impact() },
+            ..of_cluster(kind, summary)
+        }));
         for warning in &self.sight.warnings {
             match warning.about {
                 WarningKind::Split => all.push(of_cluster(
@@ -61,11 +66,23 @@ impl Cell {
         }
     }
 
+    /// The summary of the most urgent problem that keeps etcd from serving writes, or from being trusted.
+    #[doc(hidden)]
+    pub fn describe_etcd_failure(&self) -> Option<String> {
+        let mut all = Vec::new();
+        self.add_etcd_problems(self.last_observation()?.evidence.at, &mut all);
+        all.retain(|one| one.impact == Impact::Outage || one.kind.is_without_quorum());
+        all.into_iter().min_by_key(|one| one.kind).map(|one| one.summary)
+    }
+
     /// Why a probe proves no quorum. `None` if it proves one.
     fn quorum_problem(&self, look: &Observation) -> Option<(ProblemKind, String)> {
         let (name, judgement) = (self.name(), &look.judgement);
         let kind = match judgement {
             it if it.is_forming() => ProblemKind::Forming,
+            it if it.may_be_down() && self.describe_new_history().is_some() => {
+                ProblemKind::HistoryChanged
+            }
             it if it.is_leaderless_alive() => ProblemKind::NoLeader,
             it if it.lacks_quorum() => ProblemKind::QuorumLost,
             it if it.may_be_down() => classify_unproven(look),

@@ -30,6 +30,7 @@ use crate::{
     },
     etcd::health::warnings::WarningKind,
     incident::{Incident, reason::Reason},
+    rules::response::RepairComponent,
     run::state::Run,
 };
 
@@ -114,7 +115,17 @@ impl Cell {
             problem.run = self.run_for_problem(problem, incident).map(|run| run.id);
         }
         let listed: BTreeSet<_> = all.iter().filter_map(|problem| problem.incident).collect();
-        let others = self.state.open_incidents().filter(|incident| !listed.contains(&incident.id));
+        // Without a proven quorum, etcd's other incidents are symptoms, unless they have a run or need an operator.
+        let lacks_quorum = all.iter().any(|problem| problem.kind.is_without_quorum());
+        let is_symptom = |incident: &Incident| {
+            let response = self.response(incident.subject.response.as_str());
+            lacks_quorum
+                && response.is_some_and(|response| response.about == RepairComponent::Etcd)
+                && !incident.is_repairing()
+                && incident.operator_call.is_none()
+        };
+        let others = self.state.open_incidents();
+        let others = others.filter(|one| !listed.contains(&one.id) && !is_symptom(one));
         all.extend(others.filter_map(|incident| self.incident_problem(incident)));
         let listed: BTreeSet<_> = all.iter().filter_map(|problem| problem.run).collect();
         let others = self.state.open_runs().filter(|run| !listed.contains(&run.id));

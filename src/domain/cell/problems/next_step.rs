@@ -79,10 +79,30 @@ impl Cell {
             Some(incident) => self.step_for_incident(problem, incident, now),
             None => self.step_without_incident(problem, now),
         };
+        if problem.kind == ProblemKind::HistoryChanged && self.describe_new_history().is_some() {
+            return self.step_for_new_history(step);
+        }
         if problem.kind.is_without_quorum() {
-            step.instructions.extend(self.manual_recovery_instructions(now));
+            let recovery = self.manual_recovery_instructions(now);
+            // Only a backup or a diagnosis can be due, and neither ends the outage.
+            if !recovery.is_empty() && matches!(step.handling, Handling::Due(_)) {
+                return NextStep::operator(recovery);
+            }
+            step.instructions.extend(recovery);
         }
         step
+    }
+
+    /// Puts the acceptance of a new history before `repair`, which would replace that history.
+    fn step_for_new_history(&self, repair: NextStep) -> NextStep {
+        let accept = Instruction::with(
+            "Backups and repairs have stopped. If the cluster was restored or recreated on purpose, accept it",
+            Command::AcceptHistory(self.name().clone()),
+        );
+        let otherwise =
+            Instruction::say("If it was not, find out who started it before you go on.");
+        let instructions = [accept, otherwise].into_iter().chain(repair.instructions).collect();
+        NextStep { handling: repair.handling, instructions }
     }
 
     pub(super) fn step_for_run(&self, run: &Run) -> NextStep {

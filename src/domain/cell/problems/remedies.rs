@@ -38,7 +38,10 @@ impl Cell {
                  configuration. quorate reloads it within seconds."
             )),
             Reason::Paused => Instruction::with("To allow repairs again", Command::Unpause(name)),
-            Reason::Permanence => return Some(self.attestation_instructions(now)),
+            Reason::Permanence => {
+                let start = self.start_instruction(now).into_iter();
+                return Some(start.chain(self.attestation_instructions(now)).collect());
+            }
             Reason::LossOpen => Instruction::with(
                 "Acknowledge the earlier data loss",
                 Command::Acknowledge(self.state.oldest_unacknowledged_loss()?.id),
@@ -94,7 +97,8 @@ impl Cell {
         let last_run = incident.runs.last().map(|(run, ..)| *run);
         let mut all = Vec::new();
         let (lead, offer) = match reason {
-            Reason::Grace | Reason::Cooldown | Reason::Tolerance => {
+            Reason::Cooldown => (format!("quorate continues by itself at {} if the fault lasts.", until?), "To repair now"),
+            Reason::Grace | Reason::Tolerance => {
                 let text = format!("quorate keeps probing, and continues by itself at {} if the fault lasts.", until?);
                 return Some(vec![Instruction::say(text)]);
             }
@@ -105,12 +109,9 @@ impl Cell {
                 (format!("quorate tries again at {}.", until?), "To retry without waiting")
             }
             Reason::Attempts => {
-                let text = format!(
-                    "Fix the cause of the failed runs. Then wait until the oldest leaves the window, or raise \
-                     `guards.attempts` of {} with an override. List the runs",
-                    response.name
-                );
-                return Some(vec![Instruction::with(text, Command::ListRuns(name()))]);
+                let text = "Find out why the repair fails, or why the fault returns. List the runs";
+                all.push(Instruction::with(text, Command::ListRuns(name())));
+                (format!("{} has reached its limit of `guards.attempts`.", response.name), "To repair now")
             }
             Reason::Silenced => ("Expire the silence in Alertmanager to allow the repair.".into(), "To start it manually"),
             Reason::Maintenance => match until {
@@ -194,16 +195,6 @@ impl Cell {
                     Command::InspectCluster(name),
                 )]
             }
-            ProblemKind::HistoryChanged if self.describe_new_history().is_some() => vec![
-                Instruction::with(
-                    format!("{} See every probe", reason?),
-                    Command::InspectCluster(name.clone()),
-                ),
-                Instruction::with(
-                    "Backups and repairs have stopped. If the cluster was restored or recreated on purpose, accept it",
-                    Command::AcceptHistory(name),
-                ),
-            ],
             ProblemKind::HistoryChanged | ProblemKind::NotServing => {
                 vec![Instruction::with(
                     format!("{} See every probe", reason?),
@@ -300,6 +291,23 @@ impl Cell {
                 Instruction::say(format!("{lead} Otherwise, restore a backup with {playbook}."))
             }
         }
+    }
+
+    /// The start of the members that have exited and still have their data, if there are any.
+    fn start_instruction(&self, now: Time) -> Option<Instruction> {
+        let mut members = self.last_observation()?.judgement.members.values();
+        members.find(|one| {
+            one.voter && one.alive == Some(false) && one.data == Some(DataState::Present)
+        })?;
+        let ManualRepair::Ready(command) =
+            self.checked_manual_run("etcd-start-members", BTreeMap::new(), now)
+        else {
+            return None;
+        };
+        Some(Instruction::with(
+            "Some stopped members still have their data. To start them",
+            command,
+        ))
     }
 
     fn attestation_instructions(&self, now: Time) -> Vec<Instruction> {

@@ -137,9 +137,8 @@ fn read_response_spec(
         fields.require("signals", sink).map(|node| parse_signals(node, sink)).unwrap_or_default();
     let when = fields.require("when", sink);
     fields.get("watch"); // Its validity depends on the other settings, so the caller applies it.
-    let memory = fields.get("memory").and_then(|node| duration(node, &DURATION_RANGE, sink));
-    let stale_after =
-        fields.get("stale_after").and_then(|node| duration(node, &DURATION_RANGE, sink));
+    let mut read_duration = |key| duration(fields.get(key)?, &DURATION_RANGE, sink);
+    let (memory, stale_after) = (read_duration("memory"), read_duration("stale_after"));
     let grace = fields.require("grace", sink).and_then(|node| parse_grace(node, None, sink));
     let queries = fields.get("queries");
     let confirm = fields.require("confirm", sink);

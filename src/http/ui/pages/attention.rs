@@ -219,17 +219,17 @@ pub(super) fn tasks_card(tasks: &RenderedRows) -> Markup {
 /// A problem's title, and its summary with the reason for which its incident waits.
 fn describe_problem(cell: &Cell, problem: &Problem) -> (&'static str, String) {
     let incident = problem.incident.and_then(|id| cell.state.incidents.get(&id));
-    let call = incident.and_then(|one| one.operator_call.as_ref());
+    let request = incident.and_then(|one| one.operator_call.as_ref());
     let title = match (problem.kind, problem.impact) {
         (ProblemKind::BreakerOpen, _) => "Circuit breaker open",
         (ProblemKind::DataLoss, _) => "Possible data loss",
         (_, Impact::Outage) => "Outage",
-        _ if call.is_some() => "Operator needed",
+        _ if request.is_some() => "Operator needed",
         (_, Impact::AtRisk) => "At risk",
         (_, Impact::Upkeep) => "Upkeep",
     };
     let queued = incident.and_then(|one| QueueEntryView::find(cell, Waiter::Incident(one.id)));
-    let status = match call.or(incident.and_then(|one| one.standing.as_ref())) {
+    let status = match request.or(incident.and_then(|one| one.standing.as_ref())) {
         _ if problem.run.is_some() => Some("A repair is in progress.".to_owned()),
         decision => queued.map(|entry| entry.describe()).or(decision.map(|one| one.text.clone())),
     };

@@ -21,6 +21,7 @@ use std::{
 
 use futures::future::{join, join_all, join4};
 
+use self::storage_metrics::read_from_prometheus;
 use self::{
     connections::ProbeConnections,
     control_targets::probe_control_targets,
@@ -116,19 +117,16 @@ pub(crate) async fn probe_cluster(
     let ((mut members, read, local_lists, mut client_metrics), up, control, (free, claims)) = all;
     if let Some(up) = up {
         assign_up_readings(&mut members, &up);
+        let mut lacking = lacking_metrics(cluster, depth, &members);
+        lacking.retain(|(member, _)| client_metrics.get(&member.name).is_none());
         if let Some(targets) = up.value() {
-            let mut lacking = lacking_metrics(cluster, depth, &members);
-            lacking.retain(|(member, _)| client_metrics.get(&member.name).is_none());
-            let scraped =
-                Box::pin(storage_metrics::read_from_prometheus(cluster, targets, &lacking));
-            client_metrics.extend(scraped.await);
+            client_metrics.extend(Box::pin(read_from_prometheus(cluster, targets, &lacking)).await);
         }
     }
     let hosts = summarize_hosts(cluster, &members, &free).collect();
-    let cluster = cluster.name.clone();
     let voters::ObservedVoterSets { voters, rivals, unread, refused } = read;
     EtcdEvidence {
-        cluster,
+        cluster: cluster.name.clone(),
         at: now(),
         control,
         members,
