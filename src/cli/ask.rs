@@ -126,9 +126,7 @@ fn run_subcommand_once(
             post_command(asker, &["clusters", cluster, "unpause"], &reason_body(because), out)
         }
         CliSubcommand::AcceptHistory { cluster, others_off, because } => {
-            let mut body = reason_body(because);
-            body["others_off"] = json!(others_off);
-            post_command(asker, &["clusters", cluster, "accept-history"], &body, out)
+            accept_history(asker, (cluster, *others_off), reason_body(because), out)
         }
         CliSubcommand::ResetBreaker { cluster, because } => {
             post_command(asker, &["clusters", cluster, "reset-breaker"], &reason_body(because), out)
@@ -154,6 +152,16 @@ fn run_subcommand_once(
         | CliSubcommand::Openapi
         | CliSubcommand::Idle => Ok(()),
     }
+}
+
+fn accept_history(
+    asker: &BlockingApiClient,
+    (cluster, are_others_off): (&str, bool),
+    mut body: Json,
+    out: &mut CliOutput,
+) -> Result<(), CliError> {
+    body["others_off"] = json!(are_others_off);
+    post_command(asker, &["clusters", cluster, "accept-history"], &body, out)
 }
 
 fn print_clusters(

@@ -36,25 +36,20 @@ pub(super) fn write_problems(view: &ClusterView, page: &mut TextPage) {
 pub(in crate::cli) fn render_cluster_problems(view: &ClusterView, full: bool) -> String {
     let (mut page, name) = (TextPage::new(), &view.name);
     let problems: Vec<_> = view.problems.iter().collect();
-    let steps = match problems.first().filter(|first| !first.has_impact(Impact::Upkeep)) {
-        Some(first) => {
-            page.status_line(tone(first), &describe(first));
-            advice::for_problems(view, &problems)
-        }
-        None => {
-            let status = match view.verdict.as_str() {
-                _ if !view.has_etcd() => format!("{} There is no incident.", view.reason),
-                "healthy" => format!("etcd in {name} is healthy, and there is no incident."),
-                verdict => {
-                    format!("etcd in {name} has the verdict `{verdict}`, and there is no incident.")
-                }
-            };
-            page.status_line(
-                if problems.is_empty() { Tone::Good } else { Tone::Attention },
-                &status,
-            );
-            advice::for_unstated_problems(view, &problems)
-        }
+    let urgent = problems.first().filter(|first| !first.has_impact(Impact::Upkeep));
+    let steps = if let Some(first) = urgent {
+        page.status_line(tone(first), &describe(first));
+        advice::for_problems(view, &problems)
+    } else {
+        let status = match view.verdict.as_str() {
+            _ if !view.has_etcd() => format!("{} There is no incident.", view.reason),
+            "healthy" => format!("etcd in {name} is healthy, and there is no incident."),
+            verdict => {
+                format!("etcd in {name} has the verdict `{verdict}`, and there is no incident.")
+            }
+        };
+        page.status_line(if problems.is_empty() { Tone::Good } else { Tone::Attention }, &status);
+        advice::for_unstated_problems(view, &problems)
     };
     let idle = match view.run {
         Some(run) => format!("A run is open. See its status: quorate why {}", run.short()),

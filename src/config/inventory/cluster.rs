@@ -65,9 +65,8 @@ pub(in crate::config) fn read(
     }
 
     let named = named?;
-    let name = ClusterName::from(NamingConvention::Kebab.read(named, sink)?);
     let cluster = Cluster {
-        name,
+        name: ClusterName::from(NamingConvention::Kebab.read(named, sink)?),
         matches: matches?,
         labels,
         // Clone instead of moving: the cluster stays in memory, and a clone's vectors have no spare capacity.

@@ -325,7 +325,6 @@ impl ClusterView {
             let member = judgement.and_then(|judgement| judgement.members.get(*name));
             member.is_some_and(|member| member.alive == Some(true))
         };
-        let pause = cell.state.pause(state.now());
         let stopped = state.why_stopped(cell.name());
         let seen = || match judgement {
             _ if cell.setup.is_retired => "the cluster is no longer in the configuration".into(),
@@ -334,14 +333,13 @@ impl ClusterView {
             None => "not probed yet".into(),
         };
         let nodes = cell.last_nodes_observation().and_then(|seen| seen.nodes.as_ref());
-        let not_worked_on =
-            |why: &String| format!("quorate has stopped managing this cluster: {why}");
+        let unmanaged = |why: &String| format!("quorate has stopped managing this cluster: {why}");
         Self {
             name: cell.name().clone(),
             labels: cell.inventory().labels.clone(),
             mode: cell.inventory().mode.label().into(),
             verdict: judgement.map_or("unknown", |judgement| judgement.quorum.label()).into(),
-            reason: stopped.as_ref().map_or_else(seen, not_worked_on),
+            reason: stopped.as_ref().map_or_else(seen, unmanaged),
             problems,
             problems_total,
             stopped,
@@ -357,7 +355,7 @@ impl ClusterView {
                 busiest_most: row.busiest.at_once,
                 write_rate_max: cell.inventory().etcd.write_rate_max,
             }),
-            paused: pause.map(|pause| PauseView {
+            paused: cell.state.pause(state.now()).map(|pause| PauseView {
                 by: pause.said.by.clone(),
                 reason: pause.said.reason.clone(),
                 until: pause.until,

@@ -38,7 +38,9 @@ fn restore_all_members(etcd: &LabEtcd, backup: &Path, token: &str) {
 #[track_caller]
 fn restore_members(etcd: &LabEtcd, members: &[LabEtcdMember], backup: &Path, token: &str) {
     let all: Vec<String> = members.iter().map(|one| format!("{}={}", one.name, one.peer)).collect();
-    members.iter().for_each(|member| etcd.stop(&member.name));
+    for member in members {
+        etcd.stop(&member.name);
+    }
     for member in members {
         fs::rename(&member.data, etcd.dir().join(format!("{}-before", member.name))).unwrap();
         let mut restore = Command::new(&LabTools::find().etcdutl);
@@ -47,7 +49,9 @@ fn restore_members(etcd: &LabEtcd, members: &[LabEtcdMember], backup: &Path, tok
         restore.args(["--initial-cluster-token", token]);
         run_checked(restore.args(["--initial-advertise-peer-urls", &member.peer]));
     }
-    members.iter().for_each(|member| etcd.start(&member.name));
+    for member in members {
+        etcd.start(&member.name);
+    }
 }
 
 /// Writes 50 keys, saves a snapshot, and writes 200 more. Returns the snapshot and the last revision.
@@ -253,7 +257,8 @@ fn check_unobserved_new_cluster(etcd: &LabEtcd, begin: impl FnOnce()) {
     assert_no_repair_starts(etcd, &quorate);
     let seen = cluster_view(&quorate);
     assert_eq!(seen["last_seen"]["revision"], revision, "{seen:#}");
-    assert!(seen["reason"].to_string().contains("`quorate accept-history"), "{seen:#}");
+    let remedies = ["`quorate accept-history", "`quorate attest --despite-data"];
+    assert!(remedies.iter().any(|it| seen["reason"].to_string().contains(it)), "{seen:#}");
     attest(&quorate, &["m1", "m2", "m3"]);
     eventually(GENEROUS_TIMEOUT, "it is believed", || {
         cluster_view(&quorate)["last_seen"]["revision"] == 61

@@ -350,7 +350,7 @@ impl CommandHandler<'_> {
 fn previous_data_lost_message(member: &MemberName, until: Time) -> String {
     format!(
         "The previous data of {member} is attested as lost. Until quorate accepts its new cluster, or until {}, \
-         {member} counts as permanently lost if it stops.",
+         {member} counts as permanently lost if it stops. `quorate accept-history` accepts a restored cluster at once.",
         text::time(until)
     )
 }
