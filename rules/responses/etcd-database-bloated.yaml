@@ -24,7 +24,8 @@ spec:
     || (signals.quota.firing > 0 && !etcd.voters.all(m, etcd.members[m].quota_bytes > 0)))
     && size(etcd.not_following) == 0 && size(etcd.alarms) == 0
 
-  concurrency: 1                    # locks only the control plane, so worker nodes can be repaired meanwhile
+  # Locks only the control plane, so worker nodes can be repaired meanwhile.
+  concurrency: 1
   guards:
     cooldown: 1h
     backoff: {initial: 10m, factor: 2, max: 12h, jitter: 0.1}

@@ -22,7 +22,8 @@ spec:
     || !etcd.leaders.all(m, etcd.members[m].fsync_ms >= 0))
     && size(etcd.not_following) == 0
 
-  concurrency: 1                    # locks only the control plane, so worker nodes can be repaired meanwhile
+  # Locks only the control plane, so worker nodes can be repaired meanwhile.
+  concurrency: 1
   # At most one move an hour, also after a failure: the load may follow the leadership.
   guards:
     cooldown: 1h
