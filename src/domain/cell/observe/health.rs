@@ -8,7 +8,7 @@ use crate::{
         health::{ClusterComponent, ComponentHealthChange, HealthChanged, UnhealthyVerdict},
         record::Record,
     },
-    node::verdict::{Judgement, NodeState, NodeVerdict},
+    node::verdict::{Judgement, NodeState, NodeVerdict, NodeVerdictReason},
     rules::response::RepairComponent,
 };
 
@@ -49,6 +49,11 @@ impl Cell {
                 // A node that is still joining is never recorded as unhealthy, so this one is past that stage. Set
                 // `was_ready`, which a restart of quorate loses, so that it is not treated as a new node again.
                 state.was_ready = true;
+                // The verdict was reached without that knowledge. An exclusion would cancel the node's open repair.
+                if matches!(state.why, NodeVerdictReason::Young) {
+                    state.verdict = NodeVerdict::Unknown;
+                    state.why = NodeVerdictReason::Unread("the node is being probed again".into());
+                }
                 if state.verdict.label() == ill.is.verdict {
                     state.since = state.since.min(since);
                 }

@@ -169,7 +169,9 @@ fn new_node_readiness_survives_restart() {
     ward.mark_not_ready(&["w1"]);
     let mut cell = ward.apply_node_probe(&cell);
     cell.sight.nodes.discard_results();
-    let cell = ward.apply_node_probe(&ward.apply_node_probe(&cell));
+    let cell = ward.apply_node_probe(&cell);
+    assert_ne!(cell.node("w1").unwrap().verdict, NodeVerdict::Excluded);
+    let cell = ward.apply_node_probe(&cell);
     assert_eq!(cell.node("w1").unwrap().verdict, NodeVerdict::NotReady);
 }
 
