@@ -73,7 +73,7 @@ impl LastKnownState {
     /// Adopts new hashes. A source keeps its trust if its settings are unchanged, and regains the trust that it had in
     /// `earlier` if they were changed back.
     pub(crate) fn retain_trust(&mut self, hashes: &ProbeConfigHashes, earlier: &Self) {
-        let mut vantages = crate::base::small::SmallMap::new();
+        let mut retained = crate::base::small::SmallMap::new();
         for (name, hash) in hashes {
             let mut trust = MemberSourceTrust::default();
             for from in [earlier, &*self] {
@@ -88,10 +88,10 @@ impl LastKnownState {
                 trust.up = had.up.filter(|_| is_same(PROMETHEUS_BITS)).or(trust.up);
             }
             if trust != MemberSourceTrust::default() {
-                vantages.insert(name.clone(), trust);
+                retained.insert(name.clone(), trust);
             }
         }
-        self.vantages = vantages;
+        self.vantages = retained;
         self.former.retain(|name, _| is_same_host(self.ways.get(name), hashes.get(name)));
         for (name, had) in &earlier.former {
             if is_same_host(earlier.ways.get(name), hashes.get(name)) {
