@@ -45,5 +45,5 @@ spec:
     - {at: 5s, alert: {labels: {alertname: etcdInsufficientMembers}}}
     - {at: 30s, restart: true}
   expect:
-    - {by: 5m, playbook: etcd-save-survivor, steps: [save]}
+    - {by: 5m, playbook: etcd-save-survivor, steps: [save, not_repaired]}
     - {at: 5m, state: {etcd.verdict: lost, size(etcd.down): 2, size(etcd.lost): 0}}
