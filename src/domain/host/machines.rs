@@ -160,7 +160,11 @@ impl<'a> Machines<'a> {
         };
         let configured = self.cluster.hosts.get(host).and_then(|host| host.provider_id.as_deref());
         let provider_id = configured.or(node.and_then(|node| node.provider_id.as_deref()));
-        match reported.zip(expected) {
+        // Two UUIDs that differ still show a wrong mapping, even if one of them identifies nothing.
+        let compared = reported.zip(expected).filter(|(reported, expected)| {
+            !power::is_same_system(*reported, *expected) || self.is_unique_to(host, *reported)
+        });
+        match compared {
             Some((reported, expected)) if !power::is_same_system(reported, expected) => {
                 MappingTrust::Wrong(power::describe_mismatch(reported, expected))
             }
@@ -171,6 +175,23 @@ impl<'a> Machines<'a> {
             }
             Some(_) | None => MappingTrust::Trusted,
         }
+    }
+
+    /// Whether a system UUID is no placeholder, and no other host or node has it.
+    fn is_unique_to(self, host: &str, id: Uuid) -> bool {
+        let nodes = self.nodes.into_iter().flat_map(|all| all.nodes.values());
+        let of_nodes = nodes
+            .filter(|state| state.host.as_ref().is_none_or(|own| own.as_str() != host))
+            .filter_map(|state| state.node.system_uuid);
+        let mappings = self.mappings.values().filter(|mapping| {
+            mapping.host.as_str() != host && self.cluster.hosts.contains_key(&mapping.host)
+        });
+        let of_hosts = mappings.filter_map(|mapping| match mapping.check {
+            MappingCheck::Matched { system_uuid } => Some(system_uuid),
+            MappingCheck::Unidentified | MappingCheck::Mismatched { .. } => None,
+        });
+        !power::is_placeholder(id)
+            && !of_nodes.chain(of_hosts).any(|other| power::is_same_system(id, other))
     }
 
     fn other_host_with_entry(self, host: &str, entry: &str) -> Option<&'a HostName> {

@@ -85,6 +85,7 @@ impl PowerReading {
             (PowerState::Off, ..) => mismatch(
                 "the controller reported its machine as off while the host answered".into(),
             ),
+            (_, Some(system_uuid), _) if is_placeholder(system_uuid) => MappingCheck::Unidentified,
             (_, Some(system_uuid), _) if own.any(|id| is_same_system(id, system_uuid)) => {
                 MappingCheck::Matched { system_uuid }
             }
@@ -98,6 +99,20 @@ impl PowerReading {
 /// fields.
 pub fn is_same_system(one: Uuid, other: Uuid) -> bool {
     one == other || Uuid::from_bytes_le(*one.as_bytes()) == other
+}
+
+/// The system UUIDs that firmware reports when the vendor has set none.
+const PLACEHOLDER_UUIDS: [u128; 5] = [
+    0,
+    u128::MAX,
+    0x0300_0200_0400_0500_0006_0007_0008_0009,
+    0x1234_5678_1234_5678_90ab_cdde_efaa_bbcc,
+    0x0102_0304_0506_0708_090a_0b0c_0d0e_0f10,
+];
+
+/// Whether a system UUID is one that many machines have.
+pub(crate) fn is_placeholder(id: Uuid) -> bool {
+    PLACEHOLDER_UUIDS.iter().any(|known| is_same_system(Uuid::from_u128(*known), id))
 }
 
 pub(crate) fn describe_mismatch(reported: Uuid, expected: Uuid) -> String {

@@ -107,6 +107,17 @@ fn stored_identity_is_checked_again() {
 }
 
 #[test]
+fn placeholder_or_shared_uuid_identifies_nothing() {
+    let mut fixture = MachinesFixture::new(power_with_plug("7"));
+    let system_uuid = Uuid::parse_str("03000200-0400-0500-0006-000700080009").unwrap();
+    fixture.store_check("7", MappingCheck::Matched { system_uuid });
+    assert_eq!(fixture.trust(Some(system_uuid)), MappingTrust::Unidentified);
+    fixture.store_check("7", MappingCheck::Matched { system_uuid: OWN });
+    fixture.set_node("n9", Node { system_uuid: Some(OWN), ..ready_node() });
+    assert_eq!(fixture.trust(Some(OWN)), MappingTrust::Unidentified);
+}
+
+#[test]
 fn mismatch_outweighs_a_declaration() {
     let mut fixture = MachinesFixture::new(verified_power());
     fixture.store_check("7", MappingCheck::Mismatched { why: "it was off".into() });
