@@ -167,6 +167,20 @@ pub(crate) async fn client(
     Ok(TimedHttpClient { http, limit })
 }
 
+/// A client that trusts the CAs in these files, and a server whose own certificate is among them.
+pub(crate) async fn pinning_client(
+    files: &Tls,
+    limit: Duration,
+) -> Result<TimedHttpClient, RequestFailure> {
+    let unusable =
+        |why: CredentialError| RequestFailure::of_credentials(UnknownReadingCause::Tls, &why);
+    let files = TlsFiles::load(files).await.map_err(unusable)?;
+    let config =
+        super::pinned::accept_pinned(files.config.clone().map_err(unusable)?, &files.authorities);
+    let http = build_client(direct_client_builder().tls_backend_preconfigured(config))?;
+    Ok(TimedHttpClient { http, limit })
+}
+
 /// A client for an external service. `https://` goes through `HTTPS_PROXY`, unless `NO_PROXY` matches. Plain HTTP never
 /// uses a proxy, which could read the secret.
 pub(crate) async fn external_service_client(
@@ -381,6 +395,8 @@ pub(crate) async fn fetch_status_and_body(
 pub(crate) struct HttpReply {
     pub(crate) status: u16,
     pub(crate) retry_after: Option<Duration>,
+    /// The target of a redirect.
+    pub(crate) location: Option<String>,
     pub(crate) body: Vec<u8>,
 }
 
@@ -399,7 +415,9 @@ pub(crate) async fn fetch_reply(
     }
     body.truncate(most);
     let retry_after = retry_after(response.headers());
-    Ok(HttpReply { status: response.status().as_u16(), retry_after, body })
+    let location = response.headers().get(reqwest::header::LOCATION);
+    let location = location.and_then(|value| value.to_str().ok()).map(str::to_owned);
+    Ok(HttpReply { status: response.status().as_u16(), retry_after, location, body })
 }
 
 /// The delay that a `Retry-After` header asks for, given in seconds or as a date.

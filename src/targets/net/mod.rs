@@ -7,5 +7,6 @@ pub(crate) mod error_chain;
 pub mod expiry;
 pub mod http;
 pub(crate) mod peer;
+pub(crate) mod pinned;
 pub(crate) mod port_diagnosis;
 pub mod tls_files;

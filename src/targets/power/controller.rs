@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Switch, fence_agent, redfish::RedfishClient};
+use super::{Switch, fence_agent, lockout::Login, redfish::RedfishClient};
 use quorate_domain::{
     base::{id::HostName, text},
     host::power::ControllerStatus,
@@ -19,6 +19,8 @@ use quorate_domain::{
 pub(super) const STATUS_TIMEOUT: Duration = Duration::from_secs(25);
 /// The delay between reads while a machine is being switched.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// Replaces `POLL_INTERVAL` for a machine that takes long, because each read starts an agent.
+const SLOW_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// How long to read back after a request that failed, but may still take effect.
 const FAILED_REQUEST_WAIT: Duration = Duration::from_secs(30);
 
@@ -54,7 +56,7 @@ impl<'a> Controller<'a> {
 
     /// Reads the machine's state within `limit`.
     pub(super) async fn status(&mut self, limit: Duration) -> Result<ControllerStatus, Failure> {
-        let status = self.read(limit).await;
+        let status = self.read_unless_locked_out(limit).await;
         status.map_err(|failure| {
             let what = format!("cannot read the power state of {}", self.host);
             self.with_context(&what, failure.before_any_change())
@@ -66,17 +68,23 @@ impl<'a> Controller<'a> {
         let until = Instant::now() + limit;
         // A fence agent itself waits for the new state, so it gets most of the time.
         let result = match self.request(to, limit * 3 / 4).await {
-            Ok(()) => self.read_back(to, until).await,
+            Ok(()) => self.read_back(to, until, false).await,
             Err(failure) if failure.did_nothing => Err(failure),
             Err(failure) => {
-                let until = until.min(Instant::now() + FAILED_REQUEST_WAIT);
-                self.read_back(to, until).await.map_err(|unconfirmed| {
+                // An agent gives up waiting long before a slow cloud has stopped the instance.
+                let is_slow = failure.kind == ErrorKind::Timeout && self.is_agent();
+                let until =
+                    if is_slow { until } else { until.min(Instant::now() + FAILED_REQUEST_WAIT) };
+                self.read_back(to, until, is_slow).await.map_err(|unconfirmed| {
                     let first = text::sentence(&failure.message);
                     let message = format!("{first} Afterwards: {}", unconfirmed.message);
                     Failure { message, ..failure }
                 })
             }
         };
+        if let Some(login) = Login::of(self.power).await.filter(|_| result.is_ok()) {
+            login.record_success(); // A probe may have taken the state in between for a rejected login.
+        }
         result.map_err(|mut failure| {
             // The engine takes `denied` as proof that nothing was changed.
             if failure.kind == ErrorKind::Denied && !failure.did_nothing {
@@ -92,6 +100,25 @@ impl<'a> Controller<'a> {
             Driver::Redfish(client) => client.equivalent_command(to),
             Driver::FenceAgent(agent) => fence_agent::equivalent_command(agent, to),
         }
+    }
+
+    fn is_agent(&self) -> bool {
+        matches!(self.driver, Driver::FenceAgent(_))
+    }
+
+    async fn read_unless_locked_out(
+        &mut self,
+        limit: Duration,
+    ) -> Result<ControllerStatus, Failure> {
+        let Some(login) = Login::of(self.power).await else { return self.read(limit).await };
+        login.check()?;
+        let status = self.read(limit).await;
+        match &status {
+            Ok(_) => login.record_success(),
+            Err(failure) if failure.kind == ErrorKind::Denied => login.record_rejection(failure),
+            Err(_) => {}
+        }
+        status
     }
 
     async fn read(&mut self, limit: Duration) -> Result<ControllerStatus, Failure> {
@@ -114,8 +141,13 @@ impl<'a> Controller<'a> {
     }
 
     /// Polls until the controller reports the new state. A lasting error ends the wait, because repeating a wrong
-    /// password can lock the account.
-    async fn read_back(&mut self, to: Switch, until: Instant) -> Result<(), Failure> {
+    /// password can lock the account. `is_slow` says that a fence agent has logged in, but timed out.
+    async fn read_back(
+        &mut self,
+        to: Switch,
+        until: Instant,
+        is_slow: bool,
+    ) -> Result<(), Failure> {
         loop {
             let left = until.saturating_duration_since(Instant::now());
             let failure = match self.read(left.min(STATUS_TIMEOUT)).await {
@@ -125,13 +157,18 @@ impl<'a> Controller<'a> {
                     let message = format!("the controller still reports the machine as {state}");
                     Failure::new(ErrorKind::Timeout, message)
                 }
+                // Agents word a state between on and off like a rejected login.
+                Err(failure) if is_slow && failure.kind == ErrorKind::Denied => {
+                    Failure::new(ErrorKind::Timeout, "the agent reports neither on nor off")
+                }
                 Err(failure) => Failure { did_nothing: false, ..failure },
             };
             // Leave the last read enough time to get an answer.
             if !failure.may_be_transient() || Instant::now() + POLL_INTERVAL * 4 >= until {
                 return Err(failure);
             }
-            sleep(POLL_INTERVAL).await;
+            let left = until.saturating_duration_since(Instant::now());
+            sleep(if is_slow { SLOW_POLL_INTERVAL.min(left / 2) } else { POLL_INTERVAL }).await;
         }
     }
 

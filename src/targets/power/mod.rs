@@ -5,6 +5,7 @@
 pub(crate) mod actions;
 mod controller;
 mod fence_agent;
+mod lockout;
 pub(crate) mod preflight;
 mod redfish;
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! The Redfish driver.
 //!
-//! Every request carries the password, so it goes only to the configured origin. Redirects are not followed, and only
-//! the path of a link is used.
+//! Every request carries the password, so it goes only to the configured origin. A redirect to another origin is refused,
+//! and only the path of a link is used.
 
 use std::sync::OnceLock;
 
@@ -14,7 +14,7 @@ use crate::{
     host::process::command::format_shell_command,
     net::{
         dns,
-        http::{self, RequestFailure, TrustedCas},
+        http::{self, HttpReply, RequestFailure, TrustedCas},
     },
 };
 use quorate_domain::{
@@ -28,6 +28,11 @@ use quorate_domain::{
 const SYSTEMS_PATH: &str = "/redfish/v1/Systems";
 /// The most bytes read of a response.
 const BODY_BYTES_MAX: usize = 1024 * 1024;
+
+/// The most redirects of one request.
+const REDIRECTS_MAX: usize = 3;
+/// The most characters quoted of an error response.
+const QUOTED_CHARS_MAX: usize = 300;
 
 /// A client for one system of a Redfish service.
 pub(super) struct RedfishClient<'a> {
@@ -48,12 +53,10 @@ impl<'a> RedfishClient<'a> {
 
     /// Sends the reset request, unless the machine is already in that state.
     pub(super) async fn reset(&mut self, to: Switch) -> Result<(), Failure> {
-        let Some(request) = self.prepare_reset(to).await.map_err(Failure::before_any_change)?
-        else {
-            return Ok(());
-        };
-        let (status, _) = send(request).await?;
-        require_success(status, "the reset request").map_err(|failure| Failure {
+        let prepared = self.prepare_reset(to).await.map_err(Failure::before_any_change)?;
+        let Some((target, body)) = prepared else { return Ok(()) };
+        let reply = self.send(Method::POST, &target, Some(&body)).await?;
+        require_success(&reply, "the reset request").map_err(|failure| Failure {
             did_nothing: failure.kind == ErrorKind::Denied,
             ..failure
         })
@@ -76,7 +79,8 @@ impl<'a> RedfishClient<'a> {
         format_shell_command(&argv)
     }
 
-    async fn prepare_reset(&mut self, to: Switch) -> Result<Option<RequestBuilder>, Failure> {
+    /// The link and the body of the reset request. `None` if the machine is already in that state.
+    async fn prepare_reset(&mut self, to: Switch) -> Result<Option<(String, Json)>, Failure> {
         let system = self.read_system().await?;
         if parse_status(&system).is_ok_and(|status| status.state == to.state()) {
             return Ok(None);
@@ -93,8 +97,7 @@ impl<'a> RedfishClient<'a> {
             );
             return Err(Failure::new(ErrorKind::Invalid, message));
         };
-        let request = self.build_request(Method::POST, target).await?;
-        Ok(Some(request.json(&json!({"ResetType": reset_type}))))
+        Ok(Some((target.to_owned(), json!({"ResetType": reset_type}))))
     }
 
     async fn read_system(&mut self) -> Result<Json, Failure> {
@@ -108,13 +111,39 @@ impl<'a> RedfishClient<'a> {
     }
 
     async fn get(&self, link: &str) -> Result<Json, Failure> {
-        let (status, body) = send(self.build_request(Method::GET, link).await?).await?;
+        let reply = self.send(Method::GET, link, None).await?;
         let what = format!("GET {link}");
-        require_success(status, &what)?;
-        serde_json::from_slice(&body).map_err(|error| {
+        require_success(&reply, &what)?;
+        serde_json::from_slice(&reply.body).map_err(|error| {
             let message = format!("{what} returned invalid JSON: {error}. Check `url`");
             Failure::new(ErrorKind::Invalid, message)
         })
+    }
+
+    /// Sends a request, and repeats it with the same method wherever the same origin redirects it.
+    async fn send(
+        &self,
+        method: Method,
+        link: &str,
+        body: Option<&Json>,
+    ) -> Result<HttpReply, Failure> {
+        let (mut link, mut redirects) = (link.to_owned(), 0);
+        loop {
+            let mut request = self.build_request(method.clone(), &link).await?;
+            if let Some(body) = body {
+                request = request.json(body);
+            }
+            let reply = http::fetch_reply(request, BODY_BYTES_MAX).await;
+            let reply = reply.map_err(|why| request_failure(&why))?;
+            let is_moved =
+                matches!(reply.status, 301 | 302 | 307 | 308) && redirects < REDIRECTS_MAX;
+            let next = reply.location.as_ref().filter(|_| is_moved).and_then(|location| {
+                let from = same_origin_url(&self.settings.url, &link)?;
+                from.join(location).ok().filter(|to| to.origin() == from.origin())
+            });
+            let Some(next) = next else { return Ok(reply) };
+            (link, redirects) = (next.path().to_owned(), redirects + 1);
+        }
     }
 
     /// Builds an authenticated request for the path of `link`, at the configured origin.
@@ -128,11 +157,10 @@ impl<'a> RedfishClient<'a> {
         } else {
             let ca_file = settings.ca_file.clone();
             let tls = ca_file.map(|ca_file| Tls { ca_file, cert_file: None, key_file: None });
-            let trust = match &tls {
-                Some(tls) => TrustedCas::Files(tls),
-                None => TrustedCas::for_urls([&settings.url]),
+            let client = match &tls {
+                Some(tls) => http::pinning_client(tls, STATUS_TIMEOUT).await,
+                None => http::client(TrustedCas::for_urls([&settings.url]), STATUS_TIMEOUT).await,
             };
-            let client = http::client(trust, STATUS_TIMEOUT).await;
             client.map_err(|why| request_failure(&why))?.request(method, url)
         };
         let password = read_secret(&settings.password_file).await?;
@@ -170,10 +198,6 @@ fn unverified_client() -> Result<reqwest::Client, Failure> {
     Ok(CLIENT.get_or_init(|| client).clone())
 }
 
-async fn send(request: RequestBuilder) -> Result<(u16, Vec<u8>), Failure> {
-    http::fetch_status_and_body(request, BODY_BYTES_MAX).await.map_err(|why| request_failure(&why))
-}
-
 fn request_failure(why: &RequestFailure) -> Failure {
     let mut failure = why.to_failure("the request failed");
     if why.cause == UnknownReadingCause::Refused {
@@ -182,17 +206,29 @@ fn request_failure(why: &RequestFailure) -> Failure {
     failure
 }
 
-fn require_success(status: u16, what: &str) -> Result<(), Failure> {
+/// The explanation in a Redfish error response.
+fn error_message(body: &[u8]) -> Option<String> {
+    let error = serde_json::from_slice::<Json>(body).ok()?["error"].take();
+    let message =
+        error["@Message.ExtendedInfo"][0]["Message"].as_str().or(error["message"].as_str())?;
+    Some(message.chars().filter(|c| !c.is_control()).take(QUOTED_CHARS_MAX).collect())
+}
+
+fn require_success(reply: &HttpReply, what: &str) -> Result<(), Failure> {
+    let status = reply.status;
     let (kind, advice) = match status {
         200..=299 => return Ok(()),
-        300..=399 => {
-            (ErrorKind::Invalid, "Redirects are not followed, so check `url` and `system`")
-        }
+        300..=399 => (
+            ErrorKind::Invalid,
+            "Only a few redirects to the same origin are followed, so check `url` and `system`",
+        ),
         401 | 403 => (ErrorKind::Denied, "Check `username`, `password_file` and the user's role"),
         404 => (ErrorKind::NotFound, "Check `url` and `system`"),
         _ => (ErrorKind::Unavailable, "Check the controller's log"),
     };
-    Err(Failure::new(kind, format!("{what} returned HTTP {status}. {advice}")))
+    let quoted =
+        error_message(&reply.body).map(|message| format!(" ({message:?})")).unwrap_or_default();
+    Err(Failure::new(kind, format!("{what} returned HTTP {status}{quoted}. {advice}")))
 }
 
 /// The link to the collection's only system. Guessing among several could switch off the wrong machine.

@@ -13,6 +13,7 @@ use axum::{
     Json, Router,
     extract::State,
     http::{HeaderMap, StatusCode, Uri},
+    response::{IntoResponse as _, Redirect},
 };
 use serde_json::json;
 use tempfile::TempDir;
@@ -250,19 +251,32 @@ struct MockService {
     /// The response to a reset request, which takes effect regardless.
     reset_status: StatusCode,
     resets: Vec<String>,
+    /// If set, a path without a final slash is redirected to this origin, with that slash.
+    redirects_to: Option<String>,
+    rejected_logins: usize,
 }
 
 type SharedService = Arc<Mutex<MockService>>;
 
 async fn serve_redfish(systems: usize) -> (String, SharedService) {
     let (reset_status, resets) = (StatusCode::NO_CONTENT, Vec::new());
-    let service = MockService { power_state: "On", systems, reset_status, resets };
+    let service = MockService {
+        power_state: "On",
+        systems,
+        reset_status,
+        resets,
+        redirects_to: None,
+        rejected_logins: 0,
+    };
     let service = Arc::new(Mutex::new(service));
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let handler = |State(service): State<SharedService>, uri: Uri, all: HeaderMap, body: String| {
-        let response = service.lock().unwrap().respond(uri.path(), &all, &body);
-        std::future::ready(response)
+        let (mut service, path) = (service.lock().unwrap(), uri.path());
+        std::future::ready(match service.redirects_to.as_ref().filter(|_| !path.ends_with('/')) {
+            Some(origin) => Redirect::permanent(&format!("{origin}{path}/")).into_response(),
+            None => service.respond(path.trim_end_matches('/'), &all, &body).into_response(),
+        })
     };
     let router = Router::new().fallback(handler).with_state(service.clone());
     drop(tokio::spawn(axum::serve(listener, router).into_future()));
@@ -277,7 +291,10 @@ impl MockService {
         body: &str,
     ) -> (StatusCode, Json<serde_json::Value>) {
         if headers["authorization"] != AUTHORIZATION {
-            return (StatusCode::UNAUTHORIZED, Json(json!({})));
+            self.rejected_logins += 1;
+            let error =
+                json!({"@Message.ExtendedInfo": [{"Message": "The password has expired."}]});
+            return (StatusCode::UNAUTHORIZED, Json(json!({"error": error})));
         }
         // The links name another scheme and port. A client that used those would get no answer.
         let origin = "ftp://127.0.0.1";
@@ -333,12 +350,40 @@ async fn failed_reset_is_read_back() {
 
 #[tokio::test]
 async fn redfish_wrong_password_is_denied() {
-    let (url, _service) = serve_redfish(1).await;
+    let (url, service) = serve_redfish(1).await;
     let fixture = Fixture::with_redfish(&url, Some("1"));
     fs::write(fixture.dir.path().join("password"), "wrong").unwrap();
     let failure = fixture.run("power.off").await.unwrap_err();
     assert_eq!((failure.kind, failure.did_nothing), (ErrorKind::Denied, true));
     assert!(failure.message.contains("`password_file`"), "{failure}");
+    assert!(fixture.status_failure().await.message.contains("The password has expired."));
+    assert_eq!(service.lock().unwrap().rejected_logins, 1);
+    fs::write(fixture.dir.path().join("password"), PASSWORD).unwrap();
+    assert_eq!(fixture.state_within(AMPLE).await, Ok(PowerState::On));
+}
+
+#[tokio::test]
+async fn redirects_stay_at_the_origin() {
+    let ((url, service), (other, _)) = (serve_redfish(1).await, serve_redfish(1).await);
+    let fixture = Fixture::with_redfish(&url, None);
+    service.lock().unwrap().redirects_to = Some(url);
+    assert!(fixture.run("power.off").await.unwrap().changed);
+    service.lock().unwrap().redirects_to = Some(other);
+    assert!(fixture.status_failure().await.message.contains("HTTP 308"));
+}
+
+#[tokio::test]
+async fn slow_stop_is_awaited() {
+    let fixture = Fixture::with_agent(
+        r#"case "$(cat)" in
+*action=off) touch stopping; echo 'Failed: Timed out waiting to power OFF' >&2; exit 1;;
+*) if [ -e stopped ]; then echo 'Status: OFF'; exit 2; fi
+   touch stopped; echo 'Failed: Unable to obtain correct plug status' >&2; exit 1;;
+esac"#,
+    );
+    let host = HostName::from(HOST);
+    let mut controller = Controller::of_host(&fixture.cluster, &host).unwrap();
+    controller.switch(Switch::Off, AMPLE).await.unwrap();
 }
 
 #[tokio::test]

@@ -23,8 +23,8 @@ use quorate_domain::{
 
 /// The timeout of `power.status`: the driver's deadline, plus time to list the nodes after a restart.
 const STATUS_ACTION_TIMEOUT: Duration = Duration::from_secs(45);
-/// The timeout of `power.off` and `power.on`.
-const SWITCH_TIMEOUT: Duration = Duration::from_mins(2);
+/// The timeout of `power.off` and `power.on`. A cloud can take minutes to stop an instance.
+const SWITCH_TIMEOUT: Duration = Duration::from_mins(5);
 /// How long before the step's deadline to give up, so that the failure names the cause.
 const DEADLINE_MARGIN: Duration = Duration::from_secs(1);
 
