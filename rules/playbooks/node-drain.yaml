@@ -1,6 +1,6 @@
 # yaml-language-server: $schema=../schemas/playbook.schema.json
-# Cordons a node and evicts its pods within their disruption budgets. The node stays cordoned until you uncordon it.
-# A failed drain removes its own cordon, but never another operator's.
+# Cordons a node and evicts its pods within their disruption budgets. After a manual drain, the node stays cordoned
+# until you uncordon it. A failed drain removes its own cordon unless the node is broken, but never another operator's.
 apiVersion: quorate/v1
 kind: Playbook
 metadata:
@@ -31,9 +31,9 @@ spec:
         note: >-
           ${size(steps.drain.output.stuck)} evicted pod(s) are still on ${params.node}, because its kubelet is
           unresponsive. They terminate when the kubelet returns or the machine is confirmed to be off. In the second
-          case, run node-replace with `--override maintenance`, because the node is now cordoned.
+          case, run `quorate attest ${cluster.name} ${params.node} --off --reason '…'`.
     - name: reminder
-      record: {note: "To schedule pods on the node again: kubectl uncordon ${params.node}"}
+      record: {note: "To schedule pods on the node again now: kubectl uncordon ${params.node}"}
   verify:
     that: 'nodes[params.node].cordoned'
     message: "${params.node} is not cordoned. Check whether someone has uncordoned it."

@@ -10,6 +10,7 @@ spec:
   destroys: nothing
   params:
     node: {type: node, required: true}
+    leave_off: {type: bool, default: false}  # whether the machine stays off, and its node cordoned
     despite: {type: list, default: []}  # controllers to ignore: karpenter, cluster-api, medik8s, system-upgrade, kured
   timeout: 1h
   steps:
@@ -26,5 +27,5 @@ spec:
     # Power on, wait until the node is ready, and uncordon it.
     - use: power-on-node
   verify:
-    that: 'nodes[params.node].ready'
+    that: 'params.leave_off || nodes[params.node].ready'
     message: "${params.node} is not ready. Check the log of its kubelet."

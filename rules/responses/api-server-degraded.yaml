@@ -31,3 +31,4 @@ spec:
 
   ladder:
     - playbook: api-server-restart
+  approval: {renew: true}

@@ -39,3 +39,4 @@ spec:
 
   ladder:
     - playbook: api-server-restart
+  approval: {renew: true}

@@ -52,3 +52,4 @@ spec:
       when: '!has(etcd.verdict) && !("read_data" in cluster.etcd.capabilities) && ledger.incident_attempts == 0 && size(best) > 0'
       with: {member: "${best[0]}"}
     - {playbook: etcd-leaderless, mode: auto}   # read-only
+  approval: {renew: true}

@@ -35,6 +35,7 @@ spec:
     # The member has exited and still has its data. It may have been stopped on purpose, so this needs approval in
     # propose mode.
     - playbook: etcd-start-members
+      retry: true
       when: 'away.exists(m, m in etcd.exited)'
       with:
         all: true
@@ -88,6 +89,14 @@ spec:
         member: "${replaceable[0]}"
         also: "${lost.filter(m, m != replaceable[0])}"
 
+    # The member's start failed with an error about its WAL or database. Its data is kept.
+    - playbook: etcd-replace-member
+      mode: propose
+      optional: true
+      when: 'etcd.verdict == "degraded" && size(damaged_members) > 0'
+      with:
+        member: "${damaged_members[0]}"
+
     # The member is a learner that was never promoted. etcd allows one learner at a time, so this precedes a rejoin.
     - playbook: etcd-promote-member
       when: 'size(etcd.promotable) > 0 && cluster.etcd.layout != "statefulset"'      # see etcd-rejoin-pod
@@ -134,4 +143,4 @@ spec:
       when: 'cluster.etcd.layout == "statefulset" && etcd.verdict != "single" && size(candidates) > 0'
       with:
         member: "${size(learners) > 0 ? learners[0] : candidates[ledger.attempts % size(candidates)]}"
-  approval: {role: operator, timeout: 1h}
+  approval: {role: operator, timeout: 1h, renew: true}

@@ -27,4 +27,4 @@ spec:
 
   ladder:
     - playbook: etcd-free-space
-  approval: {role: operator, timeout: 1h}
+  approval: {role: operator, timeout: 1h, renew: true}

@@ -50,6 +50,7 @@ spec:
     # approval even in propose mode. Remove `mode` to require approval.
     - playbook: etcd-start-members
       mode: auto
+      retry: true
       let:
         on_hosts: '"host_access" in cluster.etcd.capabilities'
         # A member serves from an emptied directory. The writes that it accepted would be overwritten.
@@ -80,4 +81,4 @@ spec:
         best: 'serving.filter(m, serving.all(v, etcd.members[v].revision <= etcd.members[m].revision))'
       when: '!("read_data" in cluster.etcd.capabilities) && ledger.incident_attempts == 0 && size(best) > 0'
       with: {member: "${best[0]}"}
-  approval: {role: approver, timeout: 15m}
+  approval: {role: approver, timeout: 15m, renew: true}

@@ -28,13 +28,16 @@ spec:
   # Different nodes are repaired at the same time. Control plane nodes take turns.
   concurrency: {limit: 10%, min: 2, max: 20}
 
+  return_to_service: 5m
+
   # While etcd has lost its quorum, `etcd-quorum-lost` inhibits this response.
   ladder:
     - playbook: node-restart-kubelet
+      retry: true
       with: {node: "${subject.node}"}
       when: 'hosts[nodes[subject.node].host].reachable'      # a restart needs access to the host
     # The restart did not help. `mode: propose` requires approval even in auto mode. If the request of an `optional`
-    # rung is denied or expires, the ladder continues.
+    # rung is denied, the ladder continues.
     - playbook: node-reboot
       mode: propose
       optional: true
@@ -44,10 +47,24 @@ spec:
     - playbook: node-fence
       mode: propose
       optional: true
+      retry: true
       with: {node: "${subject.node}"}
+      let:
+        has_pods: 'has(nodes[subject.node].stuck_pods) && size(nodes[subject.node].stuck_pods) > 0'
       when: >-
         cluster.has_power && nodes[subject.node].verdict == "unreachable"
         && !hosts[nodes[subject.node].host].reachable && has(hosts[nodes[subject.node].host].power)
+        && (has_pods || !nodes[subject.node].cordoned)
+    # Pods are stuck, and quorate cannot switch the machine off. Replacing a Cluster API machine frees them instead.
+    - playbook: node-release
+      mode: propose
+      optional: true
+      retry: true
+      with: {node: "${subject.node}"}
+      let:
+        answers: 'has(nodes[subject.node].host) && hosts[nodes[subject.node].host].reachable'
+        is_replaced: 'has(cluster.labels.machines) && cluster.labels.machines == "cluster-api"'
+      when: 'size(nodes[subject.node].stuck_pods) > 0 && !answers && !is_replaced'
     # The node has not recovered.
     - playbook: node-replace
       mode: propose
@@ -58,3 +75,5 @@ spec:
       mode: propose
       after: 15m
       with: {node: "${subject.node}"}
+      when: '!nodes[subject.node].cordoned'
+  approval: {renew: true}

@@ -24,6 +24,7 @@ spec:
     attempts: {max: 3, per: 24h, then: escalate}
     max_unhealthy_nodes: 40%
   concurrency: {limit: 10%, min: 2, max: 20}
+  return_to_service: 5m
 
   # The node still runs workloads, so every repair drains it first, and needs approval.
   ladder:
@@ -47,4 +48,5 @@ spec:
     - playbook: node-drain
       mode: propose
       with: {node: "${subject.node}"}
-      when: 'nodes[subject.node].remedy in ["reboot", "replace"]'
+      when: 'nodes[subject.node].remedy in ["reboot", "replace"] && !nodes[subject.node].cordoned'
+  approval: {renew: true}

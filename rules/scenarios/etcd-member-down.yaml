@@ -229,3 +229,19 @@ spec:
     - {at: 4m30s, run: awaiting_approval, playbook: etcd-power-cycle}
     - {by: 8m, run: succeeded, playbook: etcd-power-cycle}
     - {at: 8m, runs: 1, state: {etcd.verdict: healthy}}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: etcd-member-down-damaged
+  description: A member cannot start because its WAL is damaged. It is replaced after approval, also in auto mode.
+spec:
+  response: etcd-member-down
+  cluster: {mode: auto, triggers: [alerts, probes]}
+  timeline:
+    - {at: 0s, state: {etcd.members: {m3: stopped}, etcd.damaged: {m3: true}}}
+    - {at: 6m, approve: true}
+  expect:
+    - {by: 5m, run: awaiting_approval, playbook: etcd-replace-member}
+    - {by: 10m, run: succeeded, playbook: etcd-replace-member}
+    - {at: 12m, runs: 2, state: {etcd.verdict: healthy}}

@@ -392,8 +392,8 @@ spec:
 apiVersion: quorate/v1
 kind: Scenario
 metadata:
-  name: etcd-quorum-lost-cooldown
-  description: A fault that recurs soon after a repair waits for the cooldown.
+  name: etcd-quorum-lost-again
+  description: Members that crash again soon after their start wait for no cooldown.
 spec:
   response: etcd-quorum-lost
   cluster: {mode: auto, loss_budget: {window: 30s}}
@@ -403,7 +403,7 @@ spec:
     - {at: 2m30s, state: {etcd.members: {m2: stopped, m3: stopped}}}
   expect:
     - {by: 2m29s, run: succeeded}
-    - {from: 2m30s, by: 6m, decision: wait, reason: cooldown, runs: 1}
+    - {from: 3m, by: 4m, run: succeeded, runs: 2}
 ---
 apiVersion: quorate/v1
 kind: Scenario

@@ -170,7 +170,7 @@ spec:
     - by: 6m
       playbook: etcd-start-members
       run: succeeded
-      steps: [joined]
+      steps: [joined, stayed_up]
 ---
 apiVersion: quorate/v1
 kind: Scenario

@@ -86,6 +86,7 @@ spec:
     - {at: 0s, state: {nodes: {n4: not_ready}}}
     - {at: 5s, alert: {labels: {alertname: KubeNodeNotReady, node: n4}}}
     - {at: 5s, fail: {action: host.service.restart}}
+    - {at: 6m, deny: true}        # the reboot
     - {at: 19m, approve: true}
   expect:
     - by: 21m
@@ -105,6 +106,7 @@ spec:
     - {at: 0s, state: {nodes: {n4: not_ready}}}
     - {at: 5s, alert: {labels: {alertname: KubeNodeNotReady, node: n4}}}
     - {at: 5s, fail: {action: host.service.restart}}
+    - {at: 6m, deny: true}        # the reboot
     - {at: 19m, approve: true}
   expect:
     - by: 21m

@@ -18,7 +18,7 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: node-not-ready-drains
-  description: If restarting the kubelet fails and nobody approves a reboot, a drain is proposed.
+  description: If restarting the kubelet fails and a reboot is denied, a drain is proposed.
 spec:
   response: node-not-ready
   cluster: {mode: auto, nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
@@ -26,6 +26,7 @@ spec:
     - {at: 0s, state: {nodes: {n4: not_ready}}}
     - {at: 5s, alert: {labels: {alertname: KubeNodeNotReady, node: n4}}}
     - {at: 5s, fail: {action: host.service.restart}}
+    - {at: 6m, deny: true}        # the reboot
     - {at: 19m, approve: true}
   expect:
     - {at: 5m, run: awaiting_approval, playbook: node-reboot}
@@ -44,6 +45,7 @@ spec:
     - {at: 0s, state: {nodes: {n4: not_ready}}}
     - {at: 5s, alert: {labels: {alertname: KubeNodeNotReady, node: n4}}}
     - {at: 5s, fail: {action: host.service.restart}}
+    - {at: 6m, deny: true}        # the reboot
     - {at: 19m, approve: true}
   expect:
     - {at: 18m, run: awaiting_approval, playbook: node-replace}
@@ -76,13 +78,14 @@ spec:
     - {at: 5s, alert: {labels: {alertname: KubeNodeNotReady, node: n4}}}
     - {at: 5s, fail: {action: host.service.restart}}
     - {at: 5s, fail: {action: kubernetes.drain}}
-    - {at: 18m, approve: true}
-    - {at: 24m, deny: true}       # the reboot
+    - {at: 18m, deny: true}       # the reboot
+    - {at: 19m, approve: true}    # the drain
+    - {at: 24m, deny: true}
     - {at: 25m, approve: true}
     - {at: 32m, deny: true}
     - {at: 33m, approve: true}
   expect:
-    - {by: 20m, decision: wait, reason: backoff}
+    - {from: 19m, by: 20m, decision: wait, reason: backoff}
     - {by: 45m, decision: escalate, reason: attempts}
 ---
 apiVersion: quorate/v1
@@ -212,12 +215,14 @@ spec:
     - {at: 5s, alert: {labels: {alertname: KubeNodeNotReady, node: n4}}}
     - {at: 5s, alert: {labels: {alertname: KubeNodeNotReady, node: n5}}}
     - {at: 5s, fail: {action: host.service.restart}}
+    - {at: 6m, deny: n4}          # the reboots
+    - {at: 6m, deny: n5}
     - {at: 21m, approve: n5}
     - {at: 23m, approve: true}
   expect:
     - {at: 20m, node: n5, run: awaiting_approval, playbook: node-drain}
     - {by: 22m, node: n5, run: succeeded, playbook: node-drain}
-    - {at: 22m, node: n4, run: awaiting_approval, playbook: node-drain, runs: 3}
+    - {at: 22m, node: n4, run: awaiting_approval, playbook: node-drain, runs: 7}
     - {by: 24m, node: n4, run: succeeded, playbook: node-drain}
 ---
 apiVersion: quorate/v1
@@ -291,3 +296,24 @@ spec:
     - {at: 5m, approve: true}
   expect:
     - {at: 27m, run: parked, playbook: node-fence, steps: [in_service, power_on], state: {nodes.n4.cordoned: true}}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata:
+  name: node-not-ready-attested
+  description: A dead node has no power control. An attestation releases its pod, and the node returns to service.
+spec:
+  response: node-not-ready
+  cluster: {mode: auto, triggers: [alerts, probes], nodes: [n1, n2, n3, n4, n5], control_planes: [m1, m2]}
+  timeline:
+    - {at: 0s, state: {stateful_pods: {n4: true}, machines: {n4: powered_off}}}
+    - {at: 20m, attest_off: n4}
+    - {at: 25m, state: {machines: {n4: up}}}
+  expect:
+    - {by: 4m, run: awaiting_approval, playbook: node-release}
+    - by: 21m
+      run: succeeded
+      playbook: node-release
+      steps: [needed, controllers, ask, healers, cordon, out_of_service, pods_gone, in_service]
+    - {at: 28m, runs: 1, state: {nodes.n4.cordoned: true}}
+    - {at: 32m, runs: 1, state: {nodes.n4.cordoned: false}}

@@ -163,7 +163,7 @@ pub(crate) enum CliSubcommand {
         #[command(flatten)]
         because: ReasonArgs,
     },
-    /// Attest that a member is permanently lost.
+    /// Attest that a member is permanently lost, or that a node is off.
     Attest(AttestArgs),
     /// Accept a cluster that was restored or recreated outside quorate.
     ///
@@ -535,11 +535,14 @@ pub(crate) struct ApproveArgs {
 pub(crate) struct AttestArgs {
     /// The cluster.
     pub(crate) cluster: String,
-    /// The member.
+    /// The member, or with `--off` the node.
     pub(crate) member: String,
     /// State that the member is permanently lost, and that its data may be given up.
-    #[arg(long, required_unless_present = "revoke")]
+    #[arg(long, required_unless_present_any = ["revoke", "off"])]
     pub(crate) gone: bool,
+    /// State that you have switched the node's machine off. quorate then moves its pods and detaches their volumes.
+    #[arg(long, conflicts_with_all = ["gone", "revoke", "since", "lasts"])]
+    pub(crate) off: bool,
     /// Attest even if its data is still readable and would be lost, or quorate cannot see whether it runs.
     #[arg(long, requires = "gone")]
     pub(crate) despite_data: bool,

@@ -423,8 +423,8 @@ fn attest(
 ) -> Result<(), CliError> {
     let mut body = reason_body(&attest.because);
     body["member"] = json!(attest.member);
-    if attest.revoke {
-        body["revoke"] = json!(true);
+    if attest.revoke || attest.off {
+        body[if attest.off { "off" } else { "revoke" }] = json!(true);
         return post_command(asker, &["clusters", &attest.cluster, "attest"], &body, out);
     }
     body["for"] = json!(attest.lasts);

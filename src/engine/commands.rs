@@ -82,6 +82,7 @@ pub(super) fn cluster_of(
             Ok(cell.name().clone())
         }
         OperatorCommand::Attest { cluster, .. }
+        | OperatorCommand::AttestOff(cluster, ..)
         | OperatorCommand::Revoke(cluster, ..)
         | OperatorCommand::AcceptHistory { cluster, .. }
         | OperatorCommand::Pause { cluster, .. }

@@ -31,7 +31,9 @@ impl FakeTarget {
         let probed = self.probe_kubernetes(request.leases, || now).now_or_never();
         Input::NodesLooked(probed.map(|(servers, nodes)| {
             let hosts = self.probe_hosts(&request.hosts, now);
-            Box::new(NodeProbeResult { began: now, servers, nodes, hosts })
+            let pods =
+                request.pods.iter().map(|node| (node.clone(), self.pods_stuck_on(node.as_str())));
+            Box::new(NodeProbeResult { began: now, servers, nodes, hosts, pods: pods.collect() })
         }))
     }
 }

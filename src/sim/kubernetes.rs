@@ -35,6 +35,7 @@ const NODE_MONITOR_GRACE: Duration = Duration::from_secs(50);
 
 /// A simulated node and its kubelet.
 #[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a state of its own")]
 pub(super) struct SimNode {
     pub(super) state: SimulatedNodeState,
     /// When the node entered this state. `None` until the next probe.
@@ -56,6 +57,8 @@ pub(super) struct SimNode {
     pub(super) is_drained: bool,
     /// Whether the out-of-service taint has removed the node's pods.
     pub(super) is_cleared: bool,
+    /// Whether it has a pod that cannot end while the node is unreachable or broken.
+    pub(super) has_stateful_pod: bool,
     /// The status of each condition other than `Ready`.
     pub(super) conditions: BTreeMap<String, bool>,
 }
@@ -73,6 +76,7 @@ impl SimNode {
             taints: BTreeMap::new(),
             is_drained: false,
             is_cleared: false,
+            has_stateful_pod: false,
             conditions: BTreeMap::new(),
         }
     }

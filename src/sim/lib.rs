@@ -302,6 +302,8 @@ impl FakeTarget {
                 world.storage.slow_disks.remove(member.as_str());
                 world.storage.slow_disks.extend(is_slow.then(|| MemberName::from(member.as_str())));
             }
+            SimulatedChange::DamagedWal(member, is) => self.set_wal_damaged(member, *is),
+            SimulatedChange::StatefulPod(node, has) => self.set_stateful_pod(node, *has),
             SimulatedChange::Tools(version) => self.set_tools_version(version),
             SimulatedChange::Node(node, state) => self.set_node(node, *state),
             SimulatedChange::Cordoned(node) => self.cordon(node),

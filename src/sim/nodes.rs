@@ -13,7 +13,7 @@ use quorate_domain::{
         id::{NodeName, RunId},
         time::Time,
     },
-    node::evidence::NodesEvidence,
+    node::evidence::{NodesEvidence, StuckPods},
 };
 use quorate_targets::monitoring::notice::NoticeSubject;
 
@@ -87,6 +87,31 @@ impl FakeTarget {
     #[doc(hidden)]
     pub fn shared_pause_holders(&self) -> Vec<RunId> {
         self.lock_model().kubernetes.shared_pause.iter().copied().collect()
+    }
+
+    /// Sets whether a node has a pod that cannot end while the node is unreachable or broken.
+    #[doc(hidden)]
+    pub fn set_stateful_pod(&self, name: &str, has_pod: bool) {
+        if let Some(node) = self.lock_model().kubernetes.nodes.get_mut(name) {
+            node.has_stateful_pod = has_pod;
+        }
+    }
+
+    /// Whether a node's kubelet reports it as ready.
+    #[doc(hidden)]
+    pub fn is_node_ready(&self, name: &str) -> bool {
+        let world = self.lock_model();
+        world.kubernetes.nodes.get(name).is_some_and(|node| node.state == SimulatedNodeState::Ready)
+    }
+
+    /// The pods that are stuck on a node.
+    #[doc(hidden)]
+    pub fn pods_stuck_on(&self, name: &str) -> Option<StuckPods> {
+        let world = self.lock_model();
+        let node = world.kubernetes.nodes.get(name)?;
+        let is_stuck =
+            node.has_stateful_pod && node.state == SimulatedNodeState::Dead && !node.is_cleared;
+        Some(is_stuck.then(|| "default/pod".into()).into_iter().collect())
     }
 
     /// Cordons a node, as an operator would.

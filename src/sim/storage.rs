@@ -24,6 +24,29 @@ pub(super) struct SimStorage {
     /// The members that have released their free pages since `nearly_full` was set.
     pub(super) defragmented: BTreeSet<MemberName>,
     pub(super) slow_disks: BTreeSet<MemberName>,
+    /// The member IDs whose WAL is damaged.
+    pub(super) damaged: BTreeSet<EtcdId>,
+}
+
+impl crate::FakeTarget {
+    /// Sets whether a member's present WAL is damaged, so that etcd exits at every start.
+    #[doc(hidden)]
+    pub fn set_wal_damaged(&self, member: &str, is_damaged: bool) {
+        let mut world = self.lock_model();
+        let data = world.machines.get(member).and_then(|machine| machine.data.as_ref());
+        let Some(id) = data.map(|data| data.id) else { return };
+        world.storage.damaged.remove(&id);
+        world.storage.damaged.extend(is_damaged.then_some(id));
+    }
+
+    /// Stops a member as an operator would, so that its service manager reports a clean stop.
+    #[doc(hidden)]
+    pub fn stop_member_cleanly(&self, member: &str) {
+        self.set_member_state(member, crate::SimulatedMemberState::Stopped);
+        if let Some(machine) = self.lock_model().machines.get_mut(member) {
+            machine.is_stopped_cleanly = true;
+        }
+    }
 }
 
 impl SimStorage {

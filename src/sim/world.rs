@@ -98,6 +98,8 @@ pub(super) struct SimMachine {
     pub(super) masked_by: Option<RunId>,
     /// Whether its service starts it with `--force-new-cluster`.
     pub(super) flagged: bool,
+    /// Whether an operator stopped it, and it has not been started since.
+    pub(super) is_stopped_cleanly: bool,
 }
 
 /// The space usage and alarm of a cluster's database.
@@ -242,6 +244,7 @@ impl SimClusterModel {
                 reachable: true,
                 is_scraped: true,
                 is_managed: true,
+                is_stopped_cleanly: false,
                 process: Some(world.new_process(Time(0))),
                 data: Some(data),
                 directory: true,

@@ -410,6 +410,13 @@ impl Target for InventoryTarget {
         Box::pin(async { probes.await.into_iter().collect() })
     }
 
+    fn stuck_pods<'a>(
+        &'a self,
+        node: &'a quorate_domain::base::id::NodeName,
+    ) -> BoxFuture<'a, Option<quorate_domain::node::evidence::StuckPods>> {
+        Box::pin(async move { self.kubernetes.as_ref()?.list_stuck_pods(node).await })
+    }
+
     fn probe_power<'a>(
         &'a self,
         host: &'a HostName,

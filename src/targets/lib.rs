@@ -216,6 +216,15 @@ pub trait Target: Send + Sync + Debug {
         Box::pin(std::future::ready(HostReadings::new()))
     }
 
+    /// Lists the pods that cannot move while a node is unreachable. `None` if they cannot be listed.
+    #[doc(hidden)]
+    fn stuck_pods<'a>(
+        &'a self,
+        _node: &'a quorate_domain::base::id::NodeName,
+    ) -> BoxFuture<'a, Option<quorate_domain::node::evidence::StuckPods>> {
+        Box::pin(std::future::ready(None))
+    }
+
     /// Reads a host's power controller. If `identify` is true, then also asks the host for its identity.
     #[doc(hidden)]
     fn probe_power<'a>(

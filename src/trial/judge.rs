@@ -183,10 +183,8 @@ fn match_expected_facts(expected: &Expectation, state: &ClusterState) -> Expecta
     let all: Vec<&Incident> = state.incidents.values().filter(is_meant).collect();
     let last: BTreeMap<&Subject, &Incident> = all.iter().map(|one| (&one.subject, *one)).collect();
     let of = |incident: Option<&Incident>| {
-        let run = incident.and_then(|one| {
-            let repair = one.runs.last().map(|(id, ..)| *id);
-            state.runs.get(&one.diagnostic_runs().chain(repair).max()?)
-        });
+        let run = incident
+            .and_then(|one| state.runs.get(&one.diagnostic_runs().chain(one.current_run()).max()?));
         let got: Vec<ExpectedFact> =
             expected.facts.iter().map(|fact| actual_fact(fact, &all, incident, run)).collect();
         let missed =

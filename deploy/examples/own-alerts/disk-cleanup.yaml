@@ -14,7 +14,7 @@ spec:
       / node_filesystem_size_bytes
   confirm: 'queries.free_percent < 5.0'
   grace: {for: 2m, samples: 4, max_gap: 40s}
-  concurrency: 5 # hosts at once; without this key, a run locks the whole cluster
+  concurrency: 5 # hosts at once; without this key, one at a time
   ladder:
     - {playbook: delete-old-logs, with: {host: "${host}"}}
 ---

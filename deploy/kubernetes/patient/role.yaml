@@ -12,11 +12,11 @@ rules:
   - apiGroups: ['']
     resources: [namespaces]
     verbs: [get]
-  # always, network-apply, network-restart, node-drain, node-fence, node-join, node-join-revert, node-reboot, node-replace, node-restart-kubelet
+  # always, network-apply, network-restart, node-drain, node-fence, node-join, node-join-revert, node-reboot, node-release, node-replace, node-restart-kubelet
   - apiGroups: ['']
     resources: [nodes]
     verbs: [delete, get, list, patch, watch]
-  # node-drain, node-fence, node-reboot, node-replace
+  # node-drain, node-fence, node-reboot, node-release, node-replace
   - apiGroups: ['']
     resources: [pods]
     verbs: [list]
@@ -24,11 +24,11 @@ rules:
   - apiGroups: ['']
     resources: [pods/eviction]
     verbs: [create]
-  # network-apply, network-restart, node-drain, node-fence, node-reboot, node-replace, node-restart-kubelet
+  # network-apply, network-restart, node-drain, node-fence, node-reboot, node-release, node-replace, node-restart-kubelet
   - apiGroups: [apps]
     resources: [daemonsets]
     verbs: [create, get, list, patch]
-  # node-drain, node-fence, node-reboot, node-replace, node-restart-kubelet
+  # node-drain, node-fence, node-reboot, node-release, node-replace, node-restart-kubelet
   - apiGroups: [apps]
     resources: [daemonsets]
     resourceNames: [kured]
@@ -41,15 +41,15 @@ rules:
   - apiGroups: [argoproj.io]
     resources: [applications]
     verbs: [get, list, patch]
-  # network-apply, network-restart, node-drain, node-fence, node-reboot, node-replace, node-restart-kubelet
+  # network-apply, network-restart, node-drain, node-fence, node-reboot, node-release, node-replace, node-restart-kubelet
   - apiGroups: [cluster.x-k8s.io]
     resources: [machinehealthchecks]
     verbs: [get, list, patch]
-  # network-apply, network-restart, node-drain, node-fence, node-reboot, node-replace, node-restart-kubelet
+  # network-apply, network-restart, node-drain, node-fence, node-reboot, node-release, node-replace, node-restart-kubelet
   - apiGroups: [cluster.x-k8s.io]
     resources: [machines]
     verbs: [delete, get]
-  # always, node-drain, node-fence, node-reboot, node-replace, node-restart-kubelet
+  # always, node-drain, node-fence, node-reboot, node-release, node-replace, node-restart-kubelet
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [create, delete, get, list, patch]
@@ -65,15 +65,15 @@ rules:
   - apiGroups: [kustomize.toolkit.fluxcd.io]
     resources: [kustomizations]
     verbs: [get, list, patch]
-  # network-apply, network-restart, node-drain, node-fence, node-reboot, node-replace, node-restart-kubelet
+  # network-apply, network-restart, node-drain, node-fence, node-reboot, node-release, node-replace, node-restart-kubelet
   - apiGroups: [remediation.medik8s.io]
     resources: [nodehealthchecks]
     verbs: [get, list, patch]
-  # node-fence
+  # node-fence, node-release
   - apiGroups: [storage.k8s.io]
     resources: [volumeattachments]
     verbs: [list]
-  # node-drain, node-fence, node-reboot, node-replace, node-restart-kubelet
+  # node-drain, node-fence, node-reboot, node-release, node-replace, node-restart-kubelet
   - apiGroups: [upgrade.cattle.io]
     resources: [plans]
     verbs: [list]

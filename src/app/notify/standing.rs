@@ -154,13 +154,13 @@ fn open_run_notification(cell: &Cell, run: &Run, now: Time) -> Option<Notificati
     }
     let view = run.is_awaiting_approval().then(|| RunView::detailed(cell, run, now))?;
     let ask = view.ask.as_ref()?;
-    let key = format!("{id}/{}", ask.until.0);
+    let key = format!("{id}/{}", run.first_request_expiry().unwrap_or(ask.until).0);
     Some(cluster_notification(
         cell,
         "ask",
         &key,
         approval_request_text(&view, ask),
-        ask.approve_command(id),
+        ask.granting_command(&view).line(),
     ))
 }
 
@@ -211,7 +211,7 @@ fn approval_request_text(run: &RunView, ask: &ApprovalRequestView) -> String {
     lines.extend(ask.survivor.as_ref().map(|member| format!("Survivor: {member}.")));
     lines.extend(ask.loss.as_ref().map(|loss| format!("Data loss: {}.", loss.text)));
     lines.extend(ask.earlier_denials.iter().map(|one| format!("Past denial: {}", one.describe())));
-    lines.push(format!("The request expires at {}.", text::time(ask.until)));
+    lines.push(ask.describe_expiry());
     lines.extend(ask.why.as_deref().map(|why| format!("Reason for asking: {}", sentence(why))));
     if let Some(gist) = &ask.gist {
         lines.extend(gist.instead.as_deref().map(sentence));

@@ -97,6 +97,9 @@ pub struct EtcdProbeRequest {
 pub struct NodeProbeRequest {
     /// The hosts whose services to probe.
     pub hosts: Vec<HostName>,
+    /// The unreachable nodes whose pods to list.
+    #[doc(hidden)]
+    pub pods: Vec<crate::base::id::NodeName>,
     /// Whether to list the node leases, which take megabytes with thousands of nodes.
     pub leases: bool,
     /// Whether the previous probe was slow, which suggests that a target is unresponsive.

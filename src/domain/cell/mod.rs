@@ -224,6 +224,8 @@ pub struct ProbeState {
     cleaning: bool,
     /// The runs whose marks are being removed.
     unmarking: BTreeSet<RunId>,
+    /// The attestations that a node is off, each until the run that it is for requests approval.
+    attested_runs: BTreeMap<RunId, crate::journal::record::Attribution>,
     /// The state of the preflight checks.
     pub examination: PreflightState,
     /// The probe state of the API servers and nodes.
@@ -292,6 +294,7 @@ impl Cell {
             proving: false,
             cleaning: false,
             unmarking: BTreeSet::new(),
+            attested_runs: BTreeMap::new(),
             examination: PreflightState::default(),
             nodes: NodeProbeState::default(),
             power: PowerProbeState::default(),

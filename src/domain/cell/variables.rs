@@ -49,6 +49,11 @@ pub fn response_bindings(
         let away = cell.sight.voters_absent_for(grace.unwrap_or_default(), now);
         values.insert("away".into(), Value::list(away.map(Value::str).collect()));
         let removed = cell.removed_members(&look.judgement).map(|name| Value::str(name.as_str()));
+        let response = cell.response(subject.response.as_str());
+        let is_of_etcd = response.is_some_and(|response| response.about == RepairComponent::Etcd);
+        let damaged = if is_of_etcd { cell.damaged_members() } else { BTreeMap::new() };
+        let damaged = damaged.into_keys().map(|name| Value::str(name.as_str()));
+        values.insert("damaged_members".into(), Value::list(damaged.collect()));
         values.insert("removed_members".into(), Value::list(removed.collect()));
     }
     add_node_variables(&mut values, cell);

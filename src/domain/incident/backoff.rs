@@ -42,7 +42,8 @@ impl std::fmt::Display for Subject {
     }
 }
 
-/// A finished attempt. One pass through the ladder counts as one attempt, however many rungs ran.
+/// A finished attempt. One pass through the ladder counts as one attempt, however many rungs ran. Each run of a
+/// rung with `retry` is an attempt of its own.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attempt {
     /// The attempt's last run.
@@ -61,6 +62,13 @@ pub struct Attempt {
     /// attempt limit.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub denied: bool,
+}
+
+impl Attempt {
+    /// Whether it was tried and failed.
+    pub(crate) fn is_failure(&self) -> bool {
+        !self.denied && matches!(self.outcome, Outcome::Failed | Outcome::Undone | Outcome::Parked)
+    }
 }
 
 /// The attempt history of one subject.
@@ -106,6 +114,21 @@ impl Ledger {
         }
     }
 
+    /// The history as it would be with only the recent attempts that are `wanted`.
+    pub(crate) fn filtered(&self, wanted: impl Fn(&Attempt) -> bool) -> Self {
+        if self.recent.iter().all(&wanted) {
+            return self.clone();
+        }
+        let mut part = Self { unhealthy_since: self.unhealthy_since, ..Self::default() };
+        for attempt in self.recent.iter().filter(|attempt| wanted(attempt)) {
+            part.record_attempt(attempt.clone());
+            if self.unhealthy_since.is_none_or(|since| attempt.at < since) {
+                part.denials = 0; // A denial does not outlast its outage.
+            }
+        }
+        part
+    }
+
     /// All attempts ever.
     pub fn total_attempts(&self) -> u64 {
         self.total.values().sum()
@@ -125,9 +148,7 @@ impl Ledger {
 
     /// When the last failed attempt ended. Denied or expired approval requests do not count.
     pub fn last_failure(&self) -> Option<Time> {
-        let failed =
-            |outcome| matches!(outcome, Outcome::Failed | Outcome::Undone | Outcome::Parked);
-        self.last_matching(|one| failed(one.outcome) && !one.denied).map(|one| one.at)
+        self.last_matching(Attempt::is_failure).map(|one| one.at)
     }
 
     fn last_matching(&self, wanted: impl Fn(&Attempt) -> bool) -> Option<&Attempt> {

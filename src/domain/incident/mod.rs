@@ -295,7 +295,7 @@ pub struct Incident {
     #[serde(default, skip_serializing_if = "IncidentMilestones::has_no_failure")]
     #[doc(hidden)]
     pub milestones: IncidentMilestones,
-    /// Its runs, oldest first, each with its outcome once it has ended.
+    /// Its finished runs with their outcomes, in the order in which they ended, and then its open runs, oldest first.
     pub runs: Vec<(RunId, PlaybookName, Option<Outcome>)>,
     /// Its diagnostics, oldest first. Their runs are not in `runs`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -434,15 +434,18 @@ impl Incident {
             }
             IncidentEvent::Dispatched { run, playbook, rung } => {
                 self.runs.push((*run, playbook.clone(), None));
-                self.rung = rung + 1;
+                self.rung = self.rung.max(rung + 1);
                 format!("{} started: {playbook}", run.short())
             }
             IncidentEvent::RungEnded { run, outcome, is_last } => {
                 if *is_last {
                     self.rung = 0;
                 }
-                let hit = self.runs.iter_mut().filter(|(id, ..)| id == run);
-                hit.for_each(|(.., ended)| *ended = Some(*outcome));
+                let hit = self.runs.iter_mut().find(|(id, ..)| id == run);
+                if hit.is_some_and(|(.., ended)| ended.replace(*outcome).is_some()) {
+                    return; // Only the pass ends. The timeline already has the run's end.
+                }
+                self.runs.sort_by_key(|(id, _, outcome)| (outcome.is_none(), id == run));
                 format!("{} {}", run.short(), outcome.label())
             }
             IncidentEvent::DiagnosticStarted { run, playbook, rung: _ } => {
@@ -503,9 +506,9 @@ impl Incident {
 
     /// The incident's phase: `pending`, `confirmed`, `repairing`, `quarantine` or `closed`.
     pub fn phase(&self) -> &'static str {
-        match (&self.closed, self.runs.last(), self.confirmed_at) {
+        match (&self.closed, self.is_repairing(), self.confirmed_at) {
             (Some(_), ..) => "closed",
-            (None, Some((.., None)), _) => "repairing",
+            (None, true, _) => "repairing",
             (None, _, Some(_)) => "confirmed",
             (None, _, None) if matches!(self.quarantine, QuarantineState::Since(_)) => "quarantine",
             (None, _, None) => "pending",
@@ -544,7 +547,21 @@ impl Incident {
 
     /// Whether one of its runs has not ended.
     pub fn is_repairing(&self) -> bool {
-        self.runs.last().is_some_and(|(.., outcome)| outcome.is_none())
+        self.open_runs().next().is_some()
+    }
+
+    /// Its runs that have not ended, oldest first. There are two while a retry works beside an approval request.
+    #[doc(hidden)]
+    pub fn open_runs(&self) -> impl DoubleEndedIterator<Item = (RunId, &PlaybookName)> {
+        let open = self.runs.iter().filter(|(.., outcome)| outcome.is_none());
+        open.map(|(run, playbook, _)| (*run, playbook))
+    }
+
+    /// The run that says most about its state: the oldest open one, or else the last.
+    #[doc(hidden)]
+    pub fn current_run(&self) -> Option<RunId> {
+        let open = self.open_runs().next().map(|(run, _)| run);
+        open.or_else(|| self.runs.last().map(|(run, ..)| *run))
     }
 
     /// Whether the current decision is to escalate to an operator.

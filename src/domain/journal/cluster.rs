@@ -227,7 +227,7 @@ impl ClusterState {
     /// Adds a follow-up. If it concerns etcd, the etcd follow-ups with another cluster ID are dropped along with their
     /// findings, because a rebuild has replaced the cluster that they watched.
     fn add_follow_up(&mut self, follow_up: &FollowUp) {
-        let is_of_etcd = |one: &FollowUp| one.kind != FollowUpKind::Marks;
+        let is_of_etcd = |one: &FollowUp| one.kind.is_of_etcd();
         self.follow_ups.retain(|old| {
             old.cluster_id == follow_up.cluster_id || !is_of_etcd(old) || !is_of_etcd(follow_up)
         });
@@ -317,7 +317,7 @@ impl ClusterState {
     /// Kubernetes objects.
     fn has_tracked_leftovers(&self, run: &Run) -> bool {
         self.follow_ups.iter().any(|follow_up| {
-            matches!(follow_up.kind, FollowUpKind::Leftovers | FollowUpKind::Marks)
+            (follow_up.kind == FollowUpKind::Leftovers || !follow_up.kind.is_of_etcd())
                 && follow_up.run == run.id
         })
     }

@@ -28,8 +28,9 @@ use crate::{
 /// The record format version that is written. Version 2 adds phases, `require` steps and timeout messages to plans, and
 /// loss records for causes other than a rebuild. Version 3 adds the incident outcome `deleted`, a plan's
 /// locks, disruptions, power mappings, boot risks, discovered members, diagnostics, links between incidents, and
-/// the observations of an incident's subject.
-pub const VERSION: u16 = 3;
+/// the observations of an incident's subject. Version 4 adds renewed approval requests, two open runs in an incident,
+/// the follow-up `return_to_service`, a plan's `returns_node`, the lock `serial` and the check `attested-off`.
+pub const VERSION: u16 = 4;
 
 /// The author of an operator command, and their reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -69,6 +70,15 @@ pub enum FollowUpKind {
     Leftovers,
     /// Tracks the cordons, taints and pauses that a run could not remove from Kubernetes objects, until they are gone.
     Marks,
+    /// Waits for a repaired node to be healthy, then removes the cordon and taints of its repair.
+    ReturnToService,
+}
+
+impl FollowUpKind {
+    /// Whether it concerns etcd, and not Kubernetes objects.
+    pub(crate) fn is_of_etcd(self) -> bool {
+        !matches!(self, Self::Marks | Self::ReturnToService)
+    }
 }
 
 /// One journal record.

@@ -70,6 +70,10 @@ pub struct Taint {
     pub effect: Arc<str>,
 }
 
+/// The pods, as `namespace/name`, that cannot move while their node is unreachable.
+#[doc(hidden)]
+pub type StuckPods = Arc<[Arc<str>]>;
+
 /// All nodes by name. Clones share unchanged entries.
 pub type Nodes = SharedMap<NodeName, Arc<Node>>;
 

@@ -13,11 +13,16 @@
 //! A node that would be not ready or unreachable is excluded if its absence is expected: it is being deleted, is
 //! cordoned, is new, has just reported a graceful shutdown, or is marked by another controller.
 
-use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+    sync::Arc,
+    time::Duration,
+};
 
 use super::{
     conditions::{ConditionTable, NodeProblem, Remedy},
-    evidence::{Node, Nodes},
+    evidence::{Node, Nodes, StuckPods},
     heartbeat::{Heartbeats, NodeLeaseState},
     others,
 };
@@ -46,6 +51,9 @@ const SHUTDOWN_GRACE: Duration = Duration::from_mins(10);
 /// nodes. The node controller uses the same thresholds for an unhealthy zone.
 const SHARED_FAULT_MIN_NODES: usize = 3;
 const SHARED_FAULT_MIN_PERCENT: usize = 55;
+
+/// The most pods that a message names.
+const LISTED_PODS_MAX: usize = 20;
 
 /// The health of one node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -165,6 +173,15 @@ pub struct NodeState {
     /// The conditions that call for a remedy, the most serious first.
     #[doc(hidden)]
     pub problems: Vec<NodeProblem>,
+    /// Since when the node has been ready, without a problem that needs a repair.
+    #[doc(hidden)]
+    pub healthy_since: Option<Time>,
+    /// Whether its cordon is one that quorate will lift.
+    #[doc(hidden)]
+    pub has_own_cordon: bool,
+    /// The pods that cannot move while the node is unreachable, if they were read.
+    #[doc(hidden)]
+    pub stuck_pods: Option<StuckPods>,
     /// Whether the lease is being renewed, or `None` if that is unknown.
     pub lease_fresh: Option<bool>,
     /// A time since which the lease has been renewed at least twice.
@@ -179,11 +196,47 @@ impl NodeState {
     /// Whether an operator or another controller is handling the node. It may go down at any moment, even if it is
     /// ready now.
     pub fn is_handled_externally(&self) -> bool {
+        self.has_own_cordon || self.is_claimed_by_others()
+    }
+
+    /// Like [`Self::is_handled_externally`], but a cordon that quorate will lift does not count.
+    pub(crate) fn is_claimed_by_others(&self) -> bool {
         let node = &self.node;
         self.verdict == NodeVerdict::Excluded
-            || node.cordoned
+            || (node.cordoned && !self.has_own_cordon)
             || node.deleting
             || others::other_controller_activity(node).is_some()
+    }
+
+    /// Whether the kubelet has stopped reporting, even if the node is excluded from repairs.
+    pub(crate) fn is_silent(&self) -> bool {
+        let is_lost = || {
+            let has_status = self.node.ready.as_ref().is_some_and(|ready| ready.holds.is_some());
+            self.lease_fresh.map_or(!has_status, |is_fresh| !is_fresh)
+        };
+        self.verdict == NodeVerdict::Unreachable
+            || (self.verdict == NodeVerdict::Excluded && is_lost())
+    }
+
+    /// Whether it has a problem whose remedy is a reboot or a replacement.
+    pub(crate) fn needs_repair(&self) -> bool {
+        !matches!(self.remedy(), Remedy::Ignore | Remedy::Diagnose)
+    }
+
+    /// A sentence that lists the pods that are stuck on the node, which is called `name`.
+    pub(crate) fn describe_stuck_pods(&self, name: &NodeName) -> Option<String> {
+        let pods = self.stuck_pods.as_ref().filter(|pods| !pods.is_empty())?;
+        let mut names: Vec<_> =
+            pods.iter().take(LISTED_PODS_MAX).map(ToString::to_string).collect();
+        names.extend(
+            (pods.len() > names.len()).then(|| format!("{} more", pods.len() - LISTED_PODS_MAX)),
+        );
+        let verb = if pods.len() == 1 { "is" } else { "are" };
+        Some(format!(
+            "{} {verb} stuck on {name}: {}.",
+            text::count(pods.len(), "pod"),
+            text::list(names)
+        ))
     }
 
     /// The remedy for the node's most serious problem.
@@ -239,6 +292,15 @@ pub struct NodeVerdictInputs<'a> {
 
 /// Computes the verdict for every node. `before` is the previous result.
 pub fn judge(look: &NodeVerdictInputs<'_>, before: Option<&Judgement>) -> Judgement {
+    judge_with_own_cordons(look, before, &BTreeSet::new())
+}
+
+/// Like [`judge`]. The cordon of a node in `own_cordons` does not exclude it from repairs.
+pub(crate) fn judge_with_own_cordons(
+    look: &NodeVerdictInputs<'_>,
+    before: Option<&Judgement>,
+    own_cordons: &BTreeSet<NodeName>,
+) -> Judgement {
     let unread: Option<Arc<str>> = look.unread.map(Arc::from);
     let nodes = look.nodes.iter().map(|(name, node)| {
         let last = before.and_then(|before| before.nodes.get(name));
@@ -246,9 +308,10 @@ pub fn judge(look: &NodeVerdictInputs<'_>, before: Option<&Judgement>) -> Judgem
         let pulse = look.beats.lease_state(name);
         let was_ready = last.is_some_and(|last| last.was_ready);
         let shutdown_at = shutdown_time(node, last.and_then(|last| last.shutdown_at), look.now);
+        let has_own_cordon = node.cordoned && own_cordons.contains(name);
         let (verdict, why) = match &unread {
             Some(why) => (NodeVerdict::Unknown, NodeVerdictReason::Unread(why.clone())),
-            None => assess_node(node, pulse, (was_ready, shutdown_at), look),
+            None => assess_node(node, pulse, (was_ready, has_own_cordon, shutdown_at), look),
         };
         let was_ill = last.is_some_and(|last| {
             matches!(last.verdict, NodeVerdict::NotReady | NodeVerdict::Unreachable)
@@ -260,6 +323,10 @@ pub fn judge(look: &NodeVerdictInputs<'_>, before: Option<&Judgement>) -> Judgem
             recoveries: if recovered_at.is_some() { [recovered_at, earlier[0]] } else { earlier },
             shutdown_at,
             problems: Vec::new(),
+            healthy_since: (verdict == NodeVerdict::Ready)
+                .then(|| same_boot.and_then(|last| last.healthy_since).unwrap_or(look.now)),
+            has_own_cordon,
+            stuck_pods: None,
             recovered_at: recovered_at.or_else(|| last?.recovered_at),
             verdict,
             why,
@@ -295,7 +362,7 @@ fn shutdown_time(node: &Node, before: Option<Time>, now: Time) -> Option<Time> {
 fn assess_node(
     node: &Node,
     pulse: NodeLeaseState,
-    (was_ready, shutdown_at): (bool, Option<Time>),
+    (was_ready, has_own_cordon, shutdown_at): (bool, bool, Option<Time>),
     look: &NodeVerdictInputs<'_>,
 ) -> (NodeVerdict, NodeVerdictReason) {
     let ready = node.ready.as_ref();
@@ -326,6 +393,7 @@ fn assess_node(
     };
     let is_shut_down = shutdown_at.is_some_and(|at| look.now.since(at) < SHUTDOWN_GRACE);
     exclusion_reason(node, was_ready, look.now)
+        .filter(|why| !(has_own_cordon && *why == NodeVerdictReason::Cordoned))
         .or(is_shut_down
             .then_some(NodeVerdictReason::AtWork("the node has reported a graceful shutdown")))
         .map_or((verdict, why), |why| (NodeVerdict::Excluded, why))
@@ -362,6 +430,7 @@ impl Judgement {
         for state in reporting {
             let is_flapping = state.recoveries[1].is_some_and(|at| now.since(at) < FLAPPING_WINDOW);
             state.problems = table.problems_of(&state.node, is_flapping);
+            state.healthy_since = state.healthy_since.filter(|_| !state.needs_repair());
         }
     }
 

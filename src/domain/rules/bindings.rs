@@ -335,6 +335,11 @@ fn node_value(state: &NodeState, is_read: bool) -> Value {
     fields.extend(lease_fresh.map(|fresh| ("lease_fresh", Value::Bool(fresh))));
     fields.extend(renewed_twice_since.map(|at| ("renewed_twice_since", Value::Time(at.0))));
     fields.extend(state.recovered_at.map(|at| ("recovered_at", Value::Time(at.0))));
+    fields.extend(
+        state.stuck_pods.as_ref().map(|pods| {
+            ("stuck_pods", Value::list(pods.iter().cloned().map(Value::Str).collect()))
+        }),
+    );
     if is_read {
         fields.push(("cordoned", Value::Bool(node.cordoned)));
         fields.push(("deleting", Value::Bool(node.deleting)));

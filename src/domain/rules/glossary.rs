@@ -46,6 +46,8 @@ const VARIABLES: &[(&str, &str)] = &[
         period."),
     ("removed_members", "In responses, except in `spec.when`: the inventory members that are not in the cluster and may \
         have been removed on purpose. No response adds them."),
+    ("damaged_members", "In responses about etcd, except in `spec.when`: the voters that are down, and whose last start in an open \
+        incident failed with an error about their WAL or database."),
     ("etcd", "The result of the last etcd probe. \
         Like `nodes`, `api` and `hosts`, it is available everywhere except in a response's `spec.when`."),
     ("etcd.verdict", "The verdict on etcd's quorum. An unknown verdict is absent, like any other unknown reading."),
@@ -139,6 +141,7 @@ const VARIABLES: &[(&str, &str)] = &[
     ("nodes[NAME].since", "When the current verdict was first seen."),
     ("nodes[NAME].recovered_at", "When the node was last seen to recover."),
     ("nodes[NAME].runtime_down", "Whether the kubelet reports that the container runtime is down."),
+    ("nodes[NAME].stuck_pods", "The pods that cannot move while the node is unreachable, as `namespace/name`. Known only while the node has an open incident."),
     ("nodes[NAME].lease_fresh", "Whether the node's lease is being renewed."),
     ("nodes[NAME].renewed_twice_since", "The time since which the node's lease has been renewed at least twice."),
     ("nodes[NAME].conditions[NAME].status", "The status of a condition of the node, such as `DiskPressure`."),

@@ -314,6 +314,11 @@ impl<'d> Loader<'d> {
                     let help = "use `about: etcd`, or `destroys: nothing` if the playbook leaves etcd alone";
                     sink.add_help(&codes::OUT_OF_RANGE, &place.playbook, message, help);
                 }
+                if rung.is_retried && playbook.destroys != DestructionLevel::Nothing {
+                    let message =
+                        format!("{} is destructive, so its rung cannot set `retry`", playbook.name);
+                    sink.add_help(&codes::OUT_OF_RANGE, &place.playbook, message, "remove `retry`");
+                }
                 if let Some(mode) =
                     place.mode.as_ref().filter(|_| playbook.destroys != DestructionLevel::Nothing)
                 {

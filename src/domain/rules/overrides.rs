@@ -87,6 +87,7 @@ pub(super) struct Override<'d> {
     guards: Option<&'d Node>,
     concurrency: Option<&'d Node>,
     approval: Option<&'d Node>,
+    return_to_service: Option<&'d Node>,
 }
 
 /// A change to the rungs that `playbook` and `rung` select. Without either, it applies to all rungs.
@@ -114,6 +115,7 @@ impl<'d> Override<'d> {
         let [ladder, watch, grace, guards, concurrency, approval] =
             ["ladder", "watch", "grace", "guards", "concurrency", "approval"]
                 .map(|key| fields.get(key));
+        let return_to_service = fields.get("return_to_service");
         fields.finish(sink);
         let entries = ladder.and_then(|node| list(node, sink)).unwrap_or_default();
         changes
@@ -131,6 +133,7 @@ impl<'d> Override<'d> {
             guards,
             concurrency,
             approval,
+            return_to_service,
         })
     }
 
@@ -156,6 +159,9 @@ impl<'d> Override<'d> {
         let approval =
             self.approval.and_then(|node| parse::parse_approval(node, response.approval, sink));
         response.approval = approval.unwrap_or(response.approval);
+        if let Some(node) = self.return_to_service {
+            response.return_to_service = parse::parse_return(node, sink);
+        }
         for change in &self.changes {
             change.apply(&mut response.ladder, rules, sink);
         }
@@ -378,6 +384,7 @@ pub fn override_schema() -> FileSchema {
         optional_key("grace", optional(response_keys::grace_keys()), "As in a response. An inherited `samples` or `max_gap` is lowered to fit a shorter `for`."),
         optional_key("guards", optional(response_keys::guard_keys()), "As in a response."),
         optional_key("concurrency", parse::concurrency::schema(), "As in a response. It replaces the whole setting."),
+        response_keys::return_key(),
         optional_key("approval", optional(response_keys::approval_keys()), "As in a response."),
     ]);
     FileSchema::for_rule_document("Override", spec, Vec::new())

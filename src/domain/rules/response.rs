@@ -117,6 +117,9 @@ pub struct Response {
     pub ladder: Vec<Rung>,
     /// The settings for approval requests.
     pub approval: Approval,
+    /// How long a node must be healthy before the cordon and taint of its repair are removed. With `None`, they stay.
+    #[doc(hidden)]
+    pub return_to_service: Option<Duration>,
     /// The response's YAML document.
     pub text: String,
     /// SHA-256 of [`Response::text`], hex.
@@ -183,6 +186,17 @@ impl Response {
     ) -> Option<(usize, &Rung)> {
         let mut rungs = self.ladder.iter().enumerate().skip(rungs.start).take(rungs.len());
         rungs.find(|(_, rung)| !rung.is_diagnostic && rung.applies(known))
+    }
+
+    /// Whether a rung with `retry` runs this playbook.
+    #[doc(hidden)]
+    pub fn retries(&self, playbook: &PlaybookName) -> bool {
+        self.ladder.iter().any(|rung| rung.is_retried && rung.playbook == *playbook)
+    }
+
+    /// The last rung before the index `next` that runs this playbook, and its index.
+    pub(crate) fn rung_of(&self, playbook: &PlaybookName, next: usize) -> Option<(usize, &Rung)> {
+        self.ladder.iter().enumerate().take(next).rfind(|(_, rung)| rung.playbook == *playbook)
     }
 
     /// The names of the signals that an alert with these labels matches.
@@ -349,6 +363,9 @@ pub struct Rung {
     /// Whether the rung only collects information. It runs once per incident, and is not part of any attempt.
     #[doc(hidden)]
     pub is_diagnostic: bool,
+    /// Whether the rung is tried again after a failure, also while later rungs have their turn (`retry` in YAML).
+    #[doc(hidden)]
+    pub is_retried: bool,
     /// The playbook's parameters.
     pub with: BTreeMap<String, Arg>,
     /// The named expressions that `when` and `with` can use, in order (`let` in YAML).
@@ -441,10 +458,13 @@ pub struct Approval {
     pub role: Role,
     /// How long to wait for approval before the run is cancelled.
     pub timeout: Duration,
+    /// Whether an unanswered request is renewed while its repair is still the best one (`renew` in YAML).
+    #[doc(hidden)]
+    pub is_renewed: bool,
 }
 
 impl Default for Approval {
     fn default() -> Self {
-        Self { role: Role::Approver, timeout: Duration::from_mins(15) }
+        Self { role: Role::Approver, timeout: Duration::from_mins(15), is_renewed: false }
     }
 }

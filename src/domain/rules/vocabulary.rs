@@ -91,6 +91,7 @@ pub fn response_schema<'a>(
     with_probe_variables(&trigger_schema(signals, subject))
         .with("away", Type::list(Type::Str))
         .with("removed_members", Type::list(Type::Str))
+        .with("damaged_members", Type::list(Type::Str))
 }
 
 /// The variables of a playbook before its first step. `params` is the record type of its parameters.
@@ -222,6 +223,7 @@ fn nodes_type() -> Type {
         ("since", Type::Time),
         ("recovered_at", Type::Time),
         ("runtime_down", Type::Bool),
+        ("stuck_pods", Type::list(Type::Str)),
         ("lease_fresh", Type::Bool),
         ("renewed_twice_since", Type::Time),
         ("cordoned", Type::Bool),

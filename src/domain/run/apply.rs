@@ -151,11 +151,17 @@ impl Run {
 
     fn open_approval_request(&mut self, step: &Path, ask: &ApprovalRequest, at: Time) {
         self.steps.remove_mut(step); // an attempt that failed before the request is not an answer to it
+        let is_renewal =
+            self.asked_at.is_some() && self.ask.as_ref().is_some_and(|(asked, _)| asked == step);
         self.ask = Some((step.clone(), ask.clone()));
         (self.approval, self.denied) = (None, None);
-        self.approval_waited = self.approval_time(at); // This request may replace an open one.
+        if is_renewal {
+            self.end_approval_wait(at);
+        } else {
+            self.approval_waited = self.approval_time(at); // This request may replace an open one.
+            self.requested_at.push(at);
+        }
         self.asked_at = Some(at);
-        self.requested_at.push(at);
     }
 
     fn record_approval(
@@ -334,7 +340,10 @@ impl StepRun {
     /// effect, which is not an attempt.
     fn end_attempt(&mut self, stage: StepStatus, at: Time, is_answer: bool) {
         let unstarted = self.attempts == 0 || self.stage != StepStatus::Started;
-        if matches!(stage, StepStatus::Failed { .. }) && unstarted && !is_answer {
+        // An attempt that was refused is disproved first, and then fails.
+        let is_refusal = self.stage == StepStatus::Disproved
+            && matches!(stage, StepStatus::Failed { last: true, .. });
+        if matches!(stage, StepStatus::Failed { .. }) && unstarted && !is_answer && !is_refusal {
             self.attempts += 1;
         }
         let may_pass = matches!(&stage, StepStatus::Failed { failure, last: false } if failure.may_be_transient());

@@ -434,7 +434,8 @@ fn check_approval_request(run: &Run, path: &Path) -> LegalityResult {
     };
     require(may_ask, "the step does not request approval")?;
     let asked = run.ask.as_ref().is_some_and(|(asked, _)| asked == path);
-    require(!(asked || run.is_awaiting_approval()), "approval was already requested")?;
+    // Only the open request may be repeated, which renews it.
+    require(asked == run.is_awaiting_approval(), "approval was already requested")?;
     let is_due =
         |row: &StepRun| !row.started && matches!(row.stage, StepStatus::Failed { last: false, .. });
     require(run.steps.get(path).is_none_or(is_due), "the step has already started")?;

@@ -24,6 +24,7 @@
 #[doc(hidden)]
 pub mod alert;
 pub mod apply;
+mod attestation;
 pub mod event;
 pub mod forecast;
 mod forward;

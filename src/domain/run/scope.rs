@@ -32,6 +32,8 @@ pub enum Lock {
     Host(HostName),
     /// The subject of a `custom` response, identified by its labels.
     Subject(Vec<(String, String)>),
+    /// The turn of the `host` and `custom` responses that have no `concurrency`, which run one at a time.
+    Serial,
 }
 
 impl fmt::Display for Lock {
@@ -39,6 +41,7 @@ impl fmt::Display for Lock {
         match self {
             Self::Cluster => f.write_str("the whole cluster"),
             Self::ControlPlane => f.write_str("the control plane"),
+            Self::Serial => f.write_str("the turn of responses without `concurrency`"),
             Self::Node(name) => write!(f, "node {name}"),
             Self::Host(name) => write!(f, "host {name}"),
             Self::Subject(labels) => {
@@ -59,12 +62,19 @@ pub struct RunScope {
     /// The nodes that the run may cordon, taint, drain or delete.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub disrupts: BTreeSet<NodeName>,
+    /// Whether quorate returns the run's node to service afterwards. False for a run that an earlier version started.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub returns_node: bool,
 }
 
 impl Default for RunScope {
     /// The scope of a run whose targets are unknown, such as one that quorate 0.2.0 started.
     fn default() -> Self {
-        Self { locks: [Lock::Cluster, Lock::ControlPlane].into(), disrupts: BTreeSet::new() }
+        Self {
+            locks: [Lock::Cluster, Lock::ControlPlane].into(),
+            disrupts: BTreeSet::new(),
+            returns_node: false,
+        }
     }
 }
 
@@ -109,7 +119,11 @@ impl Plan {
     pub(crate) fn locked_hosts(&self) -> impl Iterator<Item = &HostName> {
         self.scope.locks.iter().filter_map(|lock| match lock {
             Lock::Host(host) => Some(host),
-            Lock::Cluster | Lock::ControlPlane | Lock::Node(_) | Lock::Subject(_) => None,
+            Lock::Cluster
+            | Lock::ControlPlane
+            | Lock::Node(_)
+            | Lock::Subject(_)
+            | Lock::Serial => None,
         })
     }
 }

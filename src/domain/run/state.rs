@@ -347,6 +347,15 @@ impl Run {
         self.asked_at.is_some() && self.parked.is_none()
     }
 
+    /// When the open request would have expired without its renewals. It identifies the request.
+    #[doc(hidden)]
+    pub fn first_request_expiry(&self) -> Option<Time> {
+        let (_, ask) = self.ask.as_ref()?;
+        let first = self.approval_request_times().last().copied();
+        let renewed = self.asked_at.zip(first).map(|(last, first)| last.since(first));
+        Some(ask.until.before(renewed.unwrap_or_default()))
+    }
+
     /// Whether a step has started whose kind of change matches `such`.
     pub fn has_changed(&self, such: impl Fn(ChangeScope) -> bool) -> bool {
         self.has_called(|_, changes| such(changes))

@@ -103,6 +103,28 @@ impl<'r> ActionHistory<'r> {
         self.output(role, member).is_some()
     }
 
+    /// Whether the run has begun such an action.
+    pub(crate) fn has_attempted(&self, role: Role) -> bool {
+        self.all().any(|one| one.role == Some(role) && one.may_have_acted())
+    }
+
+    /// Whether the run has completed such an action.
+    pub(crate) fn has_completed(&self, role: Role) -> bool {
+        self.all().any(|one| one.role == Some(role) && one.row.output().is_some())
+    }
+
+    /// What went wrong with the run's last start of a member: etcd's error if a later reading has it, or else the
+    /// failure of the start. Empty if nothing did, and `None` if the run has not tried to start the member.
+    pub(crate) fn start_error(&self, member: &str) -> Option<&'r str> {
+        let start =
+            self.of_member(member).rfind(|one| one.role == Some(Role::Start) && one.row.started)?;
+        let read =
+            self.completed(Role::ReadService, member).rfind(|one| one.row.order > start.row.order);
+        let error = read.and_then(|one| one.row.output()?["exit_error"].as_str());
+        let failure = start.row.failure.as_ref().filter(|_| start.row.output().is_none());
+        Some(error.or(failure.map(|failure| failure.message.as_str())).unwrap_or_default())
+    }
+
     /// Whether the run has begun such an action on a host.
     pub(super) fn has_attempted_on_host(&self, role: Role, host: &str) -> bool {
         self.all().any(|one| {

@@ -92,6 +92,8 @@ checks! {
         "Before a node's host is switched off at the point of no return: the node is not ready.";
     MachineOff "machine-off" power::check_machine_off,
         "Before a node gets the out-of-service taint: its power controller, if it has one, does not report it as on. If the run switched it off, the controller confirms that.";
+    AttestedOff "attested-off" power::check_attested_off,
+        "Only where a playbook requires it: an approver has answered the run's request with `quorate attest --off`, the node's kubelet is silent, and its power controller does not report it as on. No other command approves such a run.";
     MayPowerOn "may-power-on" power::check_may_power_on,
         "Before a host is switched on: its controller is not known to belong to another machine, its member has not been given up, its node has no out-of-service taint, and nobody has switched it off for maintenance.";
     QuorumPreserved "quorum-preserved" membership::check_quorum_preserved,
@@ -127,7 +129,7 @@ impl Check {
     pub(crate) fn arguments(self) -> &'static [&'static str] {
         match self {
             Self::JoinerFits | Self::EnoughSpace => &["member", "database"],
-            Self::NodeStillDown | Self::MachineOff => &["node"],
+            Self::NodeStillDown | Self::MachineOff | Self::AttestedOff => &["node"],
             Self::RightMachine | Self::HostExpendable | Self::FencedNodeDown | Self::MayPowerOn => {
                 &["host"]
             }

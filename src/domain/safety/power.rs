@@ -189,6 +189,25 @@ pub(super) fn check_machine_off(facts: &SafetyCheckInput<'_>) -> SafetyCheckResu
     }
 }
 
+pub(super) fn check_attested_off(facts: &SafetyCheckInput<'_>) -> SafetyCheckResult {
+    let node = facts.subject.node.as_deref().unwrap_or_default();
+    let is_attested = facts.run.attested_node().is_some_and(|name| name.as_str() == node);
+    if !is_attested || facts.run.approval.is_none() {
+        return refuse(format!(
+            "Nobody has attested that {node} is off. The playbook must have one node, and an `approve` step before \
+             this check"
+        ));
+    }
+    let nodes = facts.nodes.ok_or(UnmetCheck::NeedsNodes)?;
+    match nodes.and_then(|nodes| nodes.nodes.get(node)) {
+        Some(state) if state.is_silent() => check_machine_off(facts),
+        Some(state) if state.verdict != NodeVerdict::Unknown => {
+            refuse(format!("The kubelet of {node} reports again, so its attestation has ended"))
+        }
+        Some(_) | None => Err(facts.inconclusive(&format!("The state of {node} is unknown"))),
+    }
+}
+
 pub(super) fn check_may_power_on(facts: &SafetyCheckInput<'_>) -> SafetyCheckResult {
     let host = facts.subject_host().unwrap_or_default();
     is_identified(facts, host, &facts.power_of(host)?)?;

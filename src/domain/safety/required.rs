@@ -207,6 +207,8 @@ impl PendingAction<'_> {
             | Role::TakeBackup
             | Role::PrepareRestore
             | Role::Unmask
+            | Role::Cordon
+            | Role::AwaitPodsGone
             | Role::OpenVolume => Vec::new(),
         }
     }

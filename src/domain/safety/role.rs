@@ -67,6 +67,10 @@ pub enum Role {
     DisarmAlarm,
     /// Finds the voters whose data differs from a majority without an alarm.
     FindDivergent,
+    /// Marks a node as unschedulable.
+    Cordon,
+    /// Waits until the out-of-service taint has removed a node's pods.
+    AwaitPodsGone,
 }
 
 impl Role {

@@ -6,7 +6,10 @@
 
 use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
-use futures::{FutureExt as _, future::join};
+use futures::{
+    FutureExt as _,
+    future::{join_all, join3},
+};
 use tokio_util::sync::DropGuard;
 
 use super::EffectRunner;
@@ -21,7 +24,7 @@ use quorate_domain::{
         input::{Input, NodeProbeResult},
     },
     inventory::Cluster,
-    journal::record::FollowUp,
+    journal::record::{FollowUp, FollowUpKind},
     rules::{action::Call, expr::Value},
 };
 use quorate_targets::{Deadline, Target};
@@ -42,19 +45,24 @@ impl EffectRunner {
         limit: Duration,
         cell_cancel: &CellCancelTokens,
     ) {
-        let NodeProbeRequest { hosts, leases, was_silent } = wanted;
+        let NodeProbeRequest { hosts, pods, leases, was_silent } = wanted;
         let last = if was_silent { LastProbeOutcome::Silent } else { LastProbeOutcome::Other };
         let (probe_limits, hurry) = (self.node_lanes.clone(), cell_cancel.hurry.clone());
         let (clock, metrics) = (self.clock.clone(), self.metrics.clone());
         let work = async move {
             let look = || async {
                 let (began, now) = (clock.now(), || clock.now());
-                let looks =
-                    join(target.look_at_nodes(leases, &now), target.look_at_hosts(&hosts, &now));
-                let (looked, hosts) = looks.await;
+                let lists =
+                    pods.iter().map(async |node| (node.clone(), target.stuck_pods(node).await));
+                let looks = join3(
+                    target.look_at_nodes(leases, &now),
+                    target.look_at_hosts(&hosts, &now),
+                    join_all(lists),
+                );
+                let (looked, hosts, pods) = looks.await;
                 let (servers, nodes) = looked?;
                 count_node_readings(&metrics, &servers, &nodes);
-                Some(Box::new(NodeProbeResult { began, servers, nodes, hosts }))
+                Some(Box::new(NodeProbeResult { began, servers, nodes, hosts, pods }))
             };
             let look = || tokio::time::timeout(limit, look());
             Input::NodesLooked(
@@ -66,7 +74,8 @@ impl EffectRunner {
         });
     }
 
-    /// Removes the marks that a run left on Kubernetes objects. A failed call does not prevent the remaining ones.
+    /// Removes the marks that a run left on Kubernetes objects. A failed call does not prevent the remaining ones,
+    /// except in a return to service, where each depends on the one before.
     pub(super) fn spawn_mark_removal(
         &self,
         name: &ClusterName,
@@ -83,6 +92,9 @@ impl EffectRunner {
                     tracing::warn!(%cluster, run.id = %call.run,
                         "{} failed and will be retried: {failure}", call.action);
                     is_done = false;
+                    if follow_up.kind == FollowUpKind::ReturnToService {
+                        break;
+                    }
                 }
             }
             Input::Unmarked(follow_up, is_done)

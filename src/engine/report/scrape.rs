@@ -266,6 +266,7 @@ fn follow_up_label(kind: FollowUpKind) -> &'static str {
         FollowUpKind::OldMembers => "zombies",
         FollowUpKind::Leftovers => "leftovers",
         FollowUpKind::Marks => "marks",
+        FollowUpKind::ReturnToService => "return_to_service",
     }
 }
 

@@ -12,6 +12,7 @@ mod own_alerts;
 mod persistence;
 mod playbooks;
 mod power;
+mod progress;
 mod properties;
 mod rebuild;
 mod reload;

@@ -99,8 +99,9 @@ pub(crate) struct ApproveRequest {
 /// An attestation that a member is permanently lost.
 #[derive(Debug, Deserialize, utoipa::ToSchema)]
 #[serde(deny_unknown_fields)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of its own")]
 pub(crate) struct AttestRequest {
-    /// The member's name.
+    /// The member's name, or with `off` the node's.
     member: String,
     /// The reason for the audit log, 1 to 2,000 characters.
     #[schema(value_type = String)]
@@ -116,6 +117,9 @@ pub(crate) struct AttestRequest {
     /// The host was replaced, and the old one is permanently off.
     #[serde(default)]
     new_machine: bool,
+    /// Attest that the node's machine is off, which releases its pods. No other option applies.
+    #[serde(default)]
+    off: bool,
     /// Withdraw the attestation.
     #[serde(default)]
     revoke: bool,
@@ -336,7 +340,7 @@ pub(crate) async fn ack(
         .await
 }
 
-/// Attest that a member is permanently lost, or revoke an attestation.
+/// Attest that a member is permanently lost or that a node is off, or revoke a member's attestation.
 #[utoipa::path(
     post, path = "/api/v1/clusters/{name}/attest", security(("token" = ["approver"])),
     params(("name" = String, Path)), request_body = AttestRequest, responses((status = OK, body = CommandResultView))
@@ -351,6 +355,17 @@ pub(crate) async fn attest(
     let lasts = parse_for_duration(order.r#for.as_deref())?.unwrap_or(DEFAULT_ATTESTATION_VALIDITY);
     let (cluster, member) = (ClusterName::from(name), MemberName::from(order.member));
     let said = caller.into_attribution(order.reason)?;
+    if order.off && order.revoke {
+        let why = "A node's attestation cannot be revoked. Stop its run instead.";
+        return Err(commands::CommandError::from(commands::OperatorCommandError::Invalid(
+            why.into(),
+        ))
+        .into());
+    }
+    if order.off {
+        let command = commands::OperatorCommand::AttestOff(cluster, member.as_str().into(), said);
+        return api.send_command(command).await;
+    }
     if order.revoke {
         return api.send_command(commands::OperatorCommand::Revoke(cluster, member, said)).await;
     }

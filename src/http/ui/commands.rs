@@ -143,6 +143,17 @@ pub(super) fn attest_control(cluster: &ClusterView, member: &MemberName, short: 
     )
 }
 
+pub(super) fn attest_off_control(run: &RunView, node: &str) -> Markup {
+    let body = html! {
+        p { "State that the machine of " (node) " is off. quorate then deletes its pods and detaches their volumes." }
+        p.notice.warn { "Switch it off first. A node that is only cut off from the network would keep writing to those volumes." }
+        input type="hidden" name="member" value=(node);
+        input type="checkbox" name="off" checked hidden;
+    };
+    let path = format!("clusters/{}/attest", percent_encode(run.cluster.as_str()));
+    button_with_dialog(&format!("Attest {node} off"), "danger", &path, body)
+}
+
 pub(super) fn revoke_attestation_control(
     cluster: &ClusterView,
     member: &MemberName,

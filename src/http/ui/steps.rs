@@ -53,6 +53,10 @@ impl StepButton {
                     .then(|| "Tick “Attest even if its data is still readable”.".into()),
                 ..act(&format!("Attest {member} lost"), page(cluster))
             },
+            Command::AttestOff(cluster, _) => open(
+                "Open the requests",
+                format!("/ui/runs?cluster={}&state=awaiting_approval", name(cluster)),
+            ),
             Command::Approve(id, _) => act("Approve", run(id)),
             Command::Deny(id) => act("Deny", run(id)),
             Command::Resume(id) => act("Resume", run(id)),

@@ -200,15 +200,12 @@ pub fn for_run(run: &RunView) -> Vec<String> {
 fn run_steps(run: &RunView) -> Vec<NextStepView> {
     let (id, mut next) = (run.id, Vec::new());
     if let Some(ask) = run.ask.as_ref().filter(|ask| ask.open) {
-        next.push(NextStepView::with(
-            "To approve",
-            Command::Approve(id, ask.short_digest().to_owned()),
-        ));
+        let lead =
+            if ask.attest_off.is_some() { "Once the node's machine is off" } else { "To approve" };
+        next.push(NextStepView::with(lead, ask.granting_command(run)));
         next.push(NextStepView::with("To deny and roll back", Command::Deny(id)));
-        next.push(NextStepView::say(format!(
-            "The request expires at {}. The run is then rolled back.",
-            text::time(ask.until)
-        )));
+        let then = if ask.renews { "" } else { " The run is then rolled back." };
+        next.push(NextStepView::say(format!("{}{then}", ask.describe_expiry())));
     }
     next.extend(run.waits.as_deref().map(sentence).map(NextStepView::say));
     next.extend(for_fenced_node(run).map(NextStepView::say));
@@ -255,7 +252,7 @@ fn for_fenced_node(run: &RunView) -> Option<String> {
              taint `{OUT_OF_SERVICE_TAINT}`. "
         ),
     };
-    Some(format!("{warning}The node stays cordoned until the run finishes or you uncordon it."))
+    Some(format!("{warning}The node stays cordoned until it is healthy again."))
 }
 
 fn leftover_steps(run: &RunView) -> impl Iterator<Item = NextStepView> {

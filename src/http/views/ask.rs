@@ -130,6 +130,13 @@ pub struct ApprovalRequestView {
     /// When the request expires.
     #[schema(value_type = String, format = DateTime)]
     pub until: Time,
+    /// Whether quorate renews the request at that time, if its repair is still the best one.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub renews: bool,
+    /// The node that an approver must attest as off, if that is how the request is answered.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub attest_off: Option<quorate_domain::base::id::NodeName>,
 }
 
 impl ApprovalRequestView {
@@ -157,6 +164,8 @@ impl ApprovalRequestView {
             earlier_denials: Vec::new(),
             diagnostics: Vec::new(),
             until: ask.until,
+            renews: false,
+            attest_off: run.attested_node().cloned(),
         }
     }
 
@@ -166,14 +175,31 @@ impl ApprovalRequestView {
         self.digest.get(..SHORT_DIGEST_LEN).unwrap_or(&self.digest)
     }
 
-    /// The command that approves exactly this request.
+    /// The command that grants the request: an approval, or an attestation.
     #[doc(hidden)]
-    pub fn approve_command(&self, run: RunId) -> String {
-        format!("quorate approve {} --digest {} --reason '…'", run.short(), self.short_digest())
+    pub fn granting_command(
+        &self,
+        run: &super::RunView,
+    ) -> quorate_domain::cell::problems::Command {
+        use quorate_domain::cell::problems::Command;
+        match &self.attest_off {
+            Some(node) => Command::AttestOff(run.cluster.clone(), node.clone()),
+            None => Command::Approve(run.id, self.short_digest().to_owned()),
+        }
     }
 
-    /// Adds the current state of the disruption budget to the reason of an open request.
-    pub(super) fn with_disruption_warning(mut self, cell: &Cell, run: &Run, now: Time) -> Self {
+    /// A sentence that says what happens without an answer.
+    #[doc(hidden)]
+    pub fn describe_expiry(&self) -> String {
+        if self.renews {
+            return "The request stays open while this is the best repair.".to_owned();
+        }
+        format!("The request expires at {}.", text::time(self.until))
+    }
+
+    /// Adds what the cluster's present state says about an open request: its renewal, and the disruption budget.
+    pub(super) fn with_present_state(mut self, cell: &Cell, run: &Run, now: Time) -> Self {
+        self.renews = self.open && cell.is_request_renewable(run, now);
         if self.open
             && let Some(warning) = cell.disruption_warning(run, now)
         {

@@ -98,7 +98,7 @@ impl OutageIncidentView {
     }
 
     fn new(cell: &Cell, incident: &Incident) -> Self {
-        let run = incident.runs.last().and_then(|(id, ..)| cell.state.runs.get(id));
+        let run = incident.current_run().and_then(|id| cell.state.runs.get(&id));
         let run = run.filter(|run| run.finished.is_none());
         let state = match run {
             Some(run) => displayed_state(cell, run),

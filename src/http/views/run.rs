@@ -326,9 +326,9 @@ impl RunView {
     pub fn detailed(cell: &Cell, run: &Run, now: Time) -> Self {
         let mut view = Self::with_locks_and_queue(cell, run);
         view.waits = cell.describe_host_wait(run);
-        view.ask = view.ask.map(|ask| {
-            ask.with_forecast_and_history(cell, run).with_disruption_warning(cell, run, now)
-        });
+        view.ask = view
+            .ask
+            .map(|ask| ask.with_forecast_and_history(cell, run).with_present_state(cell, run, now));
         view.kept = RetainedDataView::for_run(cell, run.id, now);
         let left = cell.remaining_manual_work(run, now).into_iter();
         view.leftovers =

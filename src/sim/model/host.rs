@@ -195,7 +195,7 @@ pub(super) fn start_member(
     let running = world.new_process(call.started_at);
     let (mark, log) = (world.next_unique_number().into(), world.next_unique_number());
     let learner = membership::learner_id(world, call);
-    let leading = world.cluster_with_leader();
+    let (leading, damaged) = (world.cluster_with_leader(), world.storage.damaged.clone());
     let machine = call_machine_mut(world, call)?;
     let started = |pid: u32, changed| {
         done_with_fields(
@@ -209,6 +209,10 @@ pub(super) fn start_member(
     if machine.masked {
         return Err(action_failure(ErrorKind::Tool, "the service is masked"));
     }
+    if machine.data.as_ref().is_some_and(|data| damaged.contains(&data.id)) {
+        return Err(action_failure(ErrorKind::Tool, "etcd exited: walpb: crc mismatch"));
+    }
+    machine.is_stopped_cleanly = false;
     let joins = machine.args.as_ref().is_some_and(|args| {
         args.get("initial-cluster-state").is_some_and(|state| state == "existing")
     });
@@ -336,6 +340,7 @@ pub(super) fn inspect_member(
         ("answers", Value::Bool(machine.process.is_some())),
         ("hangs", Value::Bool(hangs)),
         ("crashing", Value::Bool(false)),
+        ("stopped", Value::Bool(machine.is_stopped_cleanly && machine.process.is_none())),
         ("maskable", Value::Bool(!machine.masked)),
         ("on_demand", Value::Bool(!machine.masked)),
         ("masked", Value::Bool(machine.masked)),

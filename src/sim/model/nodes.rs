@@ -94,7 +94,11 @@ pub(super) fn untaint(world: &mut SimClusterModel, call: &Call) -> Result<CallSu
 pub(super) fn drain(world: &mut SimClusterModel, call: &Call) -> Result<CallSuccess, Failure> {
     let node = call_node_mut(world, call)?;
     let had = std::mem::replace(&mut node.is_drained, true);
-    let is_stuck = node.state == SimulatedNodeState::Dead;
+    let never_ends = node.has_stateful_pod && node.conditions.values().any(|holds| *holds);
+    if never_ends && call.text("overdue") != Some("stuck") {
+        return Err(action_failure(ErrorKind::Timeout, "default/pod is still Terminating"));
+    }
+    let is_stuck = never_ends || node.state == SimulatedNodeState::Dead;
     let stuck = is_stuck.then(|| Value::str("default/pod")).into_iter().collect();
     let evicted = Value::Int(i64::from(!had));
     Ok(done_with_fields(

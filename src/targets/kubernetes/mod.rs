@@ -46,9 +46,10 @@ use self::{
 use super::{monitoring::notice::Notice, net::http::RequestFailure};
 use quorate_domain::{
     api_server::evidence::{ApiServerEvidence, ApiServerProbe},
+    base::id::NodeName,
     etcd::probe::reading::Reading,
     inventory::Cluster,
-    node::evidence::{Lease, NodesEvidence},
+    node::evidence::{Lease, NodesEvidence, StuckPods},
     rules::action::RequiredRbacRule,
 };
 
@@ -140,6 +141,16 @@ impl KubernetesTarget {
             self.access.invalidate_clients();
         }
         (ApiServerEvidence { servers, unasked: None }, NodesEvidence { nodes, leases })
+    }
+
+    /// Lists the pods that cannot move while a node is unreachable. `None` if that fails, as it does without the
+    /// permission to list pods.
+    pub(crate) async fn list_stuck_pods(&self, node: &NodeName) -> Option<StuckPods> {
+        let node = objects::validate_object_name(node.as_str()).ok()?;
+        let path = format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{node}");
+        let read = timeout(self.access.limit, objects::get_via_access(&self.access, &path)).await;
+        let (_, list) = read.ok()?.ok()?;
+        Some(actions::nodes::pods_gone::stuck_pod_names(list["items"].as_array()?))
     }
 
     /// Publishes a notice as an event. Events are sent one at a time, so that a burst does not delay other work.

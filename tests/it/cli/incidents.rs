@@ -104,7 +104,7 @@ async fn approved_rebuild_leaves_loss_to_acknowledge() {
     let mut outage = OutageFixture::begin(SimulatedMemberState::Gone, None).await;
     let request = outage.await_notification("Approval needed: ").await;
     let problem = "etcd in c1 has lost quorum (2 of 3 members down).";
-    let parts = [problem, "Proposed action: Rebuild", "Survivor: m1", "Data loss: ", "expires at"];
+    let parts = [problem, "Proposed action: Rebuild", "Survivor: m1", "Data loss: ", "stays open"];
     assert_mentions(&request, &parts);
     assert_mentions(&outage.checked_why_output().await, &[problem, "<-- point of no return"]);
     outage.run_suggested_command(&request, "approve").await;

@@ -87,6 +87,7 @@ impl RunQueue {
 }
 
 /// An incident or run that wants to work.
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 struct Candidate<'c> {
     waiter: Waiter,
     request: &'c RunRequest,
@@ -97,6 +98,8 @@ struct Candidate<'c> {
     will_act: bool,
     /// Whether it waits for room in the budget. A manual run requests approval instead.
     obeys_budget: bool,
+    /// Whether it counts towards its response's `concurrency`.
+    takes_slot: bool,
     is_outdated: bool,
 }
 
@@ -204,6 +207,7 @@ impl Cell {
                 seniority: (0, since),
                 will_act: one.will_act(),
                 obeys_budget: one.request.is_unattended && one.run.incident.is_some(),
+                takes_slot: self.takes_slot(one.run),
                 is_outdated: false,
             }
         });
@@ -216,6 +220,7 @@ impl Cell {
                 seniority: (incident.runs.len(), incident.confirmed_at.unwrap_or(queued.since)),
                 will_act: queued.request.is_unattended,
                 obeys_budget: queued.request.is_unattended,
+                takes_slot: true,
                 is_outdated: queued.is_outdated,
             })
         });
@@ -228,6 +233,7 @@ impl Cell {
             (
                 priority,
                 !is_overdue,
+                one.request.impact,
                 matches!(one.waiter, Waiter::Incident(_)),
                 one.seniority,
                 one.waiter,
@@ -258,13 +264,13 @@ impl<'c> Allocation<'c> {
         let mut allocation =
             Self { cell, open, ahead: Vec::new(), working: BTreeMap::new(), budget };
         for one in open.iter().filter(|one| one.holds_locks && !one.run.waits_for_operator()) {
-            allocation.count_as_working(&one.request, one.will_act());
+            allocation.count_as_working(&one.request, one.will_act(), cell.takes_slot(one.run));
         }
         allocation
     }
 
-    fn count_as_working(&mut self, request: &'c RunRequest, will_act: bool) {
-        *self.working.entry(&request.subject.response).or_default() += 1;
+    fn count_as_working(&mut self, request: &'c RunRequest, will_act: bool, takes_slot: bool) {
+        *self.working.entry(&request.subject.response).or_default() += usize::from(takes_slot);
         if will_act {
             self.budget.reserve(&request.scope.disrupts, request.is_unattended);
         }
@@ -287,12 +293,15 @@ impl<'c> Allocation<'c> {
         }
         let response = &request.subject.response;
         let working = self.working.get(response).copied().unwrap_or_default();
-        let limit = self.cell.concurrency_limit(response).filter(|limit| working >= *limit);
+        let limit = self
+            .cell
+            .concurrency_limit(response)
+            .filter(|limit| candidate.takes_slot && working >= *limit);
         if let Some(wait) = limit.map(|limit| Wait::Concurrency { limit }).or(budget) {
             return Some((wait, true));
         }
         self.ahead.push((waiter, request));
-        self.count_as_working(request, candidate.will_act);
+        self.count_as_working(request, candidate.will_act, candidate.takes_slot);
         candidate.is_outdated.then_some((Wait::Probe, false))
     }
 

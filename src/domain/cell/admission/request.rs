@@ -6,7 +6,7 @@ use super::wait::Wait;
 use crate::{
     api_server::verdict::ApiServerVerdict,
     base::id::IncidentId,
-    cell::{Cell, incidents::subject::RunSubject},
+    cell::{Cell, incidents::subject::RunSubject, problems::Impact},
     incident::backoff::Subject,
     inventory::Mode,
     rules::{
@@ -37,6 +37,7 @@ pub(in crate::cell) enum RepairPriority {
 
 /// A run's request for locks and budget. It is unrelated to an approval request.
 #[derive(Clone, Debug, PartialEq)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub(in crate::cell) struct RunRequest {
     pub(in crate::cell) subject: Subject,
     about: RepairComponent,
@@ -46,6 +47,11 @@ pub(in crate::cell) struct RunRequest {
     pub(in crate::cell) always_asks: bool,
     /// Whether the run works without an approval.
     pub(super) is_unattended: bool,
+    /// How much the fault matters that a repair of etcd is for.
+    pub(in crate::cell) impact: Impact,
+    is_backup: bool,
+    /// Whether an attestation answers its approval request.
+    is_attested: bool,
 }
 
 impl RunRequest {
@@ -55,6 +61,22 @@ impl RunRequest {
             return None;
         }
         holder.lock_against(&self.scope)
+    }
+
+    /// Whether this request may pass an open run that has only requested approval. A more urgent repair of etcd may, and
+    /// so may what needs no approval itself: an equally urgent repair, or a retry in the same incident.
+    /// An operator's release of a node's pods passes the other repairs of that node.
+    fn overtakes(&self, open: &OpenRun<'_>) -> bool {
+        let other = &open.request;
+        if self.is_attested {
+            return !open.run.plan.needs_attestation();
+        }
+        if self.subject == other.subject {
+            return self.is_unattended && open.run.incident.is_some();
+        }
+        let is_urgent =
+            self.impact < other.impact || (self.is_unattended && self.impact == other.impact);
+        self.about == RepairComponent::Etcd && self.about == other.about && is_urgent
     }
 
     /// Whether two requests are about the same thing, even if their responses differ. An open run keeps its subject even
@@ -69,7 +91,8 @@ impl RunRequest {
         self.subject == other.subject
             || (are_repairs && is_whole_component && self.about == other.about)
             || (self.priority != RepairPriority::Quorum
-                && shared.any(|lock| !matches!(lock, Lock::Cluster | Lock::ControlPlane)))
+                && shared
+                    .any(|lock| !matches!(lock, Lock::Cluster | Lock::ControlPlane | Lock::Serial)))
     }
 }
 
@@ -83,13 +106,23 @@ pub(super) struct OpenRun<'c> {
 impl OpenRun<'_> {
     /// Why a request that has no run yet must wait for this run.
     pub(super) fn blocks(&self, request: &RunRequest) -> Option<Wait> {
-        let shares =
-            || request.shares_subject_with(&self.request).then_some(Wait::Subject(self.run.id));
-        self.blocks_by_lock(request).or_else(shares)
+        let is_overtaken =
+            || !self.holds_locks && self.run.is_awaiting_approval() && request.overtakes(self);
+        let shares = || {
+            (request.shares_subject_with(&self.request) && !is_overtaken())
+                .then_some(Wait::Subject(self.run.id))
+        };
+        self.blocks_by_lock(request).or_else(shares).filter(|_| !self.lets_backup_pass(request))
+    }
+
+    /// A backup only reads the cluster, so it passes a request that has changed nothing, even one that holds locks.
+    fn lets_backup_pass(&self, request: &RunRequest) -> bool {
+        request.is_backup && self.run.awaits_approval_before_changes()
     }
 
     pub(super) fn blocks_by_lock(&self, request: &RunRequest) -> Option<Wait> {
-        let lock = request.blocking_lock(&self.run.plan.scope).filter(|_| self.holds_locks)?;
+        let is_held = self.holds_locks && !self.lets_backup_pass(request);
+        let lock = request.blocking_lock(&self.run.plan.scope).filter(|_| is_held)?;
         Some(Wait::Lock { lock: lock.clone(), run: self.run.id })
     }
 }
@@ -118,6 +151,9 @@ impl Cell {
             priority: self.repair_priority(aim, destroys),
             always_asks: false,
             is_unattended: false,
+            impact: Impact::of_response(&aim.subject.response),
+            is_backup: false,
+            is_attested: false,
         }
     }
 
@@ -146,6 +182,8 @@ impl Cell {
         RunRequest {
             always_asks: aim.always_needs_approval(plan),
             is_unattended: mode == Mode::Auto,
+            is_attested: plan.ordered.is_some() && plan.needs_attestation(),
+            is_backup: plan.is_routine() && !plan.is_scheduled_upkeep(),
             ..self.run_request(aim, plan.destroys, plan.scope.clone())
         }
     }

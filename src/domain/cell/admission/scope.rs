@@ -18,7 +18,9 @@ use crate::{
     run::{
         plan::Plan,
         scope::{Lock, RunScope},
+        state::Run,
     },
+    safety::{ActionHistory, Role},
 };
 
 /// Whether a call changes a service or data without naming a host, as an HTTP request does.
@@ -59,7 +61,7 @@ impl Cell {
         let calls = collect_action_calls(&plan.steps);
         // Without `concurrency`, the response does not promise that its HTTP requests affect only the subject, so they
         // may affect etcd.
-        if scope.is_exclusive()
+        if (scope.is_exclusive() || scope.locks.contains(&Lock::Serial))
             && aim.about.uses_custom_evidence()
             && calls.iter().any(|call| has_unknown_target(call))
         {
@@ -68,7 +70,11 @@ impl Cell {
         if calls.iter().any(|call| self.is_disruptive(call)) {
             let of_hosts = scope.locks.iter().filter_map(|lock| match lock {
                 Lock::Host(host) => Some(self.machines().node_of(host.as_str())?.0),
-                Lock::Cluster | Lock::ControlPlane | Lock::Node(_) | Lock::Subject(_) => None,
+                Lock::Cluster
+                | Lock::ControlPlane
+                | Lock::Node(_)
+                | Lock::Subject(_)
+                | Lock::Serial => None,
             });
             scope.disrupts = plan.nodes.keys().chain(of_hosts).cloned().collect();
         }
@@ -81,7 +87,28 @@ impl Cell {
         if collect_action_calls(steps).into_iter().any(ActionCall::needs_lock) {
             self.lock_subject(aim, &mut locks);
         }
-        RunScope { locks, disrupts: BTreeSet::new() }
+        let returns_node =
+            aim.response.is_some_and(|response| response.return_to_service.is_some());
+        RunScope { locks, disrupts: BTreeSet::new(), returns_node }
+    }
+
+    /// The part that a call plays in a repair.
+    pub(in crate::cell) fn role_of(&self, call: &ActionCall) -> Option<Role> {
+        self.setup.catalogue.get(call.action.as_str())?.role
+    }
+
+    /// Whether any step of a plan has this role.
+    pub(in crate::cell) fn plan_has_role(&self, plan: &Plan, role: Role) -> bool {
+        collect_action_calls(&plan.steps).iter().any(|call| self.role_of(call) == Some(role))
+    }
+
+    /// Whether a run counts towards its response's `concurrency`. Releasing the pods of a dead node takes no capacity
+    /// away, so it does not once it is approved. Nor does the wait for such a node to return.
+    pub(super) fn takes_slot(&self, run: &Run) -> bool {
+        !self.plan_has_role(&run.plan, Role::AwaitPodsGone)
+            || (run.approval.is_none()
+                && !ActionHistory::of(run, &self.setup.catalogue)
+                    .has_completed(Role::AwaitPodsGone))
     }
 
     /// Whether a call takes capacity away from a node.
@@ -91,7 +118,11 @@ impl Cell {
 
     fn lock_subject(&self, aim: &RunSubject<'_>, locks: &mut BTreeSet<Lock>) {
         if aim.response.is_none_or(|response| response.concurrency.is_none()) {
-            locks.insert(Lock::Cluster);
+            locks.insert(if aim.about.uses_custom_evidence() {
+                Lock::Serial
+            } else {
+                Lock::Cluster
+            });
         }
         let lock = match aim.about {
             RepairComponent::Etcd | RepairComponent::Api => Lock::ControlPlane,

@@ -35,7 +35,8 @@ pub(in crate::cell) fn follow_up_record(
             (due, due.after(DATA_COMPARISON_TIMEOUT))
         }
         FollowUpKind::OldMembers => (now, now.after(OLD_MEMBER_WATCH_PERIOD)),
-        FollowUpKind::Leftovers | FollowUpKind::Marks => (now, now), // These end when no work is left.
+        // These end when no work is left.
+        FollowUpKind::Leftovers | FollowUpKind::Marks | FollowUpKind::ReturnToService => (now, now),
     };
     Some(Record::FollowUpSet(FollowUp { run: run.id, kind, from, until, cluster_id }))
 }
@@ -54,6 +55,7 @@ impl RunCleaner<'_> {
             match follow_up.kind {
                 FollowUpKind::Proof => self.start_data_comparison(follow_up),
                 FollowUpKind::Marks => self.start_mark_removal(follow_up),
+                FollowUpKind::ReturnToService => self.advance_return_to_service(follow_up),
                 FollowUpKind::OldMembers => {
                     if let Some(report) = self.returned_old_members_report(&follow_up) {
                         self.draft.apply_record(Record::FollowUpReported(report));

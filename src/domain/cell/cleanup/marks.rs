@@ -123,9 +123,16 @@ impl RunCleaner<'_> {
         self.draft.apply_record(Record::FollowUpReported(report));
     }
 
-    /// Requests the removal of a finished run's cordons, taints and pauses, if possible now. A newer run may rely on
-    /// one of them, so removal waits while a run holds a conflicting lock.
+    /// Requests the removal of the cordons, taints and pauses that a run's cleanup did not remove.
     pub(super) fn start_mark_removal(&mut self, follow_up: FollowUp) {
+        let Some(run) = self.draft.cell.state.runs.get(&follow_up.run) else { return };
+        let calls = self.draft.cell.pending_mark_removals(run, self.draft.now);
+        self.request_mark_removal(follow_up, calls);
+    }
+
+    /// Requests the calls that remove a finished run's marks, if possible now. A newer run may rely on one of the
+    /// marks, so removal waits while a run holds a conflicting lock.
+    pub(super) fn request_mark_removal(&mut self, follow_up: FollowUp, mut calls: Vec<Call>) {
         let cell = &self.draft.cell;
         let Some(run) = cell.state.runs.get(&follow_up.run) else { return };
         let conflicts = |open: &Run| {
@@ -143,7 +150,6 @@ impl RunCleaner<'_> {
             let spec = self.draft.cell.setup.catalogue.get(call.action.as_str());
             spec.is_some_and(|spec| !spec.verbs.is_empty())
         };
-        let mut calls = self.draft.cell.pending_mark_removals(run, self.draft.now);
         calls.sort_by_key(needs_api); // API calls go last, because a hung API server uses up the whole timeout.
         let answers = self
             .draft
@@ -163,7 +169,11 @@ impl RunCleaner<'_> {
         let (run, kind) = (follow_up.run, follow_up.kind);
         self.draft.cell.sight.unmarking.remove(&run);
         if is_done {
-            let text = format!("The changes that {} left behind are rolled back.", run.short());
+            let text = if kind == FollowUpKind::ReturnToService {
+                format!("The node that {} repaired is back in service.", run.short())
+            } else {
+                format!("The changes that {} left behind are rolled back.", run.short())
+            };
             let report = FollowUpReport { run, kind, is_well: true, ended: true, text };
             self.draft.apply_record(Record::FollowUpReported(report));
         }

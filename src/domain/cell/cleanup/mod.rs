@@ -4,6 +4,7 @@ pub(super) mod follow_ups;
 pub(super) mod leftovers;
 mod marks;
 mod retention;
+mod return_to_service;
 
 use super::CellDraft;
 

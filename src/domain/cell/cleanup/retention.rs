@@ -91,7 +91,7 @@ impl Cell {
         }
         // The checks after any rebuild protect this run's files too: an old disk may return with writes that the
         // rebuild lost, and this run may be the one that moved that disk's data aside.
-        let watches = all().filter(|one| one.run == run || one.kind != FollowUpKind::Marks);
+        let watches = all().filter(|one| one.run == run || one.kind.is_of_etcd());
         let last = watches.max_by_key(|one| one.until)?;
         Some(format!(
             "The checks after {} continue until at least {}.",

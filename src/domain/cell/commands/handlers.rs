@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     base::{id::RunId, text},
-    cell::effect::Effect,
+    cell::{effect::Effect, problems::Command},
     journal::disruptions::DisruptionEvent,
     journal::record::{Attribution, LossAcknowledgedRecord, Paused, Record},
     rules::{
@@ -29,6 +29,14 @@ fn conflict_error(run: &Run, message: impl Into<String>) -> OperatorCommandError
 /// The sentence that tells an operator how to follow a run.
 fn follow_run_hint(run: RunId) -> String {
     format!("Follow it with `quorate runs {} --watch`.", run.short())
+}
+
+/// The reply starts with the full run ID, because API clients have no other way to learn that ID.
+fn started_reply(run: RunId) -> String {
+    format!(
+        "{run} has started. Its short id is {id}. Run `quorate runs {id} --watch` to see its progress and any approval request.",
+        id = run.short()
+    )
 }
 
 /// The refusal of an approval or a denial for a run that has no open request.
@@ -101,6 +109,7 @@ impl CommandHandler<'_> {
                 Ok(format!("{} is acknowledged.", loss.short()))
             }
             OperatorCommand::Attest { member, said, terms, .. } => self.attest(member, said, terms),
+            OperatorCommand::AttestOff(_, node, said) => self.attest_node_off(&node, said),
             OperatorCommand::Revoke(_, member, said) => self.revoke_attestation(member, &said),
             OperatorCommand::AcceptHistory { said, are_others_off, .. } => {
                 self.accept_history(&said, are_others_off)
@@ -122,7 +131,7 @@ impl CommandHandler<'_> {
                 Ok(format!("{} is no longer paused.", self.draft.cell.name()))
             }
             OperatorCommand::ResetBreaker(_, said) => self.reset_breaker(said),
-            OperatorCommand::Run(by_hand) => self.start_manual_run(*by_hand),
+            OperatorCommand::Run(by_hand) => self.start_manual_run(*by_hand).map(started_reply),
             // `handle_command` handles these, and replies when the probe or check finishes.
             OperatorCommand::Look(_) | OperatorCommand::Examine(_) => Ok(String::new()),
         }
@@ -206,6 +215,14 @@ impl CommandHandler<'_> {
         let Some((_, ask)) = found.ask.as_ref().filter(|_| found.is_awaiting_approval()) else {
             return Err(no_request_error(found));
         };
+        if let Some(node) = found.attested_node() {
+            let command = Command::AttestOff(self.draft.cell.name().clone(), node.clone()).line();
+            let message = format!(
+                "{} needs an attestation. Switch the machine of {node} off, then run `{command}`.",
+                run.short()
+            );
+            return Err(conflict_error(found, message));
+        }
         if ask.until <= self.draft.now {
             let text = format!("The approval request expired at {}.", text::time(ask.until));
             return Err(OperatorCommandError::Gone(text));

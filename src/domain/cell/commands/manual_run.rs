@@ -38,7 +38,7 @@ impl CommandHandler<'_> {
     pub(super) fn start_manual_run(
         &mut self,
         by_hand: ManualRunRequest,
-    ) -> Result<String, OperatorCommandError> {
+    ) -> Result<RunId, OperatorCommandError> {
         let ManualRunRequest { cluster: _, playbook, params, said, overrides } = by_hand;
         if let Some(reason) = overrides.iter().find(|reason| !OVERRIDABLE_GUARDS.contains(reason)) {
             return Err(OperatorCommandError::Invalid(not_overridable_message(*reason)));
@@ -84,11 +84,7 @@ impl CommandHandler<'_> {
             by: format!("{} (manual run{despite}): {}", said.by, said.reason),
         };
         self.draft.apply_record(Record::Run(RunRecord { run, event }));
-        // The reply starts with the full run ID, because API clients have no other way to learn that ID.
-        Ok(format!(
-            "{run} has started. Its short id is {id}. Run `quorate runs {id} --watch` to see its progress and any approval request.",
-            id = run.short()
-        ))
+        Ok(run)
     }
 
     fn manual_run_settings(

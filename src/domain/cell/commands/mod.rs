@@ -4,6 +4,7 @@ pub(super) mod attestations;
 mod handlers;
 mod manual_run;
 mod new_history;
+mod node_attestation;
 pub mod types;
 
 pub(super) use self::manual_run::OVERRIDABLE_GUARDS;

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
     base::{
-        id::{ClusterName, LossId, MemberName, RunId},
+        id::{ClusterName, LossId, MemberName, NodeName, RunId},
         time::Time,
     },
     incident::decision::Reason,
@@ -70,6 +70,8 @@ pub enum OperatorCommand {
         /// The attestation's options.
         terms: AttestationOptions,
     },
+    /// Attests that a node's machine is off, which releases its pods.
+    AttestOff(ClusterName, NodeName, Attribution),
     /// Withdraws a member's attestation.
     Revoke(ClusterName, MemberName, Attribution),
     /// Accepts the cluster that now answers, although it does not continue the known history.

@@ -6,7 +6,6 @@ use super::RunExecutor;
 use crate::{
     base::id::MemberName,
     etcd::probe::{evidence::LastKnownState, observation::Observation},
-    journal::record::FollowUpKind,
     rules::{
         action::{Call, CallSuccess, ChangeScope},
         bindings::loss_bounds,
@@ -112,7 +111,7 @@ impl RunExecutor<'_> {
             .filter(|loss| loss.needs_acknowledgement())
             .map(|loss| loss.run)
             .filter(|run| !run.0.is_nil());
-        let watched = state.follow_ups.iter().filter(|one| one.kind != FollowUpKind::Marks);
+        let watched = state.follow_ups.iter().filter(|one| one.kind.is_of_etcd());
         let all = lost.chain(watched.map(|one| one.run)).map(|run| Value::str(run.to_string()));
         let all: Vec<_> = all.collect();
         call.args.extend((!all.is_empty()).then(|| ("rebuilds".to_owned(), Value::list(all))));

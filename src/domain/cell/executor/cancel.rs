@@ -316,6 +316,7 @@ impl RunExecutor<'_> {
         self.name_blocked_repair(run, |other| {
             other.priority != RepairPriority::Quorum
                 && (other.priority < own.priority.max(RepairPriority::ControlPlane)
+                    || (other.priority == own.priority && other.impact < own.impact)
                     || (is_node_repair
                         && other.priority == own.priority
                         && own.always_asks

@@ -17,6 +17,7 @@ use crate::{
         playbook::model::{Step, StepKind},
     },
     run::{event::RunEvent, path::Path, state::Run},
+    safety::Role,
 };
 
 /// The most attempts of a step that is retried automatically after its connection broke.
@@ -64,10 +65,21 @@ impl RunExecutor<'_> {
             run.past_return.as_ref() == Some(step) && run.plan.step(step).is_some_and(is_final)
         });
         let is_refused = failure.did_nothing && failure.kind == ErrorKind::RefusedByGuard;
+        // A controller or an API server that turns the first request down has changed nothing either.
+        let is_turned_down = (failure.did_nothing || failure.kind == ErrorKind::Denied)
+            && !failure.may_be_transient()
+            && run.is_some_and(|run| {
+                run.past_return.as_ref() == Some(step)
+                    && run.steps.get(step).is_some_and(|row| row.attempts == 1)
+                    && run.plan.step(step).is_some_and(|step| {
+                        matches!(&step.kind, StepKind::Action(call)
+                            if matches!(self.draft.cell.role_of(call), Some(Role::PowerOff | Role::Taint)))
+                    })
+            });
         if is_refused {
             self.end_attestation_of_live_member(id, step, &failure.message);
         }
-        if !(is_return && is_refused) {
+        if !(is_turned_down || (is_return && is_refused)) {
             return self.record_failed_attempt(id, step, failure, false);
         }
         let (step, finding) = (step.clone(), failure.message.clone());

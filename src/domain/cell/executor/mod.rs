@@ -314,6 +314,7 @@ impl<'d> RunExecutor<'d> {
         self.record_remaining_losses(run);
         self.draft.cleaner().track_manual_work(run);
         self.draft.cleaner().schedule_mark_removal(run);
+        self.draft.cleaner().schedule_return_to_service(run, outcome);
         self.draft.cleaner().record_retained_files(run, outcome);
         self.record_run_event(run.id, RunEvent::RunFinished { outcome, failure });
         self.draft.incident_handler().handle_run_end(run.id, outcome);

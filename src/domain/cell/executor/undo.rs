@@ -52,6 +52,12 @@ impl RunExecutor<'_> {
             }
             None => {}
         }
+        if !run.entries.contains_key(&key) && self.draft.cell.keeps_cordon(run, &key.step, key.list)
+        {
+            let why = "the node stays cordoned until it is healthy".to_owned();
+            self.record_run_event(run.id, RunEvent::EntrySkipped { entry: key, why });
+            return true;
+        }
         let itself = entry_self_value(run, at);
         if let Some(when) = &entry.when {
             match self.evaluate_entry_condition(run, at, &place, (when, &itself), entry.timeout) {

@@ -1,7 +1,10 @@
 //! Evaluates the guards that can hold back a repair, from the cell's state and the playbook's declarations.
 
+mod damaged_members;
 mod foreign_claims;
 pub(super) mod harm;
+mod incident;
+pub(super) mod ladder;
 mod maintenance;
 pub(super) mod nodes;
 pub mod preview;
@@ -13,11 +16,11 @@ mod unfenced_members;
 use std::{collections::BTreeMap, time::Duration};
 
 use self::harm::Harm;
+pub(super) use self::incident::IncidentGuards;
 use super::{
     Cell,
     fault::{FaultDomain, domain_of},
     incidents::{quarantine::inhibition_reason, subject::RunSubject},
-    suitability::skipped_rungs_note,
     variables::{missing_reading_or_error, no_value_reason, response_bindings, subject_signals},
 };
 use crate::{
@@ -72,60 +75,10 @@ pub(super) fn decision_with_conflict(
             Decision { action: DecisionAction::Skip, reason: Some(Reason::Unknown), text },
         );
     };
-    let subject = &incident.subject;
-    let signals = subject_signals(cell, subject, response, now);
-    let bindings = response_bindings(cell, subject, &signals, now);
-    let rung = response.first_eligible_rung(incident.rung..response.ladder.len(), &bindings);
-    let rung = rung.map(|(index, rung)| (index, rung.clone()));
-    let playbook =
-        rung.as_ref().and_then(|(_, rung)| cell.setup.rules.playbooks.get(&rung.playbook));
-    let params = rung.as_ref().and_then(|(_, rung)| rung_params(rung, &bindings).ok());
-    let observed = rung.as_ref().filter(|(_, rung)| rung.mode == Some(Mode::Observe));
-    let ledger = cell.state.ledgers.get(subject).cloned().unwrap_or_default();
-    let harm = playbook.map_or(Harm::Some, |one| cell.harm_of(one.destroys, &one.steps));
-    let facts = Facts {
-        blind: harm.objection(cell.last_observation(), true),
-        has_rung: rung.is_some(),
-        rung_from: rung
-            .as_ref()
-            .map_or(now, |(_, rung)| incident.confirmed_at.unwrap_or(now).after(rung.after)),
-        conflict,
-        declared: playbook.map_or_else(Vec::new, |playbook| {
-            let params = params.unwrap_or_default();
-            let destroyed = playbook.members_at_risk(&params);
-            let declares = GuardInputs::at_dispatch(playbook.destroys, destroyed, &playbook.steps);
-            let mut guards = if playbook.only_reads() {
-                Vec::new()
-            } else {
-                domain_of(response.about).guards(cell, subject, &response.guards, false)
-            };
-            guards.extend(cell.removal_guard(playbook, &params));
-            guards.extend(playbook_guards(cell, &declares, cell.last_observation()));
-            guards
-        }),
-        observes: observe_mode_playbook(
-            cell,
-            rung.as_ref().map(|(_, rung)| rung.playbook.as_str()),
-        )
-        .filter(|_| !playbook.is_some_and(|playbook| playbook.only_reads()))
-        .or_else(|| observed.map(|(_, rung)| rung.playbook.to_string())),
-        ..incident_facts(
-            cell,
-            incident,
-            response,
-            (signals.as_slice(), &bindings),
-            (&ledger, &response.guards),
-            now,
-        )
-    };
-    let mut decision = decision::decide(&facts);
-    let remaining = response.ladder.get(incident.rung..).unwrap_or_default();
-    if decision.reason == Some(Reason::NoPlaybook)
-        && let Some(note) = skipped_rungs_note(remaining, &bindings, cell.inventory())
-    {
-        decision.text = format!("{} {note}", decision.text);
-    }
-    (rung, decision)
+    let guards = IncidentGuards::new(cell, incident, response, now);
+    let rung = guards.rung();
+    let decision = guards.decide(rung.map(|(_, rung)| rung), conflict);
+    (rung.map(|(index, rung)| (index, rung.clone())), decision)
 }
 
 /// The facts about an incident that hold for any of its rungs.
@@ -341,7 +294,9 @@ pub(super) fn playbook_guards(
         let is_there = voters(look).any(|(_, m)| holds_data(m) || may_hold_data(m));
         guards.push(Guard::Survivor { is_there });
     }
-    guards.push(permanence_guard(look, declares));
+    let may_replace_damaged = declares.by_person && declares.destroys == DestructionLevel::Member;
+    let damaged = may_replace_damaged.then(|| cell.damaged_members()).unwrap_or_default();
+    guards.push(permanence_guard(look, declares, &damaged));
     if destroys_data && !declares.by_person {
         guards.extend(cell.unverifiable_rebuild_risks(look).map(Guard::Unseen));
         guards.extend(loss_budget_guard(cell, declares, look));
@@ -404,8 +359,12 @@ fn tools_capability_guard(cell: &Cell, declares: &GuardInputs) -> Guard {
 ///
 /// Missing data suffices only if the host is reachable, so that the member can be fenced. Otherwise it takes an
 /// attestation. If the playbook names members to destroy, exactly those are checked, even if they are alive or not
-/// voters.
-fn permanence_guard(look: Option<&Observation>, declares: &GuardInputs) -> Guard {
+/// voters. The `damaged` members count as lost if their hosts are reachable.
+fn permanence_guard(
+    look: Option<&Observation>,
+    declares: &GuardInputs,
+    damaged: &BTreeMap<MemberName, String>,
+) -> Guard {
     let is_reachable = |m: &MemberState| {
         look.and_then(|look| look.evidence.hosts.get(&m.host)).is_none_or(|host| host.reachable)
     };
@@ -433,7 +392,11 @@ fn permanence_guard(look: Option<&Observation>, declares: &GuardInputs) -> Guard
         }
     };
     let all = look.into_iter().flat_map(|look| &look.judgement.members);
-    let dead = all.filter(|(name, member)| is_asked(name, member) && !is_settled(member));
+    let dead = all.filter(|(name, member)| {
+        is_asked(name, member)
+            && !is_settled(member)
+            && !(damaged.contains_key(*name) && is_reachable(member))
+    });
     let may_return = dead.map(|(name, member)| {
         format!("{name}: {}{}", member.why, untold(name, member).unwrap_or_default())
     });
@@ -480,8 +443,9 @@ pub(super) fn manual_run_decision(
         // Read-only playbooks and backups have no rate limits.
         guards = aim.guard_settings();
         // Playbooks without a response share one attempt history but are unrelated, so that history is ignored.
-        let ledger_of = aim.response.and_then(|_| cell.state.ledgers.get(&aim.subject));
-        ledger = ledger_of.cloned().unwrap_or_default();
+        let attempts =
+            |response| cell.attempts_for((response, &aim.subject), Some(&plan.playbook), now);
+        ledger = aim.response.map(AsRef::as_ref).map(attempts).unwrap_or_default();
         ledger.unhealthy_since = ledger.unhealthy_since.or_else(|| aim.unhealthy_since(cell));
     }
     let ignores = |reason| passed_over.contains(&reason);
@@ -498,6 +462,9 @@ pub(super) fn manual_run_decision(
     }
     if ignores(Reason::Backoff) {
         ledger.failures = 0;
+        if aim.response.is_some_and(|response| response.retries(&plan.playbook)) {
+            ledger.recent.retain(|attempt| !attempt.is_failure());
+        }
     }
     if ignores(Reason::Approval) {
         ledger.denials = 0;

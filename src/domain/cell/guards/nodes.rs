@@ -29,7 +29,7 @@ pub(in crate::cell) fn node_repair_guards(
         vec![etcd_health_guard(cell), Guard::LeftAlone(node.map_or(Ok(()), check_not_excluded))];
     if !by_person {
         let is_attended =
-            |node: &&NodeState| !node.problems.is_empty() && node.is_handled_externally();
+            |node: &&NodeState| !node.problems.is_empty() && node.is_claimed_by_others();
         let attended = "The node is cordoned, or another controller is working on it.";
         guards.extend(node.filter(is_attended).map(|_| Guard::LeftAlone(Err(attended.into()))));
         let seen = cell.last_nodes_observation();

@@ -51,7 +51,7 @@ pub fn preview_guards(cell: &Cell, plan: &Plan, now: Time) -> GuardPreview {
     );
     let mut beside = Vec::new();
     if let Some(response) = aim.response {
-        let mut ledger = cell.state.ledgers.get(&aim.subject).cloned().unwrap_or_default();
+        let mut ledger = cell.attempts_for((response, &aim.subject), Some(&plan.playbook), now);
         ledger.unhealthy_since = ledger.unhealthy_since.or_else(|| aim.unhealthy_since(cell));
         beside = guard_report::timing_results(&ledger, &response.guards, now);
     }

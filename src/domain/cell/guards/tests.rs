@@ -111,7 +111,9 @@ fn check_permanence_guard(case: VerdictCase, name: &str, may_return: &[&str]) {
         aside: Vec::new(),
     };
     let declares = GuardInputs::at_dispatch(DestructionLevel::Member, vec![name.into()], &[]);
-    let Guard::Permanence { may_return: found } = permanence_guard(Some(&look), &declares) else {
+    let Guard::Permanence { may_return: found } =
+        permanence_guard(Some(&look), &declares, &BTreeMap::new())
+    else {
         panic!("another guard")
     };
     let names: Vec<&str> = found.iter().filter_map(|one| one.split(':').next()).collect();

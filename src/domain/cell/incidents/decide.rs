@@ -11,32 +11,27 @@ use crate::{
     cell::{
         effect::TelemetryEvent,
         fault::domain_of,
-        guards,
+        guards::{self, IncidentGuards},
         variables::{response_bindings, subject_signals},
     },
     incident::{
-        CurrentDecision, Incident, IncidentEvent, Streaks,
-        backoff::{Attempt, Subject},
+        CurrentDecision, Incident, IncidentEvent,
         basis::Basis,
         decision::{Conflict, Decision, DecisionAction, Reason},
     },
     inventory::Mode,
-    journal::record::{AttemptRecord, Record},
+    journal::record::Record,
     rules::{
-        action::{ChangeScope, ErrorKind},
         expr::Value,
-        playbook::{
-            model::{DestructionLevel, collect_action_calls},
-            params::ParamType,
-        },
-        response::{RepairComponent, Response, Rung},
+        playbook::{model::DestructionLevel, params::ParamType},
+        response::{Response, Rung},
     },
     run::{
         alert::RunAlert,
-        event::{Outcome, RunEvent, RunRecord},
+        event::{RunEvent, RunRecord},
         plan::Plan,
         scope::RunScope,
-        state::{Run, Unwind},
+        state::Run,
     },
 };
 
@@ -67,6 +62,9 @@ impl IncidentHandler<'_> {
     /// it or records why it waits. `arrived` is the arrival time of the alert that triggered this, if any.
     pub(in crate::cell) fn decide(&mut self, id: IncidentId, arrived: Option<Time>) {
         let Some(response) = self.response_awaiting_decision(id) else { return };
+        if let Some(request) = self.draft.incident(id).and_then(|one| one.open_runs().next()) {
+            return self.decide_beside_request(id, &response, request.0);
+        }
         if self.queue_diagnostic(id, &response) {
             return;
         }
@@ -98,12 +96,13 @@ impl IncidentHandler<'_> {
         self.append_decision(id, &response, &decision);
     }
 
-    /// The response of an open incident that has no open run or diagnostic.
+    /// The response of an open incident that has no diagnostic at work, and no open run apart from an idle request.
     fn response_awaiting_decision(&self, id: IncidentId) -> Option<Arc<Response>> {
-        let incident = self
-            .draft
-            .incident(id)
-            .filter(|one| one.closed.is_none() && !one.is_repairing() && !one.is_diagnosing())?;
+        let incident = self.draft.incident(id).filter(|one| {
+            one.closed.is_none()
+                && !one.is_diagnosing()
+                && (!one.is_repairing() || self.draft.cell.idle_request(one).is_some())
+        })?;
         self.draft.cell.response(incident.subject.response.as_str()).cloned()
     }
 
@@ -115,16 +114,27 @@ impl IncidentHandler<'_> {
         scope: &RunScope,
     ) -> bool {
         let Some(response) = self.response_awaiting_decision(id) else { return false };
-        if self.dispatch_diagnostic(id, &response) {
+        let (has_request, has_paged) = self
+            .draft
+            .incident(id)
+            .map_or((false, false), |one| (one.is_repairing(), one.operator_call.is_some()));
+        if !has_request && self.dispatch_diagnostic(id, &response) {
             return true;
         }
         let (rung, decision) = self.decision_for(id, &response);
         let Some((index, rung)) = rung.filter(|_| decision.action == DecisionAction::Run) else {
             return false;
         };
+        if has_request && !self.runs_beside_request(id, (index, &rung), &decision) {
+            return false;
+        }
         let plan = self.plan_rung(id, &response, &rung).ok().map(|(_, plan)| plan);
         let Some(plan) = plan.filter(|plan| plan.scope == *scope) else { return false };
-        self.append_decision(id, &response, &decision);
+        // A retry may fail again, so it does not resolve a page.
+        let has_run = |one: &Incident| one.runs.iter().any(|(_, name, _)| *name == rung.playbook);
+        if !(has_paged && rung.is_retried && self.draft.incident(id).is_some_and(has_run)) {
+            self.append_decision(id, &response, &decision);
+        }
         self.dispatch_run(id, &response, (index, &rung), plan);
         true
     }
@@ -191,8 +201,9 @@ impl IncidentHandler<'_> {
     ) -> bool {
         let Some(incident) = self.draft.incident(id) else { return false };
         let limit = &response.guards.attempts;
-        let tried = self.draft.cell.state.ledgers.get(&incident.subject);
-        let tried = tried.map_or(0, |ledger| ledger.attempts_within(limit.per, self.draft.now));
+        let tried =
+            self.draft.cell.attempts_for((response, &incident.subject), None, self.draft.now);
+        let tried = tried.attempts_within(limit.per, self.draft.now);
         decision.reason.is_some_and(Reason::is_playbook_specific)
             && (!self.draft.cell.streaks_of(id).is_tried || self.has_worsened(incident, response))
             && tried + 1 < limit.max as usize
@@ -207,13 +218,14 @@ impl IncidentHandler<'_> {
         run.zip(failure).is_some_and(|(run, failure)| failure > run.started_at)
     }
 
-    /// Whether a rung before the next one applies.
+    /// Whether a rung before the next one applies. Those with `retry` are left out, because they need no new pass.
     pub(super) fn earlier_rung_applies(&self, incident: &Incident, response: &Response) -> bool {
         let signals =
             subject_signals(&self.draft.cell, &incident.subject, response, self.draft.now);
         let bindings =
             response_bindings(&self.draft.cell, &incident.subject, &signals, self.draft.now);
-        response.first_eligible_rung(0..incident.rung, &bindings).is_some()
+        let mut earlier = response.ladder.iter().take(incident.rung);
+        earlier.any(|rung| !rung.is_diagnostic && !rung.is_retried && rung.applies(&bindings))
     }
 
     /// Journals a decision if it has changed.
@@ -268,7 +280,9 @@ impl IncidentHandler<'_> {
         let response = self.draft.cell.response(subject.response.as_str())?;
         let signals = subject_signals(&self.draft.cell, subject, response, self.draft.now);
         let values = response_bindings(&self.draft.cell, subject, &signals, self.draft.now).values;
-        let ledger = self.draft.cell.state.ledgers.get(subject).cloned().unwrap_or_default();
+        let rung = IncidentGuards::new(&self.draft.cell, incident, response, self.draft.now).rung();
+        let playbook = rung.map(|(_, rung)| &rung.playbook);
+        let ledger = self.draft.cell.attempts_for((response, subject), playbook, self.draft.now);
         let held = self.draft.cell.streaks_of(id).confirming.progress();
         Some(Box::new(Basis::new(values, held, response, (incident, &ledger), self.draft.now)))
     }
@@ -302,7 +316,7 @@ impl IncidentHandler<'_> {
     }
 
     /// The mode in which a rung's plan runs.
-    fn rung_mode(&self, id: IncidentId, rung: &Rung, plan: &Plan) -> Mode {
+    pub(super) fn rung_mode(&self, id: IncidentId, rung: &Rung, plan: &Plan) -> Mode {
         let cell = &self.draft.cell;
         let mode = rung.mode.unwrap_or(cell.inventory().mode);
         let is_in_doubt = mode == Mode::Auto
@@ -336,114 +350,6 @@ impl IncidentHandler<'_> {
         };
         self.draft.apply_record(Record::Run(RunRecord { run, event }));
         self.draft.admit_run(run);
-    }
-
-    /// Ends an attempt that is between rungs, because no further rung applies or the incident closes. Returns whether
-    /// such an attempt was in progress.
-    pub(super) fn end_attempt(&mut self, id: IncidentId) -> bool {
-        let incident = self.draft.incident(id).filter(|incident| incident.rung > 0);
-        let Some(incident) = incident else { return false };
-        let Some((run, _, Some(outcome))) = incident.runs.last().cloned() else { return false };
-        let Some(attempt) = self.attempt_record(&incident.subject, run, outcome) else {
-            return false;
-        };
-        self.write_incident_event(id, IncidentEvent::RungEnded { run, outcome, is_last: true });
-        self.draft.apply_record(attempt);
-        true
-    }
-
-    /// Updates the incident and the attempt history when a run ends.
-    pub(in crate::cell) fn handle_run_end(&mut self, run: RunId, outcome: Outcome) {
-        let Some(ended) = self.draft.cell.state.runs.get(&run) else { return };
-        if ended.plan.is_routine() {
-            return;
-        }
-        if self.draft.cell.state.is_diagnostic(ended) {
-            return self.attach_diagnostic_output(run, outcome);
-        }
-        if ended.incident.is_none() {
-            // A manual run counts as an attempt of its response, so cooldown and backoff apply. One that failed before
-            // any change does not count, and nor does a backup or one of the response's diagnostics.
-            let is_backup =
-                collect_action_calls(&ended.plan.steps).iter().any(|call| call.traits.measures);
-            let is_exempt = outcome == Outcome::Undone || is_backup;
-            if is_exempt && !ended.has_changed(ChangeScope::affects_cluster) {
-                return;
-            }
-            let aim = self.draft.cell.subject_of_run(ended);
-            if aim.has_diagnostic_rung(&ended.plan) {
-                return;
-            }
-            let subject = aim.subject;
-            if let Some(attempt) = self.attempt_record(&subject, run, outcome) {
-                self.draft.apply_record(attempt);
-            }
-            return;
-        }
-        let Some(incident) = ended.incident.and_then(|id| self.draft.incident(id)) else { return };
-        let response = self.draft.cell.response(incident.subject.response.as_str());
-        let has_next = response.is_some_and(|response| incident.rung < response.ladder.len());
-        // The ladder stops after an abandoned run, or one that destroyed data.
-        let is_over =
-            ended.unwind.as_ref().is_some_and(Unwind::is_abandoned) || is_destructive(ended);
-        // If something else was working on the node, this rung has not really been tried, so do not move on to a
-        // harsher one.
-        let was_busy = response.is_some_and(|response| response.about == RepairComponent::Node)
-            && ended
-                .unwind
-                .as_ref()
-                .is_some_and(|unwind| unwind.failure.kind == ErrorKind::Conflict);
-        let rung = response.and_then(|response| response.ladder.get(incident.rung.checked_sub(1)?));
-        let is_optional =
-            rung.is_some_and(|rung| rung.is_optional && rung.playbook == ended.plan.playbook);
-        let was_passed_over = is_optional && ended.approval_failure().is_some();
-        // Unless it was denied, an optional rung is offered again if a guard blocks the next one.
-        let is_tried = !is_optional || ended.denied.is_some();
-        let is_last = is_over
-            || was_busy
-            || !has_next
-            || !(was_passed_over || matches!(outcome, Outcome::Failed | Outcome::Undone));
-        let (id, subject) = (incident.id, incident.subject.clone());
-        let attempt = if is_last { self.attempt_record(&subject, run, outcome) } else { None };
-        if !is_last {
-            let streaks = Streaks { is_tried, ..self.draft.cell.streaks_of(id) };
-            self.draft.cell.streaks.insert_mut(id, streaks);
-        }
-        self.write_incident_event(id, IncidentEvent::RungEnded { run, outcome, is_last });
-        if let Some(attempt) = attempt {
-            self.draft.apply_record(attempt);
-        }
-    }
-
-    /// The earliest time of the next approval request if this run's request is denied now.
-    pub(in crate::cell) fn next_approval_request_time(&self, run: RunId) -> Option<Time> {
-        let asked = self.draft.cell.state.runs.get(&run).filter(|run| run.incident.is_some())?;
-        let (response, subject) = self.draft.cell.run_response_and_subject(asked)?;
-        let mut ledger = self.draft.cell.state.ledgers.get(&subject).cloned().unwrap_or_default();
-        ledger.record_attempt(Attempt {
-            denied: true,
-            ..self.finished_attempt(run, Outcome::Cancelled)?
-        });
-        ledger.next_approval_request(&response.guards.backoff).map(|(_, at)| at)
-    }
-
-    /// The record of a subject's attempt that ends with this run.
-    fn attempt_record(&self, subject: &Subject, run: RunId, outcome: Outcome) -> Option<Record> {
-        let attempt = self.finished_attempt(run, outcome)?;
-        Some(Record::AttemptEnded(AttemptRecord { subject: subject.clone(), attempt }))
-    }
-
-    fn finished_attempt(&self, run: RunId, outcome: Outcome) -> Option<Attempt> {
-        let run = self.draft.cell.state.runs.get(&run)?;
-        Some(Attempt {
-            run: run.id,
-            playbook: run.plan.playbook.clone(),
-            outcome,
-            at: self.draft.now,
-            approved: run.effective_approval().is_some(),
-            destructive: is_destructive(run),
-            denied: run.approval_failure().is_some(),
-        })
     }
 }
 

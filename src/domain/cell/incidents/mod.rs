@@ -1,11 +1,13 @@
 //! Opens incidents from alerts, decides what to do about them and dispatches runs.
 
 mod alerts;
+mod attempts;
 pub(super) mod decide;
 mod denials;
 mod diagnostics;
 mod lifecycle;
 mod observations;
+mod open_requests;
 pub(super) mod outages;
 mod parked_runs;
 pub(super) mod preemption;

@@ -154,9 +154,8 @@ impl Cell {
     pub(in crate::cell) fn has_approval_only_action(&self, plan: &Plan) -> bool {
         let playbook = self.setup.rules.playbooks.get(&plan.playbook);
         let calls = playbook.into_iter().flat_map(|playbook| playbook.action_calls());
-        calls
-            .filter_map(|call| self.setup.catalogue.get(call.action.as_str()))
-            .any(|row| row.is_shown)
+        let mut specs = calls.filter_map(|call| self.setup.catalogue.get(call.action.as_str()));
+        plan.needs_attestation() || specs.any(|row| row.is_shown)
     }
 
     /// The subject of a manual plan. If several responses use its playbook, one whose fault is confirmed now is

@@ -88,7 +88,7 @@ impl Cell {
         subjects.flat_map(|subject| self.hosts_affected_by(subject)).chain(of_runs).collect()
     }
 
-    fn is_about_node(&self, subject: &Subject) -> bool {
+    pub(super) fn is_about_node(&self, subject: &Subject) -> bool {
         self.response(subject.response.as_str())
             .is_some_and(|one| one.about == RepairComponent::Node)
     }

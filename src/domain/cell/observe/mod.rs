@@ -6,6 +6,7 @@ mod health;
 mod hosts;
 mod losses;
 pub(super) mod nodes;
+mod pods;
 pub(super) mod power;
 mod preflight;
 pub(super) mod queries;

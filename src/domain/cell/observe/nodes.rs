@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use super::Observer;
+use super::{Observer, pods::PodLists};
 use crate::{
     api_server::verdict::{self as servers, Judgement as Servers},
     base::{
@@ -82,6 +82,7 @@ pub struct NodeProbeState {
     looking: Option<Time>,
     /// When each host reading in `seen` was taken.
     pub(super) hosts_probed_at: Arc<BTreeMap<HostName, Time>>,
+    pub(super) pods: PodLists,
     /// When the next probe is due.
     pub(in crate::cell) due: Time,
 }
@@ -157,7 +158,8 @@ impl Observer<'_> {
         let was_silent = seen.is_some_and(|seen| seen.at.since(seen.began) > SLOW_PROBE_THRESHOLD);
         sight.looking = Some(now);
         let hosts = self.draft.cell.hosts_to_probe();
-        let wanted = NodeProbeRequest { hosts, leases: is_open || is_back, was_silent };
+        let pods = self.draft.cell.nodes_needing_pod_list(now);
+        let wanted = NodeProbeRequest { hosts, pods, leases: is_open || is_back, was_silent };
         self.draft.effects.push(Effect::LookAtNodes(wanted));
     }
 
@@ -186,7 +188,11 @@ impl Observer<'_> {
             self.draft.cell.sight.full_due = now;
         }
         let nodes = self.assess_nodes(&servers, looked.map(|looked| &looked.nodes), began);
-        let nodes = nodes.map(|nodes| self.draft.cell.backdate_node_verdicts(nodes));
+        let mut nodes = nodes.map(|nodes| self.draft.cell.backdate_node_verdicts(nodes));
+        if let Some(nodes) = &mut nodes {
+            let pods = looked.map(|looked| looked.pods.as_slice()).unwrap_or_default();
+            self.draft.cell.sight.nodes.pods.update(pods, nodes, now);
+        }
         let hosts = looked
             .map(|looked| self.merge_host_readings(looked.hosts.clone(), began))
             .unwrap_or_default();
@@ -199,6 +205,7 @@ impl Observer<'_> {
         }
         self.record_kubernetes_health();
         self.draft.release_restored_nodes();
+        self.draft.cleaner().end_outdated_node_runs();
         for id in self.draft.active_run_ids() {
             self.draft.executor(id).cancel_if_node_replaced();
         }
@@ -238,6 +245,7 @@ impl Observer<'_> {
         sight.known = read.and_then(|read| read.value()).cloned().or(sight.known.take());
         let (now, hosts) = (self.draft.now, self.hosts_of_nodes());
         let frozen = self.draft.cell.write_refusal_reason();
+        let own_cordons = self.draft.cell.nodes_with_own_cordon();
         let sight = &mut self.draft.cell.sight.nodes;
         let before = sight.seen.clone();
         let was_away = before.as_ref().is_some_and(|seen| !seen.servers.is_answering());
@@ -272,7 +280,11 @@ impl Observer<'_> {
             hosts: &hosts,
             now,
         };
-        let mut nodes = verdict::judge(&look, before.as_ref().and_then(|seen| seen.nodes.as_ref()));
+        let mut nodes = verdict::judge_with_own_cordons(
+            &look,
+            before.as_ref().and_then(|seen| seen.nodes.as_ref()),
+            &own_cordons,
+        );
         nodes.find_problems(&self.draft.cell.inventory().node_conditions, now);
         Some(nodes)
     }

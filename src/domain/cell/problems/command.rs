@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    base::id::{ClusterName, LossId, MemberName, PlaybookName, RunId},
+    base::id::{ClusterName, LossId, MemberName, NodeName, PlaybookName, RunId},
     incident::reason::Reason,
     rules::expr::Value,
 };
@@ -41,6 +41,8 @@ pub enum Command {
         /// Whether its data may still exist.
         despite_data: bool,
     },
+    /// State that a node's machine is off.
+    AttestOff(ClusterName, NodeName),
     /// Accept a cluster that was restored or recreated.
     AcceptHistory(ClusterName),
     /// Acknowledge a data loss.
@@ -78,7 +80,7 @@ impl Command {
             Self::Deny(_) => "deny",
             Self::Resume(_) => "resume",
             Self::Abandon(_) => "abandon",
-            Self::Attest { .. } => "attest",
+            Self::Attest { .. } | Self::AttestOff(..) => "attest",
             Self::Acknowledge(_) => "acknowledge",
             Self::AcceptHistory(_) => "accept_history",
             Self::Pause(_) => "pause",
@@ -118,6 +120,9 @@ impl Command {
                     "quorate attest {cluster} {} --gone{despite} {REASON_FLAG}",
                     quote(member.as_str())
                 )
+            }
+            Self::AttestOff(cluster, node) => {
+                format!("quorate attest {cluster} {} --off {REASON_FLAG}", quote(node.as_str()))
             }
             Self::Acknowledge(loss) => format!("quorate ack {} {REASON_FLAG}", loss.short()),
             Self::AcceptHistory(cluster) => {

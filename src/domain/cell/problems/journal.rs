@@ -6,8 +6,8 @@ use crate::{
     cell::Cell,
     incident::{Incident, reason::Reason},
     journal::record::FollowUpKind,
-    rules::response::RepairComponent,
-    run::{parking, state::Run},
+    rules::response::{RepairComponent, Response},
+    run::{event::Outcome, parking, state::Run},
 };
 
 /// A scheduled playbook is overdue once it has not succeeded for this many intervals.
@@ -114,6 +114,30 @@ impl Cell {
         }
     }
 
+    /// Reports the repeats of a quorum repair that its successes do not hold back.
+    fn recurring_problem(&self, response: &Response, now: Time) -> Option<Problem> {
+        if self.state.ledgers.is_empty() || !self.repairs_quorum(response) {
+            return None;
+        }
+        let ledger =
+            self.state.ledgers.get(&self.build_subject(response.name.as_str(), Vec::new()))?;
+        let limit = response.guards.attempts;
+        let mut repairs = ledger.recent.iter().filter(|one| {
+            one.outcome == Outcome::Succeeded
+                && response.retries(&one.playbook)
+                && now.since(one.at) < limit.per
+        });
+        let (since, count) = (repairs.next()?.at, 1 + repairs.count());
+        (count >= (limit.max as usize).max(2)).then(|| {
+            let summary = format!(
+                "{} keeps losing its quorum. quorate has restored it {count} times since {}.",
+                self.name(),
+                text::time(since)
+            );
+            Problem::new(ProblemKind::Recurring, ProblemSubject::Cluster, since, summary)
+        })
+    }
+
     pub(super) fn add_journal_problems(&self, now: Time, all: &mut Vec<Problem>) {
         let name = self.name();
         for loss in self.state.losses.values().filter(|loss| loss.needs_acknowledgement()) {
@@ -140,6 +164,9 @@ impl Cell {
                 summary,
             ));
         }
+        all.extend(
+            self.setup.rules.responses.values().filter_map(|one| self.recurring_problem(one, now)),
+        );
         if let Some(breaker) = &self.state.disruptions.breaker {
             let summary = format!(
                 "The circuit breaker of {name} is open, so every cordon, drain or deletion needs approval."

@@ -1,6 +1,6 @@
 //! The kinds of problem, and how much each matters.
 
-use crate::rules::response::RepairComponent;
+use crate::{base::id::ResponseName, rules::response::RepairComponent};
 
 /// How much a problem matters, worst first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -14,6 +14,15 @@ pub enum Impact {
 }
 
 impl Impact {
+    /// How much the fault matters that a response of etcd repairs.
+    pub(in crate::cell) fn of_response(name: &ResponseName) -> Self {
+        use ProblemKind::{Corrupt, MemberDown, NoLeader, NoSpace};
+        let mut kinds = [NoLeader, NoSpace, Corrupt, MemberDown].into_iter();
+        kinds
+            .find(|kind| kind.responses().contains(&name.as_str()))
+            .map_or(Self::Upkeep, ProblemKind::impact)
+    }
+
     /// The name used in JSON and metric labels.
     pub fn label(self) -> &'static str {
         match self {
@@ -81,6 +90,10 @@ pub enum ProblemKind {
     BreakerOpen,
     /// A finished run has left a node cordoned or tainted. It counts against the disruption budget.
     NodeOutOfService,
+    /// Nodes that stay out of service use all of the disruption budget.
+    BudgetUsedUp,
+    /// The quorum has been repaired as often as `guards.attempts` allows, and the repairs go on.
+    Recurring,
     /// A scheduled backup or drill has failed, or has not succeeded for two intervals.
     Overdue,
     /// A probe has found something that does not change the verdict.
@@ -120,6 +133,8 @@ impl ProblemKind {
             Self::AlertUnchecked => "alert_unchecked",
             Self::BreakerOpen => "breaker_open",
             Self::NodeOutOfService => "node_out_of_service",
+            Self::BudgetUsedUp => "budget_used_up",
+            Self::Recurring => "recurring",
             Self::Overdue => "overdue",
             Self::Warning => "warning",
             Self::Paused => "paused",
@@ -156,6 +171,8 @@ impl ProblemKind {
             | Self::AlertUnchecked
             | Self::BreakerOpen
             | Self::NodeOutOfService
+            | Self::BudgetUsedUp
+            | Self::Recurring
             | Self::Overdue
             | Self::Warning
             | Self::Paused => Impact::Upkeep,

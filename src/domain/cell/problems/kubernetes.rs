@@ -49,6 +49,25 @@ impl Cell {
         }
         let nodes = seen.nodes.iter().filter(|_| unread.is_none()).flat_map(|nodes| &nodes.nodes);
         all.extend(nodes.filter_map(|(node, state)| self.node_problem(node, state, now)));
+        all.extend(self.budget_problem(now).filter(|_| unread.is_none()));
+    }
+
+    /// Reports that the next repair would find no room in the disruption budget, and that none will free up by itself.
+    fn budget_problem(&self, now: Time) -> Option<Problem> {
+        let lasting = self.state.disruptions.nodes.iter().filter(|(name, one)| {
+            self.state.runs.get(&one.run).is_none_or(|run| !run.is_active())
+                && self.planned_return(name.as_str(), now).flatten().is_none()
+                && self.node(name.as_str()).is_some_and(|state| state.node.cordoned)
+        });
+        let count = lasting.count();
+        (count > 0 && count >= self.disruption_status(now).limit).then(|| {
+            let summary = format!(
+                "The disruption budget of {} is used up by {} out of service, so no other node is repaired unattended.",
+                self.name(),
+                text::count(count, "node")
+            );
+            Problem::new(ProblemKind::BudgetUsedUp, ProblemSubject::Cluster, now, summary)
+        })
     }
 
     /// A node that an operator or another controller has taken out of service has no problem.
@@ -78,7 +97,7 @@ impl Cell {
                 down_since(),
                 format!("was down, and has not been seen ready since ({})", state.why),
             ),
-            NodeVerdict::Ready if is_left => (
+            NodeVerdict::Ready if is_left && !(state.has_own_cordon && state.needs_repair()) => (
                 ProblemKind::NodeOutOfService,
                 now,
                 "is ready, but quorate has left it out of service".into(),
@@ -89,7 +108,10 @@ impl Cell {
             }
             NodeVerdict::Ready | NodeVerdict::Excluded | NodeVerdict::Unknown => return None,
         };
-        let summary = format!("Node {node} in {} {what}.", self.name());
+        let pods = state.stuck_pods.as_ref().filter(|pods| !pods.is_empty());
+        let pods =
+            pods.map(|pods| format!(", with {} stuck on it", text::count(pods.len(), "pod")));
+        let summary = format!("Node {node} in {} {what}{}.", self.name(), pods.unwrap_or_default());
         Some(Problem::new(kind, ProblemSubject::Node(node.clone()), since, summary))
     }
 }

@@ -8,7 +8,7 @@ use crate::{
     cell::{
         Cell,
         commands::OVERRIDABLE_GUARDS,
-        guards::{manual_run_decision, rung_params},
+        guards::{IncidentGuards, manual_run_decision, rung_params},
         variables::{response_bindings, subject_signals},
     },
     incident::{
@@ -61,7 +61,8 @@ impl Cell {
         let away = self.sight.voters_absent_for(Duration::ZERO, now).map(Value::str);
         bindings.values.insert("away".into(), Value::list(away.collect()));
         let (next, end) = (incident.map_or(0, |one| one.rung), response.ladder.len());
-        let rung = response.first_eligible_rung(next..end, &bindings);
+        let rung = incident.and_then(|one| IncidentGuards::new(self, one, response, now).rung());
+        let rung = rung.or_else(|| response.first_eligible_rung(next..end, &bindings));
         let rung = rung.or_else(|| response.first_eligible_rung(0..next, &bindings));
         let rung =
             rung.filter(|(_, rung)| incident.is_some() || now.since(problem.since) >= rung.after);

@@ -11,6 +11,7 @@ mod kind;
 mod kubernetes;
 mod manual;
 mod next_step;
+mod node_advice;
 mod onsets;
 mod remedies;
 
@@ -185,8 +186,7 @@ impl Cell {
     }
 
     fn open_run_of(&self, incident: &Incident) -> Option<&Run> {
-        let (run, ..) = incident.runs.last().filter(|_| incident.is_repairing())?;
-        self.state.runs.get(run)
+        self.state.runs.get(&incident.open_runs().next()?.0)
     }
 }
 

@@ -9,16 +9,11 @@ use super::{
     manual::ManualRepair,
 };
 use crate::{
-    base::{
-        id::{NodeName, RunId},
-        text,
-        time::Time,
-    },
+    base::{id::RunId, text, time::Time},
     cell::Cell,
     etcd::recovery::manual::ManualRecovery,
     incident::{Incident, reason::Reason},
     journal::record::FollowUpKind,
-    node::verdict::NodeVerdict,
     rules::{expr::Value, response::Response},
     run::state::Run,
 };
@@ -58,7 +53,7 @@ pub struct NextStep {
 }
 
 impl NextStep {
-    fn operator(instructions: impl Into<Vec<Instruction>>) -> Self {
+    pub(super) fn operator(instructions: impl Into<Vec<Instruction>>) -> Self {
         Self { handling: Handling::Operator, instructions: instructions.into() }
     }
 }
@@ -69,7 +64,7 @@ impl Cell {
         if let Some(run) = problem.run.and_then(|id| self.state.runs.get(&id)) {
             return self.step_for_run(run);
         }
-        if let Some(step) = self.step_without_repair(problem) {
+        if let Some(step) = self.step_without_repair(problem, now) {
             return step;
         }
         if let Some(run) = self.active_repair_run().filter(|run| run.plan.scope.is_wide()) {
@@ -107,6 +102,17 @@ impl Cell {
 
     pub(super) fn step_for_run(&self, run: &Run) -> NextStep {
         let (id, playbook) = (run.id, &run.plan.playbook);
+        if let Some(node) = run.attested_node().filter(|_| run.is_awaiting_approval()) {
+            let text = format!(
+                "quorate cannot switch {node} off, and it may only be cut off from the network. Switch its machine \
+                 off. Then release its pods"
+            );
+            let attest = Command::AttestOff(self.name().clone(), node.clone());
+            return NextStep::operator([
+                Instruction::with(text, attest),
+                Instruction::with("To see the request", Command::ReviewRun(id)),
+            ]);
+        }
         if run.waits_for_operator() {
             let text = if run.parked.is_some() {
                 format!("{playbook} is parked. Review it, then resume or abandon it")
@@ -124,7 +130,7 @@ impl Cell {
     }
 
     /// The step for a problem that no response repairs. `None` for any other.
-    fn step_without_repair(&self, problem: &Problem) -> Option<NextStep> {
+    fn step_without_repair(&self, problem: &Problem, now: Time) -> Option<NextStep> {
         let name = || self.name().clone();
         let instruction = match (problem.kind, &problem.subject) {
             (ProblemKind::Split, _) => Instruction::say(format!(
@@ -146,6 +152,10 @@ impl Cell {
                 "Check whether the alerts are false. Then reset the breaker",
                 Command::ResetBreaker(name()),
             ),
+            (ProblemKind::Recurring, _) => Instruction::with(
+                "Find out from the members' logs why they keep exiting. List the repairs",
+                Command::ListRuns(name()),
+            ),
             (ProblemKind::KubernetesUnknown, _) => {
                 Instruction::with("Check quorate's access to Kubernetes", Command::Doctor(name()))
             }
@@ -166,39 +176,18 @@ impl Cell {
             }
             (ProblemKind::ManualWork, ProblemSubject::Run(run)) => manual_work_instruction(*run),
             (ProblemKind::NodeOutOfService, ProblemSubject::Node(node)) => {
-                self.return_to_service_instruction(node)
+                return Some(self.step_for_node_out_of_service(node, now));
             }
+            (ProblemKind::BudgetUsedUp, _) => Instruction::with(
+                "Repair or delete those nodes, or raise `disruption_budget`. See them",
+                Command::InspectCluster(name()),
+            ),
             (ProblemKind::Warning | ProblemKind::RecoveryCheck, _) => {
                 return Some(NextStep::operator([]));
             }
             _ => return None,
         };
         Some(NextStep::operator([instruction]))
-    }
-
-    fn return_to_service_instruction(&self, node: &NodeName) -> Instruction {
-        let is_ready =
-            self.node(node.as_str()).is_some_and(|state| state.verdict == NodeVerdict::Ready);
-        let disruption = self.state.disruptions.nodes.get(node);
-        // A taint may guard volumes that are in use elsewhere. The run that set it says when it can go.
-        if let Some(one) = disruption
-            .filter(|one| !one.taints.is_empty() && self.state.runs.contains_key(&one.run))
-        {
-            let text = format!(
-                "It still has the taint {}. See how to finish its repair",
-                text::list(&one.taints)
-            );
-            return Instruction::with(text, Command::ReviewRun(one.run));
-        }
-        let first = if is_ready {
-            "If it is fit for work"
-        } else {
-            "Delete the node, or repair it. Once it is ready"
-        };
-        Instruction::with(
-            format!("It counts against the disruption budget. {first}, uncordon it:"),
-            Command::Shell(vec![format!("kubectl uncordon {node}")]),
-        )
     }
 
     /// The shipped response whose ladder repairs a problem that has no incident.
@@ -226,7 +215,7 @@ impl Cell {
             ]);
         }
         let Some(response) = self.response_for_problem(problem) else {
-            return NextStep::operator(self.unrepairable_instructions(problem));
+            return NextStep::operator(self.unrepairable_instructions(problem, now));
         };
         let subject = self.subject_for_problem(problem, response);
         let (mut handling, lead) = if self.are_alerts_silenced(response, &subject, now) {
@@ -257,7 +246,7 @@ impl Cell {
                 remedy.into_iter().chain([Instruction::say(lead)]).collect()
             }
             ManualRepair::NeedsAlert | ManualRepair::None => {
-                self.unrepairable_instructions(problem)
+                self.unrepairable_instructions(problem, now)
             }
         };
         NextStep { handling, instructions: self.with_removal_note(problem, instructions, now) }

@@ -7,11 +7,7 @@ use super::{
 };
 use crate::{
     base::{id::MemberName, text, time::Time},
-    cell::{
-        Cell,
-        admission::Waiter,
-        variables::{response_bindings, subject_signals},
-    },
+    cell::{Cell, admission::Waiter, guards::IncidentGuards},
     etcd::{
         probe::evidence::{DataState, Permanence},
         recovery::manual::ManualRecovery,
@@ -20,7 +16,7 @@ use crate::{
     host::power::PowerState,
     incident::{Incident, reason::Reason},
     rules::response::Response,
-    run::state::Run,
+    run::{event::Outcome, state::Run},
 };
 
 impl Cell {
@@ -108,6 +104,13 @@ impl Cell {
                 all.extend(last_run.map(|run| Instruction::with(text, Command::InspectRun(run))));
                 (format!("quorate tries again at {}.", until?), "To retry without waiting")
             }
+            Reason::Attempts if incident.runs.last().is_some_and(|(_, name, outcome)| {
+                response.retries(name) && *outcome != Some(Outcome::Succeeded)
+            }) => {
+                let text = "Fix the cause of the last failure. See every step";
+                all.extend(last_run.map(|run| Instruction::with(text, Command::InspectRun(run))));
+                ("quorate keeps retrying with backoff.".into(), "To retry without waiting")
+            }
             Reason::Attempts => {
                 let text = "Find out why the repair fails, or why the fault returns. List the runs";
                 all.push(Instruction::with(text, Command::ListRuns(name())));
@@ -156,10 +159,7 @@ impl Cell {
         response: &Arc<Response>,
         now: Time,
     ) -> Option<&Run> {
-        let signals = subject_signals(self, &incident.subject, response, now);
-        let bindings = response_bindings(self, &incident.subject, &signals, now);
-        let (_, rung) =
-            response.first_eligible_rung(incident.rung..response.ladder.len(), &bindings)?;
+        let (_, rung) = IncidentGuards::new(self, incident, response, now).rung()?;
         self.blocking_run(&self.rung_request(incident.id, response, rung)?).map(|(run, _)| run)
     }
 
@@ -234,18 +234,18 @@ impl Cell {
         {
             return vec![Instruction::with("Find out why there is no leader", command)];
         }
-        self.unrepairable_instructions(problem)
+        self.unrepairable_instructions(problem, now)
     }
 
     /// Advice for a problem that no playbook can repair now.
-    pub(super) fn unrepairable_instructions(&self, problem: &Problem) -> Vec<Instruction> {
+    pub(super) fn unrepairable_instructions(
+        &self,
+        problem: &Problem,
+        now: Time,
+    ) -> Vec<Instruction> {
         let inspect = Command::InspectCluster(self.name().clone());
         if let Some(node) = problem.node() {
-            let describe = Command::Shell(vec![format!("kubectl describe node {node}")]);
-            return vec![Instruction::with(
-                "No playbook applies now. Check the node's machine and its kubelet:",
-                describe,
-            )];
+            return self.unrepairable_node_instructions(node, now);
         }
         if problem.kind.is_without_quorum() {
             let look = self.last_observation();

@@ -4,6 +4,8 @@ pub mod alarm;
 pub mod certificate;
 #[doc(hidden)]
 pub mod corruption;
+#[doc(hidden)]
+pub mod damage;
 pub mod diagnosis;
 #[doc(hidden)]
 pub mod divergence;

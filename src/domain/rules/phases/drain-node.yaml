@@ -21,5 +21,6 @@ steps:
         uid: "${steps.cordon.output.uid}"
         allow: "${params.allow}"
         approved: "${steps.pods.output.at_risk}"
+        overdue: '${has(nodes[params.node].remedy) && nodes[params.node].remedy in ["reboot", "replace"] ? "stuck" : "fail"}'
       timeout: 30m
       retry: {attempts: 3, delay: 5s, on: [timeout, unavailable]}

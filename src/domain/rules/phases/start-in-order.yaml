@@ -104,7 +104,7 @@ steps:
         message: >-
           No member could be started. ${size(steps.start.failed) == 0
           ? "The members that were down are no longer voters."
-          : "Fix the cause, then start the members manually. "
+          : "Fix the cause before the next start. "
           + steps.start.failed.map(m, m + ": " + steps.start.why[m]).join("; ")}
     - name: enough_started
       when: 'size(etcd.not_lost) >= quorum(size(etcd.voters))'
@@ -113,13 +113,15 @@ steps:
           size(etcd.not_lost.filter(m, etcd.members[m].may_run || !(m in steps.start.failed && steps.start.kind[m] == "tool")))
           >= quorum(size(etcd.voters))
         message: >-
-          The cluster has no quorum without the members that failed to start. Fix the cause, then start them manually.
+          The cluster has no quorum without the members that failed to start. Fix the cause before the next start.
           ${steps.start.failed.map(m, m + ": " + steps.start.why[m]).join(" | ")}
 
-    # Also ends when too few members can come back for a quorum.
+    # Also ends when too few members can come back for a quorum, or when all that were started have exited again.
     - name: quorum
       wait:
-        until: 'etcd.has_quorum || size(etcd.not_lost) < quorum(size(etcd.voters))'
+        until: >-
+          etcd.has_quorum || size(etcd.not_lost) < quorum(size(etcd.voters))
+          || steps.start.output.all(m, m in etcd.exited)
         timeout: 2m
         poll: 1s
         message: "The started members did not form a quorum. Check their logs and the network between them."
@@ -134,8 +136,22 @@ steps:
       when: 'params.all'
       wait:
         until: >-
-          steps.start.output.all(m, has(etcd.members[m].follows) && etcd.members[m].follows)
+          steps.start.output.all(m, m in etcd.exited || (has(etcd.members[m].follows) && etcd.members[m].follows))
           || etcd.verdict in ["lost", "leaderless_alive"]
         timeout: 5m
         poll: 1s
         message: "Not every started member follows the leader. Check their logs."
+    - name: exited
+      on_error: continue
+      foreach:
+        in: 'steps.start.output.filter(m, m in etcd.exited && (params.all || !etcd.has_quorum))'
+        as: m
+        do:
+          - name: exited_unit
+            host.service.look: {member: "${m}"}
+    - name: stayed_up
+      expect:
+        that: 'size(steps.exited.output) + size(steps.exited.failed) == 0'
+        message: >-
+          etcd exited again after its start. ${steps.exited.output.map(m, m + ": "
+          + (has(steps.exited.output[m].exited_unit.exit_error) ? steps.exited.output[m].exited_unit.exit_error : "see its log")).join("; ")}

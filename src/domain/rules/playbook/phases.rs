@@ -45,6 +45,8 @@ pub struct Phase {
     pub(crate) before: Vec<String>,
     /// Whether an `approve` step must come earlier.
     pub(crate) needs_approval: bool,
+    /// The boolean parameters that it reads if the playbook has them.
+    pub(crate) switches: Vec<String>,
     pub(crate) steps: Node,
     pub(crate) text: &'static str,
 }
@@ -62,6 +64,7 @@ impl Phase {
             title: root.get("title").and_then(Node::as_str).unwrap_or(name).to_owned(),
             after: names("after"),
             before: names("before"),
+            switches: names("switches"),
             needs_approval: root.get("needs_approval").is_some(),
             steps: root.get("steps").expect("every built-in phase has steps").clone(),
             text,

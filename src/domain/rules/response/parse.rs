@@ -146,6 +146,8 @@ fn read_response_spec(
     let quarantine = fields.entry("quarantine");
     let guards = fields.get("guards").and_then(|node| guards::read(node, &Guards::default(), sink));
     let concurrency = fields.get("concurrency").and_then(|node| concurrency::read(node, sink));
+    let return_to_service =
+        fields.get("return_to_service").and_then(|node| parse_return(node, sink));
     let ladder = fields.require("ladder", sink);
     let approval =
         fields.get("approval").and_then(|node| parse_approval(node, Approval::default(), sink));
@@ -188,9 +190,22 @@ fn read_response_spec(
         concurrency,
         ladder: ladder?,
         approval: approval.unwrap_or_default(),
+        return_to_service,
         text: document.to_owned(),
         digest: sha256_hex(document),
     })
+}
+
+/// Reads `return_to_service`, which is a duration or `never`.
+pub(in crate::rules) fn parse_return(
+    node: &Node,
+    sink: &mut DiagnosticSink<'_>,
+) -> Option<Duration> {
+    if node.as_str().is_some_and(|text| text.starts_with(char::is_alphabetic)) {
+        read_keyword(node, &["never"], sink);
+        return None;
+    }
+    duration(node, &DURATION_RANGE, sink)
 }
 
 /// Infers a missing `about` from what `confirm` reads, and warns.
@@ -364,6 +379,8 @@ pub(in crate::rules) fn parse_approval(
     let timeout =
         fields.get("timeout").and_then(|node| duration(node, &APPROVAL_TIMEOUT_RANGE, sink));
     approval.timeout = timeout.unwrap_or(approval.timeout);
+    let is_renewed = fields.get("renew").and_then(|node| boolean(node, sink));
+    approval.is_renewed = is_renewed.unwrap_or(approval.is_renewed);
     fields.finish(sink);
     Some(approval)
 }
@@ -402,6 +419,7 @@ fn parse_rung(
         let message = "a diagnostic rung never requests approval, so it cannot set `mode`";
         sink.add_help(&codes::BAD_DIAGNOSTIC, &node.span, message, "remove `mode`");
     }
+    let is_retried = fields.get("retry").and_then(|node| boolean(node, sink)).unwrap_or(false);
     let with = fields.get("with");
     fields.finish(sink);
     let playbook = playbook?;
@@ -431,6 +449,7 @@ fn parse_rung(
         mode: if is_diagnostic { Some(Mode::Auto) } else { mode },
         is_optional,
         is_diagnostic,
+        is_retried: is_retried && !is_diagnostic,
         with: params,
         definitions,
         needs: Vec::new(),

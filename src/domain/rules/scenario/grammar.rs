@@ -78,6 +78,7 @@ fn event_keys() -> Vec<KeySchema> {
             the `CORRUPT` alarm."),
         optional_key("etcd.nearly_full", keyword_form(&FULL_WORDS), "What takes up 85% of the storage quota. No alarm is raised."),
         optional_key("etcd.slow_disks", ValueSchema::map(ValueSchema::Bool), "Whether each member's disk is slow."),
+        optional_key("etcd.damaged", ValueSchema::map(ValueSchema::Bool), "Whether each member's WAL is damaged, so that it cannot start."),
         optional_key("etcd.tools", ValueSchema::TEXT, "The version of etcd's tools on the hosts."),
         optional_key("nodes", ValueSchema::map(keyword_form(&NODE_WORDS)), "The new state of each node."),
         optional_key("api", keyword_form(&API_WORDS), "The new state of the API endpoint in the kubeconfig."),
@@ -91,6 +92,7 @@ fn event_keys() -> Vec<KeySchema> {
             or node. `m1` and `n1` share the host `h-m1`. A `hung` machine recovers when it is switched off and on, and a `broken` one does not."),
         optional_key("power_controllers", ValueSchema::map(keyword_form(&CONTROLLER_WORDS)), "The new state of each power controller, by its \
             name in `power`. An `unidentified` one does not report which machine it switches."),
+        optional_key("stateful_pods", ValueSchema::map(ValueSchema::Bool), "Whether each node has a pod that is stuck while the node is unreachable."),
         optional_key("conditions", ValueSchema::map(ValueSchema::map(ValueSchema::Bool)), "The new status of each node's conditions, such as \
             `{n4: {KernelDeadlock: true}}`. A boot clears those whose default remedy is `reboot`."),
     ];
@@ -122,6 +124,7 @@ fn event_keys() -> Vec<KeySchema> {
         alternative_key("write", ValueSchema::unsigned_int(1..=REVISIONS_MAX), "Writes this many revisions. \
             The scenario fails if the writes are rejected."),
         alternative_key("attest", ValueSchema::TEXT, "Attests that this member is permanently lost, even if it still has data."),
+        alternative_key("attest_off", ValueSchema::TEXT, "Attests that this node's machine is off."),
         alternative_key("restart", ValueSchema::Bool, "Kills and restarts quorate."),
         alternative_key("reset_breaker", ValueSchema::Bool, "Resets the circuit breaker. The scenario fails if the request is refused."),
     ];

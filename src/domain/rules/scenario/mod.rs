@@ -145,6 +145,9 @@ pub enum ScenarioEventKind {
     Order(ScenarioCommand),
     /// An operator attests that this member is permanently lost.
     Attest(String),
+    /// An operator attests that this node's machine is off.
+    #[doc(hidden)]
+    AttestOff(String),
     /// Clients write this many revisions.
     Write(i64),
     /// The next calls of an action fail.

@@ -161,6 +161,12 @@ pub enum SimulatedChange {
     /// Sets whether a member's disk is slow.
     #[doc(hidden)]
     SlowDisk(String, bool),
+    /// Damages a member's WAL, so that etcd exits at every start.
+    #[doc(hidden)]
+    DamagedWal(String, bool),
+    /// Sets whether a node has a pod that cannot end while the node is unreachable or broken.
+    #[doc(hidden)]
+    StatefulPod(String, bool),
     /// Sets the state of the certificates on a member's host.
     #[doc(hidden)]
     Certificates(String, SimulatedCertificateState),

@@ -63,6 +63,10 @@ pub(super) fn parse_event(
         .get("attest")
         .and_then(|node| read_known_name(node, "member", &cluster.members, sink));
     all.extend(member.map(|member| ScenarioEventKind::Attest(member.to_owned())));
+    let off = fields
+        .get("attest_off")
+        .and_then(|node| read_known_name(node, "node", &cluster.nodes, sink));
+    all.extend(off.map(|node| ScenarioEventKind::AttestOff(node.to_owned())));
     for (key, verb) in ScenarioCommand::WORDS {
         all.extend(fields.get(key).and_then(|node| parse_command_event(node, verb, cluster, sink)));
     }
@@ -137,6 +141,11 @@ fn parse_state_event(
     {
         changes.extend(boolean(node, sink).map(|is| SimulatedChange::SlowDisk(name, is)));
     }
+    for (name, node) in
+        read_component_map(fields.get("etcd.damaged"), "member", &cluster.members, sink)
+    {
+        changes.extend(boolean(node, sink).map(|is| SimulatedChange::DamagedWal(name, is)));
+    }
     let tools = fields.get("etcd.tools").and_then(|node| text(node, sink));
     changes.extend(tools.map(|version| SimulatedChange::Tools(version.to_owned())));
     for (name, node) in read_component_map(fields.get("nodes"), "node", &cluster.nodes, sink) {
@@ -182,6 +191,11 @@ fn parse_machine_changes(
     for (name, node) in read_component_map(controllers, "power controller", &cluster.power, sink) {
         let state = read_keyword_value(node, &CONTROLLER_WORDS, sink);
         changes.extend(state.map(|state| SimulatedChange::Controller(name, state)));
+    }
+    for (name, node) in
+        read_component_map(fields.get("stateful_pods"), "node", &cluster.nodes, sink)
+    {
+        changes.extend(boolean(node, sink).map(|has| SimulatedChange::StatefulPod(name, has)));
     }
     for (name, node) in read_component_map(fields.get("conditions"), "node", &cluster.nodes, sink) {
         let Some(mut conditions) = MapReader::of(node, sink) else { continue };

@@ -20,7 +20,11 @@ async fn nodes_are_repaired_together_within_limit() {
 /// Twelve kubelet restarts in a row take ten minutes, and each has a higher priority than the disk.
 #[tokio::test(start_paused = true)]
 async fn exclusive_run_is_not_starved() {
-    let own = OWN_RULES.replace("  concurrency: 2\n", "");
+    // A host that is known only while the run works locks the whole cluster.
+    let own = OWN_RULES.replace(
+        "host.run: {host: \"${params.host}\"",
+        "host.run: {host: \"${etcd.has_quorum ? params.host : 'h-m1'}\"",
+    );
     let setup = HarnessConfig { rules: Some(rules(&own, 1)), ..config(OWN_RULES) };
     let target = cluster(30).fault(slow("host.service.restart", 45)).fault(slow("host.run", 15));
     let bed = EngineHarness::start_probed(target, setup).await;
@@ -34,7 +38,22 @@ async fn exclusive_run_is_not_starved() {
     assert!(restarts.len() < 12, "the disk waited for every node");
     let overlaps =
         |run: &Run| was_open_at(run, clean.started_at) || was_open_at(&clean, run.started_at);
-    assert!(!restarts.iter().any(overlaps), "a response without `concurrency` runs alone");
+    assert!(!restarts.iter().any(overlaps), "a run that locks the whole cluster is alone");
+}
+
+#[tokio::test(start_paused = true)]
+async fn own_response_without_concurrency_holds_up_only_its_kind() {
+    let setup = config(&OWN_RULES.replace("  concurrency: 2\n", ""));
+    let bed = EngineHarness::start_probed(cluster(8).fault(slow("host.run", 25)), setup).await;
+    for node in ["n4", "n5", "n6", "n7"] {
+        send_disk_alert(&bed, node, true).await;
+    }
+    fail_nodes(&bed, [8]).await;
+    let is_clean = |run: &Run| run.plan.playbook.as_str() == "clean";
+    let cleans = wait_for_runs(&bed, 4, |run| is_clean(run) && has_succeeded(run)).await;
+    let restart = wait_for_runs(&bed, 1, |run| !is_clean(run)).await.remove(0);
+    assert_eq!(most_at_once(&cleans), 1);
+    assert!(cleans.iter().any(|clean| was_open_at(clean, restart.started_at)));
 }
 
 #[tokio::test(start_paused = true)]

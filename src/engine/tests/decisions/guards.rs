@@ -30,7 +30,7 @@ async fn unstartable_members_need_attestation() {
     bed.advance_secs(600).await;
     assert_eq!(
         (bed.runs().await.len(), bed.decision_reason(QUORUM_LOST_RESPONSE).await.as_str()),
-        (1, "permanence")
+        (4, "permanence")
     );
     assert!(bed.attest("m1", 3600).await.is_err(), "m1 is alive");
     bed.target.clear_action_faults("host.service.start");
@@ -38,7 +38,7 @@ async fn unstartable_members_need_attestation() {
     bed.attest("m3", 3600).await.unwrap();
     let rebuilt = async |bed: &EngineHarness| {
         let runs = bed.runs().await;
-        runs.len() == 2 && runs[1].state() == "succeeded"
+        runs.len() == 5 && runs[4].state() == "succeeded" && runs[4].past_return.is_some()
     };
     bed.wait_until(900, "it is rebuilt", rebuilt).await;
 }
@@ -78,16 +78,14 @@ async fn start_is_retried_when_another_member_stops() {
     bed.target.set_member_state("m2", SimulatedMemberState::Stopped);
     bed.target.set_member_state("m3", SimulatedMemberState::Stopped);
     bed.send_alert(QUORUM_ALERT, &[], true).await;
-    bed.wait_for_decision_reason(300, "permanence").await;
+    bed.advance_secs(1200).await;
+    assert_eq!(bed.runs().await.len(), 5, "the sixth start is 16 minutes after the fifth");
     bed.target.clear_action_faults("host.service.start");
-    bed.advance_secs(300).await;
-    assert_eq!(bed.runs().await.len(), 1, "nothing has changed");
     bed.target.set_member_state("m1", SimulatedMemberState::Stopped);
     let is_repaired = async |bed: &EngineHarness| {
-        let runs = bed.runs().await;
-        runs.len() == 2 && runs[1].state() == "succeeded"
+        bed.runs().await.get(5).is_some_and(|run| run.state() == "succeeded")
     };
-    bed.wait_until(900, "the second run succeeds", is_repaired).await;
+    bed.wait_until(120, "the next start does not wait for that", is_repaired).await;
 }
 
 async fn wait_for_run_outcome(bed: &EngineHarness) -> Option<Outcome> {

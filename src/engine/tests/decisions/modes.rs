@@ -147,12 +147,12 @@ async fn only_denial_survives_switch_to_auto() {
         let run = bed.wait_for_approval_request().await;
         if is_denied {
             bed.command(OperatorCommand::Deny(run.id, sample_attribution())).await.unwrap();
+            bed.wait_until_finished_or_parked(60).await;
         }
-        bed.wait_until_finished_or_parked(1200).await;
         bed.setup.mode = Mode::Auto;
         let bed = bed.crash_and_restart().await;
         let rests = |run: &Run| run.is_awaiting_approval() || run.finished.is_some();
-        bed.wait_until(900, "another", async |bed| bed.runs().await.get(1).is_some_and(rests))
+        bed.wait_until(1500, "another", async |bed| bed.runs().await.get(1).is_some_and(rests))
             .await;
         let why = bed.runs().await.remove(1).ask.and_then(|(_, ask)| ask.why);
         let denial = "ann denied an earlier request: looked at it";

@@ -317,6 +317,13 @@ impl Target for GatedTarget {
         self.0.look_at_hosts(hosts, now)
     }
 
+    fn stuck_pods<'a>(
+        &'a self,
+        node: &'a quorate_domain::base::id::NodeName,
+    ) -> BoxFuture<'a, Option<quorate_domain::node::evidence::StuckPods>> {
+        self.0.stuck_pods(node)
+    }
+
     fn probe_power<'a>(
         &'a self,
         host: &'a HostName,

@@ -63,6 +63,13 @@ pub(super) fn shipped_rules() -> Vec<(String, String)> {
     files
 }
 
+/// The shipped rules without `retry` and `renew`, so that each rung runs once and its request expires.
+pub(super) fn single_pass_rules() -> Vec<(String, String)> {
+    let strip =
+        |text: &str| text.replace("      retry: true\n", "").replace("renew: true", "renew: false");
+    shipped_rules().into_iter().map(|(name, text)| (name, strip(&text))).collect()
+}
+
 fn load_valid_rules(files: &[(String, String)]) -> Rules {
     let (loaded, found) = rules::load(files, &quorate_targets::dispatch::catalogue::catalogue());
     assert!(!rules::has_errors(&found), "{found:#?}");

@@ -3,7 +3,9 @@
 use std::{sync::Arc, time::Duration};
 
 use crate::{
-    harness::{EngineHarness, HarnessConfig, sample_attribution, three_member_cluster},
+    harness::{
+        EngineHarness, HarnessConfig, sample_attribution, single_pass_rules, three_member_cluster,
+    },
     playbooks::manual_runs::start_manual_run_with,
 };
 use quorate_domain::{
@@ -29,7 +31,9 @@ fn cluster_with_control_planes() -> FakeTarget {
 /// Fails the restart of `n4`, lets the request to reboot it expire, and waits for the request to drain it.
 async fn start_until_drain_request(target: FakeTarget) -> EngineHarness {
     let target = target.fail_from_nth_call("host.service.restart", 1, ErrorKind::Tool);
-    let bed = EngineHarness::start_probed(target, HarnessConfig::new(Mode::Auto)).await;
+    let setup =
+        HarnessConfig { rules: Some(single_pass_rules()), ..HarnessConfig::new(Mode::Auto) };
+    let bed = EngineHarness::start_probed(target, setup).await;
     bed.target.set_node("n4", SimulatedNodeState::Dead);
     bed.send_alert("KubeNodeNotReady", &[("node", "n4")], true).await;
     bed.wait_until(1500, "it asks", async |bed| {

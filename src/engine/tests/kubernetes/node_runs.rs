@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use crate::harness::{
-    EngineHarness, HarnessConfig, inlined_shipped_rules, sample_attribution, three_member_cluster,
+    EngineHarness, HarnessConfig, inlined_shipped_rules, sample_attribution, single_pass_rules,
+    three_member_cluster,
 };
 use quorate_domain::{
     cell::commands::types::{ManualRunRequest, OperatorCommandError},
@@ -177,7 +178,9 @@ async fn mass_node_failure_repairs_network() {
 async fn restart_then_drain_is_one_attempt() {
     let target = three_member_cluster().nodes(["n1", "n2", "n3", "n4"]);
     let target = target.fail_from_nth_call("host.service.restart", 1, ErrorKind::Tool);
-    let bed = EngineHarness::start_probed(target, HarnessConfig::new(Mode::Auto)).await;
+    let setup =
+        HarnessConfig { rules: Some(single_pass_rules()), ..HarnessConfig::new(Mode::Auto) };
+    let bed = EngineHarness::start_probed(target, setup).await;
     bed.target.set_node("n4", SimulatedNodeState::Dead);
     bed.send_alert("KubeNodeNotReady", &[("node", "n4")], true).await;
     // The request to reboot the node comes second, and expires.

@@ -67,10 +67,11 @@ fn version_2_reads_back_unchanged() {
 }
 
 #[test]
-fn version_3_reads_back_unchanged() {
-    for kind in VERSION_3_KINDS {
-        for body in read_fixture(3, kind).unwrap().lines() {
-            assert_eq!(Record::decode(kind, 3, body).unwrap().encode().unwrap(), body);
+fn versions_3_and_4_read_back_unchanged() {
+    let of_version_4 = [(4, "run_started"), (4, "watch_set")];
+    for (version, kind) in VERSION_3_KINDS.map(|kind| (3, kind)).into_iter().chain(of_version_4) {
+        for body in read_fixture(version, kind).unwrap().lines() {
+            assert_eq!(Record::decode(kind, version, body).unwrap().encode().unwrap(), body);
         }
     }
 }

@@ -385,7 +385,9 @@ fn every_playbook_has_its_cases() {
         let has_case = CASES.iter().any(|case| is_of(case.playbook));
         // These properties expect a repaired cluster. `playbooks::survivor_backup` tests the playbook that repairs nothing.
         // `etcd-compare-disks` only reports what the probes have read, so it makes no call that could fail.
-        let is_exempt = is_of("etcd-save-survivor") || is_of("etcd-compare-disks");
+        // `node-release` leaves its machine off, and `progress::nodes` interrupts each of its calls.
+        let is_exempt =
+            ["etcd-save-survivor", "etcd-compare-disks", "node-release"].into_iter().any(is_of);
         assert!(
             has_case || is_exempt || CALLEE_PLAYBOOKS.into_iter().any(is_of),
             "no case of {name}"

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::harness::{
     EngineHarness, HarnessConfig, QUORUM_ALERT, inlined_shipped_rules, sample_attribution,
-    three_member_cluster,
+    single_pass_rules, three_member_cluster,
 };
 use quorate_domain::{
     incident::{IncidentOutcome, backoff::Ledger},
@@ -74,8 +74,12 @@ async fn denial_cancels_defers_and_is_counted() {
 
 #[tokio::test(start_paused = true)]
 #[ignore = "tier: ci"]
-async fn unanswered_request_expires_after_fifteen_minutes() {
-    let (bed, _) = start_until_approval_request(three_member_cluster()).await;
+async fn request_without_renewal_expires_after_fifteen_minutes() {
+    let config =
+        HarnessConfig { rules: Some(single_pass_rules()), ..HarnessConfig::new(Mode::Propose) };
+    let bed = EngineHarness::start_probed(three_member_cluster(), config).await;
+    bed.lose_majority().await;
+    bed.wait_for_approval_request().await;
     let bed = bed.crash_and_restart().await;
     bed.advance_secs(870).await;
     assert!(bed.runs().await[0].is_awaiting_approval());
@@ -90,6 +94,16 @@ async fn unanswered_request_expires_after_fifteen_minutes() {
         bed.wait_until(4000, "asks again", async |bed| bed.runs().await.len() > runs).await;
         bed.advance_secs(1000).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: ci"]
+async fn rebuild_is_approved_an_hour_late() {
+    let (bed, run) = start_until_approval_request(three_member_cluster()).await;
+    bed.advance_secs(3600).await;
+    assert_eq!((bed.runs().await.len(), bed.target.effect_count("host.service.stop")), (1, 0));
+    bed.approve(&run, None).await.unwrap();
+    assert_eq!(outcome(&bed.wait_until_finished_or_parked(600).await), Some(Outcome::Succeeded));
 }
 
 /// Covers requirements E5, B11 (tests/README.md).

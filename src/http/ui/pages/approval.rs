@@ -9,7 +9,7 @@ use super::{
 use crate::{
     auth::identity::CallerIdentity,
     ui::{
-        commands::{controls_for_role, reason_field},
+        commands::{attest_off_control, controls_for_role, reason_field},
         widgets::{
             countdown, definition_entry, format_seconds, paragraphs, text_with_code_spans,
             timestamp,
@@ -40,10 +40,18 @@ impl ApprovalCard<'_> {
                     "The evidence has changed, so this request can no longer be approved. "
                     a href="" { "Review the new request" }
                 }
-                @if identity.caller.role >= Role::Operator { (self.render_form(identity.caller.role >= self.role)) }
-                (controls_for_role(identity, self.role, "approve", ""))
+                @if identity.caller.role >= Role::Operator { (self.render_form(identity.caller.role >= self.role && ask.attest_off.is_none())) }
+                @if let Some(node) = &ask.attest_off {
+                    (controls_for_role(identity, Role::Approver, "attest", attest_off_control(run, node.as_str())))
+                } @else {
+                    (controls_for_role(identity, self.role, "approve", ""))
+                }
                 @if self.destroys_data { small { "Afterwards, restart the clients that cache etcd data, such as API servers. The loss record has the details." } }
-                small { (countdown(ask.until, self.now)) ". A denial stops the run. Without an answer, it is rolled back at " (timestamp(ask.until)) "." }
+                @if ask.renews {
+                    small { (ask.describe_expiry()) " A denial stops the run." }
+                } @else {
+                    small { (countdown(ask.until, self.now)) ". A denial stops the run. Without an answer, it is rolled back at " (timestamp(ask.until)) "." }
+                }
                 (self.render_evidence())
             }
         }
@@ -127,7 +135,7 @@ impl ApprovalCard<'_> {
                     (definition_entry("Evidence", paragraphs(&ask.evidence)))
                     (definition_entry("Loss bounds", ask.loss.as_ref().and_then(|loss| paragraphs(&loss.rests_on))))
                     (definition_entry("Estimate", ask.takes.as_ref()))
-                    dt { "CLI" } dd { code { (ask.approve_command(self.run.id)) } }
+                    dt { "CLI" } dd { code { (ask.granting_command(self.run).line()) } }
                 }
             }
             @if !ask.command_phases.is_empty() {

@@ -262,7 +262,7 @@ fn task_row(cell: &Cell, (task, outage): &TaskEntry<'_>, here: &str, now: Time) 
                 strong { (title) " in " (cell.name()) }
                 @if let Some(since) = since { " " span.muted { (relative_time(since, now)) } }
                 @if let OperatorTask::Run(run, _) = task {
-                    @if let Some((_, ask)) = run.ask.as_ref().filter(|_| run.is_awaiting_approval()) { " " (countdown(ask.until, now)) }
+                    @if let Some((_, ask)) = run.ask.as_ref().filter(|_| run.is_awaiting_approval() && !cell.is_request_renewable(run, now)) { " " (countdown(ask.until, now)) }
                     " " (render_labels(&run_subject(cell, run)))
                 }
                 p { (text_with_code_spans(&sentence(&detail))) }

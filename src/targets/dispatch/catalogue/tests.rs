@@ -92,7 +92,7 @@ const EXPECTED_SPECS: &[&str] = &[
     "kubernetes.cordon(node, uid?) nodes; Rerun",
     "kubernetes.delete(what, node, uid?) nodes; Probe final",
     "kubernetes.diff(file, sha256, conflicts?) nothing; Rerun",
-    "kubernetes.drain(node, uid?, allow?, approved?) nodes; Rerun",
+    "kubernetes.drain(node, uid?, allow?, approved?, overdue?) nodes; Rerun",
     "kubernetes.evict(namespace, name, allow?) nodes; Rerun",
     "kubernetes.forget_node(host, name, only?) nodes; Rerun final",
     "kubernetes.get(kind, namespace?, name) nothing; Rerun",

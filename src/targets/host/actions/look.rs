@@ -63,13 +63,14 @@ impl ProbeMemberService {
                 "Reads the state of the member's process, service and data on its host. Process: `running`, `pid`, \
                  `crashing`, and `hangs` with the cause in `hangs_on` and `why`. `answers` is true if etcd appears to \
                  be listening on the peer port; `elsewhere` is true if it is not, although a process has been running \
-                 on the data for some time. Service: `masked`, `disabled`, `concealed` (a mask hides the unit's \
+                 on the data for some time. Service: `masked`, `disabled`, `stopped` (cleanly, as by an operator), `concealed` (a mask hides the unit's \
                  settings), `left_by` (the earlier run that blocked it), `on_demand` (an unmasked unit, which other \
                  units can start), `maskable` (such a unit, or custom commands that report it unmasked) and `quota` \
                  (in bytes, at the next start). Data: `data` (whether it is present), `database` (a database exists \
                  that may hold writes), `owner` (the member ID in the WAL), `keys_of` (the cluster whose keys it \
                  holds) and `lists` (that cluster's members). These outputs describe a problem and are otherwise \
-                 absent: `unstartable`, `unjoinable`, `unwritable`, `failed` (the last exit was an error), `forces` \
+                 absent: `unstartable`, `unjoinable`, `unwritable`, `failed` (the last exit was an error), `exit_error` \
+                 (what etcd logged then), `forces` \
                  (where --force-new-cluster is set) and `repointed` (the service would use a different directory).",
             )
             .needs_capabilities(&[PlatformCapability::ReadData])
@@ -101,6 +102,8 @@ impl ProbeMemberService {
                 ("maskable", Type::Bool),
                 ("repointed", Type::Str),
                 ("failed", Type::Str),
+                ("exit_error", Type::Str),
+                ("stopped", Type::Bool),
             ]))
             .with_role(Role::ReadService),
         )
@@ -222,10 +225,13 @@ async fn probe_member_service(on: ActionContext<'_>) -> Result<CallSuccess, Fail
         left_by,
         disabled,
         failed,
+        exit_error,
+        stopped,
         unjoinable,
         quota,
     } = read_start_settings(member, on.call.run).await?;
     let failed = failed.filter(|_| !matches!(found, ConfirmedServiceState::Runs(_)));
+    let exit_error = exit_error.filter(|_| !matches!(found, ConfirmedServiceState::Runs(_)));
     let is_between = restarts && matches!(found, ConfirmedServiceState::Changes);
     let crashing = ends_again || (is_between && !stays_up(on).await?);
     let answers = may_be_etcd_peer_port(on.cluster.etcd.tls.as_ref(), &member.peer).await;
@@ -248,6 +254,8 @@ async fn probe_member_service(on: ActionContext<'_>) -> Result<CallSuccess, Fail
         .chain(disabled.map(|disabled| ("disabled", Value::Bool(disabled))))
         .chain(unstartable.map(|why| ("unstartable", Value::str(why))))
         .chain(failed.map(|why| ("failed", Value::str(why))))
+        .chain(exit_error.map(|error| ("exit_error", Value::str(error))))
+        .chain([("stopped", Value::Bool(stopped))])
         .chain(repointed.map(|why| ("repointed", Value::str(why))))
         .chain(quota.map(|bytes| ("quota", Value::Int(bytes))))
         .chain(data);

@@ -34,7 +34,7 @@ use quorate_domain::{
     safety::Role,
 };
 
-const DEFAULT_TIMEOUT: Duration = Duration::from_mins(15);
+const DEFAULT_TIMEOUT: Duration = Duration::from_mins(10);
 /// The timeout of one request to the agent, and of connecting for it.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long before the deadline the last reboot request is sent. One that the deadline cut off would count as still

@@ -34,6 +34,9 @@ use quorate_domain::{
 const POD_LOGS_DIR: &str = "/var/log/pods";
 /// How many bytes are read from the end of a log.
 const LOG_TAIL_BYTES: u64 = 8 * 1024;
+/// How much of a log to search for an exit's cause. A Go stack dump can follow it.
+const EXIT_LOG_BYTES: u64 = 128 * 1024;
+const EXIT_LOG_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the kubelet has to stop the pod, including the 30 s grace period.
 const POD_STOP_TIMEOUT: Duration = Duration::from_mins(1);
 /// The time between SIGTERM and SIGKILL if quorate has to stop the process itself.
@@ -108,6 +111,20 @@ pub(super) async fn probe_static_pod(
 
 /// The container's restart count and last log lines, from `<pod>_<uid>/<container>/<restarts>.log`.
 fn restarts_and_log_tail(logs: &Path, name: &str) -> Option<(u32, Vec<String>)> {
+    read_last_log(logs, name, LOG_TAIL_BYTES).map(|(restarts, text)| (restarts, last_lines(&text)))
+}
+
+/// The error that etcd logged in the last start of its static pod, if it has exited with one.
+pub(in crate::host) async fn logged_etcd_exit_error() -> Option<String> {
+    let logs = Path::new(POD_LOGS_DIR);
+    let read = |_: &_| Ok(read_last_log(Path::new(POD_LOGS_DIR), "etcd", EXIT_LOG_BYTES));
+    let (_, text) =
+        files::blocking_read_with_timeout(logs, EXIT_LOG_TIMEOUT, read).await.ok()??;
+    quorate_domain::etcd::health::damage::exit_error(text.lines())
+}
+
+/// A container's restart count, and the last `bytes` of the log of its last start.
+fn read_last_log(logs: &Path, name: &str, bytes: u64) -> Option<(u32, String)> {
     let is_its = |path: &PathBuf| {
         let dir = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         dir.split('_').nth(1).is_some_and(|pod| pod.starts_with(&format!("{name}-")))
@@ -118,14 +135,14 @@ fn restarts_and_log_tail(logs: &Path, name: &str) -> Option<(u32, Vec<String>)> 
     let newest = all.max_by_key(|path| changed(path).unwrap_or(SystemTime::UNIX_EPOCH))?;
     let restarts = newest.file_stem()?.to_str()?.parse().unwrap_or_default();
     let mut file = fs::File::open(&newest).ok()?;
-    let from = file.metadata().ok()?.len().saturating_sub(LOG_TAIL_BYTES);
+    let from = file.metadata().ok()?.len().saturating_sub(bytes);
     file.seek(SeekFrom::Start(from)).ok()?;
     let mut text = Vec::new();
     file.read_to_end(&mut text).ok()?;
     // Each line starts with a timestamp, a stream name and a tag.
     let text = String::from_utf8_lossy(&text);
     let lines = text.lines().map(|line| line.splitn(4, ' ').nth(3).unwrap_or(line));
-    Some((restarts, last_lines(&lines.collect::<Vec<_>>().join("\n"))))
+    Some((restarts, lines.collect::<Vec<_>>().join("\n")))
 }
 
 /// Whether the manifest is in the kubelet's folder, and whether a moved-out manifest exists.

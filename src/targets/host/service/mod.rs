@@ -294,6 +294,10 @@ pub(super) struct ServiceStartSettings {
     pub(super) disabled: Option<bool>,
     /// A message if the member last exited with an error of its own.
     pub(super) failed: Option<String>,
+    /// The error that etcd logged when it last exited, if its log can be read.
+    pub(super) exit_error: Option<String>,
+    /// Whether it was stopped cleanly, as by an operator.
+    pub(super) stopped: bool,
     /// Why the member cannot or must not join a cluster.
     pub(super) unjoinable: Option<String>,
     /// The database quota in bytes.

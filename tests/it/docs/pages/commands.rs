@@ -48,6 +48,7 @@ const TESTED_ELSEWHERE: &[(&str, &str, &str)] = &[
     ),
     ("quorate run node-drain ", "tests/lab/kubernetes/managed.rs", r#"&["node-drain", "#),
     ("quorate approve RUN --reason \"reviewed\"", "tests/lab/kubernetes/managed.rs", "approve("),
+    ("quorate attest prod n4 --off ", "tests/lab/benchmarks/incidents/nodes.rs", r#""--off""#),
     ("quorate store copy ", "tests/lab/replicas/store.rs", r#""store", "copy""#),
     ("quorate store move ", "tests/lab/replicas/shards.rs", r#""store", "move""#),
     ("pg_dump ", RESTORE_TEST, "dump_section("),

@@ -3,7 +3,10 @@
 pub mod command_preview;
 mod defragmentation;
 pub mod dry_run;
+mod expiry;
+mod findings;
 mod power;
+mod repeated_stop;
 mod summary;
 
 use std::{collections::BTreeSet, fmt::Write as _, time::Duration};
@@ -171,6 +174,8 @@ impl RunExecutor<'_> {
             let why = join_reasons(join_reasons(why, risks), doubts);
             return Ok(Some(OperatorApprovalNeeded { why }));
         }
+        let risks =
+            join_reasons(risks, self.draft.cell.reason_to_ask_after_stop(run, self.draft.now));
         let of_engine = join_reasons(self.draft.reason_to_ask_for_disruption(run), risks);
         let decision = self.guard_decision(run, look, chosen, false);
         let Some(reason) = decision.reason else {
@@ -243,6 +248,7 @@ impl RunExecutor<'_> {
             || ignored_failures(run).chain(playbook_notes(run)).collect(),
             |chosen| chosen.notes.clone(),
         );
+        warnings.extend(self.draft.cell.repair_findings(run));
         warnings.extend(unmask_warning(run, look));
         warnings.extend(self.draft.cell.power_warnings(run, self.draft.now));
         let tools = self.draft.cell.sight.tools.as_ref().and_then(|tools| tools.as_ref().ok());
@@ -308,34 +314,6 @@ impl RunExecutor<'_> {
     fn approval_timeout(&self, run: &Run) -> Duration {
         let answered = self.draft.cell.run_response_and_subject(run);
         answered.map_or(APPROVAL_TIMEOUT, |(response, _)| response.approval.timeout)
-    }
-
-    /// Waits for the approval, and fails the step if the request expires.
-    pub(super) fn await_approval(
-        &mut self,
-        run: &Run,
-        at: &LocatedStep<'_>,
-        until: Time,
-    ) -> MadeProgress {
-        if self.draft.now < until {
-            self.draft.wake_at(until);
-            return false;
-        }
-        let failure = Failure::new(ErrorKind::Timeout, "The approval request expired.");
-        self.fail_unstarted(run, at, failure);
-        true
-    }
-
-    /// Cancels a run whose approval request has expired. The requesting step normally does this itself, but inside a
-    /// loop it is no longer executed once another item has failed.
-    pub(super) fn cancel_on_orphaned_request(&mut self, run: &Run) -> MadeProgress {
-        let open =
-            run.ask.as_ref().filter(|_| run.is_awaiting_approval() && run.past_return.is_none());
-        let is_late = open.is_some_and(|(_, ask)| self.is_due_else_schedule(ask.until));
-        if is_late {
-            self.cancel(run.id, "The approval request expired.");
-        }
-        is_late
     }
 
     /// Validates the approval just before the point of no return. The state that was approved must be unchanged, as
@@ -534,12 +512,12 @@ fn join_reasons(first: Option<String>, second: Option<String>) -> Option<String>
 
 /// Whether the executor must check for approval before this action, although the playbook has no `approve` step there.
 /// It must if the action changes the cluster, the run needs approval, and no `approve` step has passed or is certain to
-/// follow.
+/// follow. `is_in_doubt` says that it needs approval in any mode.
 pub(super) fn needs_approval_before(
     run: &Run,
     at: &LocatedStep<'_>,
     call: &ActionCall,
-    was_denied: bool,
+    is_in_doubt: bool,
 ) -> bool {
     let has_started = run.steps.get(&at.path).is_some_and(|row| row.started);
     if !call.traits.changes.affects_cluster() || run.past_return.is_some() || has_started {
@@ -552,7 +530,7 @@ pub(super) fn needs_approval_before(
         return false;
     }
     Mode::from(run.mode) != Mode::Auto
-        || was_denied
+        || is_in_doubt
         || (run.plan.destroys == DestructionLevel::Data
             && !run.has_changed(ChangeScope::affects_cluster))
 }

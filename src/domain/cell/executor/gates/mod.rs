@@ -142,8 +142,10 @@ impl StepGates<'_, '_> {
     /// a disruption that exceeds the budget.
     fn check_approval(&mut self) -> Result<(), GateBlocked> {
         let Self { run, at, action, .. } = *self;
-        let was_denied = self.executor.denial_in_this_outage(run).is_some();
-        if !needs_approval_before(run, at, action, was_denied)
+        let draft = &self.executor.draft;
+        let is_in_doubt = self.executor.denial_in_this_outage(run).is_some()
+            || draft.cell.reason_to_ask_after_stop(run, draft.now).is_some();
+        if !needs_approval_before(run, at, action, is_in_doubt)
             && !self.needs_approval_to_disrupt()?
         {
             return Ok(());

@@ -102,6 +102,7 @@ impl NodeGuardFixture {
         };
         let nodes = self.nodes.iter().map(|(name, node)| ((*name).into(), Arc::new(node.clone())));
         let looked = NodeProbeResult {
+            pods: Vec::new(),
             began: NOW,
             servers: ApiServerEvidence { servers: ALL_MEMBERS.map(server).into(), unasked: None },
             nodes: NodesEvidence { nodes: Reading::known(nodes.collect(), NOW, 1), leases: None },

@@ -66,6 +66,7 @@ impl StepParser<'_, '_> {
             let help = "use each phase once, and give your own steps other names";
             self.sink.add_help(&codes::DUPLICATE_STEP, &span, message, help);
         }
+        scope.declare_switches(&phase.switches);
         let mut sink = DiagnosticSink::new(phase.name, phase.text);
         let steps = self.parse_included_steps(&phase.steps, &mut sink, &span, scope);
         for problem in sink.finish() {

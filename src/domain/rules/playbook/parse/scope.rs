@@ -37,6 +37,15 @@ impl VariableScope {
         self.schema().with("self", own)
     }
 
+    /// Declares boolean parameters that the playbook may lack. Expressions test for them with `has`.
+    pub(super) fn declare_switches(&mut self, names: &[String]) {
+        if let Some(Type::Record(params)) = self.base.bindings.get_mut("params") {
+            for name in names {
+                Arc::make_mut(params).entry(name.as_str().into()).or_insert(Type::Bool);
+            }
+        }
+    }
+
     /// Declares `steps.NAME` with the type `ty` for later steps.
     pub(super) fn declare_step_output(&mut self, step: &str, ty: Type) {
         self.steps.insert(step.into(), ty);

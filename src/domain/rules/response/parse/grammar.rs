@@ -49,12 +49,21 @@ pub fn grammar() -> FileSchema {
         optional_key("guards", ValueSchema::Keys(guard_keys()), "The preconditions for a repair."),
         optional_key("concurrency", super::concurrency::schema(), "How many runs of this response may work at once, on different \
             subjects. A percentage refers to the cluster's nodes, or to its hosts if it has no nodes. Without this key, \
-            a run has the cluster to itself."),
+            a run has the cluster to itself. A run about `host` or `custom` then only excludes other such runs."),
+        return_key(),
         required_key("ladder", ValueSchema::list(ValueSchema::Keys(rung_keys())), "The playbooks to try, in order. The next rung is tried when a \
             run has ended and `confirm` still holds. An empty ladder leaves the incident to an operator."),
         optional_key("approval", ValueSchema::Keys(approval_keys()), "The settings for approval requests."),
     ];
     FileSchema::for_rule_document("Response", spec, Vec::new())
+}
+
+#[rustfmt::skip]
+pub(in crate::rules) fn return_key() -> KeySchema {
+    let form = ValueSchema::Either(vec![DURATION_FORM, ValueSchema::one_of_strings(&["never"])]);
+    optional_key("return_to_service", form, "For node responses: how long a node must be ready and free of problems \
+        before quorate removes the cordon and taints that its repair left, and ends a parked repair. With `never` or \
+        without this key, an operator does that.")
 }
 
 #[rustfmt::skip]
@@ -125,6 +134,9 @@ fn rung_keys() -> Vec<KeySchema> {
             `with` can use. Each can use those above it. A name is unknown if its expression is."),
         optional_key("optional", ValueSchema::Bool, "Whether the ladder continues if this rung's approval request is denied or expires. \
             An override must name the rung's playbook to remove its approval, and `rung` does not count it.").with_default(false),
+        optional_key("retry", ValueSchema::Bool, "Whether this rung runs again with backoff after a failure, for as long as \
+            it applies. It then runs beside a later rung's approval request, and has its own attempts. Its failures \
+            escalate at `guards.attempts`, but do not stop it. Only for playbooks that destroy nothing.").with_default(false),
         optional_key("diagnostic", ValueSchema::Bool, "Whether this rung only collects information. Its playbook must only read. It runs \
             once per incident, without approval, and counts as no attempt. Its output is attached to the incident.").with_default(false),
         optional_key("when", ValueSchema::Condition, "The rung is skipped if this condition is false or unknown."),
@@ -142,5 +154,8 @@ pub(in crate::rules) fn approval_keys() -> Vec<KeySchema> {
             .with_default(usual.role.label()),
         optional_key("timeout", ValueSchema::Duration(APPROVAL_TIMEOUT_RANGE), "How long to wait for approval before the run is cancelled.")
             .with_default_duration(usual.timeout),
+        optional_key("renew", ValueSchema::Bool, "Whether an unanswered request is renewed at its timeout, without a new \
+            notification, while the evidence is unchanged and its repair is still the best one. After a day, a new run asks.")
+            .with_default(usual.is_renewed),
     ]
 }

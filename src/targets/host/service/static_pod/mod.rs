@@ -351,6 +351,9 @@ pub(super) async fn not_running_suffix() -> String {
     if let Some(why) = start_obstacle().await {
         return format!(". The pod cannot start because {why}");
     }
+    if let Some(error) = crate::host::node::pod::logged_etcd_exit_error().await {
+        return format!(" in /var/log/pods. etcd logged: {error}");
+    }
     let why = if runtime::is_responsive().await {
         " in /var/log/pods, or the kubelet's logs if there are none"
     } else {

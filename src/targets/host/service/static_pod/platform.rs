@@ -29,7 +29,8 @@ impl Platform for PathBuf {
             let ServiceStartSettings { masked, left_by, .. } =
                 read_mask_settings(member, run).await?;
             let own = super::read_start_settings(member, self).await.unwrap_or_default();
-            Ok(ServiceStartSettings { masked, left_by, ..own })
+            let exit_error = crate::host::node::pod::logged_etcd_exit_error().await;
+            Ok(ServiceStartSettings { masked, left_by, exit_error, ..own })
         })
     }
 

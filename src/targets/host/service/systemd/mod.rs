@@ -181,10 +181,9 @@ pub(super) async fn processes(unit: &SystemdUnit) -> Result<Vec<u32>, Failure> {
 
 /// A message suffix that explains why the unit is not running. Empty if systemd cannot be queried.
 pub(super) async fn not_running_suffix(unit: &SystemdUnit) -> String {
-    read_unit_properties(unit, STATUS_TIMEOUT)
-        .await
-        .map(|shown| shown.not_running_suffix())
-        .unwrap_or_default()
+    let Ok(shown) = read_unit_properties(unit, STATUS_TIMEOUT).await else { return String::new() };
+    let error = shown.logged_exit_error().await.map(|error| format!(". etcd logged: {error}"));
+    error.unwrap_or_default() + &shown.not_running_suffix()
 }
 
 /// Whether the unit's last start was an automatic restart.
@@ -480,6 +479,8 @@ pub(super) async fn read_start_settings(
         left_by: by.filter(|by| *by != run.to_string()),
         disabled: Some(shown.get("UnitFileState") == "disabled"),
         failed: shown.exit_error_message(),
+        exit_error: shown.logged_exit_error().await,
+        stopped: shown.get("ActiveState") == "inactive" && shown.get("Result") == "success",
     })
 }
 

@@ -8,11 +8,13 @@ use std::{collections::BTreeMap, fs, path::Path, time::Duration};
 use rustix::io::Errno;
 
 use crate::host::{
+    node::unit::read_journal,
     process::{self, child::ChildLifetime, command::run},
-    service::ReportedServiceState,
+    service::{ReportedServiceState, STATUS_TIMEOUT},
     storage::files::{self, io_failure},
 };
 use quorate_domain::{
+    etcd::health::damage::exit_error,
     inventory::SystemdUnit,
     rules::action::{ErrorKind, Failure},
 };
@@ -21,12 +23,15 @@ use quorate_domain::{
 const CGROUP_MOUNT_POINTS: [&str; 3] =
     ["/sys/fs/cgroup/systemd", "/sys/fs/cgroup/unified", "/sys/fs/cgroup"];
 
+/// How many log lines to search for an exit's cause. A Go stack dump can follow it.
+const EXIT_LOG_LINES: usize = 1000;
+
 /// The properties requested from `systemctl show`.
 const REQUESTED_PROPERTIES: &str = "Id,LoadState,ActiveState,SubState,MainPID,ControlPID,ControlGroup,Job,\
     FragmentPath,DropInPaths,NeedDaemonReload,UnitFileState,Environment,EnvironmentFiles,\
     Result,AssertResult,ConditionResult,ExecMainStatus,BoundBy,TriggeredBy,NRestarts,ExecStart,\
     WorkingDirectory,UnsetEnvironment,User,DynamicUser,Requires,Wants,BindsTo,RequiredBy,ConsistsOf,\
-    RefuseManualStart,RefuseManualStop,RootDirectory,RootImage,BindPaths,StateDirectory";
+    RefuseManualStart,RefuseManualStop,RootDirectory,RootImage,BindPaths,StateDirectory,InvocationID";
 
 /// The properties that list units or files. systemd quotes entries that contain a backslash, as instance names often
 /// do.
@@ -146,6 +151,16 @@ impl UnitProperties {
         format!(
             ". systemd reports result `{result}` with status {status}. See `journalctl -u {id}`"
         )
+    }
+
+    /// The error that etcd logged in the unit's last start, if that has failed.
+    pub(super) async fn logged_exit_error(&self) -> Option<String> {
+        let id = self.get("InvocationID");
+        if id.is_empty() || self.is_masked() || matches!(self.get("Result"), "" | "success") {
+            return None;
+        }
+        let filter = format!("_SYSTEMD_INVOCATION_ID={id}");
+        exit_error(read_journal(&filter, EXIT_LOG_LINES, "cat", STATUS_TIMEOUT).await.ok()?.lines())
     }
 
     /// A message if the unit's program last exited with an error of its own, and not through a signal or a host

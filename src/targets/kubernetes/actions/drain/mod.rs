@@ -78,6 +78,9 @@ impl DrainNode {
     pub(super) fn new() -> Self {
         let approved = "UIDs of pods that are evicted even if `allow` does not cover them, as `kubernetes.check_drain` returns them.";
         let approved = optional_arg("approved", ArgType::List(Box::new(ArgType::Text)), approved);
+        let overdue = "What a pod does that is still Terminating on a ready node two minutes after its grace period: \
+            `fail` the drain (default), or count as `stuck`. A refused eviction always fails the drain.";
+        let overdue = optional_arg("overdue", ArgType::Word(&["fail", "stuck"]), overdue);
         Self(
             ActionSpec::new(
                 "kubernetes.drain",
@@ -87,7 +90,7 @@ impl DrainNode {
                  and static pods are not evicted. `stuck` lists the pods that remain Terminating because the node's \
                  kubelet is not working.",
             )
-            .with_args(vec![node_arg(), uid_arg(), allow_arg(), approved])
+            .with_args(vec![node_arg(), uid_arg(), allow_arg(), approved, overdue])
             .disrupts_node()
             .with_output(Type::record([
                 ("uid", Type::Str),
@@ -299,8 +302,9 @@ impl DrainProgress {
             let all_told = self.left.keys().all(|uid| self.told.contains(uid));
             // The remaining pods will never terminate if the kubelet is unresponsive. The same holds if the node is not
             // ready and they are long past their grace period, as when the container runtime is broken.
-            let never_go =
-                node.ready_status() == "Unknown" || (node.ready_status() == "False" && are_overdue);
+            let is_broken =
+                node.ready_status() == "False" || on.call.text("overdue") == Some("stuck");
+            let never_go = node.ready_status() == "Unknown" || (is_broken && are_overdue);
             if all_told && never_go {
                 return Ok(self.left.values().map(DrainPod::namespaced_name).collect());
             }

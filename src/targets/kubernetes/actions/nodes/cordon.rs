@@ -35,6 +35,7 @@ impl Cordon {
             .with_args(vec![node_arg(), uid_arg()])
             .with_output(Type::record([("uid", Type::Str)]))
             .undone_by("kubernetes.uncordon")
+            .with_role(quorate_domain::safety::Role::Cordon)
             .disrupts_node()
             .needs_permissions(REQUIRED_PERMISSIONS),
         )

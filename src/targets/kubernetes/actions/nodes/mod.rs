@@ -3,6 +3,6 @@
 pub(super) mod cordon;
 pub(super) mod delete;
 pub(super) mod joining;
-pub(super) mod pods_gone;
+pub(in crate::kubernetes) mod pods_gone;
 pub(in crate::kubernetes) mod subject;
 pub(super) mod taint;

@@ -21,12 +21,14 @@ use crate::{
 use quorate_domain::{
     base::text,
     host::machines::OUT_OF_SERVICE_TAINT,
+    node::evidence::StuckPods,
     rules::{
         action::{
             ActionSpec, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume, RequiredRbacRule,
         },
         expr::Value,
     },
+    safety::Role,
 };
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_mins(10);
@@ -65,6 +67,7 @@ impl AwaitPodsGone {
             )
             .with_args(vec![node_arg(), uid_arg()])
             .with_timeout(DEFAULT_TIMEOUT)
+            .with_role(Role::AwaitPodsGone)
             .needs_permissions(REQUIRED_PERMISSIONS),
         )
     }
@@ -148,9 +151,7 @@ async fn read_remains(on: ActionContext<'_>) -> Result<Remains, Failure> {
     }
     // A resumed run repeats this step, possibly after the pods have gone and the taint was removed.
     // So check whether the taint, with its usual value and effect, would still remove anything.
-    let standard =
-        json!({"key": OUT_OF_SERVICE_TAINT, "value": "nodeshutdown", "effect": "NoExecute"});
-    let remains = list_remains(on, &node, &[&standard]).await?;
+    let remains = list_remains(on, &node, &[&standard_taint()]).await?;
     if matches!(remains, Remains::Pending(_)) {
         let message = format!(
             "{name} does not have the taint {OUT_OF_SERVICE_TAINT}, so its pods are not deleted. Check who removed it"
@@ -158,6 +159,22 @@ async fn read_remains(on: ActionContext<'_>) -> Result<Remains, Failure> {
         return Err(Failure::new(ErrorKind::Conflict, message));
     }
     Ok(remains)
+}
+
+fn standard_taint() -> Json {
+    json!({"key": OUT_OF_SERVICE_TAINT, "value": "nodeshutdown", "effect": "NoExecute"})
+}
+
+/// The pods that the out-of-service taint would free to run elsewhere. Those of a `DaemonSet` cannot.
+pub(in crate::kubernetes) fn stuck_pod_names(pods: &[Json]) -> StuckPods {
+    let taint = standard_taint();
+    let is_daemon = |pod: &Json| {
+        items(&pod["metadata"]["ownerReferences"]).iter().any(|owner| owner["kind"] == "DaemonSet")
+    };
+    let stuck = pods.iter().filter(|pod| must_leave(pod, &[&taint]) && !is_daemon(pod));
+    let name =
+        |pod: &Json| ["namespace", "name"].map(|key| text_field(&pod["metadata"], key)).join("/");
+    stuck.map(|pod| name(pod).into()).collect()
 }
 
 /// Lists the node's pods and volume attachments that these taints have yet to remove.

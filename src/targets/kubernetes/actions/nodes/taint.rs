@@ -138,7 +138,9 @@ impl Action for TaintNode {
             let subject = FetchedObject::read_node(on).await?;
             let taint = RequestedTaint::from_call(on.call);
             if taint.key == OUT_OF_SERVICE_TAINT {
-                ensure_powered_off(&subject, on.call.text("off")).await?;
+                ensure_powered_off(&subject, on.call.text("off"))
+                    .await
+                    .map_err(Failure::before_any_change)?;
             }
             let run = on.call.run.to_string();
             let is_done = parse_owner_annotation(&subject.object, TAINTED_BY_ANNOTATION)

@@ -1,0 +1,145 @@
+//! `quorate attest CLUSTER NODE --off`: an approver states that a node's machine is off, so that its pods can move.
+//!
+//! The attestation is the approval of one run whose playbook requires the check `attested-off`, and no other command
+//! approves such a run. It therefore covers one Node UID and one outage, and ends with that run. The run is cancelled
+//! if the node reports again, or if it cannot start within an hour.
+
+use std::collections::BTreeMap;
+
+use super::{
+    CommandHandler, OVERRIDABLE_GUARDS,
+    types::{ManualRunRequest, OperatorCommandError},
+};
+use crate::{
+    base::{
+        id::{NodeName, RunId},
+        time::Time,
+    },
+    cell::{Cell, CellDraft},
+    host::power::PowerState,
+    incident::decision::Reason,
+    journal::record::{Attribution, Record},
+    node::verdict::NodeVerdict,
+    rules::expr::Value,
+    run::{
+        event::{RunEvent, RunRecord},
+        state::Run,
+    },
+};
+
+/// The playbook that an attestation starts if no request waits for one.
+const RELEASE_PLAYBOOK: &str = "node-release";
+
+impl Cell {
+    /// Why a node cannot be attested as off.
+    fn node_attestation_refusal(&self, name: &NodeName, now: Time) -> Option<String> {
+        let Some(state) = self.node(name.as_str()) else {
+            let cluster = self.name();
+            return Some(format!(
+                "{cluster} has no node {name}. `quorate nodes {cluster}` lists its nodes."
+            ));
+        };
+        if state.verdict == NodeVerdict::Unknown {
+            return Some(format!(
+                "The state of {name} is unknown: {}. Try again once it can be read.",
+                state.why
+            ));
+        }
+        let host = state.host.as_ref();
+        let reading = host.and_then(|host| self.last_nodes_observation()?.hosts.get(host));
+        let power = host.and_then(|host| self.power_reading(host, now)?.1.state());
+        let sign = if !state.is_silent() {
+            "its kubelet still reports"
+        } else if reading.is_some_and(|reading| reading.has_answered()) {
+            "its host answers"
+        } else if power.is_some_and(|power| power != PowerState::Off) {
+            "its power controller reports it as on"
+        } else {
+            return None;
+        };
+        Some(format!(
+            "{name} is not off: {sign}. Check that you switched off the right machine, then try again in a minute."
+        ))
+    }
+}
+
+impl CellDraft {
+    /// Approves a run's open request with the attestation that is waiting for it, if there is one.
+    pub(in crate::cell) fn apply_node_attestation(&mut self, run: &Run) -> bool {
+        let Some((_, ask)) = run.ask.as_ref().filter(|_| run.is_awaiting_approval()) else {
+            return false;
+        };
+        let Some(Attribution { by, reason }) = self.cell.sight.attested_runs.remove(&run.id) else {
+            return false;
+        };
+        let event = RunEvent::Approved { by, reason, digest: ask.digest.clone(), max_loss: None };
+        self.apply_record(Record::Run(RunRecord { run: run.id, event }));
+        true
+    }
+}
+
+impl CommandHandler<'_> {
+    pub(super) fn attest_node_off(
+        &mut self,
+        node: &NodeName,
+        said: Attribution,
+    ) -> Result<String, OperatorCommandError> {
+        let cell = &self.draft.cell;
+        if let Some(why) = cell.node_attestation_refusal(node, self.draft.now) {
+            return Err(OperatorCommandError::Invalid(why));
+        }
+        let said =
+            Attribution { reason: format!("attested that {node} is off: {}", said.reason), ..said };
+        let open = cell.state.open_runs().find(|run| {
+            run.attested_node() == Some(node) && run.is_active() && run.unwind.is_none()
+        });
+        let run = match open {
+            Some(run) if run.approval.is_some() => {
+                let message = format!(
+                    "{node} is already attested, and {} releases its pods.",
+                    run.id.short()
+                );
+                return Err(OperatorCommandError::Conflict { message, run: Some(run.id) });
+            }
+            Some(run) => run.id,
+            None => self.start_release(node, &said)?,
+        };
+        let (state, attested) = (&self.draft.cell.state, &mut self.draft.cell.sight.attested_runs);
+        attested.retain(|id, _| state.runs.get(id).is_some_and(Run::is_active));
+        attested.insert(run, said);
+        Ok(format!(
+            "{node} is attested as off. Keep it off until {id} has moved its pods. Follow it with `quorate runs {id} --watch`.",
+            id = run.short()
+        ))
+    }
+
+    /// Starts the release of a node's pods, and withdraws the requests for other repairs of that node.
+    fn start_release(
+        &mut self,
+        node: &NodeName,
+        said: &Attribution,
+    ) -> Result<RunId, OperatorCommandError> {
+        let request = ManualRunRequest {
+            cluster: self.draft.cell.name().clone(),
+            playbook: RELEASE_PLAYBOOK.to_owned(),
+            params: BTreeMap::from([("node".to_owned(), Value::str(node.as_str()))]),
+            said: said.clone(),
+            overrides: OVERRIDABLE_GUARDS.into_iter().filter(|it| *it != Reason::Paused).collect(),
+        };
+        let id = self.start_manual_run(request)?;
+        let cell = &self.draft.cell;
+        let others = cell.state.open_runs().filter(|run| {
+            run.id != id
+                && run.plan.nodes.contains_key(node)
+                && run.awaits_approval_before_changes()
+        });
+        for other in others.map(|run| run.id).collect::<Vec<_>>() {
+            let why = format!(
+                "The request is withdrawn, because {} attested that {node} is off.",
+                said.by
+            );
+            self.draft.executor(other).cancel(other, &why);
+        }
+        Ok(id)
+    }
+}

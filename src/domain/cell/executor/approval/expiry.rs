@@ -1,0 +1,89 @@
+//! Renews an unanswered approval request, or lets it expire.
+
+use std::time::Duration;
+
+use super::OperatorApprovalNeeded;
+use crate::{
+    base::time::Time,
+    cell::executor::{MadeProgress, RunExecutor},
+    rules::action::{ErrorKind, Failure},
+    run::{event::RunEvent, state::Run, todo::LocatedStep},
+};
+
+/// How long before its expiry a request is renewed, so that an approval never arrives between the two.
+const RENEWAL_LEAD: Duration = Duration::from_secs(30);
+/// How long one run's request is renewed. The next run then reads everything again.
+const RENEWAL_MAX: Duration = Duration::from_hours(24);
+
+const EXPIRY_MESSAGE: &str = "The approval request expired.";
+
+impl RunExecutor<'_> {
+    /// Waits for the approval, and fails the step if the request expires.
+    pub(in crate::cell::executor) fn await_approval(
+        &mut self,
+        run: &Run,
+        at: &LocatedStep<'_>,
+        until: Time,
+    ) -> MadeProgress {
+        if self.draft.apply_node_attestation(run) {
+            return true;
+        }
+        if self.is_due_else_schedule(until) {
+            self.fail_unstarted(run, at, Failure::new(ErrorKind::Timeout, EXPIRY_MESSAGE));
+            return true;
+        }
+        let from = until.before(RENEWAL_LEAD.min(self.approval_timeout(run) / 2));
+        self.draft.cell.is_request_renewable(run, self.draft.now)
+            && self.is_due_else_schedule(from)
+            && self.renew_request(run, at, from).is_some()
+    }
+
+    /// Repeats the request with a later expiry, if a probe since `from` shows the state that it was made for.
+    fn renew_request(&mut self, run: &Run, at: &LocatedStep<'_>, from: Time) -> Option<()> {
+        let (_, open) = run.ask.as_ref()?;
+        let look = self.probe_since(run, from)??;
+        let chosen = Self::chosen_survivor(run);
+        let digest = self.approval_digest(run, &look, chosen.as_ref());
+        if digest != open.digest || !self.draft.incident_handler().is_still_offered(run) {
+            return None;
+        }
+        let OperatorApprovalNeeded { why } =
+            self.needs_operator_approval(run, &look, chosen.as_ref()).ok()??;
+        // An approval accepts the objections that its request shows, so a new one needs a new request.
+        if why.is_some() && open.why.is_none() {
+            return None;
+        }
+        let mut ask =
+            self.build_approval_request(run, at, &look, chosen.as_ref(), (digest, &open.show));
+        ask.why.clone_from(&open.why);
+        let event = RunEvent::ApprovalAsked { step: at.path.clone(), ask: Box::new(ask) };
+        self.record_run_event(run.id, event);
+        Some(())
+    }
+
+    /// Cancels a run whose approval request has expired. The requesting step normally does this itself, but inside a
+    /// loop it is no longer executed once another item has failed.
+    pub(in crate::cell::executor) fn cancel_on_orphaned_request(
+        &mut self,
+        run: &Run,
+    ) -> MadeProgress {
+        let open =
+            run.ask.as_ref().filter(|_| run.is_awaiting_approval() && run.past_return.is_none());
+        let is_late = open.is_some_and(|(_, ask)| self.is_due_else_schedule(ask.until));
+        if is_late {
+            self.cancel(run.id, EXPIRY_MESSAGE);
+        }
+        is_late
+    }
+}
+
+impl crate::cell::Cell {
+    /// Whether a run's open request is renewed for as long as its repair is the best one.
+    #[doc(hidden)]
+    pub fn is_request_renewable(&self, run: &Run, now: Time) -> bool {
+        let response = self.run_response_and_subject(run).filter(|_| run.incident.is_some());
+        response.is_some_and(|(response, _)| response.approval.is_renewed)
+            && run.past_return.is_none()
+            && run.approval_time(now) < RENEWAL_MAX
+    }
+}

@@ -1,0 +1,124 @@
+//! Evaluates the guards for the rungs of one incident.
+
+use super::{
+    GuardInputs,
+    harm::Harm,
+    incident_facts,
+    ladder::{IndexedRung, Ladder, escalate_repeated_failures},
+    observe_mode_playbook, playbook_guards, rung_params,
+};
+use crate::{
+    base::time::Time,
+    cell::{
+        Cell,
+        fault::domain_of,
+        suitability::skipped_rungs_note,
+        variables::{response_bindings, subject_signals},
+    },
+    incident::{
+        Incident,
+        correlation::Signal,
+        decision::{self, Conflict, Decision, DecisionAction, Facts, Reason},
+    },
+    inventory::Mode,
+    rules::{
+        bindings::Bindings,
+        response::{Response, Rung},
+    },
+};
+
+/// An incident, with the variables of its response as they are now.
+pub(in crate::cell) struct IncidentGuards<'a, 'r> {
+    cell: &'a Cell,
+    incident: &'a Incident,
+    response: &'r Response,
+    signals: Vec<Signal>,
+    pub(in crate::cell) bindings: Bindings,
+    now: Time,
+}
+
+impl<'a, 'r> IncidentGuards<'a, 'r> {
+    pub(in crate::cell) fn new(
+        cell: &'a Cell,
+        incident: &'a Incident,
+        response: &'r Response,
+        now: Time,
+    ) -> Self {
+        let signals = subject_signals(cell, &incident.subject, response, now);
+        let bindings = response_bindings(cell, &incident.subject, &signals, now);
+        Self { cell, incident, response, signals, bindings, now }
+    }
+
+    /// The rung that is next.
+    pub(in crate::cell) fn rung(&self) -> Option<IndexedRung<'r>> {
+        self.with_ladder(|ladder| ladder.choose())
+    }
+
+    /// Whether the ladder would choose this rung again if its open request expired now.
+    pub(in crate::cell) fn still_offers(&self, rung: IndexedRung<'_>) -> bool {
+        let Self { cell, incident, response, now, .. } = *self;
+        !cell.is_silenced(response, &incident.subject, &self.signals, now)
+            && cell.state.pause(now).is_none()
+            && cell.inventory().mode != Mode::Observe
+            && self.with_ladder(|ladder| ladder.still_offers(rung))
+    }
+
+    fn with_ladder<T>(&self, read: impl FnOnce(&Ladder<'_, 'r>) -> T) -> T {
+        let Self { cell, incident, response, .. } = *self;
+        let can_run = |rung: &Rung| self.decide(Some(rung), None).action == DecisionAction::Run;
+        read(&Ladder { cell, incident, response, bindings: &self.bindings, can_run: &can_run })
+    }
+
+    /// The decision about a rung. `conflict` is a run that is in its way.
+    pub(super) fn decide(&self, rung: Option<&Rung>, conflict: Option<Conflict>) -> Decision {
+        let Self { cell, incident, response, now, .. } = *self;
+        let (subject, name) = (&incident.subject, rung.map(|rung| &rung.playbook));
+        let playbook = name.and_then(|name| cell.setup.rules.playbooks.get(name));
+        let observed = rung.filter(|rung| rung.mode == Some(Mode::Observe));
+        let attempts = cell.attempts_for((response, subject), name, now);
+        let harm = playbook.map_or(Harm::Some, |one| cell.harm_of(one.destroys, &one.steps));
+        let facts = Facts {
+            blind: harm.objection(cell.last_observation(), true),
+            has_rung: rung.is_some(),
+            rung_from: rung
+                .map_or(now, |rung| incident.confirmed_at.unwrap_or(now).after(rung.after)),
+            conflict,
+            declared: playbook.zip(rung).map_or_else(Vec::new, |(playbook, rung)| {
+                let params = rung_params(rung, &self.bindings).unwrap_or_default();
+                let destroyed = playbook.members_at_risk(&params);
+                let declares =
+                    GuardInputs::at_dispatch(playbook.destroys, destroyed, &playbook.steps);
+                let mut guards = if playbook.only_reads() {
+                    Vec::new()
+                } else {
+                    domain_of(response.about).guards(cell, subject, &response.guards, false)
+                };
+                guards.extend(cell.removal_guard(playbook, &params));
+                guards.extend(playbook_guards(cell, &declares, cell.last_observation()));
+                guards
+            }),
+            observes: observe_mode_playbook(cell, name.map(|name| name.as_str()))
+                .filter(|_| !playbook.is_some_and(|playbook| playbook.only_reads()))
+                .or_else(|| observed.map(|rung| rung.playbook.to_string())),
+            ..incident_facts(
+                cell,
+                incident,
+                response,
+                (&self.signals, &self.bindings),
+                (&attempts, &response.guards),
+                now,
+            )
+        };
+        let mut decision = decision::decide(&facts);
+        let remaining = response.ladder.get(incident.rung..).unwrap_or_default();
+        if decision.reason == Some(Reason::NoPlaybook)
+            && let Some(note) = skipped_rungs_note(remaining, &self.bindings, cell.inventory())
+        {
+            decision.text = format!("{} {note}", decision.text);
+        }
+        match rung {
+            Some(rung) => escalate_repeated_failures(decision, (response, rung), &attempts),
+            None => decision,
+        }
+    }
+}
