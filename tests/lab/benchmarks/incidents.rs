@@ -19,6 +19,7 @@ use crate::harness::HostNamespaces;
 mod deployment;
 mod members;
 mod nodes;
+mod rack;
 
 const TEST: &str = "benchmarks::incidents::of_one_case";
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -1,5 +1,5 @@
 //! Faults of worker nodes. The control plane is real and has its default timings. kwok simulates the kubelets, and a
-//! script the power controllers. A dead machine never boots again.
+//! script the power controllers. A dead machine boots again only if the test says so.
 
 use std::{collections::BTreeMap, fs};
 
@@ -22,6 +22,7 @@ shift && exec "$@""#;
 const FENCE_AGENT: &str = r#"while IFS== read -r key value; do
     case $key in plug) off=${0%/*}/$value.off ;; action) action=$value ;; esac
 done
+[ ! -e "$off.unreachable" ] || { echo 'Connection timed out' >&2 && exit 1; }
 case $action in
 off) : >"$off" ;;
 on) /bin/rm -f "$off" ;;
@@ -29,13 +30,13 @@ on) /bin/rm -f "$off" ;;
 esac"#;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum PowerControl {
+pub(super) enum PowerControl {
     Present,
     Absent,
 }
 
 /// Nodes that run the pods of one `StatefulSet`.
-struct Workload<'k> {
+pub(super) struct Workload<'k> {
     kubernetes: &'k LabKubernetes,
     workers: LabWorkers<'k>,
     dir: TestDir,
@@ -43,7 +44,7 @@ struct Workload<'k> {
 
 impl Workload<'_> {
     /// The node of each running pod, by the pod's UID.
-    fn running_pods(&self) -> BTreeMap<String, String> {
+    pub(super) fn running_pods(&self) -> BTreeMap<String, String> {
         let list = self.kubernetes.get("/api/v1/namespaces/default/pods");
         let pods = list["items"].as_array().into_iter().flatten();
         let text = |value: &Value| text_of(value).to_owned();
@@ -53,16 +54,54 @@ impl Workload<'_> {
     }
 
     /// This many nodes that have pods.
-    fn victims(&self, count: usize) -> Vec<String> {
+    pub(super) fn victims(&self, count: usize) -> Vec<String> {
         let mut nodes: Vec<String> = self.running_pods().into_values().collect();
         nodes.sort_unstable();
         nodes.dedup();
         nodes[..count].to_vec()
     }
 
-    fn kill_machine(&self, node: &str) {
+    pub(super) fn kill_machine(&self, node: &str) {
         fs::write(self.dir.join(&format!("{node}.dead")), "").unwrap();
         self.kubernetes.set_kubelet_running(node, false);
+    }
+
+    pub(super) fn boot_machine(&self, node: &str) {
+        fs::remove_file(self.dir.join(&format!("{node}.dead"))).unwrap();
+        self.kubernetes.set_kubelet_running(node, true);
+    }
+
+    pub(super) fn set_controller_dead(&self, node: &str, is_dead: bool) {
+        let file = self.dir.join(&format!("{node}.off.unreachable"));
+        if is_dead { fs::write(file, "") } else { fs::remove_file(file) }.unwrap();
+    }
+
+    /// Whether a node has no cordon, no taint and no annotation of quorate's.
+    pub(super) fn is_clean(&self, node: &str) -> bool {
+        let node = self.kubernetes.get(&format!("/api/v1/nodes/{node}"));
+        node["spec"]["unschedulable"] != true
+            && node["spec"]["taints"].is_null()
+            && !node["metadata"]["annotations"].to_string().contains("quorate")
+    }
+
+    /// Deletes pods elsewhere until each of these nodes runs one.
+    pub(super) fn reschedule_pods_onto(&self, nodes: &[String]) {
+        let count = self.running_pods().len();
+        for nth in (0..count).cycle().take(3 * count) {
+            let before = self.running_pods();
+            if nodes.iter().all(|node| before.values().any(|one| one == node)) {
+                return;
+            }
+            let path = format!("/api/v1/namespaces/default/pods/store-{nth}");
+            let own = self.kubernetes.get(&path)["spec"]["nodeName"].take();
+            if before.values().filter(|node| own == **node).count() > 1 {
+                self.kubernetes.delete(&format!("{path}?gracePeriodSeconds=0"));
+                eventually(GENEROUS_TIMEOUT, "the pod runs again", || {
+                    self.running_pods().len() == count
+                });
+            }
+        }
+        panic!("the scheduler leaves some of {nodes:?} empty");
     }
 
     /// Kills `count` machines, and measures until all pods run on the others.
@@ -83,7 +122,11 @@ impl Workload<'_> {
 }
 
 /// Runs `body` once quorate has seen `count` ready nodes, which run as many pods.
-fn with_nodes(count: u8, power: PowerControl, body: impl FnOnce(&Workload<'_>, &mut Deployment)) {
+pub(super) fn with_nodes(
+    count: u8,
+    power: PowerControl,
+    body: impl FnOnce(&Workload<'_>, &mut Deployment),
+) {
     let etcd = LabEtcdBuilder::with_members(1).start();
     let mut kubernetes = LabKubernetes::start_with_default_timings(&etcd);
     let metrics = [kubernetes.start_state_metrics()];
