@@ -8,7 +8,7 @@ use std::{
 
 use serde_json::{Value, json};
 
-use super::log_event;
+use super::{log_event, plan::Plan};
 use crate::{
     harness::{
         GENEROUS_TIMEOUT, LabEtcd, LabPrometheus, LabQuorate, Machines, QuorateSetup,
@@ -33,12 +33,13 @@ pub(super) struct Deployment {
     /// When to start quorate again, while it is down.
     restart_at: Option<Instant>,
     pager: RecordingRelay,
-    _prometheus: LabPrometheus,
+    prometheus: LabPrometheus,
 }
 
 impl Deployment {
     /// Starts everything, and waits until quorate has seen each of its sources working.
     pub(super) fn start(
+        plan: &Plan,
         etcd: &LabEtcd,
         machines: &Machines<'_>,
         database: Option<&TestPostgres>,
@@ -52,6 +53,10 @@ impl Deployment {
             .prometheus(&prometheus)
             .set("/clusters/0/etcd/write_rate_max", json!(WRITES_PER_SECOND_MAX))
             .set("/notify/pagerduty", json!({"routing_key_file": key, "url": pager.url()}));
+        let setup = match plan.monitoring_stop {
+            Some(_) => setup.set("/clusters/0/triggers", json!(["alerts", "probes"])),
+            None => setup,
+        };
         let quorate = match database {
             Some(database) => start_leader(with_database(setup, database)),
             None => setup.start(),
@@ -63,7 +68,12 @@ impl Deployment {
             let scraped = readings.filter(|it| it["vantage"] == "prometheus" && it["value"] == "1");
             scraped.count() == etcd.members().len()
         });
-        Self { quorate, restart_at: None, pager, _prometheus: prometheus }
+        Self { quorate, restart_at: None, pager, prometheus }
+    }
+
+    pub(super) fn stop_monitoring(&mut self) {
+        log_event("Prometheus stops");
+        self.prometheus.stop();
     }
 
     pub(super) fn crash(&mut self) {

@@ -84,7 +84,7 @@ impl<'a> Driver<'a> {
     /// Returns the history, and the name of the outcome.
     pub(super) fn run(mut self, plan: &Plan) -> (History, &'static str) {
         eventually(GENEROUS_TIMEOUT, "every member accepts writes", || self.are_all_serving());
-        let missed = self.perform_steps(&plan.steps);
+        let missed = self.perform_steps(plan);
         self.hold_and_lift_faults(plan.hold);
         let should_repeat = |it: &Self| !missed.is_empty() && it.is_rebuild_past_return();
         let is_interrupted = self.await_recovery(plan.size, should_repeat);
@@ -101,10 +101,13 @@ impl<'a> Driver<'a> {
     /// Performs every step in order, and returns the faults that were not triggered.
     ///
     /// Such a fault is not postponed, because the steps after it, and the seeds that once failed, depend on its effect.
-    fn perform_steps<'p>(&mut self, steps: &'p [Step]) -> Vec<&'p Step> {
+    fn perform_steps<'p>(&mut self, plan: &'p Plan) -> Vec<&'p Step> {
         let window_end = Instant::now() + TRIGGER_WINDOW;
         let mut missed = Vec::new();
-        for step in steps {
+        for (index, step) in plan.steps.iter().enumerate() {
+            if plan.monitoring_stop == Some(index) {
+                self.server.stop_monitoring();
+            }
             let is_triggered = self.poll_until(window_end, |it| it.is_triggered(step.trigger));
             self.poll_for(step.delay);
             log_event(format!("{step}{}", if is_triggered { "" } else { " (not triggered)" }));

@@ -26,9 +26,8 @@ use crate::{
     replicas::postgres::TestPostgres,
 };
 
-/// Runs the plan of `seed` as the test named `test`, and fails if the checker finds a violation.
-fn run_seed(test: &str, seed: u64) {
-    let plan = Plan::from_seed(seed);
+/// Runs a plan as the test named `test`, and fails if the checker finds a violation.
+fn run_plan(test: &str, plan: &Plan) {
     HostNamespaces::run_test(plan.size, test, |hosts| {
         eprint!("{plan}");
         let machines = Machines::boot_all(hosts);
@@ -37,9 +36,9 @@ fn run_seed(test: &str, seed: u64) {
             .start();
         let faults = FaultInjector::new(&machines, &etcd);
         let database = (plan.store == Store::Postgres).then(TestPostgres::start);
-        let mut deployment = Deployment::start(&etcd, &machines, database.as_ref());
+        let mut deployment = Deployment::start(plan, &etcd, &machines, database.as_ref());
         let (history, outcome) = Clients::write_during(hosts, &etcd, |clients| {
-            Driver::new(&etcd, &mut deployment, clients, faults).run(&plan)
+            Driver::new(&etcd, &mut deployment, clients, faults).run(plan)
         });
         let violations: Vec<String> =
             history.violations().iter().map(ToString::to_string).collect();

@@ -104,6 +104,8 @@ pub(super) struct Plan {
     pub(super) steps: Vec<Step>,
     /// How long the faults remain after the last step.
     pub(super) hold: Duration,
+    /// The index of the step before which Prometheus stops for good. Probes open the incidents of such a plan.
+    pub(super) monitoring_stop: Option<usize>,
 }
 
 impl Plan {
@@ -112,12 +114,19 @@ impl Plan {
         let size = pick(rng, &[3, 5]);
         let store = pick(rng, &[Store::Embedded, Store::Postgres]);
         let hold = Duration::from_secs(5 + rng.below(20));
-        let mut plan = Self { size, store, steps: Vec::new(), hold };
+        let mut plan = Self { size, store, steps: Vec::new(), hold, monitoring_stop: None };
         plan.add_outage(rng);
         for _ in 0..pick(rng, &[2, 3, 4]) {
             plan.add_follow_up(rng);
         }
+        let indices: Vec<usize> = (0..plan.steps.len()).collect();
+        plan.monitoring_stop = (seed % 2 == 1).then(|| pick(rng, &indices));
         plan
+    }
+
+    /// The same faults, with a Prometheus that keeps running and alerts as the only trigger.
+    pub(super) fn with_monitoring(self) -> Self {
+        Self { monitoring_stop: None, ..self }
     }
 
     /// Adds a fault on a minority, a majority or all of the hosts. Half of the plans begin with a prelude, on the host
@@ -193,7 +202,10 @@ impl fmt::Display for Step {
 impl fmt::Display for Plan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{} members, store {:?}", self.size, self.store)?;
-        for step in &self.steps {
+        for (index, step) in self.steps.iter().enumerate() {
+            if self.monitoring_stop == Some(index) {
+                writeln!(f, "  stop Prometheus")?;
+            }
             writeln!(f, "  {step}")?;
         }
         writeln!(f, "  {} s later: lift all faults", self.hold.as_secs())
@@ -225,6 +237,9 @@ fn campaign_covers_every_choice() {
             assert!(count >= 15, "{count} plans have {size} members and the store {store:?}");
         }
     }
+    let stops: Vec<usize> = plans.iter().filter_map(|plan| plan.monitoring_stop).collect();
+    assert_eq!(stops.len(), plans.len() / 2);
+    assert!((0..4).all(|index| stops.contains(&index)), "{stops:?}");
     let steps = || plans.iter().flat_map(|plan| &plan.steps);
     assert!(OUTAGES.iter().all(|action| steps().any(|step| step.action == *action)));
     for action in FOLLOW_UPS.into_iter().chain([Action::Return, Action::Heal]) {
