@@ -61,14 +61,16 @@ pub(super) fn steps(view: &WhyView) -> Vec<NextStepView> {
     next
 }
 
-/// The step for a last run that failed, unless its incident has closed since.
+/// The step for a failed run that only a request has followed, unless its incident has closed since.
 fn failure_step(view: &WhyView) -> Option<NextStepView> {
     let is_open = view.incident.as_ref().is_none_or(|incident| incident.outcome.is_none());
-    let run = view
-        .runs
-        .last()
-        .filter(|run| is_open && run.state == "failed" && run.leftovers.is_empty())?;
-    let text = "Fix the cause above, or the next attempt may fail too. See every step";
+    let run = view.runs.iter().rfind(|run| run.state != "awaiting_approval");
+    let run = run.filter(|run| is_open && run.state == "failed" && run.leftovers.is_empty())?;
+    let text = if view.runs.last()?.id == run.id {
+        "Fix the cause above, or the next attempt may fail too. See every step".to_owned()
+    } else {
+        format!("{} has failed in this incident. To see why", run.playbook)
+    };
     Some(NextStepView::with(text, Command::InspectRun(run.id)))
 }
 

@@ -36,7 +36,7 @@ impl Cell {
         let Some(state) = self.node(name.as_str()) else {
             let cluster = self.name();
             return Some(format!(
-                "{cluster} has no node {name}. `quorate nodes {cluster}` lists its nodes."
+                "{cluster} has no node {name}. `kubectl get nodes` lists its nodes."
             ));
         };
         if state.verdict == NodeVerdict::Unknown {

@@ -35,8 +35,10 @@ impl Cell {
             )),
             Reason::Paused => Instruction::with("To allow repairs again", Command::Unpause(name)),
             Reason::Permanence => {
-                let start = self.start_instruction(now).into_iter();
-                return Some(start.chain(self.attestation_instructions(now)).collect());
+                let start = self.start_instruction(now);
+                let retry = start.as_ref().and_then(|_| self.retry_instruction(problem));
+                let first = retry.into_iter().chain(start);
+                return Some(first.chain(self.attestation_instructions(now)).collect());
             }
             Reason::LossOpen => Instruction::with(
                 "Acknowledge the earlier data loss",
@@ -104,12 +106,9 @@ impl Cell {
                 all.extend(last_run.map(|run| Instruction::with(text, Command::InspectRun(run))));
                 (format!("quorate tries again at {}.", until?), "To retry without waiting")
             }
-            Reason::Attempts if incident.runs.last().is_some_and(|(_, name, outcome)| {
-                response.retries(name) && *outcome != Some(Outcome::Succeeded)
-            }) => {
-                let text = "Fix the cause of the last failure. See every step";
-                all.extend(last_run.map(|run| Instruction::with(text, Command::InspectRun(run))));
-                ("quorate keeps retrying with backoff.".into(), "To retry without waiting")
+            Reason::Attempts if self.retry_instruction(problem).is_some() => {
+                all.extend(self.retry_instruction(problem));
+                ("The next attempt waits for its backoff.".into(), "To retry without waiting")
             }
             Reason::Attempts => {
                 let text = "Find out why the repair fails, or why the fault returns. List the runs";
@@ -291,6 +290,19 @@ impl Cell {
                 Instruction::say(format!("{lead} Otherwise, restore a backup with {playbook}."))
             }
         }
+    }
+
+    /// The step for an incident whose last run has failed, and will be repeated.
+    fn retry_instruction(&self, problem: &Problem) -> Option<Instruction> {
+        let incident = self.state.incidents.get(&problem.incident?)?;
+        let response = self.response(incident.subject.response.as_str())?;
+        let (run, playbook, outcome) = incident.runs.last()?;
+        let has_failed = matches!(outcome, Some(Outcome::Failed | Outcome::Undone));
+        let text = format!(
+            "{playbook} has failed, and quorate keeps retrying it. Fix the cause. See every step"
+        );
+        (has_failed && response.retries(playbook))
+            .then(|| Instruction::with(text, Command::InspectRun(*run)))
     }
 
     /// The start of the members that have exited and still have their data, if there are any.

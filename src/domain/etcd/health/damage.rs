@@ -4,7 +4,7 @@
 const QUOTED_CHARS_MAX: usize = 300;
 
 /// Lowercase parts of errors that show damaged data.
-const DAMAGE_PHRASES: [&str; 12] = [
+const DAMAGE_PHRASES: [&str; 13] = [
     "crc mismatch",
     "proto: record:",
     "wal: max entry size limit exceeded",
@@ -16,7 +16,9 @@ const DAMAGE_PHRASES: [&str; 12] = [
     "checksum error",
     "freepages: failed to get all reachable pages",
     "invalid freelist page",
+    // Go prints both lines when etcd reads past the end of a truncated database.
     "unexpected fault address",
+    "fatal error: fault",
 ];
 
 /// Lowercase parts of errors that a new member on the same disk would meet too.
@@ -63,6 +65,7 @@ mod tests {
             (fatal("proto: Record: wiretype end group for non-group"), true),
             (fatal("file size too small"), true),
             ("unexpected fault address 0x7f3a".to_owned(), true),
+            ("fatal error: fault".to_owned(), true),
             (fatal("listen tcp 10.0.0.1:2380: bind: address already in use"), false),
             (fatal("invalid database: input/output error"), false),
         ] {

@@ -105,6 +105,7 @@ steps:
           No member could be started. ${size(steps.start.failed) == 0
           ? "The members that were down are no longer voters."
           : "Fix the cause before the next start. "
+          + (etcd.has_quorum ? "If a member's data is damaged, attest it with `--gone --despite-data` to replace it. " : "")
           + steps.start.failed.map(m, m + ": " + steps.start.why[m]).join("; ")}
     - name: enough_started
       when: 'size(etcd.not_lost) >= quorum(size(etcd.voters))'
@@ -153,5 +154,6 @@ steps:
       expect:
         that: 'size(steps.exited.output) + size(steps.exited.failed) == 0'
         message: >-
-          etcd exited again after its start. ${steps.exited.output.map(m, m + ": "
+          etcd exited again after its start. ${etcd.has_quorum
+          ? "If a member's data is damaged, attest it with `--gone --despite-data` to replace it. " : ""}${steps.exited.output.map(m, m + ": "
           + (has(steps.exited.output[m].exited_unit.exit_error) ? steps.exited.output[m].exited_unit.exit_error : "see its log")).join("; ")}

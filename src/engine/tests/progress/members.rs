@@ -48,6 +48,9 @@ async fn failed_start_is_retried_and_counted() {
     let incident = incidents.iter().find(|one| !one.runs.is_empty()).unwrap();
     let pages = incident.timeline.iter().filter(|(_, line)| line.starts_with("ask"));
     assert_eq!(pages.count(), 1, "{:#?}", incident.timeline);
+    let (cell, now) = (cell(&bed), bed.now());
+    let advice = cell.next_step(&cell.problems(now)[0], now).instructions;
+    assert!(advice[0].text.contains("keeps retrying"), "{advice:#?}");
     bed.target.clear_action_faults("host.service.start");
     wait_until_running(&bed, 1100).await;
 }
