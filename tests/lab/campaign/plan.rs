@@ -237,9 +237,9 @@ fn campaign_covers_every_choice() {
             assert!(count >= 15, "{count} plans have {size} members and the store {store:?}");
         }
     }
-    let stops: Vec<usize> = plans.iter().filter_map(|plan| plan.monitoring_stop).collect();
-    assert_eq!(stops.len(), plans.len() / 2);
-    assert!((0..4).all(|index| stops.contains(&index)), "{stops:?}");
+    let blackouts: Vec<usize> = plans.iter().filter_map(|plan| plan.monitoring_stop).collect();
+    assert_eq!(blackouts.len(), plans.len() / 2);
+    assert!((0..4).all(|index| blackouts.contains(&index)), "{blackouts:?}");
     let steps = || plans.iter().flat_map(|plan| &plan.steps);
     assert!(OUTAGES.iter().all(|action| steps().any(|step| step.action == *action)));
     for action in FOLLOW_UPS.into_iter().chain([Action::Return, Action::Heal]) {

@@ -119,7 +119,6 @@ impl Cell {
 
     /// `None` unless quorate will return this node to service. Holds the time for that once the node is healthy.
     #[doc(hidden)]
-    #[expect(clippy::option_option, reason = "it may return at a time that is not known yet")]
     pub fn planned_return(&self, node: &str, now: Time) -> Option<Option<Time>> {
         let mut runs = self.runs_awaiting_return();
         let run =

@@ -16,6 +16,7 @@ use crate::{
         time::Time,
     },
     cell::{Cell, CellDraft},
+    etcd::probe::reading::Reading,
     host::power::PowerState,
     incident::decision::Reason,
     journal::record::{Attribution, Record},
@@ -50,7 +51,7 @@ impl Cell {
         let power = host.and_then(|host| self.power_reading(host, now)?.1.state());
         let sign = if !state.is_silent() {
             "its kubelet still reports"
-        } else if reading.is_some_and(|reading| reading.has_answered()) {
+        } else if reading.is_some_and(Reading::has_answered) {
             "its host answers"
         } else if power.is_some_and(|power| power != PowerState::Off) {
             "its power controller reports it as on"

@@ -8,7 +8,7 @@ use super::{
     observe_mode_playbook, playbook_guards, rung_params,
 };
 use crate::{
-    base::time::Time,
+    base::{id::PlaybookName, time::Time},
     cell::{
         Cell,
         fault::domain_of,
@@ -50,6 +50,7 @@ impl<'a, 'r> IncidentGuards<'a, 'r> {
     }
 
     /// The rung that is next.
+    #[expect(clippy::redundant_closure_for_method_calls, reason = "the path fixes a lifetime")]
     pub(in crate::cell) fn rung(&self) -> Option<IndexedRung<'r>> {
         self.with_ladder(|ladder| ladder.choose())
     }
@@ -97,7 +98,7 @@ impl<'a, 'r> IncidentGuards<'a, 'r> {
                 guards.extend(playbook_guards(cell, &declares, cell.last_observation()));
                 guards
             }),
-            observes: observe_mode_playbook(cell, name.map(|name| name.as_str()))
+            observes: observe_mode_playbook(cell, name.map(PlaybookName::as_str))
                 .filter(|_| !playbook.is_some_and(|playbook| playbook.only_reads()))
                 .or_else(|| observed.map(|rung| rung.playbook.to_string())),
             ..incident_facts(

@@ -123,9 +123,9 @@ impl<'r> Ladder<'_, 'r> {
 
     /// Whether the last run of the rung that came to a result has failed.
     fn has_failed(&self, rung: &Rung) -> bool {
-        let mut runs =
+        let mut tries =
             self.incident.runs.iter().rev().filter(|(_, name, _)| *name == rung.playbook);
-        let last = runs.find(|(.., outcome)| outcome.is_some_and(|it| it != Outcome::Cancelled));
+        let last = tries.find(|(.., outcome)| outcome.is_some_and(|it| it != Outcome::Cancelled));
         last.is_some_and(|(id, _, outcome)| {
             let was_busy = |run| was_node_busy(self.response, run);
             *outcome != Some(Outcome::Succeeded)

@@ -295,7 +295,7 @@ pub(super) fn playbook_guards(
         guards.push(Guard::Survivor { is_there });
     }
     let may_replace_damaged = declares.by_person && declares.destroys == DestructionLevel::Member;
-    let damaged = may_replace_damaged.then(|| cell.damaged_members()).unwrap_or_default();
+    let damaged = if may_replace_damaged { cell.damaged_members() } else { BTreeMap::new() };
     guards.push(permanence_guard(look, declares, &damaged));
     if destroys_data && !declares.by_person {
         guards.extend(cell.unverifiable_rebuild_risks(look).map(Guard::Unseen));

@@ -5,7 +5,10 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use crate::{
     base::{id::NodeName, time::Time},
     cell::Cell,
-    node::{evidence::StuckPods, verdict::Judgement},
+    node::{
+        evidence::StuckPods,
+        verdict::{Judgement, NodeState},
+    },
 };
 
 /// The most nodes whose pods one probe lists.
@@ -48,7 +51,7 @@ impl Cell {
         let mut due: Vec<_> = subjects
             .filter(|subject| self.is_about_node(subject))
             .filter_map(|subject| subject.node())
-            .filter(|name| self.node(name).is_some_and(|state| state.is_silent()))
+            .filter(|name| self.node(name).is_some_and(NodeState::is_silent))
             .filter(|name| listed_at(name).is_none_or(|at| now.since(at) >= LIST_INTERVAL))
             .collect();
         due.sort_by_key(|name| (listed_at(name), *name));

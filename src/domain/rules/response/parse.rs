@@ -125,14 +125,7 @@ fn read_response_spec(
             .and_then(RepairComponent::parse),
         None => Some(infer_component(head, sink)),
     };
-    // The default subject is `[cluster]`, which names no node or host, so those responses must give their own.
-    let labels = if matches!(about, Some(RepairComponent::Node | RepairComponent::Host)) {
-        fields.require("subject", sink)
-    } else {
-        fields.get("subject")
-    };
-    let subject = labels.and_then(|node| parse_subject_labels(node, about, sink));
-    let subject = subject.unwrap_or_else(|| vec!["cluster".to_owned()]);
+    let subject = read_subject(&mut fields, about, sink);
     let signals =
         fields.require("signals", sink).map(|node| parse_signals(node, sink)).unwrap_or_default();
     let when = fields.require("when", sink);
@@ -194,6 +187,21 @@ fn read_response_spec(
         text: document.to_owned(),
         digest: sha256_hex(document),
     })
+}
+
+fn read_subject(
+    fields: &mut MapReader<'_>,
+    about: Option<RepairComponent>,
+    sink: &mut DiagnosticSink<'_>,
+) -> Vec<String> {
+    // The default subject is `[cluster]`, which names no node or host, so those responses must give their own.
+    let labels = if matches!(about, Some(RepairComponent::Node | RepairComponent::Host)) {
+        fields.require("subject", sink)
+    } else {
+        fields.get("subject")
+    };
+    let subject = labels.and_then(|node| parse_subject_labels(node, about, sink));
+    subject.unwrap_or_else(|| vec!["cluster".to_owned()])
 }
 
 /// Reads `return_to_service`, which is a duration or `never`.

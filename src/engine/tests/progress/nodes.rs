@@ -183,7 +183,9 @@ async fn broken_node_is_rebooted_past_its_pod_and_stays_cordoned() {
 async fn pods_of_a_rack_move_at_once_and_parked_runs_end() {
     let rack = ["n4", "n5", "n6", "n7", "n8", "n9", "n10", "n11"];
     let bed = start(cluster(30).with_power(rack), Mode::Auto).await;
-    rack.iter().for_each(|node| bed.target.set_machine_state(node, SimulatedMachineState::Broken));
+    for node in rack {
+        bed.target.set_machine_state(node, SimulatedMachineState::Broken);
+    }
     let count = |bed: &EngineHarness| {
         cell(bed).state.open_runs().filter(|run| run.waits_for_operator()).count()
     };

@@ -234,9 +234,9 @@ async fn faults_end_for_many_seeds() {
 #[ignore = "tier: full"]
 async fn simulation_notices_a_node_that_stays_cordoned() {
     let mut rules = shipped_rules();
-    rules.iter_mut().for_each(|(_, text)| {
-        *text = text.replace("return_to_service: 5m", "return_to_service: never")
-    });
+    for (_, text) in &mut rules {
+        *text = text.replace("return_to_service: 5m", "return_to_service: never");
+    }
     let why = Box::pin(simulate(5, 30, Some(rules))).await.unwrap_err();
     assert!(why.contains("is cordoned"), "{why}");
 }

@@ -196,25 +196,7 @@ async fn probe_member_service(on: ActionContext<'_>) -> Result<CallSuccess, Fail
         ConfirmedServiceState::Down | ConfirmedServiceState::Changes => None,
     };
     let forces = find_force_source(member, &found, hangs).await?;
-    let data = match hangs {
-        // The disk that blocks the process could block this read too, so read little and use a timeout. The member ID
-        // in the WAL shows whether this host really holds the member's data.
-        Some(hang) => {
-            let log = places.wal();
-            let whose = move |_: &_| {
-                let origin = if hang == HangCause::Signal {
-                    origin_cluster_outputs(&places)?
-                } else {
-                    Vec::new()
-                };
-                Ok(wal_owner_output(&places.wal()).into_iter().chain(origin).collect())
-            };
-            files::blocking_read_with_timeout(&log, RESPONSE_TIMEOUT, whose)
-                .await
-                .unwrap_or_default()
-        }
-        None => run_blocking(move |_| data_dir_outputs(&places)).await?,
-    };
+    let data = read_data_outputs(places, hangs).await?;
     let is_readable = matches!(hangs, None | Some(HangCause::Signal));
     let repointed = if is_readable { data_dir_mismatch(member).await? } else { None };
     let unstartable = start_obstacle(member).await.or_else(|| repointed.clone());
@@ -260,6 +242,32 @@ async fn probe_member_service(on: ActionContext<'_>) -> Result<CallSuccess, Fail
         .chain(quota.map(|bytes| ("quota", Value::Int(bytes))))
         .chain(data);
     Ok(CallSuccess { output: Value::map(fields), changed: false })
+}
+
+/// What the member's data directory holds, as far as a hung process leaves it readable.
+async fn read_data_outputs(
+    places: MemberRunPaths,
+    hangs: Option<HangCause>,
+) -> Result<Vec<(&'static str, Value)>, Failure> {
+    Ok(match hangs {
+        // The disk that blocks the process could block this read too, so read little and use a timeout. The member ID
+        // in the WAL shows whether this host really holds the member's data.
+        Some(hang) => {
+            let log = places.wal();
+            let whose = move |_: &_| {
+                let origin = if hang == HangCause::Signal {
+                    origin_cluster_outputs(&places)?
+                } else {
+                    Vec::new()
+                };
+                Ok(wal_owner_output(&places.wal()).into_iter().chain(origin).collect())
+            };
+            files::blocking_read_with_timeout(&log, RESPONSE_TIMEOUT, whose)
+                .await
+                .unwrap_or_default()
+        }
+        None => run_blocking(move |_| data_dir_outputs(&places)).await?,
+    })
 }
 
 /// Where `force-new-cluster` is set for a running member, if anywhere. Not read if the process hangs on its disk.

@@ -63,7 +63,9 @@ fn lose_and_recover(
     };
     let pods = workload.running_pods().len();
     workload.set_controller_dead(&victims[0], true);
-    victims.iter().for_each(|node| workload.kill_machine(node));
+    for node in victims {
+        workload.kill_machine(node);
+    }
     await_stage("every node has a request", &|| open_requests(deployment).len() == victims.len());
     meanwhile(deployment);
     await_stage("every pod runs elsewhere", &|| {
@@ -71,7 +73,9 @@ fn lose_and_recover(
         workload.running_pods().values().filter(|node| !victims.contains(node)).count() == pods
     });
     workload.set_controller_dead(&victims[0], false);
-    victims.iter().for_each(|node| workload.boot_machine(node));
+    for node in victims {
+        workload.boot_machine(node);
+    }
     await_stage("nothing is left behind", &|| {
         let why = deployment.quorate.cli(&["why", CLUSTER]).stdout;
         victims.iter().all(|node| workload.is_clean(node)) && why.contains("No action is needed")
