@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, path::Path, sync::Arc, time::Duration};
 
-use futures::{StreamExt as _, future::join4, stream};
+use futures::{StreamExt as _, future::join3, stream};
 
 use super::{
     CliError,
@@ -31,7 +31,7 @@ use quorate_domain::{
         },
         recovery::loss::WriteHints,
     },
-    inventory::{Cluster, Mode},
+    inventory::Cluster,
     rules::{Rules, diagnostic::Severity, expr::nearest_name},
 };
 use quorate_engine::clock::Clock;
@@ -111,15 +111,13 @@ async fn preflight_cluster(cluster: &Arc<Cluster>, rules: &Rules) -> DoctorRepor
     let (target, clock) =
         (quorate_targets::cluster::create_target(cluster.clone()), Clock::start());
     let failed = |what, text: String| Finding::new(what, &cluster.name, Err(text));
-    let mut needed = permissions::needed_for_cluster(rules, &catalogue(), cluster);
-    needed.retain(|_| cluster.mode != Mode::Observe);
+    let needed = permissions::RoleNeeds::of(rules, &catalogue(), cluster);
     // Besides running checks, `examine` removes what earlier runs left on the members passed to it, such as systemd
     // drop-ins. Pass no members, because a running server may be repairing the cluster and still need those files.
-    let checks = join4(
+    let checks = join3(
         target.examine(Vec::new()),
-        target.review_permissions(needed),
+        needed.survey(&*target),
         inventory_problems(cluster, &*target, &clock),
-        target.survey_monitoring(),
     );
     let watch_nodes = async {
         target.follow().await;
@@ -130,7 +128,7 @@ async fn preflight_cluster(cluster: &Arc<Cluster>, rules: &Rules) -> DoctorRepor
         never = watch_nodes => never,
     };
     let (mut findings, survey) = match result {
-        Ok((findings, role, problems, survey)) => {
+        Ok((findings, (role, survey), problems)) => {
             let problems = problems.into_iter().map(|text| failed(Capability::Inventory, text));
             (findings.into_iter().chain(role).chain(problems).collect(), survey)
         }

@@ -121,5 +121,7 @@ spec:
         let needed =
             permissions::needed_for_cluster(&rules, &catalogue(), &sample::cluster(["m1"]));
         assert_eq!(grants(needed), [true, false]);
+        let needs = permissions::RoleNeeds::of(&rules, &catalogue(), &sample::cluster(["m1"]));
+        assert_eq!(grants(needs.advised), [false, true]);
     }
 }

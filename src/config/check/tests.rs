@@ -63,7 +63,7 @@ fn shipped_playbooks_derive_their_needs() {
 fn the_shipped_rules_have_no_problem() {
     let rules = shipped_rules();
     assert!(rules.responses.contains_key("etcd-quorum-lost"));
-    assert_eq!(rules.responses["node-not-ready"].ladder.len(), 5);
+    assert_eq!(rules.responses["node-not-ready"].ladder.len(), 6);
     assert!(rules.playbooks.contains_key("etcd-rebuild-hosts"));
     let checked = check_paths(&[], Path::new(env!("CARGO_MANIFEST_DIR")), &catalogue());
     assert_eq!(checked.found, []);

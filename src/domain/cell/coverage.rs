@@ -50,6 +50,9 @@ pub struct MonitoringSurvey {
     pub unscraped: BTreeMap<MemberName, String>,
     /// The serving members whose metrics no source provides.
     pub without_metrics: Vec<MemberName>,
+    /// What the Kubernetes role lacks for the repairs that follow an attestation.
+    #[doc(hidden)]
+    pub role_gap: Option<String>,
 }
 
 /// The gaps that follow from the inventory entry and the rules alone.
@@ -91,6 +94,7 @@ impl MonitoringSurvey {
             ("triggers", self.missing_rules(&by_alert, &entry)),
             ("prometheus", self.missing_targets(&by_alert, &entry)),
             ("metrics", self.missing_metrics(&usable, cluster)),
+            ("role", self.role_gap.clone()),
         ];
         gaps.into_iter()
             .filter_map(|(what, text)| Some(CoverageGap { what, text: text? }))

@@ -6,13 +6,21 @@ use super::{
 };
 use crate::{
     base::id::NodeName,
-    rules::playbook::model::{Step, StepKind},
+    rules::playbook::model::{Playbook, Step, StepKind},
     safety::Check,
 };
 
 fn requires_attestation(step: &Step) -> bool {
     matches!(step.kind, StepKind::Require { check: Check::AttestedOff, .. })
         || nested_steps(step).is_some_and(|steps| steps.iter().any(requires_attestation))
+}
+
+impl Playbook {
+    /// Whether a step requires the check `attested-off`.
+    #[doc(hidden)]
+    pub fn needs_attestation(&self) -> bool {
+        self.steps.iter().any(requires_attestation)
+    }
 }
 
 impl Plan {

@@ -10,7 +10,7 @@ pub(crate) mod probe_limits;
 mod queries;
 mod silences;
 
-use std::{collections::BTreeSet, panic::AssertUnwindSafe, sync::Arc, time::Duration};
+use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
 use futures::{FutureExt as _, future::join3};
 use tokio::{
@@ -34,20 +34,19 @@ use quorate_domain::{
         time::format_duration,
     },
     cell::{
-        Cell,
+        Cell, CellConfig,
         coverage::MonitoringSurvey,
         effect::{Effect, EtcdProbeRequest, ProbePace},
         input::{EtcdProbeResult, Input, RunProbeResult},
     },
     etcd::health::preflight::Finding,
-    inventory::Mode,
     journal::{kept::RetainedMemberFiles, record::FollowUp},
     rules::{
-        action::{ActionSpec, Call, RequiredRbacRule},
+        action::{ActionSpec, Call},
         expr::Value,
     },
 };
-use quorate_targets::{Deadline, Depth, Target, permissions};
+use quorate_targets::{Deadline, Depth, Target, permissions::RoleNeeds};
 use quorate_telemetry::metrics::Metrics;
 
 /// A cluster probe counts as hung after four times the cluster's probe timeout plus this margin.
@@ -230,7 +229,7 @@ impl EffectRunner {
                 self.publish_recovery_status(None, cell, &target, cell_cancel); // The previous status update may have failed.
                 let (probe_limits, hurry) = (self.probe_limits.clone(), cell_cancel.hurry.clone());
                 let routine = self.routine_probe_runtime(cell);
-                let needed = permissions_to_review(cell);
+                let needed = role_needs(&cell.setup);
                 let (events, cluster) = (self.events.clone(), name.clone());
                 let work = async move {
                     let attempt = || {
@@ -485,24 +484,19 @@ async fn probe_cluster(
     EtcdProbeResult { began, evidence, is_shallow, prometheus_max, tools }
 }
 
-/// The Kubernetes permissions that a cluster's repairs need. An observed cluster needs none.
-fn permissions_to_review(cell: &Cell) -> BTreeSet<RequiredRbacRule> {
-    let setup = &cell.setup;
-    if setup.cluster.mode == Mode::Observe {
-        return BTreeSet::new();
-    }
-    permissions::needed_for_cluster(&setup.rules, &setup.catalogue, &setup.cluster)
+fn role_needs(setup: &CellConfig) -> RoleNeeds {
+    RoleNeeds::of(&setup.rules, &setup.catalogue, &setup.cluster)
 }
 
 /// Runs the preflight checks that `quorate doctor` shows.
 async fn run_preflight_checks(
     target: Arc<dyn Target>,
     at_rest: Vec<MemberName>,
-    permissions: BTreeSet<RequiredRbacRule>,
+    permissions: RoleNeeds,
 ) -> (Vec<Finding>, MonitoringSurvey) {
-    let (mut findings, survey) =
-        futures::future::join(target.examine(at_rest), target.survey_monitoring()).await;
-    findings.extend(target.review_permissions(permissions).await);
+    let (mut findings, (role, survey)) =
+        futures::future::join(target.examine(at_rest), permissions.survey(&*target)).await;
+    findings.extend(role);
     findings.sort_by_key(|finding| finding.what);
     (findings, survey)
 }

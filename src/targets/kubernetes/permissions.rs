@@ -5,16 +5,18 @@ use std::{
     sync::{Mutex, PoisonError},
 };
 
-use futures::future::try_join_all;
+use futures::future::{join3, try_join_all};
 use serde_json::json;
 
 use super::{
     actions::resources::kind::{NAMED_KIND, Resource},
     objects::{KubeObjectClient, KubeRequestError, get_from_any_server},
 };
+use crate::Target;
 use quorate_domain::{
+    cell::coverage::MonitoringSurvey,
     etcd::health::preflight::{Capability, Finding},
-    inventory::Cluster,
+    inventory::{Cluster, Mode},
     rules::{
         Rules,
         action::{ActionSpec, ArgType, Catalogue, RequiredRbacRule},
@@ -73,20 +75,66 @@ pub fn needed_by_responses(rules: &Rules, catalogue: &Catalogue) -> BTreeSet<Req
     needed_by_rungs(rules, catalogue, |_| true)
 }
 
-/// Like [`needed_by_responses`], without the rungs that the cluster's configuration rules out, such as fencing in a
-/// cluster without power control.
+/// The permissions that a cluster's role must have. Like [`needed_by_responses`], without the rungs that the cluster's
+/// configuration rules out, such as fencing in a cluster without power control, and those that need an attestation.
 #[doc(hidden)]
 pub fn needed_for_cluster(
     rules: &Rules,
     catalogue: &Catalogue,
     cluster: &Cluster,
 ) -> BTreeSet<RequiredRbacRule> {
-    let cluster = bindings::cluster_value(cluster);
     needed_by_rungs(rules, catalogue, |rung| {
-        rung.when
-            .as_ref()
-            .is_none_or(|when| !bindings::is_statically_false(&cluster, &Value::Null, when))
+        is_possible(rung, cluster) && !needs_attestation(rung, rules)
     })
+}
+
+fn is_possible(rung: &Rung, cluster: &Cluster) -> bool {
+    rung.when.as_ref().is_none_or(|when| {
+        !bindings::is_statically_false(&bindings::cluster_value(cluster), &Value::Null, when)
+    })
+}
+
+fn needs_attestation(rung: &Rung, rules: &Rules) -> bool {
+    rules.playbooks.get(&rung.playbook).is_some_and(|playbook| playbook.needs_attestation())
+}
+
+/// The permissions that `doctor` reviews for one cluster.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct RoleNeeds {
+    /// A role without one of these fails the check.
+    pub required: BTreeSet<RequiredRbacRule>,
+    /// What attested repairs need beyond that. No setting opts in to them, so a role without these gets a warning.
+    pub advised: BTreeSet<RequiredRbacRule>,
+}
+
+impl RoleNeeds {
+    /// An observed cluster needs none.
+    pub fn of(rules: &Rules, catalogue: &Catalogue, cluster: &Cluster) -> Self {
+        if cluster.mode == Mode::Observe {
+            return Self::default();
+        }
+        let required = needed_for_cluster(rules, catalogue, cluster);
+        let attested = needed_by_rungs(rules, catalogue, |rung| {
+            needs_attestation(rung, rules) && is_possible(rung, cluster)
+        });
+        Self { advised: &attested - &required, required }
+    }
+
+    /// Surveys the cluster's monitoring and reviews its role. Returns the check of the required permissions.
+    pub async fn survey(self, target: &dyn Target) -> (Option<Finding>, MonitoringSurvey) {
+        let (required, advised, mut survey) = join3(
+            target.review_permissions(self.required),
+            target.review_permissions(self.advised),
+            target.survey_monitoring(),
+        )
+        .await;
+        survey.role_gap = advised
+            .filter(|finding| !finding.ok)
+            .map(|finding| format!("This affects only attested nodes. {}", finding.text));
+        (required, survey)
+    }
 }
 
 fn needed_by_rungs(

@@ -22,7 +22,7 @@ use crate::{
     },
     kubernetes::rbac::role_without_verb,
     steps::{CLUSTER, await_revision, cluster_view, write_script},
-    verdicts::doctor::{await_failing_check, await_passing_check},
+    verdicts::doctor::{await_failing_check, await_passing_check, await_warning},
 };
 
 mod oidc;
@@ -207,8 +207,10 @@ fn doctor_names_missing_permission() {
         .set("/clusters/0/kubernetes/kubeconfig", json!(api.kubernetes.write_account_kubeconfig()))
         .start();
     await_failing_check(&quorate, &["kubernetes", "does not allow: create pods/eviction."]);
-    api.kubernetes.set_account_role(&role);
+    // Without power control, only an attested release lists these.
+    api.kubernetes.set_account_role(&role_without_verb(&role, "list", "volumeattachments"));
     await_passing_check(&quorate, "kubernetes");
+    await_warning(&quorate, &["attested nodes", "does not allow: list volumeattachments"]);
 }
 
 #[test]
