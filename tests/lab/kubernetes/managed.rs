@@ -57,6 +57,10 @@ fn node_without_host_access_is_drained() {
     kubernetes.set_kubelet_running("n4", false);
     send_alert(&quorate, "n4");
     eventually(GENEROUS_TIMEOUT, "the ladder starts a run", || runs(&quorate).len() == 2);
+    let release = await_run(&quorate, &["awaiting_approval"]);
+    assert_eq!(release["playbook"], "node-release");
+    cli_stdout(&quorate, &["deny", release["id"].as_str().unwrap(), "--reason", "it may be on"]);
+    eventually(GENEROUS_TIMEOUT, "the ladder moves on", || runs(&quorate).len() == 3);
     let request = await_run(&quorate, &["awaiting_approval"]);
     assert_eq!(request["playbook"], "node-drain");
     let page = cli_stdout(&quorate, &["why", CLUSTER]);

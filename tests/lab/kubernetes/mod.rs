@@ -1,6 +1,7 @@
 //! Repairs of nodes, API servers and the pod network on a real control plane.
 
 mod api_servers;
+mod attestation;
 mod combined_outage;
 pub(crate) mod concurrency;
 mod controllers;

@@ -66,7 +66,7 @@ pub(crate) fn start_and_approve(quorate: &LabQuorate, playbook: &[&str]) {
 }
 
 /// Whether the node is uncordoned, and neither it nor kured has an annotation from quorate.
-fn is_node_unmarked(kubernetes: &LabKubernetes, node: &str) -> bool {
+pub(super) fn is_node_unmarked(kubernetes: &LabKubernetes, node: &str) -> bool {
     let paths = [
         format!("/api/v1/nodes/{node}"),
         "/apis/apps/v1/namespaces/kube-system/daemonsets/kured".into(),
@@ -239,8 +239,8 @@ fn only_known_playbooks_need_extra_permissions() {
     // The other `StatefulSet` playbooks are tested with the rebuild's role, so they must need no further permissions.
     let pods = [&["etcd-join-pod", "etcd-make-writable"], &elsewhere[..4]].concat();
     assert_eq!(LabKubernetes::role_for(&pods), LabKubernetes::role_for(&pods[..3]));
-    // The test module `power` runs these with only their generated roles.
-    let power = ["node-fence", "node-reboot"];
+    // The test modules `power` and `attestation` run these with only their generated roles.
+    let power = ["node-fence", "node-reboot", "node-release"];
     let is_other =
         |name: &&str| !tried.contains(name) && !elsewhere.contains(name) && !power.contains(name);
     let others: Vec<_> = names.iter().map(String::as_str).filter(is_other).collect();
