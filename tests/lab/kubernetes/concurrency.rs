@@ -56,10 +56,8 @@ pub(crate) fn concurrent_setup(etcd: &LabEtcd, workers: &LabWorkers<'_>) -> Quor
             shorten_cooldown_and_backoff(text)
                 .replace("at_least: 2m", "at_least: 5s")
                 .replace("min: 2, max: 20", &format!("min: {CONCURRENCY}, max: 20"))
-                .replace(
-                    &format!("{drain}15m"),
-                    &format!("{drain}1s\n      when: '!has(nodes[subject.node].host)'"),
-                )
+                .replace(&format!("{drain}15m"), &format!("{drain}1s"))
+                .replace("when: '!nodes[", "when: '!has(nodes[subject.node].host) && !nodes[")
         })
 }
 

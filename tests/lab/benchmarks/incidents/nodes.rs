@@ -14,16 +14,9 @@ use crate::{
     steps::{CLUSTER, write_script},
 };
 
-/// Runs the agent of the node `$1` for as long as its machine lives.
-const TRANSPORT: &str = r#"dead=${0%/*}/$1.dead
-[ ! -e "$dead" ] || { echo "no route to $1" >&2 && exit 255; }
-shift
-"$@" <&0 &
-while kill -0 $! 2>/dev/null; do
-    [ ! -e "$dead" ] || kill -9 $!
-    /bin/sleep 0.5
-done
-wait $!"#;
+/// Runs the agent of the node `$1`, unless its machine is dead.
+const TRANSPORT: &str = r#"[ ! -e "${0%/*}/$1.dead" ] || { echo "no route to $1" >&2 && exit 255; }
+shift && exec "$@""#;
 
 /// A fence agent that keeps each machine's power state in a file.
 const FENCE_AGENT: &str = r#"while IFS== read -r key value; do
@@ -73,8 +66,8 @@ impl Workload<'_> {
         self.kubernetes.set_kubelet_running(node, false);
     }
 
+    /// The agent stays unreachable. It would report the test's own boot ID, and quorate never fences its own machine.
     pub(super) fn boot_machine(&self, node: &str) {
-        fs::remove_file(self.dir.join(&format!("{node}.dead"))).unwrap();
         self.kubernetes.set_kubelet_running(node, true);
     }
 
