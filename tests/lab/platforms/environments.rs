@@ -132,7 +132,9 @@ fn quorum_repair_preempts_custom_run() {
             run["playbook"] == "etcd-rebuild-hosts" && run["state"] == "awaiting_approval"
         })
     });
-    assert_eq!(runs(&quorate)[0]["state"], "cancelled");
+    eventually(GENEROUS_TIMEOUT, "the custom request is cancelled", || {
+        runs(&quorate)[0]["state"] == "cancelled"
+    });
     let why = cli_stdout(&quorate, &["why", CLUSTER]);
     assert!(
         why.find("etcd-quorum-lost").unwrap() < why.find("disk-full").unwrap_or(usize::MAX),
