@@ -33,6 +33,8 @@ struct FailoverDeployment {
     link: SlowLink,
     primary: TestPostgres,
     secondary: TestPostgres,
+    /// A primary that has been replaced. Its folder holds the replicas' password file.
+    retired: Option<TestPostgres>,
 }
 
 /// Injects a fault once the rebuild has reached a step. At least `leaders` leaders must have acted by the end.
@@ -70,7 +72,8 @@ fn assert_rebuild_survives(
                 .any(|run| ["running", "done"].contains(&&*step_state_at(run, at_step)))
         });
 
-        let mut deployment = FailoverDeployment { leader, standby, link, primary, secondary };
+        let mut deployment =
+            FailoverDeployment { leader, standby, link, primary, secondary, retired: None };
         fault(&mut deployment);
 
         let before = storm.acknowledged_alert_ids().len();
@@ -140,7 +143,8 @@ fn database_standby_promoted() {
         deployment.primary.crash();
         deployment.secondary.promote();
         let next = deployment.secondary.add_standby();
-        deployment.primary = std::mem::replace(&mut deployment.secondary, next);
+        let promoted = std::mem::replace(&mut deployment.secondary, next);
+        deployment.retired = Some(std::mem::replace(&mut deployment.primary, promoted));
     });
 }
 
