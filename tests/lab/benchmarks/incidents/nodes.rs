@@ -14,9 +14,16 @@ use crate::{
     steps::{CLUSTER, write_script},
 };
 
-/// Runs the agent of the node `$1`, unless its machine is dead.
-const TRANSPORT: &str = r#"[ ! -e "${0%/*}/$1.dead" ] || { echo "no route to $1" >&2 && exit 255; }
-shift && exec "$@""#;
+/// Runs the agent of the node `$1` for as long as its machine lives.
+const TRANSPORT: &str = r#"dead=${0%/*}/$1.dead
+[ ! -e "$dead" ] || { echo "no route to $1" >&2 && exit 255; }
+shift
+"$@" <&0 &
+while kill -0 $! 2>/dev/null; do
+    [ ! -e "$dead" ] || kill -9 $!
+    /bin/sleep 0.5
+done
+wait $!"#;
 
 /// A fence agent that keeps each machine's power state in a file.
 const FENCE_AGENT: &str = r#"while IFS== read -r key value; do
