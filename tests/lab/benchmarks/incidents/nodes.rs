@@ -73,8 +73,10 @@ impl Workload<'_> {
         self.kubernetes.set_kubelet_running(node, false);
     }
 
-    /// The agent stays unreachable. It would report the test's own boot ID, and quorate never fences its own machine.
+    /// Starts the kubelet with a new boot ID. The agent stays unreachable.
     pub(super) fn boot_machine(&self, node: &str) {
+        let status = json!({"status": {"nodeInfo": {"bootID": uuid::Uuid::now_v7()}}});
+        self.kubernetes.patch(&format!("/api/v1/nodes/{node}/status"), &status);
         self.kubernetes.set_kubelet_running(node, true);
     }
 
@@ -158,6 +160,10 @@ pub(super) fn with_nodes(
     let command = nodes["transport"]["command"].as_array_mut().unwrap();
     command.splice(..0, [json!(transport), json!("${node}")]);
     if power == PowerControl::Present {
+        // An agent would report the test's own boot ID, and quorate never fences its own machine.
+        for node in &names {
+            fs::write(dir.join(&format!("{node}.dead")), "").unwrap();
+        }
         let program = write_script(dir.path(), "fence_lab", FENCE_AGENT);
         nodes["power"] =
             json!({"fence_agent": {"program": program, "options": {"plug": "${node}"}}});
