@@ -46,8 +46,8 @@ const VARIABLES: &[(&str, &str)] = &[
         period."),
     ("removed_members", "In responses, except in `spec.when`: the inventory members that are not in the cluster and may \
         have been removed on purpose. No response adds them."),
-    ("damaged_members", "In responses about etcd, except in `spec.when`: the voters that are down, and whose last start in an open \
-        incident failed with an error about their WAL or database."),
+    ("damaged_members", "In responses about etcd, except in `spec.when`: the voters that are down, and whose last start during the \
+        present fault failed with an error about their WAL or database."),
     ("etcd", "The result of the last etcd probe. \
         Like `nodes`, `api` and `hosts`, it is available everywhere except in a response's `spec.when`."),
     ("etcd.verdict", "The verdict on etcd's quorum. An unknown verdict is absent, like any other unknown reading."),

@@ -18,7 +18,7 @@ use crate::{
     rules::{
         expr::Value,
         playbook::{params::ParamType, reads::steps_read},
-        response::Response,
+        response::{Response, Rung},
         vocabulary::ALERT_VARIABLE,
     },
 };
@@ -64,11 +64,39 @@ impl Cell {
         let rung = incident.and_then(|one| IncidentGuards::new(self, one, response, now).rung());
         let rung = rung.or_else(|| response.first_eligible_rung(next..end, &bindings));
         let rung = rung.or_else(|| response.first_eligible_rung(0..next, &bindings));
-        let rung =
-            rung.filter(|(_, rung)| incident.is_some() || now.since(problem.since) >= rung.after);
-        let Some((_, rung)) = rung else { return ManualRepair::None };
-        let Ok(params) = rung_params(rung, &bindings) else { return ManualRepair::None };
-        self.checked_manual_run(rung.playbook.as_str(), params, now)
+        let is_due = |rung: &Rung| incident.is_some() || now.since(problem.since) >= rung.after;
+        let repair = |rung: &Rung| match rung_params(rung, &bindings) {
+            Ok(params) => self.checked_manual_run(rung.playbook.as_str(), params, now),
+            Err(_) => ManualRepair::None,
+        };
+        let Some((_, first)) = rung.filter(|(_, rung)| is_due(rung)) else {
+            return ManualRepair::None;
+        };
+        if incident.is_some() {
+            return repair(first);
+        }
+        // No incident keeps the place in the ladder, so the rung that has gone untried for longest comes next.
+        let last_try = |rung: &Rung| self.last_try(problem, rung);
+        let first_tried = last_try(first);
+        let mut others: Vec<_> = (response.ladder.iter())
+            .filter(|rung| !rung.is_diagnostic && is_due(rung) && last_try(rung) < first_tried)
+            .filter(|rung| rung.applies(&bindings))
+            .collect();
+        others.sort_by_key(|rung| last_try(rung));
+        let mut others = others.into_iter().map(repair);
+        others.find(|it| matches!(it, ManualRepair::Ready(_))).unwrap_or_else(|| repair(first))
+    }
+
+    /// When a rung's playbook last ran for a problem. A request that expired is no try.
+    fn last_try(&self, problem: &Problem, rung: &Rung) -> Option<Time> {
+        let runs = self.state.runs.values().rev();
+        let mut runs = runs.take_while(|run| run.started_at >= problem.since);
+        let last = runs.find(|run| {
+            run.plan.playbook == rung.playbook
+                && problem.node().is_none_or(|node| run.plan.nodes.contains_key(node))
+                && (run.denied.is_some() || run.approval_failure().is_none())
+        });
+        last.map(|run| run.started_at)
     }
 
     /// The command that starts a playbook, with the overrides that it needs now.

@@ -3,6 +3,8 @@
 //! It judges by the simulated cluster. While that is broken, a repair works, one is due at a stated time, or the operator
 //! has a command. An operator who only follows those commands gets a healthy cluster with nothing left behind.
 
+use std::ops::Range;
+
 use super::{attest_off, break_action, cell, cluster, config, is_nothing_left};
 use crate::harness::{EngineHarness, HarnessConfig, sample_attribution, shipped_rules};
 use quorate_domain::{
@@ -138,6 +140,8 @@ impl Simulation {
                         said: said(),
                         overrides,
                     };
+                    // The API probes before it starts a run.
+                    bed.command(OperatorCommand::Look("c1".into())).await.unwrap();
                     drop(bed.command(OperatorCommand::Run(Box::new(request))).await);
                 } else if let Command::ReviewRun(id) = command {
                     let run = cell(bed).state.runs[&id].clone();
@@ -146,10 +150,23 @@ impl Simulation {
                     } else {
                         repair_machine();
                     }
-                } else if let Command::Shell(_) = command {
+                } else if let Command::Shell(lines) = command {
                     repair_machine();
+                    self.uncordon_after_manual_run(&problem, &lines);
                 }
             }
+        }
+    }
+
+    /// Repairs a kubelet and lifts the cordon, as advised. Where incidents start the repairs, quorate must do both.
+    fn uncordon_after_manual_run(&self, problem: &Problem, commands: &[String]) {
+        let is_advised = commands.iter().any(|line| line.starts_with("kubectl uncordon"));
+        let is_manual = !cell(&self.bed).inventory().has_probe_trigger();
+        if let Some(node) = problem.node().filter(|_| is_advised && is_manual)
+            && !self.has_stuck_pods()
+        {
+            self.bed.target.set_node(node.as_str(), SimulatedNodeState::Ready);
+            self.bed.target.uncordon(node.as_str());
         }
     }
 
@@ -221,13 +238,47 @@ async fn faults_end_with_a_late_operator() {
     }
 }
 
-#[tokio::test(start_paused = true)]
-#[ignore = "tier: full"]
-async fn faults_end_for_many_seeds() {
-    let fresh = 1_000_000 + crate::test_seed::seed();
-    for seed in (0..32).chain(fresh..fresh + 2) {
+async fn simulate_all(seeds: Range<u64>) {
+    for seed in seeds {
         Box::pin(simulate(seed, 200, None)).await.unwrap_or_else(|why| panic!("{why}"));
     }
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn faults_end_in_auto_mode() {
+    simulate_all(0..8).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn faults_end_in_propose_mode() {
+    simulate_all(8..16).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn etcd_faults_end_without_incidents() {
+    simulate_all(16..20).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn node_faults_end_without_incidents() {
+    simulate_all(20..24).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn faults_end_in_propose_mode_with_other_delays() {
+    simulate_all(24..32).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: full"]
+async fn faults_end_for_fresh_seeds() {
+    let fresh = 1_000_000 + crate::test_seed::seed();
+    simulate_all(fresh..fresh + 2).await;
 }
 
 #[tokio::test(start_paused = true)]
