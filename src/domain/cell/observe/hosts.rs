@@ -1,4 +1,5 @@
-//! Selects the hosts whose services are probed: only those that an incident or a run concerns.
+//! Selects the hosts whose services are probed: those that an incident or a run concerns, and those of nodes that
+//! are down.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,10 +9,14 @@ use std::{
 
 use super::Observer;
 use crate::{
-    base::{id::HostName, time::Time},
+    base::{
+        id::{HostName, NodeName},
+        time::Time,
+    },
     cell::Cell,
     host::evidence::HostReadings,
     incident::backoff::Subject,
+    node::verdict::{NodeState, NodeVerdict},
     rules::response::RepairComponent,
     run::state::Run,
 };
@@ -77,7 +82,7 @@ impl Cell {
         at.zip(self.last_nodes_observation()).is_some_and(|(at, seen)| *at < seen.began)
     }
 
-    /// The hosts that take turns: those of node incidents, and of all open runs.
+    /// The hosts that take turns: those of node incidents, of nodes that are down, and of all open runs.
     fn waiting_hosts(&self) -> BTreeSet<HostName> {
         let subjects = self
             .state
@@ -85,7 +90,23 @@ impl Cell {
             .map(|one| &one.subject)
             .filter(|one| self.is_about_node(one));
         let of_runs = self.state.open_runs().flat_map(|run| self.hosts_of_run(run));
-        subjects.flat_map(|subject| self.hosts_affected_by(subject)).chain(of_runs).collect()
+        let of_nodes = self.down_nodes().filter_map(|(_, state)| state.host.clone());
+        subjects
+            .flat_map(|subject| self.hosts_affected_by(subject))
+            .chain(of_runs)
+            .chain(of_nodes)
+            .collect()
+    }
+
+    /// The nodes that are down, unless someone else has taken them out of service. They need advice even without an
+    /// incident.
+    pub(super) fn down_nodes(&self) -> impl Iterator<Item = (&NodeName, &NodeState)> {
+        let all = self.last_nodes_observation().and_then(|seen| seen.nodes.as_ref());
+        all.into_iter().flat_map(|all| &all.nodes).filter(|(name, state)| match state.verdict {
+            NodeVerdict::NotReady | NodeVerdict::Unreachable => true,
+            NodeVerdict::Excluded => self.state.disruptions.nodes.contains_key(*name),
+            NodeVerdict::Ready | NodeVerdict::Unknown => false,
+        })
     }
 
     pub(super) fn is_about_node(&self, subject: &Subject) -> bool {

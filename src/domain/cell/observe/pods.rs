@@ -1,4 +1,4 @@
-//! Tracks the pods that are stuck on unreachable nodes. Only nodes with an open incident are read, and they take turns.
+//! Tracks the pods that are stuck on unreachable nodes. The nodes take turns.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -51,6 +51,7 @@ impl Cell {
         let mut due: Vec<_> = subjects
             .filter(|subject| self.is_about_node(subject))
             .filter_map(|subject| subject.node())
+            .chain(self.down_nodes().map(|(name, _)| name.as_str()))
             .filter(|name| self.node(name).is_some_and(NodeState::is_silent))
             .filter(|name| listed_at(name).is_none_or(|at| now.since(at) >= LIST_INTERVAL))
             .collect();

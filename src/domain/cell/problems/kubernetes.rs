@@ -109,9 +109,13 @@ impl Cell {
             NodeVerdict::Ready | NodeVerdict::Excluded | NodeVerdict::Unknown => return None,
         };
         let pods = state.stuck_pods.as_ref().filter(|pods| !pods.is_empty());
+        let impact = if pods.is_some() { Impact::AtRisk } else { kind.impact() };
         let pods =
             pods.map(|pods| format!(", with {} stuck on it", text::count(pods.len(), "pod")));
         let summary = format!("Node {node} in {} {what}{}.", self.name(), pods.unwrap_or_default());
-        Some(Problem::new(kind, ProblemSubject::Node(node.clone()), since, summary))
+        Some(Problem {
+            impact,
+            ..Problem::new(kind, ProblemSubject::Node(node.clone()), since, summary)
+        })
     }
 }

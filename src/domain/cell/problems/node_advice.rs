@@ -10,7 +10,10 @@ use crate::{
 impl Cell {
     pub(super) fn step_for_node_out_of_service(&self, node: &NodeName, now: Time) -> NextStep {
         let Some(Some(at)) = self.planned_return(node.as_str(), now) else {
-            return NextStep::operator([self.return_to_service_instruction(node)]);
+            let steps = self.release_instruction(node).into_iter();
+            return NextStep::operator(
+                steps.chain([self.return_to_service_instruction(node)]).collect::<Vec<_>>(),
+            );
         };
         let text = if at > now {
             format!("quorate returns it to service at {} if it stays healthy.", text::time(at))
@@ -29,11 +32,7 @@ impl Cell {
         node: &NodeName,
         now: Time,
     ) -> Vec<Instruction> {
-        let mut all = Vec::new();
-        if self.node(node.as_str()).is_some_and(|state| state.describe_stuck_pods(node).is_some()) {
-            let attest = Command::AttestOff(self.name().clone(), node.clone());
-            all.push(Instruction::with("Switch its machine off. Then release its pods", attest));
-        }
+        let mut all = Vec::from_iter(self.release_instruction(node));
         let text = if self.planned_return(node.as_str(), now).is_some() {
             "It stays cordoned until it is healthy, and quorate then returns it to service. Repair its machine, or \
              delete the node:"
@@ -45,6 +44,13 @@ impl Cell {
             Command::Shell(vec![format!("kubectl describe node {node}")]),
         ));
         all
+    }
+
+    /// How to free the pods that are stuck on a node, if there are any.
+    fn release_instruction(&self, node: &NodeName) -> Option<Instruction> {
+        self.node(node.as_str())?.describe_stuck_pods(node)?;
+        let attest = Command::AttestOff(self.name().clone(), node.clone());
+        Some(Instruction::with("Switch its machine off. Then release its pods", attest))
     }
 
     fn return_to_service_instruction(&self, node: &NodeName) -> Instruction {
