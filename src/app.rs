@@ -28,7 +28,8 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::{
-    notify::OPEN_NOTIFICATIONS_FILE as NOTIFICATIONS_FILE, replica::process::check_shard_bindings,
+    notify::{OPEN_NOTIFICATIONS_FILE as NOTIFICATIONS_FILE, preflight_slack},
+    replica::process::check_shard_bindings,
 };
 pub use self::{reload::Origin, settings::TargetFactory};
 use self::{

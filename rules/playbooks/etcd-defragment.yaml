@@ -9,6 +9,8 @@ metadata:
   description: Defragment the etcd members one at a time, the leader last.
 spec:
   destroys: nothing
+  params:
+    skip_small: {type: bool, default: true}  # whether members with little to gain are left alone
   timeout: 2h
   steps:
     # Request approval, showing what there is to gain.

@@ -10,6 +10,7 @@ spec:
   destroys: nothing
   params:
     keep: {type: int, default: 1000, min: 0}  # revisions of history to keep
+    skip_small: {type: bool, default: false}  # whether members with little to gain are left alone
   timeout: 2h
   steps:
     # Request approval.

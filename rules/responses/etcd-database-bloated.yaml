@@ -8,6 +8,7 @@ metadata:
   description: An etcd database is fragmented or near its quota.
 spec:
   about: etcd
+  impact: upkeep
   subject: [cluster]
   signals:
     fragmentation: '{alertname="etcdDatabaseHighFragmentationRatio"}'

@@ -8,6 +8,7 @@ metadata:
   description: The etcd leader has a slow disk.
 spec:
   about: etcd
+  impact: upkeep
   subject: [cluster]
   signals:
     disk: '{alertname=~"etcdHighFsyncDurations|etcdHighCommitDurations"}'

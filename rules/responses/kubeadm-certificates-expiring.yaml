@@ -8,6 +8,7 @@ metadata:
   description: kubeadm's certificates expire within 30 days, or have expired.
 spec:
   about: etcd
+  impact: upkeep
   subject: [cluster]
   signals:
     due: '{alertname="etcdCertificateRenewalDue"}'

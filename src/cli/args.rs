@@ -142,10 +142,22 @@ pub(crate) enum CliSubcommand {
     ///
     /// Exits with 1 if a check fails.
     Replicas(OutputArgs),
-    /// Approve a run that is waiting for approval.
+    /// Show which repairs are automatic, ask or are off, and which setting decided that.
+    Policy(PolicyArgs),
+    /// Approve the runs that you name.
     Approve(ApproveArgs),
-    /// Deny an approval request and roll the run back.
-    Deny(RunCommandArgs),
+    /// Deny the requests of the runs that you name, and roll them back.
+    Deny(DenyArgs),
+    /// Try an incident's repair again now.
+    ///
+    /// This ends a snooze, and skips the wait after a denial, a cooldown, a backoff and the attempt limit. Unlike a
+    /// manual run, the repair gets the incident's alert.
+    Retry {
+        /// The id of the incident.
+        incident: String,
+        #[command(flatten)]
+        because: ReasonArgs,
+    },
     /// Stop a run and roll it back.
     ///
     /// This works until the point of no return. As after a denial, the next attempt needs approval.
@@ -519,9 +531,35 @@ pub(crate) struct RunCommandArgs {
 }
 
 #[derive(Debug, Args)]
-pub(crate) struct ApproveArgs {
+pub(crate) struct PolicyArgs {
+    /// The cluster.
+    pub(crate) cluster: String,
+    /// Read this configuration file instead of asking a server.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
     #[command(flatten)]
-    pub(crate) of: RunCommandArgs,
+    pub(crate) shown: OutputArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct DenyArgs {
+    /// The ids of the runs.
+    #[arg(required = true, value_name = "RUN")]
+    pub(crate) runs: Vec<String>,
+    #[command(flatten)]
+    pub(crate) because: ReasonArgs,
+    /// Start and request no repair for their incidents for this long, such as 4h. Also works after a denial.
+    #[arg(long, value_name = "DURATION")]
+    pub(crate) snooze: Option<String>,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct ApproveArgs {
+    /// The ids of the runs. RUN@DIGEST is refused if that request has changed.
+    #[arg(required = true, value_name = "RUN")]
+    pub(crate) runs: Vec<String>,
+    #[command(flatten)]
+    pub(crate) because: ReasonArgs,
     /// The digest of the request that you reviewed. The approval is refused if the request has changed.
     #[arg(long, value_name = "SHA256")]
     pub(crate) digest: Option<String>,

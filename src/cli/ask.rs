@@ -8,8 +8,8 @@ use serde_json::{Map, Value as Json, json};
 use super::{
     CliError,
     args::{
-        ApproveArgs, AttestArgs, CliSubcommand, ListOrShowArgs, OutputArgs, OutputFormat,
-        PagingArgs, PauseArgs, PlanArgs, ReasonArgs, RunArgs, RunCommandArgs, ServerArgs,
+        AttestArgs, CliSubcommand, ListOrShowArgs, OutputArgs, OutputFormat, PagingArgs, PauseArgs,
+        PlanArgs, ReasonArgs, RunArgs, RunCommandArgs, ServerArgs,
     },
     client::BlockingApiClient,
     contexts::ServerContext,
@@ -18,9 +18,7 @@ use super::{
     output,
     why::run_why,
 };
-use quorate_http::views::{
-    AlertView, ApprovalRequestView, CommandResultView, DoctorReport, Page, PlanView, RunView,
-};
+use quorate_http::views::{AlertView, CommandResultView, DoctorReport, Page, PlanView, RunView};
 
 /// The polling interval of `--watch`.
 const WATCH_EVERY: Duration = Duration::from_secs(2);
@@ -77,6 +75,16 @@ fn is_watched(verb: &CliSubcommand) -> bool {
     }
 }
 
+/// Prints the replicas, and fails unless they are healthy.
+fn check_replicas(
+    asker: &BlockingApiClient,
+    shown: &OutputArgs,
+    out: &mut CliOutput,
+) -> Result<(), CliError> {
+    let is_healthy = print_replicas(asker.get(&["replicas"], &[])?, shown, out)?;
+    if is_healthy { Ok(()) } else { Err(CliError::No(String::new())) }
+}
+
 fn run_subcommand_once(
     verb: &CliSubcommand,
     asker: &BlockingApiClient,
@@ -84,10 +92,7 @@ fn run_subcommand_once(
 ) -> Result<(), CliError> {
     match verb {
         CliSubcommand::Clusters(one) => print_clusters(asker, one, out),
-        CliSubcommand::Replicas(shown) => {
-            let is_healthy = print_replicas(asker.get(&["replicas"], &[])?, shown, out)?;
-            if is_healthy { Ok(()) } else { Err(CliError::No(String::new())) }
-        }
+        CliSubcommand::Replicas(shown) => check_replicas(asker, shown, out),
         CliSubcommand::Alerts(ListOrShowArgs { id: Some(id), shown, .. }) => {
             let alert = asker.get(&["alerts", id], &[])?;
             run_why(asker, alert["fingerprint"].as_str().unwrap_or(id), shown, true, out)
@@ -111,8 +116,10 @@ fn run_subcommand_once(
             print_preflight_checks(asker, cluster.clone(), shown, out)
         }
         CliSubcommand::Run(run) => start_run(asker, run, out),
-        CliSubcommand::Approve(approve) => self::approve(asker, approve, out),
-        CliSubcommand::Deny(of) => post_run_command(asker, "deny", of, out),
+        CliSubcommand::Approve(approve) => super::decide::approve(asker, approve, out),
+        CliSubcommand::Deny(deny) => super::decide::deny(asker, deny, out),
+        CliSubcommand::Retry { incident, because } => retry(asker, incident, because, out),
+        CliSubcommand::Policy(args) => super::policy::print_from_server(asker, args, out),
         CliSubcommand::Stop(of) => post_run_command(asker, "stop", of, out),
         CliSubcommand::Resume(of) => post_run_command(asker, "resume", of, out),
         CliSubcommand::Abandon(of) => post_run_command(asker, "abandon", of, out),
@@ -152,6 +159,20 @@ fn run_subcommand_once(
         | CliSubcommand::Openapi
         | CliSubcommand::Idle => Ok(()),
     }
+}
+
+fn retry(
+    asker: &BlockingApiClient,
+    incident: &str,
+    because: &ReasonArgs,
+    out: &mut CliOutput,
+) -> Result<(), CliError> {
+    post_command(
+        asker,
+        &["incidents", &expand_id(asker, incident)?, "retry"],
+        &reason_body(because),
+        out,
+    )
 }
 
 fn accept_history(
@@ -359,11 +380,11 @@ pub(super) fn print_if_changed<T: DeserializeOwned>(
     })?))
 }
 
-fn reason_body(because: &ReasonArgs) -> Json {
+pub(super) fn reason_body(because: &ReasonArgs) -> Json {
     json!({ "reason": because.reason })
 }
 
-fn post_command(
+pub(super) fn post_command(
     asker: &BlockingApiClient,
     path: &[&str],
     body: &Json,
@@ -389,31 +410,6 @@ fn post_run_command(
         &reason_body(&of.because),
         out,
     )
-}
-
-fn approve(
-    asker: &BlockingApiClient,
-    approve: &ApproveArgs,
-    out: &mut CliOutput,
-) -> Result<(), CliError> {
-    let mut body = reason_body(&approve.of.because);
-    let run = expand_id(asker, &approve.of.run)?;
-    if let Some(digest) = &approve.digest {
-        body["digest"] = json!(expand_digest(asker, &run, digest)?);
-    }
-    if let Some(max_loss) = approve.max_loss {
-        body["max_loss"] = json!(max_loss);
-    }
-    post_command(asker, &["runs", &run, "approve"], &body, out)
-}
-
-/// If `given` is the short digest of the run's approval request, returns the full digest. Otherwise returns `given`
-/// unchanged, for the server to accept or refuse.
-fn expand_digest(asker: &BlockingApiClient, run: &str, given: &str) -> Result<String, CliError> {
-    let ask = serde_json::from_value::<ApprovalRequestView>(
-        asker.get(&["runs", run], &[])?["ask"].take(),
-    );
-    Ok(ask.ok().filter(|ask| ask.short_digest() == given).map_or(given.into(), |ask| ask.digest))
 }
 
 fn attest(

@@ -35,6 +35,9 @@ pub(super) fn check(check: &CheckArgs, out: &mut CliOutput) -> Result<(), CliErr
         ));
     }
     if matches!(format, Format::Full | Format::Concise) {
+        for note in checked.override_notes(&catalogue()) {
+            out.line(format!("note: {note}"));
+        }
         let skipped: BTreeSet<&String> = checked.skipped.iter().map(|(file, _)| file).collect();
         let (builtin, own): (Vec<_>, Vec<_>) = checked
             .files

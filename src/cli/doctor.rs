@@ -53,6 +53,39 @@ pub(super) fn doctor(
     let mut opened = config::open(Some(file), Path::new("."), &catalogue());
     opened.checked.found.retain(|one| one.severity == Severity::Error); // `check` shows the warnings
     let (config, rules) = require_valid_config(opened)?;
+    let clusters = select_clusters(&config, file, only)?;
+    crate::app::raise_open_files();
+    block_on(async {
+        let mut shared = Vec::new();
+        if let Some(postgres) = &config.postgres {
+            shared.push(preflight_database(&config, postgres).await);
+        }
+        if let Some(slack) = &config.slack {
+            shared.push(crate::app::preflight_slack(slack).await);
+        }
+        let checks = stream::iter(&clusters).map(|cluster| preflight_cluster(cluster, &rules));
+        let (mut views, mut passed) = (checks.buffered(CONCURRENCY), true);
+        while let Some(mut view) = views.next().await {
+            view.checks.ok &= shared.iter().all(|check| check.ok);
+            view.checks.findings.extend(shared.iter().cloned());
+            passed &= view.checks.ok;
+            print_if_changed(serde_json::json!(view), shown, out, |view| {
+                output::doctor::render_doctor_report(&view)
+            })?;
+        }
+        print_error(
+            "Alert delivery was not checked. Run `quorate doctor` once the server is running.",
+        );
+        if passed { Ok(()) } else { Err(CliError::No(String::new())) }
+    })
+}
+
+/// The cluster with this name, or all. Fails if there is none.
+pub(super) fn select_clusters(
+    config: &Config,
+    file: &Path,
+    only: Option<&str>,
+) -> Result<Vec<Arc<Cluster>>, CliError> {
     let mut clusters = config.clusters.clone();
     clusters.retain(|cluster| only.is_none_or(|name| cluster.name.as_str() == name));
     if clusters.is_empty() {
@@ -65,29 +98,7 @@ pub(super) fn doctor(
             None => format!("{file} has no clusters. Run `quorate init` to describe one."),
         }));
     }
-    crate::app::raise_open_files();
-    block_on(async {
-        let database = match &config.postgres {
-            Some(postgres) => Some(preflight_database(&config, postgres).await),
-            None => None,
-        };
-        let checks = stream::iter(&clusters).map(|cluster| preflight_cluster(cluster, &rules));
-        let (mut views, mut passed) = (checks.buffered(CONCURRENCY), true);
-        while let Some(mut view) = views.next().await {
-            if let Some(database) = &database {
-                view.checks.ok &= database.ok;
-                view.checks.findings.push(database.clone());
-            }
-            passed &= view.checks.ok;
-            print_if_changed(serde_json::json!(view), shown, out, |view| {
-                output::doctor::render_doctor_report(&view)
-            })?;
-        }
-        print_error(
-            "Alert delivery was not checked. Run `quorate doctor` once the server is running.",
-        );
-        if passed { Ok(()) } else { Err(CliError::No(String::new())) }
-    })
+    Ok(clusters)
 }
 
 async fn preflight_database(config: &Config, postgres: &Postgres) -> PreflightCheckView {
@@ -144,7 +155,12 @@ async fn preflight_cluster(cluster: &Arc<Cluster>, rules: &Rules) -> DoctorRepor
     findings.sort_by_key(|finding| finding.what);
     let (rules, catalogue) = (rules.for_cluster_ref(&cluster.name), catalogue());
     let checks = DoctorView::new(cluster, rules, &catalogue, clock.now(), findings);
-    DoctorReport::without_server(checks, cluster, rules, &survey.gaps(cluster, rules, &catalogue))
+    DoctorReport::without_server(
+        checks,
+        cluster,
+        (rules, &catalogue),
+        &survey.gaps(cluster, rules, &catalogue),
+    )
 }
 
 /// Probes the cluster once, and lists how it differs from its inventory entry. A running server finds these differences

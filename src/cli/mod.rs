@@ -1,8 +1,9 @@
 //! The command line: subcommands and their output.
 //!
-//! `serve`, `check`, `test`, `simulate`, `backtest`, `rbac`, `store` and `audit` read files. `init` and `doctor
-//! --config` contact the cluster directly. The status and repair subcommands call a server over HTTP and change nothing
-//! themselves. Results go to standard output, and errors to standard error.
+//! `serve`, `check`, `test`, `simulate`, `backtest`, `rbac`, `store` and `audit` read files. So does `policy
+//! --config`. `init` and `doctor --config` contact the cluster directly.
+//! The status and repair subcommands call a server over HTTP and change nothing themselves.
+//! Results go to standard output, and errors to standard error.
 //!
 //! | Exit code | Meaning |
 //! |---|---|
@@ -18,6 +19,7 @@ mod audit;
 mod check;
 mod client;
 mod contexts;
+mod decide;
 mod doctor;
 mod explain;
 mod focus;
@@ -27,6 +29,7 @@ mod lists;
 mod local;
 mod out;
 mod output;
+mod policy;
 mod rbac;
 pub mod render;
 mod report;
@@ -145,6 +148,9 @@ fn run(cli: Cli, out: &mut CliOutput) -> Result<(), CliError> {
         CliSubcommand::Init(args) => init::init(&args, out),
         CliSubcommand::Doctor { cluster, config: Some(file), shown } => {
             doctor::doctor(&file, cluster.as_deref(), &shown, out)
+        }
+        CliSubcommand::Policy(ref args @ args::PolicyArgs { config: Some(ref file), .. }) => {
+            policy::print_from_file(file, args, out)
         }
         CliSubcommand::Test(test) => trial::run_scenarios(&test, out),
         CliSubcommand::Simulate(simulate) => trial::simulate(&simulate, out),

@@ -12,13 +12,14 @@ use std::{
 
 use super::{
     Loaded, builtin, files,
-    inventory::{self, schedule},
+    inventory::{self, policy, schedule},
     lints::{self, probe_interval},
     load::load_with_resolver,
     rules_files,
     values::{dns::DnsResolver, field::canonicalize_existing},
 };
 use quorate_domain::{
+    cell::policy::lints::override_notes,
     inventory::Cluster,
     rules::{
         self, Rules,
@@ -89,6 +90,20 @@ impl CheckResult {
         }
         self.found
             .sort_by(|a, b| (&a.file, a.span.start, a.id).cmp(&(&b.file, b.span.start, b.id)));
+    }
+
+    /// Says which playbooks each override makes unattended. These are no warnings, because the override may mean it.
+    pub(crate) fn override_notes(&self, catalogue: &Catalogue) -> BTreeSet<String> {
+        let notes = |cluster, rules| override_notes(cluster, rules, catalogue).into_iter();
+        if !self.clusters.is_empty() {
+            let each = self
+                .clusters
+                .iter()
+                .flat_map(|it| notes(Some(&**it), self.rules.for_cluster_ref(&it.name)));
+            return each.map(|note| note.text).collect();
+        }
+        let all = self.rules.overridden_clusters().map(|(_, rules)| &**rules).chain([&self.rules]);
+        all.flat_map(|rules| notes(None, rules)).map(|note| note.text).collect()
     }
 
     /// The text of a file.
@@ -222,6 +237,7 @@ fn check_files(
             let files: Vec<_> =
                 [(name.as_str(), text.as_str())].into_iter().chain(others).collect();
             found.extend(schedule::check_scheduled_playbooks(&config.clusters, &all, &files));
+            found.extend(policy::check_policies(&config.clusters, (&all, catalogue), &files));
         }
     }
     found.sort_by(|a, b| (&a.file, a.span.start, a.id).cmp(&(&b.file, b.span.start, b.id)));

@@ -4,7 +4,10 @@ use std::path::Path;
 
 use super::{
     Config, builtin, load,
-    server::{api, notify::PAGER_DUTY_URL},
+    server::{
+        api,
+        notify::{GROUPINGS, PAGER_DUTY_URL},
+    },
 };
 use quorate_domain::rules::{
     form::{
@@ -129,10 +132,24 @@ fn notify_keys() -> Vec<KeySchema> {
         required_key("routing_key_file", FILE, "The file that contains the routing key."),
         optional_key("url", URL, "The base URL of the Events API. Set it to use another service region.").with_default(PAGER_DUTY_URL),
     ];
+    let users = vec![
+        optional_key("operator", ValueSchema::list(ValueSchema::TEXT), "The IDs of the users with the role `operator`."),
+        optional_key("approver", ValueSchema::list(ValueSchema::TEXT), "The IDs of the users with the role `approver`."),
+    ];
+    let slack = vec![
+        required_key("app_token_file", FILE, "The file that contains the app-level token, which begins with `xapp-`."),
+        required_key("bot_token_file", FILE, "The file that contains the bot token, which begins with `xoxb-`."),
+        required_key("workspace", ValueSchema::TEXT, "The workspace's ID. Users of other workspaces have no role."),
+        required_key("channel", ValueSchema::TEXT, "The ID of the channel that gets the messages."),
+        optional_key("users", ValueSchema::Keys(users), "Who may use the buttons."),
+        optional_key("url", URL, "The base URL of Slack's Web API.").with_default(quorate_targets::monitoring::slack::SLACK_API_URL),
+    ];
     vec![
+        optional_key("group_by", ValueSchema::one_of_strings(&GROUPINGS), "With `outage`, each outage is one page, whose severity follows its impact. With `event`, each request, failure or other event is a notification of its own.").with_default(GROUPINGS[0]),
         optional_key("alertmanager", ValueSchema::Bool, "Sends notifications to each cluster's Alertmanager as the alert `QuorateNotice`.").with_default(false),
         optional_key("webhook", ValueSchema::Keys(vec![required_key("url_file", FILE, "The file that contains the webhook URL, which is a secret.")]), "Sends notifications to a Slack-compatible webhook."),
         optional_key("pagerduty", ValueSchema::Keys(pager), "Sends notifications to the PagerDuty Events API v2."),
+        optional_key("slack", ValueSchema::Keys(slack), "Posts each outage to Slack, with buttons to approve or deny its requests."),
     ]
 }
 

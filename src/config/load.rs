@@ -219,8 +219,9 @@ fn read_root<'t>(
     let clusters = fields.get("clusters").and_then(|node| list(node, sink));
     config.tls = fields.get("tls").and_then(|node| listener::read_tls(node, folder, sink));
     listener::check_mtls(root, sink);
-    config.notify =
-        fields.get("notify").and_then(|node| notify::read(node, folder, sink)).unwrap_or_default();
+    if let Some(node) = fields.get("notify") {
+        notify::read(node, folder, config, sink);
+    }
     read_link_urls(&mut fields, config, sink);
     fields.finish(sink);
     let shared = ClusterReadContext {

@@ -83,6 +83,12 @@ pub struct Config {
     pub external_url: Option<String>,
     /// The notification channels; none by default.
     pub notify: Vec<Channel>,
+    /// Whether the channels get one page for each outage, instead of a notification for each event.
+    #[doc(hidden)]
+    pub pages_by_outage: bool,
+    /// The Slack app.
+    #[doc(hidden)]
+    pub slack: Option<quorate_targets::monitoring::slack::SlackSettings>,
     /// The runbook page that notifications link to.
     pub runbook_url: String,
     /// The settings for periodic probes (`watch`).
@@ -183,6 +189,8 @@ impl Config {
             proxy: None,
             external_url: None,
             notify: Vec::new(),
+            pages_by_outage: false,
+            slack: None,
             runbook_url: DEFAULT_RUNBOOK_URL.to_owned(),
             poll: ProbeScheduleConfig {
                 every: Duration::from_secs(10),

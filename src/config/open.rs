@@ -4,7 +4,7 @@ use std::{path::Path, sync::Arc};
 
 use super::{
     CheckResult, Config, Loaded, RetainedConfig, builtin, files,
-    inventory::schedule,
+    inventory::{policy, schedule},
     lints::probe_interval,
     load::{load, load_retained, load_without_secrets},
     rules_files,
@@ -93,7 +93,8 @@ fn open_with_loader(
         let files: Vec<_> =
             [(name.as_str(), checked.text(&name))].into_iter().chain(others).collect();
         let unfit = schedule::check_scheduled_playbooks(&config.clusters, &rules, &files);
-        checked.found.extend(unfit);
+        let idle_entries = policy::check_policies(&config.clusters, (&rules, catalogue), &files);
+        checked.found.extend(unfit.into_iter().chain(idle_entries));
         if !has_errors(&checked.found) {
             let idle = builtin::warn_if_no_responses(&name, checked.text(&name), &config, &rules);
             checked.found.extend(idle);

@@ -5,6 +5,7 @@
 #[doc(hidden)]
 pub mod discovery;
 pub mod platform;
+mod policy;
 #[doc(hidden)]
 pub mod power;
 pub mod s3;
@@ -20,6 +21,8 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)]
+pub use self::policy::PolicyEntry;
 pub use self::triggers::Triggers;
 use super::{
     alert::labels::Matchers,
@@ -129,6 +132,9 @@ pub struct Cluster {
     pub control_targets: Vec<String>,
     /// How much quorate may do without approval.
     pub mode: Mode,
+    /// The exceptions to `mode`, by playbook and node.
+    #[doc(hidden)]
+    pub policy: Vec<PolicyEntry>,
     /// What opens incidents.
     pub triggers: Triggers,
     /// The data loss that `auto` mode accepts. With `None`, any loss needs approval.
@@ -529,6 +535,7 @@ impl Cluster {
             alertmanager: None,
             control_targets: Vec::new(),
             mode: Mode::Propose,
+            policy: Vec::new(),
             triggers: Triggers::default(),
             loss_budget: None,
             disruption_budget: DisruptionBudget::default(),

@@ -62,6 +62,7 @@ pub(super) fn cluster_of(
     match order {
         OperatorCommand::Approve { run, .. }
         | OperatorCommand::Deny(run, _)
+        | OperatorCommand::Snooze(run, ..)
         | OperatorCommand::Stop(run, _)
         | OperatorCommand::Resume(run, _)
         | OperatorCommand::Abandon(run, _) => {
@@ -74,6 +75,13 @@ pub(super) fn cluster_of(
             let keeps = || state.cells().iter().find(|it| it.state.kept.contains_key(run)).cloned();
             let cell = state.cell_of_run(*run).or_else(keeps);
             Ok(cell.ok_or_else(|| missing(format!("run {}", run.short())))?.name().clone())
+        }
+        OperatorCommand::Retry(incident, _) => {
+            let cell = state.cell_of_incident(*incident);
+            Ok(cell
+                .ok_or_else(|| missing(format!("incident {}", incident.short())))?
+                .name()
+                .clone())
         }
         OperatorCommand::Ack(loss, _) => {
             let cell = state

@@ -13,6 +13,8 @@
 pub mod audit;
 pub mod auth;
 #[doc(hidden)]
+pub mod chat;
+#[doc(hidden)]
 pub mod editor;
 pub mod error;
 mod former_names;
@@ -67,6 +69,7 @@ pub fn router(api: Arc<ApiState>) -> Router {
             routes::period::REPLICA_REPORT_PATH,
             axum::routing::get(routes::period::serve_shard_part),
         )
+        .route(chat::REPLICA_DECISIONS_PATH, axum::routing::post(chat::receive))
         .fallback(handle_not_found)
         .method_not_allowed_fallback(handle_not_found)
         .with_state(api)

@@ -31,6 +31,7 @@ use super::{
         serve::{ClientIp, TlsProvider},
         tls::Tls,
     },
+    views::PreflightCheckView,
 };
 use quorate_domain::{
     base::{
@@ -88,6 +89,8 @@ pub struct ApiState {
     pub(super) reload: ReloadSender,
     /// The first error of the last reload, if it failed.
     refusal: Mutex<Option<String>>,
+    /// The state of the connection to Slack, if there is one.
+    chat_check: Mutex<Option<PreflightCheckView>>,
     /// Held while the metrics are rendered, which takes much memory with thousands of clusters.
     pub(super) scraping: Arc<tokio::sync::Mutex<()>>,
     pub(super) request_limits: RequestLimits,
@@ -138,6 +141,7 @@ impl ApiState {
             login_limit: LoginRateLimiter::default(),
             reload,
             refusal: Mutex::default(),
+            chat_check: Mutex::default(),
             scraping: Arc::default(),
             request_limits: RequestLimits::default(),
             refusal_log: RefusalLog::default(),
@@ -217,6 +221,16 @@ impl ApiState {
     /// Records the error of a failed reload, or clears it after a successful one.
     pub fn set_reload_error(&self, why: Option<String>) {
         *self.refusal.lock().unwrap_or_else(PoisonError::into_inner) = why;
+    }
+
+    pub(super) fn chat_check(&self) -> Option<PreflightCheckView> {
+        self.chat_check.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Sets what `doctor` says about Slack.
+    #[doc(hidden)]
+    pub fn set_chat_check(&self, check: Option<PreflightCheckView>) {
+        *self.chat_check.lock().unwrap_or_else(PoisonError::into_inner) = check;
     }
 
     /// Replaces the settings. Requests in progress keep the old ones.

@@ -45,6 +45,7 @@ pub(super) struct SimNode {
     pub(super) ended_unready: bool,
     /// The number of earlier nodes with this name, from which the UID is derived.
     pub(super) before: u32,
+    pub(super) labels: quorate_domain::node::labels::NodeLabels,
     /// The node's topology zone.
     pub(super) zone: Option<String>,
     /// The run or operator that cordoned the node.
@@ -70,6 +71,7 @@ impl SimNode {
             since: None,
             ended_unready: false,
             before: 0,
+            labels: quorate_domain::node::labels::NodeLabels::default(),
             zone: None,
             cordoned_by: None,
             paused_by: None,
@@ -124,6 +126,7 @@ impl SimKubernetes {
             conditions: conditions.collect(),
             system_uuid: Some(system_uuid(name)),
             boot_id: Some(boot_id(name, boots)),
+            labels: Some(kubelet.labels.clone()),
             zone: kubelet.zone.as_deref().map(Arc::from),
             cordoned: kubelet.cordoned_by.is_some(),
             control_plane: self

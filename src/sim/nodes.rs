@@ -63,6 +63,18 @@ impl FakeTarget {
         }
     }
 
+    /// Replaces a node's labels.
+    #[doc(hidden)]
+    pub fn set_node_labels<'l>(
+        &self,
+        name: &str,
+        labels: impl IntoIterator<Item = (&'l str, &'l str)>,
+    ) {
+        if let Some(node) = self.lock_model().kubernetes.nodes.get_mut(name) {
+            node.labels = labels.into_iter().collect();
+        }
+    }
+
     /// Uncordons a node, as an operator would.
     #[doc(hidden)]
     pub fn uncordon(&self, name: &str) {

@@ -130,6 +130,9 @@ async fn run_scenario_in_harness(
     for (node, zone) in &cluster.zones {
         stage.model.set_node_zone(node, zone);
     }
+    for (node, labels) in &cluster.node_labels {
+        stage.model.set_node_labels(node, labels.iter().map(|(key, value)| (&**key, &**value)));
+    }
     for name in &cluster.power {
         stage.add_power_controller(name);
     }

@@ -96,6 +96,7 @@ pub fn inventory(modelled: &ScenarioCluster) -> Cluster {
     cluster.name = modelled.name.clone();
     cluster.labels.clone_from(&modelled.labels);
     (cluster.mode, cluster.loss_budget) = (modelled.mode, modelled.loss_budget);
+    cluster.policy.clone_from(&modelled.policy);
     cluster.triggers = modelled.triggers;
     cluster.disruption_budget = modelled.disruption_budget;
     cluster.etcd.write_rate_max = modelled.write_rate_max;
@@ -117,6 +118,7 @@ pub(super) fn inventory_with_settings(modelled: &ScenarioCluster, entry: &Cluste
         inventory(&ScenarioCluster { layout: entry.etcd.layout(), members, ..modelled.clone() });
     (cluster.mode, cluster.loss_budget) = (entry.mode, entry.loss_budget);
     cluster.labels.clone_from(&entry.labels);
+    cluster.policy.clone_from(&entry.policy);
     cluster.triggers = entry.triggers;
     cluster.disruption_budget = entry.disruption_budget;
     cluster.maintenance.clone_from(&entry.maintenance);

@@ -272,6 +272,12 @@ impl TestApp {
         send(self.request(Method::GET, path)).await
     }
 
+    /// Reads with the local token.
+    pub(crate) async fn get_as_operator(&self, path: &str) -> TestResponse {
+        send(self.request(Method::GET, path).bearer_auth(self.token.as_deref().unwrap_or_default()))
+            .await
+    }
+
     /// Posts JSON, with the local token if the server has one.
     pub(crate) async fn post(&self, path: &str, body: &Value) -> TestResponse {
         let request = self.request(Method::POST, path).json(body);

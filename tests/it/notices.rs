@@ -3,6 +3,8 @@
 mod diagnostics;
 mod operators;
 mod outages;
+mod pages;
+mod slack;
 
 use std::{
     fs,
@@ -309,7 +311,7 @@ async fn lost_quorum_notifies_despite_silenced_incident() {
     tokio::time::pause();
     tokio::time::advance(Duration::from_mins(15)).await;
     tokio::time::resume();
-    let way = "request now: quorate run etcd-rebuild-hosts --cluster c1 --override approval";
+    let way = "request now: quorate retry inc_";
     let incident = app.get("/api/v1/runs").await.json["items"][0]["incident"].take();
     let why = format!("/api/v1/why/{}", incident.as_str().unwrap());
     app.eventually(&why, |why| why["next"].to_string().contains(way)).await;

@@ -3,6 +3,7 @@ listen: 127.0.0.1:9912
 store: {embedded: {path: /var/lib/quorate}}
 rules: [rules]                     # only the responses and playbooks in this folder
 notify:
+  group_by: outage                 # one page for each outage
   alertmanager: true               # approval requests and failures
   webhook: {url_file: chat.url}    # the same, and the output of diagnostics
 clusters:

@@ -1,7 +1,8 @@
 //! The `down` page for an etcd that serves nobody, or rejects all writes.
 //!
 //! No other notification lasts for the whole outage, so this one stays active until etcd serves again, whatever quorate
-//! decides meanwhile. A pause, a silence, maintenance or `observe` mode prevents it, but does not resolve an open page.
+//! decides meanwhile. A pause, a silence, a snooze, maintenance or `observe` mode prevents it, but does not resolve an
+//! open page.
 
 use std::time::Duration;
 
@@ -96,6 +97,10 @@ fn is_held(cell: &Cell, now: Time) -> bool {
         || cell.state.pause(now).is_some()
         || (is_in_maintenance(now) && is_in_maintenance(last_quorum))
         || cell.is_quorum_loss_silenced(now)
+        || cell
+            .state
+            .open_incidents()
+            .any(|one| one.snooze_at(now).is_some() && cell.is_quorum_outage(one))
 }
 
 /// Whether the run is a repair that is not waiting for an operator, a host or a retry.

@@ -67,7 +67,7 @@ impl GroupMembership {
     }
 
     /// Whether a repair of one of the group's nodes is working or queued.
-    fn is_busy(&self, cell: &Cell, group: IncidentId) -> bool {
+    pub(super) fn is_busy(&self, cell: &Cell, group: IncidentId) -> bool {
         let working = cell.state.open_runs().filter(|run| !run.waits_for_operator());
         let queued = cell.queue().iter().filter_map(|entry| match entry.waiter {
             Waiter::Incident(id) => Some(id),
@@ -114,10 +114,15 @@ impl GroupTopic {
         format!("quorate/{prefix}/{group}")
     }
 
+    /// The group whose notification of this topic has this key.
+    pub(super) fn group_in_key(self, key: &str) -> Option<IncidentId> {
+        IncidentId::parse(key.rsplit('/').next()?).filter(|group| self.key(*group) == key)
+    }
+
     /// The message's label, and the words that introduce its list of nodes.
     fn wording(self) -> (&'static str, &'static str) {
         match self {
-            Self::Requests => ("Approval needed", "Each request is approved separately"),
+            Self::Requests => ("Approval needed", "These requests are open"),
             Self::Blocked => ("Operator needed", "Repairs are waiting for you on"),
             Self::Escalated => ("Escalated", "quorate cannot repair these by itself"),
             Self::Failed => ("Failed", "These runs were not completed"),
@@ -161,8 +166,8 @@ pub(super) fn group_notification(
     let own = first.notification.text.as_str();
     let details = own.strip_prefix(label).and_then(|rest| rest.strip_prefix(": ")).unwrap_or(own);
     let text = format!(
-        "{label}: several nodes in {place} alerted together. {intro}: {}. Further nodes of this group are not notified \
-         separately, so run `quorate why {cluster}` for the current list. The first of them: {details}",
+        "{label}: several nodes in {place} alerted together. {intro}: {}. Run `quorate why {cluster}` for the \
+         current list. The first of them: {details}",
         short_list(members.iter().map(GroupMember::describe))
     );
     let wait = if topic == GroupTopic::Finished && groups.is_busy(cell, group) {

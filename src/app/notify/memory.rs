@@ -19,11 +19,14 @@ use tokio::{
     time::Instant,
 };
 
-use super::groups::GroupMembership;
+use super::{
+    announcements::Announcements, groups::GroupMembership, outages::Outages, outbox::Message,
+    slack::SavedPosts,
+};
 use quorate_domain::base::{id::ClusterName, time::Time};
 use quorate_engine::state::EngineState;
 use quorate_store::postgres::Lease;
-use quorate_targets::monitoring::notify::{KINDS, Notification};
+use quorate_targets::monitoring::notify::{Details, KINDS, Notification, OUTAGE};
 
 /// The name of the file of open notifications, in the store directory.
 pub(crate) const OPEN_NOTIFICATIONS_FILE: &str = "notices.json";
@@ -51,10 +54,9 @@ pub(super) struct NotificationTracker {
     pub(super) inherited: Vec<(String, Notification)>,
     /// The time at which the `inherited` notifications count as resolved, unless they are active again.
     pub(super) settled: Instant,
-    /// The groups of nodes that share their notifications.
-    pub(super) groups: GroupMembership,
-    /// Whether `groups` has changed since the last save.
-    has_unsaved_groups: bool,
+    pub(super) saved: SavedState,
+    /// `saved` as it was at the last save.
+    written_state: SavedState,
     /// When each active condition began, by key. `None` once it has lasted long enough to be sent.
     since: BTreeMap<String, Option<Instant>>,
     /// The notifications that were last due, by key.
@@ -65,12 +67,32 @@ pub(super) struct NotificationTracker {
     writing: Option<JoinHandle<()>>,
 }
 
+/// The version of the saved format. Version 1 has no `version`. Version 2 adds outages, announcements and Slack's
+/// messages.
+const FORMAT_VERSION: u16 = 2;
+
 #[derive(Debug, Serialize, Deserialize)]
 struct SavedNotifications {
+    #[serde(default)]
+    version: Option<u16>,
     epoch: Time,
     open: Vec<SavedNotification>,
-    #[serde(default, skip_serializing_if = "GroupMembership::is_empty")]
-    groups: GroupMembership,
+    #[serde(flatten)]
+    state: SavedState,
+}
+
+/// What the next process needs to give the same notifications the same keys and labels.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct SavedState {
+    /// The groups of nodes that share their notifications.
+    #[serde(skip_serializing_if = "GroupMembership::is_empty")]
+    pub(super) groups: GroupMembership,
+    #[serde(skip_serializing_if = "Outages::is_empty")]
+    pub(super) outages: Outages,
+    pub(super) announcements: Announcements,
+    #[serde(skip_serializing_if = "SavedPosts::is_empty")]
+    pub(super) slack: SavedPosts,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -105,7 +127,7 @@ impl NotificationTracker {
         };
         let kept = saved
             .and_then(|bytes| serde_json::from_slice(&bytes).ok())
-            .filter(|kept: &SavedNotifications| !kept.open.is_empty());
+            .filter(|kept: &SavedNotifications| !kept.is_empty());
         Self::new(
             kept.unwrap_or_else(|| SavedNotifications::empty(started_at)),
             NotificationStorage::Shared(lease),
@@ -113,7 +135,7 @@ impl NotificationTracker {
     }
 
     fn new(
-        SavedNotifications { epoch, open, groups }: SavedNotifications,
+        SavedNotifications { epoch, open, state, .. }: SavedNotifications,
         storage: NotificationStorage,
     ) -> Self {
         let inherited: Vec<_> =
@@ -125,8 +147,8 @@ impl NotificationTracker {
             epoch,
             inherited,
             settled,
-            groups,
-            has_unsaved_groups: false,
+            written_state: state.clone(),
+            saved: state,
             since,
             active,
             storage,
@@ -137,9 +159,39 @@ impl NotificationTracker {
 
     /// Records the groups of nodes that have formed or grown since the last call.
     pub(super) fn update_groups(&mut self, state: &EngineState) {
-        let groups = self.groups.updated(state.cells().iter().map(|cell| &**cell), state.now());
-        self.has_unsaved_groups |= groups != self.groups;
-        self.groups = groups;
+        self.saved.groups =
+            self.saved.groups.updated(state.cells().iter().map(|cell| &**cell), state.now());
+    }
+
+    /// A cluster's notifications of one kind that were last due.
+    pub(super) fn active_of_kind<'a>(
+        &'a self,
+        kind: &str,
+        cluster: &'a ClusterName,
+    ) -> impl Iterator<Item = &'a Notification> + use<'a> {
+        let prefix = format!("quorate/{kind}/");
+        let from = self
+            .active
+            .range(prefix.clone()..)
+            .take_while(move |(key, _)| key.starts_with(&prefix));
+        from.map(|(_, told)| told).filter(move |told| told.cluster == *cluster)
+    }
+
+    /// A notification of the previous process, with the labels that it had.
+    pub(super) fn inherited_message(&self, told: &Notification) -> Message {
+        let announced = self.saved.announcements.get(&told.key);
+        let details = Details {
+            outage: announced.map(|it| it.outage.clone()).unwrap_or_default(),
+            updates: announced.map_or(0, |it| it.updates),
+            is_upkeep: told.kind == OUTAGE && told.key.ends_with("/info"),
+        };
+        Message { told: told.clone(), details, link_key: None }
+    }
+
+    /// Forgets the announcements of notifications that are neither active nor inherited.
+    pub(super) fn forget_announcements_except<'k>(&'k mut self, mut active: BTreeSet<&'k str>) {
+        active.extend(self.inherited.iter().map(|(_, told)| &*told.key));
+        self.saved.announcements.retain(|key| active.contains(key));
     }
 
     /// Whether this or the previous process has raised a notification, and it has not ended.
@@ -188,16 +240,21 @@ impl NotificationTracker {
         let open: BTreeMap<_, _> = open.map(|(by, told)| ((by, &*told.key), told)).collect();
         let written = self.written.iter().map(|(by, key)| (by.as_str(), key.as_str()));
         let is_writing = self.writing.as_ref().is_some_and(|it| !it.is_finished());
-        if is_writing || (open.keys().copied().eq(written) && !self.has_unsaved_groups) {
+        if is_writing || (open.keys().copied().eq(written) && self.saved == self.written_state) {
             return;
         }
-        self.has_unsaved_groups = false;
+        self.written_state.clone_from(&self.saved);
         let open: Vec<_> = open
             .into_iter()
             .map(|((by, _), told)| SavedNotification::from_notification(by, told))
             .collect();
         self.written = open.iter().map(|page| (page.channel.clone(), page.key.clone())).collect();
-        let kept = SavedNotifications { epoch: self.epoch, open, groups: self.groups.clone() };
+        let kept = SavedNotifications {
+            version: Some(FORMAT_VERSION),
+            epoch: self.epoch,
+            open,
+            state: self.saved.clone(),
+        };
         self.writing = Some(match self.storage.clone() {
             NotificationStorage::File(file) => spawn_blocking(move || {
                 if let Err(error) = kept.write(&file) {
@@ -228,11 +285,15 @@ fn is_same_request(earlier: &Notification, told: &Notification) -> bool {
 
 impl SavedNotifications {
     fn empty(epoch: Time) -> Self {
-        Self { epoch, open: Vec::new(), groups: GroupMembership::default() }
+        Self { version: None, epoch, open: Vec::new(), state: SavedState::default() }
+    }
+
+    fn is_empty(&self) -> bool {
+        self.open.is_empty() && self.state.slack.is_empty()
     }
 
     fn write(&self, file: &Path) -> io::Result<()> {
-        if self.open.is_empty() {
+        if self.is_empty() {
             return if file.exists() { fs::remove_file(file) } else { Ok(()) };
         }
         let new = file.with_added_extension("new");
@@ -313,6 +374,15 @@ mod tests {
                 "{row:?}"
             );
         }
+    }
+
+    #[test]
+    fn every_format_version_is_read() {
+        let read = |text| serde_json::from_str::<SavedNotifications>(text).unwrap();
+        let first = read(include_str!("../../../tests/fixtures/notices/v1.json"));
+        assert!(first.open.len() == 1 && !first.state.groups.is_empty());
+        let text = include_str!("../../../tests/fixtures/notices/v2.json");
+        assert_eq!(serde_json::to_string(&read(text)).unwrap(), text.trim_end());
     }
 
     #[tokio::test]

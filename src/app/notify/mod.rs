@@ -4,7 +4,12 @@
 //! sent to each channel, retried until the channel accepts it, and sent once more when it is resolved. After a restart,
 //! active conditions are sent again, and those that ended meanwhile are resolved. Reports of finished runs are not
 //! repeated.
+//!
+//! `standing` lists the conditions. With `group_by: event`, `consolidate` leaves out those that another one covers.
+//! With `group_by: outage`, and always for Slack, `outages` folds them into pages.
 
+mod announcements;
+mod consolidate;
 mod down;
 mod first_probe;
 mod groups;
@@ -13,25 +18,37 @@ mod memory;
 mod outages;
 mod outbox;
 mod outcome;
+mod pages;
 pub(super) mod replica;
 mod resolution;
+mod round;
+mod slack;
 mod standing;
 
-use std::{collections::BTreeMap, iter::repeat, path::PathBuf, sync::Arc, time::Duration};
+use std::{iter::repeat, path::PathBuf, sync::Arc, time::Duration};
 
-use futures::{StreamExt as _, stream::FuturesUnordered};
+use futures::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
+use serde_json::Value as Json;
 use tokio::{
     sync::watch,
     time::{Instant, MissedTickBehavior},
 };
 
-pub(crate) use self::memory::OPEN_NOTIFICATIONS_FILE;
-use self::{first_probe::FirstProbeWaits, memory::NotificationTracker, outbox::Outbox};
+use self::{
+    memory::NotificationTracker,
+    outbox::{Message, Outbox},
+    round::{RoundSettings, Rounds},
+    slack::{Board, Operation, SlackStatus},
+};
+pub(crate) use self::{memory::OPEN_NOTIFICATIONS_FILE, slack::preflight_slack};
 use crate::config::Config;
 use quorate_engine::Handle;
 use quorate_http::ApiState;
 use quorate_store::postgres::Lease;
-use quorate_targets::monitoring::notify::{Channel, DeliveryError};
+use quorate_targets::monitoring::{
+    notify::{Channel, DeliveryError, FINISHED, Links},
+    slack::SlackSettings,
+};
 use quorate_telemetry::metrics::Metrics;
 
 /// The interval at which all clusters are checked for conditions to report.
@@ -41,6 +58,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 #[derive(Debug)]
 pub(super) struct NotifySettings {
     channels: Vec<Channel>,
+    pages_by_outage: bool,
+    slack: Option<SlackSettings>,
     runbook_url: String,
     external_url: Option<String>,
 }
@@ -49,23 +68,37 @@ impl NotifySettings {
     pub(super) fn from_config(config: &Config) -> Self {
         Self {
             channels: config.notify.clone(),
+            pages_by_outage: config.pages_by_outage,
+            slack: config.slack.clone(),
             runbook_url: config.runbook_url.clone(),
             external_url: config.external_url.clone(),
         }
     }
+
+    /// Alertmanager would route a success like any other alert, so a page for each outage leaves that out.
+    fn is_for_channel(&self, message: &Message, channel: &Channel) -> bool {
+        let is_success = message.told.kind == FINISHED && self.pages_by_outage;
+        standing::is_for_channel(&message.told, channel.label())
+            && !(is_success && *channel == Channel::Alertmanager)
+    }
 }
 
-/// Records the result of one delivery in its channel's outbox, and logs a failure at growing intervals.
-fn record_delivery(
-    outboxes: &mut [(Channel, Outbox)],
-    (channel, key, sent): (Channel, String, Result<bool, DeliveryError>),
-) {
-    for (_, outbox) in outboxes.iter_mut().filter(|(own, _)| *own == channel) {
-        let failures = outbox.record_delivery(&key, &sent, Instant::now());
-        if let Some(error) = sent.as_ref().err().filter(|_| failures.is_power_of_two()) {
-            tracing::warn!(channel = channel.label(), key, %error, failures, "a notification was not accepted and will be retried");
-        }
-    }
+/// The result of one request.
+enum Delivery {
+    /// The notification with this key was sent as active or resolved, or was not accepted.
+    Channel(Channel, String, Result<bool, DeliveryError>),
+    Slack(Box<Operation>, Result<Json, DeliveryError>),
+}
+
+struct Notifier {
+    handle: Handle,
+    api: Arc<ApiState>,
+    metrics: Arc<Metrics>,
+    memory: NotificationTracker,
+    rounds: Rounds,
+    outboxes: Vec<(Channel, Outbox)>,
+    board: Board,
+    slack_status: SlackStatus,
 }
 
 /// Runs the notification loop until the future is dropped.
@@ -77,95 +110,178 @@ pub(super) async fn run(
     store: PathBuf,
     lease: Option<Lease>,
 ) {
-    let (mut outboxes, mut under_way) = (Vec::<(Channel, Outbox)>::new(), FuturesUnordered::new());
-    let mut memory = match lease {
-        Some(lease) => NotificationTracker::open_shared(lease, handle.state().started_at).await,
-        None => NotificationTracker::open(&store, handle.state().started_at).await,
+    let slack_status = SlackStatus::new(api.clone());
+    let listening = slack::listen(api.clone(), settings.clone(), slack_status.clone());
+    let sending = async {
+        let memory = match lease {
+            Some(lease) => NotificationTracker::open_shared(lease, handle.state().started_at).await,
+            None => NotificationTracker::open(&store, handle.state().started_at).await,
+        };
+        let (rounds, board) = (
+            Rounds::new(&memory, handle.state().now()),
+            Board::restore(memory.saved.slack.clone()),
+        );
+        Notifier {
+            handle,
+            api,
+            metrics,
+            memory,
+            rounds,
+            outboxes: Vec::new(),
+            board,
+            slack_status,
+        }
+        .run(&settings)
+        .await;
     };
-    let mut known: BTreeMap<_, _> =
-        standing::inherited_missing_heartbeats(&memory.inherited, handle.state().now()).collect();
-    let mut looks = tokio::time::interval(CHECK_INTERVAL);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut first_probes = FirstProbeWaits::default();
-    let mut checked_at = Instant::now();
-    loop {
-        let pauses = outboxes.iter().filter_map(|(_, outbox)| outbox.resumes_at(checked_at));
-        let resumes_at = pauses.min();
-        tokio::select! {
-            () = tokio::time::sleep_until(resumes_at.unwrap_or(checked_at)), if resumes_at.is_some() => {}
-            _ = looks.tick() => {
-                sync_outboxes(&mut outboxes, &settings.borrow().channels, &memory);
-                if !outboxes.is_empty() {
-                    let unprobed = first_probes.unprobed_clusters(handle.state(), Instant::now());
-                    memory.update_groups(handle.state());
-                    let standing = standing::active_notifications(handle.state(), &memory, &api.heartbeats(), &mut known);
-                    let standing = memory.due_notifications(standing, &unprobed, Instant::now());
-                    for (channel, outbox) in &mut outboxes {
-                        let own = standing.iter().filter(|one| standing::is_for_channel(one, channel));
-                        outbox.set_active(own, Instant::now());
+    futures::future::join(Box::pin(listening), Box::pin(sending)).await;
+}
+
+impl Notifier {
+    async fn run(mut self, settings: &watch::Receiver<NotifySettings>) {
+        let mut under_way = FuturesUnordered::new();
+        let mut checks = tokio::time::interval(CHECK_INTERVAL);
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut checked_at = Instant::now();
+        loop {
+            let pauses =
+                self.outboxes.iter().filter_map(|(_, outbox)| outbox.resumes_at(checked_at));
+            let resumes_at = pauses.chain(self.board.resumes_at(checked_at)).min();
+            tokio::select! {
+                () = tokio::time::sleep_until(resumes_at.unwrap_or(checked_at)), if resumes_at.is_some() => {}
+                _ = checks.tick() => {
+                    self.check(&settings.borrow());
+                    self.save();
+                }
+                Some(delivery) = under_way.next() => {
+                    self.record(delivery);
+                    if under_way.is_empty() {
+                        self.save();
                     }
                 }
-                save_open_notifications(&outboxes, &mut memory);
             }
-            Some(delivery) = under_way.next() => {
-                record_delivery(&mut outboxes, delivery);
-                if under_way.is_empty() {
-                    save_open_notifications(&outboxes, &mut memory);
-                }
+            checked_at = Instant::now();
+            under_way.extend(self.start_due_requests(&settings.borrow(), checked_at));
+        }
+    }
+
+    fn check(&mut self, settings: &NotifySettings) {
+        self.sync_outboxes(&settings.channels);
+        if settings.slack.is_none() {
+            self.board = Board::default();
+            if self.outboxes.is_empty() {
+                return;
             }
         }
-        checked_at = Instant::now();
-        for (channel, outbox) in &mut outboxes {
-            for (mut told, stands) in outbox.take_due(channel.repeat_interval(), checked_at) {
-                if !stands && let Some(text) = resolution::resolution_text(handle.state(), &told) {
+        let state = self.handle.state();
+        let wanted = RoundSettings {
+            pages_by_outage: settings.pages_by_outage,
+            has_slack: settings.slack.is_some(),
+            external_url: settings.external_url.as_deref(),
+        };
+        let round = self.rounds.next((state, &self.api.heartbeats()), &mut self.memory, wanted);
+        for (channel, outbox) in &mut self.outboxes {
+            let own = round.messages.iter().filter(|one| settings.is_for_channel(one, channel));
+            outbox.set_active(own, Instant::now());
+        }
+        self.board.set_posts(round.posts, &round.unprobed, |told| {
+            resolution::resolution_text(state, told)
+        });
+    }
+
+    fn start_due_requests(
+        &mut self,
+        settings: &NotifySettings,
+        now: Instant,
+    ) -> Vec<BoxFuture<'static, Delivery>> {
+        let (state, mut requests) = (self.handle.state(), Vec::new());
+        for (channel, outbox) in &mut self.outboxes {
+            for (Message { mut told, details, link_key }, stands) in
+                outbox.take_due(channel.repeat_interval(), now)
+            {
+                if !stands && let Some(text) = resolution::resolution_text(state, &told) {
                     told.text = text;
                 }
-                let (channel, now) = (channel.clone(), handle.state().now());
-                let metrics = Arc::clone(&metrics);
-                let runbook_url = settings.borrow().runbook_url.clone();
-                let page = settings
-                    .borrow()
-                    .external_url
-                    .as_ref()
-                    .map(|url| links::ui_page_url(url, &told));
-                under_way.push(async move {
-                    let sent = channel
-                        .deliver(&told, stands, now, &runbook_url, page.as_deref())
-                        .await
-                        .map(|()| stands);
+                let key = link_key.as_ref().unwrap_or(&told.key);
+                let page =
+                    settings.external_url.as_ref().map(|url| links::ui_page_url(url, &told, key));
+                let (channel, runbooks, at) =
+                    (channel.clone(), settings.runbook_url.clone(), state.now());
+                let metrics = Arc::clone(&self.metrics);
+                let request = async move {
+                    let links = Links { runbooks: &runbooks, page: page.as_deref() };
+                    let sent = channel.deliver((&told, &details), stands, at, links).await;
                     if sent.is_err() {
                         metrics.notice_failed(&told.cluster, channel.label());
                     }
-                    (channel, told.key, sent)
-                });
+                    Delivery::Channel(channel, told.key, sent.map(|()| stands))
+                };
+                requests.push(request.boxed());
+            }
+        }
+        if let Some(slack) = &settings.slack
+            && let Some(operation) = self.board.take_due(&slack.channel, now)
+        {
+            let slack = slack.clone();
+            let request = async move {
+                let result = slack.call(operation.method, &operation.body).await;
+                Delivery::Slack(Box::new(operation), result)
+            };
+            requests.push(request.boxed());
+        }
+        requests
+    }
+
+    /// Records the result of a request, and logs a failure at growing intervals.
+    fn record(&mut self, delivery: Delivery) {
+        match delivery {
+            Delivery::Channel(channel, key, sent) => {
+                for (_, outbox) in self.outboxes.iter_mut().filter(|(own, _)| *own == channel) {
+                    let failures = outbox.record_delivery(&key, &sent, Instant::now());
+                    if let Some(error) = sent.as_ref().err().filter(|_| failures.is_power_of_two())
+                    {
+                        tracing::warn!(channel = channel.label(), key, %error, failures, "a notification was not accepted and will be retried");
+                    }
+                }
+            }
+            Delivery::Slack(operation, result) => {
+                if result.is_err() {
+                    self.metrics.notice_failed(&operation.cluster, "slack");
+                }
+                self.slack_status.report_delivery(result.as_ref().err());
+                self.board.record(*operation, &result, Instant::now());
             }
         }
     }
-}
 
-/// Saves each channel's open notifications, so that the next process can resolve them.
-fn save_open_notifications(outboxes: &[(Channel, Outbox)], memory: &mut NotificationTracker) {
-    let open = outboxes
-        .iter()
-        .map(|(channel, outbox)| repeat(channel.label()).zip(outbox.open_notifications()));
-    memory.save_open(open.flatten());
-}
+    /// Saves what is open, so that the next process can continue or resolve it.
+    fn save(&mut self) {
+        self.memory.saved.slack = self.board.to_saved();
+        let open = self
+            .outboxes
+            .iter()
+            .map(|(channel, outbox)| repeat(channel.label()).zip(outbox.open_notifications()));
+        self.memory.save_open(open.flatten());
+    }
 
-/// Matches the outboxes to the configured channels. A channel that a reload did not change keeps its outbox, so nothing
-/// is sent twice.
-fn sync_outboxes(
-    outboxes: &mut Vec<(Channel, Outbox)>,
-    channels: &[Channel],
-    memory: &NotificationTracker,
-) {
-    outboxes.retain(|(channel, _)| channels.contains(channel));
-    for channel in channels {
-        if outboxes.iter().all(|(known, _)| known != channel) {
-            let mut outbox = Outbox::new(channel.min_request_interval());
-            for (_, told) in memory.inherited.iter().filter(|(by, _)| by == channel.label()) {
-                outbox.restore_after_restart(told, Instant::now(), memory.settled);
+    /// Matches the outboxes to the configured channels. A channel that a reload did not change keeps its outbox, so
+    /// nothing is sent twice.
+    fn sync_outboxes(&mut self, channels: &[Channel]) {
+        self.outboxes.retain(|(channel, _)| channels.contains(channel));
+        for channel in channels {
+            if self.outboxes.iter().all(|(known, _)| known != channel) {
+                let mut outbox = Outbox::new(channel.min_request_interval());
+                for (_, told) in
+                    self.memory.inherited.iter().filter(|(by, _)| by == channel.label())
+                {
+                    outbox.restore_after_restart(
+                        &self.memory.inherited_message(told),
+                        Instant::now(),
+                        self.memory.settled,
+                    );
+                }
+                self.outboxes.push((channel.clone(), outbox));
             }
-            outboxes.push((channel.clone(), outbox));
         }
     }
 }

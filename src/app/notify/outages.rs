@@ -1,121 +1,330 @@
-//! Notifies one outage once, by leaving out or combining the notifications that another one covers.
+//! Assigns each notification to an outage, and decides which of the outage's pages are open.
 //!
-//! A notification that is already open is always kept, because leaving it out would resolve its page.
+//! An outage has at most one page for each severity. A page opens when something of its severity needs an operator and
+//! no more severe page is open. It resolves when all that was at least as severe is over. A fault that turns worse
+//! therefore pages even if someone has acknowledged the milder page.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 
-use super::{
-    groups::{GroupMember, GroupTopic, group_notification, short_list},
-    memory::NotificationTracker,
-    standing::{is_about_etcd, is_waiting_on_breaker},
-};
+use serde::{Deserialize, Serialize};
+
+use super::consolidate::run_and_incident;
 use quorate_domain::{
-    base::id::{IncidentId, RunId},
-    cell::Cell,
+    base::{
+        id::{ClusterName, IncidentId, LossId, RunId},
+        time::Time,
+    },
+    cell::{
+        Cell,
+        problems::{Impact, Problem, ProblemKind, ProblemSubject},
+    },
     incident::Incident,
     run::state::Run,
 };
 use quorate_targets::monitoring::notify::{NOTE, Notification};
 
-/// How long a symptom's notification waits for its cause to page. It is less than the shortest time for which a failed
-/// run is announced.
-const SYMPTOM_NOTIFY_DELAY: Duration = Duration::from_secs(30);
+/// The longest time between the starts of two faults of one outage.
+const FAULT_GAP_MAX: Duration = Duration::from_mins(5);
+/// How long a page below `critical` waits for the other faults of its outage.
+const GATHER_DELAY: Duration = Duration::from_secs(10);
 
-/// Reduces a cluster's notifications, each with its delay, to those that should be sent.
-pub(super) fn consolidate(
-    cell: &Cell,
-    memory: &NotificationTracker,
-    mut all: Vec<(Notification, Duration)>,
-) -> Vec<(Notification, Duration)> {
-    if all.is_empty() {
-        return all;
-    }
-    let paged = list_symptoms(cell, memory, &mut all);
-    let (mut kept, mut grouped) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
-    for (notification, wait) in all {
-        let (run, incident) = run_and_incident(cell, &notification);
-        let topic = GroupTopic::of(&notification, run);
-        let Some(topic) = topic.filter(|_| !memory.is_open(&notification.key)) else {
-            kept.push((notification, wait));
-            continue;
-        };
-        let group = incident.and_then(|one| memory.groups.group_of(cell, one.id));
-        // The cause's page cannot stand in for an approval request.
-        let cause = incident.and_then(|one| cell.open_cause_of(one));
-        let cause = cause.filter(|_| topic != GroupTopic::Requests);
-        let is_covered = cause.is_some_and(|cause| paged.contains(&cause.id))
-            || run.is_some_and(|run| is_waiting_on_breaker(cell, run));
-        if is_covered && !group.is_some_and(|group| memory.is_open(&topic.key(group))) {
-            continue;
+/// The fault of a `down` notification.
+const ETCD_FAULT: &str = "etcd";
+/// Begins the fault of a scheduled playbook.
+const SCHEDULE_FAULT: &str = "schedule/";
+
+/// The severity of a page, worst first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Severity {
+    Critical,
+    Warning,
+    Info,
+}
+
+impl Severity {
+    const ALL: [Self; 3] = [Self::Critical, Self::Warning, Self::Info];
+
+    pub(super) fn label(self) -> &'static str {
+        match self {
+            Self::Critical => "critical",
+            Self::Warning => "warning",
+            Self::Info => "info",
         }
-        if let Some((group, incident)) = group.zip(incident) {
-            let member = GroupMember { notification, incident, run };
-            grouped.entry((topic, group)).or_default().push(member);
+    }
+
+    fn of_impact(impact: Impact) -> Self {
+        match impact {
+            Impact::Outage => Self::Critical,
+            Impact::AtRisk => Self::Warning,
+            Impact::Upkeep => Self::Info,
+        }
+    }
+
+    /// A repair of etcd goes through states in which the quorum is merely unknown.
+    fn of_problem(problem: &Problem) -> Self {
+        if problem.kind.is_without_quorum() {
+            Self::Critical
         } else {
-            kept.push((notification, cause.map_or(wait, |_| SYMPTOM_NOTIFY_DELAY)));
+            Self::of_impact(problem.impact)
         }
-    }
-    for (group, members) in grouped {
-        kept.extend(group_notification(cell, &memory.groups, group, &members));
-    }
-    kept
-}
-
-/// Adds the open symptoms to each notification about their cause. Returns the causes that have a page that is due.
-fn list_symptoms(
-    cell: &Cell,
-    memory: &NotificationTracker,
-    all: &mut [(Notification, Duration)],
-) -> BTreeSet<IncidentId> {
-    let mut symptoms = BTreeMap::<_, Vec<_>>::new();
-    for incident in cell.state.open_incidents() {
-        if let Some(cause) = cell.open_cause_of(incident) {
-            symptoms.entry(cause.id).or_default().push(incident);
-        }
-    }
-    let mut paged = BTreeSet::new();
-    for (notification, wait) in all {
-        let reported = reported_incidents(cell, notification);
-        let own = reported.iter().filter_map(|id| symptoms.get(id)).flatten();
-        let own: Vec<_> = own.copied().map(describe_symptom).collect();
-        if !own.is_empty() {
-            let list = short_list(own.into_iter());
-            notification.text = format!("{} Symptoms: {list}.", notification.text);
-        }
-        if notification.is_critical && (wait.is_zero() || memory.is_open(&notification.key)) {
-            paged.extend(reported);
-        }
-    }
-    paged
-}
-
-/// The incidents that a notification reports. `down` has none of its own, and reports those that are about etcd.
-fn reported_incidents(cell: &Cell, notification: &Notification) -> Vec<IncidentId> {
-    match notification.kind {
-        NOTE => Vec::new(),
-        "down" => {
-            let open = cell.state.open_incidents();
-            open.filter(|one| is_about_etcd(cell, one)).map(|one| one.id).collect()
-        }
-        _ => run_and_incident(cell, notification).1.map(|one| one.id).into_iter().collect(),
     }
 }
 
-/// The run and the incident that a notification is about, according to its key, `quorate/KIND/ID/…`.
-fn run_and_incident<'c>(
-    cell: &'c Cell,
-    notification: &Notification,
-) -> (Option<&'c Run>, Option<&'c Incident>) {
-    let id = notification.key.split('/').nth(2).unwrap_or_default();
-    let run = RunId::parse(id).and_then(|id| cell.state.runs.get(&id));
-    let incident = run.map_or_else(|| IncidentId::parse(id), |run| run.incident);
-    (run, incident.and_then(|id| cell.state.incidents.get(&id)))
+/// A notification that an outage stands for.
+#[derive(Clone, Debug)]
+pub(super) struct OutageItem {
+    pub(super) told: Notification,
+    pub(super) severity: Severity,
+    /// Whether its condition has lasted for long enough to be sent.
+    pub(super) is_due: bool,
+    /// Whether an operator is needed. An item that only reports opens no page.
+    pub(super) needs_operator: bool,
+    /// What it is about: the ID of an incident or run, [`ETCD_FAULT`], a scheduled playbook, or else its own key.
+    fault: String,
+    /// The fault that explains this one.
+    cause: Option<String>,
+    began: Time,
 }
 
-fn describe_symptom(incident: &Incident) -> String {
-    let response = &incident.subject.response;
-    incident.subject.node().map_or_else(|| response.to_string(), |on| format!("{response} on {on}"))
+impl OutageItem {
+    /// `None` for a notification that is always sent by itself.
+    fn new(
+        cell: &Cell,
+        problems: &[Problem],
+        (told, is_due): (&Notification, bool),
+        now: Time,
+    ) -> Option<Self> {
+        if [NOTE, "split"].contains(&told.kind) {
+            return None;
+        }
+        let loss = told.key.rsplit('/').next().and_then(LossId::parse);
+        let loss = loss.and_then(|id| cell.state.losses.get(&id));
+        let (run, incident) = match loss.and_then(|loss| cell.state.runs.get(&loss.run)) {
+            Some(run) => (Some(run), run.incident.and_then(|id| cell.state.incidents.get(&id))),
+            None => run_and_incident(cell, told),
+        };
+        let (fault, severity) = match (told.kind, run, incident) {
+            ("down", ..) => (ETCD_FAULT.to_owned(), Severity::Critical),
+            // Probes open the incidents, so no repair is missed.
+            ("deaf", ..) if cell.inventory().has_probe_trigger() => {
+                (told.key.clone(), Severity::Info)
+            }
+            (_, _, Some(incident)) => {
+                (incident.id.to_string(), incident_severity(cell, problems, incident))
+            }
+            (_, Some(run), None) if run.plan.is_routine() => {
+                (format!("{SCHEDULE_FAULT}{}", run.plan.playbook), Severity::Info)
+            }
+            (_, Some(run), None) => (run.id.to_string(), run_severity(problems, run)),
+            (_, None, None) => (told.key.clone(), Severity::Warning),
+        };
+        Some(Self {
+            told: told.clone(),
+            severity: match told.kind {
+                "park" => severity.min(Severity::Warning),
+                "loss" => Severity::Warning,
+                _ => severity,
+            },
+            is_due,
+            needs_operator: !told.is_event()
+                && (told.kind != "failed" || incident.is_none_or(|it| it.closed.is_none())),
+            fault,
+            cause: incident.and_then(|one| one.cause).map(|id| id.to_string()),
+            began: incident.map_or(now, |one| one.opened_at),
+        })
+    }
+
+    /// Whether it is about quorate's own prerequisites, which any outage can take down.
+    pub(super) fn is_self_check(&self) -> bool {
+        ["capability", "deaf"].contains(&self.told.kind)
+    }
+}
+
+fn incident_severity(cell: &Cell, problems: &[Problem], incident: &Incident) -> Severity {
+    let own = problems.iter().filter(|problem| problem.incident == Some(incident.id));
+    let response = cell.response(incident.subject.response.as_str());
+    let usual = response.map_or(Severity::Warning, |response| Severity::of_impact(response.impact));
+    own.map(Severity::of_problem).min().unwrap_or(usual)
+}
+
+fn run_severity(problems: &[Problem], run: &Run) -> Severity {
+    let own = problems.iter().filter(|problem| problem.run == Some(run.id));
+    let usual = if run.waits_for_operator() { Severity::Info } else { Severity::Warning };
+    own.map(Severity::of_problem).min().unwrap_or(usual)
+}
+
+/// Faults of one cluster that began together.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Outage {
+    /// The value of the `outage` label.
+    pub(super) id: String,
+    /// The worst severity that each fault has had.
+    faults: BTreeMap<String, Severity>,
+    /// When its latest fault began.
+    grown_at: Time,
+    /// When it first needed an operator.
+    due_at: Option<Time>,
+    /// Its open pages.
+    pub(super) pages: BTreeSet<Severity>,
+    pub(super) has_paged: bool,
+}
+
+impl Outage {
+    /// Whether the outage has the incident or run of a problem, or is about etcd's being down.
+    pub(super) fn covers(&self, problem: &Problem) -> bool {
+        let ids = [problem.incident.map(|id| id.to_string()), problem.run.map(|id| id.to_string())];
+        ids.into_iter().flatten().any(|id| self.faults.contains_key(&id))
+            || self.faults.keys().any(|fault| is_shown_by(fault, problem))
+    }
+
+    fn accepts(&self, item: &OutageItem, lasting: Option<Severity>) -> bool {
+        let gap = item.began.since(self.grown_at).max(self.grown_at.since(item.began));
+        match lasting {
+            _ if item.severity == Severity::Info => false,
+            Some(Severity::Critical) => true,
+            Some(Severity::Warning) => gap <= FAULT_GAP_MAX || item.is_self_check(),
+            Some(Severity::Info) | None => false,
+        }
+    }
+
+    /// The worst severity among its faults that are not over.
+    fn lasting_severity(&self, is_lasting: &impl Fn(&str) -> bool) -> Option<Severity> {
+        self.faults
+            .iter()
+            .filter(|(fault, _)| is_lasting(fault))
+            .map(|(_, severity)| *severity)
+            .min()
+    }
+
+    fn update_pages(&mut self, items: &[OutageItem], lasting: Option<Severity>, now: Time) {
+        let due = items.iter().filter(|item| item.is_due && item.needs_operator);
+        let due = due.map(|item| item.severity).min();
+        self.due_at = self.due_at.or(due.map(|_| now));
+        let is_gathered = self.due_at.is_some_and(|at| now.since(at) >= GATHER_DELAY);
+        let before = std::mem::take(&mut self.pages);
+        for severity in Severity::ALL {
+            let stays =
+                before.contains(&severity) && lasting.is_some_and(|worst| worst <= severity);
+            let opens = due == Some(severity)
+                && self.pages.is_empty()
+                && (is_gathered || severity == Severity::Critical);
+            self.pages.extend((stays || opens).then_some(severity));
+        }
+        self.has_paged |= !self.pages.is_empty();
+    }
+}
+
+/// Whether a problem shows a fault that has no incident or run of its own.
+fn is_shown_by(fault: &str, problem: &Problem) -> bool {
+    if let ProblemSubject::Playbook(name) = &problem.subject {
+        return fault.strip_prefix(SCHEDULE_FAULT) == Some(name.as_str());
+    }
+    fault == ETCD_FAULT
+        && (problem.kind.is_without_quorum()
+            || matches!(problem.kind, ProblemKind::NoSpace | ProblemKind::Corrupt))
+}
+
+/// An outage as it is now.
+#[derive(Clone, Debug)]
+pub(super) struct CurrentOutage {
+    pub(super) outage: Outage,
+    pub(super) items: Vec<OutageItem>,
+}
+
+/// The outages of all clusters.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Outages(BTreeMap<ClusterName, Vec<Outage>>);
+
+impl Outages {
+    pub(super) fn has_any(&self, cluster: &ClusterName) -> bool {
+        self.0.contains_key(cluster)
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn retain_clusters(&mut self, keep: impl Fn(&ClusterName) -> bool) {
+        self.0.retain(|cluster, _| keep(cluster));
+    }
+
+    /// Updates a cluster's outages from its notifications, each with whether it is due.
+    pub(super) fn update<'n>(
+        &mut self,
+        (cell, problems): (&Cell, &[Problem]),
+        notifications: impl Iterator<Item = (&'n Notification, bool)>,
+        now: Time,
+    ) -> Vec<CurrentOutage> {
+        let items = notifications.filter_map(|one| OutageItem::new(cell, problems, one, now));
+        let mut items: Vec<_> = items.collect();
+        items.sort_by_key(|item| (item.severity, item.is_self_check(), item.began));
+        let is_lasting = |fault: &str| {
+            let incident = IncidentId::parse(fault).and_then(|id| cell.state.incidents.get(&id));
+            let run = RunId::parse(fault).and_then(|id| cell.state.runs.get(&id));
+            incident.is_some_and(|one| one.closed.is_none())
+                || run.is_some_and(|run| run.finished.is_none())
+                || problems.iter().any(|problem| is_shown_by(fault, problem))
+                || items.iter().any(|item| item.needs_operator && item.fault == fault)
+        };
+        let mut outages = self.0.remove(cell.name()).unwrap_or_default();
+        for item in &items {
+            add_item(&mut outages, item, &is_lasting, now);
+        }
+        outages.retain_mut(|outage| {
+            outage.faults.retain(|fault, _| {
+                is_lasting(fault) || items.iter().any(|item| item.fault == *fault)
+            });
+            !outage.faults.is_empty()
+        });
+        let current = outages.iter_mut().map(|outage| {
+            let own = items.iter().filter(|item| outage.faults.contains_key(&item.fault));
+            let items: Vec<_> = own.cloned().collect();
+            outage.update_pages(&items, outage.lasting_severity(&is_lasting), now);
+            CurrentOutage { outage: outage.clone(), items }
+        });
+        let current = current.collect();
+        if !outages.is_empty() {
+            self.0.insert(cell.name().clone(), outages);
+        }
+        current
+    }
+}
+
+/// Adds an item's fault to the outage that has it or its cause, or else to one that accepts it, or else to a new one.
+fn add_item(
+    outages: &mut Vec<Outage>,
+    item: &OutageItem,
+    is_lasting: &impl Fn(&str) -> bool,
+    now: Time,
+) {
+    let having = |fault: &String| outages.iter().position(|one| one.faults.contains_key(fault));
+    let index = having(&item.fault).or_else(|| having(item.cause.as_ref()?)).or_else(|| {
+        outages.iter().rposition(|one| one.accepts(item, one.lasting_severity(is_lasting)))
+    });
+    let index = index.unwrap_or_else(|| {
+        let mut ids = (now.0..=i64::MAX).map(|stamp| format!("{}-{stamp}", item.told.cluster));
+        let id = ids.find(|id| outages.iter().all(|other| other.id != *id)).unwrap_or_default();
+        let (faults, pages) = (BTreeMap::new(), BTreeSet::new());
+        outages.push(Outage {
+            id,
+            faults,
+            grown_at: item.began,
+            due_at: None,
+            pages,
+            has_paged: false,
+        });
+        outages.len() - 1
+    });
+    let outage = &mut outages[index];
+    if !outage.faults.contains_key(&item.fault) && !item.is_self_check() {
+        outage.grown_at = outage.grown_at.max(item.began);
+    }
+    let worst = outage.faults.entry(item.fault.clone()).or_insert(item.severity);
+    if item.needs_operator {
+        *worst = item.severity.min(*worst);
+    }
 }

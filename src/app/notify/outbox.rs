@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::Instant;
 
-use quorate_targets::monitoring::notify::{DeliveryError, Notification};
+use quorate_targets::monitoring::notify::{DeliveryError, Details, Notification};
 
 /// The maximum number of concurrent requests to one channel.
 const IN_FLIGHT_MAX: usize = 16;
@@ -23,6 +23,31 @@ const PAUSE_MAX: Duration = Duration::from_mins(15);
 const KINDS_UNRELIABLE_AT_STARTUP: [&str; 6] =
     ["down", "split", "history", "capability", "blind", "deaf"];
 
+/// A notification, as it is sent.
+#[derive(Clone, Debug)]
+pub(super) struct Message {
+    pub(super) told: Notification,
+    pub(super) details: Details,
+    /// The key of the notification whose page it links to, if that is another one.
+    pub(super) link_key: Option<String>,
+}
+
+impl From<Notification> for Message {
+    fn from(told: Notification) -> Self {
+        Self { told, details: Details::default(), link_key: None }
+    }
+}
+
+/// How long to wait after a request that failed, and had failed `failures` times before.
+pub(super) fn retry_delay(error: &DeliveryError, failures: u32) -> Duration {
+    let backoff = (Duration::from_secs(1) * (1 << failures.min(6))).min(BACKOFF_MAX);
+    match error {
+        DeliveryError::Failed(_) | DeliveryError::Throttled(_, None) => backoff,
+        DeliveryError::Rejected(_) => REJECTED_WAIT,
+        DeliveryError::Throttled(_, Some(after)) => (*after).clamp(backoff, PAUSE_MAX),
+    }
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
     items: BTreeMap<String, OutboxItem>,
@@ -35,7 +60,9 @@ pub(super) struct Outbox {
 #[derive(Debug)]
 struct OutboxItem {
     /// The latest version of the notification.
-    told: Notification,
+    message: Message,
+    /// The number of updates in the version that was last sent.
+    sent_updates: u32,
     /// True while the condition is active, false once it is resolved.
     stands: bool,
     /// The last delivery that the channel accepted: whether it reported the condition as active, and when.
@@ -51,9 +78,10 @@ struct OutboxItem {
 }
 
 impl OutboxItem {
-    fn new(told: &Notification, now: Instant) -> Self {
+    fn new(message: &Message, now: Instant) -> Self {
         Self {
-            told: told.clone(),
+            message: message.clone(),
+            sent_updates: message.details.updates,
             stands: false,
             known: None,
             is_inherited: false,
@@ -92,30 +120,32 @@ impl Outbox {
 
     /// Adds a notification that the channel may have received before a restart. It is resolved at `by`, unless it is
     /// active again.
-    pub(super) fn restore_after_restart(&mut self, told: &Notification, now: Instant, by: Instant) {
-        let known = is_completion_report(told).then_some((true, now));
-        let item = OutboxItem { is_inherited: true, held: by, known, ..OutboxItem::new(told, now) };
-        self.items.insert(told.key.clone(), item);
+    pub(super) fn restore_after_restart(&mut self, message: &Message, now: Instant, by: Instant) {
+        let known = is_completion_report(&message.told).then_some((true, now));
+        let item =
+            OutboxItem { is_inherited: true, held: by, known, ..OutboxItem::new(message, now) };
+        self.items.insert(message.told.key.clone(), item);
     }
 
     /// The notifications that were sent or are being sent, and whose resolution the channel has not yet accepted.
     pub(super) fn open_notifications(&self) -> impl Iterator<Item = &Notification> {
         let open = self.items.values().filter(|item| item.is_open());
-        open.filter(|item| item.known.is_some() || !is_completion_report(&item.told))
-            .map(|item| &item.told)
+        open.filter(|item| item.known.is_some() || !is_completion_report(&item.message.told))
+            .map(|item| &item.message.told)
     }
 
     /// Replaces the set of active notifications.
     pub(super) fn set_active<'n>(
         &mut self,
-        standing: impl IntoIterator<Item = &'n Notification>,
+        standing: impl IntoIterator<Item = &'n Message>,
         now: Instant,
     ) {
         self.items.values_mut().for_each(|item| item.stands = false);
-        for told in standing {
+        for message in standing {
+            let told = &message.told;
             let item =
-                self.items.entry(told.key.clone()).or_insert_with(|| OutboxItem::new(told, now));
-            (item.told, item.stands) = (told.clone(), true);
+                self.items.entry(told.key.clone()).or_insert_with(|| OutboxItem::new(message, now));
+            (item.message, item.stands) = (message.clone(), true);
             if !KINDS_UNRELIABLE_AT_STARTUP.contains(&told.kind) {
                 item.held = now;
             }
@@ -129,7 +159,7 @@ impl Outbox {
         &mut self,
         repeats: Option<Duration>,
         now: Instant,
-    ) -> Vec<(Notification, bool)> {
+    ) -> Vec<(Message, bool)> {
         if self.resumes_at(now).is_some() {
             return Vec::new();
         }
@@ -138,11 +168,16 @@ impl Outbox {
             at_once.saturating_sub(self.items.values().filter(|item| item.is_under_way).count());
         let is_due = |item: &&mut OutboxItem| {
             let is_news = item.failures > 0
+                || (item.stands && item.sent_updates != item.message.details.updates)
                 || item.known.is_none_or(|(stood, at)| {
                     // `repeats` is set for a channel that expires alerts unless they are sent again. An alert from the
                     // previous process may be about to expire, so it is resent at once, unless it is a one-off event.
                     let is_renewed = |every: Duration| {
-                        if item.is_inherited { !item.told.is_event() } else { now >= at + every }
+                        if item.is_inherited {
+                            !item.message.told.is_event()
+                        } else {
+                            now >= at + every
+                        }
                     };
                     stood != item.stands || (item.stands && repeats.is_some_and(is_renewed))
                 });
@@ -150,10 +185,10 @@ impl Outbox {
             is_news && is_known && !item.is_under_way && now >= item.not_before
         };
         let mut due: Vec<_> = self.items.values_mut().filter(is_due).collect();
-        due.sort_by_key(|item| (item.failures, !item.told.is_critical));
+        due.sort_by_key(|item| (item.failures, !item.message.told.is_critical));
         let send = |item: &mut OutboxItem| {
-            item.is_under_way = true;
-            (item.told.clone(), item.stands)
+            (item.is_under_way, item.sent_updates) = (true, item.message.details.updates);
+            (item.message.clone(), item.stands)
         };
         due.into_iter().take(room).map(send).collect()
     }
@@ -169,21 +204,17 @@ impl Outbox {
         self.paused_until = self.spacing.map(|spacing| now + spacing);
         let Some(item) = self.items.get_mut(key) else { return 0 };
         item.is_under_way = false;
-        let factor = 1 << item.failures.min(6);
-        let backoff = (Duration::from_secs(1) * factor).min(BACKOFF_MAX);
-        let wait = match sent {
+        let error = match sent {
             Ok(stands) => {
                 (item.known, item.failures, item.is_inherited) = (Some((*stands, now)), 0, false);
                 return 0;
             }
-            Err(DeliveryError::Failed(_)) => backoff,
-            Err(DeliveryError::Rejected(_)) => REJECTED_WAIT,
-            Err(DeliveryError::Throttled(_, after)) => {
-                let wait = after.map_or(backoff, |after| after.clamp(backoff, PAUSE_MAX));
-                self.paused_until = self.spacing.map(|spacing| now + wait.max(spacing));
-                wait
-            }
+            Err(error) => error,
         };
+        let wait = retry_delay(error, item.failures);
+        if matches!(error, DeliveryError::Throttled(..)) {
+            self.paused_until = self.spacing.map(|spacing| now + wait.max(spacing));
+        }
         item.not_before = now + wait;
         item.failures = item.failures.saturating_add(1);
         item.failures
@@ -194,10 +225,14 @@ impl Outbox {
 mod tests {
     use super::*;
 
-    fn sample_notification() -> Notification {
+    fn sample_notification() -> Message {
+        sample_of_kind("blind")
+    }
+
+    fn sample_of_kind(kind: &'static str) -> Message {
         let (key, text, command) = ("k".into(), String::new(), String::new());
-        let (kind, is_critical, cluster) = ("blind", true, "c".into());
-        Notification { key, kind, is_critical, cluster, alertmanager: None, text, command }
+        let (is_critical, cluster) = (true, "c".into());
+        Notification { key, kind, is_critical, cluster, alertmanager: None, text, command }.into()
     }
 
     #[test]
@@ -235,8 +270,7 @@ mod tests {
             ("failed", None, 0),
             ("failed", Some(minute), 1),
         ] {
-            let (report, mut outbox) =
-                ([Notification { kind, ..sample_notification() }], Outbox::default());
+            let (report, mut outbox) = ([sample_of_kind(kind)], Outbox::default());
             outbox.set_active(&report, now);
             assert_eq!(outbox.open_notifications().count(), 0, "the next process has to send it");
             outbox.restore_after_restart(&report[0], now, now);

@@ -2,24 +2,35 @@
 //!
 //! Outages have their own sender, which keeps no state in the database and also runs on standbys.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use tokio::time::{Instant, sleep};
 
-use super::{CHECK_INTERVAL, outbox::Outbox};
+use super::{
+    CHECK_INTERVAL,
+    outbox::{Message, Outbox},
+    slack::{Board, Post},
+};
 use crate::app::replica::{leader::is_paused_by_rollback, process::ReplicaProcess};
 use quorate_domain::{
     base::{text::count, time::Time},
     inventory::Endpoint,
 };
 use quorate_engine::{clock::Clock, state::EngineState};
-use quorate_targets::monitoring::notify::Notification;
+use quorate_targets::monitoring::notify::{Links, Notification};
 
 /// How long a database outage must last to be reported. It exceeds the duration of a failover.
 const OUTAGE_MIN: Duration = Duration::from_mins(1);
 
 pub(in crate::app) async fn run_outage_notifier(process: Arc<ReplicaProcess>) {
     let (clock, mut usable_at, mut outboxes) = (Clock::start(), Instant::now(), BTreeMap::new());
+    let mut board = Board::default();
+    let resolved =
+        format!("Resolved: the quorate replica at {} can use its database again.", process.address);
     loop {
         sleep(CHECK_INTERVAL).await;
         let (config, roster) = (process.config(), process.fleet.roster());
@@ -28,33 +39,39 @@ pub(in crate::app) async fn run_outage_notifier(process: Arc<ReplicaProcess>) {
             usable_at = Instant::now();
         }
         let problem = problem.filter(|_| usable_at.elapsed() >= OUTAGE_MIN);
-        let active = problem.map(|cause| outage_notification(&process, cause));
+        let active = problem.map(|cause| {
+            let mut message = Message::from(outage_notification(&process, cause));
+            message.details.outage = format!("database-{}", process.address);
+            message
+        });
         for channel in &config.notify {
             let outbox = outboxes
                 .entry(channel.label())
                 .or_insert_with(|| Outbox::new(channel.min_request_interval()));
             outbox.set_active(active.as_slice(), Instant::now());
-            for (mut notification, is_active) in
+            for (Message { mut told, details, .. }, is_active) in
                 outbox.take_due(channel.repeat_interval(), Instant::now())
             {
                 if !is_active {
-                    notification.text = format!(
-                        "Resolved: the quorate replica at {} can use its database again.",
-                        process.address
-                    );
+                    told.text.clone_from(&resolved);
                 }
-                let sent = channel
-                    .deliver(&notification, is_active, clock.wall(), &config.runbook_url, None)
-                    .await;
+                let links = Links { runbooks: &config.runbook_url, page: None };
+                let sent = channel.deliver((&told, &details), is_active, clock.wall(), links).await;
                 if let Err(error) = &sent {
                     tracing::warn!(channel = channel.label(), %error, "a notification was not accepted and will be retried");
                 }
-                outbox.record_delivery(
-                    &notification.key,
-                    &sent.map(|()| is_active),
-                    Instant::now(),
-                );
+                outbox.record_delivery(&told.key, &sent.map(|()| is_active), Instant::now());
             }
+        }
+        let Some(slack) = &config.slack else { continue };
+        let posts = active.iter().map(|message| Post::for_notification(&message.told));
+        board.set_posts(posts.collect(), &BTreeSet::new(), |_| Some(resolved.clone()));
+        if let Some(operation) = board.take_due(&slack.channel, Instant::now()) {
+            let result = slack.call(operation.method, &operation.body).await;
+            if let Err(error) = &result {
+                tracing::warn!(channel = "slack", %error, "a notification was not accepted and will be retried");
+            }
+            board.record(operation, &result, Instant::now());
         }
     }
 }

@@ -12,7 +12,7 @@ use quorate_domain::{
 };
 use quorate_engine::state::EngineState;
 use quorate_http::views::{RunView, problem, status};
-use quorate_targets::monitoring::notify::Notification;
+use quorate_targets::monitoring::notify::{Notification, OUTAGE};
 
 /// Describes why a notification is no longer active. Returns `None` for a one-off event, which keeps its text.
 pub(super) fn resolution_text(state: &EngineState, told: &Notification) -> Option<String> {
@@ -35,6 +35,7 @@ pub(super) fn resolution_text(state: &EngineState, told: &Notification) -> Optio
             "Closed: no request or problem of this kind is open any more for the nodes in {cluster} that alerted \
              together. Run `quorate why {cluster}` for their state."
         ),
+        (OUTAGE, ..) => super::pages::resolved_text(&cell, &told.key, state.now()),
         ("breaker", ..) => format!("Resolved: the circuit breaker of {cluster} was reset."),
         ("ask", Some(run), _) => approval_resolution_text(&cell, run),
         ("park", Some(run), _) if run.parked.is_some() => {
@@ -49,17 +50,7 @@ pub(super) fn resolution_text(state: &EngineState, told: &Notification) -> Optio
         }
         ("failed", Some(run), _) => failure_resolution_text(&cell, run),
         (_, _, Some(incident)) => incident_resolution_text(&cell, incident),
-        ("loss", ..) => {
-            match LossId::parse(id).and_then(|id| Some(&cell.state.losses.get(&id)?.state)) {
-                Some(LossState::Acknowledged { by, reason, .. }) => format!(
-                    "Acknowledged: {by} acknowledged the possible data loss in {cluster}. Reason: {}",
-                    sentence(reason)
-                ),
-                Some(LossState::Nothing | LossState::Possible) | None => {
-                    format!("Closed: the loss record of {cluster} is no longer open.")
-                }
-            }
-        }
+        ("loss", ..) => loss_resolution_text(&cell, id),
         ("capability", ..) => {
             let check = told.key.rsplit('/').next().unwrap_or_default();
             format!("Resolved: the `{check}` check of {cluster} passes again.")
@@ -87,6 +78,19 @@ pub(super) fn resolution_text(state: &EngineState, told: &Notification) -> Optio
             problem::describe_etcd(&cell)
         ),
     })
+}
+
+fn loss_resolution_text(cell: &Cell, id: &str) -> String {
+    let cluster = cell.name();
+    match LossId::parse(id).and_then(|id| Some(&cell.state.losses.get(&id)?.state)) {
+        Some(LossState::Acknowledged { by, reason, .. }) => format!(
+            "Acknowledged: {by} acknowledged the possible data loss in {cluster}. Reason: {}",
+            sentence(reason)
+        ),
+        Some(LossState::Nothing | LossState::Possible) | None => {
+            format!("Closed: the loss record of {cluster} is no longer open.")
+        }
+    }
 }
 
 fn incident_resolution_text(cell: &Cell, incident: &Incident) -> String {

@@ -1,11 +1,10 @@
 //! The conditions that currently need an operator. Each message names the cluster, the problem and the next step.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use super::{
     down::{OUTAGE_DELAY, down_notification},
     memory::NotificationTracker,
-    outages::consolidate,
 };
 use quorate_domain::{
     base::{
@@ -30,7 +29,7 @@ use quorate_http::{
     HEARTBEAT_ALERT,
     views::{ApprovalRequestView, RunView, problem, status},
 };
-use quorate_targets::monitoring::notify::{Channel, NOTE, Notification};
+use quorate_targets::monitoring::notify::{NOTE, Notification};
 
 /// How long a condition that may be transient must last before it is reported.
 const TRANSIENT_NOTIFY_DELAY: Duration = Duration::from_mins(2);
@@ -48,15 +47,21 @@ const MESSAGE_DELIVERY_WINDOW: Duration = Duration::from_mins(10);
 /// Precedes the channel's name at the end of the key of a message that chose its channel.
 const CHANNEL_MARK: &str = "/to:";
 
-/// Returns each active condition, with how long it must last before it is sent. `known` holds the time since which a
-/// heartbeat has been expected from each cluster, and is updated here.
-pub(super) fn active_notifications(
+/// A cluster's active conditions, each with how long it must last before it is sent.
+pub(super) struct Candidates {
+    pub(super) cell: Arc<Cell>,
+    pub(super) all: Vec<(Notification, Duration)>,
+}
+
+/// The clusters that have an active condition or an outage. `known` holds the time since which a heartbeat has been
+/// expected from each cluster, and is updated here.
+pub(super) fn cluster_candidates(
     state: &EngineState,
     memory: &NotificationTracker,
     heartbeats: &BTreeMap<ClusterName, Time>,
     known: &mut BTreeMap<ClusterName, Time>,
-) -> Vec<(Notification, Duration)> {
-    let (now, mut all) = (state.now(), Vec::new());
+) -> Vec<Candidates> {
+    let (now, mut clusters) = (state.now(), Vec::new());
     let before = std::mem::take(known);
     for cell in state.cells().iter().filter(|cell| !cell.setup.is_retired) {
         let mut since = before.get(cell.name()).copied().unwrap_or(now);
@@ -76,12 +81,12 @@ pub(super) fn active_notifications(
         // Identify these notifications by cluster, not by incident, because several incidents may open, close or be
         // silenced during a single outage.
         let id = format!("{}/{}", cell.name(), memory.epoch.0);
-        all.extend(
-            self_check_notifications(cell, silent, &id)
-                .into_iter()
-                .map(|one| (one, TRANSIENT_NOTIFY_DELAY)),
-        );
-        let repairs = cell
+        let mut checks = self_check_notifications(cell, silent, &id);
+        // A reload discards the results of the checks, which does not mean that they pass.
+        if cell.preflight_findings_are_pending() {
+            checks.extend(memory.active_of_kind("capability", cell.name()).cloned());
+        }
+        let all: Vec<_> = cell
             .state
             .open_runs()
             .filter_map(|run| open_run_notification(cell, run, now))
@@ -89,21 +94,31 @@ pub(super) fn active_notifications(
             .chain(loss_and_incident_notifications(cell))
             .chain(playbook_message_notifications(cell, now))
             .chain(super::outcome::recent_outcome_notifications(cell, now))
+            .chain(split_cluster_notification(cell, &id))
             .map(|one| (one, Duration::ZERO))
-            .chain(down_notification(cell, &id, memory, now));
-        all.extend(consolidate(cell, memory, repairs.collect()));
-        all.extend(split_cluster_notification(cell, &id).map(|one| (one, Duration::ZERO)));
-        all.extend(new_history_notification(cell, &id).map(|one| (one, NEW_HISTORY_NOTIFY_DELAY)));
+            .chain(down_notification(cell, &id, memory, now))
+            .chain(new_history_notification(cell, &id).map(|one| (one, NEW_HISTORY_NOTIFY_DELAY)))
+            .chain(checks.into_iter().map(|one| (one, TRANSIENT_NOTIFY_DELAY)))
+            .collect();
+        if !all.is_empty() || memory.saved.outages.has_any(cell.name()) {
+            clusters.push(Candidates { cell: cell.clone(), all });
+        }
     }
-    all.extend(isolation_notification(state, memory).map(|one| (one, OUTAGE_DELAY)));
-    all.extend(
-        super::replica::rollback_notification(state, memory.epoch).map(|one| (one, Duration::ZERO)),
-    );
-    all
+    clusters
+}
+
+/// The active conditions of the server itself.
+pub(super) fn server_candidates(
+    state: &EngineState,
+    memory: &NotificationTracker,
+) -> Vec<(Notification, Duration)> {
+    let isolation = isolation_notification(state, memory).map(|one| (one, OUTAGE_DELAY));
+    let rollback = super::replica::rollback_notification(state, memory.epoch);
+    isolation.into_iter().chain(rollback.map(|one| (one, Duration::ZERO))).collect()
 }
 
 /// For each cluster whose heartbeat alert was reported missing before a restart, returns a time `HEARTBEAT_TIMEOUT`
-/// ago. As the initial `known` of [`active_notifications`], this keeps the report open until a heartbeat arrives.
+/// ago. As the initial `known` of [`cluster_candidates`], this keeps the report open until a heartbeat arrives.
 pub(super) fn inherited_missing_heartbeats(
     inherited: &[(String, Notification)],
     now: Time,
@@ -189,12 +204,15 @@ pub(super) fn is_waiting_on_breaker(cell: &Cell, run: &Run) -> bool {
 fn breaker_notification(cell: &Cell, now: Time) -> Option<Notification> {
     cell.state.disruptions.breaker.as_ref()?;
     let (name, (since, why)) = (cell.name(), cell.disruption_status(now).breaker?);
-    let waiting = cell.state.open_runs().filter(|run| is_waiting_on_breaker(cell, run)).count();
-    let text = format!(
-        "Circuit breaker open in {name}: {why} It has caused {}. Such requests are not notified separately, so list \
-         them with `quorate runs --state awaiting_approval`.",
-        text::count(waiting, "open approval request")
-    );
+    let waiting = cell.state.open_runs().filter(|run| is_waiting_on_breaker(cell, run));
+    let nodes: Vec<_> = waiting.map(|run| text::list(&run.plan.scope.disrupts)).collect();
+    let requests = if nodes.is_empty() {
+        String::new()
+    } else {
+        let nodes = super::groups::short_list(nodes.into_iter());
+        format!(" Approval is needed for {nodes}. Run `quorate why {name}` to decide together.")
+    };
+    let text = format!("Circuit breaker open in {name}: {why}{requests}");
     let command = format!("quorate reset-breaker {name} --reason '…'");
     Some(cluster_notification(cell, "breaker", &format!("{name}/{}", since.0), text, command))
 }
@@ -274,11 +292,11 @@ fn playbook_message_notifications(cell: &Cell, now: Time) -> impl Iterator<Item 
 }
 
 /// Whether a notification goes to this channel. Only a playbook's message can be limited to one.
-pub(super) fn is_for_channel(notification: &Notification, channel: &Channel) -> bool {
+pub(super) fn is_for_channel(notification: &Notification, channel: &str) -> bool {
     // The mark can also occur in a loop item of the step's path, where more than a word follows it.
     let chosen = notification.key.rsplit_once(CHANNEL_MARK).map(|(_, name)| name);
     let chosen = chosen.filter(|name| name.chars().all(|c| c.is_ascii_lowercase()));
-    notification.kind != NOTE || chosen.is_none_or(|name| name == channel.label())
+    notification.kind != NOTE || chosen.is_none_or(|name| name == channel)
 }
 
 /// The action calls that a run has started, including `undo` and `finally` entries, each with its path.

@@ -18,6 +18,11 @@ pub(super) fn render_config(draft: &ConfigDraft, args: &InitArgs) -> YamlWriter 
     }
     let store = args.store.as_deref().map_or_else(|| "data".to_owned(), path_scalar);
     file.line(0, format!("store: {{embedded: {{path: {store}}}}}  # quorate's own journal"));
+    file.line(0, "notify:  # add `pagerduty`, `slack` or `webhook`; see docs/notifications.md");
+    file.line(2, "group_by: outage  # one page for each outage");
+    if args.alertmanager.is_some() {
+        file.line(2, "alertmanager: true");
+    }
     file.line(0, "clusters:");
     for entry in &draft.entries {
         write_cluster(&mut file, draft, entry, args);

@@ -15,6 +15,7 @@ mod nodes;
 mod page;
 mod phases;
 pub(super) mod plan;
+pub(super) mod policy;
 pub(super) mod problems;
 mod repairs;
 pub(super) mod replicas;

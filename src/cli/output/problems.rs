@@ -56,6 +56,7 @@ pub(in crate::cli) fn render_cluster_problems(view: &ClusterView, full: bool) ->
         None => advice::idle_cluster_message(view),
     };
     write_steps(&steps, &idle, full, &mut page);
+    repairs::write_request_groups(view, &mut page);
     page.heading("Evidence");
     cluster::write_fields(view, &mut page);
     repairs::write_open_runs(view, "Open runs", |_| true, &mut page);

@@ -37,6 +37,33 @@ pub(super) fn write_outage(outage: &OutageView, full: bool, page: &mut TextPage)
     page.note_omitted_items(outage.incidents.len(), shown, "--full");
 }
 
+/// Each group of requests, with everything that an approval accepts, and the commands that decide them all.
+pub(super) fn write_request_groups(cluster: &ClusterView, page: &mut TextPage) {
+    for group in &cluster.request_groups {
+        page.heading(&format!(
+            "{} requests for {}: {}",
+            group.total, group.playbook, group.description
+        ));
+        let is_common =
+            |note: &&String| group.requests.iter().all(|other| other.notes.contains(note));
+        for request in &group.requests {
+            page.line(format!("{} {}", request.run.short(), request.problem));
+            for note in request.notes.iter().filter(|note| !is_common(note)) {
+                page.indented_advice_line("    ", note);
+            }
+        }
+        for note in group.requests.iter().take(1).flat_map(|first| &first.notes).filter(is_common) {
+            page.advice_line(&format!("For each: {note}"));
+        }
+        page.advice_line(&format!(
+            "To approve these {}: {}",
+            group.requests.len(),
+            group.approve_command()
+        ));
+        page.advice_line(&format!("To deny them: {}", group.deny_command()));
+    }
+}
+
 /// The open runs that `is_listed` accepts, with their locks. Each one that waits for an operator has its command.
 pub(super) fn write_open_runs(
     cluster: &ClusterView,

@@ -45,6 +45,9 @@ pub(in crate::cli) fn render_why(view: &WhyView, is_cluster: bool, full: bool) -
     } else if let Some(incident) = &view.incident {
         write_diagnostics(&incident.diagnostics, full, &mut page);
     }
+    if let Some(cluster) = view.evidence.as_ref().filter(|_| is_cluster) {
+        repairs::write_request_groups(cluster, &mut page);
+    }
     page.heading("Evidence");
     write_evidence(view, request.is_some_and(|ask| ask.gist.is_some()), &mut page);
     write_history(view, current, &mut page);

@@ -51,6 +51,7 @@ fn cluster_keys() -> Vec<KeySchema> {
         optional_key("labels", ValueSchema::map(ValueSchema::TEXT), "Custom labels, available as `cluster.labels` in expressions."),
         optional_key("shard", NAME, "The shard that manages this cluster. Each shard needs a replica. Ignored with the embedded store.").with_default(quorate_domain::inventory::DEFAULT_SHARD),
         optional_key("mode", ValueSchema::one_of_strings(&Mode::ALL.map(Mode::label)), "`observe` only reports decisions. `propose` prepares a repair and requests approval. `auto` repairs without approval, within `loss_budget`.").with_default(Mode::Propose.label()),
+        optional_key("policy", quorate_domain::rules::entry::policy_schema(), "The exceptions to `mode`, by playbook and node. The first entry that matches a run decides. It has no effect in `observe` mode."),
         optional_key("triggers", triggers_schema(), "What opens the incidents of the built-in repairs. With `probes`, they also start while monitoring is down. Responses without `watch: auto` keep their own triggers.").with_default(["alerts"]),
         optional_key("loss_budget", loss_budget_schema(), "The data loss that `auto` mode accepts without approval. If omitted, a repair that may lose data needs approval."),
         optional_key("etcd", ValueSchema::Part("etcd"), "The etcd members and their settings. Omit it if you have no access to etcd, as on managed Kubernetes."),

@@ -16,7 +16,7 @@ use quorate_domain::{
     node::conditions::ConditionTable,
     rules::{
         codes,
-        entry::{disruption_budget, labels, loss_budget, triggers},
+        entry::{disruption_budget, labels, loss_budget, policy, triggers},
         response::parse::matchers,
         yaml::{
             Node,
@@ -50,6 +50,7 @@ pub(in crate::config) fn read(
     let words = Mode::ALL.map(Mode::label);
     let mode =
         fields.get("mode").and_then(|node| read_keyword(node, &words, sink)).and_then(Mode::parse);
+    let policy = fields.get("policy").map(|node| policy(node, sink)).unwrap_or_default();
     let triggers = fields.get("triggers").and_then(|node| triggers(node, sink));
     let budget_at = fields.get("loss_budget");
     let budget = budget_at.and_then(|node| loss_budget(node, sink));
@@ -83,6 +84,7 @@ pub(in crate::config) fn read(
         alertmanager: manager,
         control_targets: shared.control_targets.unwrap_or_default().to_vec(),
         mode: mode.unwrap_or(Mode::Propose),
+        policy,
         triggers: triggers.unwrap_or_default(),
         loss_budget: budget,
         disruption_budget: disruptions.unwrap_or_default(),
@@ -93,20 +95,25 @@ pub(in crate::config) fn read(
         config_dir: shared.config_dir.to_owned(),
         shard: shard_name.map(str::to_owned),
     };
-    // Warn if quorate has no endpoint outside the cluster with which to test its own network. Skip the warning after an
-    // error in this entry, because the invalid setting may have been such an endpoint. With only `etcd.endpoints`, no
-    // repair acts on members that do not answer, so a mistaken outage does no harm.
-    let is_told = shared.control_targets.is_some() && sink.error_count() == errors;
-    if is_told && !cluster.etcd.members.is_empty() && !has_external_control_target(&cluster) {
+    // After an error in this entry, the invalid setting may have been a control target.
+    if shared.control_targets.is_some() && sink.error_count() == errors {
+        warn_if_no_control_target(&cluster, named, sink);
+    }
+    Some((cluster, named.span.clone()))
+}
+
+/// Warns if quorate has no endpoint outside the cluster with which to test its own network. With only `etcd.endpoints`,
+/// no repair acts on members that do not answer, so a mistaken outage does no harm.
+fn warn_if_no_control_target(cluster: &Cluster, name: &Node, sink: &mut DiagnosticSink<'_>) {
+    if !cluster.etcd.members.is_empty() && !has_external_control_target(cluster) {
         let message = format!(
             "quorate cannot distinguish an outage of {} from its own network isolation",
             cluster.name
         );
         let help = "configure a Prometheus or Alertmanager that does not run on the cluster's hosts, or set \
             `control_targets`";
-        sink.add_help(&codes::NO_CONTROL_TARGET, &named.span, message, help);
+        sink.add_help(&codes::NO_CONTROL_TARGET, &name.span, message, help);
     }
-    Some((cluster, named.span.clone()))
 }
 
 fn report_missing_write_rate(node: &Node, sink: &mut DiagnosticSink<'_>) {

@@ -15,6 +15,7 @@ mod host_services;
 pub(super) mod hosts;
 pub(super) mod kubernetes;
 mod maintenance;
+pub(super) mod policy;
 pub(super) mod power;
 pub(super) mod s3;
 pub(super) mod schedule;

@@ -46,7 +46,12 @@ pub(super) fn check(root: &Node, folder: &Path, sink: &mut DiagnosticSink<'_>) {
             one => opened.extend(one.and_then(Result::ok)),
         }
     }
-    for (channel, key) in [("webhook", "url_file"), ("pagerduty", "routing_key_file")] {
+    for (channel, key) in [
+        ("webhook", "url_file"),
+        ("pagerduty", "routing_key_file"),
+        ("slack", "app_token_file"),
+        ("slack", "bot_token_file"),
+    ] {
         if let Some(node) = at(&["notify", channel, key])
             && let Some(path) = check_secret_file(node, folder, sink)
             && let Some(why) = secret_file_problem(&path, channel == "webhook")

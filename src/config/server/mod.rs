@@ -4,3 +4,4 @@ pub(super) mod api;
 pub(super) mod listener;
 pub(super) mod notify;
 pub(super) mod postgres;
+mod slack;

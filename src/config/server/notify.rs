@@ -1,23 +1,33 @@
 //! Reads the notification channels in `notify`.
 
-use crate::config::values::field::{BaseDir, read_sole_key, read_url};
+use crate::config::{
+    Config,
+    values::field::{BaseDir, read_sole_key, read_url},
+};
 use quorate_domain::rules::{
     codes,
     yaml::{
         Node,
-        read::{DiagnosticSink, MapReader, boolean, text},
+        read::{DiagnosticSink, MapReader, boolean, read_keyword, text},
     },
 };
 use quorate_targets::monitoring::notify::Channel;
 
 pub(in crate::config) const PAGER_DUTY_URL: &str = "https://events.pagerduty.com";
 
+/// The values of `group_by`. The first is the default.
+pub(in crate::config) const GROUPINGS: [&str; 2] = ["event", "outage"];
+
 pub(in crate::config) fn read(
     node: &Node,
     folder: &BaseDir<'_>,
+    config: &mut Config,
     sink: &mut DiagnosticSink<'_>,
-) -> Option<Vec<Channel>> {
-    let mut fields = MapReader::of(node, sink)?;
+) {
+    let Some(mut fields) = MapReader::of(node, sink) else { return };
+    let grouping = fields.get("group_by").and_then(|node| read_keyword(node, &GROUPINGS, sink));
+    config.pages_by_outage = grouping == Some("outage");
+    config.slack = fields.get("slack").and_then(|node| super::slack::read(node, folder, sink));
     let alertmanager = fields.get("alertmanager").and_then(|node| boolean(node, sink));
     let webhook = fields
         .get("webhook")
@@ -25,7 +35,8 @@ pub(in crate::config) fn read(
     let pager = fields.get("pagerduty").and_then(|node| read_pager_duty(node, folder, sink));
     fields.finish(sink);
     let alertmanager = (alertmanager == Some(true)).then_some(Channel::Alertmanager);
-    Some([alertmanager, webhook.map(Channel::Webhook), pager].into_iter().flatten().collect())
+    config.notify =
+        [alertmanager, webhook.map(Channel::Webhook), pager].into_iter().flatten().collect();
 }
 
 fn read_pager_duty(

@@ -42,6 +42,8 @@ mod observe;
 mod own_alerts;
 mod planning;
 #[doc(hidden)]
+pub mod policy;
+#[doc(hidden)]
 pub mod problems;
 mod reload;
 mod setup;

@@ -112,7 +112,7 @@ fn blocking_decision(
 
 /// The words that follow the playbook's name in an `observe` decision. They must not change, because the journal has
 /// that name only in the decision's text.
-const OBSERVED_MARKER: &str = " would be run now";
+pub(crate) const OBSERVED_MARKER: &str = " would be run now";
 
 /// The playbook that the text of an `observe` decision names, in this or any earlier release.
 pub(super) fn observed_playbook(decision_text: &str) -> Option<&str> {
@@ -228,8 +228,7 @@ fn check_timing(facts: &Facts<'_>) -> Option<Decision> {
         ledger.next_approval_request(&guards.backoff).filter(|(_, at)| *at > now)
     {
         let text = format!(
-            "{} was not approved, or was stopped. If the failure persists, quorate requests approval again at {}. Use \
-             `quorate pause` to stop these requests.",
+            "{} was not approved, or was stopped. If the failure persists, quorate requests approval again at {}.",
             run.short(),
             text::time(until)
         );

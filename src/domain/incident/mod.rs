@@ -20,13 +20,15 @@ mod operator_call;
 pub mod owners;
 pub mod reason;
 #[doc(hidden)]
+pub mod snooze;
+#[doc(hidden)]
 pub mod stages;
 
 use serde::{Deserialize, Serialize};
 
 use self::{
     backoff::Subject, basis::Basis, diagnostic::IncidentDiagnostic, grace::Streak,
-    observation::SubjectObservation, stages::IncidentMilestones,
+    observation::SubjectObservation, snooze::Snooze, stages::IncidentMilestones,
 };
 use super::{
     alert::labels::Labels,
@@ -176,6 +178,22 @@ pub enum IncidentEvent {
         /// Its output as text of a bounded size, beginning with the cause of any failure.
         output: String,
     },
+    /// An operator has denied its repair, and holds it until a chosen time.
+    IncidentSnoozed {
+        /// The operator.
+        by: String,
+        /// The operator's reason.
+        reason: String,
+        /// When the snooze ends.
+        until: Time,
+    },
+    /// An operator has asked for its repair to be tried again now.
+    IncidentRetried {
+        /// The operator.
+        by: String,
+        /// The operator's reason.
+        reason: String,
+    },
     /// The incident was closed.
     IncidentClosed {
         /// The incident's outcome.
@@ -200,6 +218,8 @@ kinds! { IncidentEvent {
     Self::RungEnded { .. } => "rung_ended",
     Self::DiagnosticStarted { .. } => "diagnostic_started",
     Self::DiagnosticEnded { .. } => "diagnostic_ended",
+    Self::IncidentSnoozed { .. } => "incident_snoozed",
+    Self::IncidentRetried { .. } => "incident_retried",
     Self::IncidentClosed { .. } => "incident_closed",
 } }
 
@@ -291,6 +311,14 @@ pub struct Incident {
     #[serde(skip)]
     #[doc(hidden)]
     pub operator_call: Option<CurrentDecision>,
+    /// Its last snooze, which may have ended. Like `operator_call`, it is not stored.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub snooze: Option<Snooze>,
+    /// Whether an operator has asked for a retry, which has not started yet.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub is_retry_due: bool,
     /// The moments that separate its stages. A summary keeps only the first failed probe.
     #[serde(default, skip_serializing_if = "IncidentMilestones::has_no_failure")]
     #[doc(hidden)]
@@ -384,6 +412,8 @@ impl Incident {
             cause: None,
             standing: None,
             operator_call: None,
+            snooze: None,
+            is_retry_due: false,
             milestones: IncidentMilestones::default(),
             runs: Vec::new(),
             diagnostics: Vec::new(),
@@ -434,19 +464,12 @@ impl Incident {
             }
             IncidentEvent::Dispatched { run, playbook, rung } => {
                 self.runs.push((*run, playbook.clone(), None));
-                self.rung = self.rung.max(rung + 1);
+                (self.rung, self.is_retry_due) = (self.rung.max(rung + 1), false);
                 format!("{} started: {playbook}", run.short())
             }
             IncidentEvent::RungEnded { run, outcome, is_last } => {
-                if *is_last {
-                    self.rung = 0;
-                }
-                let hit = self.runs.iter_mut().find(|(id, ..)| id == run);
-                if hit.is_some_and(|(.., ended)| ended.replace(*outcome).is_some()) {
-                    return; // Only the pass ends. The timeline already has the run's end.
-                }
-                self.runs.sort_by_key(|(id, _, outcome)| (outcome.is_none(), id == run));
-                format!("{} {}", run.short(), outcome.label())
+                let Some(line) = self.end_rung(*run, *outcome, *is_last) else { return };
+                line
             }
             IncidentEvent::DiagnosticStarted { run, playbook, rung: _ } => {
                 self.start_diagnostic(playbook, *run, at)
@@ -454,6 +477,10 @@ impl Incident {
             IncidentEvent::DiagnosticEnded { playbook, outcome, output } => {
                 self.end_diagnostic(playbook, *outcome, output, at)
             }
+            IncidentEvent::IncidentSnoozed { by, reason, until } => {
+                self.start_snooze(by, reason, *until)
+            }
+            IncidentEvent::IncidentRetried { by, reason } => self.request_retry(by, reason, at),
             IncidentEvent::IncidentClosed { outcome, why } => {
                 self.closed = Some((*outcome, at));
                 self.operator_call = None;
@@ -465,6 +492,19 @@ impl Incident {
         if !(event.finds_fault_gone() && self.has_last_run_succeeded()) {
             self.add_timeline_entry(at, line);
         }
+    }
+
+    /// Returns the line for the timeline. `None` if only the pass ends, because the run's end is already there.
+    fn end_rung(&mut self, run: RunId, outcome: Outcome, is_last: bool) -> Option<String> {
+        if is_last {
+            self.rung = 0;
+        }
+        let hit = self.runs.iter_mut().find(|(id, ..)| *id == run);
+        if hit.is_some_and(|(.., ended)| ended.replace(outcome).is_some()) {
+            return None;
+        }
+        self.runs.sort_by_key(|(id, _, outcome)| (outcome.is_none(), *id == run));
+        Some(format!("{} {}", run.short(), outcome.label()))
     }
 
     fn has_last_run_succeeded(&self) -> bool {
@@ -535,6 +575,8 @@ impl Incident {
             cause: self.cause,
             standing: self.standing.clone(),
             operator_call: None,
+            snooze: None,
+            is_retry_due: false,
             milestones: self.milestones.to_summary(),
             runs: self.runs.clone(),
             diagnostics: self.diagnostics.iter().map(IncidentDiagnostic::without_output).collect(),

@@ -200,7 +200,7 @@ pub struct Decision {
 
 impl Decision {
     /// A decision not to run, for this reason.
-    pub(super) fn blocked(action: DecisionAction, reason: Reason, text: impl Into<String>) -> Self {
+    pub(crate) fn blocked(action: DecisionAction, reason: Reason, text: impl Into<String>) -> Self {
         Self { action, reason: Some(reason), text: text.into() }
     }
 }

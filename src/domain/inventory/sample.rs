@@ -50,6 +50,7 @@ pub fn cluster_with_members(name: &str, members: Vec<Member>) -> Cluster {
         alertmanager: None,
         control_targets: vec!["http://prometheus:9090".into()],
         mode: Mode::Auto,
+        policy: Vec::new(),
         triggers: super::Triggers::default(),
         loss_budget: Some(LossBudget::Revisions(100)),
         disruption_budget: super::DisruptionBudget::default(),

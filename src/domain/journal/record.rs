@@ -29,7 +29,8 @@ use crate::{
 /// loss records for causes other than a rebuild. Version 3 adds the incident outcome `deleted`, a plan's
 /// locks, disruptions, power mappings, boot risks, discovered members, diagnostics, links between incidents, and
 /// the observations of an incident's subject. Version 4 adds renewed approval requests, two open runs in an incident,
-/// the follow-up `return_to_service`, a plan's `returns_node`, the lock `serial` and the check `attested-off`.
+/// the follow-up `return_to_service`, a plan's `returns_node`, the lock `serial`, the check `attested-off`, and
+/// snoozes and retries of incidents.
 pub const VERSION: u16 = 4;
 
 /// The author of an operator command, and their reason.

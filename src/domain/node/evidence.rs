@@ -32,6 +32,9 @@ pub struct Node {
     pub control_plane: bool,
     /// Whether quorate's agent can run on the node: it runs Linux, and no label excludes it.
     pub can_run_agent: bool,
+    /// The node's labels. `None` if there are too many to keep.
+    #[doc(hidden)]
+    pub labels: Option<super::labels::NodeLabels>,
     /// The node's availability zone.
     pub zone: Option<Arc<str>>,
     /// The ID of the machine that the node runs on.

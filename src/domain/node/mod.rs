@@ -17,6 +17,8 @@ pub mod conditions;
 pub mod discovered;
 pub mod evidence;
 pub mod heartbeat;
+#[doc(hidden)]
+pub mod labels;
 pub mod others;
 pub mod place;
 pub mod verdict;

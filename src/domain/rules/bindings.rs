@@ -342,6 +342,7 @@ fn node_value(state: &NodeState, is_read: bool) -> Value {
     );
     if is_read {
         fields.push(("cordoned", Value::Bool(node.cordoned)));
+        fields.extend(node.labels.as_ref().map(|labels| ("labels", labels.to_value())));
         fields.push(("deleting", Value::Bool(node.deleting)));
         let conditions = node.conditions.iter().map(|one| (&*one.name, condition_value(one)));
         fields.push(("conditions", Value::map(conditions)));

@@ -47,6 +47,7 @@ codes! {
     BAD_MATCHER "Q110" Error "An alert matcher cannot be parsed.";
     BAD_EXPRESSION "Q111" Error "An expression or template has a syntax or type error.";
     DEPRECATED "Q112" Warning "The syntax is deprecated but still works. The message names its replacement.";
+    BAD_SELECTOR "Q113" Error "A label selector cannot be parsed.";
     // Problems within one playbook.
     DUPLICATE_STEP "Q201" Error "A step name is used twice.";
     ONE_ACTION "Q202" Error "A step needs exactly one action or control key.";
@@ -81,7 +82,7 @@ codes! {
     UNSAFE_VALUE "Q231" Warning "A `${…}` is in a script, command or request where some values are refused or not escaped.";
     ALERT_TEMPLATE "Q232" Warning "An argument has a Prometheus template such as `{{ $labels.job }}`, which is not expanded.";
     // References between documents.
-    UNKNOWN_PLAYBOOK "Q301" Error "A ladder or a call names a playbook that is not loaded.";
+    UNKNOWN_PLAYBOOK "Q301" Error "A ladder, a call or a policy names a playbook that is not loaded.";
     UNKNOWN_RESPONSE "Q302" Warning "`inhibits` names a response that is not loaded.";
     DUPLICATE_NAME "Q303" Error "Two documents of one kind have the same name.";
     BAD_WITH "Q304" Error "`with` does not match the playbook's parameters.";
@@ -135,6 +136,7 @@ codes! {
     UNSUPPORTED_KUBECONFIG "Q429" Warning "The kubeconfig needs a credential plugin, authentication provider or proxy that is missing or unsupported.";
     PLAIN_HTTP "Q430" Warning "The password of a power controller is sent over the network without encryption.";
     BAD_POWER "Q431" Error "A `power` setting is unsafe or contradictory, or has a placeholder that is not replaced.";
+    POLICY_EFFECT "Q432" Warning "A policy entry can have no effect, or keeps crashed members from being started when the quorum is lost.";
     REPLICAS "Q440" Error "A setting cannot be used with `store.postgres`.";
     // Scenarios.
     NOT_IN_SCENARIO "Q501" Error "A scenario names a response, playbook, action, member or node that does not exist.";
@@ -166,6 +168,7 @@ mod tests {
             include_str!("../../config/inventory/power/tests.rs"),
             include_str!("../../config/lints/tests.rs"),
             include_str!("../../../tests/it/config/files.rs"),
+            include_str!("../../../tests/it/config/policy.rs"),
             include_str!("../../../tests/it/releases/stores.rs"),
         ];
         let shown = |id: &str| cases.iter().any(|text| text.contains(&format!("\"{id}\"")));

@@ -19,6 +19,9 @@ mod tests;
 /// A database is fragmented if this many bytes and this share of its file are free.
 const FRAGMENTED_BYTES: i64 = 100 << 20;
 const FRAGMENTED_PERCENT: i64 = 45;
+/// Defragmenting gains little unless this many bytes and this share of the file are free.
+const RECLAIMABLE_BYTES: i64 = 1 << 20;
+const RECLAIMABLE_PERCENT: i64 = 5;
 /// A database file above this share of the quota is near it.
 const NEAR_QUOTA_PERCENT: i64 = 80;
 /// The mean latencies from which a disk is slow. It is fast below half of each, so that similar disks are never told
@@ -54,6 +57,7 @@ const LISTS: &[(&str, Among, Test)] = &[
     ("powered_off", Among::Voters, |m| m.awaits_power("off")),
     ("silent", Among::Voters, |m| m.awaits_power("on")),
     ("fragmented", Among::Voters, |m| m.is_fragmented()),
+    ("unfragmented", Among::Voters, |m| m.is_unfragmented()),
     ("near_quota", Among::Voters, |m| m.is_near_quota()),
     ("slow_disks", Among::Voters, |m| m.has_slow_disk()),
     ("fast_disks", Among::Voters, |m| m.has_fast_disk()),
@@ -126,6 +130,14 @@ impl Member<'_> {
             let free = size.saturating_sub(used);
             free >= FRAGMENTED_BYTES && free >= size / 100 * FRAGMENTED_PERCENT
         })
+    }
+
+    fn is_unfragmented(&self) -> bool {
+        !self.is_near_quota()
+            && self.int("size_bytes").zip(self.int("used_bytes")).is_some_and(|(size, used)| {
+                let free = size.saturating_sub(used);
+                free < RECLAIMABLE_BYTES || free < size / 100 * RECLAIMABLE_PERCENT
+            })
     }
 
     fn is_near_quota(&self) -> bool {

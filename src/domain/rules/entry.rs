@@ -4,16 +4,21 @@ use std::{collections::BTreeMap, ops::RangeInclusive, time::Duration};
 
 use super::{
     codes,
-    form::{ValueSchema, alternative_key, optional_key},
+    form::{ValueSchema, alternative_key, optional_key, required_key},
     response::parse::guards::{NODE_COUNT_RANGE, parse_node_limit},
     yaml::{
         Node,
         read::{
-            DiagnosticSink, MapReader, duration, first_line_span, int, list, read_keyword, text,
+            DiagnosticSink, MapReader, NamingConvention, duration, first_line_span, int, list,
+            read_keyword, text,
         },
     },
 };
-use crate::inventory::{DisruptionBudget, LossBudget, Triggers};
+use crate::{
+    base::id::PlaybookName,
+    inventory::{DisruptionBudget, LossBudget, Mode, PolicyEntry, Triggers},
+    node::labels::LabelSelector,
+};
 
 /// The allowed range of `loss_budget.window`: from one second to one day.
 const LOSS_WINDOW_RANGE: RangeInclusive<Duration> =
@@ -109,4 +114,52 @@ pub fn triggers(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Triggers> 
 #[doc(hidden)]
 pub fn triggers_schema() -> ValueSchema {
     ValueSchema::non_empty_list(ValueSchema::one_of_strings(Triggers::WORDS))
+}
+
+/// Reads `policy`. Its playbooks are checked once the rules are loaded.
+#[doc(hidden)]
+pub fn policy(node: &Node, sink: &mut DiagnosticSink<'_>) -> Vec<PolicyEntry> {
+    let items = list(node, sink).unwrap_or_default();
+    items.iter().filter_map(|item| policy_entry(item, sink)).collect()
+}
+
+fn policy_entry(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<PolicyEntry> {
+    let mut fields = MapReader::of(node, sink)?;
+    let (named, nodes) = (fields.get("playbooks"), fields.get("nodes"));
+    let mode_at = fields.require("mode", sink);
+    fields.finish(sink);
+    let items = named.and_then(|node| list(node, sink));
+    if let Some(node) = named.filter(|_| items.is_some_and(<[Node]>::is_empty)) {
+        let help = "name a playbook, or remove `playbooks` to match all";
+        sink.add_help(&codes::OUT_OF_RANGE, &node.span, "`playbooks` is empty", help);
+    }
+    let each = items.unwrap_or_default().iter();
+    let each = each.filter_map(|item| NamingConvention::Kebab.read(item, sink));
+    let playbooks = each.map(PlaybookName::from).collect();
+    let nodes = nodes.and_then(|node| {
+        let parsed = LabelSelector::parse(text(node, sink)?);
+        let help = "write it as for `kubectl get nodes -l`, such as \"role=database\" or \"pool in (web, batch), !gpu\"";
+        let report = |error| sink.add_help(&codes::BAD_SELECTOR, &node.span, format!("invalid selector: {error}"), help);
+        parsed.map_err(report).ok()
+    });
+    let mode = Mode::parse(read_keyword(mode_at?, &Mode::ALL.map(Mode::label), sink)?)?;
+    if mode == Mode::Auto && named.is_none() {
+        let help = "add `playbooks: [NAME, …]`; `quorate policy` lists the names";
+        let message = "`mode: auto` must name its playbooks";
+        sink.add_help(&codes::MISSING_KEY, &mode_at?.span, message, help);
+    }
+    Some(PolicyEntry { playbooks, nodes, mode })
+}
+
+/// The schema of the value that [`policy`] reads.
+#[doc(hidden)]
+#[rustfmt::skip]
+pub fn policy_schema() -> ValueSchema {
+    ValueSchema::list(ValueSchema::Keys(vec![
+        optional_key("playbooks", ValueSchema::non_empty_list(ValueSchema::name(NamingConvention::Kebab)), "The playbooks that the entry \
+            applies to. By default, all. Required with `mode: auto`."),
+        optional_key("nodes", ValueSchema::TEXT, "A Kubernetes label selector. The entry then applies only to runs about such a node."),
+        required_key("mode", ValueSchema::one_of_strings(&Mode::ALL.map(Mode::label)), "`auto` runs unattended, `propose` requests \
+            approval, and `observe` turns the repair off."),
+    ]))
 }

@@ -68,6 +68,8 @@ const VARIABLES: &[(&str, &str)] = &[
     ("etcd.silent", "The voters whose host is on but does not answer, and may be switched on again after a power-off."),
     ("etcd.not_lost", "The voters that are not in `etcd.lost`, including those whose state is unknown."),
     ("etcd.fragmented", "The voters whose database file is at least 45% free, with at least 100 MiB to gain."),
+    ("etcd.unfragmented", "The voters that are not worth defragmenting: less than 1 MiB or 5% of the file is free, and the file is \
+        not near the quota."),
     ("etcd.near_quota", "The voters whose database file is over 80% of the quota."),
     ("etcd.slow_disks", "The voters whose `fsync_ms` is at least 50, or whose `commit_ms` is at least 100."),
     ("etcd.fast_disks", "The voters whose `fsync_ms` is below 25, and whose `commit_ms` is below 50."),
@@ -153,6 +155,7 @@ const VARIABLES: &[(&str, &str)] = &[
     ("nodes[NAME].deleting", "Whether the node is being deleted."),
     ("nodes[NAME].control_plane", "Whether the node is a control plane node."),
     ("nodes[NAME].zone", "The node's zone."),
+    ("nodes[NAME].labels[NAME]", "A label of the node. Test for one with `\"KEY\" in nodes[NAME].labels`."),
     ("nodes[NAME].host", "The inventory host that the node runs on."),
     ("api.verdict", "The verdict on the API servers."),
     ("api.not_ready", "The hosts of the API servers that are not known to be ready. \

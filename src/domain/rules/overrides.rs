@@ -12,7 +12,7 @@ use super::{
         parse::{call::check_callee_param, literal_value, sha256_hex},
     },
     response::{
-        Rung,
+        ModeOverride, Rung,
         parse::{self, grammar as response_keys, guards},
     },
     yaml::{
@@ -74,6 +74,7 @@ impl Rules {
 pub(super) struct Override<'d> {
     /// The index of the override's file.
     file: usize,
+    name: String,
     source: &'d str,
     response: &'d Node,
     /// The clusters that the override applies to. Empty means all.
@@ -88,6 +89,7 @@ pub(super) struct Override<'d> {
     concurrency: Option<&'d Node>,
     approval: Option<&'d Node>,
     return_to_service: Option<&'d Node>,
+    impact: Option<&'d Node>,
 }
 
 /// A change to the rungs that `playbook` and `rung` select. Without either, it applies to all rungs.
@@ -115,7 +117,8 @@ impl<'d> Override<'d> {
         let [ladder, watch, grace, guards, concurrency, approval] =
             ["ladder", "watch", "grace", "guards", "concurrency", "approval"]
                 .map(|key| fields.get(key));
-        let return_to_service = fields.get("return_to_service");
+        let [return_to_service, impact] =
+            ["return_to_service", "impact"].map(|key| fields.get(key));
         fields.finish(sink);
         let entries = ladder.and_then(|node| list(node, sink)).unwrap_or_default();
         changes
@@ -123,6 +126,7 @@ impl<'d> Override<'d> {
         NamingConvention::Kebab.read(response?, sink)?;
         Some(Self {
             file,
+            name: head.name.clone(),
             source,
             response: response?,
             clusters: clusters.unwrap_or_default(),
@@ -134,6 +138,7 @@ impl<'d> Override<'d> {
             concurrency,
             approval,
             return_to_service,
+            impact,
         })
     }
 
@@ -162,8 +167,11 @@ impl<'d> Override<'d> {
         if let Some(node) = self.return_to_service {
             response.return_to_service = parse::parse_return(node, sink);
         }
+        if let Some(node) = self.impact {
+            parse::apply_impact(node, &mut response, sink);
+        }
         for change in &self.changes {
-            change.apply(&mut response.ladder, rules, sink);
+            change.apply(&self.name, &mut response.ladder, rules, sink);
         }
         response.text = format!("{}\n---\n{}", response.text, self.source);
         response.digest = sha256_hex(&response.text);
@@ -193,7 +201,13 @@ impl<'d> RungChange<'d> {
         Some(change)
     }
 
-    fn apply(&self, ladder: &mut [Rung], rules: &mut Rules, sink: &mut DiagnosticSink<'_>) {
+    fn apply(
+        &self,
+        name: &str,
+        ladder: &mut [Rung],
+        rules: &mut Rules,
+        sink: &mut DiagnosticSink<'_>,
+    ) {
         let mut rungs = self.select_rungs(ladder, sink).unwrap_or_default();
         let playbooks = rungs.iter().filter_map(|rung| rules.playbooks.get(&rung.playbook));
         let playbooks: Vec<_> = playbooks.cloned().collect();
@@ -204,7 +218,7 @@ impl<'d> RungChange<'d> {
                 rung.after = after;
             }
         }
-        self.set_mode(&mut rungs, &playbooks, sink);
+        self.set_mode(name, &mut rungs, &playbooks, sink);
         self.set_params(&mut rungs, &playbooks, &mut rules.overridden, sink);
     }
 
@@ -229,6 +243,7 @@ impl<'d> RungChange<'d> {
 
     fn set_mode(
         &self,
+        name: &str,
         rungs: &mut [&mut Rung],
         playbooks: &[Arc<Playbook>],
         sink: &mut DiagnosticSink<'_>,
@@ -243,8 +258,8 @@ impl<'d> RungChange<'d> {
         if let Some(rung) = rungs.iter().find(|rung| is_auto && !rung.is_optional && destroys(rung))
         {
             let message = format!("an override cannot remove the approval of {}", rung.playbook);
-            let help = "only `mode: auto` on the cluster runs a destructive playbook without approval; \
-                        use `playbook` to select one that destroys nothing";
+            let help = "name a destructive playbook in the cluster's `policy`, \
+                        or use `playbook` to select one that destroys nothing";
             return sink.add_help(&codes::UNASKED_DESTROYS, &node.span, message, help);
         }
         let is_named = self.playbook.is_some();
@@ -263,6 +278,9 @@ impl<'d> RungChange<'d> {
                     rung.mode = mode;
                 }
             } else if is_named || !rung.is_optional || !is_auto {
+                let is_implicit =
+                    is_auto && !is_named && self.rung.is_none() && rung.mode == Some(Mode::Propose);
+                rung.mode_override = Some(ModeOverride { name: name.into(), is_auto, is_implicit });
                 // A destructive optional rung falls back to the cluster's mode, which may still request approval.
                 rung.mode = if is_auto && destroys(rung) { None } else { mode };
             }
@@ -385,6 +403,7 @@ pub fn override_schema() -> FileSchema {
         optional_key("guards", optional(response_keys::guard_keys()), "As in a response."),
         optional_key("concurrency", parse::concurrency::schema(), "As in a response. It replaces the whole setting."),
         response_keys::return_key(),
+        response_keys::impact_key(),
         optional_key("approval", optional(response_keys::approval_keys()), "As in a response."),
     ]);
     FileSchema::for_rule_document("Override", spec, Vec::new())

@@ -120,6 +120,9 @@ pub struct Response {
     /// How long a node must be healthy before the cordon and taint of its repair are removed. With `None`, they stay.
     #[doc(hidden)]
     pub return_to_service: Option<Duration>,
+    /// How much its fault matters, unless a probe shows a problem of a known kind.
+    #[doc(hidden)]
+    pub impact: crate::cell::problems::Impact,
     /// The response's YAML document.
     pub text: String,
     /// SHA-256 of [`Response::text`], hex.
@@ -355,6 +358,8 @@ pub struct Rung {
     /// Replaces the cluster's mode for this rung. With `propose`, approval is always requested. With `auto` it is not,
     /// so `auto` is allowed only for playbooks that destroy nothing.
     pub mode: Option<Mode>,
+    /// The override that has set `mode`.
+    pub(crate) mode_override: Option<ModeOverride>,
     /// Whether the rung is only an offer. If its approval request is denied or expires, the ladder continues. Overrides
     /// do not count it in `rung`, and remove its approval only if they name its playbook, so that adding such a rung
     /// does not change what an existing override means.
@@ -372,6 +377,17 @@ pub struct Rung {
     pub(crate) definitions: Vec<Definition>,
     /// The platform capabilities that the playbook needs. The loader sets them once it has parsed the playbooks.
     pub(crate) needs: Vec<PlatformCapability>,
+}
+
+/// An override's change to a rung's mode.
+#[derive(Clone, Debug)]
+pub(crate) struct ModeOverride {
+    /// The override's name.
+    pub(crate) name: String,
+    /// Whether it removes the approval.
+    pub(crate) is_auto: bool,
+    /// Whether it does not name the rung, although that would ask in every mode.
+    pub(crate) is_implicit: bool,
 }
 
 impl Rung {

@@ -228,6 +228,7 @@ fn nodes_type() -> Type {
         ("renewed_twice_since", Type::Time),
         ("cordoned", Type::Bool),
         ("zone", Type::Str),
+        ("labels", Type::map(Type::Str)),
         ("host", Type::Str),
         ("deleting", Type::Bool),
         ("control_plane", Type::Bool),

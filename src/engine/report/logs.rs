@@ -152,6 +152,12 @@ impl RecordReporter {
             IncidentEvent::IncidentLinked { cause } => {
                 tracing::debug!(incident.id = %record.incident, cause = ?cause.map(|id| id.to_string()), "incident linked");
             }
+            IncidentEvent::IncidentSnoozed { by, reason, until } => {
+                tracing::info!(cluster = %cluster, incident.id = %id, by, reason, %until, "incident snoozed");
+            }
+            IncidentEvent::IncidentRetried { by, reason } => {
+                tracing::info!(cluster = %cluster, incident.id = %id, by, reason, "incident retried");
+            }
             IncidentEvent::QuarantineDue => {
                 tracing::info!(cluster = %cluster, incident.id = %id, "the problem has returned during quarantine");
             }

@@ -10,7 +10,7 @@ use axum::{
 use futures::future::join_all;
 use serde::{Deserialize, Serialize};
 
-use super::{Replica, ShardPlacement, peer, require_peer};
+use super::{Replica, ShardPlacement, require_peer};
 use crate::{
     ApiState, RESPONSE_TIMEOUT, auth::webhook::SignatureReservation, error::Refusal,
     routes::webhook, server::request_limits::RequestClass, views::DeliveryReceipt,
@@ -108,13 +108,9 @@ async fn forward(
     shard: &str,
     alerts: &[Incoming],
 ) -> Result<DeliveryReceipt, Refusal> {
-    let leader = replica.fleet.leader(shard)?;
     let body = serde_json::to_vec(&alerts.iter().map(encode).collect::<Vec<_>>());
     let body = Bytes::from(body.map_err(|error| Refusal::unusable(error.to_string()))?);
-    let request = Request::post(REPLICA_ALERTS_PATH)
-        .body(body)
-        .map_err(|error| Refusal::unusable(error.to_string()))?;
-    peer::decode_json_response(leader.send(shard, request, RESPONSE_TIMEOUT).await?).await
+    replica.post_to_shard(shard, REPLICA_ALERTS_PATH, body, RESPONSE_TIMEOUT).await
 }
 
 /// Receives this shard's part from another replica.

@@ -52,7 +52,7 @@ impl ShardPlacement {
         self.clusters.contains_key(cluster)
     }
 
-    pub(super) fn shard_of(&self, cluster: &str) -> &str {
+    pub(crate) fn shard_of(&self, cluster: &str) -> &str {
         self.clusters.get(cluster).map_or_else(|| self.fallback_shard(), String::as_str)
     }
 }

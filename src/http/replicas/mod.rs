@@ -109,6 +109,20 @@ impl Replica {
         self.fleet.leader(shard)?.send(shard, request, peer::SHARD_READ_TIMEOUT).await
     }
 
+    /// Posts to the leader of a shard, and decodes its JSON response.
+    pub(crate) async fn post_to_shard<T: DeserializeOwned>(
+        &self,
+        shard: &str,
+        path: &str,
+        body: axum::body::Bytes,
+        limit: Duration,
+    ) -> Result<T, Refusal> {
+        let request = Request::post(path).body(body);
+        let request = request.map_err(|error| Refusal::unusable(error.to_string()))?;
+        peer::decode_json_response(self.fleet.leader(shard)?.send(shard, request, limit).await?)
+            .await
+    }
+
     /// Reads JSON from every shard but this server's own. Also returns the shards that did not answer.
     pub(crate) async fn get_from_other_shards<T: DeserializeOwned>(
         &self,

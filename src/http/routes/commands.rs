@@ -1,4 +1,4 @@
-//! The routes for approve, deny, stop, resume, abandon, acknowledge, attest, accept-history, pause and reset-breaker.
+//! The routes for approve, deny, retry, stop, resume, abandon, ack, attest, accept-history, pause and reset-breaker.
 //!
 //! These handlers check the caller's role and require a reason. The engine decides whether the command is possible.
 //!
@@ -8,7 +8,7 @@
 //! | attest, accept-history | approver: they allow a member's data to be discarded |
 //! | clean | approver: it deletes data |
 //! | reset-breaker | approver: it lets repairs disrupt nodes without approval again |
-//! | deny, stop, resume, abandon, ack, pause, unpause | operator |
+//! | deny, retry, stop, resume, abandon, ack, pause, unpause | operator |
 
 use std::{sync::Arc, time::Duration};
 
@@ -28,7 +28,7 @@ use crate::{
 };
 use quorate_domain::{
     base::{
-        id::{ClusterName, LossId, MemberName, RunId},
+        id::{ClusterName, IncidentId, LossId, MemberName, RunId},
         text,
         time::{Time, parse_duration},
     },
@@ -94,6 +94,17 @@ pub(crate) struct ApproveRequest {
     digest: Option<String>,
     /// The most revisions that may be lost. Default: the upper bound in the request.
     max_loss: Option<u64>,
+}
+
+/// A denial.
+#[derive(Debug, Deserialize, utoipa::ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct DenyRequest {
+    /// The reason for the audit log, 1 to 2,000 characters.
+    #[schema(value_type = String)]
+    reason: Option<String>,
+    /// How long to hold the run's incident, such as `4h`. At most `30d`. Also works after a denial.
+    snooze: Option<String>,
 }
 
 /// An attestation that a member is permanently lost.
@@ -164,7 +175,7 @@ impl Caller {
 }
 
 impl ApiState {
-    pub(super) async fn send_command(&self, command: commands::OperatorCommand) -> CommandResponse {
+    pub(crate) async fn send_command(&self, command: commands::OperatorCommand) -> CommandResponse {
         let reply =
             tokio::time::timeout(crate::RESPONSE_TIMEOUT, self.handle.command(command)).await;
         let late = |_| {
@@ -183,10 +194,10 @@ fn parse_run_id(id: &str) -> Result<RunId, Refusal> {
     RunId::parse(id).ok_or_else(|| Refusal::NotFound(format!("there is no run {id}")))
 }
 
-fn parse_for_duration(text: Option<&str>) -> Result<Option<Duration>, Refusal> {
+fn parse_duration_field(name: &str, text: Option<&str>) -> Result<Option<Duration>, Refusal> {
     let span = text.map(parse_duration).transpose();
-    match span.map_err(|error| Refusal::Usage(format!("for: {error}")))? {
-        Some(Duration::ZERO) => Err(Refusal::Usage("for: must be longer than 0s".into())),
+    match span.map_err(|error| Refusal::Usage(format!("{name}: {error}")))? {
+        Some(Duration::ZERO) => Err(Refusal::Usage(format!("{name}: must be longer than 0s"))),
         span => Ok(span),
     }
 }
@@ -227,20 +238,43 @@ pub(crate) fn required_approver_role(state: &EngineState, run: RunId) -> Role {
     role().unwrap_or(Role::Approver)
 }
 
-/// Deny an approval request.
+/// Deny an approval request, and optionally snooze its incident.
 #[utoipa::path(
     post, path = "/api/v1/runs/{id}/deny", security(("token" = ["operator"])),
-    params(("id" = String, Path)), request_body = CommandRequest, responses((status = OK, body = CommandResultView))
+    params(("id" = String, Path)), request_body = DenyRequest, responses((status = OK, body = CommandResultView))
 )]
 pub(crate) async fn deny(
+    State(api): State<Arc<ApiState>>,
+    caller: Caller,
+    Path(id): Path<String>,
+    AuditedJson(order): AuditedJson<DenyRequest>,
+) -> CommandResponse {
+    caller.require(Role::Operator)?;
+    let (run, said) = (parse_run_id(&id)?, caller.into_attribution(order.reason)?);
+    let command = match parse_duration_field("snooze", order.snooze.as_deref())? {
+        Some(lasts) => commands::OperatorCommand::Snooze(run, said, lasts),
+        None => commands::OperatorCommand::Deny(run, said),
+    };
+    api.send_command(command).await
+}
+
+/// Try an incident's repair again now, despite a snooze, a denial, a cooldown, a backoff or the attempt limit.
+#[utoipa::path(
+    post, path = "/api/v1/incidents/{id}/retry", security(("token" = ["operator"])),
+    params(("id" = String, Path)), request_body = CommandRequest, responses((status = OK, body = CommandResultView))
+)]
+pub(crate) async fn retry(
     State(api): State<Arc<ApiState>>,
     caller: Caller,
     Path(id): Path<String>,
     AuditedJson(order): AuditedJson<CommandRequest>,
 ) -> CommandResponse {
     caller.require(Role::Operator)?;
-    api.send_command(commands::OperatorCommand::Deny(
-        parse_run_id(&id)?,
+    let incident = IncidentId::parse(&id);
+    let incident =
+        incident.ok_or_else(|| Refusal::NotFound(format!("there is no incident {id}")))?;
+    api.send_command(commands::OperatorCommand::Retry(
+        incident,
         caller.into_attribution(order.reason)?,
     ))
     .await
@@ -352,7 +386,8 @@ pub(crate) async fn attest(
     AuditedJson(order): AuditedJson<AttestRequest>,
 ) -> CommandResponse {
     caller.require(Role::Approver)?;
-    let lasts = parse_for_duration(order.r#for.as_deref())?.unwrap_or(DEFAULT_ATTESTATION_VALIDITY);
+    let lasts = parse_duration_field("for", order.r#for.as_deref())?
+        .unwrap_or(DEFAULT_ATTESTATION_VALIDITY);
     let (cluster, member) = (ClusterName::from(name), MemberName::from(order.member));
     let said = caller.into_attribution(order.reason)?;
     if order.off && order.revoke {
@@ -408,7 +443,7 @@ pub(crate) async fn pause(
     AuditedJson(order): AuditedJson<PauseRequest>,
 ) -> CommandResponse {
     caller.require(Role::Operator)?;
-    let lasts = parse_for_duration(order.r#for.as_deref())?;
+    let lasts = parse_duration_field("for", order.r#for.as_deref())?;
     let said = caller.into_attribution(order.reason)?;
     api.send_command(commands::OperatorCommand::Pause {
         cluster: ClusterName::from(name),

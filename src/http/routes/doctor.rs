@@ -39,6 +39,10 @@ pub(crate) async fn doctor(
         found.checks.ok &= database.iter().all(|check| check.ok);
         found.checks.findings.extend(database.into_iter().filter(|check| !check.ok));
     }
+    if let Some(check) = state.chat_check() {
+        found.checks.ok &= check.ok;
+        found.checks.findings.push(check);
+    }
     found.checks = found.checks.with_reload_error(state.reload_error());
     Ok(Json(found))
 }

@@ -13,6 +13,7 @@ pub(crate) mod openapi;
 pub(crate) mod payload;
 pub(crate) mod period;
 pub(crate) mod plans;
+pub(crate) mod policy;
 pub mod reload;
 pub(crate) mod rules;
 pub(crate) mod stream;
@@ -55,6 +56,7 @@ fn read_routes() -> Vec<Route> {
     vec![
         routes!(lists::clusters),
         routes!(lists::cluster),
+        routes!(policy::policy),
         routes!(lists::alerts),
         routes!(lists::alert),
         routes!(lists::incidents),
@@ -78,6 +80,7 @@ fn command_routes() -> Vec<Route> {
         routes!(plans::run),
         routes!(commands::approve),
         routes!(commands::deny),
+        routes!(commands::retry),
         routes!(commands::stop),
         routes!(commands::resume),
         routes!(commands::abandon),

@@ -5,11 +5,12 @@ use maud::{Markup, Render, html};
 use super::widgets::{percent_encode, text_with_code_spans};
 use crate::{
     auth::identity::{AuthMethod, CallerIdentity},
-    views::{ClusterView, LossView, RunView},
+    views::{ClusterView, IncidentView, LossView, RunView},
 };
 use quorate_domain::{
     base::{id::MemberName, text},
     cell::Cell,
+    incident::reason::Reason,
     rules::response::Role,
 };
 
@@ -40,6 +41,10 @@ pub(super) fn reason_field() -> Markup {
     html! { label { "Reason" input name="reason" required maxlength="2000" autocomplete="off"; } }
 }
 
+pub(super) fn snooze_field() -> Markup {
+    html! { label { "If denied, snooze for" input name="snooze" data-only="deny" placeholder="Such as 4h" autocomplete="off"; } }
+}
+
 /// A button and the dialog that it opens. `label` must be unique on its page.
 fn button_with_dialog(label: &str, style: &str, path: &str, body: impl Render) -> Markup {
     html! { (dialog_button(label)) (dialog(label, command_form(label, style, path, body))) }
@@ -49,11 +54,11 @@ fn dialog_id(label: &str) -> String {
     format!("command-{}", percent_encode(label))
 }
 
-fn dialog_button(label: &str) -> Markup {
+pub(super) fn dialog_button(label: &str) -> Markup {
     html! { button type="button" aria-haspopup="dialog" data-opens=(dialog_id(label)) { (label) } }
 }
 
-fn dialog(label: &str, content: impl Render) -> Markup {
+pub(super) fn dialog(label: &str, content: impl Render) -> Markup {
     html! { dialog id=(dialog_id(label)) aria-label=(label) { h2 { (label) } (content) } }
 }
 
@@ -170,6 +175,39 @@ pub(super) fn revoke_attestation_control(
         &cluster_command_path(cluster, "attest"),
         body,
     )
+}
+
+/// Snoozes the incident of a run whose request is open, or was the incident's last and was refused.
+pub(super) fn snooze_control(identity: &CallerIdentity, cell: &Cell, run: &RunView) -> Markup {
+    let incident = run.incident.and_then(|id| cell.state.incidents.get(&id));
+    let is_current =
+        incident.is_some_and(|it| it.closed.is_none() && it.current_run() == Some(run.id));
+    let is_refused =
+        run.denied.is_some() || run.ask.as_ref().is_some_and(|ask| ask.open || ask.expired);
+    let body = html! {
+        p { "Deny this repair. quorate then starts no repair for the incident, and requests none, until the snooze ends." }
+        label { "Duration, such as 4h or 2d" input name="snooze" required value="4h"; }
+    };
+    html! {
+        @if is_current && is_refused && identity.caller.role >= Role::Operator {
+            div #snooze .actions { (button_with_dialog("Snooze", "primary", &format!("runs/{}/deny", run.id), body)) }
+        }
+    }
+}
+
+/// Retries an incident that waits after a denial, a snooze or earlier attempts.
+pub(super) fn retry_control(identity: &CallerIdentity, incident: &IncidentView) -> Markup {
+    let reason = incident.decision.as_ref().and_then(|it| Reason::parse(it.reason.as_deref()?));
+    let is_waiting = matches!(
+        reason,
+        Some(Reason::Approval | Reason::Backoff | Reason::Cooldown | Reason::Attempts)
+    );
+    let body = html! { p { "Try the repair again now, with the incident's alert. It may request approval." } };
+    html! {
+        @if is_waiting && identity.caller.role >= Role::Operator {
+            (button_with_dialog("Retry", "primary", &format!("incidents/{}/retry", incident.id), body))
+        }
+    }
 }
 
 pub(super) fn stop_run_control(identity: &CallerIdentity, run: &RunView) -> Markup {

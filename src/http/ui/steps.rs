@@ -59,6 +59,8 @@ impl StepButton {
             ),
             Command::Approve(id, _) => act("Approve", run(id)),
             Command::Deny(id) => act("Deny", run(id)),
+            Command::Snooze(id) => act("Snooze", run(id)),
+            Command::Retry(id) => act("Retry", format!("/ui/incidents/{id}")),
             Command::Resume(id) => act("Resume", run(id)),
             Command::Abandon(id) => act("Abandon", run(id)),
             Command::Acknowledge(id) => act("Acknowledge", format!("/ui/losses/{id}")),

@@ -31,7 +31,9 @@ pub(super) fn state_css_class(state: &str) -> &'static str {
         | "stopped_intact" | "operator_needed" | "warning" => "warn",
         "down" | "gone" | "not_ready" | "unreachable" | "failed" | "undo_failed" | "parked"
         | "possible" | "refused" => "bad",
-        "running" | "repairing" | "finalizing" | "quarantine" | "maintenance" => "info",
+        "automatic" | "running" | "repairing" | "finalizing" | "quarantine" | "maintenance" => {
+            "info"
+        }
         _ => "neutral",
     }
 }

@@ -26,6 +26,10 @@ const SHORT_DIGEST_LEN: usize = 12;
 /// The most earlier denials that a request lists.
 const DENIALS_MAX: usize = 3;
 
+pub(super) fn short_digest(digest: &str) -> &str {
+    digest.get(..SHORT_DIGEST_LEN).unwrap_or(digest)
+}
+
 /// The denial of an earlier approval request.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 pub struct DenialView {
@@ -172,7 +176,7 @@ impl ApprovalRequestView {
     /// The beginning of the digest, as commands show it.
     #[doc(hidden)]
     pub fn short_digest(&self) -> &str {
-        self.digest.get(..SHORT_DIGEST_LEN).unwrap_or(&self.digest)
+        short_digest(&self.digest)
     }
 
     /// The command that grants the request: an approval, or an attestation.

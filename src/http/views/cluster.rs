@@ -7,6 +7,7 @@ use utoipa::ToSchema;
 
 use super::{
     DisruptionView, OpenRunView, OutageView, PowerView, ProblemView, QueueEntryView,
+    RequestGroupView,
     health::HealthView,
     nodes::{self, ApiServersView, NodeView},
 };
@@ -79,6 +80,9 @@ pub struct ClusterView {
     /// The open incidents that belong together. Omitted in lists.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub outages: Vec<OutageView>,
+    /// The approval requests that can be decided together. Omitted in lists.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub request_groups: Vec<RequestGroupView>,
     /// All runs that have not ended, oldest first.
     #[serde(default)]
     #[schema(value_type = Vec<String>)]
@@ -195,6 +199,16 @@ pub struct PauseView {
     /// When the pause ends. Null if it is indefinite.
     #[schema(value_type = Option<String>, format = DateTime)]
     pub until: Option<Time>,
+}
+
+impl PauseView {
+    fn of_cluster(cell: &Cell, now: Time) -> Option<Self> {
+        cell.state.pause(now).map(|pause| Self {
+            by: pause.said.by.clone(),
+            reason: pause.said.reason.clone(),
+            until: pause.until,
+        })
+    }
 }
 
 /// An operator's statement that a member is permanently lost.
@@ -355,14 +369,11 @@ impl ClusterView {
                 busiest_most: row.busiest.at_once,
                 write_rate_max: cell.inventory().etcd.write_rate_max,
             }),
-            paused: cell.state.pause(state.now()).map(|pause| PauseView {
-                by: pause.said.by.clone(),
-                reason: pause.said.reason.clone(),
-                until: pause.until,
-            }),
+            paused: PauseView::of_cluster(cell, state.now()),
             maintenance_until: cell.maintenance_end(None, state.now()),
             incidents: cell.state.open_incidents().map(|incident| incident.id).collect(),
             outages: Vec::new(),
+            request_groups: Vec::new(),
             runs: cell.state.open_runs().map(|run| run.id).collect(),
             run_details: Vec::new(),
             queue: cell.queue().iter().map(|entry| QueueEntryView::new(cell, entry)).collect(),
@@ -421,7 +432,8 @@ impl ClusterView {
         for node in view.nodes.values_mut() {
             node.power = node.host.as_ref().and_then(|host| PowerView::of_host(cell, host, now));
         }
-        view.outages = OutageView::all(cell);
+        (view.outages, view.request_groups) =
+            (OutageView::all(cell), RequestGroupView::all(cell, now));
         view.run_details = OpenRunView::all(cell);
         view.health = HealthView::all(cell);
         let said = cell.state.attested.iter().filter(|(_, said)| said.is_valid_at(now));

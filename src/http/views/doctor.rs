@@ -9,6 +9,7 @@ use quorate_domain::{
     cell::{
         Cell,
         coverage::{CoverageGap, configuration_gaps},
+        policy::lints::override_notes,
         suitability::describe_etcd_repairs,
     },
     etcd::health::preflight::{Capability, Finding},
@@ -83,16 +84,27 @@ impl DoctorWarningView {
 
     /// The warnings about a cluster that a server watches.
     pub(crate) fn for_cell(cell: &Cell) -> Vec<Self> {
-        Self::for_entry(cell.inventory(), &cell.setup.rules, cell.monitoring_gaps())
+        Self::for_entry(
+            cell.inventory(),
+            (&cell.setup.rules, &cell.setup.catalogue),
+            cell.monitoring_gaps(),
+        )
     }
 
     /// The warnings that follow from an inventory entry, and those that its checks have found.
-    fn for_entry(cluster: &Cluster, rules: &Rules, found: &[CoverageGap]) -> Vec<Self> {
+    fn for_entry(
+        cluster: &Cluster,
+        (rules, catalogue): (&Rules, &Catalogue),
+        found: &[CoverageGap],
+    ) -> Vec<Self> {
         let configured = configuration_gaps(cluster, rules);
+        let overrides = override_notes(Some(cluster), rules, catalogue).into_iter();
+        let overrides = overrides.filter(|note| note.is_implicit);
         configured
             .iter()
             .chain(found)
             .map(|gap| Self::new(gap.what, &cluster.name, gap.text.as_str()))
+            .chain(overrides.map(|note| Self::new("policy", &cluster.name, note.text)))
             .collect()
     }
 
@@ -109,7 +121,7 @@ impl DoctorReport {
     pub fn without_server(
         checks: DoctorView,
         cluster: &Cluster,
-        rules: &Rules,
+        rules: (&Rules, &Catalogue),
         gaps: &[CoverageGap],
     ) -> Self {
         Self { checks, warnings: DoctorWarningView::for_entry(cluster, rules, gaps) }

@@ -26,6 +26,7 @@ mod outage;
 pub mod period;
 mod phases;
 mod plan;
+mod policy;
 mod power;
 #[doc(hidden)]
 pub mod problem;
@@ -33,6 +34,7 @@ mod problems;
 mod progress;
 pub(crate) mod queue;
 mod replicas;
+mod requests;
 mod run;
 mod schemas;
 #[doc(hidden)]
@@ -61,11 +63,13 @@ pub use self::{
     outage::{OutageIncidentView, OutageView},
     phases::PhaseView,
     plan::{GuardView, PlanExplanation, PlanView},
+    policy::{PolicyView, RepairPolicyView},
     power::PowerView,
     problems::{NextStepView, ProblemView},
     progress::TransferView,
     queue::{BreakerView, DisruptionView, OpenRunView, QueueEntryView, describe_locks},
     replicas::{ReplicaView, ReplicasView},
+    requests::{GroupedRequestView, RequestGroupView, needs_full_review, request_token},
     run::{
         ApprovalView, CleanupEntryView, FailureView, LeftoverView, ParkedView, RunView, StepView,
     },

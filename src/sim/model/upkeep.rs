@@ -50,11 +50,15 @@ pub(super) fn compact(world: &mut SimClusterModel, _call: &Call) -> Result<CallS
 pub(super) fn defragment(world: &mut SimClusterModel, call: &Call) -> Result<CallSuccess, Failure> {
     call_machine_mut(world, call)?;
     require_voters_in_sync(world, call)?;
+    let (cluster, member) = (require_cluster_with_leader(world)?, call_member_name(call));
+    let before = world.database_sizes(cluster, member.as_str()).file;
     let mut changed = change_fill_state(world, QuotaFullCause::Pages, QuotaFullCause::No)?;
     if world.storage.nearly_full == QuotaFullCause::Pages {
-        changed |= world.storage.defragmented.insert(call_member_name(call));
+        changed |= world.storage.defragmented.insert(member.clone());
     }
-    Ok(done_with_fields([("bytes", Value::Int(20_480))], changed))
+    let after = world.database_sizes(cluster, member.as_str()).file;
+    let fields = [("bytes", Value::Int(after)), ("freed", Value::Int((before - after).max(0)))];
+    Ok(done_with_fields(fields, changed))
 }
 
 pub(super) fn disarm_alarm(

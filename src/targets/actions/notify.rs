@@ -18,7 +18,7 @@ pub(super) struct NotifyAction(ActionSpec);
 impl NotifyAction {
     pub(super) fn new() -> Self {
         let severity = ArgType::Word(&["warning", "critical"]);
-        let channel = ArgType::Word(&["alertmanager", "webhook", "pagerduty"]);
+        let channel = ArgType::Word(&["alertmanager", "webhook", "pagerduty", "slack"]);
         Self(
             ActionSpec::new(
                 "notify",

@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, LazyLock},
+    sync::{Arc, LazyLock, Mutex, PoisonError},
 };
 
 use jiff::Timestamp;
@@ -15,6 +15,7 @@ use quorate_domain::{
     node::{
         conditions::{DEFAULT_REMEDIES, NodeCondition},
         evidence::{Node, NodeReadyCondition, Taint},
+        labels::NodeLabels,
         others::is_relevant_annotation,
     },
 };
@@ -26,6 +27,8 @@ const TEXT_MAX: usize = 300;
 const ADDRESSES_MAX: usize = 256;
 /// The most conditions kept per node. The kubelet and node-problem-detector together report about twenty.
 const CONDITIONS_MAX: usize = 32;
+/// The most labels kept per node. Node Feature Discovery adds about a hundred.
+const LABELS_MAX: usize = 1000;
 /// The condition types and reasons that healthy nodes report, besides the types in `DEFAULT_REMEDIES`.
 const COMMON_CONDITION_TEXTS: &str = "\
     Ready MemoryPressure PIDPressure NetworkUnavailable KubeletUnhealthy ContainerRuntimeUnhealthy KubeletReady \
@@ -151,6 +154,7 @@ impl RawNode {
             deleting: metadata.deletion_timestamp.is_some(),
             control_plane: label(CONTROL_PLANE_LABELS).is_some(),
             can_run_agent: can_run_agent(&labels),
+            labels: (labels.len() <= LABELS_MAX).then(|| shared_labels(&labels)),
             zone: label(ZONE_LABELS).map(|zone| zone.as_str().into()),
             machine: info.and_then(|info| Uuid::parse_str(&info.machine_id).ok()),
             system_uuid: info.and_then(|info| parse_id(&info.system_uuid)),
@@ -205,6 +209,25 @@ fn shared_text(text: &str) -> Arc<str> {
     COMMON.get(text).map_or_else(|| truncate_text(text), Arc::clone)
 }
 
+/// A node's labels. Nodes have most keys and values in common, and share one copy of each.
+fn shared_labels(labels: &BTreeMap<String, String>) -> NodeLabels {
+    /// The texts, and how many there were after those that no node uses were last dropped.
+    static POOL: Mutex<(BTreeSet<Arc<str>>, usize)> = Mutex::new((BTreeSet::new(), 0));
+    let (texts, in_use) = &mut *POOL.lock().unwrap_or_else(PoisonError::into_inner);
+    if texts.len() > 2 * *in_use + LABELS_MAX {
+        texts.retain(|text| Arc::strong_count(text) > 1);
+        *in_use = texts.len();
+    }
+    let mut share = |text: &str| {
+        texts.get(text).cloned().unwrap_or_else(|| {
+            let text: Arc<str> = text.into();
+            texts.insert(text.clone());
+            text
+        })
+    };
+    labels.iter().map(|(key, value)| (share(key), share(value))).collect()
+}
+
 fn can_run_agent(labels: &BTreeMap<String, String>) -> bool {
     let has = |(key, value): &(&str, &str)| labels.get(*key).is_some_and(|found| found == value);
     labels.get("kubernetes.io/os").is_none_or(|os| os == "linux")
@@ -242,6 +265,8 @@ mod tests {
             ("n1", "u1", Time(1_767_323_045_000))
         );
         assert!(node.cordoned && node.control_plane && !node.deleting);
+        let labels = node.labels.as_ref().unwrap();
+        assert_eq!(labels.get("node-role.kubernetes.io/control-plane"), Some(""));
         assert_eq!(
             (node.zone.as_deref(), node.provider_id.as_deref()),
             (Some("a"), Some("kind://n1"))

@@ -9,3 +9,5 @@ pub mod notify;
 pub(crate) mod prometheus;
 pub(crate) mod query;
 mod query_api;
+#[doc(hidden)]
+pub mod slack;

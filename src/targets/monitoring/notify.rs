@@ -38,8 +38,19 @@ pub const NOTE: &str = "note";
 #[doc(hidden)]
 pub const FINISHED: &str = "finished";
 
+/// The kind of an outage's page.
+#[doc(hidden)]
+pub const OUTAGE: &str = "outage";
+
+/// The most updates of one notification that Alertmanager holds at once.
+const UPDATE_ALERTS_MAX: u32 = 20;
+
 /// Each kind of notification, and what it is sent for.
-pub const KINDS: [(&str, &str); 15] = [
+pub const KINDS: [(&str, &str); 16] = [
+    (
+        OUTAGE,
+        "An outage needs an operator. With `notify.group_by: outage`, it replaces most other kinds.",
+    ),
     ("ask", "A run needs approval, or an incident needs an attestation."),
     ("park", "A run is parked and needs an operator."),
     ("loss", "A possible data loss has not been acknowledged."),
@@ -80,6 +91,28 @@ pub struct Notification {
     pub text: String,
     /// The command for the operator to run.
     pub command: String,
+}
+
+/// What the notifier knows about a notification beyond its text.
+#[derive(Clone, Debug, Default)]
+#[doc(hidden)]
+pub struct Details {
+    /// The outage that it belongs to.
+    pub outage: String,
+    /// How many batches of new requests or failures have followed its first message.
+    pub updates: u32,
+    /// Whether it must wake nobody.
+    pub is_upkeep: bool,
+}
+
+/// The pages that a notification links to.
+#[derive(Clone, Copy, Debug)]
+#[doc(hidden)]
+pub struct Links<'a> {
+    /// The runbooks.
+    pub runbooks: &'a str,
+    /// A page of the web UI.
+    pub page: Option<&'a str>,
 }
 
 /// Where notifications go.
@@ -127,7 +160,8 @@ impl Channel {
 
     /// Sends a notification as active if `stands` is true, and otherwise as resolved.
     pub async fn send(&self, told: &Notification, stands: bool, now: Time) -> Result<(), String> {
-        let sent = self.deliver(told, stands, now, DEFAULT_RUNBOOK_URL, None).await;
+        let links = Links { runbooks: DEFAULT_RUNBOOK_URL, page: None };
+        let sent = self.deliver((told, &Details::default()), stands, now, links).await;
         sent.map_err(|error| error.to_string())
     }
 
@@ -135,21 +169,22 @@ impl Channel {
     #[doc(hidden)]
     pub async fn deliver(
         &self,
-        told: &Notification,
+        (told, details): (&Notification, &Details),
         stands: bool,
         now: Time,
-        runbook_url: &str,
-        page: Option<&str>,
+        links: Links<'_>,
     ) -> Result<(), DeliveryError> {
+        let page = links.page;
         match self {
             Self::Alertmanager => match &told.alertmanager {
                 Some(at) => {
-                    post_alert(at, &told.alertmanager_alert(stands, now, runbook_url, page)).await
+                    post_alert(at, &told.alertmanager_alerts(details, stands, now, links)).await
                 }
                 None if stands => Err(told.no_alertmanager_error().into()),
                 None => Ok(()),
             },
             Self::Webhook(_) | Self::PagerDuty { .. } if told.is_event() && !stands => Ok(()),
+            Self::PagerDuty { .. } if details.is_upkeep && !stands => Ok(()),
             Self::Webhook(file) => {
                 let url = read_secret(file).await?;
                 let path = Url::parse(&url).map(|url| url.path().to_owned()).unwrap_or_default();
@@ -157,7 +192,7 @@ impl Channel {
             }
             Self::PagerDuty { url, key_file } => {
                 let key = read_secret(key_file).await?;
-                if told.kind == FINISHED {
+                if told.kind == FINISHED || details.is_upkeep {
                     // A change event appears on the service without paging anyone.
                     let url = url.replace("/v2/enqueue", "/v2/change/enqueue");
                     return post_to_external_service(
@@ -169,7 +204,7 @@ impl Channel {
                 }
                 post_to_external_service(
                     url,
-                    &with_link(told.pagerduty_event(&key, stands), page),
+                    &with_link(told.pagerduty_event(details, &key, stands), page),
                     &key,
                 )
                 .await
@@ -240,12 +275,18 @@ fn with_link(mut event: Json, page: Option<&str>) -> Json {
     event
 }
 
+/// Escapes text, so that output from a host cannot mention users or create links.
+#[doc(hidden)]
+pub fn escape_for_slack(text: &str) -> String {
+    text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
+}
+
 fn parse_url(url: &str) -> Result<Url, String> {
     Url::parse(url).map_err(|error| format!("invalid URL: {error}"))
 }
 
 /// Classifies a response. An error quotes its body, without `secret`.
-fn check_delivery_reply(reply: &HttpReply, secret: &str) -> Result<(), DeliveryError> {
+pub(super) fn check_delivery_reply(reply: &HttpReply, secret: &str) -> Result<(), DeliveryError> {
     let mut body = String::from_utf8_lossy(&reply.body).replace(char::is_control, " ");
     if secret.len() > 1 {
         body = body.replace(secret, "[redacted]");
@@ -269,9 +310,10 @@ impl Notification {
         [NOTE, FINISHED].contains(&self.kind)
     }
 
-    fn severity(&self) -> &'static str {
+    fn severity(&self, details: &Details) -> &'static str {
         match (self.kind, self.is_critical) {
             (FINISHED, _) => "info",
+            _ if details.is_upkeep => "info",
             (_, true) => "critical",
             (_, false) => "warning",
         }
@@ -286,37 +328,46 @@ impl Notification {
         )
     }
 
-    fn alertmanager_alert(
+    /// One alert, and one more for each update. Alertmanager notifies again only if a group gains an alert.
+    fn alertmanager_alerts(
         &self,
+        details: &Details,
         stands: bool,
         now: Time,
-        runbook_url: &str,
-        page: Option<&str>,
+        links: Links<'_>,
     ) -> Json {
         let labels = json!({
             "alertname": "QuorateNotice", "cluster": self.cluster, "kind": self.kind, "id": self.key,
-            "severity": self.severity(),
+            "severity": self.severity(details),
             // Common inhibit rules compare these labels. Unique values keep one notification from muting another.
             "namespace": self.key, "instance": self.key, "service": self.key,
         });
-        let link = format!("{runbook_url}#quoratenotice");
+        let link = format!("{}#quoratenotice", links.runbooks);
         let annotations =
             json!({"summary": self.text, "description": self.command, "runbook_url": link});
         // Resending with a later `startsAt` is harmless, because Alertmanager keeps the earliest one.
-        let mut alerts = json!([{"labels": labels, "annotations": annotations, "startsAt": now, "endsAt": if stands { now.after(ALERT_LIFETIME) } else { now }}]);
-        if let Some(page) = page {
-            alerts[0]["generatorURL"] = page.into();
-            alerts[0]["annotations"]["url"] = page.into();
+        let mut first = json!({"labels": labels, "annotations": annotations, "startsAt": now, "endsAt": if stands { now.after(ALERT_LIFETIME) } else { now }});
+        if !details.outage.is_empty() {
+            first["labels"]["outage"] = details.outage.as_str().into();
         }
-        alerts
+        if let Some(page) = links.page {
+            first["generatorURL"] = page.into();
+            first["annotations"]["url"] = page.into();
+        }
+        let updates =
+            (details.updates.saturating_sub(UPDATE_ALERTS_MAX)..details.updates).map(|before| {
+                let mut alert = first.clone();
+                alert["labels"]["update"] = (before + 1).to_string().into();
+                alert
+            });
+        [first.clone()].into_iter().chain(updates).collect()
     }
 
     fn webhook_message(&self, stands: bool, page: Option<&str>) -> Json {
         let Self { text, command, .. } = self;
         let text = if stands { format!("{text}\n`{command}`") } else { text.clone() };
         let text = page.map(|page| format!("{text}\n{page}")).unwrap_or(text);
-        // Escape the text, so that output from a host cannot mention users or create links.
-        json!({"text": text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")})
+        json!({"text": escape_for_slack(&text)})
     }
 
     fn summary(&self) -> String {
@@ -332,10 +383,10 @@ impl Notification {
         json!({"routing_key": routing_key, "payload": payload})
     }
 
-    fn pagerduty_event(&self, routing_key: &str, stands: bool) -> Json {
+    fn pagerduty_event(&self, details: &Details, routing_key: &str, stands: bool) -> Json {
         let payload = json!({
-            "summary": self.summary(), "source": self.cluster, "severity": self.severity(), "class": self.kind,
-            "custom_details": {"command": self.command, "text": self.text},
+            "summary": self.summary(), "source": self.cluster, "severity": self.severity(details), "class": self.kind,
+            "custom_details": {"command": self.command, "text": self.text, "outage": details.outage},
         });
         let action = if stands { "trigger" } else { "resolve" };
         json!({"routing_key": routing_key, "dedup_key": self.key, "event_action": action, "payload": payload})

@@ -154,6 +154,8 @@ async fn every_operation_matches_its_schema() {
     for id in ["resume", "abandon", "clean", "deny", "stop"] {
         api.call_and_validate(id, "run_unknown", Some(&reason), 404).await;
     }
+    api.call_and_validate("retry", "inc_unknown", Some(&reason), 404).await;
+    api.call_and_validate("policy", "c1", None, 200).await;
     api.call_and_validate("approve", &run, Some(&reason), 200).await;
     let finished =
         app.eventually(&format!("/api/v1/runs/{run}"), |run| run["state"] == "succeeded").await;

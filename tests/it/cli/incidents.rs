@@ -146,9 +146,8 @@ async fn denial_reports_quorum_still_lost() {
     outage.app.eventually("/api/v1/incidents", is_waiting).await;
     let page = outage.checked_why_output().await;
     assert_mentions(&page, &["Denied: ", "has lost quorum"]);
-    outage.run_suggested_command(&page, "run").await;
+    outage.run_suggested_command(&page, "retry").await;
     outage.await_notification("Approval needed: ").await;
-    // The manual run has no incident, but `quorate why` must now show that run and its approval command.
     outage.run_suggested_command(&outage.checked_why_output().await, "approve").await;
     outage.await_notification("Succeeded: ").await;
     assert_mentions(
@@ -213,7 +212,8 @@ async fn manual_rebuild_is_not_spontaneous_recovery() {
     let is_waiting = |page: &Value| page["items"][0]["decision"]["reason"] == "approval";
     let page = outage.app.eventually("/api/v1/incidents", is_waiting).await;
     let path = format!("/api/v1/incidents/{}", page["items"][0]["id"].as_str().unwrap());
-    outage.run_suggested_command(&outage.checked_why_output().await, "run").await;
+    let manual = "quorate run etcd-rebuild-hosts --cluster c1 --override approval --reason test";
+    outage.run_suggested_command(manual, "run").await;
     outage.approve().await;
     let incident = outage.app.eventually(&path, |one| one["phase"] == "closed").await;
     assert_eq!(incident["outcome"], "recovered", "{incident:#}");

@@ -7,6 +7,7 @@ mod defaults;
 mod files;
 mod missing_keys;
 mod phases;
+mod policy;
 mod power;
 mod reload;
 mod schemas;

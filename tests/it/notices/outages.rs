@@ -14,16 +14,17 @@ use crate::{
 
 /// How far the clock jumps at a time. It is much less than the timeout of a request.
 const CLOCK_STEP: Duration = Duration::from_secs(2);
-const WAITING_RUNS: &str = r#"quorate_runs_open{cluster="c1",state="awaiting_approval"}"#;
+pub(super) const WAITING_RUNS: &str =
+    r#"quorate_runs_open{cluster="c1",state="awaiting_approval"}"#;
 
 /// The `PagerDuty` events of a server.
-struct Pager {
+pub(super) struct Pager {
     incoming: UnboundedReceiver<Value>,
-    events: Vec<Value>,
+    pub(super) events: Vec<Value>,
 }
 
 impl Pager {
-    async fn step(&mut self) {
+    pub(super) async fn step(&mut self) {
         tokio::time::pause();
         tokio::time::advance(CLOCK_STEP).await;
         tokio::time::resume();
@@ -32,21 +33,34 @@ impl Pager {
     }
 
     /// Collects events for longer than any notification about a group or a symptom is delayed.
-    async fn settle(&mut self) {
+    pub(super) async fn settle(&mut self) {
         for _ in 0..25 {
             self.step().await;
         }
     }
 
     /// Advances time until an event's summary contains `part`, and returns that event.
-    async fn await_event(&mut self, part: &str) -> Value {
+    pub(super) async fn await_event(&mut self, part: &str) -> Value {
+        self.advance_until(part, |pager| pager.find(part).is_some()).await;
+        self.find(part).unwrap().clone()
+    }
+
+    pub(super) async fn advance_until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) {
         for _ in 0..200 {
-            if let Some(event) = self.find(part) {
-                return event.clone();
+            if holds(self) {
+                return;
             }
             self.step().await;
         }
-        panic!("no {part:?} in {:#?}", self.events);
+        panic!("no {what:?} after {:#?}", self.events);
+    }
+
+    /// Skips any quarantine, and then waits in real time, because jumps of the clock restart the short grace period.
+    pub(super) async fn await_no_incident(&mut self, app: &TestApp) {
+        for _ in 0..3 {
+            self.settle().await;
+        }
+        app.eventually("/api/v1/clusters/c1", |c1| c1["incidents"] == json!([])).await;
     }
 
     fn find(&self, part: &str) -> Option<&Value> {
@@ -54,7 +68,7 @@ impl Pager {
     }
 
     /// The number of distinct pages of this kind.
-    fn page_count(&self, kind: &str) -> usize {
+    pub(super) fn page_count(&self, kind: &str) -> usize {
         let pages = self.events.iter().filter(|event| event["payload"]["class"] == kind);
         pages.filter_map(|event| event["dedup_key"].as_str()).collect::<BTreeSet<_>>().len()
     }
@@ -62,7 +76,7 @@ impl Pager {
 
 /// A server whose cluster has the workers `n11` to `n30`, and drains those that fail. `settings` are lines for its
 /// inventory entry.
-async fn start_with_nodes(settings: &str) -> (TestApp, Pager) {
+pub(super) async fn start_with_nodes(settings: &str) -> (TestApp, Pager) {
     let ((url, incoming), app) = (start_flaky_receiver().await, TestApp::start_from_files().await);
     for number in 11..=30 {
         app.patient.set_node(&format!("n{number}"), SimulatedNodeState::Ready);
@@ -74,6 +88,11 @@ async fn start_with_nodes(settings: &str) -> (TestApp, Pager) {
     app.replace_in_file("clusters.d/c1.yaml", "etcd:\n", &entry);
     // A rebuild waits 30 seconds for a host that the model lacks, which is as long as a symptom waits for its cause.
     for number in 1..=3 {
+        app.replace_in_file(
+            "clusters.d/c1.yaml",
+            &format!("10.0.0.{number}:2380"),
+            &format!("m{number}:2380"),
+        );
         for (before, after) in [("host: ", "}"), ("", ": {transport")] {
             let [old, new] = ["h", "h-m"].map(|prefix| format!("{before}{prefix}{number}{after}"));
             app.replace_in_file("clusters.d/c1.yaml", &old, &new);
@@ -90,7 +109,7 @@ async fn start_with_nodes(settings: &str) -> (TestApp, Pager) {
     (app, Pager { incoming, events: Vec::new() })
 }
 
-async fn fail_nodes(app: &TestApp, nodes: &[&str]) {
+pub(super) async fn fail_nodes(app: &TestApp, nodes: &[&str]) {
     let mut alerts = Vec::new();
     for node in nodes {
         app.patient.set_node(node, SimulatedNodeState::NotReady);
@@ -101,7 +120,7 @@ async fn fail_nodes(app: &TestApp, nodes: &[&str]) {
 }
 
 /// Waits until a series has this whole number as its value.
-async fn await_metric(app: &TestApp, series: &str, value: &str) {
+pub(super) async fn await_metric(app: &TestApp, series: &str, value: &str) {
     let (wanted, mut page) = (format!("{series} {value}"), String::new());
     for _ in 0..1200 {
         page = app.get("/metrics").await.text;
@@ -119,13 +138,14 @@ async fn node_group_pages_once() {
     let (app, mut pager) = start_with_nodes("").await;
     fail_nodes(&app, &["n11", "n12", "n13"]).await;
     await_metric(&app, WAITING_RUNS, "3").await;
-    let page = pager.await_event("Each request is approved separately").await.to_string();
+    let page = pager.await_event("These requests are open").await.to_string();
     assert!(["n11 (", "n12 (", "n13 ("].iter().all(|node| page.contains(node)), "{page}");
 
     fail_nodes(&app, &["n14"]).await;
     await_metric(&app, WAITING_RUNS, "4").await;
     await_metric(&app, r#"quorate_runs_waiting{cluster="c1",state="awaiting_approval"}"#, "4")
         .await;
+    pager.await_event("n14 (").await;
     pager.settle().await;
     assert_eq!(pager.page_count("ask"), 1, "{:#?}", pager.events);
     assert!(pager.events.iter().all(|event| event["event_action"] != "resolve"));
@@ -143,7 +163,7 @@ async fn open_pages_survive_grouping() {
 
     fail_nodes(&app, &["n13"]).await;
     await_metric(&app, WAITING_RUNS, "3").await;
-    pager.await_event("Each request is approved separately: n13").await;
+    pager.await_event("These requests are open: n13").await;
     assert_eq!(pager.page_count("ask"), 3, "{:#?}", pager.events);
     assert!(pager.events.iter().all(|event| event["event_action"] != "resolve"));
     app.stop().await;
@@ -165,13 +185,16 @@ async fn open_breaker_pages_once() {
         "{:#?}",
         pager.events
     );
+    fail_nodes(&app, &["n14"]).await;
+    await_metric(&app, WAITING_RUNS, "3").await;
+    assert_eq!(pager.await_event("n14").await["dedup_key"], page["dedup_key"]);
 
     let reset = app.cli(&["reset-breaker", "c1", "--reason=x"]).await;
     assert_eq!(reset.code, 0, "{reset:?}");
     let end = pager.await_event("the circuit breaker of c1 was reset").await;
     assert_eq!((&end["dedup_key"], &end["event_action"]), (&page["dedup_key"], &json!("resolve")));
     // The breaker no longer stands in for the requests that are still open.
-    pager.await_event("Each request is approved separately").await;
+    pager.await_event("These requests are open").await;
     app.stop().await;
 }
 

@@ -20,7 +20,7 @@
 
 {{- /* API servers, Slack and AWS use 443. The chart cannot read the addresses in Secrets. */ -}}
 {{- $isAmbient := contains `"credentials":"ambient"` $settings -}}
-{{- if or $isAmbient (regexMatch `"in_cluster":true|"kubeconfig":` $settings) ($config.notify).webhook ($config.notify).pagerduty -}}
+{{- if or $isAmbient (regexMatch `"in_cluster":true|"kubeconfig":` $settings) ($config.notify).webhook ($config.notify).pagerduty ($config.notify).slack -}}
   {{- $ports = append $ports "443" -}}
 {{- end -}}
 {{- range $config.clusters -}}

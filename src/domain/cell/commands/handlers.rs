@@ -73,6 +73,8 @@ impl CommandHandler<'_> {
                 self.approve(run, said, digest.as_deref(), max_loss)
             }
             OperatorCommand::Deny(run, said) => self.deny(run, said),
+            OperatorCommand::Snooze(run, said, lasts) => self.snooze(run, said, lasts),
+            OperatorCommand::Retry(incident, said) => self.retry(incident, said),
             OperatorCommand::Stop(run, said) => self.stop(run, said),
             OperatorCommand::Resume(run, said) => {
                 let (parked, entry) = (self.find_parked_run(run)?, self.draft.cell.inventory());
@@ -150,7 +152,11 @@ impl CommandHandler<'_> {
         ))
     }
 
-    fn deny(&mut self, run: RunId, said: Attribution) -> Result<String, OperatorCommandError> {
+    pub(super) fn deny(
+        &mut self,
+        run: RunId,
+        said: Attribution,
+    ) -> Result<String, OperatorCommandError> {
         let asked = self.find_run(run)?;
         if !asked.is_awaiting_approval() {
             return Err(no_request_error(asked));
@@ -197,10 +203,10 @@ impl CommandHandler<'_> {
             return String::new();
         };
         format!(
-            " If the problem persists, quorate requests approval again, no earlier than {}. To prevent that, run \
-             `quorate pause {} --reason '…'`.",
+            " If the problem persists, quorate requests approval again, no earlier than {}. To hold it for longer, \
+             run `{}`.",
             text::time(again),
-            self.draft.cell.name()
+            Command::Snooze(run).line()
         )
     }
 
@@ -312,7 +318,7 @@ impl CommandHandler<'_> {
         Ok(self.record_event_and_reply(run, event, &what))
     }
 
-    fn find_run(&self, run: RunId) -> Result<&Run, OperatorCommandError> {
+    pub(super) fn find_run(&self, run: RunId) -> Result<&Run, OperatorCommandError> {
         let found = self.draft.cell.state.runs.get(&run);
         found.ok_or_else(|| OperatorCommandError::NotFound(format!("run {run}")))
     }

@@ -11,11 +11,11 @@ use super::{
 };
 use crate::{
     base::{id::RunId, text},
-    cell::{guards, incidents::subject::RunSubject},
+    cell::{guards, incidents::subject::RunSubject, policy::Trigger},
     incident::decision::{Decision, DecisionAction, Reason},
     inventory::Mode,
     journal::record::Record,
-    rules::playbook::model::{DestructionLevel, Playbook},
+    rules::playbook::model::Playbook,
     run::{
         event::{RunEvent, RunRecord},
         plan::{Plan, RequestedRunSettings},
@@ -65,8 +65,9 @@ impl CommandHandler<'_> {
                 .blocking_decision(self.draft.now)
                 .is_some_and(|decision| decision.action == DecisionAction::Ask)
         });
-        let asks =
-            aim.always_needs_approval(&plan) || self.draft.cell.has_approval_only_action(&plan);
+        let trigger = Trigger::Manual(aim.response.map(AsRef::as_ref));
+        let mode = self.draft.cell.decide_plan_mode(&aim, &plan, trigger).mode;
+        let mode = if is_weighed { Mode::Propose } else { mode };
         let run = RunId(self.draft.cell.ids.next_id(self.draft.now));
         let despite: Vec<&str> = overrides.iter().map(|reason| reason.label()).collect();
         let despite = if despite.is_empty() {
@@ -74,9 +75,6 @@ impl CommandHandler<'_> {
         } else {
             format!(", overriding {}", despite.join(", "))
         };
-        // A manual run has no grace period, so a destructive one needs approval in every mode.
-        let is_unasked = plan.destroys == DestructionLevel::Nothing && !is_weighed && !asks;
-        let mode = if is_unasked { self.draft.cell.inventory().mode } else { Mode::Propose };
         let event = RunEvent::RunStarted {
             incident: None,
             plan: Arc::new(plan),

@@ -5,6 +5,7 @@ mod handlers;
 mod manual_run;
 mod new_history;
 mod node_attestation;
+mod snooze;
 pub mod types;
 
 pub(super) use self::manual_run::OVERRIDABLE_GUARDS;

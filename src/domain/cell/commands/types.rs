@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use crate::{
     base::{
-        id::{ClusterName, LossId, MemberName, NodeName, RunId},
+        id::{ClusterName, IncidentId, LossId, MemberName, NodeName, RunId},
         time::Time,
     },
     incident::decision::Reason,
@@ -49,6 +49,10 @@ pub enum OperatorCommand {
     },
     /// Denies a run's pending request.
     Deny(RunId, Attribution),
+    /// Denies a run's request, and holds its incident for this long.
+    Snooze(RunId, Attribution, Duration),
+    /// Tries an incident's repair again now.
+    Retry(IncidentId, Attribution),
     /// Stops a run before its point of no return, and rolls it back.
     Stop(RunId, Attribution),
     /// Resumes a parked run.

@@ -4,6 +4,7 @@ use crate::{
     base::text,
     cell::Cell,
     etcd::probe::{isolation::isolation_reason, observation::Observation},
+    rules::action::Catalogue,
     rules::playbook::model::{
         ActionCall, DestructionLevel, Step, collect_action_calls, only_backs_up,
     },
@@ -32,31 +33,39 @@ impl Harm {
         let silent = is_silent.then_some("Prometheus or Alertmanager does not respond");
         look.judgement.blind.as_deref().or(silent)
     }
-}
 
-impl Cell {
     /// Classifies a playbook by its declaration and its actions.
-    pub(in crate::cell) fn harm_of(&self, destroys: DestructionLevel, steps: &[Step]) -> Harm {
+    pub(in crate::cell) fn of(
+        catalogue: &Catalogue,
+        destroys: DestructionLevel,
+        steps: &[Step],
+    ) -> Self {
         let mut calls = collect_action_calls(steps);
         calls.retain(|call| call.traits.changes.affects_cluster());
         let is_severe = |call: &&ActionCall| {
-            let spec = self.setup.catalogue.get(call.action.as_str());
+            let spec = catalogue.get(call.action.as_str());
             call.traits.fences
                 || spec.is_some_and(|spec| spec.disrupts || spec.role == Some(Role::PowerOff))
         };
         // Each of these actions needs an answer from the member's host.
         let starts = |call: &&ActionCall| {
-            let role = self.setup.catalogue.get(call.action.as_str()).and_then(|spec| spec.role);
+            let role = catalogue.get(call.action.as_str()).and_then(|spec| spec.role);
             matches!(role, Some(Role::Start | Role::Unmask))
         };
         let only_starts = !calls.is_empty() && calls.iter().all(starts);
         if destroys != DestructionLevel::Nothing || calls.iter().any(is_severe) {
-            Harm::Severe
+            Self::Severe
         } else if only_starts || only_backs_up(steps) {
-            Harm::None
+            Self::None
         } else {
-            Harm::Some
+            Self::Some
         }
+    }
+}
+
+impl Cell {
+    pub(in crate::cell) fn harm_of(&self, destroys: DestructionLevel, steps: &[Step]) -> Harm {
+        Harm::of(&self.setup.catalogue, destroys, steps)
     }
 
     /// Why a plan needs approval in any mode while the monitoring does not respond.

@@ -5,25 +5,28 @@ use super::{
     harm::Harm,
     incident_facts,
     ladder::{IndexedRung, Ladder, escalate_repeated_failures},
-    observe_mode_playbook, playbook_guards, rung_params,
+    playbook_guards, rung_params,
 };
 use crate::{
     base::{id::PlaybookName, time::Time},
     cell::{
         Cell,
         fault::domain_of,
+        policy::{Decider, ModeDecision, Trigger},
         suitability::skipped_rungs_note,
         variables::{response_bindings, subject_signals},
     },
     incident::{
         Incident,
+        backoff::Ledger,
         correlation::Signal,
-        decision::{self, Conflict, Decision, DecisionAction, Facts, Reason},
+        decision::{self, Conflict, Decision, DecisionAction, Facts, OBSERVED_MARKER, Reason},
     },
     inventory::Mode,
     rules::{
         bindings::Bindings,
-        response::{Response, Rung},
+        playbook::params::ParamType,
+        response::{RepairComponent, Response, Rung},
     },
 };
 
@@ -60,14 +63,42 @@ impl<'a, 'r> IncidentGuards<'a, 'r> {
         let Self { cell, incident, response, now, .. } = *self;
         !cell.is_silenced(response, &incident.subject, &self.signals, now)
             && cell.state.pause(now).is_none()
-            && cell.inventory().mode != Mode::Observe
+            && self.mode_of(rung.1).mode != Mode::Observe
             && self.with_ladder(|ladder| ladder.still_offers(rung))
     }
 
     fn with_ladder<T>(&self, read: impl FnOnce(&Ladder<'_, 'r>) -> T) -> T {
         let Self { cell, incident, response, .. } = *self;
         let can_run = |rung: &Rung| self.decide(Some(rung), None).action == DecisionAction::Run;
-        read(&Ladder { cell, incident, response, bindings: &self.bindings, can_run: &can_run })
+        let (bindings, mode_of) = (&self.bindings, &|rung: &Rung| self.mode_of(rung));
+        read(&Ladder { cell, incident, response, bindings, mode_of, can_run: &can_run })
+    }
+
+    /// The mode that the configuration gives a rung.
+    fn mode_of(&self, rung: &Rung) -> ModeDecision {
+        let playbook = self.cell.setup.rules.playbooks.get(&rung.playbook);
+        let mut named = playbook
+            .iter()
+            .flat_map(|it| &it.params)
+            .filter(|it| it.ty == ParamType::Node)
+            .peekable();
+        let given = named.peek().and_then(|_| rung_params(rung, &self.bindings).ok());
+        let named = named.filter_map(|param| {
+            given.as_ref()?.get(&param.name).or(param.default.as_ref())?.as_str()
+        });
+        let own =
+            self.incident.subject.node().filter(|_| self.response.about == RepairComponent::Node);
+        self.cell.decide_mode(rung.playbook.as_str(), Trigger::Rung(rung), named.chain(own))
+    }
+
+    /// Replaces a decision about a fault that is still there while the incident is snoozed.
+    fn apply_snooze(&self, decision: Decision) -> Decision {
+        use Reason::{Inhibited, NotConfirmed, Unknown};
+        let is_about_evidence = matches!(decision.reason, Some(NotConfirmed | Unknown | Inhibited));
+        let Some(snooze) = self.incident.snooze_at(self.now).filter(|_| !is_about_evidence) else {
+            return decision;
+        };
+        Decision::blocked(DecisionAction::Wait(snooze.until), Reason::Approval, snooze.describe())
     }
 
     /// The decision about a rung. `conflict` is a run that is in its way.
@@ -75,8 +106,11 @@ impl<'a, 'r> IncidentGuards<'a, 'r> {
         let Self { cell, incident, response, now, .. } = *self;
         let (subject, name) = (&incident.subject, rung.map(|rung| &rung.playbook));
         let playbook = name.and_then(|name| cell.setup.rules.playbooks.get(name));
-        let observed = rung.filter(|rung| rung.mode == Some(Mode::Observe));
-        let attempts = cell.attempts_for((response, subject), name, now);
+        let off = rung.map(|rung| self.mode_of(rung)).filter(|it| it.mode == Mode::Observe);
+        let mut attempts = cell.attempts_for((response, subject), name, now);
+        if incident.is_retry_due {
+            attempts = Ledger { unhealthy_since: attempts.unhealthy_since, ..Ledger::default() };
+        }
         let harm = playbook.map_or(Harm::Some, |one| cell.harm_of(one.destroys, &one.steps));
         let facts = Facts {
             blind: harm.objection(cell.last_observation(), true),
@@ -98,9 +132,7 @@ impl<'a, 'r> IncidentGuards<'a, 'r> {
                 guards.extend(playbook_guards(cell, &declares, cell.last_observation()));
                 guards
             }),
-            observes: observe_mode_playbook(cell, name.map(PlaybookName::as_str))
-                .filter(|_| !playbook.is_some_and(|playbook| playbook.only_reads()))
-                .or_else(|| observed.map(|rung| rung.playbook.to_string())),
+            observes: name.filter(|_| off.is_some()).map(PlaybookName::to_string),
             ..incident_facts(
                 cell,
                 incident,
@@ -117,9 +149,15 @@ impl<'a, 'r> IncidentGuards<'a, 'r> {
         {
             decision.text = format!("{} {note}", decision.text);
         }
-        match rung {
+        if let Some((off, name)) =
+            off.zip(name).filter(|_| decision.reason == Some(Reason::Observe))
+            && matches!(off.by, Decider::Policy(..) | Decider::ExemptLabel)
+        {
+            decision.text = format!("{name}{OBSERVED_MARKER}, but it is turned off by {}.", off.by);
+        }
+        self.apply_snooze(match rung {
             Some(rung) => escalate_repeated_failures(decision, (response, rung), &attempts),
             None => decision,
-        }
+        })
     }
 }

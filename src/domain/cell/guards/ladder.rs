@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use crate::{
     base::{id::PlaybookName, text, time::Time},
-    cell::{Cell, fault::domain_of},
+    cell::{Cell, fault::domain_of, policy::ModeDecision},
     incident::{
         Incident,
-        backoff::{Ledger, Subject},
+        backoff::{Attempt, Ledger, Subject},
         decision::{Decision, DecisionAction, Reason},
     },
     inventory::Mode,
@@ -47,6 +47,8 @@ pub(in crate::cell) struct Ladder<'a, 'r> {
     pub(super) incident: &'a Incident,
     pub(super) response: &'r Response,
     pub(super) bindings: &'a Bindings,
+    /// The mode that the configuration gives a rung.
+    pub(super) mode_of: &'a dyn Fn(&Rung) -> ModeDecision,
     /// Whether the guards would let a rung run now if no other run were open.
     pub(super) can_run: &'a dyn Fn(&Rung) -> bool,
 }
@@ -58,7 +60,7 @@ impl<'r> Ladder<'_, 'r> {
         let end = next.map_or(self.response.ladder.len(), |(index, _)| index);
         let mut skipped = self.response.ladder.iter().enumerate().take(end).filter(|(_, rung)| {
             let is_open = self.incident.open_runs().any(|(_, name)| *name == rung.playbook);
-            rung.is_retried && !is_open && rung.applies(self.bindings)
+            rung.is_retried && !is_open && self.applies(rung)
         });
         let is_due = |one: &IndexedRung<'_>| {
             let progress = self.progress(*one);
@@ -80,14 +82,21 @@ impl<'r> Ladder<'_, 'r> {
         } else {
             Progress::Unanswered
         };
-        rung.applies(self.bindings) && !self.yields(rung, progress, self.next_in_order(index + 1))
+        self.applies(rung) && !self.yields(rung, progress, self.next_in_order(index + 1))
+    }
+
+    /// Whether a rung's condition holds. One whose playbook the policy turns off is passed over.
+    fn applies(&self, rung: &Rung) -> bool {
+        let cluster = self.cell.inventory();
+        rung.applies(self.bindings)
+            && (cluster.policy.is_empty() || !(self.mode_of)(rung).is_turned_off_by_name(cluster))
     }
 
     /// The first rung from `start` that applies. One that is only waiting for its retry does not hold up later ones.
     fn next_in_order(&self, start: usize) -> Option<IndexedRung<'r>> {
         self.response.ladder.iter().enumerate().skip(start).find(|&(index, rung)| {
             !rung.is_diagnostic
-                && rung.applies(self.bindings)
+                && self.applies(rung)
                 && !(rung.is_retried && self.progress((index, rung)) == Progress::Failed)
         })
     }
@@ -108,7 +117,7 @@ impl<'r> Ladder<'_, 'r> {
     }
 
     fn is_unattended(&self, rung: &Rung) -> bool {
-        rung.mode.unwrap_or(self.cell.inventory().mode) == Mode::Auto
+        (self.mode_of)(rung).mode == Mode::Auto
             && self.last_run(rung).is_none_or(|run| run.approval_failure().is_none())
     }
 
@@ -175,14 +184,18 @@ impl Cell {
         now: Time,
     ) -> Ledger {
         let Some(all) = self.state.ledgers.get(subject) else { return Ledger::default() };
+        let incident = self.state.open_incident_for(subject);
+        // A snooze replaces the wait after a denial.
+        let snooze_end = incident.and_then(|one| one.snooze.as_ref()).map(|snooze| snooze.until);
+        let counts = |attempt: &Attempt| !attempt.denied || Some(attempt.at) > snooze_end;
         let Some(playbook) = playbook.filter(|name| response.retries(name)) else {
-            return all.filtered(|attempt| !response.retries(&attempt.playbook));
+            return all.filtered(|attempt| counts(attempt) && !response.retries(&attempt.playbook));
         };
-        let confirmed_at = self.state.open_incident_for(subject).and_then(|one| one.confirmed_at);
+        let confirmed_at = incident.and_then(|one| one.confirmed_at);
         let successes_from = self.repairs_quorum(response).then(|| confirmed_at.unwrap_or(now));
         let mut own = all.filtered(|attempt| {
             let from = if attempt.is_failure() { all.unhealthy_since } else { successes_from };
-            attempt.playbook == *playbook && Some(attempt.at) >= from
+            attempt.playbook == *playbook && Some(attempt.at) >= from && counts(attempt)
         });
         let aftermath_end = own.last_failure().map(|at| at.after(START_AFTERMATH));
         if domain_of(response.about).latest_failure(self) > aftermath_end {

@@ -164,12 +164,6 @@ pub(super) fn conflicting_run(cell: &Cell, plan: &Plan, aim: &RunSubject<'_>) ->
     own.map(|(_, text)| Conflict { text, needs_person: false }).or(external)
 }
 
-/// The name of the playbook that would run, if the cluster is in `observe` mode.
-fn observe_mode_playbook(cell: &Cell, playbook: Option<&str>) -> Option<String> {
-    let what = || playbook.unwrap_or("this playbook").to_owned();
-    (cell.inventory().mode == Mode::Observe).then(what)
-}
-
 /// The parameters a rung gives its playbook.
 pub(super) fn rung_params(
     rung: &Rung,
@@ -565,7 +559,8 @@ pub(super) fn facts_without_incident<'a>(
             let beside = playbook_guards(cell, declares, look);
             declares.of_domain.iter().cloned().chain(beside).collect()
         },
-        observes: observe_mode_playbook(cell, None).filter(|_| !declares.only_reads),
+        observes: (cell.inventory().mode == Mode::Observe && !declares.only_reads)
+            .then(|| "this playbook".to_owned()),
     }
 }
 

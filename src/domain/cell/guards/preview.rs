@@ -3,7 +3,7 @@
 use super::{GuardInputs, conflicting_run, facts_without_incident, playbook_guards};
 use crate::{
     base::time::Time,
-    cell::Cell,
+    cell::{Cell, policy::Trigger},
     incident::{
         backoff::Ledger,
         decision::{Decision, decide, no_guards},
@@ -34,8 +34,10 @@ pub fn preview_guards(cell: &Cell, plan: &Plan, now: Time) -> GuardPreview {
         of_domain: aim.fault_domain_guards(cell, false),
         ..GuardInputs::at_dispatch(plan.destroys, plan.destroyed.clone(), &plan.steps)
     };
-    let (own, unhurried) =
-        (declares(cell.inventory().mode != Mode::Auto), (&Ledger::default(), &no_guards()));
+    let trigger = Trigger::Schedule(aim.response.map(AsRef::as_ref));
+    let is_unattended = cell.decide_plan_mode(&aim, plan, trigger).is_allowed_by_policy()
+        || cell.inventory().mode == Mode::Auto;
+    let (own, unhurried) = (declares(!is_unattended), (&Ledger::default(), &no_guards()));
     let facts = facts_without_incident(
         cell,
         aim.fault_domain(),

@@ -27,7 +27,7 @@ use crate::{
 impl IncidentHandler<'_> {
     /// Ends a pass that is between rungs, because no further rung applies or the incident closes. Returns whether such
     /// a pass was in progress.
-    pub(super) fn end_attempt(&mut self, id: IncidentId) -> bool {
+    pub(in crate::cell) fn end_attempt(&mut self, id: IncidentId) -> bool {
         let incident = self.draft.incident(id).filter(|one| one.rung > 0 && !one.is_repairing());
         let last = incident.and_then(|incident| incident.runs.last().cloned());
         let Some((run, _, Some(outcome))) = last else { return false };
@@ -73,8 +73,10 @@ impl IncidentHandler<'_> {
             rung.map_or((false, false), |(_, rung)| (rung.is_optional, rung.is_retried));
         let stays_on_offer = is_retried && response.is_some_and(|one| is_unanswered(one, run));
         let has_failed = matches!(outcome, Outcome::Failed | Outcome::Undone);
-        // The ladder stops after an abandoned run, or one that destroyed data.
-        let is_over = run.unwind.as_ref().is_some_and(Unwind::is_abandoned) || is_destructive(run);
+        // The ladder stops after an abandoned run, or one that destroyed data. After a snooze, it starts again.
+        let is_over = run.unwind.as_ref().is_some_and(Unwind::is_abandoned)
+            || is_destructive(run)
+            || incident.snooze_at(self.draft.now).is_some();
         let moves_on = !is_over
             && response
                 .is_some_and(|one| incident.rung < one.ladder.len() && !was_node_busy(one, run))

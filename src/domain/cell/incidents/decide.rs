@@ -12,6 +12,7 @@ use crate::{
         effect::TelemetryEvent,
         fault::domain_of,
         guards::{self, IncidentGuards},
+        policy::Trigger,
         variables::{response_bindings, subject_signals},
     },
     incident::{
@@ -275,7 +276,8 @@ impl IncidentHandler<'_> {
 
     /// The current inputs of an incident's decision, to journal with it.
     fn decision_basis(&self, id: IncidentId) -> Option<Box<Basis>> {
-        let incident = self.draft.incident(id)?;
+        let incident =
+            self.draft.incident(id).filter(|one| one.snooze_at(self.draft.now).is_none())?;
         let subject = &incident.subject;
         let response = self.draft.cell.response(subject.response.as_str())?;
         let signals = subject_signals(&self.draft.cell, subject, response, self.draft.now);
@@ -315,14 +317,23 @@ impl IncidentHandler<'_> {
         Ok((aim, plan))
     }
 
-    /// The mode in which a rung's plan runs.
-    pub(super) fn rung_mode(&self, id: IncidentId, rung: &Rung, plan: &Plan) -> Mode {
+    /// The mode that the configuration gives a rung's plan.
+    pub(super) fn configured_mode(&self, id: IncidentId, rung: &Rung, plan: &Plan) -> Mode {
         let cell = &self.draft.cell;
-        let mode = rung.mode.unwrap_or(cell.inventory().mode);
+        let aim = self.draft.incident(id).and_then(|incident| {
+            let response = cell.response(incident.subject.response.as_str())?;
+            Some(RunSubject::for_response(response, incident.subject.clone()))
+        });
+        aim.map_or(Mode::Propose, |aim| cell.decide_plan_mode(&aim, plan, Trigger::Rung(rung)).mode)
+    }
+
+    /// The mode in which a rung's plan runs now.
+    pub(super) fn rung_mode(&self, id: IncidentId, rung: &Rung, plan: &Plan) -> Mode {
+        let mode = self.configured_mode(id, rung, plan);
         let is_in_doubt = mode == Mode::Auto
             && !rung.is_diagnostic
-            && cell.reasons_to_ask(Some(id), plan, self.draft.now).is_some();
-        if is_in_doubt || cell.has_approval_only_action(plan) { Mode::Propose } else { mode }
+            && self.draft.cell.reasons_to_ask(Some(id), plan, self.draft.now).is_some();
+        if is_in_doubt { Mode::Propose } else { mode }
     }
 
     /// Journals the start of a run. The executor begins it in the same call of `Cell::step`.

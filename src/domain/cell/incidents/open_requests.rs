@@ -59,7 +59,7 @@ impl IncidentHandler<'_> {
         if self.rung_mode(id, &rung, &plan) == Mode::Auto {
             let queued = self.draft.cell.plan_request(&aim, &plan, Mode::Auto);
             self.enqueue(id, index, queued);
-        } else if rung.mode.unwrap_or(self.draft.cell.inventory().mode) != Mode::Auto {
+        } else if self.configured_mode(id, &rung, &plan) != Mode::Auto {
             let why =
                 format!("The request is withdrawn, because {} is possible now.", rung.playbook);
             self.draft.executor(request).cancel(request, &why);

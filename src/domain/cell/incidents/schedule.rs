@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use super::IncidentHandler;
+use super::{IncidentHandler, subject::RunSubject};
 use crate::{
     base::{
         id::{PlaybookName, RunId},
@@ -14,6 +14,8 @@ use crate::{
     cell::{
         Cell,
         guards::{decision_with_conflict, manual_run_decision, pause_text},
+        policy::Trigger,
+        variables::response_bindings,
     },
     incident::{
         Incident,
@@ -22,7 +24,7 @@ use crate::{
     inventory::Mode,
     journal::record::Record,
     maintenance::current_window_end,
-    rules::{action::ChangeScope, playbook::model::Playbook},
+    rules::{action::ChangeScope, expr::Value, playbook::model::Playbook},
     run::{
         event::{Outcome, RunEvent, RunRecord},
         plan::{Plan, RequestedRunSettings},
@@ -103,10 +105,22 @@ impl Cell {
             ..RequestedRunSettings::default()
         });
         plan.scope = self.run_scope(&plan, &aim, now);
-        let of_rung = Mode::ALL.into_iter().find(|mode| aim.has_rung_with_mode(&plan, *mode));
-        let mode = of_rung.unwrap_or(self.inventory().mode);
+        let trigger = Trigger::Schedule(aim.response.map(AsRef::as_ref));
+        let mode = self.decide_plan_mode(&aim, &plan, trigger).mode;
+        if mode == Mode::Propose && self.would_skip_every_member(&aim, &plan, now) {
+            return None;
+        }
         let decision = manual_run_decision(self, (playbook, &plan, &aim), &[], now);
         (mode != Mode::Observe && decision.action == DecisionAction::Run).then_some((plan, mode))
+    }
+
+    /// Whether a defragmentation would gain nothing, so that it is not worth a request.
+    fn would_skip_every_member(&self, aim: &RunSubject<'_>, plan: &Plan, now: Time) -> bool {
+        plan.params.get("skip_small") == Some(&Value::Bool(true)) && {
+            let variables = response_bindings(self, &aim.subject, &[], now).values;
+            let list = |name| variables.get("etcd")?.get(name)?.as_list();
+            list("unfragmented").is_some_and(|skipped| Some(skipped) == list("voters"))
+        }
     }
 }
 

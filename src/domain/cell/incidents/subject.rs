@@ -51,7 +51,7 @@ impl<'c> RunSubject<'c> {
         self.response.map_or_else(decision::no_guards, |response| response.guards.clone())
     }
 
-    /// Whether the response requires approval for this playbook in every cluster mode.
+    /// Whether the response's rung asks in every cluster mode, which marks a playbook that is only a last resort.
     pub(in crate::cell) fn always_needs_approval(&self, plan: &Plan) -> bool {
         self.has_rung_with_mode(plan, Mode::Propose)
     }
@@ -148,14 +148,6 @@ impl Cell {
         let silence = incident.and_then(|one| self.reason_to_ask_for_silence(&one.subject, now));
         let reasons = self.reason_to_ask_without_monitoring(plan).into_iter().chain(silence);
         reasons.reduce(|all, one| format!("{all} {one}"))
-    }
-
-    /// Whether a plan has an action that always needs approval, however the run was started.
-    pub(in crate::cell) fn has_approval_only_action(&self, plan: &Plan) -> bool {
-        let playbook = self.setup.rules.playbooks.get(&plan.playbook);
-        let calls = playbook.into_iter().flat_map(|playbook| playbook.action_calls());
-        let mut specs = calls.filter_map(|call| self.setup.catalogue.get(call.action.as_str()));
-        plan.needs_attestation() || specs.any(|row| row.is_shown)
     }
 
     /// The subject of a manual plan. If several responses use its playbook, one whose fault is confirmed now is

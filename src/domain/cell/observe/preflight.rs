@@ -76,6 +76,12 @@ impl Cell {
         Some((*at, found.iter().chain(self.configuration_findings()).collect()))
     }
 
+    /// Whether the preflight checks have not run since the start or the last change of the inventory.
+    #[doc(hidden)]
+    pub fn preflight_findings_are_pending(&self) -> bool {
+        self.sight.examination.last.is_none()
+    }
+
     /// The gaps in monitoring that the last preflight checks found.
     #[doc(hidden)]
     pub fn monitoring_gaps(&self) -> &[CoverageGap] {

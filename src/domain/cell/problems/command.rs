@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    base::id::{ClusterName, LossId, MemberName, NodeName, PlaybookName, RunId},
+    base::id::{ClusterName, IncidentId, LossId, MemberName, NodeName, PlaybookName, RunId},
     incident::reason::Reason,
     rules::expr::Value,
 };
@@ -28,6 +28,10 @@ pub enum Command {
     Approve(RunId, String),
     /// Deny a run's request.
     Deny(RunId),
+    /// Deny a run's request, and hold its incident.
+    Snooze(RunId),
+    /// Try an incident's repair again now.
+    Retry(IncidentId),
     /// Continue a parked run.
     Resume(RunId),
     /// End a parked run.
@@ -77,7 +81,8 @@ impl Command {
         match self {
             Self::Run { .. } => "run",
             Self::Approve(..) => "approve",
-            Self::Deny(_) => "deny",
+            Self::Deny(_) | Self::Snooze(_) => "deny",
+            Self::Retry(_) => "retry",
             Self::Resume(_) => "resume",
             Self::Abandon(_) => "abandon",
             Self::Attest { .. } | Self::AttestOff(..) => "attest",
@@ -112,6 +117,8 @@ impl Command {
                 format!("quorate approve {} --digest {digest} {REASON_FLAG}", run.short())
             }
             Self::Deny(run) => format!("quorate deny {} {REASON_FLAG}", run.short()),
+            Self::Snooze(run) => format!("quorate deny {} --snooze 4h {REASON_FLAG}", run.short()),
+            Self::Retry(incident) => format!("quorate retry {} {REASON_FLAG}", incident.short()),
             Self::Resume(run) => format!("quorate resume {} {REASON_FLAG}", run.short()),
             Self::Abandon(run) => format!("quorate abandon {} {REASON_FLAG}", run.short()),
             Self::Attest { cluster, member, despite_data } => {

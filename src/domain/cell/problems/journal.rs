@@ -51,6 +51,7 @@ impl Cell {
         Some(Problem {
             incident: Some(incident.id),
             run: self.open_run_of(incident).map(|run| run.id),
+            impact: if is_unchecked { kind.impact() } else { response.impact },
             ..Problem::new(kind, about, incident.opened_at, summary)
         })
     }

@@ -14,6 +14,9 @@ pub enum Impact {
 }
 
 impl Impact {
+    /// Every impact, worst first.
+    pub const ALL: [Self; 3] = [Self::Outage, Self::AtRisk, Self::Upkeep];
+
     /// How much the fault matters that a response of etcd repairs.
     pub(in crate::cell) fn of_response(name: &ResponseName) -> Self {
         use ProblemKind::{Corrupt, MemberDown, NoLeader, NoSpace};

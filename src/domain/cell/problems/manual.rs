@@ -89,9 +89,8 @@ impl Cell {
 
     /// When a rung's playbook last ran for a problem. A request that expired is no try.
     fn last_try(&self, problem: &Problem, rung: &Rung) -> Option<Time> {
-        let runs = self.state.runs.values().rev();
-        let mut runs = runs.take_while(|run| run.started_at >= problem.since);
-        let last = runs.find(|run| {
+        let newest = self.state.runs.values().rev();
+        let last = newest.take_while(|run| run.started_at >= problem.since).find(|run| {
             run.plan.playbook == rung.playbook
                 && problem.node().is_none_or(|node| run.plan.nodes.contains_key(node))
                 && (run.denied.is_some() || run.approval_failure().is_none())

@@ -25,7 +25,7 @@ pub enum Handling {
     Repairing(RunId),
     /// quorate continues by itself, at this time if it is known.
     Due(Option<Time>),
-    /// An operator has chosen to hold it: with a pause, a silence, maintenance or `observe` mode.
+    /// An operator has chosen to hold it: with a pause, a silence, a snooze, maintenance or `observe` mode.
     Held(Reason),
     /// Nothing happens until an operator acts.
     Operator,
@@ -254,6 +254,11 @@ impl Cell {
 
     fn step_for_incident(&self, problem: &Problem, incident: &Incident, now: Time) -> NextStep {
         let response = self.response(incident.subject.response.as_str());
+        if let Some(snooze) = incident.snooze_at(now) {
+            let text = format!("{} To end the snooze", snooze.describe());
+            let instructions = vec![Instruction::with(text, Command::Retry(incident.id))];
+            return NextStep { handling: Handling::Held(Reason::Approval), instructions };
+        }
         let decision = incident.standing.as_ref();
         let (Some(response), Some(decision), Some(reason)) =
             (response, decision, decision_reason(incident))

@@ -15,6 +15,7 @@ use crate::{
     },
     host::power::PowerState,
     incident::{Incident, reason::Reason},
+    inventory::Mode,
     rules::response::Response,
     run::{event::Outcome, state::Run},
 };
@@ -29,6 +30,7 @@ impl Cell {
     ) -> Option<Vec<Instruction>> {
         let name = self.name().clone();
         let instruction = match reason {
+            Reason::Observe if self.inventory().mode != Mode::Observe => return None,
             Reason::Observe => Instruction::say(format!(
                 "To allow repairs, set `mode: propose` (with approval) or `mode: auto` for {name} in the \
                  configuration. quorate reloads it within seconds."
@@ -100,7 +102,12 @@ impl Cell {
                 let text = format!("quorate keeps probing, and continues by itself at {} if the fault lasts.", until?);
                 return Some(vec![Instruction::say(text)]);
             }
-            Reason::Approval => (format!("quorate requests approval again at {}.", until?), "To get a new request now"),
+            Reason::Approval => {
+                let text = format!("quorate requests approval again at {}. To get a new request now", until?);
+                let retry = Instruction::with(text, Command::Retry(incident.id));
+                let snooze = last_run.map(|run| Instruction::with("To hold the incident for longer", Command::Snooze(run)));
+                return Some([retry].into_iter().chain(snooze).collect());
+            }
             Reason::Backoff => {
                 let text = "Fix the cause of the last failure, or the next attempt may fail too. See every step";
                 all.extend(last_run.map(|run| Instruction::with(text, Command::InspectRun(run))));
@@ -130,6 +137,11 @@ impl Cell {
         };
         all.push(match self.manual_repair(problem, response, now) {
             ManualRepair::Ready(command) => Instruction::with(format!("{lead} {offer}"), command),
+            ManualRepair::NeedsAlert
+                if matches!(reason, Reason::Cooldown | Reason::Backoff | Reason::Attempts) =>
+            {
+                Instruction::with(format!("{lead} {offer}"), Command::Retry(incident.id))
+            }
             ManualRepair::NeedsAlert => Instruction::say(format!(
                 "{lead} Its playbook reads the alert, so it cannot be started manually."
             )),
@@ -139,9 +151,6 @@ impl Cell {
             )),
             ManualRepair::None => Instruction::say(lead),
         });
-        if reason == Reason::Approval {
-            all.push(Instruction::with("To stop repairs and requests", Command::Pause(name())));
-        }
         Some(all)
     }
 

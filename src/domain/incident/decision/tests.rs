@@ -231,7 +231,7 @@ fn denial_delays_next_request() {
     let mut held = default_facts(&ledger);
     check_decision(&held, "wait", Some(Reason::Approval));
     let again = Time(NOW.0 + 1000);
-    check_text(&held, &[&run.short(), &text::time(again), "`quorate pause`"]);
+    check_text(&held, &[&run.short(), &text::time(again)]);
     held.now = again;
     check_decision(&held, "run", None);
 }

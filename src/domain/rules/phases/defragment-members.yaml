@@ -1,5 +1,6 @@
 title: Defragment the members
 after: [check-defragmentation, compact-history]
+switches: [skip_small]
 steps:
     # Defragmenting writes a new file beside the old one. Check every member before changing the first. Without
     # hosts, the free space is unknown, and the engine has asked an operator to check it.
@@ -32,10 +33,20 @@ steps:
         as: m
         do:
           - name: defragment
+            when: '!(has(params.skip_small) && params.skip_small && m in etcd.unfragmented)'
             etcd.defragment:
               member: "${m}"
               id: "${etcd.members[m].id}"
               wait_for: "${'NOSPACE' in etcd.alarms ? 'member' : 'voters'}"
+          - name: freed
+            when: 'has(steps.defragment.output)'
+            record:
+              note: >-
+                Defragmenting ${m} freed ${format_bytes(steps.defragment.output.freed)}. Its database now takes
+                ${format_bytes(steps.defragment.output.bytes)}.
+          - name: skipped
+            when: '!has(steps.defragment.output)'
+            record: {note: "${m} was skipped, because defragmenting it would free little space."}
           # Continue only when this member is back.
           - name: follows
             wait:
@@ -51,15 +62,26 @@ steps:
         as: m
         do:
           - name: move
+            when: '!(has(params.skip_small) && params.skip_small && m in etcd.unfragmented)'
             etcd.move_leader:
               member: "${m}"
               wait_for: "${'NOSPACE' in etcd.alarms ? 'member' : 'voters'}"
             retry: {attempts: 5, delay: 1s, on: [timeout, unavailable, other]}
           - name: defragment_last
+            when: 'has(steps.move.output)'
             etcd.defragment:
               member: "${m}"
               id: "${etcd.members[m].id}"
               wait_for: "${'NOSPACE' in etcd.alarms ? 'member' : 'voters'}"
+          - name: freed_last
+            when: 'has(steps.defragment_last.output)'
+            record:
+              note: >-
+                Defragmenting ${m} freed ${format_bytes(steps.defragment_last.output.freed)}. Its database now takes
+                ${format_bytes(steps.defragment_last.output.bytes)}.
+          - name: skipped_last
+            when: '!has(steps.defragment_last.output)'
+            record: {note: "${m} was skipped, because defragmenting it would free little space."}
           - name: follows_again
             wait:
               until: 'etcd.members[m].serving && etcd.members[m].follows'
@@ -83,3 +105,10 @@ steps:
                 ${m} was not following the leader and was not defragmented. When it returns, its database may raise the
                 NOSPACE alarm and trigger this repair again. To avoid that, run `etcdctl defrag` on ${m} as soon as it
                 is back.
+    - name: learners
+      foreach:
+        in: 'etcd.members.filter(m, has(etcd.members[m].learner) && etcd.members[m].learner)'
+        as: m
+        do:
+          - name: report_learner
+            record: {note: "${m} is a learner, and was not defragmented."}

@@ -6,6 +6,7 @@ use super::{Approval, Grace, Guards, RecoveryQuarantine, RepairComponent, Respon
 use crate::{
     alert::labels::Matchers,
     base::id::{PlaybookName, ResponseName},
+    cell::problems::Impact,
     inventory::Mode,
     rules::{
         codes,
@@ -90,9 +91,22 @@ pub fn response(
         if let Some(node) = head.spec.get("watch") {
             watch::apply(node, response, sink);
         }
+        if let Some(node) = head.spec.get("impact") {
+            apply_impact(node, response, sink);
+        }
         reject_custom_inhibits(response, &places, sink);
     }
     (response, places)
+}
+
+pub(in crate::rules) fn apply_impact(
+    node: &Node,
+    response: &mut Response,
+    sink: &mut DiagnosticSink<'_>,
+) {
+    let word = read_keyword(node, &Impact::ALL.map(Impact::label), sink);
+    let impact = Impact::ALL.into_iter().find(|impact| Some(impact.label()) == word);
+    response.impact = impact.unwrap_or(response.impact);
 }
 
 /// Rejects `inhibits` in a response that has no probes of its own.
@@ -129,7 +143,7 @@ fn read_response_spec(
     let signals =
         fields.require("signals", sink).map(|node| parse_signals(node, sink)).unwrap_or_default();
     let when = fields.require("when", sink);
-    fields.get("watch"); // Its validity depends on the other settings, so the caller applies it.
+    let _applied_by_caller = ["watch", "impact"].map(|key| fields.get(key));
     let mut read_duration = |key| duration(fields.get(key)?, &DURATION_RANGE, sink);
     let (memory, stale_after) = (read_duration("memory"), read_duration("stale_after"));
     let grace = fields.require("grace", sink).and_then(|node| parse_grace(node, None, sink));
@@ -184,6 +198,7 @@ fn read_response_spec(
         ladder: ladder?,
         approval: approval.unwrap_or_default(),
         return_to_service,
+        impact: Impact::AtRisk,
         text: document.to_owned(),
         digest: sha256_hex(document),
     })
@@ -455,6 +470,7 @@ fn parse_rung(
         after,
         when,
         mode: if is_diagnostic { Some(Mode::Auto) } else { mode },
+        mode_override: None,
         is_optional,
         is_diagnostic,
         is_retried: is_retried && !is_diagnostic,

@@ -53,6 +53,7 @@ fn cluster_keys() -> Vec<KeySchema> {
     vec![
         optional_key("name", ValueSchema::name(NamingConvention::Kebab), "The name of the cluster.").with_default(usual.name.as_str()),
         optional_key("mode", ValueSchema::one_of_strings(&Mode::ALL.map(Mode::label)), "As in `quorate.yaml`.").with_default(usual.mode.label()),
+        optional_key("policy", entry::policy_schema(), "As in `quorate.yaml`."),
         optional_key("labels", ValueSchema::map(ValueSchema::TEXT), "As in `quorate.yaml`."),
         optional_key("triggers", entry::triggers_schema(), "As in `quorate.yaml`.").with_default(["alerts"]),
         optional_key("loss_budget", entry::loss_budget_schema(), "As in `quorate.yaml`."),
@@ -60,6 +61,7 @@ fn cluster_keys() -> Vec<KeySchema> {
         optional_key("etcd", ValueSchema::Keys(etcd), "The etcd settings."),
         optional_key("nodes", names(), "The Kubernetes nodes. Without any, the cluster has no Kubernetes."),
         optional_key("zones", ValueSchema::map(ValueSchema::list(ValueSchema::TEXT)), "The nodes of each zone, by the zone's name."),
+        optional_key("node_labels", ValueSchema::map(ValueSchema::map(ValueSchema::TEXT)), "The labels of each node, by the node's name."),
         optional_key("hosts", ValueSchema::map(ValueSchema::TEXT), "Additional hosts: the address of each, by name."),
         optional_key("control_planes", ValueSchema::list(ValueSchema::TEXT), "The members whose hosts run an API server."),
         optional_key("power", ValueSchema::list(ValueSchema::TEXT), "The members and nodes whose hosts have a power controller."),

@@ -85,6 +85,12 @@ pub struct ScenarioCluster {
     /// The zone of each node that has one.
     #[doc(hidden)]
     pub zones: BTreeMap<String, String>,
+    /// The labels of each node that has any.
+    #[doc(hidden)]
+    pub node_labels: BTreeMap<String, BTreeMap<String, String>>,
+    /// The exceptions to `mode`.
+    #[doc(hidden)]
+    pub policy: Vec<crate::inventory::PolicyEntry>,
     /// The limits on disrupted nodes.
     #[doc(hidden)]
     pub disruption_budget: DisruptionBudget,
@@ -110,6 +116,8 @@ impl ScenarioCluster {
             control_planes: Vec::new(),
             hosts: BTreeMap::new(),
             zones: BTreeMap::new(),
+            node_labels: BTreeMap::new(),
+            policy: Vec::new(),
             disruption_budget: DisruptionBudget::default(),
             power: Vec::new(),
         }

@@ -18,7 +18,7 @@ use crate::{
         codes,
         diagnostic::line_and_column,
         document::DocumentHeader,
-        entry::{disruption_budget, labels, loss_budget, triggers},
+        entry::{disruption_budget, labels, loss_budget, policy, triggers},
         vocabulary::LAYOUTS,
         yaml::{
             Node,
@@ -79,6 +79,7 @@ fn parse_cluster(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<ScenarioC
     let modes = Mode::ALL.map(|mode| (mode.label(), mode));
     let mode = fields.get("mode").and_then(|node| read_keyword_value(node, &modes, sink));
     cluster.mode = mode.unwrap_or(cluster.mode);
+    cluster.policy = fields.get("policy").map(|node| policy(node, sink)).unwrap_or_default();
     cluster.triggers =
         fields.get("triggers").and_then(|node| triggers(node, sink)).unwrap_or_default();
     cluster.labels = fields.get("labels").map(|node| labels(node, sink)).unwrap_or_default();
@@ -100,6 +101,9 @@ fn parse_cluster(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<ScenarioC
         fields.get("nodes").and_then(|node| parse_unique_names(node, sink)).unwrap_or_default();
     if let Some(node) = fields.get("zones") {
         cluster.zones = parse_zones(node, &cluster.nodes, sink);
+    }
+    if let Some(node) = fields.get("node_labels") {
+        cluster.node_labels = parse_node_labels(node, &cluster.nodes, sink);
     }
     if let Some(mut hosts) = fields.get("hosts").and_then(|node| MapReader::of(node, sink)) {
         for (key, address) in hosts.take_remaining() {
@@ -138,6 +142,25 @@ fn parse_zones(
         }
     }
     zones
+}
+
+fn parse_node_labels(
+    node: &Node,
+    nodes: &[String],
+    sink: &mut DiagnosticSink<'_>,
+) -> BTreeMap<String, BTreeMap<String, String>> {
+    let Some(mut fields) = MapReader::of(node, sink) else { return BTreeMap::new() };
+    let each = fields.take_remaining().into_iter().map(|(key, value)| {
+        if !nodes.contains(&key.name) {
+            sink.add(
+                &codes::NOT_IN_SCENARIO,
+                &key.span,
+                format!("there is no node `{}`", key.name),
+            );
+        }
+        (key.name.clone(), labels(value, sink))
+    });
+    each.collect()
 }
 
 /// Reads a non-empty list of unique names.

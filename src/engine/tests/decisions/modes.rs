@@ -108,7 +108,7 @@ async fn denial_changes_nothing_and_request_returns() {
     bed.stop_majority_and_alert().await;
     let run = bed.wait_for_approval_request().await;
     let said = bed.command(OperatorCommand::Deny(run.id, sample_attribution())).await.unwrap().text;
-    assert!(said.contains("approval again") && said.contains("quorate pause c1"), "{said}");
+    assert!(said.contains("approval again") && said.contains("--snooze"), "{said}");
     assert_eq!(outcome(&bed.wait_until_finished_or_parked(60).await), Some(Outcome::Cancelled));
     bed.wait_for_decision_reason(30, "approval").await;
     assert!(bed.read_cluster_state(|state| state.ledgers.values().all(|l| l.failures == 0)).await);

@@ -18,8 +18,8 @@ use quorate_domain::{
     cell::commands::types::AttestationOptions,
     incident::{Incident, IncidentOutcome},
     inventory::{
-        Cluster, DisruptionBudget, Endpoint, Kubernetes, LossBudget, Mode, Service, StatefulSet,
-        Triggers, sample,
+        Cluster, DisruptionBudget, Endpoint, Kubernetes, LossBudget, Mode, PolicyEntry, Service,
+        StatefulSet, Triggers, sample,
     },
     journal::{cluster::ClusterState, record::Attribution},
     rules::{self, Rules, playbook::phases},
@@ -97,6 +97,7 @@ pub(super) fn three_member_cluster() -> FakeTarget {
 #[expect(clippy::struct_excessive_bools, reason = "each is an independent setting")]
 pub(super) struct HarnessConfig {
     pub(super) mode: Mode,
+    pub(super) policy: Vec<PolicyEntry>,
     pub(super) triggers: Triggers,
     /// How many revisions may be lost in mode `auto`.
     pub(super) budget: u64,
@@ -129,6 +130,7 @@ impl HarnessConfig {
     pub(super) fn new(mode: Mode) -> Self {
         Self {
             mode,
+            policy: Vec::new(),
             triggers: Triggers::Alerts,
             budget: 1000,
             members: vec!["m1", "m2", "m3"],
@@ -151,6 +153,7 @@ fn inventory_entry(setup: &HarnessConfig) -> Cluster {
         alertmanager: setup.alertmanager.then(|| endpoint("http://alertmanager:9093")),
         control_targets: Vec::new(),
         mode: setup.mode,
+        policy: setup.policy.clone(),
         triggers: setup.triggers,
         disruption_budget: setup.disruption_budget,
         loss_budget: Some(LossBudget::Revisions(setup.budget)),

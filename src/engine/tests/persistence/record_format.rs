@@ -25,6 +25,10 @@ const VERSION_3_KINDS: [&str; 11] = [
     "members_discovered",
 ];
 
+/// The kinds that version 4 added or changed.
+const VERSION_4_KINDS: [&str; 4] =
+    ["run_started", "watch_set", "incident_snoozed", "incident_retried"];
+
 fn read_fixture(version: u16, kind: &str) -> Option<String> {
     let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/journal");
     let text = std::fs::read_to_string(root.join(format!("v{version}/{kind}.json")));
@@ -39,7 +43,8 @@ fn read_record_fixture(kind: &str) -> String {
 fn every_record_kind_round_trips() {
     for kind in kinds() {
         let Some(body) = read_fixture(1, kind) else {
-            assert!(VERSION_3_KINDS.contains(&kind), "there is no sample of {kind}");
+            let is_later = VERSION_3_KINDS.contains(&kind) || VERSION_4_KINDS.contains(&kind);
+            assert!(is_later, "there is no sample of {kind}");
             continue;
         };
         let record = Record::decode(kind, 1, &body).unwrap();
@@ -68,7 +73,7 @@ fn version_2_reads_back_unchanged() {
 
 #[test]
 fn versions_3_and_4_read_back_unchanged() {
-    let of_version_4 = [(4, "run_started"), (4, "watch_set")];
+    let of_version_4 = VERSION_4_KINDS.map(|kind| (4, kind));
     for (version, kind) in VERSION_3_KINDS.map(|kind| (3, kind)).into_iter().chain(of_version_4) {
         for body in read_fixture(version, kind).unwrap().lines() {
             assert_eq!(Record::decode(kind, version, body).unwrap().encode().unwrap(), body);

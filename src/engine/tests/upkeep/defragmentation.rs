@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use super::{called_members, fragmented_cluster, nearly_full, unattended};
 use crate::{
+    decisions::policy::parse_policy,
     harness::{EngineHarness, HarnessConfig, three_member_cluster},
     playbooks::manual_runs::start_manual_run_with,
 };
@@ -132,4 +133,35 @@ async fn database_sizes_are_scraped() {
     let databases = bed.handle.state().scrape(0).databases;
     let sizes: Vec<_> = databases.into_iter().map(|(.., sizes)| sizes).collect();
     assert_eq!(sizes, [[Some(20_480), Some(20_480), Some(1 << 31)]; 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn policy_accepts_unknown_space_and_one_member() {
+    let target = FakeTarget::new(["m1"]).with_cluster_name("c1").revision(100);
+    let setup = HarnessConfig {
+        members: vec!["m1"],
+        endpoints_only: true,
+        policy: parse_policy("[{playbooks: [etcd-defragment], mode: auto}]"),
+        ..HarnessConfig::new(Mode::Propose)
+    };
+    let bed = start_alerted(nearly_full(target, QuotaFullCause::Pages), setup).await;
+    let run = bed.wait_until_finished_or_parked(300).await;
+    assert_eq!((run.state(), &run.approval), ("succeeded", &None), "{:?}", run.finished);
+    let note = format!("{:?}", run.step("leader[m1].freed_last").unwrap().output());
+    assert!(note.contains("Defragmenting m1 freed 1.7 GiB"), "{note}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn members_with_little_to_gain_are_skipped() {
+    for (params, expected) in
+        [(&[][..], &[][..]), (&[("skip_small", "false")], &["m2", "m3", "m1"])]
+    {
+        let setup = HarnessConfig::new(Mode::Propose);
+        let bed = EngineHarness::start_probed(three_member_cluster(), setup).await;
+        start_manual_run_with(&bed, "etcd-defragment", params, &[]).await.unwrap();
+        bed.approve(&bed.wait_for_approval_request().await, None).await.unwrap();
+        assert_eq!(bed.wait_until_finished_or_parked(300).await.state(), "succeeded");
+        assert_eq!(called_members(&bed, "etcd.defragment"), expected);
+        assert_eq!(called_members(&bed, "etcd.move_leader").is_empty(), expected.is_empty());
+    }
 }

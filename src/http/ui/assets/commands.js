@@ -17,12 +17,15 @@ function toast(message) {
 
 /**
  * A field with `data-json` holds JSON. Checkboxes with `data-list` and the same name form a list of the checked values.
+ * A field with `data-only` is sent only with that command.
  * @param {HTMLFormElement} form
  * @param {HTMLButtonElement} [button]
  */
 function bodyOf(form, button) {
   const fields = [...form.querySelectorAll("input"), ...(button ? [button] : [])];
-  const filled = fields.filter((field) => field.name && field.value);
+  const filled = fields
+    .filter((field) => field.name && field.value)
+    .filter(({ dataset }) => !dataset.only || dataset.only === button?.dataset.command);
   /** @param {HTMLInputElement | HTMLButtonElement} field */
   const valueOf = (field) => {
     if ("json" in field.dataset) return JSON.parse(field.value);
@@ -30,6 +33,32 @@ function bodyOf(form, button) {
     return field.type === "checkbox" ? field.matches(":checked") : field.value;
   };
   return Object.fromEntries(filled.map((field) => [field.name, valueOf(field)]));
+}
+
+/**
+ * Sends a decision for each selected request, so that each is checked and audited by itself.
+ * @param {HTMLFormElement} form
+ * @param {string} command
+ * @param {object} body
+ */
+async function postEach(form, command, body) {
+  const selected = [...form.querySelectorAll("input")].filter((box) => box.checked);
+  const refusals = new Set();
+  let decided = 0;
+  for (const box of selected) {
+    const { run = "", digest } = box.dataset;
+    try {
+      await post(`/api/v1/runs/${encodeURIComponent(run)}/${command}`, command === "approve" ? { ...body, digest } : body);
+      Object.assign(box, { checked: false, disabled: true });
+      decided += 1;
+    } catch (error) {
+      if (!(error instanceof Error && error.cause) || error.cause === 401) throw error;
+      refusals.add(error.message);
+    }
+  }
+  const message = `${command === "approve" ? "Approved" : "Denied"} ${decided} of ${selected.length}.`;
+  if (refusals.size > 0) throw new Error([message, ...refusals].join(" "), { cause: 409 });
+  return { message };
 }
 
 /**
@@ -83,7 +112,8 @@ async function submit(form, button) {
   form.ariaBusy = "true";
   form.querySelector("[role=alert]")?.remove();
   try {
-    const answer = await (command ? post(command, bodyOf(form, button)) : request(check));
+    const send = "requests" in form.dataset ? postEach.bind(null, form) : post;
+    const answer = await (command ? send(command, bodyOf(form, button)) : request(check));
     form.reset();
     // The reply starts with the ID of the new run.
     if (showsRun !== undefined) return location.assign(`/ui/runs/${encodeURIComponent(answer.message.split(" ")[0])}`);

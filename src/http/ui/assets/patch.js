@@ -14,6 +14,8 @@ export function patch(current, next) {
   } else if (current.hasAttribute("data-digest")) {
     // The evidence must not change while someone reads it in order to approve.
     if (current.getAttribute("data-digest") !== next.getAttribute("data-digest")) invalidate(current);
+  } else if (current.matches("dialog:not([open]) form[data-requests]")) {
+    current.replaceWith(next);
   } else if (!current.matches("form")) {
     patchAttributes(current, next);
     patchChildren(current, next);

@@ -11,7 +11,7 @@ use super::{
     health_chart::{self, ChartWindow},
     members,
     nodes::render_details,
-    not_found, outages, queue, run, run_form,
+    not_found, outages, policy, queue, requests, run, run_form,
 };
 use crate::{
     ApiState,
@@ -24,7 +24,7 @@ use crate::{
             render_labels, state_css_class, table, text_with_code_spans, timestamp,
         },
     },
-    views::{ClusterView, IncidentView, RunView, problem, queue::QUEUED_STATE},
+    views::{ClusterView, IncidentView, PolicyView, RunView, problem, queue::QUEUED_STATE},
 };
 use quorate_domain::{
     base::{text, time::Time},
@@ -78,6 +78,7 @@ fn render(
             }
         }
         (render_notices(&view))
+        (requests::request_groups_card(identity, &view.request_groups))
         (attention::cluster_tasks_card(state, cell, None))
         div #overview .columns {
             div.stack {
@@ -88,6 +89,7 @@ fn render(
                 (health_chart::health_card(cell, window))
                 (incidents_card(cell, &view, now))
                 (run::runs_card(&runs, now))
+                (policy::policy_card(&PolicyView::for_cell(cell)))
             }
             div.stack {
                 (members::quorum_diagram(cell, &view))

@@ -43,7 +43,7 @@ pub(super) async fn page(
             h1 { (incident.response) } (badge(incident.outcome.as_ref().unwrap_or(&incident.phase)))
             div.actions {
                 (report_link(incident))
-                @if is_open { (commands::pause_controls(&identity, &cell, cluster)) }
+                @if is_open { (commands::retry_control(&identity, incident)) (commands::pause_controls(&identity, &cell, cluster)) }
             }
             p { @if !is_open { "Now: " } (why.problem) }
         }
@@ -53,6 +53,7 @@ pub(super) async fn page(
         @if cell.state.open_run().is_some() || !why.losses.is_empty() || attention::is_outage(state, &cell) {
             (attention::cluster_tasks_card(state, &cell, Some(incident.id)))
         }
+        @if is_open { (super::requests::request_groups_card(&identity, &cluster.request_groups)) }
         p.notice.info { (text_with_code_spans(&why.summary)) }
         // After an earlier run, the summary is about that run.
         @if let Some(entry) = incident.queue.as_ref().filter(|entry| entry.run.is_none() && !why.runs.is_empty()) {

@@ -61,6 +61,7 @@ pub(super) async fn page(
             }))
             h1 { (run.playbook) } (status_badge(run))
             @if stored.can_stop() && !stored.is_awaiting_approval() { div #stop .actions { (commands::stop_run_control(&identity, run)) } }
+            (commands::snooze_control(&identity, &cell, run))
         }
         @if let Some(split) = cell.split_brain_description() { p.notice.bad { (text_with_code_spans(split)) } }
         @if approval.is_none() { (outcome_notice(&identity, run, words, state.now())) }

@@ -289,6 +289,13 @@ fn describe_incident_event(event: &IncidentEvent) -> Option<String> {
             "quorate held other repairs back until the nodes had reported again.".into()
         }
         IncidentEvent::QuarantineEnded { .. } => "quorate allowed other repairs again.".into(),
+        IncidentEvent::IncidentSnoozed { by, reason, until } => {
+            let until = text::time(*until);
+            format!("{by} snoozed the incident until {until}. Reason: {}", sentence(reason))
+        }
+        IncidentEvent::IncidentRetried { by, reason } => {
+            format!("{by} asked for a retry. Reason: {}", sentence(reason))
+        }
         IncidentEvent::DiagnosticEnded { playbook, outcome, .. } => {
             format!("The diagnostic {playbook} {}.", describe_run_outcome(outcome.label()))
         }

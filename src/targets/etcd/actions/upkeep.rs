@@ -146,7 +146,7 @@ impl Defragment {
                  does not respond during defragmentation.",
             )
             .with_args(vec![member_arg(), optional_arg("id", ArgType::Id, id), wait_for_arg()])
-            .with_output(Type::record([("bytes", Type::Int)]))
+            .with_output(Type::record([("bytes", Type::Int), ("freed", Type::Int)]))
             .with_role(Role::Defragment)
             .with_timeout(DATA_DIR_TIMEOUT),
         )
@@ -187,7 +187,8 @@ impl Action for Defragment {
                 }
             }
             let after = api.status().await.map_err(failed)?.db_size;
-            let output = Value::map([("bytes", Value::Int(after))]);
+            let freed = Value::Int((before.db_size - after).max(0));
+            let output = Value::map([("bytes", Value::Int(after)), ("freed", freed)]);
             Ok(CallSuccess { output, changed: after < before.db_size })
         })
     }

@@ -1,9 +1,12 @@
 //! The reasons why a defragmentation needs approval even in `auto` mode.
 
 use crate::{
-    cell::Cell,
+    cell::{
+        Cell,
+        policy::{Decider, ModeDecision},
+    },
     etcd::{health::alarm::NOSPACE, verdict::Judgement},
-    inventory::Mode,
+    inventory::{Cluster, Mode},
     rules::playbook::model::{DestructionLevel, collect_action_calls},
     run::state::Run,
     safety::Role,
@@ -14,6 +17,39 @@ const UNKNOWN_SPACE_MESSAGE: &str = "The free space on the members' disks is unk
      free space than its member has in use.";
 
 const FEW_VOTERS_MESSAGE: &str = "The cluster has fewer than three voters, so clients may be blocked while a member is defragmented.";
+
+/// The risks of a defragmentation that the configuration has not accepted.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::cell) struct DefragmentationRisks {
+    is_space_unknown: bool,
+    has_few_voters: bool,
+}
+
+impl DefragmentationRisks {
+    /// A policy entry that names the playbook accepts both risks. A full cluster already rejects writes. Blocking a
+    /// voter then costs little, and `mode: auto` on the rung accepts the risk of a full disk.
+    pub(in crate::cell) fn find(
+        cluster: &Cluster,
+        decision: &ModeDecision,
+        is_full: bool,
+        voters: Option<usize>,
+    ) -> Self {
+        if decision.is_allowed_by_policy() {
+            return Self::default();
+        }
+        let is_rung_auto = decision.mode == Mode::Auto
+            && matches!(decision.by, Decider::Rung(_) | Decider::Override(_));
+        Self {
+            is_space_unknown: !(cluster.etcd.has_host_access() || (is_full && is_rung_auto)),
+            has_few_voters: !is_full && voters.is_some_and(|count| count < 3),
+        }
+    }
+
+    pub(in crate::cell) fn summary(self) -> Option<&'static str> {
+        let space = self.is_space_unknown.then_some("the free disk space is unknown");
+        space.or(self.has_few_voters.then_some("there are fewer than three voters"))
+    }
+}
 
 impl Cell {
     /// Why an operator must approve a run that defragments, if so.
@@ -29,15 +65,19 @@ impl Cell {
         if !defragments || run.plan.destroys != DestructionLevel::Nothing {
             return None;
         }
-        // A full cluster already rejects writes. Blocking a voter then costs little, and an explicit `mode: auto` on
-        // the rung accepts the risk of a full disk.
         let is_full = judgement.alarms.as_ref().is_some_and(|alarms| alarms.contains(NOSPACE));
-        let is_accepted =
-            is_full && self.subject_of_run(run).has_rung_with_mode(&run.plan, Mode::Auto);
-        let reads_disks = self.inventory().etcd.has_host_access();
+        let mut decision = self.decide_run_mode(run);
+        // A manual run does not take its mode from an unattended rung, but that rung accepts the same risk.
+        if matches!(decision.by, Decider::Cluster(Mode::Auto))
+            && self.subject_of_run(run).has_rung_with_mode(&run.plan, Mode::Auto)
+        {
+            decision.by = Decider::Rung(Mode::Auto);
+        }
+        let voters = Some(judgement.voters.len());
+        let risks = DefragmentationRisks::find(self.inventory(), &decision, is_full, voters);
         super::join_reasons(
-            (!reads_disks && !is_accepted).then(|| UNKNOWN_SPACE_MESSAGE.to_owned()),
-            (!is_full && judgement.voters.len() < 3).then(|| FEW_VOTERS_MESSAGE.to_owned()),
+            risks.is_space_unknown.then(|| UNKNOWN_SPACE_MESSAGE.to_owned()),
+            risks.has_few_voters.then(|| FEW_VOTERS_MESSAGE.to_owned()),
         )
     }
 }

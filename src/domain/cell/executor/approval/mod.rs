@@ -1,7 +1,7 @@
 //! Requests approval, and checks that it still applies before the point of no return.
 
 pub mod command_preview;
-mod defragmentation;
+pub(in crate::cell) mod defragmentation;
 pub mod dry_run;
 mod expiry;
 mod findings;

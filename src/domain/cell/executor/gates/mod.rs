@@ -111,14 +111,8 @@ impl StepGates<'_, '_> {
         let is_to_ask = run.plan.destroys != DestructionLevel::Nothing
             && run.incident.is_some()
             && run.effective_approval().is_none()
-            && !self
-                .executor
-                .draft
-                .cell
-                .subject_of_run(run)
-                .has_rung_with_mode(&run.plan, Mode::Auto)
-            && (run.mode.into(), self.executor.draft.cell.inventory().mode)
-                == (Mode::Auto, Mode::Propose);
+            && Mode::from(run.mode) == Mode::Auto
+            && self.executor.draft.cell.decide_run_mode(run).mode != Mode::Auto;
         let asks = || {
             is_to_ask.then(|| {
                 "the mode changed to `propose`, so the next run needs an approval".to_owned()

@@ -51,11 +51,19 @@ pub fn grammar() -> FileSchema {
             subjects. A percentage refers to the cluster's nodes, or to its hosts if it has no nodes. Without this key, \
             a run has the cluster to itself. A run about `host` or `custom` then only excludes other such runs."),
         return_key(),
+        impact_key(),
         required_key("ladder", ValueSchema::list(ValueSchema::Keys(rung_keys())), "The playbooks to try, in order. The next rung is tried when a \
             run has ended and `confirm` still holds. An empty ladder leaves the incident to an operator."),
         optional_key("approval", ValueSchema::Keys(approval_keys()), "The settings for approval requests."),
     ];
     FileSchema::for_rule_document("Response", spec, Vec::new())
+}
+
+#[rustfmt::skip]
+pub(in crate::rules) fn impact_key() -> KeySchema {
+    use crate::cell::problems::Impact;
+    optional_key("impact", ValueSchema::one_of_strings(&Impact::ALL.map(Impact::label)), "How much the fault matters, which sets the \
+        severity of its page. Faults that quorate's probes know, such as a lost quorum, keep their own impact.").with_default(Impact::AtRisk.label())
 }
 
 #[rustfmt::skip]

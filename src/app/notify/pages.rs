@@ -1,0 +1,162 @@
+//! The text of an outage's page.
+
+use std::collections::BTreeSet;
+
+use super::{
+    consolidate::run_and_incident,
+    groups::short_list,
+    outages::{CurrentOutage, OutageItem, Severity},
+    standing::cluster_notification,
+};
+use quorate_domain::{
+    base::{text, time::Time},
+    cell::{
+        Cell,
+        problems::{Impact, Instruction, Problem},
+    },
+    run::state::Run,
+};
+use quorate_http::views::problem;
+use quorate_targets::monitoring::notify::{Notification, OUTAGE};
+
+/// The most problems, and the most items, that a page quotes.
+const QUOTED_MAX: usize = 3;
+
+/// One outage of a cluster, with the cluster's current problems.
+#[derive(Clone, Copy)]
+pub(super) struct OutageReport<'a> {
+    pub(super) cell: &'a Cell,
+    pub(super) problems: &'a [Problem],
+    pub(super) current: &'a CurrentOutage,
+    pub(super) now: Time,
+}
+
+impl<'a> OutageReport<'a> {
+    /// The page of this severity.
+    pub(super) fn page(&self, severity: Severity) -> Notification {
+        let cluster = self.cell.name();
+        let items: Vec<_> = self.open_items().filter(|item| !self.is_implied(item)).collect();
+        let (text, command) = match items[..] {
+            [only] => (only.told.text.clone(), only.told.command.clone()),
+            _ => (self.lines(true).join(" "), format!("quorate why {cluster}")),
+        };
+        let text = format!("{}. {text}", self.title(severity));
+        let id = format!("{}/{}", self.current.outage.id, severity.label());
+        Notification {
+            is_critical: severity == Severity::Critical,
+            ..cluster_notification(self.cell, OUTAGE, &id, text, command)
+        }
+    }
+
+    pub(super) fn title(&self, severity: Severity) -> String {
+        let cluster = self.cell.name();
+        match severity {
+            Severity::Critical => format!("Outage in {cluster}"),
+            Severity::Warning => format!("{cluster} is at risk"),
+            Severity::Info => format!("Upkeep in {cluster}"),
+        }
+    }
+
+    /// The keys of the items that a page announces when they are new: every request and loss, and what is as severe
+    /// as the page.
+    pub(super) fn announced_keys(&self, severity: Severity) -> BTreeSet<String> {
+        let is_worst = self.current.outage.pages.first() == Some(&severity);
+        let news = self
+            .open_items()
+            .filter(|item| is_worst && !item.is_self_check() && item.told.kind != "down");
+        let news = news
+            .filter(|item| item.severity == severity || ["ask", "loss"].contains(&item.told.kind));
+        news.map(|item| item.told.key.clone()).collect()
+    }
+
+    /// The only item that needs an operator, whose page is then the one to link to.
+    pub(super) fn only_item(&self) -> Option<&'a Notification> {
+        let mut items = self.open_items().filter(|item| !self.is_implied(item));
+        items.next().filter(|_| items.next().is_none()).map(|item| &item.told)
+    }
+
+    /// What is wrong, and what waits for an operator or happens next. The requests are listed if `with_requests`.
+    pub(super) fn lines(&self, with_requests: bool) -> Vec<String> {
+        let own: Vec<_> =
+            self.problems.iter().filter(|one| self.current.outage.covers(one)).collect();
+        let mut lines = quote(own.iter().map(|problem| problem.summary.clone()), "more problem");
+        let requests: Vec<_> = self.requests().collect();
+        if with_requests && !requests.is_empty() {
+            let each = requests.iter().map(|run| describe_request(run));
+            lines.insert(0, format!("Approval needed: {}.", short_list(each)));
+        }
+        let others = self
+            .open_items()
+            .filter(|item| self.request_of(item).is_none() && !self.is_implied(item));
+        let others: Vec<_> = others.map(|item| item.told.text.clone()).collect();
+        if requests.is_empty() && others.is_empty() {
+            lines.push(own.first().map_or_else(
+                || {
+                    "Probes no longer show the fault. quorate is checking that it is over."
+                        .to_owned()
+                },
+                |first| {
+                    let step = self.cell.next_step(first, self.now);
+                    step.instructions.first().map(Instruction::lines).unwrap_or_default().join(" ")
+                },
+            ));
+        }
+        lines.extend(quote(others.into_iter(), "more event"));
+        lines
+    }
+
+    /// The runs that await approval.
+    pub(super) fn requests(&self) -> impl Iterator<Item = &'a Run> {
+        self.open_items().filter_map(|item| self.request_of(item))
+    }
+
+    fn request_of(&self, item: &OutageItem) -> Option<&'a Run> {
+        run_and_incident(self.cell, &item.told).0.filter(|_| item.told.kind == "ask")
+    }
+
+    fn open_items(&self) -> impl Iterator<Item = &'a OutageItem> + use<'a> {
+        self.current.items.iter().filter(|item| item.is_due && item.needs_operator)
+    }
+
+    /// Whether an item says nothing that the others do not.
+    fn is_implied(&self, item: &OutageItem) -> bool {
+        item.told.kind == "down"
+            && self
+                .open_items()
+                .any(|other| other.told.kind == "ask" && other.severity == item.severity)
+    }
+}
+
+fn describe_request(run: &Run) -> String {
+    let node = run.plan.nodes.keys().next().map(|node| format!(" of {node}")).unwrap_or_default();
+    format!("{}{node} ({})", run.plan.playbook, run.id.short())
+}
+
+/// The first few lines, and a count of the rest.
+fn quote(lines: impl ExactSizeIterator<Item = String>, noun: &str) -> Vec<String> {
+    let more = lines.len().saturating_sub(QUOTED_MAX);
+    lines
+        .take(QUOTED_MAX)
+        .chain((more > 0).then(|| format!("And {}.", text::count(more, noun))))
+        .collect()
+}
+
+/// The text with which a page is resolved.
+pub(super) fn resolved_text(cell: &Cell, key: &str, now: Time) -> String {
+    let cluster = cell.name();
+    let problems = cell.problems(now);
+    let left = problems.iter().find(|one| one.impact != Impact::Upkeep);
+    let left = left.map(|one| {
+        format!(" Another problem remains: {} Run `quorate why {cluster}`.", one.summary)
+    });
+    let over = if key.ends_with(Severity::Critical.label()) {
+        let etcd =
+            cell.inventory().has_etcd().then(|| format!(" {}", problem::describe_etcd(cell)));
+        format!("Resolved: the outage in {cluster} is over.{}", etcd.unwrap_or_default())
+    } else if key.ends_with(Severity::Warning.label()) {
+        format!("Resolved: the fault in {cluster} is over.")
+    } else {
+        format!("Closed: the upkeep in {cluster} no longer needs an operator.")
+    };
+    format!("{over}{}", left.unwrap_or_default())
+}

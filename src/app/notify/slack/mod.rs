@@ -1,0 +1,14 @@
+//! Shows outages in Slack, and takes decisions from its buttons.
+
+mod board;
+mod clicks;
+mod post;
+mod status;
+
+pub(crate) use self::status::preflight_slack;
+pub(super) use self::{
+    board::{Board, Operation, SavedPosts},
+    clicks::listen,
+    post::Post,
+    status::SlackStatus,
+};

@@ -1,0 +1,97 @@
+//! Snoozes an incident after a denial, and retries one on request.
+
+use std::time::Duration;
+
+use super::{CommandHandler, types::OperatorCommandError};
+use crate::{
+    base::{
+        id::{IncidentId, RunId},
+        text,
+    },
+    cell::problems::Command,
+    incident::{Incident, IncidentEvent, IncidentRecord},
+    journal::record::{Attribution, Record},
+};
+
+/// The longest snooze. A longer hold belongs in the configuration, where others can see it.
+const SNOOZE_MAX: Duration = Duration::from_hours(30 * 24);
+
+impl CommandHandler<'_> {
+    /// Denies a run's request, unless it is already refused, and holds the run's incident for `lasts`.
+    pub(super) fn snooze(
+        &mut self,
+        id: RunId,
+        said: Attribution,
+        lasts: Duration,
+    ) -> Result<String, OperatorCommandError> {
+        if lasts > SNOOZE_MAX {
+            return Err(OperatorCommandError::Invalid("A snooze can last for at most 30d.".into()));
+        }
+        let run = self.find_run(id)?;
+        let Some(incident) = run.incident else {
+            let message =
+                format!("{} has no incident to snooze. Deny it without a snooze.", id.short());
+            return Err(OperatorCommandError::Invalid(message));
+        };
+        let is_refused = run.approval_failure().is_some();
+        self.find_idle_incident(incident, Some(id))?;
+        if !is_refused {
+            self.deny(id, said.clone())?;
+        }
+        let until = self.draft.now.after(lasts);
+        let event = IncidentEvent::IncidentSnoozed { by: said.by, reason: said.reason, until };
+        self.draft.apply_record(Record::Incident(IncidentRecord { incident, event }));
+        self.draft.incident_handler().end_attempt(incident);
+        Ok(format!(
+            "{} is denied, and {} is snoozed until {}. To end the snooze, run `{}`.",
+            id.short(),
+            incident.short(),
+            text::time(until),
+            Command::Retry(incident).line()
+        ))
+    }
+
+    /// Starts an incident's ladder again, despite a snooze, a cooldown, a backoff or the attempt limit.
+    pub(super) fn retry(
+        &mut self,
+        incident: IncidentId,
+        said: Attribution,
+    ) -> Result<String, OperatorCommandError> {
+        self.find_idle_incident(incident, None)?;
+        let event = IncidentEvent::IncidentRetried { by: said.by, reason: said.reason };
+        self.draft.apply_record(Record::Incident(IncidentRecord { incident, event }));
+        self.draft.incident_handler().end_attempt(incident);
+        let id = incident.short();
+        Ok(format!(
+            "{id} is retried. Its repair starts unless another guard blocks it, and may request approval. Follow it \
+             with `quorate why {id}`."
+        ))
+    }
+
+    /// An open incident that has no open run apart from `except`.
+    fn find_idle_incident(
+        &self,
+        id: IncidentId,
+        except: Option<RunId>,
+    ) -> Result<&Incident, OperatorCommandError> {
+        let incident = self.draft.incident(id);
+        let incident =
+            incident.ok_or_else(|| OperatorCommandError::NotFound(format!("incident {id}")))?;
+        // A snooze does not stop a run that is working, but another request must be answered first.
+        let is_live = |run: &RunId| {
+            let run = self.draft.cell.state.runs.get(run).filter(|run| Some(run.id) != except);
+            run.is_some_and(|run| except.is_none() || run.waits_for_operator())
+        };
+        let run = incident.open_runs().map(|(run, _)| run).find(is_live);
+        let message = match run {
+            _ if incident.closed.is_some() => format!("{} is closed.", id.short()),
+            Some(run) => format!(
+                "{} has the open run {run}. Review it with `quorate why {run}`.",
+                id.short(),
+                run = run.short()
+            ),
+            None => return Ok(incident),
+        };
+        Err(OperatorCommandError::Conflict { message, run })
+    }
+}

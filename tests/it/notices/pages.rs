@@ -1,0 +1,160 @@
+//! With `group_by: outage`, an outage is one page. Its requests are announced and decided together.
+
+use quorate::{
+    domain::rules::scenario::state::SimulatedChange,
+    sim::{QuotaFullCause, SimulatedMemberState, SimulatedNodeState},
+};
+use serde_json::{Value, json};
+
+use super::outages::{Pager, WAITING_RUNS, await_metric, fail_nodes, start_with_nodes};
+use crate::harness::{CliTestOutput, TestApp, firing_alert, quorum_alert};
+
+async fn start() -> (TestApp, Pager) {
+    let (app, pager) = start_with_nodes("").await;
+    app.replace_in_file("quorate.yaml", "notify: {", "notify: {group_by: outage, ");
+    assert_eq!(app.reload().await.code, 200);
+    (app, pager)
+}
+
+/// The severity and action of each event that opens, updates or resolves a page, without repetitions.
+fn page_history(pager: &Pager) -> Vec<String> {
+    let events = pager.events.iter().filter(|event| event["event_action"].is_string());
+    let mut all: Vec<_> = events
+        .map(|it| format!("{} {}", it["payload"]["severity"], it["event_action"]).replace('"', ""))
+        .collect();
+    all.dedup();
+    all
+}
+
+async fn await_resolution(app: &TestApp, pager: &mut Pager) {
+    pager.await_no_incident(app).await;
+    let is_resolved = |pager: &Pager| pager.events.iter().any(|it| it["event_action"] == "resolve");
+    pager.advance_until("a resolution", is_resolved).await;
+}
+
+async fn await_first_request(app: &TestApp) -> String {
+    let runs = app.eventually("/api/v1/runs", |runs| runs["items"][0]["ask"]["open"] == true).await;
+    runs["items"][0]["id"].as_str().unwrap().to_owned()
+}
+
+#[tokio::test]
+#[ignore = "tier: ci"]
+async fn late_rebuild_is_one_page() {
+    let (app, mut pager) = start().await;
+    app.patient.set_member_state("m2", SimulatedMemberState::Gone);
+    app.patient.set_member_state("m3", SimulatedMemberState::Gone);
+    app.post_alerts(&json!([quorum_alert()])).await;
+    let run = await_first_request(&app).await;
+    pager.await_event("Outage in c1. Approval needed: etcd in c1").await;
+    for _ in 0..4 {
+        pager.settle().await;
+    }
+    assert_eq!(app.cli(&["approve", &run, "--reason=x"]).await.code, 0);
+    app.eventually("/api/v1/runs", |runs| runs["items"][0]["state"] == "succeeded").await;
+    pager.await_event("Possible data loss").await;
+    assert_eq!(page_history(&pager), ["critical trigger"]);
+    let loss = app.get("/api/v1/losses").await.json["items"][0]["id"].take();
+    assert_eq!(app.cli(&["ack", loss.as_str().unwrap(), "--reason=x"]).await.code, 0);
+    await_resolution(&app, &mut pager).await;
+    pager.settle().await;
+    assert_eq!(page_history(&pager), ["critical trigger", "critical resolve"]);
+    assert_eq!(pager.page_count("outage"), 1, "{:#?}", pager.events);
+    app.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "tier: ci"]
+async fn node_page_grows_and_outlasts_denials() {
+    let (app, mut pager) = start().await;
+    fail_nodes(&app, &["n11"]).await;
+    let run = await_first_request(&app).await;
+    pager.await_event("c1 is at risk. Approval needed: Node n11").await;
+    fail_nodes(&app, &["n12"]).await;
+    await_metric(&app, WAITING_RUNS, "2").await;
+    pager.await_event("node-drain of n12").await;
+    assert_eq!(app.cli(&["deny", &run, "--snooze=4h", "--reason=x"]).await.code, 0);
+    let other = await_first_request(&app).await;
+    assert_eq!(app.cli(&["deny", &other, "--snooze=4h", "--reason=x"]).await.code, 0);
+    pager.settle().await;
+    assert_eq!(page_history(&pager), ["warning trigger"]);
+
+    for node in ["n11", "n12"] {
+        app.patient.set_node(node, SimulatedNodeState::Ready);
+    }
+    await_resolution(&app, &mut pager).await;
+    assert_eq!(page_history(&pager), ["warning trigger", "warning resolve"]);
+    assert_eq!(pager.page_count("outage"), 1, "{:#?}", pager.events);
+    app.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "tier: ci"]
+async fn worse_fault_pages_again() {
+    let (app, mut pager) = start().await;
+    fail_nodes(&app, &["n11"]).await;
+    await_first_request(&app).await;
+    let first = pager.await_event("c1 is at risk").await;
+    app.patient.set_member_state("m2", SimulatedMemberState::Gone);
+    app.patient.set_member_state("m3", SimulatedMemberState::Gone);
+    app.post_alerts(&json!([quorum_alert()])).await;
+    app.eventually("/api/v1/runs", |runs| runs["items"][0]["playbook"] == "etcd-rebuild-hosts")
+        .await;
+    let second = pager.await_event("Outage in c1").await;
+    assert_eq!(second["payload"]["severity"], "critical");
+    assert_ne!(first["dedup_key"], second["dedup_key"]);
+    app.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "tier: ci"]
+async fn upkeep_wakes_nobody() {
+    let (app, mut pager) = start().await;
+    app.patient.change(&SimulatedChange::NearlyFull(QuotaFullCause::Pages));
+    let labels = json!({"alertname": "etcdDatabaseHighFragmentationRatio", "cluster": "c1"});
+    app.post_alerts(&json!([firing_alert(&labels)])).await;
+    await_first_request(&app).await;
+    pager.await_event("Upkeep in c1. Approval needed").await;
+    pager.settle().await;
+    assert_eq!(page_history(&pager), [""; 0]);
+    app.stop().await;
+}
+
+/// The arguments of the command that follows `label` in `quorate why c1`.
+async fn advised_command(app: &TestApp, label: &str) -> Vec<String> {
+    let page = app.cli(&["why", "c1"]).await.stdout;
+    let (_, rest) = page.split_once(&format!("{label}: quorate ")).expect(&page);
+    rest.lines().next().unwrap().replace("'…'", "rack").split(' ').map(str::to_owned).collect()
+}
+
+async fn run_command(app: &TestApp, args: &[String]) -> CliTestOutput {
+    app.cli(&args.iter().map(String::as_str).collect::<Vec<_>>()).await
+}
+
+#[tokio::test]
+async fn one_command_decides_the_requests_shown() {
+    let (app, _pager) = start().await;
+    fail_nodes(&app, &["n11", "n12", "n13"]).await;
+    await_metric(&app, WAITING_RUNS, "3").await;
+    let mut approve = advised_command(&app, "To approve these 3").await;
+    fail_nodes(&app, &["n14"]).await;
+    await_metric(&app, WAITING_RUNS, "4").await;
+    approve[1].push('0');
+    let output = run_command(&app, &approve).await;
+    assert!(output.code == 1 && output.stderr.contains("1 of 3 requests"), "{output:?}");
+    await_metric(&app, WAITING_RUNS, "2").await;
+
+    let mut deny = advised_command(&app, "To deny them").await;
+    deny.push("--snooze=4h".into());
+    let output = run_command(&app, &deny).await;
+    assert_eq!((output.code, output.stdout.matches("is snoozed").count()), (0, 2), "{output:?}");
+    let audit = app.get_as_operator("/api/v1/audit").await.json;
+    let entries = audit["items"].as_array().unwrap().iter();
+    assert_eq!(entries.filter(|entry| entry["reason"] == "rack").count(), 5, "{audit}");
+
+    let is_cancelled = |runs: &Value| runs["items"][0]["state"] == "cancelled";
+    let denied = app.eventually("/api/v1/runs", is_cancelled).await["items"][0].take();
+    let retry = app.cli(&["retry", denied["incident"].as_str().unwrap(), "--reason=x"]).await;
+    assert_eq!(retry.code, 0, "{retry:?}");
+    assert_ne!(await_first_request(&app).await, denied["id"]);
+    app.stop().await;
+}
