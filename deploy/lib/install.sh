@@ -16,7 +16,7 @@
 #   --postgres       nothing, but installs PostgreSQL
 #   --control-plane  only KUBERNETES, CRDS (folders) and KWOK; needs Go
 #   --javascript     only NODE and BROWSER_MODULES, the node_modules folder for tests/browser
-#   --integrations   the same, HELM, WEED, OAUTH2_PROXY, CHROMIUM and MONITORING_CRDS; needs Go
+#   --integrations   the same, HELM, WEED, OAUTH2_PROXY, CHROMIUM, SLACK_PYTHON and MONITORING_CRDS; needs Go
 #   --power          only FENCE_IPMILAN, IPMI_SIM and SUSHY_PYTHON, a Python with the Redfish simulator
 set -uo pipefail
 

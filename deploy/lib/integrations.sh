@@ -80,11 +80,25 @@ find_monitoring_crds() {
     done_step
 }
 
+# find_python_package KEY PACKAGE VERSION DURATION: a Python that has the package.
+find_python_package() {
+    local dir="$QUORATE_CACHE/$2-$3"
+    found_tools+=("$1=$dir/bin/python")
+    [ ! -x "$dir/bin/python" ] || return 0
+    step "$2 $3, kept in $dir" "$4"
+    rm -rf "$dir.new"
+    tries python3 -m venv "$dir.new" || die "cannot create $dir.new"
+    tries "$dir.new/bin/python" -m pip install --quiet "$2==$3" || die "pip could not install $2"
+    mv "$dir.new" "$dir"
+    done_step
+}
+
 find_integrations() {
     find_monitoring_crds
     find_program HELM helm kubernetes-helm=4.2
     find_program WEED weed seaweedfs=4.18
     find_program OAUTH2_PROXY oauth2-proxy oauth2-proxy=7.15
+    find_python_package SLACK_PYTHON slack-sdk 3.53.0 '10 s'
     find_browser_modules
     find_chromium
 }

@@ -62,3 +62,32 @@ spec:
       wait: {until: 'size(etcd.voters) > 3', timeout: 5m}
     - name: change
       host.run: {host: h1, argv: [/bin/true], changes: service}
+---
+# Several of its requests can be open at once.
+apiVersion: quorate/v1
+kind: Response
+metadata: {name: consumer-stuck, description: A queue's consumer is stuck.}
+spec:
+  about: custom
+  subject: [cluster, queue]
+  signals:
+    stuck: '{alertname="ConsumerStuck"}'
+  when: 'signals.stuck.firing > 0'
+  queries:
+    lag: vector(42)
+  confirm: 'queries.lag > 10.0'
+  grace: {for: 3s, samples: 2, max_gap: 3s}
+  concurrency: 5
+  ladder:
+    - {playbook: restart-consumer}
+---
+apiVersion: quorate/v1
+kind: Playbook
+metadata: {name: restart-consumer, description: Restart the consumer.}
+spec:
+  destroys: nothing
+  steps:
+    - name: ask
+      approve: {show: [evidence]}
+    - name: linger
+      wait: {until: 'size(etcd.voters) > 3', timeout: 5m}

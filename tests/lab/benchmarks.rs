@@ -255,7 +255,13 @@ fn add_nodes(kubernetes: &LabKubernetes, numbers: impl Iterator<Item = usize>) {
     let images: Vec<Value> = (0..50).map(image).collect();
     let status = json!({"conditions": [{"type": "Ready", "status": "True"}], "images": images});
     for n in numbers {
-        let metadata = json!({"name": format!("n{n}")});
+        // As many labels as a cloud's node has.
+        let mut labels = json!({"kubernetes.io/hostname": format!("n{n}")});
+        for index in 1..20 {
+            labels[format!("node.example.com/property-{index}")] =
+                json!(format!("value-{}", n % index));
+        }
+        let metadata = json!({"name": format!("n{n}"), "labels": labels});
         kubernetes.create_object("/api/v1/nodes", &json!({"metadata": metadata, "status": status}));
         create_healthy_lease(kubernetes, &format!("n{n}"));
     }

@@ -4,6 +4,7 @@
 //! configuration comes from that program's own `init`.
 
 use std::{
+    collections::BTreeMap,
     env,
     path::Path,
     thread,
@@ -19,12 +20,41 @@ use crate::harness::HostNamespaces;
 mod deployment;
 mod members;
 mod nodes;
+mod policy;
 mod rack;
 
 const TEST: &str = "benchmarks::incidents::of_one_case";
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Pages are counted this long after the end of a case, because notifications about several nodes are batched.
-const PAGE_DELAY: Duration = Duration::from_secs(20);
+const PAGE_DELAY: Duration = Duration::from_secs(35);
+
+/// Times each approval request until the pager next announces one.
+#[derive(Default)]
+struct AnnouncementTimer {
+    /// When each run's request was first seen, and how long it waited.
+    requests: BTreeMap<String, (Instant, Option<Duration>)>,
+    announcements: usize,
+}
+
+impl AnnouncementTimer {
+    fn poll(&mut self, deployment: &Deployment) {
+        let count = deployment.announcement_count();
+        for run in deployment.list("runs").iter().filter(|run| run["ask"].is_object()) {
+            self.requests.entry(text_of(&run["id"]).into()).or_insert((Instant::now(), None));
+        }
+        if std::mem::replace(&mut self.announcements, count) < count {
+            for (seen, waited) in self.requests.values_mut() {
+                waited.get_or_insert_with(|| seen.elapsed());
+            }
+        }
+    }
+
+    /// A request that was never announced counts until now.
+    fn longest_wait(&self) -> Duration {
+        let waits = self.requests.values().map(|(seen, waited)| waited.unwrap_or(seen.elapsed()));
+        waits.max().unwrap_or_default()
+    }
+}
 
 /// The settings of one case.
 struct Case {
@@ -42,8 +72,8 @@ impl Case {
         }
     }
 
-    /// Causes the fault, and reports the time until `is_done` and the number of pages. `is_done` also acts as the
-    /// operator.
+    /// Causes the fault, and reports the time until `is_done`, the numbers of pages and decisions, and the longest wait
+    /// for an announcement. `is_done` also acts as the operator.
     fn measure(
         &self,
         deployment: &mut Deployment,
@@ -59,8 +89,9 @@ impl Case {
             deployment.stop_monitoring();
         }
         fault();
-        let began = Instant::now();
+        let (began, mut timer) = (Instant::now(), AnnouncementTimer::default());
         let took = loop {
+            timer.poll(deployment);
             if is_done(deployment) {
                 break Some(began.elapsed());
             }
@@ -71,8 +102,13 @@ impl Case {
         };
         if let Some(took) = took {
             report_duration("took_ms", took);
-            thread::sleep(PAGE_DELAY);
+            while began.elapsed() < took + PAGE_DELAY {
+                thread::sleep(POLL_INTERVAL);
+                timer.poll(deployment);
+            }
         }
+        report_figure("decisions", &deployment.decisions.get().to_string());
+        report_duration("announced_ms", timer.longest_wait());
         report_figure("pages", &(deployment.pages().len() - earlier_pages).to_string());
         deployment.print_state();
         assert!(took.is_some(), "not finished within {:?}", self.limit);

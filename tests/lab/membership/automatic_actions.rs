@@ -323,7 +323,7 @@ fn approval_is_requested_again_after_denial() {
     assert_eq!(member_pids(&etcd), before, "something was started before the yes");
     let no =
         cli_stdout(&quorate, &["deny", run["id"].as_str().unwrap(), "--reason", "I look first"]);
-    assert!(no.contains("requests approval again") && no.contains("quorate pause"), "{no}");
+    assert!(no.contains("requests approval again") && no.contains("--snooze"), "{no}");
     eventually(GENEROUS_TIMEOUT, "the question comes again", || {
         let runs = runs(&quorate);
         runs.len() == 2 && runs[1]["state"] == "awaiting_approval"

@@ -6,8 +6,9 @@ use serde_json::{Value, json};
 
 use crate::{
     harness::{
-        GENEROUS_TIMEOUT, LabAlertmanager, LabEtcdBuilder, LabPrometheus, QuorateSetup, eventually,
-        eventually_some, short_id, traffic::http,
+        GENEROUS_TIMEOUT, LabAlertmanager, LabEtcdBuilder, LabPrometheus, LabWebhookBody,
+        QuorateSetup, RecordingRelay, eventually, eventually_some, repo_path, short_id,
+        traffic::http,
     },
     steps::{CLUSTER, SHORT_GRACE, await_healthy_at_revision, await_run, cli_stdout, step_output},
 };
@@ -50,6 +51,46 @@ fn approval_and_loss_notifications_reach_alertmanager() {
         eventually(GENEROUS_TIMEOUT, "it is over", || command_of(kind).is_none());
     }
     await_run(&quorate, &["succeeded"]);
+}
+
+/// Alertmanager notifies again only for a new alert, so a later request must add one to its page's group.
+#[test]
+#[ignore = "tier: full"]
+fn later_request_reaches_the_receiver() {
+    let (etcd, receiver) = (LabEtcdBuilder::with_members(1).start(), RecordingRelay::start());
+    let alertmanager = LabAlertmanager::builder_posting_to(&receiver.url()).start();
+    let prometheus = LabPrometheus::builder().scrape_etcd(&etcd, CLUSTER).start();
+    let rules = fs::read_to_string(repo_path("tests/browser/playbooks.yaml")).unwrap();
+    let setup = QuorateSetup::for_cluster(&etcd, CLUSTER).prometheus(&prometheus);
+    let setup = setup.alertmanager(&alertmanager).with_rule_file(&rules);
+    let quorate = setup.set("/notify", json!({"alertmanager": true, "group_by": "outage"})).start();
+    let notices = || -> Vec<Value> {
+        let bodies = receiver.received_requests().into_iter().map(|request| request.body);
+        let alerts = bodies.flat_map(|body| body["alerts"].as_array().unwrap().clone());
+        alerts.filter(|alert| alert["labels"]["alertname"] == "QuorateNotice").collect()
+    };
+    for (queue, update) in [("mail", Value::Null), ("push", json!("1"))] {
+        alertmanager
+            .fire(&json!({"alertname": "ConsumerStuck", "cluster": CLUSTER, "queue": queue}));
+        let alert = LabWebhookBody::firing("ConsumerStuck", "2026-11-21T03:33:52.24Z");
+        assert_eq!(
+            quorate.post_webhook(&alert.label("cluster", CLUSTER).label("queue", queue)).code,
+            200
+        );
+        eventually(GENEROUS_TIMEOUT, &format!("the request for {queue} arrives"), || {
+            notices().iter().any(|alert| {
+                alert["labels"]["update"] == update
+                    && alert["annotations"]["summary"].to_string().contains(queue)
+            })
+        });
+    }
+    let all = notices();
+    let is_same_page = |alert: &Value| {
+        ["kind", "id", "outage", "severity"]
+            .iter()
+            .all(|key| alert["labels"][key] == all[0]["labels"][key])
+    };
+    assert!(all[0]["labels"]["kind"] == "outage" && all.iter().all(is_same_page), "{all:#?}");
 }
 
 /// A playbook that silences alerts. The second silence simulates a step that is repeated after a crash.

@@ -68,6 +68,7 @@ fn approve_and_await_success(quorate: &LabQuorate) {
 #[ignore = "tier: full, versions"]
 fn quick_start_defragments_and_backs_up() {
     let etcd = LabEtcdBuilder::with_members(3).with_tls().start();
+    etcd.fragment_database("m1", 40);
     let output = run_init_on_etcd(&etcd, &["--name", CLUSTER, "--endpoints-only"]);
     assert_eq!(output.guessed_keys(), [""; 0]);
     let mut entry = output.checked_clusters().remove(0);
@@ -94,6 +95,24 @@ fn quick_start_defragments_and_backs_up() {
     let kept = fs::read_dir(quorate.path("backups/lab/kept/lab")).unwrap().flatten();
     let snapshots = kept.filter(|file| file.path().extension().is_some_and(|kind| kind == "db"));
     assert_eq!(snapshots.count(), 1);
+}
+
+#[test]
+#[ignore = "tier: full, versions"]
+fn policy_defragments_a_single_member_on_schedule() {
+    let etcd = LabEtcdBuilder::with_members(1).start();
+    etcd.fragment_database("m1", 100);
+    let (size, _) = etcd.database_bytes("m1");
+    let entry = json!({
+        "name": CLUSTER, "etcd": {"endpoints": client_urls(&etcd)}, "mode": "propose",
+        "policy": [{"playbooks": ["etcd-defragment"], "mode": "auto"}], "schedule": {"etcd-defragment": "1d"},
+    });
+    let setup = QuorateSetup::for_cluster(&etcd, CLUSTER).set("/clusters/0", entry);
+    let quorate = setup.start();
+    let run = await_run(&quorate, &["succeeded"]);
+    assert!(run["approval"].is_null() && etcd.database_bytes("m1").0 < size / 10 * 7, "{run:#}");
+    let page = cli_stdout(&quorate, &["runs", run["id"].as_str().unwrap()]);
+    assert!(page.contains("Defragmenting m1 freed"), "{page}");
 }
 
 #[test]

@@ -9,6 +9,7 @@ mod notifications;
 #[path = "../../support/postgres.rs"]
 pub(crate) mod postgres;
 mod shards;
+mod slack;
 mod store;
 mod storm;
 

@@ -6,7 +6,7 @@ use crate::{
     crash::restart::libfaketime,
     harness::{
         EtcdInstallKind, GENEROUS_TIMEOUT, HostNamespaces, LabEtcdBuilder, LabQuorate, Machines,
-        QUORATE_BINARY, eventually, eventually_some,
+        QUORATE_BINARY, QuorateSetup, eventually, eventually_some,
     },
     rebuild::{
         abandoned::etcdctl,
@@ -190,4 +190,18 @@ fn diagnoses_unreachable_and_duplicate_hosts() {
         });
         await_failing_check(&quorate, &["h2", "is the same machine as h1"]);
     });
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn override_that_names_no_playbook_is_a_warning() {
+    let rules = "apiVersion: quorate/v1\nkind: Override\nmetadata: {name: mine, description: Mine.}\n\
+                 spec: {response: etcd-database-bloated, mode: auto}\n";
+    let etcd = LabEtcdBuilder::with_members(1).start();
+    let quorate = QuorateSetup::for_cluster(&etcd, CLUSTER).with_rule_file(rules).start();
+    let report = quorate.cli(&["doctor", CLUSTER]).stdout;
+    let report = report.split_whitespace().collect::<Vec<_>>().join(" ");
+    for part in ["The override mine lets", "etcd-compact", "fewer than three members"] {
+        assert!(report.contains(part), "{part}: {report}");
+    }
 }

@@ -57,6 +57,12 @@ fn commands_follow_roles_and_evidence() {
 
 #[test]
 #[ignore = "tier: full"]
+fn requests_are_decided_together() {
+    run_on_healthy_cluster("decisions.mjs");
+}
+
+#[test]
+#[ignore = "tier: full"]
 fn playbook_starts_from_its_form() {
     run_on_healthy_cluster("shift.mjs");
 }

@@ -1,6 +1,6 @@
 //! A quorate server as `init` configures it, with a monitoring stack and a pager.
 
-use std::{collections::BTreeMap, fs, process::Command, thread};
+use std::{cell::Cell, collections::BTreeMap, fs, process::Command, thread};
 
 use serde_json::{Value, json};
 
@@ -18,6 +18,8 @@ pub(super) struct Deployment {
     prometheus: LabPrometheus,
     alertmanager: LabAlertmanager,
     pager: RecordingRelay,
+    /// How many commands the operator has needed to approve.
+    pub(super) decisions: Cell<usize>,
 }
 
 impl Deployment {
@@ -59,9 +61,10 @@ impl Deployment {
         fs::write(&key, "0123456789abcdef0123456789abcdef").unwrap();
         let quorate = setup
             .set("/clusters", json!([cluster]))
+            .set("/notify", config.get("notify").cloned().unwrap_or_else(|| json!({})))
             .set("/notify/pagerduty", json!({"routing_key_file": key, "url": pager.url()}))
             .start();
-        Self { quorate, prometheus, alertmanager, pager }
+        Self { quorate, prometheus, alertmanager, pager, decisions: Cell::new(0) }
     }
 
     /// Waits until every target has been scraped more than once, and the heartbeat has reached quorate.
@@ -95,12 +98,30 @@ impl Deployment {
         !self.requests(playbook).is_empty()
     }
 
-    /// Approves every open request to run `playbook`.
+    /// Once the pager has announced a request, approves those to run `playbook`: together if `quorate why` offers
+    /// that, and otherwise one by one.
     pub(super) fn approve(&self, playbook: &str) {
-        for run in self.requests(playbook) {
-            let reply = self.quorate.cli(&["approve", &run, "--reason", "benchmark"]);
-            eprint!("{}", reply.stderr);
+        let runs = self.requests(playbook);
+        if runs.is_empty() || self.announcement_count() == 0 {
+            return;
         }
+        let why = self.quorate.cli(&["why", CLUSTER]).stdout;
+        let offer = why.lines().filter(|line| line.contains("To approve these"));
+        let offer = offer.filter_map(|line| line.split_once(": quorate ")).next_back();
+        let commands = offer.map_or_else(
+            || runs.iter().map(|run| format!("approve {run} --reason benchmark")).collect(),
+            |(_, command)| vec![command.to_owned()],
+        );
+        for command in commands {
+            self.decisions.set(self.decisions.get() + 1);
+            eprint!("{}", self.quorate.cli(&command.split(' ').collect::<Vec<_>>()).stderr);
+        }
+    }
+
+    /// How many events in the pager have asked for an approval.
+    pub(super) fn announcement_count(&self) -> usize {
+        let events = self.pager.received_requests().into_iter().map(|request| request.body);
+        events.filter(|it| text_of(&it["payload"]["summary"]).contains("Approval needed")).count()
     }
 
     /// The payload of each incident that quorate has opened in the pager, by deduplication key.

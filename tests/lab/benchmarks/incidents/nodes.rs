@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use super::{Case, Deployment, text_of};
 use crate::{
     harness::{
-        GENEROUS_TIMEOUT, HostNamespaces, LabEtcdBuilder, LabKubernetes, LabWorkers, TestDir,
-        eventually, program_under_test,
+        GENEROUS_TIMEOUT, HostNamespaces, LabEtcd, LabEtcdBuilder, LabKubernetes, LabWorkers,
+        TestDir, eventually, program_under_test,
     },
     steps::{CLUSTER, write_script},
 };
@@ -44,6 +44,7 @@ pub(super) enum PowerControl {
 
 /// Nodes that run the pods of one `StatefulSet`.
 pub(super) struct Workload<'k> {
+    pub(super) etcd: &'k LabEtcd,
     kubernetes: &'k LabKubernetes,
     workers: LabWorkers<'k>,
     dir: TestDir,
@@ -66,6 +67,11 @@ impl Workload<'_> {
         nodes.sort_unstable();
         nodes.dedup();
         nodes[..count].to_vec()
+    }
+
+    pub(super) fn label_node(&self, node: &str, labels: &Value) {
+        let patch = json!({"metadata": {"labels": labels}});
+        self.kubernetes.patch(&format!("/api/v1/nodes/{node}"), &patch);
     }
 
     pub(super) fn kill_machine(&self, node: &str) {
@@ -173,7 +179,7 @@ pub(super) fn with_nodes(
         Deployment::start(&etcd, ("kube-state-metrics", &metrics), &flags, |cluster| {
             cluster["kubernetes"]["nodes"] = nodes;
         });
-    let workload = Workload { kubernetes: &kubernetes, workers, dir };
+    let workload = Workload { etcd: &etcd, kubernetes: &kubernetes, workers, dir };
     eventually(GENEROUS_TIMEOUT, "all nodes are ready and all pods run", || {
         let ready = deployment.quorate.metric("quorate_nodes", &[("verdict", "ready")]);
         ready == Some(f64::from(count)) && workload.running_pods().len() == usize::from(count)

@@ -12,7 +12,7 @@ use super::{
     text_of,
 };
 use crate::{
-    harness::{HostNamespaces, eventually},
+    harness::{HostNamespaces, LabQuorate, eventually},
     steps::CLUSTER,
 };
 
@@ -29,6 +29,14 @@ spec:
   approval: {timeout: 1m}
   return_to_service: 20s
 ";
+
+/// Restarts the server with [`SHORT_TIMERS`].
+pub(super) fn shorten_timers(quorate: &mut LabQuorate) {
+    fs::write(quorate.path("timers.yaml"), SHORT_TIMERS).unwrap();
+    quorate.edit_config(|config| config["rules"] = json!(["builtin", "timers.yaml"]));
+    quorate.kill9();
+    quorate.start();
+}
 
 /// Runs the commands that `quorate why SUBJECT` gives to approve, attest or review something.
 fn follow_why(deployment: &Deployment, subject: &str) {
@@ -87,11 +95,7 @@ fn lose_and_recover(
 fn rack_is_repaired_twice() {
     HostNamespaces::run_test(1, "benchmarks::incidents::rack::rack_is_repaired_twice", |_| {
         with_nodes(30, PowerControl::Present, |workload, deployment| {
-            let quorate = &mut deployment.quorate;
-            fs::write(quorate.path("timers.yaml"), SHORT_TIMERS).unwrap();
-            quorate.edit_config(|config| config["rules"] = json!(["builtin", "timers.yaml"]));
-            quorate.kill9();
-            quorate.start();
+            shorten_timers(&mut deployment.quorate);
             let victims = workload.victims(8);
             lose_and_recover(workload, deployment, &victims, |deployment| {
                 let first = open_requests(deployment);
