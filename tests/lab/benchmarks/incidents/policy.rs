@@ -8,6 +8,7 @@ use super::{
     POLL_INTERVAL,
     nodes::{PowerControl, with_nodes},
     rack::shorten_timers,
+    text_of,
 };
 use crate::harness::{HostNamespaces, eventually, repo_path};
 
@@ -42,6 +43,10 @@ fn documented_policy_fences_asks_and_defragments() {
                 eventually(Duration::from_mins(5), &format!("{playbook} {node}"), || {
                     thread::sleep(POLL_INTERVAL);
                     deployment.list("runs").iter().any(|run| {
+                        let run = &deployment
+                            .quorate
+                            .get(&format!("runs/{}", text_of(&run["id"])))
+                            .json();
                         run["playbook"] == playbook
                             && (node.is_empty() || run["params"]["node"] == node)
                             && is_meant(run)
