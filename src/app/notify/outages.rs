@@ -138,10 +138,15 @@ impl OutageItem {
         })
     }
 
-    /// Whether it is about quorate's own prerequisites, which any outage can take down.
     pub(super) fn is_self_check(&self) -> bool {
-        ["capability", "deaf"].contains(&self.told.kind)
+        is_self_check(&self.fault)
     }
+}
+
+/// Whether a fault is about quorate's own prerequisites, which any outage can take down.
+fn is_self_check(fault: &str) -> bool {
+    matches!(fault.split('/').nth(1), Some("capability" | "deaf"))
+        && !fault.starts_with(SCHEDULE_FAULT)
 }
 
 fn incident_severity(cell: &Cell, problems: &[Problem], incident: &Incident) -> Severity {
@@ -198,6 +203,14 @@ impl Outage {
             .filter(|(fault, _)| is_lasting(fault))
             .map(|(_, severity)| *severity)
             .min()
+    }
+
+    /// Once its other faults are over, a check that still fails is a problem of its own.
+    fn release_self_checks(&mut self, is_lasting: &impl Fn(&str) -> bool) {
+        let mut others = self.faults.keys().filter(|fault| !is_self_check(fault)).peekable();
+        if others.peek().is_some() && !others.any(|fault| is_lasting(fault)) {
+            self.faults.retain(|fault, _| !is_self_check(fault));
+        }
     }
 
     fn update_pages(&mut self, items: &[OutageItem], lasting: Option<Severity>, now: Time) {
@@ -271,6 +284,9 @@ impl Outages {
                 || items.iter().any(|item| item.needs_operator && item.fault == fault)
         };
         let mut outages = self.0.remove(cell.name()).unwrap_or_default();
+        for outage in &mut outages {
+            outage.release_self_checks(&is_lasting);
+        }
         for item in &items {
             add_item(&mut outages, item, &is_lasting, now);
         }

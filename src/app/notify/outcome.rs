@@ -8,7 +8,7 @@ use quorate_domain::{
     rules::playbook::model::DestructionLevel,
     run::{event::Outcome, state::Run},
 };
-use quorate_http::views::{RunView, problem, status};
+use quorate_http::views::{RunView, advice, problem, status};
 use quorate_targets::monitoring::notify::{FINISHED, Notification};
 
 /// How long the notification of a run's outcome stays active. A failure stays active for longer if its incident is
@@ -17,6 +17,9 @@ const ANNOUNCED_FOR: Duration = Duration::from_mins(10);
 
 /// The minimum time that the notification of a failed run stays active, even if its incident has closed since.
 const ANNOUNCED_AT_LEAST: Duration = Duration::from_mins(1);
+
+/// The most notes of a successful run that its notification quotes.
+const NOTES_MAX: usize = 5;
 
 /// The outcomes of a cluster's recent runs. Scheduled runs are announced only if they fail, and diagnostics never.
 pub(super) fn recent_outcome_notifications(
@@ -58,6 +61,10 @@ fn outcome_notification(cell: &Cell, run: &Run) -> Option<Notification> {
         RunView::detailed(cell, run, run.at)
     };
     let lines = [status::run_status(&view), problem::describe_run_target(cell, run)];
+    let has_result = matches!(run.finished, Some((Outcome::Succeeded, ..)))
+        && run.plan.destroys == DestructionLevel::Nothing;
+    let notes =
+        advice::operator_notes(&view).filter(|_| has_result).take(NOTES_MAX).map(str::to_owned);
     Some(Notification {
         key: format!("quorate/{kind}/{}", run.id),
         kind,
@@ -66,7 +73,7 @@ fn outcome_notification(cell: &Cell, run: &Run) -> Option<Notification> {
         is_critical: kind != FINISHED && run.plan.destroys == DestructionLevel::Data,
         cluster: cell.name().clone(),
         alertmanager: cell.inventory().alertmanager.clone(),
-        text: lines.into_iter().chain(losses).collect::<Vec<_>>().join(" "),
+        text: lines.into_iter().chain(notes).chain(losses).collect::<Vec<_>>().join(" "),
         command: format!("quorate why {}", run.id.short()),
     })
 }

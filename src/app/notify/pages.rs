@@ -9,17 +9,18 @@ use super::{
     standing::cluster_notification,
 };
 use quorate_domain::{
-    base::{text, time::Time},
+    base::{id::IncidentId, text, time::Time},
     cell::{
         Cell,
         problems::{Impact, Instruction, Problem},
     },
+    incident::snooze::Snooze,
     run::state::Run,
 };
 use quorate_http::views::problem;
 use quorate_targets::monitoring::notify::{Notification, OUTAGE};
 
-/// The most problems, and the most items, that a page quotes.
+/// The most problems, and the most snoozes, that a page quotes.
 const QUOTED_MAX: usize = 3;
 
 /// One outage of a cluster, with the cluster's current problems.
@@ -37,7 +38,9 @@ impl<'a> OutageReport<'a> {
         let cluster = self.cell.name();
         let items: Vec<_> = self.open_items().filter(|item| !self.is_implied(item)).collect();
         let (text, command) = match items[..] {
-            [only] => (only.told.text.clone(), only.told.command.clone()),
+            [only] if self.snoozes().next().is_none() => {
+                (only.told.text.clone(), only.told.command.clone())
+            }
             _ => (self.lines(true).join(" "), format!("quorate why {cluster}")),
         };
         let text = format!("{}. {text}", self.title(severity));
@@ -57,8 +60,8 @@ impl<'a> OutageReport<'a> {
         }
     }
 
-    /// The keys of the items that a page announces when they are new: every request and loss, and what is as severe
-    /// as the page.
+    /// The keys of the items that a page announces when they are new: every request, loss and snooze, and what is
+    /// as severe as the page.
     pub(super) fn announced_keys(&self, severity: Severity) -> BTreeSet<String> {
         let is_worst = self.current.outage.pages.first() == Some(&severity);
         let news = self
@@ -66,7 +69,11 @@ impl<'a> OutageReport<'a> {
             .filter(|item| is_worst && !item.is_self_check() && item.told.kind != "down");
         let news = news
             .filter(|item| item.severity == severity || ["ask", "loss"].contains(&item.told.kind));
-        news.map(|item| item.told.key.clone()).collect()
+        let snoozes = self
+            .snoozes()
+            .filter(|_| is_worst)
+            .map(|(id, snooze)| format!("{id}/{}", snooze.until.0));
+        news.map(|item| item.told.key.clone()).chain(snoozes).collect()
     }
 
     /// The only item that needs an operator, whose page is then the one to link to.
@@ -88,8 +95,18 @@ impl<'a> OutageReport<'a> {
         let others = self
             .open_items()
             .filter(|item| self.request_of(item).is_none() && !self.is_implied(item));
-        let others: Vec<_> = others.map(|item| item.told.text.clone()).collect();
-        if requests.is_empty() && others.is_empty() {
+        let others: Vec<_> = others.collect();
+        let snoozes = self.snoozes().map(|(id, snooze)| {
+            format!(
+                "{} To end the snooze, run `quorate retry {} --reason '…'`.",
+                snooze.describe(),
+                id.short()
+            )
+        });
+        let snoozes: Vec<_> = snoozes.collect();
+        // An item does not always say what to do, as when a guard holds the repairs back.
+        let is_blocked = others.iter().any(|item| item.told.kind == "ask");
+        if is_blocked || (requests.is_empty() && others.is_empty() && snoozes.is_empty()) {
             lines.push(own.first().map_or_else(
                 || {
                     "Probes no longer show the fault. quorate is checking that it is over."
@@ -101,13 +118,27 @@ impl<'a> OutageReport<'a> {
                 },
             ));
         }
-        lines.extend(quote(others.into_iter(), "more event"));
+        lines.extend(quote(snoozes.into_iter(), "more snooze"));
+        // Events of one kind mostly repeat each other.
+        let mut kinds = BTreeSet::new();
+        let first: Vec<_> = others.iter().filter(|item| kinds.insert(item.told.kind)).collect();
+        lines.extend(first.iter().map(|item| item.told.text.clone()));
+        let more = others.len() - first.len();
+        lines.extend((more > 0).then(|| format!("And {}.", text::count(more, "similar event"))));
         lines
     }
 
     /// The runs that await approval.
     pub(super) fn requests(&self) -> impl Iterator<Item = &'a Run> {
         self.open_items().filter_map(|item| self.request_of(item))
+    }
+
+    fn snoozes(&self) -> impl Iterator<Item = (IncidentId, &'a Snooze)> {
+        let own = self.problems.iter().filter(|one| self.current.outage.covers(one));
+        let incidents: BTreeSet<_> = own.filter_map(|problem| problem.incident).collect();
+        incidents
+            .into_iter()
+            .filter_map(|id| Some((id, self.cell.state.incidents.get(&id)?.snooze_at(self.now)?)))
     }
 
     fn request_of(&self, item: &OutageItem) -> Option<&'a Run> {

@@ -239,7 +239,12 @@ fn approval_request_text(run: &RunView, ask: &ApprovalRequestView) -> String {
         let details = subject.chain(&gist.warnings).filter(|_| ask.survivor.is_none());
         lines.extend(details.map(|line| format!("Note: {}", sentence(line))));
     }
-    lines.push(format!("Review it with `quorate why {id}`, then approve or deny it."));
+    let answer = if ask.attest_off.is_some() {
+        "attest that the machine is off, or deny it"
+    } else {
+        "approve or deny it"
+    };
+    lines.push(format!("Review it with `quorate why {id}`, then {answer}."));
     lines.join(" ")
 }
 

@@ -40,13 +40,13 @@ pub(in crate::cli) fn render_why(view: &WhyView, is_cluster: bool, full: bool) -
         view.next.iter().map(String::as_str).filter(|line| !notes.contains(line)).collect();
     notes.retain(|line| !approval::shows_note(request, line));
     write_next_steps(&next, &advice::idle_message(view), &notes, full, &mut page);
+    if let Some(cluster) = view.evidence.as_ref().filter(|_| is_cluster) {
+        repairs::write_request_groups(cluster, &mut page);
+    }
     if let Some((run, ask)) = current.zip(request) {
         approval::write_approval_request(run, ask, full, &mut page);
     } else if let Some(incident) = &view.incident {
         write_diagnostics(&incident.diagnostics, full, &mut page);
-    }
-    if let Some(cluster) = view.evidence.as_ref().filter(|_| is_cluster) {
-        repairs::write_request_groups(cluster, &mut page);
     }
     page.heading("Evidence");
     write_evidence(view, request.is_some_and(|ask| ask.gist.is_some()), &mut page);

@@ -200,7 +200,13 @@ pub(super) fn retry_control(identity: &CallerIdentity, incident: &IncidentView) 
     let reason = incident.decision.as_ref().and_then(|it| Reason::parse(it.reason.as_deref()?));
     let is_waiting = matches!(
         reason,
-        Some(Reason::Approval | Reason::Backoff | Reason::Cooldown | Reason::Attempts)
+        Some(
+            Reason::Approval
+                | Reason::Backoff
+                | Reason::Cooldown
+                | Reason::Attempts
+                | Reason::Budget
+        )
     );
     let body = html! { p { "Try the repair again now, with the incident's alert. It may request approval." } };
     html! {

@@ -84,11 +84,22 @@ impl DoctorWarningView {
 
     /// The warnings about a cluster that a server watches.
     pub(crate) fn for_cell(cell: &Cell) -> Vec<Self> {
-        Self::for_entry(
-            cell.inventory(),
-            (&cell.setup.rules, &cell.setup.catalogue),
-            cell.monitoring_gaps(),
-        )
+        let (cluster, rules) = (cell.inventory(), (&*cell.setup.rules, &cell.setup.catalogue));
+        let nodes = cell.last_nodes_observation().and_then(|seen| seen.nodes.as_ref());
+        let selectors = cluster.policy.iter().filter_map(|entry| entry.nodes.as_ref());
+        let unmatched = selectors.filter(|it| {
+            nodes.is_some_and(|all| {
+                all.unread.is_none() && super::policy::count_matching(all, it) == 0
+            })
+        });
+        let unmatched = unmatched.map(|selector| {
+            let text = format!("No node matches the policy's selector `{selector}`. Check its spelling and the nodes' labels.");
+            Self::new("policy", &cluster.name, text)
+        });
+        Self::for_entry(cluster, rules, cell.monitoring_gaps())
+            .into_iter()
+            .chain(unmatched)
+            .collect()
     }
 
     /// The warnings that follow from an inventory entry, and those that its checks have found.

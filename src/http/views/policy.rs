@@ -8,7 +8,7 @@ use utoipa::ToSchema;
 use quorate_domain::{
     cell::{Cell, policy::table::policy_rows},
     inventory::{Cluster, Mode},
-    node::verdict::Judgement,
+    node::{labels::LabelSelector, verdict::Judgement},
     rules::{Rules, action::Catalogue},
 };
 
@@ -44,6 +44,11 @@ pub struct RepairPolicyView {
     pub asks_if: Option<String>,
 }
 
+pub(super) fn count_matching(all: &Judgement, selector: &LabelSelector) -> usize {
+    let labels = all.nodes.values().filter_map(|state| state.node.labels.as_ref());
+    labels.filter(|labels| selector.matches(labels)).count()
+}
+
 impl PolicyView {
     /// The cases in which any automatic repair asks.
     #[doc(hidden)]
@@ -62,10 +67,11 @@ impl PolicyView {
             policy_rows(cluster, rules, catalogue).into_iter().map(|row| RepairPolicyView {
                 playbook: row.playbook.to_string(),
                 started_by: row.started_by,
-                matching_nodes: row.nodes.as_ref().zip(nodes).map(|(selector, all)| {
-                    let labels = all.nodes.values().filter_map(|state| state.node.labels.as_ref());
-                    labels.filter(|labels| selector.matches(labels)).count()
-                }),
+                matching_nodes: row
+                    .nodes
+                    .as_ref()
+                    .zip(nodes)
+                    .map(|(it, all)| count_matching(all, it)),
                 nodes: row.nodes.as_ref().map(ToString::to_string),
                 runs: match row.mode {
                     Mode::Auto => "automatic",

@@ -3,8 +3,10 @@
 use quorate_domain::{
     base::{id::NodeName, text},
     cell::Cell,
+    cell::problems::Impact,
     incident::backoff::Subject,
     rules::response::RepairComponent,
+    run::event::Outcome,
     run::state::Run,
 };
 
@@ -13,7 +15,18 @@ pub fn describe_subject(cell: &Cell, subject: &Subject) -> String {
     let about = cell.response(subject.response.as_str()).map(|response| response.about);
     cell.custom_alert_status(subject)
         .or_else(|| describe_alert_on_ready_node(cell, about, subject))
+        .or_else(|| describe_due_upkeep(cell, subject))
         .unwrap_or_else(|| describe_part(cell, about, subject.node()))
+}
+
+/// Says why upkeep is due. The verdict would only say that all is well.
+fn describe_due_upkeep(cell: &Cell, subject: &Subject) -> Option<String> {
+    let response =
+        cell.response(subject.response.as_str()).filter(|it| it.impact == Impact::Upkeep)?;
+    let incident = cell.state.open_incident_for(subject).filter(|it| it.confirmed_at.is_some())?;
+    let is_done = matches!(incident.runs.last(), Some((.., Some(Outcome::Succeeded))));
+    (!is_done)
+        .then(|| format!("{} needs upkeep. {}", cell.name(), text::sentence(&response.description)))
 }
 
 /// Names the firing alert of an open incident whose node is ready and has no problems.

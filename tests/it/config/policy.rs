@@ -56,6 +56,17 @@ async fn check_reports_an_entry_at_its_line() {
 }
 
 #[tokio::test]
+async fn check_warns_of_a_protection_that_comes_too_late() {
+    let policy = "policy:\n  - {playbooks: [node-drain], mode: auto}\n  - {nodes: role=database, mode: propose}\n";
+    let output = run_with_config(&config_dir(policy, ""), &["check"]).await;
+    let all = squeezed(&(output.stdout + &output.stderr));
+    assert!(
+        all.contains("node-drain still runs unattended") && all.contains("c1.yaml:3:"),
+        "{all}"
+    );
+}
+
+#[tokio::test]
 async fn table_is_the_same_with_and_without_a_server() {
     let offline =
         run_with_config(&config_dir(WEB_UNATTENDED, ""), &["policy", "c1", "--config"]).await;

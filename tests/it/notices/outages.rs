@@ -2,7 +2,10 @@
 
 use std::{collections::BTreeSet, fs, time::Duration};
 
-use quorate::sim::{SimulatedMemberState, SimulatedNodeState};
+use quorate::{
+    domain::rules::scenario::state::SimulatedChange,
+    sim::{QuotaFullCause, SimulatedMemberState, SimulatedNodeState},
+};
 use serde_json::{Value, json};
 use tokio::sync::mpsc::UnboundedReceiver;
 
@@ -149,6 +152,19 @@ async fn node_group_pages_once() {
     pager.settle().await;
     assert_eq!(pager.page_count("ask"), 1, "{:#?}", pager.events);
     assert!(pager.events.iter().all(|event| event["event_action"] != "resolve"));
+    app.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "tier: ci"]
+async fn defragmentation_reports_the_space_freed() {
+    let (app, mut pager) =
+        start_with_nodes("policy: [{playbooks: [etcd-defragment], mode: auto}]\n").await;
+    app.patient.change(&SimulatedChange::NearlyFull(QuotaFullCause::Pages));
+    let labels = json!({"alertname": "etcdDatabaseHighFragmentationRatio", "cluster": "c1"});
+    app.post_alerts(&json!([firing_alert(&labels)])).await;
+    app.eventually("/api/v1/runs", |runs| runs["items"][0]["state"] == "succeeded").await;
+    pager.await_event("Defragmenting m1 freed 1.7 GiB").await;
     app.stop().await;
 }
 

@@ -75,6 +75,7 @@ async fn node_page_grows_and_outlasts_denials() {
     assert_eq!(app.cli(&["deny", &run, "--snooze=4h", "--reason=x"]).await.code, 0);
     let other = await_first_request(&app).await;
     assert_eq!(app.cli(&["deny", &other, "--snooze=4h", "--reason=x"]).await.code, 0);
+    pager.await_event("has snoozed the incident").await;
     pager.settle().await;
     assert_eq!(page_history(&pager), ["warning trigger"]);
 
@@ -84,6 +85,25 @@ async fn node_page_grows_and_outlasts_denials() {
     await_resolution(&app, &mut pager).await;
     assert_eq!(page_history(&pager), ["warning trigger", "warning resolve"]);
     assert_eq!(pager.page_count("outage"), 1, "{:#?}", pager.events);
+    app.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "tier: ci"]
+async fn failed_check_does_not_keep_a_page_open() {
+    let (app, mut pager) = start().await;
+    fail_nodes(&app, &["n11"]).await;
+    await_first_request(&app).await;
+    let page = pager.await_event("Approval needed: Node n11").await;
+    app.replace_in_file("clusters.d/c1.yaml", "m1:2380", "10.0.0.1:2380");
+    assert_eq!(app.reload().await.code, 200);
+    for _ in 0..3 {
+        pager.settle().await;
+    }
+    assert_eq!(pager.page_count("outage"), 1, "{:#?}", pager.events);
+    app.patient.set_node("n11", SimulatedNodeState::Ready);
+    await_resolution(&app, &mut pager).await;
+    assert_ne!(pager.await_event("Repairs of c1 may fail").await["dedup_key"], page["dedup_key"]);
     app.stop().await;
 }
 
@@ -112,9 +132,11 @@ async fn upkeep_wakes_nobody() {
     app.patient.change(&SimulatedChange::NearlyFull(QuotaFullCause::Pages));
     let labels = json!({"alertname": "etcdDatabaseHighFragmentationRatio", "cluster": "c1"});
     app.post_alerts(&json!([firing_alert(&labels)])).await;
-    await_first_request(&app).await;
-    pager.await_event("Upkeep in c1. Approval needed").await;
+    let run = await_first_request(&app).await;
+    pager.await_event("Upkeep in c1. Approval needed: c1 needs upkeep").await;
     pager.settle().await;
+    assert_eq!(app.cli(&["approve", &run, "--reason=x"]).await.code, 0);
+    app.eventually("/api/v1/runs", |runs| runs["items"][0]["state"] == "succeeded").await;
     assert_eq!(page_history(&pager), [""; 0]);
     app.stop().await;
 }

@@ -28,7 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Pages are counted this long after the end of a case, because notifications about several nodes are batched.
 const PAGE_DELAY: Duration = Duration::from_secs(35);
 
-/// Times each approval request until the pager next announces one.
+/// Times each approval request until the pager next announces one, or it is answered.
 #[derive(Default)]
 struct AnnouncementTimer {
     /// When each run's request was first seen, and how long it waited.
@@ -40,7 +40,11 @@ impl AnnouncementTimer {
     fn poll(&mut self, deployment: &Deployment) {
         let count = deployment.announcement_count();
         for run in deployment.list("runs").iter().filter(|run| run["ask"].is_object()) {
-            self.requests.entry(text_of(&run["id"]).into()).or_insert((Instant::now(), None));
+            let (seen, waited) =
+                self.requests.entry(text_of(&run["id"]).into()).or_insert((Instant::now(), None));
+            if run["ask"]["open"] != true {
+                waited.get_or_insert_with(|| seen.elapsed());
+            }
         }
         if std::mem::replace(&mut self.announcements, count) < count {
             for (seen, waited) in self.requests.values_mut() {

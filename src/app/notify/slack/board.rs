@@ -17,7 +17,7 @@ use quorate_targets::monitoring::notify::{DeliveryError, KINDS, Notification};
 /// Slack accepts one message a second.
 const REQUEST_SPACING: Duration = Duration::from_secs(1);
 /// The shortest time between two updates that change only a message's wording, which can include ages.
-const REWORDING_INTERVAL: Duration = Duration::from_secs(15);
+const REWORDING_INTERVAL: Duration = Duration::from_secs(30);
 /// The most lines that wait for one thread. Later ones are dropped.
 const PENDING_LINES_MAX: usize = 200;
 /// The errors that mean that someone has deleted a message.
@@ -50,6 +50,12 @@ struct Content {
     title: String,
     body: String,
     requests: Vec<Json>,
+}
+
+impl Content {
+    fn buttons(&self) -> impl Iterator<Item = &Json> {
+        self.requests.iter().filter(|block| block["type"] == "actions")
+    }
 }
 
 #[derive(Debug)]
@@ -158,7 +164,8 @@ impl Entry {
         self.wanted.as_ref().filter(|wanted| {
             self.shown.as_ref().is_none_or(|(shown, at)| {
                 let is_reworded = shown.title == wanted.title
-                    && shown.requests == wanted.requests
+                    && shown.requests.len() == wanted.requests.len()
+                    && shown.buttons().eq(wanted.buttons())
                     && !self.is_over;
                 shown != *wanted && (!is_reworded || now >= *at + REWORDING_INTERVAL)
             })

@@ -3,7 +3,7 @@
 
 use serde_json::{Value as Json, json};
 
-use crate::app::notify::{outages::Severity, pages::OutageReport};
+use crate::app::notify::{consolidate::run_and_incident, outages::Severity, pages::OutageReport};
 use quorate_domain::{
     base::{id::ClusterName, text, time::format_duration},
     run::state::Run,
@@ -63,7 +63,15 @@ impl Post {
         let worst = outage.pages.first().copied();
         let severity = worst.unwrap_or(Severity::Info);
         let news = report.announced_keys(severity);
-        let events = report.current.items.iter().filter(|item| item.is_due);
+        // The end of a request is already in the thread.
+        let is_refusal = |told: &Notification| {
+            told.is_event()
+                && run_and_incident(report.cell, told)
+                    .0
+                    .is_some_and(|run| run.approval_failure().is_some())
+        };
+        let events =
+            report.current.items.iter().filter(|item| item.is_due && !is_refusal(&item.told));
         Self {
             id: outage.id.clone(),
             cluster: cluster.clone(),

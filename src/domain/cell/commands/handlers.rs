@@ -74,7 +74,7 @@ impl CommandHandler<'_> {
             }
             OperatorCommand::Deny(run, said) => self.deny(run, said),
             OperatorCommand::Snooze(run, said, lasts) => self.snooze(run, said, lasts),
-            OperatorCommand::Retry(incident, said) => self.retry(incident, said),
+            OperatorCommand::Retry(incident, said) => self.retry(incident, &said),
             OperatorCommand::Stop(run, said) => self.stop(run, said),
             OperatorCommand::Resume(run, said) => {
                 let (parked, entry) = (self.find_parked_run(run)?, self.draft.cell.inventory());
@@ -203,8 +203,8 @@ impl CommandHandler<'_> {
             return String::new();
         };
         format!(
-            " If the problem persists, quorate requests approval again, no earlier than {}. To hold it for longer, \
-             run `{}`.",
+            " If the problem persists, quorate requests approval again for this repair, no earlier than {}. To hold \
+             the whole incident, run `{}`.",
             text::time(again),
             Command::Snooze(run).line()
         )

@@ -15,6 +15,8 @@ use crate::{
 
 /// The longest snooze. A longer hold belongs in the configuration, where others can see it.
 const SNOOZE_MAX: Duration = Duration::from_hours(30 * 24);
+/// The most incidents that one retry covers.
+const RETRIED_TOGETHER_MAX: usize = 50;
 
 impl CommandHandler<'_> {
     /// Denies a run's request, unless it is already refused, and holds the run's incident for `lasts`.
@@ -51,21 +53,41 @@ impl CommandHandler<'_> {
         ))
     }
 
-    /// Starts an incident's ladder again, despite a snooze, a cooldown, a backoff or the attempt limit.
+    /// Starts an incident's ladder again, despite a snooze, a cooldown, a backoff or the attempt limit. If too many nodes
+    /// are unhealthy, all that this holds back request approval, so that they can be decided together.
     pub(super) fn retry(
         &mut self,
         incident: IncidentId,
-        said: Attribution,
+        said: &Attribution,
     ) -> Result<String, OperatorCommandError> {
-        self.find_idle_incident(incident, None)?;
-        let event = IncidentEvent::IncidentRetried { by: said.by, reason: said.reason };
-        self.draft.apply_record(Record::Incident(IncidentRecord { incident, event }));
-        self.draft.incident_handler().end_attempt(incident);
+        let cell = &self.draft.cell;
+        let is_held = cell.is_held_by_unhealthy_limit(self.find_idle_incident(incident, None)?);
+        let others = cell.state.open_incidents().filter(|other| {
+            is_held
+                && other.id != incident
+                && !other.is_repairing()
+                && cell.is_held_by_unhealthy_limit(other)
+        });
+        let others: Vec<_> = others.map(|other| other.id).take(RETRIED_TOGETHER_MAX - 1).collect();
+        for &incident in [incident].iter().chain(&others) {
+            let event =
+                IncidentEvent::IncidentRetried { by: said.by.clone(), reason: said.reason.clone() };
+            self.draft.apply_record(Record::Incident(IncidentRecord { incident, event }));
+            self.draft.incident_handler().end_attempt(incident);
+        }
         let id = incident.short();
-        Ok(format!(
-            "{id} is retried. Its repair starts unless another guard blocks it, and may request approval. Follow it \
-             with `quorate why {id}`."
-        ))
+        Ok(if is_held {
+            format!(
+                "quorate now requests approval to repair {}. Decide with `quorate why {}`.",
+                text::count(others.len() + 1, "node"),
+                self.draft.cell.name()
+            )
+        } else {
+            format!(
+                "{id} is retried. Its repair starts unless another guard blocks it, and may request approval. Follow \
+                 it with `quorate why {id}`."
+            )
+        })
     }
 
     /// An open incident that has no open run apart from `except`.

@@ -21,6 +21,7 @@ use crate::{
         backoff::Ledger,
         correlation::Signal,
         decision::{self, Conflict, Decision, DecisionAction, Facts, OBSERVED_MARKER, Reason},
+        guard::Guard,
     },
     inventory::Mode,
     rules::{
@@ -128,6 +129,8 @@ impl<'a, 'r> IncidentGuards<'a, 'r> {
                 } else {
                     domain_of(response.about).guards(cell, subject, &response.guards, false)
                 };
+                // The run checks this guard again, and then requests approval.
+                guards.retain(|it| !(incident.is_retry_due && matches!(it, Guard::Unhealthy(_))));
                 guards.extend(cell.removal_guard(playbook, &params));
                 guards.extend(playbook_guards(cell, &declares, cell.last_observation()));
                 guards

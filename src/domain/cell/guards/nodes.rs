@@ -1,7 +1,7 @@
 //! Guards for node repairs: other controllers at work, and limits on unavailable nodes.
 //!
-//! An unknown reading also holds back the repair. A manual run shows the limits in its approval request, and the
-//! approver decides.
+//! An unknown reading also holds back the repair. A manual or retried run shows the limits in its approval request, and
+//! the approver decides.
 
 use crate::{
     api_server::verdict::Judgement as Servers,
@@ -10,10 +10,10 @@ use crate::{
         text,
     },
     cell::{Cell, NodesObservation},
-    incident::guard::Guard,
+    incident::{Incident, guard::Guard, reason::Reason},
     journal::disruptions::Disruptions,
     node::verdict::{Judgement, NodeState, NodeVerdict},
-    rules::response::{MaxUnhealthy, NodeLimit},
+    rules::response::{MaxUnhealthy, NodeLimit, RepairComponent},
 };
 
 /// The guards for repairing one node. If `by_person` is true, omits the guards that are left to the operator who
@@ -49,6 +49,27 @@ pub(in crate::cell) fn node_repair_guards(
         ));
     }
     guards
+}
+
+impl Cell {
+    /// Whether an incident needs an operator because too many nodes are unhealthy.
+    pub(in crate::cell) fn is_held_by_unhealthy_limit(&self, incident: &Incident) -> bool {
+        let (subject, reason) =
+            (&incident.subject, incident.standing.as_ref().and_then(|it| it.reason.as_deref()));
+        let response =
+            self.response(subject.response.as_str()).filter(|it| it.about == RepairComponent::Node);
+        reason == Some(Reason::Budget.label())
+            && response.zip(subject.node()).is_some_and(|(response, node)| {
+                let most = response.guards.max_unhealthy_nodes;
+                check_unhealthy_limits(
+                    self.last_nodes_observation(),
+                    self.node(node),
+                    most,
+                    &self.state.disruptions,
+                )
+                .is_err()
+            })
+    }
 }
 
 /// Blocks Kubernetes repairs while etcd may have no quorum or refuses writes, even before an alert says so.
@@ -124,8 +145,7 @@ fn check_group_unhealthy_limit(
         nodes.together.as_ref().map_or(String::new(), |why| format!(" {}", text::sentence(why)));
     Err(format!(
         "{ill} of {all} nodes in {place} are unhealthy, more than the {most} that `max_unhealthy_nodes` allows. Look \
-         for a shared cause first, such as the network plugin, a load balancer or a rollout.{together} To repair one \
-         node anyway, use `quorate run`, which requests approval."
+         for a shared cause first, such as the network plugin, a load balancer or a rollout.{together}"
     ))
 }
 

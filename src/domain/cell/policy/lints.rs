@@ -50,6 +50,9 @@ pub fn policy_warnings(
             warn(None, found);
             continue;
         }
+        if let Some(found) = hidden_protection_warning(cluster, rules, index) {
+            warn(None, found);
+        }
         for (position, name) in entry.playbooks.iter().enumerate() {
             let playbook = rules.playbooks.get(name);
             if let Some(found) =
@@ -78,6 +81,25 @@ fn entry_warning(
     }
     let first = earlier_match(cluster, index, None).filter(|_| entry.playbooks.is_empty())?;
     let message = format!("this entry has no effect, because entry {} matches first", first + 1);
+    Some((message, "put the more specific entry first"))
+}
+
+/// Warns if an entry that protects some nodes from all repairs comes too late for one that is unattended.
+fn hidden_protection_warning(
+    cluster: &Cluster,
+    rules: &Rules,
+    index: usize,
+) -> Option<(String, &'static str)> {
+    let entry = &cluster.policy[index];
+    let selector = entry.nodes.as_ref().filter(|_| entry.playbooks.is_empty())?;
+    let (name, first) =
+        rules.playbooks.values().filter(|it| takes_node(it)).find_map(|playbook| {
+            let first = earlier_match(cluster, index, Some(&playbook.name))?;
+            (cluster.policy[first].mode == Mode::Auto).then_some((&playbook.name, first + 1))
+        })?;
+    let message = format!(
+        "{name} still runs unattended on the nodes `{selector}`, because entry {first} matches first"
+    );
     Some((message, "put the more specific entry first"))
 }
 

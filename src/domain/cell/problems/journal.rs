@@ -29,10 +29,20 @@ impl Cell {
             return None;
         }
         let kind = if is_unchecked { ProblemKind::AlertUnchecked } else { ProblemKind::Incident };
+        let is_running = self.open_run_of(incident).is_some_and(|run| !run.waits_for_operator());
+        let ready_node = subject.node().filter(|node| {
+            response.about == RepairComponent::Node
+                && self.node(node).is_some_and(|it| it.verdict.label() == "ready")
+        });
         let summary = self.custom_alert_status(subject).unwrap_or_else(|| {
             let name = self.subject_name(response.about, subject);
             if is_unchecked {
                 format!("quorate cannot check the alerts of {} for {name}.", response.name)
+            } else if let Some(node) = ready_node.filter(|_| is_running) {
+                format!(
+                    "Node {node} in {} is ready, and its repair has not finished yet.",
+                    self.name()
+                )
             } else {
                 let described = format!(
                     "{} has an open incident for {name}. {}",

@@ -128,6 +128,10 @@ impl Cell {
                 None => return None,
             },
             Reason::Budget if handling != Handling::Operator => return None,
+            Reason::Budget if self.is_held_by_unhealthy_limit(incident) => {
+                let text = "Look for a common cause of the failures. To request approval for these nodes' repairs anyway";
+                return Some(vec![Instruction::with(text, Command::Retry(incident.id))]);
+            }
             Reason::Budget if self.queue_entry(Waiter::Incident(incident.id)).is_some() => (
                 "Uncordon or delete the nodes that use the disruption budget, or raise `disruption_budget`.".into(),
                 "To repair this node anyway",

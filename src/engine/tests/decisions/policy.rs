@@ -209,6 +209,8 @@ impl Case {
     async fn start(&self) -> EngineHarness {
         let (playbook, response) = self.repair;
         let rules = self.overridden.map(|(mode, is_named)| {
+            // An override for the whole response would also cover a rebuild, which `check` refuses.
+            let is_named = is_named || response == "etcd-quorum-lost";
             let playbook = if is_named { format!("playbook: {playbook}, ") } else { String::new() };
             let text = format!(
                 "apiVersion: quorate/v1\nkind: Override\nmetadata: {{name: own, description: For a test.}}\n\

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use super::problems::first_step;
 use crate::harness::{EngineHarness, HarnessConfig, sample_attribution, three_member_cluster};
 use quorate_domain::{incident::IncidentOutcome, inventory::Mode, run::state::Run};
 use quorate_engine::commands::OperatorCommand;
@@ -85,4 +86,38 @@ async fn snooze_ends_with_its_incident() {
     assert_eq!(bed.first_incident_outcome().await, Some(IncidentOutcome::RecoveredByItself));
     bed.advance_secs(300).await;
     assert_ne!(fail_node(&bed, "n4").await.incident, denied.incident);
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_retry_requests_the_repairs_of_a_dead_zone() {
+    let names: [_; 20] = std::array::from_fn(|index| format!("n{}", index + 1));
+    let rack = ["n4", "n5", "n6", "n7"];
+    let target =
+        three_member_cluster().nodes(names.each_ref().map(String::as_str)).zone("rack", rack);
+    let bed = EngineHarness::start_probed(target, HarnessConfig::new(Mode::Auto)).await;
+    for node in rack {
+        bed.target.set_node(node, SimulatedNodeState::Dead);
+        bed.send_alert("KubeNodeHeartbeatLost", &[("node", node)], true).await;
+    }
+    let is_held =
+        async |bed: &EngineHarness| bed.decision_reason("node-not-ready").await == "budget";
+    bed.wait_until(400, "the limit holds the repairs", is_held).await;
+    bed.advance_secs(20).await;
+    let incident = bed.incidents().await[0].id;
+    let advice = format!("{:?}", first_step(&bed).instructions);
+    assert!(advice.contains("Retry("), "{advice}");
+    let reply = bed.command(OperatorCommand::Retry(incident, sample_attribution())).await.unwrap();
+    assert!(reply.text.contains("4 nodes"), "{}", reply.text);
+    wait_for_request(&bed, 3, 60).await;
+    bed.advance_secs(1200).await;
+    assert_eq!(bed.target.effects(), []);
+    for run in bed.runs().await {
+        let why = run.ask.as_ref().and_then(|(_, ask)| ask.why.clone()).unwrap();
+        assert!(why.contains("4 of 4 nodes in zone rack"), "{why}");
+        bed.approve(&run, None).await.unwrap();
+    }
+    let is_over =
+        async |bed: &EngineHarness| bed.incidents().await.iter().all(|it| it.closed.is_some());
+    bed.wait_until(900, "the nodes are repaired", is_over).await;
+    assert_eq!(bed.runs().await.iter().map(Run::state).collect::<Vec<_>>(), ["succeeded"; 4]);
 }

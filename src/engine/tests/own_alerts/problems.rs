@@ -1,12 +1,11 @@
-//! The next step for a denied response to the user's own alert.
+//! The next step for a delayed response to the user's own alert.
 
 use super::{RULES, send_disk_alert, start};
 use crate::{
     decisions::problems::first_step,
-    harness::{EngineHarness, sample_attribution, three_member_cluster},
+    harness::{EngineHarness, three_member_cluster},
 };
 use quorate_domain::{cell::problems::Instruction, inventory::Mode};
-use quorate_engine::commands::OperatorCommand;
 
 #[tokio::test(start_paused = true)]
 async fn manual_run_is_advised_unless_playbook_reads_alert() {
@@ -17,12 +16,15 @@ async fn manual_run_is_advised_unless_playbook_reads_alert() {
         let bed = start(three_member_cluster(), Mode::Propose, rules).await;
         send_disk_alert(&bed, "/var", true).await;
         let asking = bed.wait_for_approval_request().await;
-        bed.command(OperatorCommand::Deny(asking.id, sample_attribution())).await.unwrap();
-        let waits = async |bed: &EngineHarness| bed.decision_reason("disk").await == "approval";
-        bed.wait_until(60, "the next request is delayed", waits).await;
+        bed.approve(&asking, None).await.unwrap();
+        let waits = async |bed: &EngineHarness| {
+            ["backoff", "cooldown"].contains(&&*bed.decision_reason("disk").await)
+        };
+        bed.wait_until(900, "the next attempt is delayed", waits).await;
         let steps = first_step(&bed).instructions;
         let advice = steps.iter().flat_map(Instruction::lines).collect::<Vec<_>>().join("\n");
         assert_eq!(advice.contains("quorate run"), is_advised, "{advice}");
         assert_eq!(advice.contains(run), is_advised, "{advice}");
+        assert_eq!(advice.contains("quorate retry"), !is_advised, "{advice}");
     }
 }

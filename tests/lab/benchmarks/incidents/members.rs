@@ -65,7 +65,12 @@ pub(super) fn two_vanished(case: &Case, hosts: &HostNamespaces) {
     with_cluster(hosts, |machines, _, deployment| {
         let fault = || [2, 3].into_iter().for_each(|n| machines.power_switch(n).switch_off());
         case.measure(deployment, fault, |it| {
-            it.pages().values().any(|page| OUTAGE_KINDS.contains(&text_of(&page["class"])))
+            let is_outage = |page: &serde_json::Value| {
+                page["class"] == "outage" && page["severity"] == "critical"
+            };
+            it.pages()
+                .values()
+                .any(|page| is_outage(page) || OUTAGE_KINDS.contains(&text_of(&page["class"])))
         });
     });
 }

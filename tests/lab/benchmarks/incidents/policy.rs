@@ -10,7 +10,10 @@ use super::{
     rack::shorten_timers,
     text_of,
 };
-use crate::harness::{HostNamespaces, eventually, repo_path};
+use crate::{
+    harness::{GENEROUS_TIMEOUT, HostNamespaces, eventually, repo_path},
+    steps::CLUSTER,
+};
 
 /// The page's first example, with a window that is always open.
 fn documented_settings() -> Value {
@@ -56,6 +59,13 @@ fn documented_policy_fences_asks_and_defragments() {
             await_run("etcd-defragment", "", |run| run["state"] == "succeeded");
             let (size, used) = workload.etcd.database_bytes("m1");
             assert!(size < used / 10 * 12, "{used} of {size} bytes are in use");
+
+            let unmatched =
+                || deployment.quorate.cli(&["doctor", CLUSTER]).stdout.contains("No node matches");
+            assert!(!unmatched());
+            workload.label_node(database, &json!({"role": null}));
+            eventually(GENEROUS_TIMEOUT, "doctor warns of the selector", unmatched);
+            workload.label_node(database, &json!({"role": "database"}));
 
             workload.kill_machine(web);
             workload.kill_machine(database);
