@@ -1,14 +1,17 @@
 //! Announces how each run ended.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use quorate_domain::{
     base::time::Time,
     cell::Cell,
     rules::playbook::model::DestructionLevel,
-    run::{event::Outcome, state::Run},
+    run::{
+        event::Outcome,
+        state::{Run, StepStatus},
+    },
 };
-use quorate_http::views::{RunView, advice, problem, status};
+use quorate_http::views::{RunView, problem, status};
 use quorate_targets::monitoring::notify::{FINISHED, Notification};
 
 /// How long the notification of a run's outcome stays active. A failure stays active for longer if its incident is
@@ -61,10 +64,6 @@ fn outcome_notification(cell: &Cell, run: &Run) -> Option<Notification> {
         RunView::detailed(cell, run, run.at)
     };
     let lines = [status::run_status(&view), problem::describe_run_target(cell, run)];
-    let has_result = matches!(run.finished, Some((Outcome::Succeeded, ..)))
-        && run.plan.destroys == DestructionLevel::Nothing;
-    let notes =
-        advice::operator_notes(&view).filter(|_| has_result).take(NOTES_MAX).map(str::to_owned);
     Some(Notification {
         key: format!("quorate/{kind}/{}", run.id),
         kind,
@@ -73,7 +72,27 @@ fn outcome_notification(cell: &Cell, run: &Run) -> Option<Notification> {
         is_critical: kind != FINISHED && run.plan.destroys == DestructionLevel::Data,
         cluster: cell.name().clone(),
         alertmanager: cell.inventory().alertmanager.clone(),
-        text: lines.into_iter().chain(notes).chain(losses).collect::<Vec<_>>().join(" "),
+        text: lines
+            .into_iter()
+            .chain(result_notes(run))
+            .chain(losses)
+            .collect::<Vec<_>>()
+            .join(" "),
         command: format!("quorate why {}", run.id.short()),
     })
+}
+
+/// What a successful run that destroys nothing has recorded since its first change, such as the space that it freed.
+fn result_notes(run: &Run) -> impl Iterator<Item = String> {
+    let has_result = matches!(run.finished, Some((Outcome::Succeeded, ..)))
+        && run.plan.destroys == DestructionLevel::Nothing;
+    let changes = run
+        .steps
+        .values()
+        .filter(|row| has_result && matches!(row.stage, StepStatus::Done { changed: true, .. }));
+    let first_change = changes.map(|row| row.order).min();
+    let rows = run.steps.values().filter(|row| first_change.is_some_and(|first| row.order > first));
+    let notes: BTreeMap<_, _> =
+        rows.filter_map(|row| Some((row.order, row.output()?.get("note")?.as_str()?))).collect();
+    notes.into_values().take(NOTES_MAX).map(str::to_owned)
 }

@@ -92,11 +92,11 @@ async fn node_page_grows_and_outlasts_denials() {
 #[ignore = "tier: ci"]
 async fn failed_check_does_not_keep_a_page_open() {
     let (app, mut pager) = start().await;
+    app.replace_in_file("clusters.d/c1.yaml", "m1:2380", "10.0.0.1:2380");
+    assert_eq!(app.reload().await.code, 200);
     fail_nodes(&app, &["n11"]).await;
     await_first_request(&app).await;
     let page = pager.await_event("Approval needed: Node n11").await;
-    app.replace_in_file("clusters.d/c1.yaml", "m1:2380", "10.0.0.1:2380");
-    assert_eq!(app.reload().await.code, 200);
     for _ in 0..3 {
         pager.settle().await;
     }
