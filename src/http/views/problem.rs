@@ -134,10 +134,13 @@ pub fn describe_etcd(cell: &Cell) -> String {
     if let Some(summary) = cell.describe_etcd_failure() {
         return summary;
     }
-    let voters = judgement.voters.iter().filter_map(|name| judgement.members.get(name));
-    let down = voters.filter(|member| member.alive == Some(false)).count();
+    let is_down =
+        |name: &&_| judgement.members.get(*name).is_some_and(|it| it.alive == Some(false));
+    let down: Vec<_> = judgement.voters.iter().filter(is_down).collect();
     let alarms = judgement.alarms.iter().flatten().map(|alarm| format!("alarm {alarm}"));
-    let down = (down > 0).then(|| format!("{down} of {} members down", judgement.voters.len()));
+    let down = (!down.is_empty()).then(|| {
+        format!("{} of {} members down: {}", down.len(), judgement.voters.len(), text::list(&down))
+    });
     let details: Vec<String> = down.into_iter().chain(alarms).collect();
     let details =
         if details.is_empty() { String::new() } else { format!(" ({})", details.join(", ")) };

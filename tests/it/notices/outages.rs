@@ -4,7 +4,10 @@ use std::{collections::BTreeSet, fs, time::Duration};
 
 use quorate::{
     domain::rules::scenario::state::SimulatedChange,
-    sim::{QuotaFullCause, SimulatedMemberState, SimulatedNodeState},
+    sim::{
+        Fault, FaultBehavior, FaultedRequestKind, QuotaFullCause, SimulatedMemberState,
+        SimulatedNodeState,
+    },
 };
 use serde_json::{Value, json};
 use tokio::sync::mpsc::UnboundedReceiver;
@@ -165,6 +168,41 @@ async fn defragmentation_reports_the_space_freed() {
     app.post_alerts(&json!([firing_alert(&labels)])).await;
     app.eventually("/api/v1/runs", |runs| runs["items"][0]["state"] == "succeeded").await;
     pager.await_event("Defragmenting m1 freed 1.7 GiB").await;
+    app.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "tier: ci"]
+async fn group_page_outlasts_its_approvals() {
+    let (app, mut pager) = start_with_nodes("").await;
+    let slow = FaultBehavior::Late(Duration::from_mins(2));
+    app.patient.add_fault(Fault::new(FaultedRequestKind::Act, "kubernetes.drain", slow));
+    fail_nodes(&app, &["n11", "n12", "n13"]).await;
+    await_metric(&app, WAITING_RUNS, "3").await;
+    let page = pager.await_event("These requests are open").await;
+    assert!(page["payload"]["custom_details"]["outage"].to_string().contains("c1-"), "{page}");
+    for run in app.get("/api/v1/runs").await.json["items"].as_array().unwrap() {
+        assert_eq!(app.cli(&["approve", run["id"].as_str().unwrap(), "--reason=x"]).await.code, 0);
+    }
+    pager.settle().await;
+    assert!(
+        pager.events.iter().all(|event| event["event_action"] != "resolve"),
+        "{:#?}",
+        pager.events
+    );
+    app.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "tier: ci"]
+async fn page_names_the_member_and_no_unconfirmed_symptom() {
+    let (app, mut pager) = start_with_nodes("").await;
+    app.patient.set_member_state("m3", SimulatedMemberState::Gone);
+    let labels = json!({"alertname": "etcdMembersDown", "cluster": "c1"});
+    app.post_alerts(&json!([firing_alert(&labels), quorum_alert()])).await;
+    await_metric(&app, WAITING_RUNS, "1").await;
+    let page = pager.await_event("1 of 3 members down: m3").await.to_string();
+    assert!(!page.contains("etcd-quorum-lost"), "{page}");
     app.stop().await;
 }
 

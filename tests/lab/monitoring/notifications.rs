@@ -152,3 +152,23 @@ fn critical_notification_does_not_inhibit_another() {
         assert_eq!(note["status"]["state"], "active", "{note:#}");
     }
 }
+
+#[test]
+#[ignore = "tier: full"]
+fn reload_does_not_resolve_a_failed_check() {
+    let (etcd, slack) = (LabEtcdBuilder::with_members(1).start(), RecordingRelay::start());
+    let setup = QuorateSetup::for_cluster(&etcd, CLUSTER).with_rule_file(NOTIFYING_PLAYBOOK);
+    // The port accepts connections and never answers, so the check is slow to fail again.
+    let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", silent.local_addr().unwrap());
+    let mut quorate =
+        with_slack(setup.set("/clusters/0/prometheus", json!({"url": url})), &slack).start();
+    await_message(&slack, &["Repairs of lab may fail", "`prometheus`"]);
+    quorate.edit_config(|config| config["clusters"][0]["labels"] = json!({"team": "storage"}));
+    quorate.sighup_and_await_log("the configuration was reloaded");
+    assert_eq!(quorate.cli(&["doctor", CLUSTER]).code, 1);
+    run_notifying_playbook(&quorate);
+    await_message(&slack, &["the third note"]);
+    let all = slack.received_requests();
+    assert!(all.iter().all(|one| !one.body["text"].to_string().contains("Resolved")), "{all:#?}");
+}
