@@ -125,7 +125,10 @@ async fn held_back_dead_node_gets_no_kubelet_restart() {
         async |bed: &EngineHarness| bed.decision_reason("node-not-ready").await == "budget";
     bed.wait_until(1500, "too many nodes are down", is_held).await;
     assert_eq!(kinds(&bed), [ProblemKind::NodeDown; 3]);
-    assert_eq!(run_as_advised(&bed, &first_step(&bed)).await, "node-drain");
+    let advice = first_step(&bed).instructions.remove(0);
+    let Some(Command::Retry(incident)) = advice.command else { panic!("{advice:?}") };
+    bed.command(OperatorCommand::Retry(incident, sample_attribution())).await.unwrap();
     let asks = async |bed: &EngineHarness| bed.runs().await.iter().any(Run::is_awaiting_approval);
     bed.wait_until(60, "the drain asks", asks).await;
+    assert!(bed.runs().await.iter().all(|run| run.plan.playbook.as_str() == "node-drain"));
 }
