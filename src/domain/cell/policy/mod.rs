@@ -1,6 +1,6 @@
 //! Decides whether a run is unattended, asks for approval or is off.
 //!
-//! [`ModeQuery::decide`] is the only place where the settings meet. Incidents, schedules, manual runs and
+//! `ModeQuery::decide` is the only place where the settings meet. Incidents, schedules, manual runs and
 //! `quorate policy` all call it. A run that it leaves unattended still asks if a check or a budget objects later.
 
 pub mod lints;
