@@ -634,7 +634,7 @@ spec:
           expr: |
             kube_node_spec_taint{job="kube-state-metrics", key="node.kubernetes.io/unreachable", effect="NoSchedule"} == 1
             unless on (cluster, node)
-            kube_node_spec_taint{key=~"ToBeDeletedByClusterAutoscaler|karpenter.sh/disrupted|cloud.google.com/impending-node-termination"}
+            kube_node_spec_taint{key=~"ToBeDeletedByClusterAutoscaler|karpenter.sh/disrupted|karpenter.sh/rebooting|cloud.google.com/impending-node-termination"}
           for: 5m
           labels: {severity: warning}
           annotations:
@@ -649,7 +649,7 @@ spec:
           expr: |
             kube_node_spec_taint{job="kube-state-metrics", key="node.kubernetes.io/unreachable", effect="NoSchedule"} == 1
             unless on (cluster, node)
-            kube_node_spec_taint{key=~"ToBeDeletedByClusterAutoscaler|karpenter.sh/disrupted|cloud.google.com/impending-node-termination"}
+            kube_node_spec_taint{key=~"ToBeDeletedByClusterAutoscaler|karpenter.sh/disrupted|karpenter.sh/rebooting|cloud.google.com/impending-node-termination"}
             unless on (cluster, node)
             kube_node_spec_unschedulable{job="kube-state-metrics"} == 1
           for: 1m
@@ -662,12 +662,17 @@ spec:
               own probes.
 
         - alert: KubeNodeProblem
-          # Not in the mixin. These are node-problem-detector's conditions that have a default remedy. For a condition that
-          # you add to `kubernetes.conditions`, add a rule with this alert name.
+          # Not in the mixin. These conditions of node-problem-detector and of EKS's node monitoring agent have a default
+          # remedy. For a condition that you add to `kubernetes.conditions`, add a rule with this alert name.
           expr: |
             kube_node_status_condition{
               job="kube-state-metrics", status="true",
               condition=~"CorruptDockerOverlay2|CperHardwareErrorFatal|DiskBadBlock|FrequentContainerdRestart|FrequentDockerRestart|FrequentKubeletRestart|FrequentUnregisterNetDevice|KernelDeadlock|ReadonlyFilesystem|XfsShutdown"
+            } == 1
+            or
+            kube_node_status_condition{
+              job="kube-state-metrics", status="false",
+              condition=~"AcceleratedHardwareReady|ContainerRuntimeReady|KernelReady|NetworkingReady|StorageReady"
             } == 1
           for: 2m
           labels: {severity: warning}

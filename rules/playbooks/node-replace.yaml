@@ -1,5 +1,5 @@
 # yaml-language-server: $schema=../schemas/playbook.schema.json
-# Drains a failed node, then deletes its Cluster API Machine or asks a URL of yours to replace the machine.
+# Drains a failed node, then has Cluster API, Karpenter or a URL of yours replace its machine.
 apiVersion: quorate/v1
 kind: Playbook
 metadata:
@@ -26,7 +26,11 @@ spec:
     - name: can
       expect:
         that: 'has(params.hook) || steps.controllers.output.has_machine'
-        message: "${params.node} has no Cluster API Machine, and `hook` is not set. Nothing was evicted."
+        message: "${params.node} has no Cluster API Machine, is not managed by Karpenter, and `hook` is not set. Nothing was evicted."
+    - name: not_own
+      expect:
+        that: '!steps.pods.output.runs_quorate'
+        message: "quorate's own pod runs on ${params.node}. Move that pod, or replace the machine yourself. Nothing was evicted."
 
     # Request approval.
     - name: ask
@@ -42,5 +46,5 @@ spec:
     # Detach volumes early only if `off` is set and the machine does not answer.
     - use: release-volumes
 
-    # POINT OF NO RETURN. Delete the Machine, or post the node's name and UID to `hook`.
+    # POINT OF NO RETURN. Delete the Machine or Karpenter's Node, or post the node's name and UID to `hook`.
     - use: replace-machine

@@ -55,7 +55,7 @@ spec:
         cluster.has_power && nodes[subject.node].verdict == "unreachable"
         && !hosts[nodes[subject.node].host].reachable && has(hosts[nodes[subject.node].host].power)
         && (has_pods || !nodes[subject.node].cordoned)
-    # Pods are stuck, and quorate cannot switch the machine off. Replacing a Cluster API machine frees them instead.
+    # Pods are stuck, and quorate cannot switch the machine off. Replacing the machine frees them instead.
     - playbook: node-release
       mode: propose
       optional: true
@@ -63,14 +63,18 @@ spec:
       with: {node: "${subject.node}"}
       let:
         answers: 'has(nodes[subject.node].host) && hosts[nodes[subject.node].host].reachable'
-        is_replaced: 'has(cluster.labels.machines) && cluster.labels.machines == "cluster-api"'
-      when: 'size(nodes[subject.node].stuck_pods) > 0 && !answers && !is_replaced'
+        has_machine: 'has(cluster.labels.machines) && cluster.labels.machines == "cluster-api"'
+        is_karpenter: 'has(nodes[subject.node].labels) && "karpenter.sh/nodepool" in nodes[subject.node].labels'
+      when: 'size(nodes[subject.node].stuck_pods) > 0 && !answers && !has_machine && !is_karpenter'
     # The node has not recovered.
     - playbook: node-replace
       mode: propose
       after: 15m
       with: {node: "${subject.node}"}
-      when: 'has(cluster.labels.machines) && cluster.labels.machines == "cluster-api"'
+      let:
+        has_machine: 'has(cluster.labels.machines) && cluster.labels.machines == "cluster-api"'
+        is_karpenter: 'has(nodes[subject.node].labels) && "karpenter.sh/nodepool" in nodes[subject.node].labels'
+      when: 'has_machine || is_karpenter'
     - playbook: node-drain
       mode: propose
       after: 15m

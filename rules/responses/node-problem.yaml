@@ -9,7 +9,7 @@ spec:
   about: node
   subject: [cluster, node]
   signals:
-    problem: '{alertname=~"KubeNodeProblem|KubeNodeDiskPressure|KubeNodeReadinessFlapping", node!=""}'
+    problem: '{alertname=~"KubeNodeProblem|KubeNodeDiskPressure|KubeNodePressure|KubeNodeReadinessFlapping", node!=""}'
   when: 'signals.problem.firing > 0'
   watch: auto
   memory: 30m
@@ -41,9 +41,10 @@ spec:
     - playbook: node-replace
       mode: propose
       with: {node: "${subject.node}"}
-      when: >-
-        nodes[subject.node].remedy == "replace"
-        && has(cluster.labels.machines) && cluster.labels.machines == "cluster-api"
+      let:
+        has_machine: 'has(cluster.labels.machines) && cluster.labels.machines == "cluster-api"'
+        is_karpenter: 'has(nodes[subject.node].labels) && "karpenter.sh/nodepool" in nodes[subject.node].labels'
+      when: 'nodes[subject.node].remedy == "replace" && (has_machine || is_karpenter)'
     # The machine cannot be rebooted or replaced, or the reboot did not help.
     - playbook: node-drain
       mode: propose

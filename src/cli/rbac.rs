@@ -122,6 +122,12 @@ spec:
             permissions::needed_for_cluster(&rules, &catalogue(), &sample::cluster(["m1"]));
         assert_eq!(grants(needed), [true, false]);
         let needs = permissions::RoleNeeds::of(&rules, &catalogue(), &sample::cluster(["m1"]));
+        let deletes_machines =
+            |rule: &RequiredRbacRule| rule.resource == "machines" && rule.verbs.contains(&"delete");
+        assert!(
+            !needs.required.iter().any(deletes_machines)
+                && needs.advised.iter().any(deletes_machines)
+        );
         assert_eq!(grants(needs.advised), [false, true]);
     }
 }

@@ -114,7 +114,7 @@ tested_program() {
 }
 
 stage_rules() {
-    local program hosts folders=(rules/responses rules/playbooks rules/scenarios deploy/examples/own-alerts)
+    local program hosts folders=(rules/responses rules/playbooks rules/scenarios deploy/examples/{own-alerts,canonical-kubernetes})
     program=$(tested_program) && "$program" check "${folders[@]}" && "$program" test "${folders[@]}" || return 1
     # The configuration names files that the user supplies.
     hosts=$(mktemp -d "${scratch:?}/plain-hosts.XXXXXX") && cp -r deploy/examples/plain-hosts/. "$hosts" || return 1

@@ -95,13 +95,15 @@ tests:
         eval_time: 1m
         exp_samples: []
 
-  - name: KubeNodeProblem fires after 2m, only for a listed condition that is true
+  - name: KubeNodeProblem fires after 2m, only for a listed condition with its bad status
     interval: 30s
     input_series:
       - {series: 'kube_node_status_condition{job="kube-state-metrics", cluster="c", node="n1", condition="KernelDeadlock", status="true"}', values: '0 1x20'}
       - {series: 'kube_node_status_condition{job="kube-state-metrics", cluster="c", node="n2", condition="KernelDeadlock", status="true"}', values: '0x20'}
       - {series: 'kube_node_status_condition{job="kube-state-metrics", cluster="c", node="n2", condition="KernelDeadlock", status="false"}', values: '1x20'}
       - {series: 'kube_node_status_condition{job="kube-state-metrics", cluster="c", node="n3", condition="DiskPressure", status="true"}', values: '1x20'}
+      - {series: 'kube_node_status_condition{job="kube-state-metrics", cluster="c", node="n3", condition="KernelReady", status="true"}', values: '1x20'}
+      - {series: 'kube_node_status_condition{job="kube-state-metrics", cluster="c", node="n4", condition="KernelReady", status="false"}', values: '0 1x20'}
     promql_expr_test:
       - expr: count by (cluster, node) (ALERTS{alertname="KubeNodeProblem", alertstate="firing"})
         eval_time: 2m
@@ -110,6 +112,7 @@ tests:
         eval_time: 2m30s
         exp_samples:
           - {labels: '{cluster="c", node="n1"}', value: 1}
+          - {labels: '{cluster="c", node="n4"}', value: 1}
 
   - name: KubeNodeDiskPressure ignores pressure that the kubelet relieves
     interval: 1m

@@ -1,7 +1,7 @@
 //! Reads `kubernetes.conditions`: the remedy for each node condition.
 
 use quorate_domain::{
-    node::conditions::{ConditionTable, DEFAULT_REMEDIES, Remedy},
+    node::conditions::{ConditionTable, DEFAULT_REMEDIES, Remedy, bad_status},
     rules::{
         codes,
         yaml::{
@@ -26,7 +26,7 @@ pub(super) fn read(node: &Node, sink: &mut DiagnosticSink<'_>) -> ConditionTable
             let (message, help) =
                 ("condition types are case-sensitive", format!("did you mean `{known}`?"));
             sink.add_help(&codes::BAD_NAME, &key.span, message, help);
-        } else if let Some(entry) = read_entry(value, sink) {
+        } else if let Some(entry) = read_entry(value, bad_status(&key.name), sink) {
             table.0.insert(key.name.clone(), entry);
         }
     }
@@ -40,12 +40,16 @@ fn misspelt_default(name: &str) -> Option<&'static str> {
 }
 
 /// Reads `REMEDY` or `{status: STATUS, remedy: REMEDY}`.
-fn read_entry(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<(bool, Remedy)> {
+fn read_entry(
+    node: &Node,
+    default_status: bool,
+    sink: &mut DiagnosticSink<'_>,
+) -> Option<(bool, Remedy)> {
     if !matches!(node.kind, YamlValue::Map(_)) {
-        return Some((true, read_remedy(node, sink)?));
+        return Some((default_status, read_remedy(node, sink)?));
     }
     let mut fields = MapReader::of(node, sink)?;
-    let status = fields.get("status").map_or(Some(true), |node| read_status(node, sink));
+    let status = fields.get("status").map_or(Some(default_status), |node| read_status(node, sink));
     let remedy = fields.require("remedy", sink).and_then(|node| read_remedy(node, sink));
     fields.finish(sink);
     status.zip(remedy)
@@ -89,6 +93,11 @@ mod tests {
             (false, Remedy::Diagnose),
         ];
         assert_eq!(entries, expected);
+    }
+
+    #[test]
+    fn known_condition_keeps_its_bad_status() {
+        assert_eq!(read_table("{KernelReady: reboot}").0, [(false, Remedy::Reboot)]);
     }
 
     #[test]

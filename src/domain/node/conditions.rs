@@ -9,8 +9,10 @@ use crate::base::time::Time;
 /// itself. It is not a condition of the node.
 pub const FLAPPING: &str = "ReadinessFlapping";
 
-/// The conditions that are problems while they are `True`, unless the cluster's table says otherwise.
+/// The conditions that are problems while they have their [`bad_status`], unless the cluster's table says otherwise.
 pub const DEFAULT_REMEDIES: &[(&str, Remedy)] = &[
+    ("AcceleratedHardwareReady", Remedy::Reboot),
+    ("ContainerRuntimeReady", Remedy::Replace),
     ("CorruptDockerOverlay2", Remedy::Replace),
     ("CperHardwareErrorFatal", Remedy::Replace),
     ("DiskBadBlock", Remedy::Diagnose),
@@ -20,10 +22,19 @@ pub const DEFAULT_REMEDIES: &[(&str, Remedy)] = &[
     ("FrequentKubeletRestart", Remedy::Diagnose),
     ("FrequentUnregisterNetDevice", Remedy::Reboot),
     ("KernelDeadlock", Remedy::Reboot),
+    ("KernelReady", Remedy::Replace),
+    ("NetworkingReady", Remedy::Replace),
     (FLAPPING, Remedy::Reboot),
     ("ReadonlyFilesystem", Remedy::Reboot),
+    ("StorageReady", Remedy::Replace),
     ("XfsShutdown", Remedy::Reboot),
 ];
+
+/// The status at which a condition is a problem by default: `False` for those of EKS's node monitoring agent, otherwise
+/// `True`.
+pub fn bad_status(name: &str) -> bool {
+    !(name.ends_with("Ready") && DEFAULT_REMEDIES.iter().any(|(known, _)| *known == name))
+}
 
 /// One entry of a node's `status.conditions`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,7 +113,7 @@ impl ConditionTable {
     fn remedy(&self, name: &str, holds: bool) -> Option<Remedy> {
         let default = || {
             let (_, remedy) = DEFAULT_REMEDIES.iter().find(|(known, _)| *known == name)?;
-            Some((true, *remedy))
+            Some((bad_status(name), *remedy))
         };
         let (bad, remedy) = self.0.get(name).copied().or_else(default)?;
         (bad == holds).then_some(remedy)
@@ -136,6 +147,13 @@ mod tests {
         ];
         let found = problems(&ConditionTable::default(), &conditions);
         assert_eq!(found, ["KernelDeadlock reboot", "DiskPressure diagnose"]);
+    }
+
+    #[test]
+    fn eks_conditions_are_bad_when_false() {
+        let conditions =
+            [("KernelReady", Some(true)), ("StorageReady", Some(false)), ("NetworkingReady", None)];
+        assert_eq!(problems(&ConditionTable::default(), &conditions), ["StorageReady replace"]);
     }
 
     #[test]

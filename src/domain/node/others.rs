@@ -6,10 +6,14 @@
 
 use super::evidence::Node;
 
+/// The label of the nodes that Karpenter manages.
+pub const KARPENTER_POOL_LABEL: &str = "karpenter.sh/nodepool";
+
 /// Taints that show another controller at work, each with an explanation.
 const CONTROLLER_TAINTS: &[(&str, &str)] = &[
     ("ToBeDeletedByClusterAutoscaler", "the cluster autoscaler is removing the node"),
     ("karpenter.sh/disrupted", "karpenter is removing the node"),
+    ("karpenter.sh/rebooting", "karpenter is rebooting the node"),
     ("medik8s.io/drain", "the node maintenance operator is draining the node"),
     ("remediation.medik8s.io/self-node-remediation", "self node remediation is rebooting the node"),
 ];

@@ -113,7 +113,14 @@ pub(super) fn check_drain(
     call: &Call,
 ) -> Result<CallSuccess, Failure> {
     call_node_mut(world, call)?;
-    Ok(done_with_fields([("at_risk", Value::list(Vec::new())), ("warning", Value::str(""))], false))
+    Ok(done_with_fields(
+        [
+            ("at_risk", Value::list(Vec::new())),
+            ("warning", Value::str("")),
+            ("runs_quorate", Value::Bool(false)),
+        ],
+        false,
+    ))
 }
 
 /// Restarts the network pods, which fixes every not-ready node whose kubelet runs.

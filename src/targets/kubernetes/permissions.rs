@@ -61,10 +61,10 @@ fn intern(text: &str) -> &'static str {
 }
 
 /// True if the step does not need this rule because an argument selects another kind of object. For example, a step
-/// with `kind: deployment` needs no rule for `daemonsets`.
+/// with `kind: deployment` needs no rule for `daemonsets`. A node is never another kind, since a machine may be deleted through it.
 fn is_for_other_kind(verbs: &RequiredRbacRule, spec: &ActionSpec, call: &ActionCall) -> bool {
     let kind = verbs.resource.trim_end_matches('s');
-    spec.args.iter().any(|arg| {
+    kind != "node" && spec.args.iter().any(|arg| {
         matches!(&arg.ty, ArgType::Word(kinds) if kinds.contains(&kind))
             && matches!(call.args.get(arg.name), Some(Arg::Template(given)) if given.is_literal() && given.source() != kind)
     })
@@ -76,7 +76,7 @@ pub fn needed_by_responses(rules: &Rules, catalogue: &Catalogue) -> BTreeSet<Req
 }
 
 /// The permissions that a cluster's role must have. Like [`needed_by_responses`], without the rungs that the cluster's
-/// configuration rules out, such as fencing in a cluster without power control, and those that need an attestation.
+/// configuration rules out, such as fencing in a cluster without power control, and those that no setting opts in to.
 #[doc(hidden)]
 pub fn needed_for_cluster(
     rules: &Rules,
@@ -84,7 +84,7 @@ pub fn needed_for_cluster(
     cluster: &Cluster,
 ) -> BTreeSet<RequiredRbacRule> {
     needed_by_rungs(rules, catalogue, |rung| {
-        is_possible(rung, cluster) && !needs_attestation(rung, rules)
+        is_possible(rung, cluster) && !is_unsolicited(rung, rules, cluster)
     })
 }
 
@@ -94,8 +94,15 @@ fn is_possible(rung: &Rung, cluster: &Cluster) -> bool {
     })
 }
 
-fn needs_attestation(rung: &Rung, rules: &Rules) -> bool {
-    rules.playbooks.get(&rung.playbook).is_some_and(|playbook| playbook.needs_attestation())
+/// Whether only an attestation or Karpenter's label on a node can lead to this rung.
+fn is_unsolicited(rung: &Rung, rules: &Rules, cluster: &Cluster) -> bool {
+    let replaces_machine =
+        |call: &&ActionCall| call.args.get("what").and_then(Arg::literal_text) == Some("machine");
+    rules.playbooks.get(&rung.playbook).is_some_and(|playbook| {
+        playbook.needs_attestation()
+            || (!cluster.labels.contains_key("machines")
+                && playbook.action_calls().iter().any(replaces_machine))
+    })
 }
 
 /// The permissions that `doctor` reviews for one cluster.
@@ -105,7 +112,7 @@ fn needs_attestation(rung: &Rung, rules: &Rules) -> bool {
 pub struct RoleNeeds {
     /// A role without one of these fails the check.
     pub required: BTreeSet<RequiredRbacRule>,
-    /// What attested repairs need beyond that. No setting opts in to them, so a role without these gets a warning.
+    /// What attested repairs and Karpenter's nodes need beyond that. No setting opts in to them, so a role without these gets a warning.
     pub advised: BTreeSet<RequiredRbacRule>,
 }
 
@@ -116,10 +123,10 @@ impl RoleNeeds {
             return Self::default();
         }
         let required = needed_for_cluster(rules, catalogue, cluster);
-        let attested = needed_by_rungs(rules, catalogue, |rung| {
-            needs_attestation(rung, rules) && is_possible(rung, cluster)
+        let unsolicited = needed_by_rungs(rules, catalogue, |rung| {
+            is_unsolicited(rung, rules, cluster) && is_possible(rung, cluster)
         });
-        Self { advised: &attested - &required, required }
+        Self { advised: &unsolicited - &required, required }
     }
 
     /// Surveys the cluster's monitoring and reviews its role. Returns the check of the required permissions.
@@ -130,9 +137,9 @@ impl RoleNeeds {
             target.survey_monitoring(),
         )
         .await;
-        survey.role_gap = advised
-            .filter(|finding| !finding.ok)
-            .map(|finding| format!("This affects only attested nodes. {}", finding.text));
+        survey.role_gap = advised.filter(|finding| !finding.ok).map(|finding| {
+            format!("This affects only attested nodes and replacements. {}", finding.text)
+        });
         (required, survey)
     }
 }

@@ -6,7 +6,7 @@ use quorate::{
     domain::base::time::{format_duration, parse_duration},
     sim::SimulatedMemberState,
 };
-use quorate_domain::node::conditions::{DEFAULT_REMEDIES, FLAPPING};
+use quorate_domain::node::conditions::{DEFAULT_REMEDIES, FLAPPING, bad_status};
 use serde_json::{Value, json};
 
 use crate::{
@@ -98,8 +98,12 @@ fn problem_alert_lists_default_conditions() {
     // The other two have alerts of their own.
     let names = DEFAULT_REMEDIES.iter().map(|(name, _)| *name);
     let names: Vec<_> = names.filter(|name| !["DiskPressure", FLAPPING].contains(name)).collect();
-    let matcher = format!("condition=~\"{}\"", names.join("|"));
-    assert!(rule["expr"].as_str().unwrap().contains(&matcher), "{matcher}");
+    let expr: String = rule["expr"].as_str().unwrap().split_whitespace().collect();
+    for status in [true, false] {
+        let bad: Vec<_> = names.iter().copied().filter(|name| bad_status(name) == status).collect();
+        let matcher = format!("status=\"{status}\",condition=~\"{}\"", bad.join("|"));
+        assert!(expr.contains(&matcher), "{matcher}");
+    }
 }
 
 /// Every shipped alert must have a case in `rules/alerts/tests` that expects a `cluster` label. `promtool test rules`

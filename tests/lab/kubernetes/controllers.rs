@@ -174,12 +174,16 @@ fn check_karpenter_pause(kubernetes: &LabKubernetes) {
         .create_object("/api/v1/nodes", &json!({"metadata": {"name": "n3", "labels": labels}}));
     let (ours, n3, path) =
         (ActionTestDriver::for_cluster(kubernetes), [("node", "n3")], "/api/v1/nodes/n3");
-    assert_refused(&ours, pause, &n3, "`despite: [karpenter]`");
-    assert_refused(&ours, pause, &[n3[0], ("despite", "cluster-api")], "`despite: [karpenter]`");
+    let taint = |taints: Value| kubernetes.patch(path, &json!({"spec": {"taints": taints}}));
+    taint(json!([{"key": "karpenter.sh/rebooting", "effect": "NoSchedule"}]));
+    assert_refused(&ours, pause, &n3, "karpenter is rebooting");
     assert!(annotations_of(kubernetes, path).is_null());
+    taint(Value::Null);
     let both = json!(["karpenter", "cluster-autoscaler"]);
-    assert_eq!(pause_with_override(&ours, "n3", "karpenter"), both);
-    assert_eq!(annotations_of(kubernetes, path)["karpenter.sh/do-not-disrupt"], "true");
+    assert_eq!(ours.try_action(pause, &n3).unwrap().output.to_json()["paused"], both);
+    for annotation in ["karpenter.sh/do-not-disrupt", "karpenter.sh/do-not-repair"] {
+        assert_eq!(annotations_of(kubernetes, path)[annotation], "true");
+    }
     assert!(ours.action_changes_state(resume, &n3) && annotations_of(kubernetes, path).is_null());
     let theirs = json!({"karpenter.sh/do-not-disrupt": "true"});
     kubernetes.patch(path, &json!({"metadata": {"annotations": theirs}}));

@@ -11,6 +11,7 @@ mod drains;
 pub(crate) mod gitops;
 mod health_check_limits;
 mod health_checks;
+mod karpenter;
 mod kubeconfigs;
 mod kubelets;
 pub(crate) mod managed;

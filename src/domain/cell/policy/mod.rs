@@ -12,13 +12,18 @@ use super::{Cell, guards::harm::Harm, incidents::subject::RunSubject};
 use crate::{
     base::id::NodeName,
     inventory::{Cluster, Mode},
-    node::labels::{LabelSelector, NodeLabels},
+    node::{
+        labels::{LabelSelector, NodeLabels},
+        others::KARPENTER_POOL_LABEL,
+    },
     rules::{
         action::Catalogue,
+        expr::Value,
         playbook::model::{DestructionLevel, Playbook},
         response::{RepairComponent, Response, Rung},
     },
     run::{plan::Plan, state::Run},
+    safety::Role,
 };
 
 /// A node with this label and value is exempt from repairs.
@@ -242,7 +247,38 @@ impl Cell {
     ) -> ModeDecision {
         let own = aim.subject.node().filter(|_| aim.about == RepairComponent::Node);
         let nodes = plan.nodes.keys().map(NodeName::as_str).chain(own);
-        self.decide_mode(plan.playbook.as_str(), trigger, nodes)
+        let decision = self.decide_mode(plan.playbook.as_str(), trigger, nodes.clone());
+        let is_implicit = decision.mode == Mode::Auto && !decision.is_allowed_by_policy();
+        if is_implicit && self.competes_with_karpenter(plan, nodes) {
+            return ModeDecision::new(Mode::Propose, Decider::Engine("Karpenter manages the node"));
+        }
+        decision
+    }
+
+    /// Whether a plan repairs one of Karpenter's nodes. Before its version 1.15, Karpenter's own repair cannot be paused.
+    /// `despite` accepts that risk, but does not allow deleting the node.
+    fn competes_with_karpenter<'n>(
+        &self,
+        plan: &Plan,
+        mut nodes: impl Iterator<Item = &'n str>,
+    ) -> bool {
+        let is_managed = |name| {
+            self.node_labels(name).and_then(|labels| labels.get(KARPENTER_POOL_LABEL)).is_some()
+        };
+        if !nodes.any(is_managed) {
+            return false;
+        }
+        let playbook = self.setup.rules.playbooks.get(&plan.playbook);
+        let calls = playbook.map(|playbook| playbook.action_calls()).unwrap_or_default();
+        let specs: Vec<_> = calls
+            .iter()
+            .filter_map(|call| self.setup.catalogue.get(call.action.as_str()))
+            .collect();
+        let pauses = specs.iter().any(|spec| spec.args.iter().any(|arg| arg.name == "despite"));
+        let deletes = specs.iter().any(|spec| spec.role == Some(Role::DeleteNode));
+        let despite = plan.params.get("despite").and_then(Value::as_list).unwrap_or_default();
+        let is_accepted = despite.iter().any(|name| name.as_str() == Some("karpenter"));
+        pauses && (!is_accepted || deletes)
     }
 
     /// The mode in which an open run would start now.

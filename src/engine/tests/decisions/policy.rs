@@ -95,6 +95,27 @@ async fn first_matching_entry_decides() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn karpenter_node_asks_unless_policy_allows() {
+    let managed = [("karpenter.sh/nodepool", "default")];
+    for (policy, labels, expected) in [
+        ("[]", &[][..], Mode::Auto),
+        ("[]", &managed, Mode::Propose),
+        ("[{playbooks: [node-restart-kubelet], mode: auto}]", &managed, Mode::Auto),
+    ] {
+        let setup =
+            HarnessConfig { policy: parse_policy(policy), ..HarnessConfig::new(Mode::Auto) };
+        let bed = EngineHarness::start_probed(cluster_with_labels(labels), setup).await;
+        bed.target.set_node("n4", SimulatedNodeState::NotReady);
+        bed.send_alert("KubeNodeNotReady", &[("node", "n4")], true).await;
+        assert_eq!(
+            observed_mode(&bed, "node-restart-kubelet").await,
+            expected,
+            "{policy} {labels:?}"
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn manual_fencing_asks_despite_policy() {
     let bed = start(WEB_UNATTENDED, &[("pool", "web")]).await;
     bed.target.set_machine_state("n4", SimulatedMachineState::Hung);

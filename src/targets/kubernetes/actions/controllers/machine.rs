@@ -1,4 +1,4 @@
-//! Finds the Cluster API machine of a node.
+//! Finds the controller that owns a node's machine: Cluster API or Karpenter.
 
 use serde_json::Value as Json;
 
@@ -23,6 +23,15 @@ const NODE_SAMPLE_PATH: &str = "/api/v1/nodes?limit=50";
 /// The most nodes whose Cluster API machine is looked up. One is not enough, because the machine that a node names may
 /// be gone or may belong to another node.
 const MAX_NODES_TRIED: usize = 5;
+
+/// The finalizer with which Karpenter ends the machine of a deleted Node. A kubelet can set labels, but not this.
+const KARPENTER_FINALIZER: &str = "karpenter.sh/termination";
+
+/// Whether deleting the Node makes Karpenter end its machine.
+pub(in crate::kubernetes::actions) fn is_terminated_by_karpenter(node: &FetchedObject) -> bool {
+    let finalizers = node.object["metadata"]["finalizers"].as_array();
+    finalizers.into_iter().flatten().any(|name| name == KARPENTER_FINALIZER)
+}
 
 /// The result of looking up a node's machine.
 pub(in crate::kubernetes::actions) enum MachineLookup {

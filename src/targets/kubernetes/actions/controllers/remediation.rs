@@ -15,7 +15,7 @@ use super::{
     health_checks,
     hold::{HOLD_DURATION, LockHoldTerms, append_resume_error, holder_name},
     kured, lease,
-    machine::MachineLookup,
+    machine::{MachineLookup, is_terminated_by_karpenter},
     machine_check,
     marks::{remove_pause_markers, set_pause_markers},
     node_check::{self, RemediationPauseMethod},
@@ -32,7 +32,7 @@ use crate::{
     },
 };
 use quorate_domain::{
-    node::others::other_controller_activity,
+    node::others::{KARPENTER_POOL_LABEL, other_controller_activity},
     rules::{
         action::{
             ActionSpec, ArgSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume,
@@ -45,17 +45,16 @@ use quorate_domain::{
 /// The annotation that keeps the cluster autoscaler from removing a node.
 const AUTOSCALER_PAUSE_ANNOTATION: (&str, &str) =
     ("cluster-autoscaler.kubernetes.io/scale-down-disabled", "true");
-/// The annotation that keeps karpenter from disrupting a node. It does not stop karpenter's node repair.
-const KARPENTER_PAUSE_ANNOTATION: (&str, &str) = ("karpenter.sh/do-not-disrupt", "true");
-/// The label that marks a node as managed by karpenter.
-const KARPENTER_POOL_LABEL: &str = "karpenter.sh/nodepool";
+/// The annotations that keep Karpenter from consolidating a node and, since its version 1.15, from repairing it.
+const KARPENTER_PAUSE_ANNOTATIONS: [(&str, &str); 2] =
+    [("karpenter.sh/do-not-disrupt", "true"), ("karpenter.sh/do-not-repair", "true")];
 /// The remediation controllers that `despite` can ignore.
 const IGNORABLE_CONTROLLERS: &[&str] =
     &["karpenter", "cluster-api", "medik8s", "system-upgrade", "kured"];
 
 /// The `despite` argument.
 fn despite_arg() -> ArgSpec {
-    let help = "Remediation controllers to ignore, at your own risk: `karpenter` (if its NodeRepair gate is off), `cluster-api` (if it manages the node from another cluster, or its health check does not confirm the pause), `medik8s` (likewise), `system-upgrade` (if a plan is stuck on the node), `kured` (if another node holds its lock).";
+    let help = "Remediation controllers to ignore, at your own risk: `karpenter` (its nodes are then repaired without approval where others are), `cluster-api` (if it manages the node from another cluster, or its health check does not confirm the pause), `medik8s` (likewise), `system-upgrade` (if a plan is stuck on the node), `kured` (if another node holds its lock).";
     optional_arg("despite", ArgType::List(Box::new(ArgType::Word(IGNORABLE_CONTROLLERS))), help)
 }
 
@@ -70,7 +69,7 @@ impl CheckRemediationControllers {
                 "kubernetes.check_healers",
                 ChangeScope::Nothing,
                 OnResume::Rerun,
-                "Fails if `kubernetes.pause_healers` would be refused for a reason that is already visible. `has_machine` is true if Cluster API has a Machine for the node.",
+                "Fails if `kubernetes.pause_healers` would be refused for a reason that is already visible. `has_machine` is true if Cluster API or Karpenter can replace the node's machine.",
             )
             .with_args(vec![node_arg(), despite_arg()])
             .with_output(Type::record([("has_machine", Type::Bool)]))
@@ -90,9 +89,10 @@ impl Action for CheckRemediationControllers {
         _before: &'a Value,
     ) -> ActionFuture<'a, CallSuccess> {
         Box::pin(async move {
-            let machine =
-                check_pause_preconditions(on, &FetchedObject::read_node(on).await?).await?;
-            let output = Value::map([("has_machine", Value::Bool(machine.is_some()))]);
+            let node = FetchedObject::read_node(on).await?;
+            let has_machine = check_pause_preconditions(on, &node).await?.is_some()
+                || is_terminated_by_karpenter(&node);
+            let output = Value::map([("has_machine", Value::Bool(has_machine))]);
             Ok(CallSuccess { output, changed: false })
         })
     }
@@ -255,11 +255,6 @@ async fn check_pause_preconditions(
     if !despite.contains(&"kured") {
         kured::ensure_lock_free(&subject.server).await?;
     }
-    if is_managed_by_karpenter(subject) && !despite.contains(&"karpenter") {
-        return Err(conflict_failure(
-            "karpenter may also repair this node and cannot be paused. If its NodeRepair feature gate is off, set `despite: [karpenter]`",
-        ));
-    }
     MachineLookup::for_node(on.cluster, subject).await?.require_reachable(&despite)
 }
 
@@ -291,7 +286,7 @@ async fn pause(
     }
     let mut marks = vec![AUTOSCALER_PAUSE_ANNOTATION];
     if is_managed_by_karpenter(subject) {
-        marks.push(KARPENTER_PAUSE_ANNOTATION);
+        marks.extend(KARPENTER_PAUSE_ANNOTATIONS);
         paused.push("karpenter");
     }
     set_pause_markers(subject, &marks, run).await?;

@@ -3,7 +3,7 @@
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 
 use super::{
-    EvictionMode, EvictionOutcome,
+    EvictionMode, EvictionOutcome, own_pod,
     pods::{DrainDecision, DrainPod},
 };
 use crate::{
@@ -35,10 +35,10 @@ impl CheckDrain {
                 "kubernetes.check_drain",
                 ChangeScope::Nothing,
                 OnResume::Rerun,
-                "Rehearses a drain with dry-run evictions. `at_risk` has the UIDs of the pods that `allow` does not cover. `warning` names those pods and the pods that a disruption budget blocks, or is empty.",
+                "Rehearses a drain with dry-run evictions. `at_risk` has the UIDs of the pods that `allow` does not cover. `warning` names those pods and the pods that a disruption budget blocks, or is empty. `runs_quorate` is true if quorate's own pod is on the node.",
             )
             .with_args(vec![node_arg(), drain::allow_arg()])
-            .with_output(Type::record([("at_risk", Type::list(Type::Str)), ("warning", Type::Str)]))
+            .with_output(Type::record([("at_risk", Type::list(Type::Str)), ("warning", Type::Str), ("runs_quorate", Type::Bool)]))
             .needs_permissions(drain::REQUIRED_PERMISSIONS)
             .with_timeout(std::time::Duration::from_mins(2)),
         )
@@ -81,12 +81,20 @@ impl Action for CheckDrain {
                 }
             }
             let blocked = unevictable_pods(&node.server, evicted).await?;
-            let sentences = [("The drain evicts", losses), ("The drain has to wait for", blocked)];
+            let own = pods.iter().filter(|pod| own_pod::has_uid(&pod.metadata.uid));
+            let own: Vec<String> = own.map(DrainPod::namespaced_name).collect();
+            let runs_quorate = ("runs_quorate", Value::Bool(!own.is_empty()));
+            let sentences = [
+                ("The drain evicts", losses),
+                ("The drain has to wait for", blocked),
+                ("The drain leaves quorate's own pod", own),
+            ];
             let sentences = sentences.iter().filter(|(_, pods)| !pods.is_empty());
             let sentences: Vec<String> =
                 sentences.map(|(lead, pods)| format!("{lead} {}.", pods.join(", "))).collect();
             let warning = Value::str(sentences.join(" "));
-            let output = Value::map([("at_risk", Value::list(at_risk)), ("warning", warning)]);
+            let output =
+                Value::map([("at_risk", Value::list(at_risk)), ("warning", warning), runs_quorate]);
             Ok(CallSuccess { output, changed: false })
         })
     }

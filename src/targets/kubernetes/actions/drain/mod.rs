@@ -8,6 +8,7 @@
 //! cordoned then.
 
 pub(super) mod check;
+pub(super) mod own_pod;
 mod pods;
 pub(super) mod single_pod;
 
@@ -86,8 +87,8 @@ impl DrainNode {
                 "kubernetes.drain",
                 ChangeScope::Nodes,
                 OnResume::Rerun,
-                "Evicts a node's pods within their disruption budgets, and waits until they are gone. DaemonSet pods \
-                 and static pods are not evicted. `stuck` lists the pods that remain Terminating because the node's \
+                "Evicts a node's pods within their disruption budgets, and waits until they are gone. DaemonSet pods, \
+                 static pods and quorate's own pod are not evicted. `stuck` lists the pods that remain Terminating because the node's \
                  kubelet is not working.",
             )
             .with_args(vec![node_arg(), uid_arg(), allow_arg(), approved, overdue])

@@ -6,6 +6,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use serde::Deserialize;
 
+use super::own_pod;
 use crate::kubernetes::actions::nodes::subject::MIRROR_ANNOTATION;
 
 /// The fields of a pod that a drain needs.
@@ -130,7 +131,9 @@ impl DrainPod {
                 );
             }
         }
-        if self.metadata.annotations.contains_key(MIRROR_ANNOTATION) {
+        if self.metadata.annotations.contains_key(MIRROR_ANNOTATION)
+            || own_pod::has_uid(&self.metadata.uid)
+        {
             return DrainDecision::Stays;
         }
         self.eviction_decision(words)

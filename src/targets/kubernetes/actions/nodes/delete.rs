@@ -12,7 +12,10 @@ use super::subject::{
 use crate::{
     dispatch::action::{Action, ActionContext, ActionFuture, required_arg},
     kubernetes::{
-        actions::controllers::machine::MachineLookup,
+        actions::{
+            controllers::machine::{MachineLookup, is_terminated_by_karpenter},
+            drain::own_pod,
+        },
         objects::{
             KubeObjectClient, KubeRequestError, get_from_any_server, get_from_management_cluster,
         },
@@ -35,7 +38,8 @@ pub(in crate::kubernetes::actions) struct DeleteNodeOrMachine(ActionSpec);
 impl DeleteNodeOrMachine {
     pub(in crate::kubernetes::actions) fn new() -> Self {
         let what = "The object to delete. `machine` deletes the Cluster API Machine, which shuts down the host and has \
-            it replaced if it belongs to a set. `node` deletes only the Node object.";
+            it replaced if it belongs to a set. For a node of Karpenter it deletes the Node, and Karpenter ends the machine. \
+            `node` deletes only the Node object.";
         Self(
             ActionSpec::new(
                 "kubernetes.delete",
@@ -58,6 +62,7 @@ impl DeleteNodeOrMachine {
                     name: None,
                     verbs: &["get", "delete"],
                 },
+                RequiredRbacRule { group: "", resource: "pods", name: None, verbs: &["list"] },
                 RequiredRbacRule {
                     group: "cluster.x-k8s.io",
                     resource: "machines",
@@ -79,6 +84,7 @@ impl Action for DeleteNodeOrMachine {
     fn read_before_state<'a>(&'a self, on: ActionContext<'a>) -> ActionFuture<'a, Value> {
         Box::pin(async move {
             let subject = FetchedObject::read_node(on).await?;
+            own_pod::ensure_absent_from(&subject).await?;
             let (path, object) = match on.call.text("what") {
                 Some("machine") => find_node_machine(on, &subject).await?,
                 Some(_) | None => (subject.path.clone(), subject.object.clone()),
@@ -132,7 +138,7 @@ impl Action for DeleteNodeOrMachine {
         if on.call.text("what") == Some("machine") {
             let machine =
                 format_kubectl_command(&["delete", "machines.cluster.x-k8s.io", "<machine>"]);
-            return vec![format!("{machine} [the Machine of {node:?}]")];
+            return vec![format!("{machine} [the Machine of {node:?}; with Karpenter, its Node]")];
         }
         vec![format_kubectl_command(&["delete", "node", node])]
     }
@@ -143,9 +149,10 @@ async fn read_object_to_delete(
     on: ActionContext<'_>,
     path: &str,
 ) -> Result<(KubeObjectClient, Json), KubeRequestError> {
-    match on.call.text("what") {
-        Some("machine") => get_from_management_cluster(on.cluster, path).await,
-        Some(_) | None => get_from_any_server(on.cluster, path).await,
+    if path.starts_with("/api/v1/nodes/") {
+        get_from_any_server(on.cluster, path).await
+    } else {
+        get_from_management_cluster(on.cluster, path).await
     }
 }
 
@@ -169,7 +176,7 @@ fn target_path_and_uid(before: &Value) -> Result<(&str, &str), Failure> {
     text("path").zip(text("uid")).ok_or_else(unread)
 }
 
-/// The path and object of a node's Cluster API machine.
+/// The path and object whose deletion ends a node's machine.
 async fn find_node_machine(
     on: ActionContext<'_>,
     subject: &FetchedObject,
@@ -180,6 +187,11 @@ async fn find_node_machine(
         MachineLookup::Elsewhere => refused(
             "the node's Machine is managed from another cluster. Set `kubernetes.management` to that cluster",
         ),
-        MachineLookup::None => refused("the node has no Cluster API Machine annotation"),
+        MachineLookup::None if is_terminated_by_karpenter(subject) => {
+            Ok((subject.path.clone(), subject.object.clone()))
+        }
+        MachineLookup::None => {
+            refused("the node has no Cluster API Machine annotation, and no finalizer of Karpenter")
+        }
     }
 }
