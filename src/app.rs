@@ -337,7 +337,7 @@ pub(crate) fn load_config(origin: &Origin) -> ConfigAndRules {
     let (file, catalogue) = (origin.file.as_deref(), catalogue());
     match file.zip(replica::restart::retained_config()) {
         Some((file, retained)) => reload::load_retained_config(file, retained, &catalogue),
-        None => config::open(file, &origin.folder, &catalogue),
+        None => config::open_for_serving(file, &origin.folder, &catalogue, |_| true),
     }
 }
 

@@ -7,7 +7,10 @@ use super::{
     builtin,
     defaults::{self, ClusterDefaults},
     files,
-    inventory::{self, ParsedInventory, shared::ClusterReadContext},
+    inventory::{
+        self, ParsedInventory,
+        shared::{ClusterReadContext, UnusableClusters},
+    },
     lints::local_checks::CertificateCache,
     server::{api, listener, notify, postgres},
     values::{
@@ -68,13 +71,30 @@ pub(super) fn load_with_resolver(
     folder: &Path,
     names: &DnsResolver,
 ) -> Loaded {
-    load_despite_errors(file, source, folder, names, None).drop_config_if_invalid()
+    load_despite_errors(file, source, folder, names, (None, None)).drop_config_if_invalid()
+}
+
+/// Like `load`, but a cluster whose kubeconfig, key or other file is missing is only added to `unusable`.
+pub(super) fn load_tolerantly(
+    file: &str,
+    source: &str,
+    folder: &Path,
+    unusable: &UnusableClusters,
+) -> Loaded {
+    load_despite_errors(
+        file,
+        source,
+        folder,
+        &DnsResolver::without_lookups(),
+        (None, Some(unusable)),
+    )
+    .drop_config_if_invalid()
 }
 
 /// Like `load`, but secrets, keys and certificates may be missing. For callers that contact no cluster.
 pub(super) fn load_without_secrets(file: &str, source: &str, folder: &Path) -> Loaded {
     let mut loaded =
-        load_despite_errors(file, source, folder, &DnsResolver::without_lookups(), None);
+        load_despite_errors(file, source, folder, &DnsResolver::without_lookups(), (None, None));
     let mut read = loaded.config.iter().flat_map(|it| it.rules.iter().chain(&it.cluster_files));
     if read.all(|path| path.exists()) {
         loaded.found.retain(|one| one.id != codes::FILE_MISSING.id);
@@ -90,8 +110,13 @@ pub(super) fn load_retained(
     folder: &Path,
     retained: &RetainedConfig,
 ) -> Loaded {
-    let mut loaded =
-        load_despite_errors(file, source, folder, &DnsResolver::without_lookups(), Some(retained));
+    let mut loaded = load_despite_errors(
+        file,
+        source,
+        folder,
+        &DnsResolver::without_lookups(),
+        (Some(retained), Some(&UnusableClusters::default())),
+    );
     loaded.found.retain(|one| one.id != codes::FILE_MISSING.id);
     if let Some(config) = &mut loaded.config {
         (config.rules, config.builtin_rules) = (retained.rules.clone(), retained.builtin_rules);
@@ -108,7 +133,7 @@ pub(crate) fn load_startup_settings(file: &Path, retained: &RetainedConfig) -> O
         &retained.first,
         folder,
         &DnsResolver::without_lookups(),
-        Some(&RetainedConfig::default()),
+        (Some(&RetainedConfig::default()), None),
     )
     .config
 }
@@ -119,13 +144,16 @@ impl Loaded {
     }
 }
 
+/// The saved files to read instead of those on disk, and where to note the clusters that lack a file.
+type Leniency<'a> = (Option<&'a RetainedConfig>, Option<&'a UnusableClusters>);
+
 /// Reads a configuration, and returns it even if it has errors.
 fn load_despite_errors(
     file: &str,
     source: &str,
     folder: &Path,
     names: &DnsResolver,
-    retained: Option<&RetainedConfig>,
+    leniency: Leniency<'_>,
 ) -> Loaded {
     let mut sink = DiagnosticSink::new(file, source);
     let root = files::parse_single_document(&mut sink, "a configuration");
@@ -135,7 +163,7 @@ fn load_despite_errors(
     match &root {
         Some(root) => {
             inventory =
-                read_root(root, (&BaseDir(folder), names, retained), &mut config, &mut sink);
+                read_root(root, (&BaseDir(folder), names, leniency), &mut config, &mut sink);
         }
         None if sink.error_count() > 0 => {} // a syntax error, already reported
         // A partly written file can be empty. Treating it as all defaults would drop the tokens and clusters.
@@ -165,7 +193,7 @@ fn load_despite_errors(
 
 fn read_root<'t>(
     root: &Node,
-    (folder, names, retained): (&BaseDir<'_>, &DnsResolver, Option<&RetainedConfig>),
+    (folder, names, (retained, unusable)): (&BaseDir<'_>, &DnsResolver, Leniency<'_>),
     config: &mut Config,
     sink: &mut DiagnosticSink<'t>,
 ) -> ParsedInventory<'t> {
@@ -236,6 +264,7 @@ fn read_root<'t>(
         alone: true,
         defaults: defaults.as_ref(),
         retained,
+        unusable,
     };
     inventory::read(clusters.unwrap_or_default(), &shared, sink)
 }

@@ -38,8 +38,8 @@ pub use files::rules_files;
 pub use grammar::grammar;
 pub(crate) use load::load_startup_settings;
 pub use load::{Loaded, load};
-pub(crate) use open::open_retained;
 pub use open::{ConfigAndRules, open, open_without_secrets};
+pub(crate) use open::{open_for_serving, open_retained};
 pub use reload::{
     Change, ConfigChangeKind, Reloaded, format_changes, reload, sources::WatchedConfigFiles,
 };

@@ -1,15 +1,21 @@
 //! Loads the configuration and its rules for startup and reload. An error in either rejects both.
 
-use std::{path::Path, sync::Arc};
+use std::{
+    path::Path,
+    sync::{Arc, PoisonError},
+};
 
 use super::{
     CheckResult, Config, Loaded, RetainedConfig, builtin, files,
-    inventory::{policy, schedule},
+    inventory::{policy, schedule, shared::UnusableClusters},
     lints::probe_interval,
-    load::{load, load_retained, load_without_secrets},
+    load::{load, load_retained, load_tolerantly, load_without_secrets},
     rules_files,
 };
-use quorate_domain::rules::{self, Rules, action::Catalogue, has_errors};
+use quorate_domain::{
+    inventory::Cluster,
+    rules::{self, Rules, action::Catalogue, has_errors},
+};
 
 /// Configuration and rules that were read together.
 #[derive(Debug)]
@@ -26,6 +32,33 @@ pub struct ConfigAndRules {
 /// Relative paths in the file start at the file's own folder.
 pub fn open(file: Option<&Path>, folder: &Path, catalogue: &Catalogue) -> ConfigAndRules {
     open_with_loader(load, file, folder, catalogue, None)
+}
+
+/// Like [`open`], but one cluster's missing file does not keep the others from being served. That cluster is served too:
+/// its files are read at each use, so its checks fail until they are back.
+///
+/// It is still an error if every cluster lacks a file, or if `is_tolerated` is false for one that does.
+pub(crate) fn open_for_serving(
+    file: Option<&Path>,
+    folder: &Path,
+    catalogue: &Catalogue,
+    is_tolerated: impl Fn(&Cluster) -> bool,
+) -> ConfigAndRules {
+    let unusable = UnusableClusters::default();
+    let load =
+        |name: &str, text: &str, folder: &Path| load_tolerantly(name, text, folder, &unusable);
+    let opened = open_with_loader(load, file, folder, catalogue, None);
+    let unusable = unusable.into_inner().unwrap_or_else(PoisonError::into_inner);
+    let is_servable = |(config, _): &(Config, Rules)| {
+        let mut affected =
+            config.clusters.iter().filter(|cluster| unusable.contains(&cluster.name));
+        unusable.len() < config.clusters.len() && affected.all(|cluster| is_tolerated(cluster))
+    };
+    if unusable.is_empty() || opened.valid.as_ref().is_some_and(is_servable) {
+        opened
+    } else {
+        open(file, folder, catalogue)
+    }
 }
 
 /// Like `open`, but secrets, keys and certificates may be missing. For simulations and offline store commands.

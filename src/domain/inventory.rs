@@ -120,6 +120,9 @@ pub struct Cluster {
     pub api_port: Option<u16>,
     /// How to reach the nodes that `hosts` does not list.
     pub node_template: Option<Box<Host>>,
+    /// The power control of the nodes that do not take theirs from the template, by node name.
+    #[doc(hidden)]
+    pub node_power: BTreeMap<String, power::Power>,
     /// The changes to the default table of node conditions and their remedies.
     #[doc(hidden)]
     pub node_conditions: ConditionTable,
@@ -127,6 +130,9 @@ pub struct Cluster {
     pub prometheus: Option<Endpoint>,
     /// The Alertmanager that handles the cluster's alerts.
     pub alertmanager: Option<Endpoint>,
+    /// Whether alerts come only from polling `alertmanager`, with no route to the webhook.
+    #[doc(hidden)]
+    pub polls_alerts: bool,
     /// The global `control_targets`, as URLs or host:port. They are probed to detect whether quorate is
     /// network-isolated.
     pub control_targets: Vec<String>,
@@ -508,6 +514,12 @@ pub enum Transport {
     Pod(Vec<String>),
 }
 
+impl Transport {
+    /// The transport of a host that has only power control, and is never connected to.
+    #[doc(hidden)]
+    pub const NONE: Self = Self::Agent(Vec::new());
+}
+
 impl Cluster {
     /// The shard whose leader manages this cluster.
     pub fn shard(&self) -> &str {
@@ -530,6 +542,8 @@ impl Cluster {
             api_port: None,
             shard: None,
             node_template: None,
+            node_power: BTreeMap::new(),
+            polls_alerts: false,
             node_conditions: ConditionTable::default(),
             prometheus: None,
             alertmanager: None,
@@ -560,7 +574,14 @@ impl Cluster {
     /// Whether a listed host or the node template has power control.
     #[doc(hidden)]
     pub fn has_power(&self) -> bool {
-        self.hosts.values().chain(self.node_template.as_deref()).any(|host| host.power.is_some())
+        self.has_node_power() || self.hosts.values().any(|host| host.power.is_some())
+    }
+
+    /// Whether `kubernetes.nodes` gives any node power control.
+    #[doc(hidden)]
+    pub fn has_node_power(&self) -> bool {
+        !self.node_power.is_empty()
+            || self.node_template.as_ref().is_some_and(|host| host.power.is_some())
     }
 
     /// A member by name.

@@ -260,8 +260,7 @@ impl InventoryTarget {
 
     /// Runs the `doctor` checks of the power controllers.
     async fn check_power(&self) -> Vec<Finding> {
-        let template = self.cluster.node_template.as_ref();
-        let has_template = template.is_some_and(|host| host.power.is_some());
+        let has_template = self.cluster.has_node_power();
         // The `kubernetes` check reports a failure to list the nodes.
         let probed = match &self.kubernetes {
             Some(api) if has_template => Some(probe_nodes(api).await),
@@ -352,7 +351,8 @@ fn repair_features() -> Vec<String> {
 async fn report_outdated_agents(cluster: &Cluster, findings: &mut [Finding]) {
     for finding in findings.iter_mut().filter(|one| one.ok && one.what == Capability::Host) {
         let host = HostName::from(finding.of.as_str());
-        if remote::remote_transport(cluster, &host).is_some()
+        if remote::remote_transport(cluster, &host)
+            .is_some_and(|way| *way != quorate_domain::inventory::Transport::NONE)
             && let Err(failure) = remote::require_features(cluster, &host, repair_features()).await
         {
             (finding.ok, finding.text) = (false, failure.message);
@@ -566,7 +566,14 @@ impl Target for InventoryTarget {
             if entry.etcd.members.is_empty() {
                 entry = Box::pin(self.check_endpoints()).await.0;
             }
-            Box::pin(etcd::preflight::monitoring::survey(&entry, &self.member_ids.get())).await
+            let mut survey =
+                Box::pin(etcd::preflight::monitoring::survey(&entry, &self.member_ids.get())).await;
+            if let Some(discovery) = self.cluster.etcd.discovery.as_deref() {
+                let known = self.known_members();
+                survey.dead_endpoints =
+                    Box::pin(Survey::ask_all(&entry, discovery, &known)).await.dead_endpoints();
+            }
+            survey
         }))
     }
 

@@ -125,6 +125,7 @@ pub(super) fn inventory_with_settings(modelled: &ScenarioCluster, entry: &Cluste
     cluster.etcd.write_rate_max = entry.etcd.write_rate_max;
     cluster.etcd.allow.clone_from(&entry.etcd.allow);
     cluster.node_template.clone_from(&entry.node_template);
+    cluster.node_power.clone_from(&entry.node_power);
     if !entry.has_etcd() {
         for (name, host) in &entry.hosts {
             if !cluster.hosts.contains_key(name) {

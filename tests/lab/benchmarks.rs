@@ -324,6 +324,27 @@ fn of_five_thousand_nodes() {
     report_figure("resident_mb", &format!("{:.0}", resident / 1_048_576.0));
 }
 
+/// The peak memory of a server with the settings of a preset, after it has backed up a database of 100 MB.
+#[test]
+#[ignore = "tier: all"]
+fn of_a_hundred_nodes() {
+    let etcd = LabEtcdBuilder::with_members(3).start();
+    let kubernetes = LabKubernetes::start_api_server_only(&etcd);
+    add_nodes_in_parallel(&kubernetes, 1..=100);
+    etcd.put_megabytes("m1", 100);
+    let mut quorate = crate::rebuild::server_backups::endpoints_setup(&etcd)
+        .set("/clusters/0/kubernetes", json!({"kubeconfig": kubernetes.kubeconfig()}))
+        .set("/clusters/0/triggers", json!(["alerts", "probes"]))
+        .set("/clusters/0/schedule", json!({"etcd-backup": "24h"}))
+        .start();
+    await_run(&quorate, &["succeeded"]);
+    await_node_verdict(&quorate, "n100", "ready");
+    report_figure(
+        "peak_mb",
+        &(peak_memory_kb(&quorate.daemon().pid().unwrap().to_string()) / 1024).to_string(),
+    );
+}
+
 /// Times a kubelet restart from the alert to the new process, minus the grace period. quorate has exactly the
 /// Kubernetes RBAC permissions that the playbook needs. The test then removes one of them, and the restart must fail.
 /// Covers requirements C14, C15 (tests/README.md).

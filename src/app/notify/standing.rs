@@ -66,10 +66,11 @@ pub(super) fn cluster_candidates(
     for cell in state.cells().iter().filter(|cell| !cell.setup.is_retired) {
         let mut since = before.get(cell.name()).copied().unwrap_or(now);
         // With probe triggers, alerts are optional, so a heartbeat is expected only once one has been stored.
-        if cell.inventory().has_probe_trigger()
-            && !heartbeats.contains_key(cell.name())
-            && now.since(since) > HEARTBEAT_TIMEOUT
-            && !state.alerts.has_delivered(cell.name(), HEARTBEAT_ALERT)
+        if cell.inventory().polls_alerts
+            || (cell.inventory().has_probe_trigger()
+                && !heartbeats.contains_key(cell.name())
+                && now.since(since) > HEARTBEAT_TIMEOUT
+                && !state.alerts.has_delivered(cell.name(), HEARTBEAT_ALERT))
         {
             since = now;
         }
@@ -77,7 +78,8 @@ pub(super) fn cluster_candidates(
         // The time of the last heartbeat alert is not kept across a restart. If none has arrived since then, measure
         // the gap from `since`, so that an alert route that was already broken is still reported.
         let silent = Some(heartbeats.get(cell.name()).unwrap_or(&since));
-        let silent = silent.filter(|at| now.since(**at) > HEARTBEAT_TIMEOUT);
+        let silent = silent
+            .filter(|at| !cell.inventory().polls_alerts && now.since(**at) > HEARTBEAT_TIMEOUT);
         // Identify these notifications by cluster, not by incident, because several incidents may open, close or be
         // silenced during a single outage.
         let id = format!("{}/{}", cell.name(), memory.epoch.0);

@@ -15,7 +15,7 @@ use rustix::fs::{MemfdFlags, memfd_create};
 use crate::cli::CliError;
 use quorate_domain::{
     base::time::parse_duration,
-    inventory::{Auth, Tls},
+    inventory::{Auth, Mode, Tls},
     rules::yaml::read::NamingConvention,
 };
 use quorate_targets::detect::EtcdConnectionSettings;
@@ -29,6 +29,10 @@ pub(crate) struct InitArgs {
     /// The cluster's name. Defaults to the kubeconfig context, or `etcd`.
     #[arg(long, value_parser = parse_cluster_name)]
     pub(super) name: Option<String>,
+    /// `observe` only reports. `propose` repairs after approval, and `auto` runs routine repairs unattended. Both also
+    /// back up etcd daily.
+    #[arg(long, default_value = "observe", value_parser = Mode::ALL.map(Mode::label))]
+    pub(super) mode: String,
     /// The directory of the server's store. Defaults to `data` beside the configuration file.
     #[arg(long, value_name = "DIR", value_parser = absolute_path)]
     pub(super) store: Option<PathBuf>,

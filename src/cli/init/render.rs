@@ -2,6 +2,8 @@
 
 use std::path::PathBuf;
 
+use quorate_domain::inventory::Mode;
+
 use super::{
     InitArgs,
     draft::{ConfigDraft, DraftCluster},
@@ -38,7 +40,7 @@ fn write_cluster(
 ) {
     file.line(2, format!("# {}.", entry.summary()));
     file.line(2, format!("- name: {}", yaml_scalar(&entry.name)));
-    file.line(4, "mode: observe  # only reports decisions; `propose` enables repairs");
+    write_mode(file, entry, args);
     file.line(4, "triggers: [alerts, probes]  # probes open incidents even if monitoring is down");
     if let Some(matchers) = draft.alert_matchers(entry) {
         file.line_with_guess(
@@ -84,6 +86,19 @@ fn write_cluster(
             entry,
             first.filter(|first| first.name == entry.name).map(|_| args),
         );
+    }
+}
+
+fn write_mode(file: &mut YamlWriter, entry: &DraftCluster, args: &InitArgs) {
+    if args.mode == Mode::Observe.label() {
+        return file.line(4, "mode: observe  # only reports decisions; `propose` enables repairs");
+    }
+    file.line(
+        4,
+        format!("mode: {}  # `quorate policy` shows which repairs ask for approval", args.mode),
+    );
+    if !entry.members.is_empty() {
+        file.line(4, "schedule: {etcd-backup: 24h}");
     }
 }
 

@@ -19,7 +19,8 @@ pub(super) fn named_forms() -> Vec<(&'static str, ValueSchema)> {
     vec![
         ("cluster", ValueSchema::Keys(cluster_keys())),
         ("host", ValueSchema::Keys(host_keys())),
-        ("power", super::power::form()),
+        ("power", super::power::form(false)),
+        ("node_power", super::power::form(true)),
         ("etcd", ValueSchema::Keys(etcd_keys())),
         ("member", ValueSchema::Keys(member_keys())),
         ("service", ValueSchema::Keys(service_keys())),
@@ -114,7 +115,7 @@ fn conditions_form() -> ValueSchema {
     let remedy = || ValueSchema::one_of_strings(Remedy::LABELS);
     let status = ValueSchema::Either(vec![ValueSchema::one_of_strings(conditions::STATUSES), ValueSchema::Bool]);
     let keys = vec![
-        optional_key("status", status, "The status that is a problem.").with_default("True"),
+        optional_key("status", status, "The status that is a problem. Defaults to `False` for the conditions of EKS's node monitoring agent, otherwise to `True`."),
         required_key("remedy", remedy(), "What to do about the problem. `reboot` and `replace` drain the node first."),
     ];
     ValueSchema::map(ValueSchema::Either(vec![remedy(), ValueSchema::Keys(keys)]))
@@ -141,10 +142,10 @@ fn node_template_keys() -> Vec<KeySchema> {
         ValueSchema::Keys(vec![required_key("pod", ValueSchema::Keys(pod), "Connects through the API server to the node's agent pod.")]),
     ]);
     vec![
-        required_key("transport", transport, "How quorate reaches a node. `ssh` connects to its internal IP address, with the cluster's `ssh` settings."),
+        optional_key("transport", transport, "How quorate reaches a node. `ssh` connects to its internal IP address, with the cluster's `ssh` settings. Required unless there is `power`, which suffices for fencing."),
         optional_key("become", ValueSchema::list(SHELL_SAFE_WORD), "For SSH, a prefix for the agent's command, such as `[sudo, -n]`."),
         optional_key("path", SHELL_SAFE_WORD, "For SSH, the path of the quorate binary on the nodes.").with_default(hosts::DEFAULT_QUORATE_PATH),
-        optional_key("power", ValueSchema::Part("power"), "How a node is switched off and on. `url`, `system` and `options` name its machine with `${node}`, `${provider_id.last}` or a numbered part of its provider ID, such as `${provider_id.1}`."),
+        optional_key("power", ValueSchema::Part("node_power"), "How a node is switched off and on. `url`, `system` and `options` name its machine with `${node}`, `${provider_id.last}` or a numbered part of its provider ID, such as `${provider_id.1}`."),
     ]
 }
 
@@ -160,7 +161,7 @@ fn host_keys() -> Vec<KeySchema> {
         ValueSchema::Keys(vec![required_key("pod", ValueSchema::Keys(pod), "Connects through the API server to an agent pod from `deploy/kubernetes/agent`. Requires `kubernetes`.")]),
     ]);
     vec![
-        required_key("transport", transport, "How quorate reaches the host. `local` is the machine on which quorate runs."),
+        optional_key("transport", transport, "How quorate reaches the host. `local` is the machine on which quorate runs. Required unless the host has `power` and no etcd member."),
         optional_key("address", SHELL_SAFE_WORD, "The host's IP address or DNS name. Required for SSH and for control plane hosts."),
         optional_key("become", ValueSchema::list(SHELL_SAFE_WORD), "For SSH, a prefix for the agent's command, such as `[sudo, -n]`."),
         optional_key("path", SHELL_SAFE_WORD, "For SSH, the path of the quorate binary on the host.").with_default(hosts::DEFAULT_QUORATE_PATH),
@@ -282,6 +283,7 @@ fn alertmanager_keys() -> Vec<KeySchema> {
     let own = [
         alternative_key("url", URL, "The base URL of its API."),
         alternative_key("urls", ValueSchema::non_empty_list(URL), "The base URL of each instance of an HA set."),
+        optional_key("poll_only", ValueSchema::Bool, "Declares that no route leads to quorate's webhook. The alerts that quorate reads every minute then count as delivered, and no heartbeat is expected.").with_default(false),
     ];
     own.into_iter().chain(endpoint_keys()).collect()
 }

@@ -1,6 +1,6 @@
 //! Reads one cluster's entry.
 
-use std::{collections::BTreeMap, ops::Range};
+use std::{collections::BTreeMap, ops::Range, sync::PoisonError};
 
 use super::{
     endpoint, etcd, host_services,
@@ -12,7 +12,7 @@ use crate::config::values::field::host_of;
 use quorate_domain::{
     alert::labels::Matchers,
     base::id::{ClusterName, HostName},
-    inventory::{Cluster, Endpoint, Etcd, Host, Kubernetes, LossBudget, Mode},
+    inventory::{Cluster, Endpoint, Etcd, Host, Kubernetes, LossBudget, Mode, power::Power},
     node::conditions::ConditionTable,
     rules::{
         codes,
@@ -31,6 +31,21 @@ pub(in crate::config) fn read(
     shared: &ClusterReadContext<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<(Cluster, Range<usize>)> {
+    let before = sink.count();
+    let (cluster, span) = read_entry(node, shared, sink)?;
+    if let Some(unusable) = shared.unusable
+        && sink.downgrade_since(before, &[&codes::FILE_MISSING, &codes::BAD_KUBECONFIG])
+    {
+        unusable.lock().unwrap_or_else(PoisonError::into_inner).insert(cluster.name.clone());
+    }
+    Some((cluster, span))
+}
+
+fn read_entry(
+    node: &Node,
+    shared: &ClusterReadContext<'_>,
+    sink: &mut DiagnosticSink<'_>,
+) -> Option<(Cluster, Range<usize>)> {
     let errors = sink.error_count();
     let mut fields = MapReader::of(node, sink)?;
     let named = fields.require("name", sink);
@@ -44,8 +59,10 @@ pub(in crate::config) fn read(
     let schedule = schedule::read(fields.get("schedule"), sink);
     let prometheus =
         fields.get("prometheus").and_then(|node| endpoint::read_prometheus(node, shared, sink));
-    let manager =
-        fields.get("alertmanager").and_then(|node| endpoint::read_alertmanager(node, shared, sink));
+    let (manager, polls_alerts) = fields
+        .get("alertmanager")
+        .and_then(|node| endpoint::read_alertmanager(node, shared, sink))
+        .unzip();
     let shard_name = fields.get("shard").and_then(|node| NamingConvention::Kebab.read(node, sink));
     let words = Mode::ALL.map(Mode::label);
     let mode =
@@ -79,9 +96,11 @@ pub(in crate::config) fn read(
         management: infrastructure.management,
         api_port: infrastructure.api_port,
         node_template: infrastructure.node_template.map(Box::new),
+        node_power: infrastructure.node_power,
         node_conditions: infrastructure.conditions,
         prometheus,
         alertmanager: manager,
+        polls_alerts: polls_alerts.unwrap_or_default(),
         control_targets: shared.control_targets.unwrap_or_default().to_vec(),
         mode: mode.unwrap_or(Mode::Propose),
         policy,
@@ -132,6 +151,7 @@ struct ClusterInfrastructure {
     management: Option<Kubernetes>,
     api_port: Option<u16>,
     node_template: Option<Host>,
+    node_power: BTreeMap<String, Power>,
     conditions: ConditionTable,
 }
 
@@ -167,8 +187,8 @@ fn read_infrastructure(
         let help = "to repair these nodes, add another cluster entry without `etcd`";
         sink.add_help(&codes::WRONG_TYPE, &first_line_span(sink.text(), &node.span), message, help);
     }
-    let mut node_template =
-        template_at.and_then(|node| hosts::read_node_template(node, &ways, sink));
+    let (mut node_template, node_power) =
+        template_at.and_then(|node| hosts::read_node_template(node, &ways, sink)).unzip();
     let errors = sink.error_count();
     let mut hosts = hosts_at.map(|node| hosts::read(node, &ways, sink)).unwrap_or_default();
     if let Some(node) = hosts_at.filter(|_| sink.error_count() > errors) {
@@ -204,6 +224,7 @@ fn read_infrastructure(
         management,
         api_port,
         node_template,
+        node_power: node_power.unwrap_or_default(),
         conditions,
     }
 }

@@ -13,7 +13,7 @@ use quorate_domain::{
         response::parse::matchers,
         yaml::{
             Node,
-            read::{DiagnosticSink, MapReader, first_line_span, list, text},
+            read::{DiagnosticSink, MapReader, boolean, first_line_span, list, text},
         },
     },
 };
@@ -30,12 +30,15 @@ pub(in crate::config) fn read_prometheus(
     Some(Endpoint { url: url?, selector, ..endpoint })
 }
 
+/// Returns the endpoint and the value of `poll_only`.
 pub(in crate::config) fn read_alertmanager(
     node: &Node,
     shared: &ClusterReadContext<'_>,
     sink: &mut DiagnosticSink<'_>,
-) -> Option<Endpoint> {
+) -> Option<(Endpoint, bool)> {
     let mut fields = MapReader::of(node, sink)?;
+    let poll_only =
+        fields.get("poll_only").and_then(|node| boolean(node, sink)).unwrap_or_default();
     let nodes = match ["url", "urls"].map(|key| fields.get(key)) {
         [Some(one), None] => Some(std::slice::from_ref(one)),
         [None, Some(several)] => list(several, sink),
@@ -48,7 +51,7 @@ pub(in crate::config) fn read_alertmanager(
     let urls = nodes.unwrap_or_default().iter().filter_map(|node| read_url(node, false, sink));
     let mut urls = urls.collect::<Vec<_>>().into_iter();
     let endpoint = read_common_keys(fields, shared, sink);
-    Some(Endpoint { url: urls.next()?, replicas: urls.collect(), ..endpoint })
+    Some((Endpoint { url: urls.next()?, replicas: urls.collect(), ..endpoint }, poll_only))
 }
 
 /// Reads the keys that the `prometheus` and `alertmanager` sections share, and reports unknown ones.

@@ -242,7 +242,14 @@ fn read_known_host(
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<HostName> {
     let got = text(node, sink)?;
-    if hosts.contains_key(got) {
+    if let Some(host) = hosts.get(got) {
+        if host.transport == Transport::NONE {
+            sink.add(
+                &codes::MISSING_KEY,
+                &node.span,
+                format!("the host `{got}` runs a member, so it needs a `transport`"),
+            );
+        }
         return Some(HostName::from(got));
     }
     let names: Vec<&str> = hosts.keys().map(HostName::as_str).collect();

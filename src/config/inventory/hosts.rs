@@ -12,7 +12,7 @@ use super::{
 use crate::config::values::field::{BaseDir, check_name};
 use quorate_domain::{
     base::id::HostName,
-    inventory::{Etcd, Host, Kubernetes, Member, StatefulSet, Transport},
+    inventory::{Etcd, Host, Kubernetes, Member, StatefulSet, Transport, power::Power},
     node::discovered::{ADDRESS_PLACEHOLDER, NAME_PLACEHOLDER},
     rules::{
         codes,
@@ -149,7 +149,7 @@ fn read_host(
     let address = fields.get("address").map(|node| read_address(node, sink));
     let zone = fields.get("zone").and_then(|node| text(node, sink));
     let provider_id = fields.get("provider_id").and_then(|node| text(node, sink));
-    let access = HostAccessKeys::from_fields(&mut fields, sink);
+    let access = HostAccessKeys::from_fields(&mut fields, node.get("power").is_some(), sink);
     let plane = fields.get("control_plane");
     let control_plane = plane.and_then(|node| boolean(node, sink)).unwrap_or_default();
     let services = fields.get("services").map(|node| host_services::read(node, sink));
@@ -167,6 +167,11 @@ fn read_host(
     if address.is_none() && access.transport.and_then(Node::as_str) == Some("ssh") {
         sink.add(&codes::MISSING_KEY, &span, "`transport: ssh` needs an `address`");
     }
+    if address.is_none() && provider_id.is_none() && access.has_power && access.transport.is_none()
+    {
+        let message = "a host without `transport` needs an `address` or a `provider_id`, by which its node is found";
+        sink.add(&codes::MISSING_KEY, &span, message);
+    }
     let address = address.flatten();
     let transport = access.transport(name, address, ways, sink)?;
     let [address, provider_id, zone] =
@@ -175,28 +180,31 @@ fn read_host(
     Some(Host { address, provider_id, zone, control_plane, transport, services, power })
 }
 
-/// Reads `kubernetes.nodes`: a host whose command has placeholders for a node's name and address.
+/// Reads `kubernetes.nodes`: a host whose command has placeholders for a node's name and address, and the power control
+/// of the nodes that have their own.
 pub(super) fn read_node_template(
     node: &Node,
     ways: &HostAccessSettings<'_>,
     sink: &mut DiagnosticSink<'_>,
-) -> Option<Host> {
+) -> Option<(Host, BTreeMap<String, Power>)> {
     let mut fields = MapReader::of(node, sink)?;
-    let access = HostAccessKeys::from_fields(&mut fields, sink);
-    let power = fields
+    let access = HostAccessKeys::from_fields(&mut fields, node.get("power").is_some(), sink);
+    let (power, by_node) = fields
         .get("power")
-        .and_then(|node| power::read(node, Placeholders::Allowed, ways.folder, sink));
+        .map(|node| power::by_node::read(node, ways.folder, sink))
+        .unwrap_or_default();
     fields.finish(sink);
     if let Some(node) = access.transport.filter(|node| node.as_str().is_some()) {
         read_keyword(node, &["ssh"], sink)?;
     }
     let transport = access.transport(NAME_PLACEHOLDER, Some(ADDRESS_PLACEHOLDER), ways, sink)?;
     if let Transport::Agent(argv) | Transport::Push(argv) | Transport::Pod(argv) = &transport
-        && argv.iter().any(|argument| {
-            argument.contains(NAME_PLACEHOLDER) || argument.contains(ADDRESS_PLACEHOLDER)
-        })
+        && (transport == Transport::NONE
+            || argv.iter().any(|argument| {
+                argument.contains(NAME_PLACEHOLDER) || argument.contains(ADDRESS_PLACEHOLDER)
+            }))
     {
-        return Some(Host { power, ..Host::with_transport(transport) });
+        return Some((Host { power, ..Host::with_transport(transport) }, by_node));
     }
     let message = "this transport would reach the same machine for every node";
     let help = format!(
@@ -208,15 +216,21 @@ pub(super) fn read_node_template(
 
 /// The keys that say how a host is reached.
 struct HostAccessKeys<'n> {
+    has_power: bool,
     transport: Option<&'n Node>,
     path: Option<&'n Node>,
     prefix: Option<&'n Node>,
 }
 
 impl<'n> HostAccessKeys<'n> {
-    fn from_fields(fields: &mut MapReader<'n>, sink: &mut DiagnosticSink<'_>) -> Self {
-        let transport = fields.require("transport", sink);
-        Self { transport, path: fields.get("path"), prefix: fields.get("become") }
+    fn from_fields(
+        fields: &mut MapReader<'n>,
+        has_power: bool,
+        sink: &mut DiagnosticSink<'_>,
+    ) -> Self {
+        let transport =
+            if has_power { fields.get("transport") } else { fields.require("transport", sink) };
+        Self { has_power, transport, path: fields.get("path"), prefix: fields.get("become") }
     }
 
     fn transport(
@@ -226,6 +240,9 @@ impl<'n> HostAccessKeys<'n> {
         ways: &HostAccessSettings<'_>,
         sink: &mut DiagnosticSink<'_>,
     ) -> Option<Transport> {
+        if self.transport.is_none() {
+            return self.has_power.then_some(Transport::NONE);
+        }
         let path =
             self.path.map_or(Some(DEFAULT_QUORATE_PATH), |node| read_shell_safe_word(node, sink));
         let agent = self.prefix.map_or(Some(Vec::new()), |node| read_shell_safe_words(node, sink));

@@ -269,6 +269,7 @@ pub(super) fn check_standalone_file(
         alone: true,
         defaults: None,
         retained: None,
+        unusable: None,
     };
     let mut sink = DiagnosticSink::new(name, text);
     let mut inventory = ParsedInventory::default();

@@ -1,5 +1,6 @@
 //! Reads the `power` key of a host, or of the node template.
 
+pub(super) mod by_node;
 mod fence_agent;
 mod redfish;
 #[cfg(test)]
@@ -49,6 +50,9 @@ pub(super) fn read(
     let drivers = ["redfish", "fence_agent"].map(|key| fields.get(key));
     let [is_verified, has_persistent_disks] = ["verified", "persistent_disks"]
         .map(|key| fields.get(key).and_then(|node| boolean(node, sink)).unwrap_or_default());
+    if placeholders == Placeholders::Allowed {
+        fields.get(by_node::NODES_KEY); // `by_node::read` reads it.
+    }
     fields.finish(sink);
     let span = first_line_span(sink.text(), &node.span);
     let driver = match drivers {
@@ -70,17 +74,7 @@ pub(super) fn read(
     if sink.error_count() > errors {
         return None; // An invalid option is missing from the driver, so its controller entry would be wrong.
     }
-    let power = Power { driver, is_verified, has_persistent_disks };
-    if placeholders == Placeholders::Allowed && !power.controller_entry().contains("${") {
-        let message = "this `power` would switch the same machine for every node";
-        let help = format!(
-            "use `{NAME_PLACEHOLDER}` or `{INSTANCE_PLACEHOLDER}` in `url` or `system`, or in the option `ip`, \
-             `plug` or `systems_uri`"
-        );
-        sink.add_help(&codes::BAD_POWER, &span, message, help);
-        return None;
-    }
-    Some(Box::new(power))
+    Some(Box::new(Power { driver, is_verified, has_persistent_disks }))
 }
 
 /// Reports each host whose `power` names the same machine as another host's. `node` is the `hosts` section.

@@ -1,12 +1,17 @@
 //! State that all cluster entries share while they are read.
 
-use std::{path::Path, time::Duration};
+use std::{collections::BTreeSet, path::Path, sync::Mutex, time::Duration};
+
+use quorate_domain::base::id::ClusterName;
 
 use crate::config::{
     defaults::ClusterDefaults,
     lints::local_checks::CertificateCache,
     values::{dns::DnsResolver, field::BaseDir},
 };
+
+/// The clusters that lack a file, such as a kubeconfig or a key. Cluster files are read by several threads.
+pub(in crate::config) type UnusableClusters = Mutex<BTreeSet<ClusterName>>;
 
 /// The settings and caches needed to read any cluster entry.
 pub(in crate::config) struct ClusterReadContext<'s> {
@@ -25,6 +30,8 @@ pub(in crate::config) struct ClusterReadContext<'s> {
     /// True if the configuration has only one cluster, whose entry may then omit `match`.
     pub(in crate::config) alone: bool,
     pub(in crate::config) defaults: Option<&'s ClusterDefaults<'s>>,
+    /// If set, a cluster's missing or unusable files are warnings, and its name is added here.
+    pub(in crate::config) unusable: Option<&'s UnusableClusters>,
     /// The texts of an earlier load, to be read instead of the files when a replica restarts itself.
     pub(in crate::config) retained: Option<&'s crate::config::RetainedConfig>,
 }

@@ -6,7 +6,7 @@ pub(super) mod sources;
 
 use std::{collections::BTreeMap, fmt, path::Path};
 
-use super::{CheckResult, Config, ProbeScheduleConfig, Token, Webhook, WebhookAuth, open};
+use super::{CheckResult, Config, ProbeScheduleConfig, Token, Webhook, WebhookAuth};
 use quorate_domain::{
     base::time::format_duration,
     inventory::Cluster,
@@ -100,7 +100,7 @@ pub fn format_changes(changes: &[Change]) -> Vec<String> {
     lines
 }
 
-/// Reads the configuration and rules again with [`open`], and compares them with the active ones.
+/// Reads the configuration and rules again, and compares them with the active ones.
 ///
 /// # Errors
 ///
@@ -111,7 +111,14 @@ pub fn reload(
     catalogue: &Catalogue,
     old: (&Config, &Rules),
 ) -> Result<Reloaded, Box<CheckResult>> {
-    let opened = open(file, folder, catalogue);
+    // A cluster whose entry was edited may have a mistyped path, and is better off with its old entry.
+    let is_unedited = |new: &Cluster| {
+        old.0
+            .clusters
+            .iter()
+            .any(|known| known.name == new.name && cluster_settings(known) == cluster_settings(new))
+    };
+    let opened = super::open_for_serving(file, folder, catalogue, is_unedited);
     let Some((config, rules)) = opened.valid else { return Err(Box::new(opened.checked)) };
     let mut changes = changed_server_settings(old.0, &config);
     let clusters = |config: &Config| {
@@ -205,6 +212,8 @@ fn cluster_settings(cluster: &Cluster) -> Vec<(&'static str, String)> {
         management,
         api_port,
         node_template,
+        node_power,
+        polls_alerts,
         node_conditions,
         prometheus,
         alertmanager,
@@ -228,10 +237,10 @@ fn cluster_settings(cluster: &Cluster) -> Vec<(&'static str, String)> {
         ("hosts", format!("{hosts:?}")),
         ("kubernetes", format!("{kubernetes:?} {hosting:?} {management:?} {api_port:?}")),
         ("protected StatefulSets", format!("{managed_sets:?}")),
-        ("kubernetes.nodes", format!("{node_template:?}")),
+        ("kubernetes.nodes", format!("{node_template:?} {node_power:?}")),
         ("kubernetes.conditions", format!("{node_conditions:?}")),
         ("prometheus", format!("{prometheus:?}")),
-        ("alertmanager", format!("{alertmanager:?}")),
+        ("alertmanager", format!("{alertmanager:?} {polls_alerts}")),
         ("control_targets", format!("{control_targets:?}")),
         ("shard", cluster.shard().to_owned()),
         ("mode", format!("{mode:?}")),

@@ -174,3 +174,23 @@ fn long_change_list_is_truncated() {
     let lines = format_changes(&many);
     assert_eq!((lines.len(), lines[100].as_str()), (101, "and 150 more"));
 }
+
+#[test]
+fn lost_file_affects_only_its_cluster() {
+    let mut opened = ReloadFixture::new();
+    let (folder, with_token) =
+        (opened.folder.path().to_owned(), |name| format!("9090\", auth: {{bearer_file: {name}}}"));
+    let file = folder.join("quorate.yaml");
+    let serve =
+        || crate::config::open_for_serving(Some(&file), &folder, &catalogue(), |_| true).valid;
+    opened.edit("clusters.d/a.yaml", "9090\"", &with_token("lost"));
+    assert!(opened.reload().is_err(), "an edited entry may have a mistyped path");
+    assert!(open(Some(&file), &folder, &catalogue()).valid.is_none());
+
+    (opened.config, opened.rules) = serve().unwrap();
+    assert_eq!(opened.config.clusters.len(), 2);
+    opened.edit("quorate.yaml", "every: 10s", "every: 5s");
+    assert!(opened.reload().unwrap().warnings.iter().any(|one| one.id == "Q404"));
+    opened.edit("clusters.d/b.yaml", "9090\"", &with_token("gone"));
+    assert!(serve().is_none(), "no cluster is usable");
+}

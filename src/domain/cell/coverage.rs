@@ -50,6 +50,9 @@ pub struct MonitoringSurvey {
     pub unscraped: BTreeMap<MemberName, String>,
     /// The serving members whose metrics no source provides.
     pub without_metrics: Vec<MemberName>,
+    /// The entries of `etcd.endpoints` that no longer answer, each with its failure.
+    #[doc(hidden)]
+    pub dead_endpoints: Vec<String>,
     /// What the Kubernetes role lacks for the repairs that follow an attestation.
     #[doc(hidden)]
     pub role_gap: Option<String>,
@@ -94,11 +97,22 @@ impl MonitoringSurvey {
             ("triggers", self.missing_rules(&by_alert, &entry)),
             ("prometheus", self.missing_targets(&by_alert, &entry)),
             ("metrics", self.missing_metrics(&usable, cluster)),
+            ("inventory", self.stale_endpoints()),
             ("role", self.role_gap.clone()),
         ];
         gaps.into_iter()
             .filter_map(|(what, text)| Some(CoverageGap { what, text: text? }))
             .collect()
+    }
+
+    fn stale_endpoints(&self) -> Option<String> {
+        (!self.dead_endpoints.is_empty()).then(|| {
+            format!(
+                "No member answers at {}. quorate follows etcd's member list, but could not find the members again \
+                 without its journal. Add a current member to `etcd.endpoints`, then remove the old entries.",
+                text::list(&self.dead_endpoints)
+            )
+        })
     }
 
     /// Names the responses for which Prometheus has no alerting rule.

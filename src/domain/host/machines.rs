@@ -195,7 +195,7 @@ impl<'a> Machines<'a> {
     }
 
     fn other_host_with_entry(self, host: &str, entry: &str) -> Option<&'a HostName> {
-        let has_template = self.cluster.node_template.as_ref().is_some_and(|it| it.power.is_some());
+        let has_template = self.cluster.has_node_power();
         let nodes = self.nodes.filter(|_| has_template).into_iter().flat_map(|all| &all.nodes);
         let of_nodes = nodes.filter_map(|(_, state)| state.host.as_ref());
         self.cluster.hosts.keys().chain(of_nodes).find(|other| {

@@ -45,6 +45,8 @@ pub fn cluster_with_members(name: &str, members: Vec<Member>) -> Cluster {
         api_port: None,
         shard: None,
         node_template: None,
+        node_power: BTreeMap::new(),
+        polls_alerts: false,
         node_conditions: crate::node::conditions::ConditionTable::default(),
         prometheus: None,
         alertmanager: None,

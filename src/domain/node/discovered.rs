@@ -28,7 +28,7 @@ pub fn host_template_applies(cluster: &Cluster, name: &str, node: &Node) -> bool
         Transport::Local => return false,
     };
     let is_reachable = node.can_run_agent && (!needs_address || first_ip_address(node).is_some());
-    is_reachable && !node.control_plane && !is_listed
+    (is_reachable || template.transport == Transport::NONE) && !node.control_plane && !is_listed
 }
 
 /// The host of a node, if the template applies to it.
@@ -38,10 +38,9 @@ pub fn host_from_template(cluster: &Cluster, name: &str, node: &Node) -> Option<
         .as_deref()
         .filter(|_| host_template_applies(cluster, name, node))?
         .clone();
-    host.power = host
-        .power
-        .and_then(|power| power.for_node(name, node.provider_id.as_deref()))
-        .map(Box::new);
+    let power = cluster.node_power.get(name).or(host.power.as_deref());
+    host.power =
+        power.and_then(|power| power.for_node(name, node.provider_id.as_deref())).map(Box::new);
     host.address = first_ip_address(node).map(|address| address.to_string());
     if let Transport::Agent(argv) | Transport::Push(argv) | Transport::Pod(argv) =
         &mut host.transport

@@ -28,8 +28,8 @@ pub(crate) struct AlertsMissingLabel {
 }
 
 impl AlertTable {
-    /// The `alerts` check of `doctor`. Only a webhook delivery proves that Alertmanager routes alerts to quorate. An
-    /// alert that was merely read from its API does not.
+    /// The `alerts` check of `doctor`. Unless the cluster has `poll_only`, only a webhook delivery proves that
+    /// Alertmanager routes alerts to quorate. An alert that was merely read from its API does not.
     #[doc(hidden)]
     pub fn check_alert_route(&self, cluster: &Cluster, rules: &Rules) -> Finding {
         let owner = self.current_cluster_index().owner_id_for_cluster(&cluster.name);
@@ -52,6 +52,8 @@ impl AlertTable {
                  Prometheus, or remove it from this cluster's `match`",
                 each.collect::<Vec<_>>().join(", ")
             ))
+        } else if cluster.polls_alerts {
+            Ok("alerts are read from Alertmanager every minute".to_owned())
         } else if has(&|alert| alert.delivered || alert.ends_at.is_some()) {
             Ok("alerts have arrived".to_owned())
         } else if let Some(label) = self.label_missing_for(cluster) {

@@ -160,14 +160,14 @@ impl AlertTable {
         Arc::clone(&self.current_cluster_index().owners)
     }
 
-    /// When the last delivery with an alert came in.
+    /// When the last delivery with an alert came in, or a cluster with `poll_only` last read its Alertmanager.
     pub fn last_arrival(&self) -> Option<Time> {
         Some(self.shared.last_at.load(Ordering::Relaxed))
             .filter(|at| *at != NO_ARRIVAL_TIME)
             .map(Time)
     }
 
-    pub(super) fn record_arrival(&self, now: Time) {
+    pub(crate) fn record_arrival(&self, now: Time) {
         self.shared.last_at.store(now.0, Ordering::Relaxed);
     }
 

@@ -422,6 +422,9 @@ impl EffectRunner {
                     )
                     .await;
                     intake.reconcile(cluster, asked, alerts);
+                    if inventory.polls_alerts {
+                        intake.table().record_arrival(asked);
+                    }
                     if needs_silences {
                         return silences::read_silences(&inventory, target.as_ref()).await;
                     }

@@ -36,6 +36,9 @@ pub(super) fn save_backup(
     world: &mut SimClusterModel,
     call: &Call,
 ) -> Result<CallSuccess, Failure> {
+    if call.text("from") == Some("endpoints") {
+        return Err(action_failure(ErrorKind::NotFound, "no voter follows a leader"));
+    }
     let machine = call_machine_mut(world, call)?;
     let is_serving = machine.process.as_ref().is_some_and(|process| !process.silent);
     let data = machine.data.clone().filter(|_| is_serving);

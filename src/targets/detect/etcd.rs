@@ -143,6 +143,11 @@ impl EtcdConnectionSettings {
         // during `quorate init`.
         let mut reason = detail.split("; ").next().unwrap_or(detail);
         let advice = match cause {
+            UnknownReadingCause::Auth
+                if detail.contains(crate::etcd::client::PERMISSION_DENIED_MESSAGE) =>
+            {
+                "The etcd user needs the root role: run `etcdctl user grant-role USER root`"
+            }
             UnknownReadingCause::Auth if self.auth.is_none() => "Pass --user and --password-file",
             UnknownReadingCause::Auth => "Check --user and the password",
             UnknownReadingCause::Tls if url.starts_with("http://") => {

@@ -11,7 +11,7 @@ use std::{
 use futures::future::join_all;
 
 use super::{
-    client::{EtcdCallError, EtcdConnection, hedge::first_success},
+    client::{EtcdCallError, EtcdConnection, hedge::first_success, root_role_advice},
     probe::fetch_member_status,
 };
 use crate::{
@@ -53,7 +53,7 @@ pub(crate) enum DiscoveryError {
     #[error("different etcd clusters answer at {}; list only one in `etcd.endpoints`", text::list(.0))]
     SeveralClusters(Vec<String>),
     /// Members answered, but did not return a usable list.
-    #[error("cannot read the member list: {0}")]
+    #[error("cannot read the member list: {0}{advice}", advice = root_role_advice(.0))]
     Unread(String),
 }
 
@@ -221,6 +221,21 @@ impl<'a> Survey<'a> {
         true
     }
 
+    /// The configured endpoints that do not answer and are no known member's URL, each with its failure.
+    pub(crate) fn dead_endpoints(&self) -> Vec<String> {
+        let members = self.known.members_for(self.discovery);
+        let unused = self
+            .discovery
+            .endpoints
+            .iter()
+            .filter(|url| members.iter().all(|one| one.client != **url));
+        let dead = unused.filter_map(|url| {
+            Some(format!("{url} ({})", self.answers.get(url)?.as_ref().err()?.detail))
+        });
+        // If nothing answers, a check fails instead.
+        if self.answers.values().any(Result::is_ok) { dead.collect() } else { Vec::new() }
+    }
+
     /// Runs the `doctor` checks of the endpoints. Also returns the members that the other checks are to use.
     pub(crate) async fn check(&self) -> (DiscoveredMembers, Vec<Finding>) {
         let failed = |of: &str, text| Finding::new(Capability::Inventory, of, Err(text));
@@ -232,13 +247,6 @@ impl<'a> Survey<'a> {
                 return (self.known.clone(), findings);
             }
         };
-        for url in &self.discovery.endpoints {
-            if let Some(Err(failure)) = self.answers.get(url) {
-                let text =
-                    format!("The endpoint does not answer: {}", text::sentence(&failure.detail));
-                findings.push(failed(url, text));
-            }
-        }
         let asked: Vec<_> =
             found.members.iter().map(|one| self.answering_id(&one.client)).collect();
         for (member, answering) in found.members.iter().zip(join_all(asked).await) {

@@ -7,7 +7,7 @@ use crate::{etcd::preflight, host::remote};
 use quorate_domain::{
     base::id::HostName,
     etcd::health::preflight::{Capability, Finding},
-    inventory::Cluster,
+    inventory::{Cluster, Transport},
     node::{discovered, evidence::Node},
     rules::action::{ErrorKind, Failure},
 };
@@ -60,6 +60,10 @@ impl KubernetesTarget {
     /// Tests the host template on the newest ready nodes, which are the likeliest to lack quorate's SSH key.
     pub(crate) async fn preflight_sample_nodes(&self, cluster: &Cluster) -> Vec<Finding> {
         let note = |result| vec![Finding::new(Capability::Host, &cluster.name, result)];
+        if cluster.node_template.as_ref().is_some_and(|host| host.transport == Transport::NONE) {
+            let text = "nodes can be fenced and drained. To restart kubelets too, set `kubernetes.nodes.transport`";
+            return note(Ok(text.into()));
+        }
         if cluster.node_template.is_none() {
             let text = "no host access is configured, so nodes are repaired through the API only. To restart \
                         kubelets too, set `kubernetes.nodes`";

@@ -24,6 +24,8 @@ use quorate_domain::{
 struct AlertmanagerAlert {
     labels: BTreeMap<String, String>,
     starts_at: Time,
+    #[serde(default)]
+    fingerprint: String,
     status: AlertmanagerStatus,
 }
 
@@ -180,7 +182,17 @@ fn parse_silences(body: &[u8]) -> Result<Vec<Silence>, serde_json::Error> {
 }
 
 fn parse_alerts(body: &[u8]) -> Result<Vec<AlertState>, serde_json::Error> {
-    let alerts: Vec<AlertmanagerAlert> = serde_json::from_slice(body)?;
+    let mut alerts: Vec<AlertmanagerAlert> = serde_json::from_slice(body)?;
+    // kube-prometheus inhibits `info` alerts to reduce noise. Such an alert starts no repair, but is no silence either.
+    let is_filter = |alert: &&AlertmanagerAlert| {
+        alert.labels.get("alertname").is_some_and(|name| name == "InfoInhibitor")
+    };
+    let filters: Vec<String> =
+        alerts.iter().filter(is_filter).map(|alert| alert.fingerprint.clone()).collect();
+    alerts.retain(|AlertmanagerAlert { status, .. }| {
+        let is_noise = status.inhibited_by.iter().any(|by| filters.contains(by));
+        !(is_noise && status.silenced_by.is_empty())
+    });
     let state = |alert: AlertmanagerAlert| AlertState {
         labels: Labels::new(alert.labels),
         starts_at: alert.starts_at,
@@ -224,6 +236,28 @@ mod tests {
         assert_eq!(alerts[0].labels.get("cluster"), "c1");
         assert_eq!(alerts[0].starts_at, "2026-11-21T03:33:52.240Z".parse().unwrap());
         assert_eq!((alerts[0].silenced, alerts[1].silenced), (false, true));
+    }
+
+    #[test]
+    fn info_inhibitor_is_no_silence() {
+        let alert = |name: &str, status| {
+            serde_json::json!({
+                "startsAt": "2026-11-21T03:33:52Z", "fingerprint": name, "labels": {"alertname": name}, "status": status,
+            })
+        };
+        let body = serde_json::json!([
+            alert("InfoInhibitor", serde_json::json!({})),
+            alert("noise", serde_json::json!({"inhibitedBy": ["InfoInhibitor"]})),
+            alert(
+                "silenced",
+                serde_json::json!({"inhibitedBy": ["InfoInhibitor"], "silencedBy": ["s"]})
+            ),
+            alert("inhibited", serde_json::json!({"inhibitedBy": ["maintenance"]})),
+        ]);
+        let alerts = parse_alerts(body.to_string().as_bytes()).unwrap();
+        let found: Vec<_> =
+            alerts.iter().map(|one| (one.labels.get("alertname"), one.silenced)).collect();
+        assert_eq!(found, [("InfoInhibitor", false), ("silenced", true), ("inhibited", true)]);
     }
 
     #[test]

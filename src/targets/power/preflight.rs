@@ -1,6 +1,11 @@
 //! The `doctor` checks of power controllers. They never change a power state.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    hash::{BuildHasher as _, RandomState},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures::future::join_all;
 use tokio::{
@@ -23,8 +28,6 @@ use quorate_domain::{
 
 /// The most controllers that are read at once.
 const CONCURRENT_CHECKS_MAX: usize = 16;
-/// How many discovered nodes are checked. They share one template, so a sample is enough.
-const NODE_SAMPLE_SIZE: usize = 3;
 /// The most hosts that one finding names.
 const NAMED_HOSTS_MAX: usize = 5;
 /// How much longer than the probe timeout a controller may take.
@@ -44,7 +47,7 @@ struct PoweredHost {
 /// The hosts that have each controller entry.
 type HostsByEntry<'a> = BTreeMap<String, Vec<&'a HostName>>;
 
-/// Checks the controllers of all listed hosts, and of a sample of the `nodes` that get theirs from the template.
+/// Checks the controllers of all listed hosts, and of the `nodes` that get theirs from the template.
 pub(crate) async fn check_controllers(cluster: &Cluster, nodes: Option<&Nodes>) -> Vec<Finding> {
     let listed = listed_hosts(cluster, nodes);
     let (discovered, unpowered) =
@@ -53,13 +56,16 @@ pub(crate) async fn check_controllers(cluster: &Cluster, nodes: Option<&Nodes>) 
     for host in listed.iter().chain(&discovered) {
         by_entry.entry(host.power.controller_entry()).or_default().push(&host.name);
     }
-    let (mut findings, sample) = review_template(cluster, &discovered, &unpowered, &by_entry);
+    let (mut findings, mut of_nodes) = review_template(cluster, &discovered, &unpowered, &by_entry);
+    // A large cluster has more controllers than one round can read, so each round takes them in another order.
+    let order = RandomState::new();
+    of_nodes.sort_by_cached_key(|host| order.hash_one(host.name.as_str()));
 
     // Hung controllers must not make the whole preflight miss its deadline, which is over four probe timeouts.
     let until = Instant::now() + cluster.probe_timeout * 2 + CONTROLLER_MARGIN * 2;
     let permits = Semaphore::new(CONCURRENT_CHECKS_MAX);
     let mut checks = Vec::new();
-    for host in listed.iter().chain(sample) {
+    for host in listed.iter().chain(of_nodes) {
         let (permits, problem) = (&permits, configuration_problem(cluster, host, &by_entry));
         checks.push(async move {
             let check = async {
@@ -68,14 +74,30 @@ pub(crate) async fn check_controllers(cluster: &Cluster, nodes: Option<&Nodes>) 
             };
             let result = match problem {
                 Some(problem) => Err(problem),
-                None => timeout_at(until, check).await.unwrap_or_else(|_| {
-                    Err("the controller was not checked in time, because others are slow".into())
-                }),
+                None => match timeout_at(until, check).await {
+                    Ok(result) => result,
+                    Err(_) if host.node.is_some() => return None,
+                    Err(_) => {
+                        Err("the controller was not checked in time, because others are slow"
+                            .into())
+                    }
+                },
             };
-            Finding::new(Capability::Power, &host.name, result)
+            Some(Finding::new(Capability::Power, &host.name, result))
         });
     }
-    findings.extend(join_all(checks).await);
+    let mut checked = join_all(checks).await;
+    checked[listed.len()..]
+        .sort_by(|a, b| a.as_ref().map(|it| &it.of).cmp(&b.as_ref().map(|it| &it.of)));
+    let skipped = checked.iter().filter(|one| one.is_none()).count();
+    findings.extend(checked.into_iter().flatten());
+    if skipped > 0 {
+        let text = format!(
+            "{} did not fit into this round. Each round takes the nodes in another order",
+            text::count(skipped, "controller")
+        );
+        findings.push(Finding::new(Capability::Power, &cluster.name, Ok(text)));
+    }
     findings
 }
 
@@ -117,20 +139,20 @@ fn discovered_hosts(cluster: &Cluster, nodes: &Nodes) -> (Vec<PoweredHost>, Vec<
     (powered, unpowered)
 }
 
-/// The findings about the template as a whole, and the newest ready nodes, whose controllers are to be read.
+/// The findings about the template as a whole, and the nodes whose controllers are to be read.
 fn review_template<'a>(
     cluster: &Cluster,
     discovered: &'a [PoweredHost],
     unpowered: &[HostName],
     by_entry: &HostsByEntry<'_>,
 ) -> (Vec<Finding>, Vec<&'a PoweredHost>) {
-    let (shared, mut sample): (Vec<&PoweredHost>, Vec<&PoweredHost>) =
+    let (shared, distinct): (Vec<&PoweredHost>, Vec<&PoweredHost>) =
         discovered.iter().partition(|host| !hosts_sharing_entry(host, by_entry).is_empty());
     let mut problems = Vec::new();
     if !unpowered.is_empty() {
         problems.push(format!(
             "`kubernetes.nodes.power` yields no controller for {}, because a value for a placeholder is missing or is \
-             not a plain name. Check `spec.providerID` there, or list the host with its own `power`",
+             not a plain name. Check `spec.providerID` there, or add the node to `kubernetes.nodes.power.nodes`",
             name_some(unpowered.iter())
         ));
     }
@@ -141,11 +163,8 @@ fn review_template<'a>(
             name_some(shared.iter().map(|host| &host.name))
         ));
     }
-    sample.retain(|host| host.is_node_ready);
-    sample.sort_by_key(|host| std::cmp::Reverse(host.node.as_ref().map(|node| node.created)));
-    sample.truncate(NODE_SAMPLE_SIZE);
     let finding = |problem| Finding::new(Capability::Power, &cluster.name, Err(problem));
-    (problems.into_iter().map(finding).collect(), sample)
+    (problems.into_iter().map(finding).collect(), distinct)
 }
 
 /// All hosts with this host's controller entry, or none if it is the only one.

@@ -145,8 +145,9 @@ async fn schema_requires_defaults_for_partial_entries() {
     compiler.add_resource("file:///config.json", schema).unwrap();
     let index = compiler.compile("file:///config.json", &mut schemas).unwrap();
     let accepts = |shared: &str| {
-        let file =
-            serde_yaml::from_str(&format!("{shared}clusters: [{}]", cluster_entry("a"))).unwrap();
+        let mut entry = cluster_entry("a");
+        entry["alertmanager"] = json!({"tenant_id": "a"}); // The URL is inherited.
+        let file = serde_yaml::from_str(&format!("{shared}clusters: [{entry}]")).unwrap();
         schemas.validate(&file, index).is_ok()
     };
     assert!(accepts(CLUSTER_DEFAULTS_YAML));

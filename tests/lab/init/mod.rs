@@ -50,11 +50,16 @@ impl InitCliOutput {
     /// The printed clusters, which must pass `check` and be in `observe` mode.
     #[track_caller]
     pub(crate) fn checked_clusters(&self) -> Vec<Value> {
+        self.checked_clusters_in_mode("observe")
+    }
+
+    #[track_caller]
+    pub(crate) fn checked_clusters_in_mode(&self, mode: &str) -> Vec<Value> {
         assert_eq!(self.code, 0);
         assert_eq!(run_with_config_file(&["check", "--format=concise"], &self.stdout).code, 0);
         let config: Value = serde_yaml::from_str(&self.stdout).unwrap();
         let clusters = config["clusters"].as_array().unwrap().clone();
-        assert!(clusters.iter().all(|cluster| cluster["mode"] == "observe"));
+        assert!(clusters.iter().all(|cluster| cluster["mode"] == mode));
         clusters
     }
 
@@ -67,7 +72,7 @@ impl InitCliOutput {
     }
 
     #[track_caller]
-    fn assert_error(&self, code: i32, message: &str) {
+    pub(crate) fn assert_error(&self, code: i32, message: &str) {
         assert_eq!((self.code, self.stdout.as_str()), (code, ""));
         assert!(self.stderr.contains(message), "{message}");
     }

@@ -178,3 +178,42 @@ fn discovered_kubelet_is_restarted_over_ssh() {
         },
     );
 }
+
+#[test]
+#[ignore = "tier: full"]
+fn lost_kubeconfig_affects_only_its_cluster() {
+    let etcd = LabEtcdBuilder::with_members(1).start();
+    let kubernetes = LabKubernetes::start_with_nodes(&etcd, &["n1"]);
+    let lost = etcd.dir().join("lost");
+    let entry = |name: &str, file| json!({"name": name, "match": format!(r#"{{cluster="{name}"}}"#), "kubernetes": {"kubeconfig": file}});
+    let clusters = json!([entry(CLUSTER, kubernetes.kubeconfig()), entry("other", &lost)]);
+    let quorate = QuorateSetup::for_cluster(&etcd, CLUSTER).set("/clusters", clusters).start();
+    await_node_verdict(&quorate, "n1", "ready");
+    let report = quorate.cli(&["doctor", "other"]);
+    assert!(report.code == 1 && report.stdout.contains(lost.to_str().unwrap()), "{report:?}");
+    assert_eq!(quorate.cli(&["check", quorate.path("quorate.yaml").to_str().unwrap()]).code, 1);
+    fs::copy(kubernetes.kubeconfig(), &lost).unwrap();
+    eventually(GENEROUS_TIMEOUT, "the cluster is usable again", || {
+        quorate.get("clusters/other").json()["nodes"]["n1"]["verdict"] == "ready"
+    });
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn doctor_checks_every_power_controller() {
+    let etcd = LabEtcdBuilder::with_members(1).start();
+    let kubernetes = LabKubernetes::start_with_nodes(&etcd, &["n1"]);
+    kubernetes.add_nodes(&["n2", "n3", "n4", "n5", "n6"]);
+    let agent = steps::write_script(
+        etcd.dir(),
+        "fence_test",
+        "! grep -q plug=n1 || { echo Status: OFF; exit 2; }",
+    );
+    let power = json!({"fence_agent": {"program": agent, "options": {"plug": "${node}"}}});
+    let section = json!({"kubeconfig": kubernetes.kubeconfig(), "nodes": {"power": power}});
+    let quorate = managed_cluster_setup(&etcd, &section).start();
+    await_doctor(&quorate, "plug=n1 may belong to another machine");
+    eventually(GENEROUS_TIMEOUT, "the others are checked", || {
+        quorate.cli(&["doctor", CLUSTER]).stdout.matches("reports the machine as on").count() == 5
+    });
+}

@@ -11,9 +11,11 @@ use crate::{
         LabWebhookBody, QuorateSetup, block_on_shared_runtime, eventually, free_port,
     },
     init::run_init_on_etcd,
+    rebuild::{etcd_auth::PASSWORD, server_backups::endpoints_setup},
     steps::{
         CLUSTER, SHORT_GRACE, await_run, await_verdict, cli_stdout, cluster_view, member_pids,
     },
+    verdicts::doctor::{await_failing_check, await_passing_check, await_warning},
 };
 
 fn start_quorate(etcd: &LabEtcd, entry: Value) -> LabQuorate {
@@ -69,12 +71,13 @@ fn approve_and_await_success(quorate: &LabQuorate) {
 fn quick_start_defragments_and_backs_up() {
     let etcd = LabEtcdBuilder::with_members(3).with_tls().start();
     etcd.fragment_database("m1", 40);
-    let output = run_init_on_etcd(&etcd, &["--name", CLUSTER, "--endpoints-only"]);
+    let output =
+        run_init_on_etcd(&etcd, &["--name", CLUSTER, "--endpoints-only", "--mode", "propose"]);
     assert_eq!(output.guessed_keys(), [""; 0]);
-    let mut entry = output.checked_clusters().remove(0);
+    let entry = output.checked_clusters_in_mode("propose").remove(0);
     assert_eq!(entry["etcd"]["endpoints"], json!(client_urls(&etcd)));
-    entry["mode"] = json!("propose");
     let quorate = start_quorate(&etcd, entry);
+    assert_eq!(await_run(&quorate, &["succeeded"])["playbook"], "etcd-backup");
     let config = quorate.path("quorate.yaml");
     let report =
         cli_stdout(&quorate, &["doctor", "-o", "json", "--config", config.to_str().unwrap()]);
@@ -87,8 +90,6 @@ fn quick_start_defragments_and_backs_up() {
             &["run", "etcd-defragment", "--cluster", CLUSTER, "--reason", "first"],
         );
         approve_and_await_success(&quorate);
-        cli_stdout(&quorate, &["run", "etcd-backup", "--cluster", CLUSTER, "--reason", "first"]);
-        await_run(&quorate, &["succeeded"]);
         assert!(!writer.acks().is_empty());
     });
     assert_eq!(member_pids(&etcd), pids);
@@ -166,4 +167,46 @@ fn unreachable_advertised_urls_are_bypassed() {
         assert_eq!(etcd.alarm_count(name), 0, "alarms on {name}");
         etcd.put(name, "after", "v").unwrap();
     }
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn replaced_endpoint_is_only_a_warning() {
+    let etcd = LabEtcdBuilder::with_members(1).start();
+    let gone = format!("http://127.0.0.1:{}", free_port());
+    let section = json!({"endpoints": [gone, etcd.member("m1").client]});
+    let entry = json!({"name": CLUSTER, "triggers": ["probes"], "etcd": section});
+    let quorate = QuorateSetup::for_cluster(&etcd, CLUSTER).set("/clusters/0", entry).start();
+    await_passing_check(&quorate, "inventory");
+    await_warning(&quorate, &["No member answers at", &gone]);
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn backup_goes_through_a_load_balancer() {
+    let advertised = format!("--advertise-client-urls=http://127.0.0.1:{}", free_port());
+    let etcd = LabEtcdBuilder::with_members(3).arg(&advertised).start();
+    let section = json!({"endpoints": [start_load_balancer(&etcd)]});
+    let entry = json!({"name": CLUSTER, "etcd": section, "schedule": {"etcd-backup": "24h"}});
+    let quorate = QuorateSetup::for_cluster(&etcd, CLUSTER).set("/clusters/0", entry).start();
+    let run = await_run(&quorate, &["succeeded"]);
+    assert!(
+        quorate.path(&format!("backups/lab/kept/lab/{}.db", run["id"].as_str().unwrap())).exists()
+    );
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn missing_root_role_is_named() {
+    let etcd = LabEtcdBuilder::with_members(1).start();
+    let mut add = Command::new(&LabTools::find().etcdctl);
+    add.args(["--endpoints", &etcd.member("m1").client, "user", "add", "app:secret"]);
+    assert!(add.status().unwrap().success());
+    etcd.enable_auth(PASSWORD, "client");
+    run_init_on_etcd(&etcd, &["--user=app:secret"]).assert_error(4, "needs the root role");
+    let file = etcd.dir().join("password");
+    fs::write(&file, "secret").unwrap();
+    let auth = json!({"username": "app", "password_file": file});
+    let quorate = endpoints_setup(&etcd).set("/clusters/0/etcd/auth", auth).start();
+    await_failing_check(&quorate, &["root role"]);
 }

@@ -127,6 +127,26 @@ fn partitioned_worker_is_fenced() {
     });
 }
 
+#[test]
+#[ignore = "tier: full"]
+fn worker_is_fenced_without_a_transport() {
+    with_workers("power::nodes::worker_is_fenced_without_a_transport", |cluster| {
+        let mut power = cluster.controller.redfish_setting("1");
+        for n in [2, 3] {
+            power["nodes"][format!("n{n}")] = json!({"system": cluster.machines.machine_id(n)});
+        }
+        let setup = cluster
+            .quorate_setup("node-fence")
+            .set("/clusters/0/kubernetes/nodes", json!({"power": power}));
+        let quorate = setup.start();
+        eventually(GENEROUS_TIMEOUT, "both controllers are checked", || {
+            quorate.cli(&["doctor", CLUSTER]).stdout.matches("reports the machine as on").count()
+                == 2
+        });
+        FencingRun::await_request(cluster, quorate).approve_and_finish(|_, _| {});
+    });
+}
+
 /// A slow link to the API server makes each step last long enough to be interrupted.
 /// Covers requirements C(d), E22 (tests/README.md).
 #[test]

@@ -18,6 +18,19 @@ use quorate_domain::{
 /// The option that selects what an agent does, and its older names.
 const ACTION_OPTIONS: [&str; 3] = ["action", "operation", "option"];
 
+/// The common options that take no value. On standard input, an agent reads an empty value as "off".
+const FLAG_OPTIONS: [&str; 9] = [
+    "inet4_only",
+    "inet6_only",
+    "lanplus",
+    "notls",
+    "ssl",
+    "ssl_insecure",
+    "ssl_secure",
+    "use_sudo",
+    "verbose",
+];
+
 /// The endings of the names of options whose values are secret.
 const SECRET_ENDINGS: [&str; 9] = [
     "api_key",
@@ -47,7 +60,13 @@ pub(super) fn read(
     let mut options = BTreeMap::new();
     for &(key, node) in &written {
         let value = read_option(key, node, placeholders, sink);
-        options.extend(value.map(|value| (key.name.clone(), value)));
+        if value.is_some_and(|value| options.insert(stdin_name(&key.name), value).is_some()) {
+            sink.add(
+                &codes::NOT_UNIQUE,
+                &key.span,
+                format!("`{}` is set twice", stdin_name(&key.name)),
+            );
+        }
     }
     let mut secret_files = BTreeMap::new();
     for (key, node) in secrets {
@@ -56,7 +75,7 @@ pub(super) fn read(
             sink.add_help(&codes::NOT_UNIQUE, &key.span, message, "remove it there");
         }
         let path = read_secret_path(node, folder, sink);
-        secret_files.extend(path.map(|path| (key.name.clone(), path)));
+        secret_files.extend(path.map(|path| (stdin_name(&key.name), path)));
     }
     let agent = FenceAgent { program: program?, options, secret_files };
     if agent.name() == "fence_redfish" && sink.error_count() == errors {
@@ -65,9 +84,13 @@ pub(super) fn read(
     Some(agent)
 }
 
-/// Agents accept `-` and `_` alike in an option's name.
+/// An option's name on the agent's standard input. It may be written as a long flag, as medik8s does.
+fn stdin_name(name: &str) -> String {
+    name.strip_prefix("--").unwrap_or(name).replace('-', "_")
+}
+
 fn canonical_name(name: &str) -> String {
-    name.to_ascii_lowercase().replace('-', "_")
+    stdin_name(name).to_ascii_lowercase()
 }
 
 fn read_program(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<PathBuf> {
@@ -99,6 +122,13 @@ fn check_option_name(key: &Key, sink: &mut DiagnosticSink<'_>) -> bool {
     let is_plain = |one: char| one.is_ascii_alphanumeric() || one == '_';
     let (code, help) = if name.is_empty() || !name.chars().all(is_plain) {
         (&codes::BAD_NAME, "use letters, digits, `_` and `-`, as the agent's `-o metadata` does")
+    } else if name.starts_with('_') {
+        (
+            &codes::BAD_NAME,
+            "write the long name, such as `ip` for `-a`; the agent's `-o metadata` lists them",
+        )
+    } else if key.name == "--action" {
+        (&codes::NO_EFFECT_YET, "remove it; quorate chooses the action for each call")
     } else if ACTION_OPTIONS.contains(&name.as_str()) {
         (&codes::BAD_POWER, "remove it; quorate chooses the action for each call")
     } else if name == "missing_as_off" {
@@ -127,6 +157,10 @@ fn read_option(
     }
     if let YamlValue::Scalar(ScalarValue::Bool(is_set), _) = node.kind {
         return is_set.then(|| "1".to_owned());
+    }
+    let is_flag = key.name.starts_with("--") || FLAG_OPTIONS.contains(&name.as_str());
+    if is_flag && node.as_str() == Some("") {
+        return Some("1".to_owned());
     }
     read_value(node, placeholders, sink)
 }
@@ -160,7 +194,8 @@ fn check_redfish_options(
     }
     for (key, node) in written.iter().filter(|(key, _)| canonical_name(&key.name) == "ssl_insecure")
     {
-        let value = agent.options.get(&key.name).map(|value| value.to_ascii_lowercase());
+        let value =
+            agent.options.get(&stdin_name(&key.name)).map(|value| value.to_ascii_lowercase());
         if matches!(value.as_deref(), Some("0" | "no" | "off" | "false")) {
             let message = "fence_redfish skips certificate checks even with this value";
             sink.add_help(&codes::BAD_POWER, &node.span, message, "remove `ssl_insecure`");

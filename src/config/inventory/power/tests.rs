@@ -5,7 +5,11 @@ use std::{fs, path::Path, sync::Arc};
 use crate::config::load;
 use quorate_domain::{
     etcd::probe::source_trust::probe_config_hashes,
-    inventory::{Cluster, power::PowerDriver, sample},
+    inventory::{
+        Cluster,
+        power::{Power, PowerDriver},
+        sample,
+    },
     rules::secrets::mask_file,
 };
 
@@ -168,4 +172,41 @@ fn adding_power_keeps_probe_trust() {
     host.power.clone_from(&loaded.unwrap().hosts.get("h0").unwrap().power);
     assert!(cluster.has_power());
     assert_eq!(probe_config_hashes(&cluster), before);
+}
+
+#[test]
+fn medik8s_options_are_translated() {
+    let options =
+        "'--ip': bmc, '--action': reboot, '--ssl-insecure': '', lanplus: '', username: ''";
+    let (cluster, found) = load_cluster(&with_hosts(&[&agent("ipmilan", options)]));
+    assert_eq!(found, [(quorate_domain::rules::codes::NO_EFFECT_YET.id, 4)]);
+    let power = cluster.unwrap().hosts.get("h0").unwrap().power.clone().unwrap();
+    let PowerDriver::FenceAgent(read) = &power.driver else { panic!("{power:?}") };
+    let options: Vec<_> = read.options.iter().map(|(key, it)| format!("{key}={it}")).collect();
+    assert_eq!(options, ["ip=bmc", "lanplus=1", "ssl_insecure=1", "username="]);
+    for refused in ["'-a': bmc", "ip: a, '--ip': b", "'--missing-as-off': ''", "'--password': x"] {
+        assert!(load_cluster(&with_hosts(&[&agent("ipmilan", refused)])).0.is_none(), "{refused}");
+    }
+}
+
+#[test]
+fn each_node_takes_one_line_and_no_transport() {
+    let load = |nodes: &str| {
+        let text = with_template(&format!("{}, nodes: {{{nodes}}}", redfish("system: 1")));
+        load_cluster(&text.replace("transport: ssh, ", ""))
+    };
+    let (cluster, found) = load("n1: {url: 'https://a'}, n2: {url: 'https://b', system: 2}");
+    assert_eq!(found, []);
+    let cluster = cluster.unwrap();
+    let entries: Vec<_> = cluster.node_power.values().map(Power::controller_entry).collect();
+    assert_eq!(entries, ["https://a system 1", "https://b system 2"]);
+    assert!(cluster.has_power() && cluster.node_template.as_ref().unwrap().power.is_none());
+    for refused in [
+        "n1: {url: 'https://a'}, n2: {url: 'https://a'}",
+        "n1: {system: 2}",
+        "n1: {uri: x}",
+        "n1: x",
+    ] {
+        assert!(load(refused).0.is_none(), "{refused}");
+    }
 }

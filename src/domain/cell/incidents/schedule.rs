@@ -129,8 +129,15 @@ impl IncidentHandler<'_> {
     pub(in crate::cell) fn start_scheduled_playbook(&mut self) {
         let cell = &self.draft.cell;
         let needs_quorum = cell.inventory().has_etcd();
-        let look =
-            cell.last_observation().filter(|look| !needs_quorum || look.judgement.has_quorum());
+        // Behind a load balancer, no probe ever shows a quorum, but a backup can still work.
+        let is_unseen = cell.inventory().etcd.discovery.is_some()
+            && !cell.inventory().etcd.members.is_empty()
+            && cell.sight.observed.is_none();
+        let look = cell.last_observation().filter(|look| {
+            !needs_quorum
+                || look.judgement.has_quorum()
+                || (is_unseen && look.judgement.members.values().all(|one| one.follows.is_none()))
+        });
         let Some(look) = look else { return };
         if cell.is_stopping
             || cell.is_control_plane_needed(self.draft.now)

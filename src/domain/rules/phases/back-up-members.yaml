@@ -3,7 +3,9 @@ steps:
     # A restored copy matches its own member even if that member's data is wrong, so compare the voters first.
     - name: voter_hashes
       etcd.compare_hashes:
-        ignore: '${etcd.following.filter(m, has(etcd.members[m].replaced) && !etcd.voters.all(v, has(etcd.members[v].replaced)))}'
+        ignore: >-
+          ${cluster.etcd.layout == "endpoints" && !has(etcd.following) ? [] :
+          etcd.following.filter(m, has(etcd.members[m].replaced) && !etcd.voters.all(v, has(etcd.members[v].replaced)))}
     - name: voter_hashes_warning
       when: 'steps.voter_hashes.output.warning != ""'
       record: {note: 'Warning: ${steps.voter_hashes.output.warning}'}
@@ -13,7 +15,7 @@ steps:
       on_error: continue
       foreach:
         in: >-
-          etcd.following.filter(m, "read_data" in cluster.etcd.capabilities && etcd.members[m].host != ""
+          !("read_data" in cluster.etcd.capabilities) ? [] : etcd.following.filter(m, etcd.members[m].host != ""
             && !(m in steps.voter_hashes.output.excluded)
             && (!has(etcd.members[m].replaced) || etcd.voters.all(v, has(etcd.members[v].replaced)))
             && (cluster.etcd.layout == "statefulset" || hosts[etcd.members[m].host].reachable))
@@ -44,11 +46,13 @@ steps:
                 ${cluster.etcd.layout == "statefulset" ? "volume" : "host"}
                 (revision ${steps.snapshot.output.revision}, ${format_bytes(steps.keep.output.backup_bytes)}).
     # Without access to the data, one voter's snapshot is streamed to the server. Followers go first, to spare the leader.
+    # If no member has ever answered at its own URL, a load balancer in `etcd.endpoints` may still lead to one.
     - name: to_server
       on_error: continue
       foreach:
         in: >-
           "read_data" in cluster.etcd.capabilities ? [] :
+            cluster.etcd.layout == "endpoints" && !has(etcd.following) ? etcd.members.filter(m, true) :
             (etcd.following.filter(m, !(m in etcd.leaders)) + etcd.following.filter(m, m in etcd.leaders))
             .filter(m, !(m in steps.voter_hashes.output.excluded))
             .filter(m, !has(etcd.members[m].replaced) || etcd.voters.all(v, has(etcd.members[v].replaced)))
@@ -56,12 +60,12 @@ steps:
         until: 'size(steps.to_server.output) > 0'
         do:
           - name: save
-            etcd.save_backup: {member: "${m}"}
+            etcd.save_backup: {member: "${m}", from: '${has(etcd.following) ? "member" : "endpoints"}'}
             retry: {attempts: 2, delay: 1s, on: [unavailable, moved]}
           - name: saved_at
             record:
               note: >-
-                The backup of ${m} is ${steps.save.output.path} on the quorate server
+                The backup of ${has(etcd.following) ? m : "one voter"} is ${steps.save.output.path} on the quorate server
                 (revision ${steps.save.output.revision}, ${format_bytes(steps.save.output.backup_bytes)}).
     - name: any
       expect:

@@ -107,6 +107,18 @@ impl<'t> DiagnosticSink<'t> {
         self.found.iter().filter(|found| found.severity == Severity::Error).count()
     }
 
+    /// Turns the errors with these codes into warnings, among the problems after the first `count`. Returns whether
+    /// there were any.
+    #[doc(hidden)]
+    pub fn downgrade_since(&mut self, count: usize, codes: &[&Code]) -> bool {
+        let recent = self.found.iter_mut().skip(count);
+        let matching = recent.filter(|found| codes.iter().any(|code| code.id == found.id));
+        matching.fold(false, |_, found| {
+            found.severity = Severity::Warning;
+            true
+        })
+    }
+
     /// Returns all problems, sorted by position and without duplicates.
     pub fn finish(mut self) -> Vec<Diagnostic> {
         self.found.sort_by_key(|found| (found.span.start, found.id));

@@ -53,7 +53,7 @@ const EXPECTED_SPECS: &[&str] = &[
     "etcd.move_leader(member, among?, wait_for?) store; Rerun",
     "etcd.prepare_restore(member, snapshot, bump, peers?) own files; Rerun",
     "etcd.restore(member, snapshot, to, bump, peers?, by?) own files; Rerun builds",
-    "etcd.save_backup(member) own files; Rerun",
+    "etcd.save_backup(member, from?) own files; Rerun",
     "etcd.scratch_start(member) own files; Probe",
     "etcd.scratch_stop(member) own files; Rerun",
     "etcd.snapshot(member, of?) own files; Rerun",

@@ -18,9 +18,10 @@ use super::{
     },
 };
 use crate::{
-    dispatch::action::{Action, ActionContext, ActionFuture, member_arg},
+    dispatch::action::{Action, ActionContext, ActionFuture, member_arg, optional_arg},
     etcd::{
         client::{EtcdCallError, EtcdConnection, RAFT_CALL_TIMEOUT},
+        probe::fetch_member_status,
         snapshot::backups::{BackupMetadata, MemberBackupStore, are_kept_on_server},
     },
     host::storage::{
@@ -31,9 +32,9 @@ use crate::{
 use quorate_domain::{
     base::text,
     etcd::probe::{evidence::MemberStatus, reading::UnknownReadingCause},
-    inventory::{Cluster, Member},
+    inventory::Cluster,
     rules::{
-        action::{ActionSpec, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume},
+        action::{ActionSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume},
         expr::{Type, Value},
     },
 };
@@ -61,7 +62,7 @@ impl SaveBackup {
                  leader. Verifies its checksum and structure, keeps it as a backup, and removes expired backups. Only \
                  for clusters that lack the capability `read_data`.",
             )
-            .with_args(vec![member_arg()])
+            .with_args(vec![member_arg(), optional_arg("from", ArgType::Word(&["member", "endpoints"]), "Where the snapshot comes from: the `member` (default), or any voter with a leader that answers at `etcd.endpoints`, such as behind a load balancer.")])
             .with_output(Type::record([
                 ("path", Type::Str),
                 ("revision", Type::Int),
@@ -118,7 +119,8 @@ async fn save_backup(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     let (store, run, at) = (server_store(on)?, on.call.run, on.call.started_at);
     let (partial, path) = (store.dir.join(PARTIAL_SNAPSHOT_FILE), store.backup_path(run));
     prepare_partial_file(&store.dir, &partial).await?;
-    let received = Box::pin(receive_snapshot(on.cluster, on.member()?, &partial)).await;
+    let (name, url) = snapshot_source(on).await?;
+    let received = Box::pin(receive_snapshot(on.cluster, (name, url), &partial)).await;
     // Leave 50% more free space than the next backup needs, because the data grows.
     let factor = on.cluster.etcd.backups.min_free_factor * 1.5;
     run_blocking(move |_| {
@@ -145,10 +147,30 @@ async fn save_backup(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     .await
 }
 
+/// The name and URL of what the snapshot is taken from.
+async fn snapshot_source(on: ActionContext<'_>) -> Result<(&str, &str), Failure> {
+    if on.call.text("from") != Some("endpoints") {
+        let member = on.member()?;
+        return Ok((member.name.as_str(), &member.client));
+    }
+    for url in on.cluster.etcd.discovery.iter().flat_map(|discovery| &discovery.endpoints) {
+        let status = fetch_member_status(on.cluster, url, on.cluster.probe_timeout).await;
+        if status.is_ok_and(|status| status.leader.is_some() && !status.learner) {
+            return Ok((url, url));
+        }
+    }
+    let message = "no voter follows a leader, and none with a leader answers at `etcd.endpoints`";
+    Err(Failure::new(ErrorKind::NotFound, message).before_any_change())
+}
+
 /// Streams a snapshot to a file and verifies it. Returns the fields of `etcd.snapshot`'s output, except for `path` and
 /// for `hash`, which only etcdutl computes.
-async fn receive_snapshot(cluster: &Cluster, member: &Member, to: &Path) -> Result<Json, Failure> {
-    let what = format!("taking a snapshot of {}", member.name);
+async fn receive_snapshot(
+    cluster: &Cluster,
+    (name, url): (&str, &str),
+    to: &Path,
+) -> Result<Json, Failure> {
+    let what = format!("taking a snapshot of {name}");
     let failed = |mut error: EtcdCallError| {
         if cluster.etcd.auth.is_some() && error.lacks_valid_token() {
             error.detail.push_str(NO_TOKEN_ADVICE);
@@ -157,7 +179,7 @@ async fn receive_snapshot(cluster: &Cluster, member: &Member, to: &Path) -> Resu
         }
         error.to_failure(&what)
     };
-    let (mut api, status) = connect_and_catch_up(cluster, member).await.map_err(failed)?;
+    let (mut api, status) = connect_and_catch_up(cluster, url).await.map_err(failed)?;
     if let Some(why) = unusable_data_reason(&status, false) {
         return Err(Failure::new(ErrorKind::Conflict, format!("{what} was refused: {why}")));
     }
@@ -192,9 +214,9 @@ async fn receive_snapshot(cluster: &Cluster, member: &Member, to: &Path) -> Resu
 /// is possible without a leader, so the token from the last probe is used then.
 async fn connect_and_catch_up(
     cluster: &Cluster,
-    member: &Member,
+    url: &str,
 ) -> Result<(EtcdConnection, MemberStatus), EtcdCallError> {
-    let (etcd, url) = (&cluster.etcd, member.client.as_str());
+    let etcd = &cluster.etcd;
     let mut api = EtcdConnection::connect(etcd, url, false, RAFT_CALL_TIMEOUT).await?;
     if api.status_as_user().await?.leader.is_some() {
         api = EtcdConnection::connect(etcd, url, true, RAFT_CALL_TIMEOUT).await?;

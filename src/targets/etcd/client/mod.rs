@@ -44,6 +44,16 @@ pub(crate) const RAFT_CALL_TIMEOUT: Duration = Duration::from_secs(9);
 /// one is limited by its disk.
 const MIN_HASH_BYTES_PER_SECOND: u64 = 32 * 1024 * 1024;
 
+/// etcd's message for a user who is logged in, but lacks a role.
+pub(crate) const PERMISSION_DENIED_MESSAGE: &str = "etcdserver: permission denied";
+
+/// The advice to append to an error's text if it shows that the user lacks a role, or else nothing.
+pub(crate) fn root_role_advice(detail: &str) -> &'static str {
+    if detail.contains(PERMISSION_DENIED_MESSAGE) { ROOT_ROLE_ADVICE } else { "" }
+}
+
+pub(crate) const ROOT_ROLE_ADVICE: &str = ". Grant the root role to quorate's etcd user.";
+
 /// A failed etcd call, classified both for a probe reading (`cause`) and for an action (`kind`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct EtcdCallError {

@@ -13,7 +13,10 @@ use futures::future::{join, join_all, join4};
 use serde::{Deserialize, Serialize};
 
 use super::{
-    client::{EtcdCallError, EtcdConnection, auth::EtcdTokenCache, hedge::first_success},
+    client::{
+        EtcdCallError, EtcdConnection, ROOT_ROLE_ADVICE, auth::EtcdTokenCache,
+        hedge::first_success, root_role_advice,
+    },
     probe::fetch_member_status,
 };
 use crate::{
@@ -306,6 +309,13 @@ pub(crate) async fn host_findings(
     host: &HostName,
     at_rest: &[MemberName],
 ) -> Vec<Finding> {
+    if cluster.hosts.get(host).is_some_and(|host| host.transport == Transport::NONE) {
+        return vec![Finding::new(
+            Capability::Host,
+            host,
+            Ok("has no transport, and can only be fenced".into()),
+        )];
+    }
     let own = cluster.etcd.members.iter().filter(|member| member.host == *host);
     let members: Vec<MemberName> = own.map(|member| member.name.clone()).collect();
     let at_rest = at_rest.iter().filter(|name| members.contains(name)).cloned().collect();
@@ -403,9 +413,7 @@ async fn read_and_role_findings(cluster: &Cluster) -> Vec<Finding> {
         }
     };
     let may = api.check_root_role().await.map(|()| "all required permissions granted".to_owned());
-    let may = may.map_err(|trouble| {
-        format!("{}. Grant the root role to quorate's etcd user.", trouble.detail)
-    });
+    let may = may.map_err(|trouble| format!("{}{ROOT_ROLE_ADVICE}", trouble.detail));
     let read = Ok(format!("linearizable read succeeded at revision {revision}"));
     vec![
         Finding::new(Capability::Read, &cluster.name, read),
@@ -429,7 +437,10 @@ async fn linearizable_read_via(
     // Use an empty token cache to test the password. A cached token would hide a wrong one until a rebuild invalidates
     // it.
     let read = EtcdTokenCache::default().scope(read);
-    read.await.map_err(|trouble| format!("{}: {}", member.name, trouble.detail))
+    read.await.map_err(|trouble| {
+        let advice = root_role_advice(&trouble.detail);
+        format!("{}: {}{advice}", member.name, trouble.detail)
+    })
 }
 
 async fn alertmanager_findings(cluster: &Cluster) -> Vec<Finding> {

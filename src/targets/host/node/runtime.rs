@@ -11,9 +11,13 @@ use tokio::net::UnixStream;
 use tonic::{Request, client::Grpc, transport::Endpoint};
 use tonic_prost::ProstCodec;
 
-/// The CRI sockets that kubeadm also tries.
-const CRI_SOCKETS: [&str; 3] =
-    ["/run/containerd/containerd.sock", "/var/run/crio/crio.sock", "/var/run/cri-dockerd.sock"];
+/// The CRI sockets that kubeadm also tries, and that of k3s and RKE2.
+const CRI_SOCKETS: [&str; 4] = [
+    "/run/containerd/containerd.sock",
+    "/run/k3s/containerd/containerd.sock",
+    "/var/run/crio/crio.sock",
+    "/var/run/cri-dockerd.sock",
+];
 /// The timeout of one call. It is short because member probes wait for it.
 const CRI_CALL_TIMEOUT: Duration = Duration::from_secs(1);
 

@@ -268,7 +268,9 @@ pub(super) struct HandshakenAgent {
 
 /// Starts the transport command and waits for the agent's greeting.
 pub(super) async fn spawn_and_handshake(command: &[String]) -> Result<HandshakenAgent, Failure> {
-    let program = command.first().map_or("", String::as_str);
+    let Some(program) = command.first().map(String::as_str) else {
+        return Err(Failure::new(ErrorKind::Unavailable, "it has no `transport`"));
+    };
     let mut child = Command::new(program)
         .args(command.iter().skip(1))
         .stdin(Stdio::piped())
