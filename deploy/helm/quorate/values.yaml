@@ -1,5 +1,8 @@
 # See docs/helm.md for examples.
 
+# The distribution of this cluster: kubeadm, k3s, rke2, talos or managed. It supplies the values that are commented out below.
+preset: ""
+
 image:
   # Required. Build the image from deploy/Containerfile and push it to your registry.
   repository: ""
@@ -14,7 +17,10 @@ cluster:
   enabled: true
   name: local
   # `observe` only reports, `propose` asks for approval, and `auto` repairs without asking.
-  mode: observe
+  # Defaults to `propose` with a preset, otherwise to `observe`.
+  # mode: observe
+  # `false` makes a preset leave etcd alone.
+  # etcd: {}
   kubernetes:
     in_cluster: true
 
@@ -52,7 +58,8 @@ rbac:
 
 # A privileged DaemonSet through which quorate restarts services on nodes without SSH.
 agent:
-  enabled: false
+  # Defaults to true with any preset but `talos`.
+  # enabled: false
   namespace: quorate-agent
   createNamespace: true
   priorityClassName: system-node-critical
@@ -78,6 +85,9 @@ persistence:
   size: 2Gi
   # Defaults to the cluster's default StorageClass.
   storageClass: ""
+  # With a preset that has etcd: keeps the journal on this etcd node's disk instead of a volume.
+  # The chart chooses a node if the cluster has no default StorageClass.
+  node: ""
 
 service:
   # More Service ports, for sidecars. The NetworkPolicy opens them to `allowedNamespaces`.
@@ -103,25 +113,31 @@ networkPolicy:
   extraEgress: []
 
 monitoring:
-  # Labels by which the Prometheus Operator selects objects. For kube-prometheus-stack: {release: ITS_RELEASE_NAME}.
+  # The release name of your kube-prometheus-stack. It enables serviceMonitor, prometheusRule and dashboards, and makes
+  # quorate read the stack's Prometheus, alerts and silences.
+  release: ""
+  # The stack's namespace. The chart looks it up, or assumes `monitoring` if it cannot read the cluster.
+  namespace: ""
+  # More labels by which the Prometheus Operator selects objects.
   labels: {}
   # How Prometheus and Alertmanager verify quorate when `config.tls` is set, in the operator's format.
   tlsConfig: {}
   serviceMonitor:
-    enabled: false
+    # enabled: false
     interval: 15s
   prometheusRule:
-    enabled: false
-    # Add `etcd` and `kubernetes` unless you already have those alerts, as kube-prometheus-stack does.
-    groups: [quorate]
+    # enabled: false
+    # `supplement` has the etcd and node alerts that kube-prometheus-stack lacks. Without the stack, add `etcd` and `kubernetes`.
+    groups: [quorate, supplement]
   dashboards:
-    enabled: false
+    # enabled: false
     # Defaults to the release's namespace.
     namespace: ""
     labels: {grafana_dashboard: "1"}
     annotations: {}
   alertmanagerConfig:
-    # Read docs/helm.md first: Alertmanager needs a matcher strategy and a catch-all route.
+    # Routes alerts to the webhook, which `release` makes unnecessary. Read docs/helm.md first:
+    # Alertmanager needs a matcher strategy and a catch-all route.
     enabled: false
     # Names of the alerts that your own responses match, as regular expressions.
     extraAlerts: []

@@ -1,6 +1,6 @@
 //! Installing, reloading and upgrading quorate.
 
-mod helm;
+pub(crate) mod helm;
 mod listener;
 mod manifests;
 mod package;

@@ -3,6 +3,7 @@
 mod actions;
 pub(crate) mod agents;
 mod certificates;
+mod distributions;
 mod endpoints;
 mod environments;
 mod k3s;

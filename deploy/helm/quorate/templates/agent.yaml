@@ -1,3 +1,4 @@
+{{- include "quorate.resolve" . -}}
 {{- define "quorate.agentMetadata" -}}
 name: {{ include "quorate.fullname" . }}-agent
 namespace: {{ quote .Values.agent.namespace }}

@@ -1,3 +1,4 @@
+{{- include "quorate.resolve" . -}}
 {{- if .Values.monitoring.alertmanagerConfig.enabled }}
 {{- $shipped := "[eE]tcd.*|Kube(rnetes)?(Node|API|Api|Etcd).*|ApiServerNotReachable|NoLeader|InsufficientMembers" }}
 apiVersion: monitoring.coreos.com/v1alpha1

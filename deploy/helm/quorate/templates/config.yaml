@@ -1,3 +1,4 @@
+{{- include "quorate.resolve" . -}}
 apiVersion: v1
 kind: ConfigMap
 metadata: {{- include "quorate.metadata" . | nindent 2 }}

@@ -1,3 +1,4 @@
+{{- include "quorate.resolve" . -}}
 {{- $dashboards := .Values.monitoring.dashboards }}
 {{- if $dashboards.enabled }}
 {{- range $path, $_ := .Files.Glob "files/dashboards/*.json" }}

@@ -1,3 +1,4 @@
+{{- include "quorate.resolve" . -}}
 {{/* The roles and admission policies of deploy/kubernetes/statefulset, with the names of each StatefulSet filled in. */}}
 {{- if .Values.rbac.create }}
 {{- range $set := .Values.rbac.etcdStatefulSets }}

@@ -1,3 +1,4 @@
+{{- include "quorate.resolve" . -}}
 {{- if .Values.networkPolicy.enabled }}
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -21,6 +22,12 @@ spec:
     - from:
         - podSelector:
             matchLabels: {{- include "quorate.selector" . | nindent 14 }}
+      ports: [{port: http}]
+    {{- end }}
+    {{- if include "quorate.hasTest" . }}
+    - from:
+        - podSelector:
+            matchLabels: {{- include "quorate.testLabels" . | nindent 14 }}
       ports: [{port: http}]
     {{- end }}
     {{- with .Values.networkPolicy.extraIngress }}

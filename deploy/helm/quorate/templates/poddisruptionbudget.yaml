@@ -1,3 +1,4 @@
+{{- include "quorate.resolve" . -}}
 {{- if gt (int .Values.replicas) 1 }}
 apiVersion: policy/v1
 kind: PodDisruptionBudget

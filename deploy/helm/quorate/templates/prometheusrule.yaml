@@ -1,3 +1,4 @@
+{{- include "quorate.resolve" . -}}
 {{- if .Values.monitoring.prometheusRule.enabled }}
 {{- $packaged := "file:///usr/share/doc/quorate/docs/runbooks.md" }}
 {{- $config := include "quorate.config" . | fromYaml }}
@@ -9,11 +10,25 @@ kind: PrometheusRule
 metadata: {{- include "quorate.monitoringMetadata" . | nindent 2 }}
 spec:
   groups:
+    {{- $selected := .Values.monitoring.prometheusRule.groups }}
+    {{- $omitted := include "quorate.omittedAlerts" . | fromYamlArray }}
+    {{- $lacking := include "quorate.supplementAlerts" . | fromYamlArray }}
+    {{- $supplement := list }}
     {{- range $path, $_ := .Files.Glob "files/alerts/*.yaml" }}
-    {{- range ($.Files.Get $path | replace $packaged $runbooks | fromYaml).groups }}
-    {{- if has .name $.Values.monitoring.prometheusRule.groups }}
-    {{- list . | toYaml | nindent 4 }}
+    {{- range $group := ($.Files.Get $path | replace $packaged $runbooks | fromYaml).groups }}
+      {{- $rules := list }}
+      {{- range $group.rules }}
+        {{- if has .alert $omitted }}
+        {{- else if has $group.name $selected }}{{ $rules = append $rules . }}
+        {{- else if has .alert $lacking }}{{ $supplement = append $supplement . }}
+        {{- end }}
+      {{- end }}
+    {{- if $rules }}
+    {{- list (set $group "rules" $rules) | toYaml | nindent 4 }}
     {{- end }}
     {{- end }}
+    {{- end }}
+    {{- if and $supplement (has "supplement" $selected) }}
+    {{- list (dict "name" "supplement" "rules" $supplement) | toYaml | nindent 4 }}
     {{- end }}
 {{- end }}

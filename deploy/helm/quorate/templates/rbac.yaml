@@ -1,3 +1,4 @@
+{{- include "quorate.resolve" . -}}
 {{- if and .Values.rbac.create (include "quorate.inCluster" .) }}
 {{- $role := .Files.Get "files/kubernetes/patient/role.yaml" | fromYaml }}
 apiVersion: rbac.authorization.k8s.io/v1

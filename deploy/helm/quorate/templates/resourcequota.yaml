@@ -1,3 +1,4 @@
+{{- include "quorate.resolve" . -}}
 {{/* GKE admits pods of a critical priority class only in a namespace that has a quota for that class. */}}
 {{- $classes := dict .Release.Namespace .Values.priorityClassName }}
 {{- if .Values.agent.enabled }}{{ $_ := set $classes .Values.agent.namespace .Values.agent.priorityClassName }}{{ end }}

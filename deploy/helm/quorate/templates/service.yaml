@@ -1,3 +1,4 @@
+{{- include "quorate.resolve" . -}}
 {{- define "quorate.serviceSpec" -}}
 selector: {{- include "quorate.selector" . | nindent 2 }}
 ports:

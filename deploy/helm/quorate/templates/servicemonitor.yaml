@@ -1,3 +1,4 @@
+{{- include "quorate.resolve" . -}}
 {{- if .Values.monitoring.serviceMonitor.enabled }}
 apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor

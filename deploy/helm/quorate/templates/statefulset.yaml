@@ -1,3 +1,4 @@
+{{- include "quorate.resolve" . -}}
 # The embedded store has a single writer. A StatefulSet never starts a second pod while the first may still be running.
 apiVersion: apps/v1
 kind: StatefulSet
@@ -21,6 +22,11 @@ spec:
       serviceAccountName: {{ include "quorate.serviceAccount" . | quote }}
       automountServiceAccountToken: {{ include "quorate.inCluster" . | default "false" }}
       enableServiceLinks: false
+      {{- if .Values.resolved.etcd }}
+      # etcd's loopback address is the same on every node, and works without the network plugin.
+      hostNetwork: true
+      dnsPolicy: ClusterFirstWithHostNet
+      {{- end }}
       terminationGracePeriodSeconds: {{ .Values.terminationGracePeriodSeconds }}
       securityContext: {{- toYaml .Values.podSecurityContext | nindent 8 }}
       {{- range $key, $value := pick .Values "imagePullSecrets" "priorityClassName" "nodeSelector" "tolerations" "affinity" "topologySpreadConstraints" }}
@@ -71,6 +77,9 @@ spec:
             - {name: config, mountPath: /etc/quorate/config, readOnly: true}
             - {name: rules, mountPath: /etc/quorate/rules, readOnly: true}
             - {name: tokens, mountPath: /etc/quorate/tokens, readOnly: true}
+            {{- range $key, $_ := (.Values.resolved.etcd).tls }}
+            - {name: etcd-{{ kebabcase $key }}, mountPath: /etc/quorate/etcd/{{ $key }}, readOnly: true}
+            {{- end }}
             {{- if .Values.secrets }}
             - {name: secret, mountPath: /etc/quorate/secret, readOnly: true}
             {{- end }}
@@ -92,6 +101,15 @@ spec:
               {{- end }}
         - name: tokens
           secret: {secretName: {{ include "quorate.tokenSecret" . | quote }}, defaultMode: 0400}
+        {{- if .Values.resolved.journalNode }}
+        - name: journal
+          hostPath: {path: /var/lib/quorate-{{ .Release.Namespace }}/{{ include "quorate.fullname" . }}, type: DirectoryOrCreate}
+        {{- end }}
+        {{- range $key, $path := (.Values.resolved.etcd).tls }}
+        {{- /* Talos's kubelet runs in a container, where it cannot see the file to check its type. */}}
+        - name: etcd-{{ kebabcase $key }}
+          hostPath: {path: {{ $path }}{{ if ne $.Values.preset "talos" }}, type: File{{ end }}}
+        {{- end }}
         {{- with .Values.secrets }}
         - name: secret
           projected:
@@ -104,7 +122,7 @@ spec:
         {{- with .Values.extraVolumes }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
-  {{- if not .Values.postgres }}
+  {{- if not (or .Values.postgres .Values.resolved.journalNode) }}
   volumeClaimTemplates:
     # The API server fills in the type and volumeMode. Argo CD stays out of sync unless they are written here.
     - apiVersion: v1

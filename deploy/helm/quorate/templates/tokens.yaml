@@ -1,3 +1,4 @@
+{{- include "quorate.resolve" . -}}
 {{- if not .Values.auth.existingSecret }}
 {{- $name := include "quorate.tokenSecret" . }}
 {{- $installed := lookup "v1" "Secret" .Release.Namespace $name }}

@@ -1,3 +1,4 @@
+{{- include "quorate.resolve" . -}}
 {{/* Checks that the values schema cannot express. This template produces no object. */}}
 {{- if not (.Files.Get "files/kubernetes/patient/role.yaml") }}
   {{- fail "The symbolic links in the chart's files folder do not resolve. Use a full checkout, or an archive from helm package." }}
@@ -18,4 +19,7 @@
 {{- end }}
 {{- if and (or (gt (int .Values.replicas) 1) .Values.postgres) (not .Values.postgres.url) }}
   {{- fail "Set postgres.url: replicas share a PostgreSQL database. See docs/replicas.md." }}
+{{- end }}
+{{- if and .Values.persistence.node (not .Values.resolved.journalNode) }}
+  {{- fail "persistence.node needs a preset with etcd, and no postgres. Remove it." }}
 {{- end }}

@@ -79,6 +79,22 @@ const TESTED_ELSEWHERE: &[(&str, &str, &str)] = &[
         "tests/lab/operations/manifests.rs",
         "deploy/kubernetes/patient/kubeconfig",
     ),
+    (
+        "helm install quorate ",
+        "tests/lab/operations/helm/kubeadm.rs",
+        r#"blocks("helm install quorate")"#,
+    ),
+    ("helm test quorate ", "tests/lab/operations/helm/kubeadm.rs", r#"blocks("helm test")"#),
+    (
+        "kubectl --namespace quorate port-forward ",
+        "tests/lab/operations/helm/kubeadm.rs",
+        r#"blocks("helm test")"#,
+    ),
+    (
+        "helm upgrade quorate ",
+        "tests/lab/operations/helm/kubeadm.rs",
+        r#"blocks("helm upgrade quorate")"#,
+    ),
     ("helm upgrade --install ", HELM_TEST, HELM_BLOCK),
     ("kubectl label namespace quorate ", HELM_TEST, HELM_BLOCK),
     ("kubectl --namespace quorate get secret quorate-tokens ", HELM_TEST, HELM_BLOCK),

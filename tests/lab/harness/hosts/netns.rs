@@ -130,6 +130,25 @@ impl HostNamespaces {
         iptables(&self.control_namespace(), &rule);
     }
 
+    /// Sends the connections of host `n` to a virtual address to a port of its own, as kube-proxy does for a Service.
+    pub(crate) fn redirect(&self, n: u8, (address, port): (Ipv4Addr, u16), to: u16) {
+        let (namespace, own) = (self.host_namespace(n), self.address(n));
+        run_checked(&[
+            "ip",
+            "-n",
+            &namespace,
+            "address",
+            "add",
+            &format!("{address}/32"),
+            "dev",
+            "lo",
+        ]);
+        let rule = format!(
+            "-t nat -A OUTPUT -d {address} -p tcp --dport {port} -j DNAT --to-destination {own}:{to}"
+        );
+        iptables(&namespace, &rule.split(' ').collect::<Vec<_>>());
+    }
+
     /// Drops all traffic from host `n` to the test.
     pub(crate) fn cut_from_control(&self, n: u8) {
         let from = self.address(n).to_string();

@@ -3,7 +3,7 @@
 //! The API servers share one etcd cluster and one certificate. The kubelet is real (`units/node`), or simulated where
 //! it must leave a pod down (`units/kubelet`).
 
-use std::{fmt::Write as _, fs, path::Path};
+use std::{fmt::Write as _, fs, net::Ipv4Addr, path::Path};
 
 use serde_json::{Value, json};
 
@@ -13,6 +13,8 @@ use super::kubernetes::{
 use crate::harness::{GENEROUS_TIMEOUT, LabEtcd, LabSshClient, Machines, TestDir, eventually};
 
 const API_SERVER_PORT: u16 = 6443;
+/// The address of the Service `kubernetes`.
+const SERVICE_ADDRESS: Ipv4Addr = Ipv4Addr::new(10, 96, 0, 1);
 const MANIFEST: &str = "/etc/kubernetes/manifests/kube-apiserver.yaml";
 
 /// The way an API server is run.
@@ -49,7 +51,11 @@ impl LabControlPlanes {
         let addresses: Vec<_> = (1..=count).map(|n| hosts.address(n)).collect();
         let urls = addresses.iter().map(|at| format!("https://{at}:{API_SERVER_PORT}")).collect();
         write_keys(dir.path());
-        let certs = crate::harness::Certs::write(&dir.join("certs"), &addresses, None);
+        let certs = crate::harness::Certs::write(
+            &dir.join("certs"),
+            &[&addresses[..], &[SERVICE_ADDRESS.into()]].concat(),
+            None,
+        );
         let planes = Self { by, count, shell: machines.shell().clone(), urls, dir };
         planes.write_kubeconfig(&certs.ca(), &addresses[0].to_string());
         for n in (1..=hosts.count()).filter(|_| by == ApiServerRunner::Containerd) {
@@ -209,6 +215,36 @@ impl LabControlPlanes {
         let mut kubernetes = self.first_api_client();
         kubernetes.start_controllers_with_flags("", "");
         kubernetes
+    }
+
+    /// Like `client_with_controllers`, with what pods need to be privileged, to bind volumes and to use their service
+    /// accounts. Requires `ApiServerRunner::Unit`.
+    pub(crate) fn client_for_in_cluster_pods(&self, machines: &Machines<'_>) -> LabKubernetes {
+        self.shell.run(
+            1,
+            "sed -i 's|--disable-admission-plugins=ServiceAccount|--allow-privileged --feature-gates=MutatingAdmissionPolicy=true \
+             --runtime-config=admissionregistration.k8s.io/v1beta1=true|' /etc/systemd/system/kube-apiserver.service \
+             && systemctl daemon-reload && systemctl restart kube-apiserver",
+        );
+        eventually(GENEROUS_TIMEOUT, "the API server is ready", || self.is_ready(1));
+        let hosts = machines.hosts();
+        hosts.redirect(1, (SERVICE_ADDRESS, 443), API_SERVER_PORT);
+        let mut kubernetes = self.first_api_client();
+        kubernetes.start_controllers_with_flags(
+            ",serviceaccount,root-ca-cert-publisher,persistentvolume-binder,namespace,garbagecollector",
+            &format!("--root-ca-file={}", self.dir.join("certs/ca.crt").display()),
+        );
+        kubernetes
+    }
+
+    /// Connects the kubelet that runs only static pods on machine `n` to the API server.
+    pub(crate) fn register_standalone_kubelet(&self, n: u8) {
+        self.install_kubeconfig(n, "/etc/kubernetes");
+        self.shell.run(
+            n,
+            "sed -i '/^ExecStart/s|$| --kubeconfig=/etc/kubernetes/kubeconfig|' /etc/systemd/system/kubelet.service \
+             && systemctl daemon-reload && systemctl restart kubelet",
+        );
     }
 
     /// Runs the control plane component `name` as another static pod on the first machine. Requires

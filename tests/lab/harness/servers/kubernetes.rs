@@ -362,6 +362,12 @@ impl LabKubernetes {
         }
     }
 
+    /// Installs a namespaced kind whose `spec` has no fields.
+    #[track_caller]
+    pub(crate) fn install_empty_crd(&self, version: &str, kind: &str) {
+        self.install_crd(&namespaced_crd(version, kind, "spec", &json!({})));
+    }
+
     /// The path of the administrator's kubeconfig.
     pub(crate) fn kubeconfig(&self) -> &PathBuf {
         &self.kubeconfig

@@ -7,7 +7,6 @@ use std::{cell::Cell, fs, path::Path};
 use serde::Deserialize as _;
 use serde_json::{Value, json};
 
-use super::kubernetes::namespaced_crd;
 use crate::harness::{
     ApiServerRunner, Certs, Daemon, EtcdInstallKind, GENEROUS_TIMEOUT, LabControlPlanes, LabEtcd,
     LabEtcdBuilder, LabKubernetes, LabSshClient, Machines, QuorateSetup, eventually, repo_path,
@@ -194,7 +193,7 @@ impl LabEtcdPods {
     /// path.
     #[track_caller]
     pub(crate) fn create_owner(&self, version: &str, kind: &str) -> String {
-        self.kubernetes.install_crd(&namespaced_crd(version, kind, "spec", &json!({})));
+        self.kubernetes.install_empty_crd(version, kind);
         let all = format!("/apis/{version}/namespaces/etcd/{}s", kind.to_lowercase());
         let mut owner = json!({"apiVersion": version, "kind": kind, "metadata": {"name": "main"}});
         self.kubernetes.create_object(&all, &owner);

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::harness::repo_path;
 
 /// The shipped alerts that the stack has too, with the stack's `for`.
-const STACK_ALERTS: [(&str, &str); 13] = [
+pub(crate) const STACK_ALERTS: [(&str, &str); 13] = [
     ("etcdMembersDown", "20m"),
     ("etcdInsufficientMembers", "3m"),
     ("etcdNoLeader", "1m"),

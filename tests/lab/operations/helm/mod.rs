@@ -2,8 +2,10 @@
 
 mod agent;
 mod install;
+mod kubeadm;
 mod network;
 mod pod;
+pub(crate) mod presets;
 mod render;
 
 use std::{
@@ -21,6 +23,8 @@ use crate::harness::{LabTools, QUORATE_BINARY, TestDir, repo_path};
 
 const HELM_TEMPLATE_COMMAND: &str = "helm template quorate deploy/helm/quorate --namespace quorate \
                         --set image.repository=quorate";
+/// The chart of release ee616119, from `helm package`, without its alerts and dashboards.
+const RELEASED_CHART: &str = "tests/fixtures/kubernetes/chart-ee616119.tgz";
 const ALL_OPTIONS_FLAG: &str = "--values tests/fixtures/kubernetes/helm-values.yaml";
 
 /// A user's shell in a checkout. It has no cluster until a test writes the file `kubeconfig`.

@@ -13,7 +13,7 @@ use crate::harness::repo_path;
 const MANAGEMENT_CLUSTER_FLAGS: &str =
     "--set cluster.enabled=false --set 'config.clusters={clusters.yaml}'";
 
-fn rendered_config(objects: &RenderedManifests) -> Value {
+pub(super) fn rendered_config(objects: &RenderedManifests) -> Value {
     let text = &objects.named("ConfigMap", "quorate")["data"]["quorate.yaml"];
     serde_yaml::from_str(text.as_str().unwrap()).unwrap()
 }

@@ -1,0 +1,84 @@
+{{/* Connects the kube-prometheus-stack release in `monitoring.release`. quorate polls its Alertmanager, whose routes stay as they are. */}}
+{{- define "quorate.resolveMonitoring" -}}
+{{- $monitoring := .Values.monitoring -}}
+{{- if and .Values.resolved.isOnline (not $monitoring.namespace) -}}
+  {{- $found := list -}}
+  {{- if .Capabilities.APIVersions.Has "monitoring.coreos.com/v1/Alertmanager" -}}
+    {{- range (lookup "monitoring.coreos.com/v1" "Alertmanager" "" "").items -}}
+      {{- $release := dig "labels" "release" "" .metadata -}}
+      {{- $found = append $found $release -}}
+      {{- if eq $release $monitoring.release }}{{ $_ := set $monitoring "namespace" .metadata.namespace }}{{ end -}}
+    {{- end -}}
+  {{- end -}}
+  {{- if not $monitoring.namespace -}}
+    {{- fail (printf "No Alertmanager belongs to the release %q. Set monitoring.release to the release of kube-prometheus-stack (found: %s), or set monitoring.namespace." $monitoring.release (compact $found | uniq | join ", " | default "none")) -}}
+  {{- end -}}
+{{- end -}}
+{{- $namespace := $monitoring.namespace | default "monitoring" -}}
+{{- $_ := merge $monitoring (dict "labels" (dict "release" $monitoring.release)) -}}
+{{- range list $monitoring.serviceMonitor $monitoring.prometheusRule $monitoring.dashboards -}}
+  {{- include "quorate.setDefault" (list . "enabled" true) -}}
+{{- end -}}
+{{- $_ := set .Values.networkPolicy "allowedNamespaces" (append (.Values.networkPolicy.allowedNamespaces | default list) $namespace | uniq) -}}
+
+{{- if .Values.cluster.enabled -}}
+  {{- include "quorate.setDefault" (list .Values.cluster "prometheus" (dict "url" (printf "http://prometheus-operated.%s.svc:9090" $namespace))) -}}
+  {{- include "quorate.setDefault" (list .Values.cluster "alertmanager" (dict "url" (printf "http://alertmanager-operated.%s.svc:9093" $namespace))) -}}
+  {{- include "quorate.setDefault" (list .Values.cluster.alertmanager "poll_only" (not $monitoring.alertmanagerConfig.enabled)) -}}
+  {{- if not (include "quorate.hasChannel" .) -}}
+    {{- $_ := merge .Values.config (dict "notify" dict) -}}
+    {{- include "quorate.setDefault" (list .Values.config.notify "alertmanager" true) -}}
+  {{- end -}}
+{{- end -}}
+{{- end }}
+
+{{/* Non-empty if notifications reach anyone. */}}
+{{- define "quorate.hasChannel" -}}
+{{- $notify := .Values.config.notify | default dict -}}
+{{- if or $notify.alertmanager $notify.pagerduty $notify.slack $notify.webhook }}true{{ end -}}
+{{- end }}
+
+{{/* One dead node should not take both quorate and the monitoring that would report it. */}}
+{{- define "quorate.avoidMonitoringNodes" -}}
+{{- $selector := dict "matchExpressions" (list (dict "key" "app.kubernetes.io/name" "operator" "In" "values" (list "prometheus" "alertmanager"))) -}}
+{{- $term := dict "topologyKey" "kubernetes.io/hostname" "namespaceSelector" dict "labelSelector" $selector -}}
+{{- $affinity := .Values.affinity | default dict -}}
+{{- $terms := append (($affinity.podAntiAffinity).preferredDuringSchedulingIgnoredDuringExecution | default list) (dict "weight" 100 "podAffinityTerm" $term) -}}
+{{- $_ := set .Values "affinity" (mergeOverwrite $affinity (dict "podAntiAffinity" (dict "preferredDuringSchedulingIgnoredDuringExecution" $terms))) -}}
+{{- end }}
+
+{{/* The alerts of the groups `etcd` and `kubernetes` that kube-prometheus-stack lacks. */}}
+{{- define "quorate.supplementAlerts" -}}
+- etcdCorruptAlarm
+- etcdDatabaseNearQuota
+- KubeNodeProblem
+- KubeNodeDiskPressure
+- KubeNodeJoinFailed
+{{- if .Values.monitoring.alertmanagerConfig.enabled }}
+# Too early for a page, so it needs a route of its own.
+- KubeNodeHeartbeatLost
+{{- end }}
+{{- end }}
+
+{{/* The alerts that would page needlessly through the stack's existing routes. */}}
+{{- define "quorate.omittedAlerts" -}}
+{{- $omitted := list -}}
+{{- if .Values.monitoring.release -}}
+  {{- if (.Values.cluster.alertmanager).poll_only }}{{ $omitted = list "QuorateHeartbeat" "QuorateClusterDeaf" "KubeNodeHeartbeatLost" }}{{ end -}}
+  {{- /* The outage's own page says the same. */ -}}
+  {{- if and (include "quorate.hasChannel" .) (eq .Values.config.notify.group_by "outage") -}}
+    {{- $omitted = concat $omitted (list "QuorateApprovalWaiting" "QuorateAsks" "QuorateCannotRepair" "QuorateCircuitBreakerOpen" "QuorateDataLossOpen" "QuorateEscalated" "QuorateNotCapable" "QuorateRunParked" "QuorateSplit") -}}
+  {{- end -}}
+{{- end -}}
+{{- toYaml $omitted -}}
+{{- end }}
+
+{{/* Non-empty if `helm test` can run: its pod has only the chart's own token, and no CA. */}}
+{{- define "quorate.hasTest" -}}
+{{- if and (or .Values.preset .Values.monitoring.release) (not (.Values.config.api).tokens) (not .Values.config.tls) }}true{{ end -}}
+{{- end }}
+
+{{- define "quorate.testLabels" -}}
+app.kubernetes.io/name: quorate-test
+app.kubernetes.io/instance: {{ quote .Release.Name }}
+{{- end }}

@@ -1,0 +1,146 @@
+{{/* What each preset knows. `etcd.tls` has the files of a client on the nodes with `etcd.nodeLabel`. */}}
+{{- define "quorate.presets" -}}
+kubeadm:
+  agent: true
+  etcd:
+    nodeLabel: node-role.kubernetes.io/control-plane
+    tls:
+      ca_file: /etc/kubernetes/pki/etcd/ca.crt
+      cert_file: /etc/kubernetes/pki/apiserver-etcd-client.crt
+      key_file: /etc/kubernetes/pki/apiserver-etcd-client.key
+k3s:
+  agent: true
+  services: {kubelet: k3s-agent.service, runtime: k3s-agent.service}
+  etcd:
+    nodeLabel: node-role.kubernetes.io/etcd
+    tls:
+      ca_file: /var/lib/rancher/k3s/server/tls/etcd/server-ca.crt
+      cert_file: /var/lib/rancher/k3s/server/tls/etcd/client.crt
+      key_file: /var/lib/rancher/k3s/server/tls/etcd/client.key
+rke2:
+  agent: true
+  services: {kubelet: rke2-agent.service, runtime: rke2-agent.service}
+  etcd:
+    distribution: rke2
+    nodeLabel: node-role.kubernetes.io/etcd
+    tls:
+      ca_file: /var/lib/rancher/rke2/server/tls/etcd/server-ca.crt
+      cert_file: /var/lib/rancher/rke2/server/tls/etcd/server-client.crt
+      key_file: /var/lib/rancher/rke2/server/tls/etcd/server-client.key
+talos:
+  # Talos has no systemd, so the agent could restart nothing.
+  agent: false
+  etcd:
+    distribution: talos
+    nodeLabel: node-role.kubernetes.io/control-plane
+    tls:
+      ca_file: /system/secrets/etcd/ca.crt
+      cert_file: /system/secrets/etcd/server.crt
+      key_file: /system/secrets/etcd/server.key
+managed:
+  agent: true
+{{- end }}
+
+{{/* Sets a key unless it has a value. Unlike `merge`, it keeps `false`. Takes (list MAP KEY VALUE). */}}
+{{- define "quorate.setDefault" -}}
+{{- $map := index . 0 -}}
+{{- if kindIs "invalid" (index $map (index . 1)) }}{{ $_ := set $map (index . 1) (index . 2) }}{{ end -}}
+{{- end }}
+
+{{/*
+Completes .Values in place from `preset` and `monitoring.release`. Every template that reads what they change calls it first.
+.Values.resolved then holds what has no value of its own: `etcd` (the preset's, if it is used) and `journalNode`.
+*/}}
+{{- define "quorate.resolve" -}}
+{{- if not .Values.resolved -}}
+  {{- /* `helm template` and Argo CD cannot read the cluster. */ -}}
+  {{- $isUsed := or .Values.preset .Values.monitoring.release -}}
+  {{- $_ := set .Values "resolved" (dict "isOnline" (and $isUsed (not (empty (lookup "v1" "Namespace" "" "kube-system"))))) -}}
+  {{- if .Values.monitoring.release }}{{ include "quorate.resolveMonitoring" . }}{{ end -}}
+  {{- if .Values.preset }}{{ include "quorate.resolvePreset" . }}{{ end -}}
+  {{- if $isUsed -}}
+    {{- $_ := merge .Values.config (dict "notify" (dict "group_by" "outage")) -}}
+    {{- include "quorate.avoidMonitoringNodes" . -}}
+  {{- end -}}
+  {{- include "quorate.setDefault" (list .Values.cluster "mode" "observe") -}}
+{{- end -}}
+{{- end }}
+
+{{- define "quorate.resolvePreset" -}}
+{{- $presets := include "quorate.presets" . | fromYaml -}}
+{{- $preset := index $presets .Values.preset -}}
+{{- if not $preset -}}
+  {{- fail (printf "Unknown preset %q. Set preset to one of: %s." .Values.preset (keys $presets | sortAlpha | join ", ")) -}}
+{{- end -}}
+{{- $cluster := .Values.cluster -}}
+{{- if not $cluster.enabled }}{{ fail "A preset describes the cluster that the chart is installed in. Remove preset, or set cluster.enabled=true." }}{{ end -}}
+{{- include "quorate.setDefault" (list $cluster "mode" "propose") -}}
+{{- include "quorate.setDefault" (list $cluster "triggers" (list "alerts" "probes")) -}}
+{{- include "quorate.setDefault" (list .Values.agent "enabled" $preset.agent) -}}
+{{- with $preset.services }}{{ $_ := merge $cluster (dict "kubernetes" (dict "services" .)) }}{{ end -}}
+
+{{- $nodes := list -}}
+{{- $hasEtcd := and $preset.etcd (ne (toString $cluster.etcd) "false") -}}
+{{- if and $hasEtcd .Values.resolved.isOnline -}}
+  {{- range (lookup "v1" "Node" "" "").items -}}
+    {{- if hasKey (.metadata.labels | default dict) $preset.etcd.nodeLabel }}{{ $nodes = append $nodes . }}{{ end -}}
+  {{- end -}}
+  {{- if not $nodes -}}
+    {{- fail (printf "No node has the label %s, so the preset %s finds no etcd. Check the preset. If the cluster has another datastore, such as SQLite under k3s, set cluster.etcd=false." $preset.etcd.nodeLabel .Values.preset) -}}
+  {{- end -}}
+{{- end -}}
+{{- if $hasEtcd -}}
+  {{- $_ := set .Values.resolved "etcd" $preset.etcd -}}
+  {{- include "quorate.resolveEtcd" . -}}
+{{- else if eq (toString $cluster.etcd) "false" -}}
+  {{- $_ := unset $cluster "etcd" -}}
+{{- end -}}
+{{- if not .Values.postgres }}{{ include "quorate.resolveJournal" (list . $nodes) }}{{ end -}}
+{{- end }}
+
+{{/* Runs the server beside an etcd member, where it can read that node's client credentials. */}}
+{{- define "quorate.resolveEtcd" -}}
+{{- $etcd := .Values.resolved.etcd -}}
+{{- $section := dict "endpoints" (list "https://127.0.0.1:2379") "tls" dict -}}
+{{- range $key, $_ := $etcd.tls }}{{ $_ := set $section.tls $key (print "/etc/quorate/etcd/" $key) }}{{ end -}}
+{{- with $etcd.distribution }}{{ $_ := set $section "distribution" . }}{{ end -}}
+{{- $_ := merge .Values.cluster (dict "etcd" $section "schedule" (dict "etcd-backup" "24h")) -}}
+
+{{- /* The key is readable only by its owner. An upgraded journal belongs to the image's user. */ -}}
+{{- $_ := set .Values.podSecurityContext "runAsUser" 0 -}}
+{{- $_ := set .Values.podSecurityContext "runAsNonRoot" false -}}
+{{- $_ := merge .Values.securityContext (dict "capabilities" (dict "add" (list "DAC_OVERRIDE"))) -}}
+{{- include "quorate.requireNode" (list . (dict "key" $etcd.nodeLabel "operator" "Exists")) -}}
+{{- include "quorate.tolerate" (list . "node-role.kubernetes.io/control-plane" "node-role.kubernetes.io/master" "node-role.kubernetes.io/etcd" "CriticalAddonsOnly") -}}
+
+{{- if .Values.resolved.isOnline -}}
+  {{- $namespace := .Release.Namespace -}}
+  {{- $level := dig "metadata" "labels" "pod-security.kubernetes.io/enforce" "" (lookup "v1" "Namespace" "" $namespace) -}}
+  {{- if and (eq .Values.preset "talos") (ne $namespace "kube-system") (not $level) -}}
+    {{- fail "Talos admits a pod that mounts the node's files only in kube-system. Use --namespace kube-system, or a namespace with the label pod-security.kubernetes.io/enforce=privileged." -}}
+  {{- else if has $level (list "baseline" "restricted") -}}
+    {{- fail (printf "The preset %s mounts the node's etcd credentials, which the namespace's Pod Security level %s forbids. Run: kubectl label namespace %s pod-security.kubernetes.io/enforce=privileged --overwrite" .Values.preset $level $namespace) -}}
+  {{- end -}}
+{{- end -}}
+{{- end }}
+
+{{/* Adds a condition to each required node selector term of the server's pod. Takes (list ROOT EXPRESSION). */}}
+{{- define "quorate.requireNode" -}}
+{{- $values := (index . 0).Values -}}
+{{- $affinity := $values.affinity | default dict -}}
+{{- $terms := (($affinity.nodeAffinity).requiredDuringSchedulingIgnoredDuringExecution).nodeSelectorTerms | default (list dict) -}}
+{{- range $term := $terms -}}
+  {{- $field := hasPrefix "metadata." (index $ 1).key | ternary "matchFields" "matchExpressions" -}}
+  {{- $_ := set $term $field (append (index $term $field | default list) (index $ 1)) -}}
+{{- end -}}
+{{- $required := dict "requiredDuringSchedulingIgnoredDuringExecution" (dict "nodeSelectorTerms" $terms) -}}
+{{- $_ := set $values "affinity" (mergeOverwrite $affinity (dict "nodeAffinity" $required)) -}}
+{{- end }}
+
+{{/* Takes (list ROOT TAINT_KEY…). */}}
+{{- define "quorate.tolerate" -}}
+{{- $values := (first .).Values -}}
+{{- range rest . -}}
+  {{- $_ := set $values "tolerations" (append ($values.tolerations | default list) (dict "key" . "operator" "Exists")) -}}
+{{- end -}}
+{{- end }}

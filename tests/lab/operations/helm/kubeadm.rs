@@ -1,0 +1,323 @@
+//! The chart's pods on real kubelets, beside an etcd that kubeadm has set up.
+
+use std::{fs, time::Duration};
+
+use serde_json::{Value, json};
+
+use super::{HelmTestShell, RELEASED_CHART, documented_code_blocks, read_repo_file};
+use crate::harness::{
+    ApiServerRunner, Daemon, EtcdInstallKind, GENEROUS_TIMEOUT, HostNamespaces, LabControlPlanes,
+    LabEtcd, LabEtcdBuilder, LabKubernetes, LabTools, Machines, add_summary_note, eventually,
+    eventually_some,
+};
+
+const SERVER_POD: &str = "/api/v1/namespaces/quorate/pods/quorate-0";
+/// Covers the shipped grace periods and tolerances.
+const SHIPPED_TIMERS: Duration = Duration::from_mins(10);
+
+/// Builds the programs of deploy/Containerfile into an image with the name that the manual uses.
+const BUILD_IMAGE: &str = r#"chmod +x /usr/bin/quorate-agent &&
+    sed 's/, "infinity"//; s/--dereference/& --hard-dereference/; s|lab.example/|registry.example/|' /run/image >/run/server-image &&
+    bash /run/server-image quorate:1 /usr/bin/quorate /usr/bin/quorate-agent /bin/sh /usr/bin/sleep /usr/bin/nsenter \
+        $(ldd /usr/bin/nsenter | grep -o '/[^ ]*')"#;
+
+/// The control plane node `m1`, and a worker on each further machine: `n2` and so on. There is no network plugin or DNS,
+/// so an admission policy puts every pod on its node's network.
+struct KubeadmCluster<'m> {
+    terminal: HelmTestShell,
+    _scheduler: Daemon,
+    kubernetes: LabKubernetes,
+    _planes: LabControlPlanes,
+    etcd: LabEtcd,
+    machines: &'m Machines<'m>,
+}
+
+impl<'m> KubeadmCluster<'m> {
+    fn start(machines: &'m Machines<'m>) -> Self {
+        let (shell, hosts) = (machines.shell(), machines.hosts());
+        let etcd = LabEtcdBuilder::with_members(1)
+            .with_tls()
+            .by_systemd(EtcdInstallKind::Kubeadm, machines)
+            .arg(&format!(
+                "--listen-client-urls=https://127.0.0.1:2379,https://{}:2379",
+                hosts.address(1)
+            ))
+            .arg("--listen-metrics-urls=http://127.0.0.1:2381")
+            .start();
+        shell.run(1, "kubeadm init phase certs apiserver-etcd-client --config /opt/kubeadm.yaml");
+        let planes = LabControlPlanes::start(&etcd, machines, 1, ApiServerRunner::Unit);
+        let kubernetes = planes.client_for_in_cluster_pods(machines);
+        planes.register_standalone_kubelet(1);
+        for n in 2..=hosts.count() {
+            planes.start_real_kubelet(machines, n);
+        }
+        for n in 1..=hosts.count() {
+            shell.write_file(
+                n,
+                "/usr/bin/quorate-agent",
+                read_repo_file("deploy/kubernetes/agent/quorate-agent"),
+            );
+            shell.run(n, BUILD_IMAGE);
+            let name = if n == 1 { "m1".to_owned() } else { format!("n{n}") };
+            eventually(GENEROUS_TIMEOUT, &format!("{name} is ready"), || {
+                kubernetes.node_ready_status(&name) == "True"
+            });
+        }
+        shell.run(1, &format!("echo '{} quorate.quorate.svc' >>/etc/hosts", hosts.address(1)));
+        let terminal = HelmTestShell::new();
+        fs::copy(kubernetes.kubeconfig(), terminal.path("kubeconfig")).unwrap();
+        terminal.run("kubectl create -f tests/fixtures/kubernetes/host-network.yaml");
+        Self {
+            terminal,
+            _scheduler: kubernetes.start_scheduler(),
+            kubernetes,
+            _planes: planes,
+            etcd,
+            machines,
+        }
+    }
+
+    /// Adds kubeadm's label and taint to `m1`.
+    fn mark_control_plane(&self) {
+        self.terminal.run(
+            "kubectl label node m1 node-role.kubernetes.io/control-plane=
+             kubectl taint node m1 node-role.kubernetes.io/control-plane:NoSchedule",
+        );
+    }
+
+    /// Waits for a ready pod of the current revision, and returns the token.
+    fn await_server(&self) -> String {
+        eventually(GENEROUS_TIMEOUT, "the server is ready", || {
+            let status = &self
+                .kubernetes
+                .get("/apis/apps/v1/namespaces/quorate/statefulsets/quorate")["status"];
+            let pod = self.kubernetes.get(SERVER_POD);
+            pod["metadata"]["labels"]["controller-revision-hash"] == status["updateRevision"]
+                && pod["status"]["containerStatuses"][0]["ready"] == true
+        });
+        self.terminal.run(
+            "kubectl --namespace quorate get secret quorate-tokens --output 'jsonpath={.data.oncall-token}' |
+             base64 --decode | tee oncall-token",
+        )
+    }
+
+    fn cli_line(&self, args: &str) -> String {
+        let address = self.machines.hosts().address(1);
+        format!("quorate --server http://{address}:9912 --token-file oncall-token {args}")
+    }
+
+    #[track_caller]
+    fn cli(&self, args: &str) -> String {
+        self.terminal.run(&self.cli_line(args))
+    }
+
+    /// Waits until a run of the playbook has this state. Returns its ID and its page.
+    #[track_caller]
+    fn await_run(&self, playbook: &str, state: &str) -> (String, String) {
+        let id = eventually_some(SHIPPED_TIMERS, &format!("{playbook} is {state}"), || {
+            let listed: Value = serde_json::from_str(&self.cli("runs --output json")).unwrap();
+            let mut runs =
+                listed["items"].as_array()?.iter().filter(|run| run["playbook"] == playbook);
+            assert!(runs.clone().all(|run| run["state"] != "failed"), "{listed:#}");
+            runs.find(|run| run["state"] == state)?["id"].as_str().map(str::to_owned)
+        });
+        let page = self.cli(&format!("runs {id}"));
+        (id, page)
+    }
+}
+
+impl Drop for KubeadmCluster<'_> {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            let state = self.terminal.try_run(&format!(
+                "set +e; exec 2>&1; kubectl get pods,pvc -A -o wide; kubectl -n quorate get events
+                 kubectl -n quorate logs quorate-0 --tail 40; {}; {}",
+                self.cli_line("why local"),
+                self.cli_line("doctor"),
+            ));
+            eprintln!("{}", String::from_utf8_lossy(&state.stdout));
+        }
+    }
+}
+
+/// A `StatefulSet`'s pod, which cannot move while its node is unreachable.
+fn start_stateful_pod(kubernetes: &LabKubernetes, node: &str) {
+    let labels = json!({"app": "store"});
+    let container = json!({"name": "c", "image": "lab.example/base:1", "imagePullPolicy": "Never"});
+    let pod = json!({"nodeName": node, "hostNetwork": true, "containers": [container]});
+    let spec = json!({"selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": pod}});
+    kubernetes.create_object(
+        "/apis/apps/v1/namespaces/default/statefulsets",
+        &json!({"metadata": {"name": "store"}, "spec": spec}),
+    );
+    eventually(GENEROUS_TIMEOUT, "the pod runs", || {
+        kubernetes.get("/api/v1/namespaces/default/pods/store-0")["status"]["phase"] == "Running"
+    });
+}
+
+/// Uses the manual's command and the shipped timers, in a cluster without a `StorageClass`.
+#[test]
+#[ignore = "tier: full"]
+fn preset_protects_a_stock_cluster() {
+    HostNamespaces::run_test(
+        3,
+        "operations::helm::kubeadm::preset_protects_a_stock_cluster",
+        |hosts| {
+            let machines = Machines::boot_for_containers(hosts);
+            let cluster = KubeadmCluster::start(&machines);
+            let install = documented_code_blocks("helm install quorate").remove(0);
+            let refused = String::from_utf8(cluster.terminal.try_run(&install).stderr).unwrap();
+            assert!(refused.contains("No node has the label"), "{refused}");
+            cluster.mark_control_plane();
+            start_stateful_pod(&cluster.kubernetes, "n3");
+            cluster.terminal.run(&install);
+            cluster.await_server();
+
+            let (backup, _) = cluster.await_run("etcd-backup", "succeeded");
+            let kept =
+                format!("/var/lib/quorate-quorate/quorate/backups/local/kept/local/{backup}.db");
+            machines.shell().run(1, &format!("etcdutl snapshot status {kept}"));
+            eventually(GENEROUS_TIMEOUT, "the agents run", || {
+                cluster
+                    .kubernetes
+                    .get("/apis/apps/v1/namespaces/quorate-agent/daemonsets/quorate-agent")["status"]
+                    ["numberReady"]
+                    == 3
+            });
+            let commands = documented_code_blocks("helm test").remove(0);
+            let report = cluster.terminal.run(&format!(
+                "{} & trap 'kill $!' EXIT
+                 for _ in $(seq 100); do quorate clusters --token-file oncall-token && exit; sleep 0.3; done; false",
+                commands.trim()
+            ));
+            assert!(
+                report.contains("etcd lists m1")
+                    && report.contains("reachable through its agent pod"),
+                "{report}"
+            );
+
+            cluster.etcd.fragment_database("m1", 220);
+            let (bloated, _) = cluster.etcd.database_bytes("m1");
+            machines.power_switch(3).switch_off();
+            let (request, _) = cluster.await_run("etcd-defragment", "awaiting_approval");
+            cluster.cli(&format!("approve {request} --reason reviewed"));
+            cluster.await_run("etcd-defragment", "succeeded");
+            assert!(cluster.etcd.database_bytes("m1").0 < bloated / 10 * 7);
+            let (_, page) = cluster.await_run("node-release", "awaiting_approval");
+            assert!(page.contains("n3") && page.contains("default/store-0"), "{page}");
+            let sizes = machines
+                .shell()
+                .run(1, "ps -eo rss,args | grep '[q]uorate serve\\|[e]xe pod' | cut -c -60");
+            add_summary_note(&format!(
+                "the pod's processes, in KiB: {}",
+                sizes.replace('\n', "; ")
+            ));
+
+            // The journal outlasts the release.
+            cluster.terminal.run("kubectl delete node n3; kubectl delete pods -A --field-selector spec.nodeName=n3 --force 2>&1
+ helm uninstall quorate --namespace quorate --wait");
+            cluster.terminal.run(&install);
+            cluster.await_server();
+            assert_eq!(cluster.await_run("etcd-backup", "succeeded").0, backup);
+        },
+    );
+}
+
+/// The stack is only its Alertmanager object, in a namespace that the chart must look up.
+fn check_monitoring_is_found(cluster: &KubeadmCluster<'_>) {
+    let (terminal, connect) =
+        (&cluster.terminal, documented_code_blocks("helm upgrade quorate").remove(0));
+    let refused = String::from_utf8(terminal.try_run(&connect).stderr).unwrap();
+    assert!(refused.contains("No Alertmanager belongs to"), "{refused}");
+    terminal.run(&format!(
+        "kubectl create namespace obs; kubectl create -f '{}'",
+        LabTools::path("MONITORING_CRDS").display()
+    ));
+    cluster.kubernetes.install_empty_crd("monitoring.coreos.com/v1", "Alertmanager");
+    let metadata = json!({"name": "main", "labels": {"release": "kube-prometheus-stack"}});
+    let object = json!({"apiVersion": "monitoring.coreos.com/v1", "kind": "Alertmanager", "metadata": metadata, "spec": {}});
+    eventually(GENEROUS_TIMEOUT, "the Alertmanager is created", || {
+        cluster.kubernetes.try_create_object(
+            "/apis/monitoring.coreos.com/v1/namespaces/obs/alertmanagers",
+            &object,
+        ) == 201
+    });
+    eventually(GENEROUS_TIMEOUT, "the upgrade succeeds", || {
+        terminal.try_run(&connect).status.success()
+    });
+    let config = terminal
+        .run("kubectl --namespace quorate get configmap,servicemonitor,prometheusrule -o yaml");
+    assert!(
+        config.contains("alertmanager-operated.obs.svc") && config.contains("name: supplement")
+    );
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn upgrade_to_preset_keeps_journal_and_tokens() {
+    HostNamespaces::run_test(
+        1,
+        "operations::helm::kubeadm::upgrade_to_preset_keeps_journal_and_tokens",
+        |hosts| {
+            let machines = Machines::boot_for_containers(hosts);
+            let cluster = KubeadmCluster::start(&machines);
+            let (terminal, kubernetes) = (&cluster.terminal, &cluster.kubernetes);
+            machines.shell().run(1, "install -d -o 65532 -g 65532 -m 700 /var/lib/volume");
+            let spec = json!({"capacity": {"storage": "2Gi"}, "accessModes": ["ReadWriteOnce"], "hostPath": {"path": "/var/lib/volume"}});
+            kubernetes.create_object(
+                "/api/v1/persistentvolumes",
+                &json!({"metadata": {"name": "v"}, "spec": spec}),
+            );
+            let flags =
+                "--namespace quorate --set image.repository=registry.example/quorate,image.tag=1";
+            terminal.run(&format!(
+            "helm install quorate {RELEASED_CHART} {flags} --create-namespace --set cluster.mode=propose"
+        ));
+            let token = cluster.await_server();
+
+            // A drain of the server's own node leaves the server running.
+            let pod = kubernetes.get(SERVER_POD)["metadata"]["uid"].take();
+            eventually(GENEROUS_TIMEOUT, "the drain starts", || {
+                terminal
+                    .try_run(
+                        &cluster
+                            .cli_line("run node-drain --cluster local --set node=m1 --reason test"),
+                    )
+                    .status
+                    .success()
+            });
+            let (drain, page) = cluster.await_run("node-drain", "awaiting_approval");
+            cluster.cli(&format!("approve {drain} --reason reviewed"));
+            cluster.await_run("node-drain", "succeeded");
+            assert_eq!(kubernetes.get(SERVER_POD)["metadata"]["uid"], pod);
+            assert!(page.contains("own pod quorate/quorate-0"), "{page}");
+            terminal.run("kubectl uncordon m1");
+
+            cluster.mark_control_plane();
+            let upgrade =
+                format!("helm upgrade quorate deploy/helm/quorate {flags} --set preset=kubeadm");
+            terminal.try_run(
+                "kubectl label namespace quorate pod-security.kubernetes.io/enforce=restricted",
+            );
+            let refused = String::from_utf8(terminal.try_run(&upgrade).stderr).unwrap();
+            terminal.run(
+                &refused[refused.find("kubectl label").expect(&refused)..]
+                    .lines()
+                    .next()
+                    .map(str::to_owned)
+                    .unwrap(),
+            );
+            terminal.run(&upgrade);
+            eventually(GENEROUS_TIMEOUT, "the pod is replaced", || {
+                kubernetes.get(SERVER_POD)["metadata"]["uid"] != pod
+            });
+            assert_eq!(cluster.await_server(), token);
+            assert_eq!(cluster.await_run("node-drain", "succeeded").0, drain);
+            let (backup, _) = cluster.await_run("etcd-backup", "succeeded");
+            machines
+                .shell()
+                .run(1, &format!("test -s /var/lib/volume/backups/local/kept/local/{backup}.db"));
+            check_monitoring_is_found(&cluster);
+        },
+    );
+}
