@@ -153,7 +153,7 @@ fn check_rancher_listeners(hosts: &HostNamespaces, preset: &str) {
 #[ignore = "tier: full"]
 fn rke2_with_its_listeners() {
     HostNamespaces::run_test(3, "platforms::distributions::rke2_with_its_listeners", |hosts| {
-        check_rancher_listeners(hosts, "rke2")
+        check_rancher_listeners(hosts, "rke2");
     });
 }
 
@@ -161,7 +161,7 @@ fn rke2_with_its_listeners() {
 #[ignore = "tier: full"]
 fn k3s_with_its_listeners() {
     HostNamespaces::run_test(3, "platforms::distributions::k3s_with_its_listeners", |hosts| {
-        check_rancher_listeners(hosts, "k3s")
+        check_rancher_listeners(hosts, "k3s");
     });
 }
 
