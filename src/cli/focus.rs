@@ -18,11 +18,15 @@ pub(super) fn most_urgent_id(
     let worst =
         cluster.problems.iter().find(|one| !one.has_impact(Impact::Upkeep) || has_record(one));
     // An unfinished manual run comes first, because it belongs to no incident. So does a scheduled run that awaits
-    // approval. Neither a scheduled run nor one that changes only a node hides an outage.
+    // approval. An outage is not hidden by a scheduled run, one that changes only a node, or a request that is a
+    // problem of its own.
     let is_outage = worst.is_some_and(|one| one.has_impact(Impact::Outage));
     let is_asking = |run: &RunView| run.state == "awaiting_approval";
     let standalone = runs.iter().filter(|run| {
-        let is_minor = run.routine || cluster.is_local_run(run.id);
+        let is_apart =
+            |one: &ProblemView| one.is(ProblemKind::ApprovalNeeded) && one.run == Some(run.id);
+        let is_minor =
+            run.routine || cluster.is_local_run(run.id) || cluster.problems.iter().any(is_apart);
         let is_open = if run.routine { is_asking(run) } else { run.finished_at.is_none() };
         run.incident.is_none() && is_open && !(is_outage && is_minor)
     });

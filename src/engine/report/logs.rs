@@ -483,9 +483,11 @@ const NOT_PROBED: &str = "not probed";
 /// Logs a change of the etcd verdict on its own line, since operators search for that first.
 fn log_verdict(before: &Cell, after: &Cell) {
     let verdict = |cell: &Cell| cell.last_observation().map(|look| look.judgement.quorum.label());
+    // The verdict `single` stays the same when its member stops or returns.
+    let serves = |cell: &Cell| cell.last_observation().map(|look| look.judgement.has_quorum());
     if let (was, Some(is)) = (verdict(before), verdict(after))
         && after.inventory().has_etcd()
-        && was != Some(is)
+        && (was != Some(is) || serves(before) != serves(after))
         && (was.is_some() || is != "healthy")
     {
         let Some(judgement) = after.last_observation().map(|look| &look.judgement) else { return };
@@ -499,6 +501,7 @@ fn log_verdict(before: &Cell, after: &Cell) {
         };
         let change = match is {
             "lost" => "etcd has lost quorum".into(),
+            "single" if !judgement.has_quorum() => "etcd's only member does not serve".into(),
             _ => format!("etcd verdict is {is}"),
         };
         log_at!(level, cluster = %after.name(), verdict = is, before = was.unwrap_or(NOT_PROBED),

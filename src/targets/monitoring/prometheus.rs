@@ -42,8 +42,9 @@ const REPLICA_LABELS: [&str; 3] = ["prometheus_replica", "replica", "__replica__
 const STORAGE_SERIES: &str = "etcd_server_quota_backend_bytes|etcd_disk_(wal_fsync|backend_commit)_duration_seconds_(sum|count)";
 
 /// The remedy for a target that Prometheus cannot scrape although its member is serving.
-pub(crate) const SCRAPE_FAILURE_ADVICE: &str = "If etcd serves its metrics only on 127.0.0.1, as under kubeadm, add the \
-    host's address to `--listen-metrics-urls`. Otherwise see the target's error in Prometheus";
+pub(crate) const SCRAPE_FAILURE_ADVICE: &str = "If etcd serves its metrics only on 127.0.0.1, add the host's address to \
+    `--listen-metrics-urls`: in /etc/kubernetes/manifests/etcd.yaml under kubeadm, or with `etcd-expose-metrics: true` \
+    under k3s and RKE2. Otherwise see the target's error in Prometheus";
 
 /// What Prometheus knows about one member.
 #[derive(Clone, Debug)]

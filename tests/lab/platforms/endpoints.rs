@@ -210,3 +210,15 @@ fn missing_root_role_is_named() {
     let quorate = endpoints_setup(&etcd).set("/clusters/0/etcd/auth", auth).start();
     await_failing_check(&quorate, &["root role"]);
 }
+
+#[test]
+#[ignore = "tier: full"]
+fn outage_of_the_only_member_is_logged() {
+    let etcd = LabEtcdBuilder::with_members(1).start();
+    let quorate = endpoints_setup(&etcd).start();
+    await_verdict(&quorate, "single");
+    etcd.kill9("m1");
+    eventually(GENEROUS_TIMEOUT, "the log has it", || {
+        quorate.log().contains("only member does not serve")
+    });
+}

@@ -1,17 +1,19 @@
 {{/* Connects the kube-prometheus-stack release in `monitoring.release`. quorate polls its Alertmanager, whose routes stay as they are. */}}
 {{- define "quorate.resolveMonitoring" -}}
 {{- $monitoring := .Values.monitoring -}}
-{{- if and .Values.resolved.isOnline (not $monitoring.namespace) -}}
+{{- if .Values.resolved.isOnline -}}
   {{- $found := list -}}
   {{- if .Capabilities.APIVersions.Has "monitoring.coreos.com/v1/Alertmanager" -}}
     {{- range (lookup "monitoring.coreos.com/v1" "Alertmanager" "" "").items -}}
       {{- $release := dig "labels" "release" "" .metadata -}}
-      {{- $found = append $found $release -}}
-      {{- if eq $release $monitoring.release }}{{ $_ := set $monitoring "namespace" .metadata.namespace }}{{ end -}}
+      {{- $found = append $found $release | compact | uniq -}}
+      {{- if eq $release $monitoring.release }}{{ $_ := merge $monitoring (dict "namespace" .metadata.namespace) }}{{ end -}}
     {{- end -}}
   {{- end -}}
-  {{- if not $monitoring.namespace -}}
-    {{- fail (printf "No Alertmanager belongs to the release %q. Set monitoring.release to the release of kube-prometheus-stack (found: %s), or set monitoring.namespace." $monitoring.release (compact $found | uniq | join ", " | default "none")) -}}
+  {{- if and $found (not (has $monitoring.release $found)) -}}
+    {{- fail (printf "No Alertmanager belongs to the release %q. Set monitoring.release to one of: %s." $monitoring.release (join ", " $found)) -}}
+  {{- else if not $monitoring.namespace -}}
+    {{- fail (printf "No Alertmanager belongs to the release %q. Install kube-prometheus-stack first, or set monitoring.namespace." $monitoring.release) -}}
   {{- end -}}
 {{- end -}}
 {{- $namespace := $monitoring.namespace | default "monitoring" -}}

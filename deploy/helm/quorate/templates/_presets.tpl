@@ -89,6 +89,11 @@ Completes .Values in place from `preset` and `monitoring.release`. Every templat
     {{- fail (printf "No node has the label %s, so the preset %s finds no etcd. Check the preset. If the cluster has another datastore, such as SQLite under k3s, set cluster.etcd=false." $preset.etcd.nodeLabel .Values.preset) -}}
   {{- end -}}
 {{- end -}}
+{{- with $nodes }}{{ include "quorate.checkDistribution" (list $.Values.preset (first .)) }}{{ end -}}
+{{- /* Lets `kubectl exec` run the CLI. */ -}}
+{{- if not (.Values.config.api).tokens -}}
+  {{- $_ := set .Values "extraEnv" (prepend (.Values.extraEnv | default list) (dict "name" "QUORATE_TOKEN_FILE" "value" "/etc/quorate/tokens/oncall-token")) -}}
+{{- end -}}
 {{- if $hasEtcd -}}
   {{- $_ := set .Values.resolved "etcd" $preset.etcd -}}
   {{- include "quorate.resolveEtcd" . -}}
@@ -96,6 +101,15 @@ Completes .Values in place from `preset` and `monitoring.release`. Every templat
   {{- $_ := unset $cluster "etcd" -}}
 {{- end -}}
 {{- if not .Values.postgres }}{{ include "quorate.resolveJournal" (list . $nodes) }}{{ end -}}
+{{- end }}
+
+{{/* Fails if a node belongs to another distribution, which keeps its credentials elsewhere. Takes (list PRESET NODE). */}}
+{{- define "quorate.checkDistribution" -}}
+{{- $info := dig "status" "nodeInfo" dict (index . 1) -}}
+{{- $found := regexFind "k3s|rke2|talos" (lower (print $info.kubeletVersion " " $info.osImage)) | default "kubeadm" -}}
+{{- if ne $found (index . 0) -}}
+  {{- fail (printf "The node %s does not run %s: it has kubelet %s on %s. Try preset=%s." (index . 1).metadata.name (index . 0) $info.kubeletVersion $info.osImage $found) -}}
+{{- end -}}
 {{- end }}
 
 {{/* Runs the server beside an etcd member, where it can read that node's client credentials. */}}

@@ -109,7 +109,8 @@ impl CommandHandler<'_> {
         attested.retain(|id, _| state.runs.get(id).is_some_and(Run::is_active));
         attested.insert(run, said);
         Ok(format!(
-            "{node} is attested as off. Keep it off until {id} has moved its pods. Follow it with `quorate runs {id} --watch`.",
+            "{node} is attested as off. Keep it off until {id} has moved its pods. The run fails if the node's address \
+             still answers. Follow it with `quorate runs {id} --watch`.",
             id = run.short()
         ))
     }

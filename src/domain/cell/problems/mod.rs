@@ -182,7 +182,15 @@ impl Cell {
         let run = self.state.control_plane_run().filter(|run| !run.plan.is_routine())?;
         // Another incident's request for approval repairs something else.
         let is_related = run.incident.is_none() || !run.awaits_approval_before_changes();
-        (is_related && self.subject_of_run(run).about == about).then_some(run)
+        // Upkeep needs a quorum, and cannot restore one.
+        let is_futile = problem.kind.is_without_quorum()
+            && self
+                .setup
+                .rules
+                .playbooks
+                .get(&run.plan.playbook)
+                .is_some_and(|playbook| playbook.is_upkeep());
+        (is_related && !is_futile && self.subject_of_run(run).about == about).then_some(run)
     }
 
     fn open_run_of(&self, incident: &Incident) -> Option<&Run> {

@@ -49,6 +49,21 @@ async fn wait_until_no_problem(bed: &EngineHarness) {
     bed.wait_until(600, "no problem is left", async |bed| problems(bed).is_empty()).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn upkeep_request_is_no_remedy_for_an_outage() {
+    let bed = start(Mode::Propose).await;
+    crate::playbooks::manual_runs::start_manual_run_with(&bed, "etcd-defragment", &[], &[])
+        .await
+        .unwrap();
+    bed.wait_until(60, "it asks", async |bed| kinds(bed) == [ProblemKind::ApprovalNeeded]).await;
+    for member in ["m1", "m2", "m3"] {
+        bed.target.set_member_state(member, SimulatedMemberState::Unreachable);
+    }
+    bed.wait_until(120, "the outage is a problem of its own", async |bed| kinds(bed).len() == 2)
+        .await;
+    assert_eq!(kinds(&bed)[1], ProblemKind::ApprovalNeeded);
+}
+
 /// The second failure falls into the cooldown of the first repair, which the advised command overrides.
 #[tokio::test(start_paused = true)]
 async fn advised_run_repairs_member_without_alert() {

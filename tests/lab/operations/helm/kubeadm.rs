@@ -169,6 +169,8 @@ fn preset_protects_a_stock_cluster() {
             let refused = String::from_utf8(cluster.terminal.try_run(&install).stderr).unwrap();
             assert!(refused.contains("No node has the label"), "{refused}");
             cluster.mark_control_plane();
+            let refused = cluster.terminal.try_run(&install.replace("kubeadm", "talos")).stderr;
+            assert!(String::from_utf8_lossy(&refused).contains("Try preset=kubeadm"));
             start_stateful_pod(&cluster.kubernetes, "n3");
             cluster.terminal.run(&install);
             cluster.await_server();
@@ -317,6 +319,7 @@ fn upgrade_to_preset_keeps_journal_and_tokens() {
             machines
                 .shell()
                 .run(1, &format!("test -s /var/lib/volume/backups/local/kept/local/{backup}.db"));
+            terminal.run("kubectl --namespace quorate exec quorate-0 -- quorate clusters local");
             check_monitoring_is_found(&cluster);
         },
     );

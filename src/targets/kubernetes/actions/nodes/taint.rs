@@ -217,8 +217,8 @@ async fn ensure_powered_off(subject: &FetchedObject, off: Option<&str>) -> Resul
     }
     find_responding_address(&subject.object).await.map_or(Ok(()), |address| {
         refused(&format!(
-            "something responds at the node's address {address}. Check that the right machine was powered off. If a \
-             firewall responds in its place, omit `off`"
+            "something responds at the node's address {address}, so its machine may still run. If it does, restart its \
+             kubelet. Otherwise check that the right machine was switched off, and that no firewall responds in its place"
         ))
     })
 }
