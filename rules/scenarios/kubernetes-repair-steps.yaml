@@ -112,7 +112,7 @@ spec:
     - by: 21m
       playbook: node-replace
       run: succeeded
-      steps: [needed, controllers, pods, can, ask, still_needed, covered, healers, cordon, drain, delete]
+      steps: [needed, controllers, pods, can, not_own, ask, still_needed, covered, healers, cordon, drain, delete]
 ---
 apiVersion: quorate/v1
 kind: Scenario

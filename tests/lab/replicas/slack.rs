@@ -64,7 +64,10 @@ fn click_reaches_the_leader_of_its_shard() {
     await_connections(&slack, 2);
     let button = request_approval(&main, &slack);
 
-    // The message and its button outlast a takeover.
+    // The message and its button outlast a takeover, once the leader has saved them. It does so before it replies.
+    eventually(GENEROUS_TIMEOUT, "the thread begins", || {
+        !slack.thread_text(&slack.posts()[0]).is_empty()
+    });
     main.sigterm();
     await_leading(&standby);
     await_connections(&slack, 2);
