@@ -38,7 +38,8 @@ pub(in crate::config::inventory) fn read(
         read_template(&shared, folder, &mut DiagnosticSink::new(sink.file(), sink.text()));
     let (mut by_node, mut owners) = (BTreeMap::new(), BTreeMap::new());
     for (key, own) in entries {
-        let merged = with_driver_settings(&shared, own);
+        let merged = MapReader::of(own, sink)
+            .map_or_else(|| shared.clone(), |_| with_driver_settings(&shared, own));
         let Some(power) = super::read(&merged, Placeholders::Allowed, folder, sink) else {
             continue;
         };
