@@ -1,7 +1,8 @@
 //! quorate receives Prometheus alerts about etcd quorum and node readiness, confirms them with its own probes, and runs
 //! a repair playbook or explains why it does not.
 //!
-//! `docs/architecture.md` describes the design and shows where the main features are. `docs/concepts.md` is the glossary.
+//! `docs/development/architecture.md` describes the design and shows where the main features are.
+//! `docs/reference/glossary.md` defines the terms.
 //!
 //! # Crates
 //!
@@ -39,7 +40,7 @@
 //! 3. A run changes only through [`domain::run::apply::apply`]. A step is journalled before it acts, and its result
 //!    before the next step starts.
 //! 4. Every append names the process that owns the journal, so the store refuses a former owner.
-//! 5. A cluster has at most one run.
+//! 5. No two runs hold the same lock, so at most one at a time changes etcd or the control plane.
 //! 6. An unknown reading never counts as healthy, and never satisfies a condition for an irreversible step.
 //! 7. The journal is never stored in the cluster that it describes.
 //! 8. After an irreversible step there is no rollback, only further steps and `finally` entries.
