@@ -1,4 +1,4 @@
-# The Slack app through which quorate posts outages and receives clicks. See docs/slack.md.
+# The Slack app through which quorate posts outages and receives clicks. See docs/operate/notifications.md.
 display_information:
   name: quorate
   description: Reports outages of etcd and Kubernetes, and requests approval for repairs.

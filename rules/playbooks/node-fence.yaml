@@ -1,6 +1,6 @@
 # yaml-language-server: $schema=../schemas/playbook.schema.json
 # Switches a dead or hung machine off, so that its pods and volumes can move safely, then switches it on again.
-# The host needs `power` (docs/dead-nodes.md).
+# The host needs `power` (docs/repairs/nodes.md).
 apiVersion: quorate/v1
 kind: Playbook
 metadata:

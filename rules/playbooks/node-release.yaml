@@ -1,6 +1,6 @@
 # yaml-language-server: $schema=../schemas/playbook.schema.json
 # Moves the pods of a dead node that quorate cannot switch off. An approver answers its request with
-# `quorate attest CLUSTER NODE --off`. The node stays cordoned until it is healthy again (docs/dead-nodes.md).
+# `quorate attest CLUSTER NODE --off`. The node stays cordoned until it is healthy again (docs/repairs/nodes.md).
 apiVersion: quorate/v1
 kind: Playbook
 metadata:

@@ -1,4 +1,4 @@
-# Two web servers under systemd, without etcd or Kubernetes. docs/platforms/plain-hosts.md describes the setup.
+# Two web servers under systemd, without etcd or Kubernetes. docs/extend/own-alerts.md describes the setup.
 listen: 127.0.0.1:9912
 store: {embedded: {path: /var/lib/quorate}}
 rules: [rules]                     # only the responses and playbooks in this folder

@@ -1,4 +1,4 @@
-# See docs/helm.md for examples.
+# See docs/start/helm.md for examples.
 
 # The distribution of this cluster: kubeadm, k3s, rke2, talos or managed. It supplies the values that are commented out below.
 preset: ""
@@ -26,7 +26,7 @@ cluster:
 
 # More than one needs `postgres.url`. Run one for each shard, and at least one standby.
 replicas: 1
-# The keys of `store.postgres` in quorate.yaml. With a `url`, the pods have no volume. See docs/replicas.md.
+# The keys of `store.postgres` in quorate.yaml. With a `url`, the pods have no volume. See docs/operate/server.md.
 postgres: {}
 
 # Top-level keys of quorate.yaml, such as `notify` or more `clusters`. The chart sets `listen` and `store`.
@@ -136,7 +136,7 @@ monitoring:
     labels: {grafana_dashboard: "1"}
     annotations: {}
   alertmanagerConfig:
-    # Routes alerts to the webhook, which `release` makes unnecessary. Read docs/helm.md first:
+    # Routes alerts to the webhook, which `release` makes unnecessary. Read docs/reference/helm-chart.md first:
     # Alertmanager needs a matcher strategy and a catch-all route.
     enabled: false
     # Names of the alerts that your own responses match, as regular expressions.

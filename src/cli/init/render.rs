@@ -20,7 +20,10 @@ pub(super) fn render_config(draft: &ConfigDraft, args: &InitArgs) -> YamlWriter 
     }
     let store = args.store.as_deref().map_or_else(|| "data".to_owned(), path_scalar);
     file.line(0, format!("store: {{embedded: {{path: {store}}}}}  # quorate's own journal"));
-    file.line(0, "notify:  # add `pagerduty`, `slack` or `webhook`; see docs/notifications.md");
+    file.line(
+        0,
+        "notify:  # add `pagerduty`, `slack` or `webhook`; see docs/operate/notifications.md",
+    );
     file.line(2, "group_by: outage  # one page for each outage");
     if args.alertmanager.is_some() {
         file.line(2, "alertmanager: true");
@@ -146,7 +149,10 @@ fn write_etcd_section(file: &mut YamlWriter, entry: &DraftCluster, args: Option<
     let settings = MemberSettingLines::for_cluster(entry);
     if entry.members.iter().all(|it| it.confirmed.service.is_none() && it.likely.service.is_none())
     {
-        file.line(6, "# If systemd does not run etcd, replace `service`; see docs/platforms/custom-commands.md.");
+        file.line(
+            6,
+            "# If systemd does not run etcd, replace `service`; see docs/platforms/etcd.md.",
+        );
     }
     for (line, guess) in &settings.shared {
         file.line_with_guess(6, line, *guess);

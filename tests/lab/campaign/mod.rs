@@ -1,4 +1,4 @@
-//! The random fault campaign on real etcd. `docs/fault-campaign.md` describes the method, and `tests/campaign` runs a
+//! The random fault campaign on real etcd. `docs/development/fault-campaign.md` describes the method, and `tests/campaign` runs a
 //! range of seeds.
 
 mod checker;

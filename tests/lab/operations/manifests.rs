@@ -86,9 +86,9 @@ fn manifests_apply_and_pod_is_admitted() {
     kubectl.run(&["--namespace=quorate", "create", "secret", "generic", "quorate", &file]);
 }
 
-/// The text of `docs/install.md` from `begins` up to and including `ends`.
+/// The text of `docs/start/install.md` from `begins` up to and including `ends`.
 fn install_doc_excerpt(begins: &str, ends: &str) -> String {
-    let page = fs::read_to_string(repo_path("docs/install.md")).unwrap();
+    let page = fs::read_to_string(repo_path("docs/start/install.md")).unwrap();
     let rest = &page[page.find(begins).unwrap()..];
     rest[..rest.find(ends).unwrap() + ends.len()].to_owned()
 }

@@ -61,7 +61,7 @@ fn upgrade(quorate: &mut LabQuorate) {
     quorate.start();
 }
 
-/// Follows `docs/upgrading.md`: backs up the running server's store, checks it and the configuration, and restarts.
+/// Follows `docs/operate/upgrading.md`: backs up the running server's store, checks it and the configuration, and restarts.
 #[track_caller]
 fn upgrade_as_documented(quorate: &mut LabQuorate) {
     let listed = quorate.cli_of(&quorate.path("server"), &["clusters"]);

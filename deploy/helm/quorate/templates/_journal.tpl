@@ -70,6 +70,6 @@ directory on one of the etcd nodes. Takes (list ROOT ETCD_NODES).
   {{- if contains (dig "labels" "kubernetes.io/hostname" .metadata.name .metadata | quote) $affinity }}{{ $fits = true }}{{ end -}}
 {{- end -}}
 {{- if not $fits -}}
-  {{- fail (printf "The journal's volume %s is tied to a node without etcd, where the preset finds no credentials. Move the journal (see docs/helm.md), or set cluster.etcd=false." (index . 0)) -}}
+  {{- fail (printf "The journal's volume %s is tied to a node without etcd, where the preset finds no credentials. Move the journal (see docs/reference/helm-chart.md), or set cluster.etcd=false." (index . 0)) -}}
 {{- end -}}
 {{- end }}

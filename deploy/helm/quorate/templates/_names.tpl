@@ -23,7 +23,7 @@
 
 {{- define "quorate.image" -}}
 {{- $tag := .Values.image.tag | default .Chart.AppVersion -}}
-{{- required "Set image.repository to an image built from deploy/Containerfile. See docs/helm.md." .Values.image.repository -}}
+{{- required "Set image.repository to an image built from deploy/Containerfile. See docs/start/helm.md." .Values.image.repository -}}
 :{{ kindIs "string" $tag | ternary $tag (int64 $tag) }}
 {{- end }}
 

@@ -18,7 +18,7 @@
   {{- fail "monitoring.alertmanagerConfig sends the chart's webhook token. Remove config.webhook.auth, or configure the receiver yourself." }}
 {{- end }}
 {{- if and (or (gt (int .Values.replicas) 1) .Values.postgres) (not .Values.postgres.url) }}
-  {{- fail "Set postgres.url: replicas share a PostgreSQL database. See docs/replicas.md." }}
+  {{- fail "Set postgres.url: replicas share a PostgreSQL database. See docs/operate/server.md." }}
 {{- end }}
 {{- if and .Values.persistence.node (not .Values.resolved.journalNode) }}
   {{- fail "persistence.node needs a preset with etcd, and no postgres. Remove it." }}

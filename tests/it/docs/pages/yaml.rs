@@ -130,7 +130,8 @@ async fn documented_yaml_is_valid() {
     let (mut faults, mut count) = (Vec::new(), 0);
     for block in all_code_blocks().filter(|block| block.language == "yaml") {
         // tests/lab/operations/helm renders these blocks with Helm and checks the result.
-        if block.place.starts_with("docs/helm.md:") && block.text.starts_with("# values.yaml") {
+        if block.place.starts_with("docs/start/helm.md:") && block.text.starts_with("# values.yaml")
+        {
             continue;
         }
         count += 1;

@@ -1,4 +1,4 @@
-//! The example of docs/policy.md, on real etcd and a real API server.
+//! The example of docs/operate/policy.md, on real etcd and a real API server.
 
 use std::{fs, thread, time::Duration};
 
@@ -17,7 +17,7 @@ use crate::{
 
 /// The page's first example, with a window that is always open.
 fn documented_settings() -> Value {
-    let page = fs::read_to_string(repo_path("docs/policy.md")).unwrap();
+    let page = fs::read_to_string(repo_path("docs/operate/policy.md")).unwrap();
     let example = page.split("```yaml\n").nth(1).unwrap().split("```").next().unwrap();
     assert!(example.lines().count() <= 6, "{example}");
     serde_yaml::from_str(&example.replace("02:00", "00:00").replace("05:00", "24:00")).unwrap()

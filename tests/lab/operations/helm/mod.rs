@@ -115,10 +115,10 @@ fn read_repo_file(path: &str) -> String {
     fs::read_to_string(repo_path(path)).unwrap()
 }
 
-/// The code blocks of docs/helm.md that begin with this text.
+/// The code blocks of docs/start/helm.md that begin with this text.
 fn documented_code_blocks(prefix: &str) -> Vec<String> {
     let (page, fence) =
-        (read_repo_file("docs/helm.md"), Regex::new(r"(?s)```\w+\n(.*?)```").unwrap());
+        (read_repo_file("docs/start/helm.md"), Regex::new(r"(?s)```\w+\n(.*?)```").unwrap());
     let blocks = fence.captures_iter(&page).map(|found| found[1].to_owned());
     let blocks: Vec<_> = blocks.filter(|block| block.starts_with(prefix)).collect();
     assert!(!blocks.is_empty(), "no block begins with {prefix}");
