@@ -61,12 +61,22 @@ load_env() {
     set +a
 }
 
+# The next two run from the root of the repository.
+workspace_version() { sed -n '/^\[workspace.package\]/,/^\[/s/^version = "\(.*\)"/\1/p' Cargo.toml; }
+revision() { say "${QUORATE_REVISION:-$(git describe --always --dirty 2>/dev/null || echo unknown)}"; }
+
+# is_static FILE: whether it is an ELF program that needs no loader and no shared library.
+is_static() {
+    local headers
+    headers=$(readelf --program-headers --dynamic "$1" 2>/dev/null) && [[ "$headers" != *@(INTERP|NEEDED)* ]]
+}
+
 host_target() { rustc -vV | sed -n 's/^host: //p'; }
 
 # static_cargo VERB ARGUMENT…: with all libraries in it. With the target named, build scripts are built as ever. Packed,
 # the relocations that each start reads take 13 KB.
 static_cargo() {
-    QUORATE_REVISION=${QUORATE_REVISION:-$(git describe --always --dirty 2>/dev/null || echo unknown)} \
+    QUORATE_REVISION=$(revision) \
         RUSTFLAGS='-C target-feature=+crt-static -C link-arg=-Wl,-z,pack-relative-relocs' \
         cargo "$1" --locked --target "$(host_target)" "${@:2}"
 }

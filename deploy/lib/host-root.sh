@@ -1,16 +1,17 @@
 # The root file system that the tests' hosts boot from: Debian with systemd and sshd, built once. Sourced by install.sh
-# and tests/image.
+# and the scripts that make other Debian roots.
 #
 # Of this machine's own release, so that every program that runs here runs there too. All packages come through apt,
 # with the options and from the mirror that apt is set up with here.
 
 host_packages=systemd,systemd-sysv,dbus,openssh-server,sudo,iproute2,procps,containerd
 
-# debian_mirror: the address this machine's own apt takes Debian from.
-debian_mirror() {
+# archive_mirror LABEL: the address this machine's own apt takes that archive of Debian from.
+archive_mirror() {
     apt-get indextargets --format '$(ORIGIN)|$(LABEL)|$(COMPONENT)|$(REPO_URI)' 'Created-By: Packages' 2>/dev/null |
-        sed -n 's/^Debian|Debian|main|//p' | head -n 1
+        sed -n "s/^Debian|$1|main|//p" | head -n 1
 }
+debian_mirror() { archive_mirror Debian; }
 
 # apt_options: mmdebstrap starts from an empty apt configuration: proxies and the like are told to it.
 apt_options() { apt-config dump | grep '^Acquire::' && say 'APT::Sandbox::User "root";'; }

@@ -1,7 +1,7 @@
 #!/bin/bash
 # Installs what the demo needs, and with --tests what the tests need too. Says what and how long.
 #
-#   deploy/lib/install.sh [--tests | --lints | --hosts | --postgres | --image | --control-plane | --javascript | --integrations | --power]
+#   deploy/lib/install.sh [--tests | --lints | --hosts | --postgres | --release | --control-plane | --javascript | --integrations | --power]
 #
 # Made for Debian 12 and newer; as root in a container without systemd is enough. Works a second time at once.
 # Never touches /etc/apt, starts no service, and fetches only through apt, cargo, Go, npm and micromamba, from where they
@@ -12,8 +12,8 @@
 #   --lints          the same with ruff and mypy, shellcheck, and CARGO_DENY
 #   --hosts          as --tests, namespace tools, PostgreSQL, PgBouncer, PROMETHEUS_2_53, and HOST_ROOT, the image of
 #                    the systemd test hosts
-#   --image          the same, and buildah
 #   --postgres       nothing, but installs PostgreSQL
+#   --release        only HELM; also installs the build tools, buildah and mmdebstrap for deploy/release
 #   --control-plane  only KUBERNETES, CRDS (folders) and KWOK; needs Go
 #   --javascript     only NODE and BROWSER_MODULES, the node_modules folder for tests/browser
 #   --integrations   the same, HELM, WEED, OAUTH2_PROXY, CHROMIUM, SLACK_PYTHON and MONITORING_CRDS; needs Go
@@ -36,15 +36,14 @@ alertmanager_dir="$QUORATE_CACHE/alertmanager-$newer_suite"
 prometheus_2_53_dir="$QUORATE_CACHE/prometheus-trixie"
 deny_dir="$QUORATE_CACHE/cargo-deny"
 
-tests=no lints=no hosts=no image=no postgres=no
+tests=no lints=no hosts=no postgres=no
 case "${1-}" in
     --tests) tests=yes ;;
     --lints) tests=yes lints=yes ;;
     --hosts) tests=yes hosts=yes ;;
     --postgres) postgres=yes ;;
-    --image) tests=yes hosts=yes image=yes ;;
-    --control-plane | --javascript | --integrations | --power | '') ;;
-    *) die "usage: deploy/lib/install.sh [--tests | --lints | --hosts | --postgres | --image | --control-plane | --javascript | --integrations | --power]" ;;
+    --control-plane | --javascript | --integrations | --power | --release | '') ;;
+    *) die "usage: deploy/lib/install.sh [--tests | --lints | --hosts | --postgres | --release | --control-plane | --javascript | --integrations | --power]" ;;
 esac
 
 did_something=no
@@ -93,38 +92,41 @@ check_rust() {
         die "Rust $have is older than $wanted (rust-version in Cargo.toml): rustup toolchain install $wanted"
 }
 
-# wanted_packages: one per line, each only if what it brings is not there.
-wanted_packages() {
+# missing_packages PROGRAM=PACKAGE…: prints the packages whose program is not installed.
+missing_packages() {
     local pair
-    for pair in protoc=protobuf-compiler gcc=gcc make=make ld=binutils pkg-config=pkg-config curl=curl jq=jq ps=procps \
-        setsid=util-linux prometheus=prometheus prometheus-alertmanager=prometheus-alertmanager; do
-        command -v "${pair%%=*}" >/dev/null || printf '%s\n' "${pair#*=}"
-    done
+    for pair in "$@"; do command -v "${pair%%=*}" >/dev/null || say "${pair#*=}"; done
+}
+
+missing_build_packages() {
+    missing_packages protoc=protobuf-compiler gcc=gcc make=make ld=binutils pkg-config=pkg-config jq=jq
     [ -e /usr/include/google/protobuf/empty.proto ] || say libprotobuf-dev
     [ -e /usr/include/stdlib.h ] || say libc6-dev
     [ -e /etc/ssl/certs/ca-certificates.crt ] || say ca-certificates
+}
+
+# wanted_packages: one per line, each only if what it brings is not there.
+wanted_packages() {
+    missing_build_packages
+    missing_packages curl=curl ps=procps setsid=util-linux prometheus=prometheus prometheus-alertmanager=prometheus-alertmanager
     if [ "$tests" = yes ]; then
-        for pair in openssl=openssl git=git ssh=openssh-client faketime=faketime strace=strace; do
-            command -v "${pair%%=*}" >/dev/null || printf '%s\n' "${pair#*=}"
-        done
+        missing_packages openssl=openssl git=git ssh=openssh-client faketime=faketime strace=strace
         python3 -c 'import ensurepip' 2>/dev/null || say python3-venv
     fi
     [ "$lints" = no ] || command -v shellcheck >/dev/null || say shellcheck
     if [ "$hosts" = yes ]; then
-        for pair in ip=iproute2 iptables=iptables systemd-nspawn=systemd-container \
-            mmdebstrap=mmdebstrap /usr/sbin/pgbouncer=pgbouncer; do
-            command -v "${pair%%=*}" >/dev/null || printf '%s\n' "${pair#*=}"
-        done
+        missing_packages ip=iproute2 iptables=iptables systemd-nspawn=systemd-container \
+            mmdebstrap=mmdebstrap /usr/sbin/pgbouncer=pgbouncer
     fi
     if [ "$hosts" = yes ] || [ "$postgres" = yes ]; then
         compgen -G '/usr/lib/postgresql/*/bin/postgres' >/dev/null || say postgresql
     fi
-    [ "$image" = no ] || command -v buildah >/dev/null || say buildah
 }
 
-system_packages() {
+# install_listed: installs the packages on standard input, one per line.
+install_listed() {
     local missing
-    mapfile -t missing < <(wanted_packages)
+    mapfile -t missing
     if [ "${#missing[@]}" -gt 0 ]; then
         need_root "${missing[*]}"
         step "apt: ${missing[*]}" "20–60 s"
@@ -132,6 +134,10 @@ system_packages() {
         apt_install "${missing[@]}" || die "apt could not install: ${missing[*]}"
         done_step
     fi
+}
+
+system_packages() {
+    install_listed < <(wanted_packages)
     if ! command -v promtool >/dev/null; then
         need_root promtool
         step "apt: promtool (a package of its own in newer releases)" "5 s"
@@ -287,6 +293,12 @@ find_python_linters() {
     done_step
 }
 
+find_release_tools() {
+    check_rust
+    install_listed < <(missing_build_packages && missing_packages git=git buildah=buildah mmdebstrap=mmdebstrap)
+    find_helm
+}
+
 # Merges KEY=PATH lines from standard input into the env file and keeps its other keys. The caller holds the lock.
 update_env() {
     touch "$QUORATE_ENV"
@@ -347,6 +359,7 @@ lock lock
 case "${1-}" in
     --javascript) find_browser_modules ;;
     --integrations) find_integrations ;;
+    --release) find_release_tools ;;
 esac
 if [ "${#found_tools[@]}" -gt 0 ]; then
     say "tools found: ${found_tools[*]%%=*} ($(since "$began"))"

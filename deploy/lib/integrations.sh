@@ -26,6 +26,8 @@ find_program() {
     found_tools+=("$1=$path")
 }
 
+find_helm() { find_program HELM helm kubernetes-helm=4.2; }
+
 find_chromium() {
     if ! command -v chromium >/dev/null; then
         need_root chromium
@@ -95,7 +97,7 @@ find_python_package() {
 
 find_integrations() {
     find_monitoring_crds
-    find_program HELM helm kubernetes-helm=4.2
+    find_helm
     find_program WEED weed seaweedfs=4.18
     find_program OAUTH2_PROXY oauth2-proxy oauth2-proxy=7.15
     find_python_package SLACK_PYTHON slack-sdk 3.53.0 '10 s'

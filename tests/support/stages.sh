@@ -164,7 +164,16 @@ stage_kubernetes() {
     KUBERNETES=$built run_lab kubernetes
 }
 
-stage_image() { deploy/lib/install.sh --image && bounded tests/image; }
+# Makes a release once for all stages, unless QUORATE_RELEASE names the folder of an existing one.
+need_release() {
+    [ -z "${QUORATE_RELEASE-}" ] || return 0
+    rm -rf "$QUORATE_CACHE/release" && bounded deploy/release --out "$QUORATE_CACHE/release" || return 1
+    QUORATE_RELEASE=$QUORATE_CACHE/release
+}
+
+stage_image() {
+    deploy/lib/install.sh --hosts && deploy/lib/install.sh --release && need_release && bounded tests/release "$QUORATE_RELEASE"
+}
 
 # try_installed PROGRAM: it must repair etcd without rule files, and take over an open run from the previous release.
 try_installed() {
@@ -175,13 +184,6 @@ try_installed() {
         { fail "the lab lacks one of these tests: ${names[*]}" && return 1; }
     QUORATE_LAB_SERVER=$1 CARGO_MANIFEST_DIR=$PWD bounded "$lab" --include-ignored --exact "${names[@]}" \
         > >(tee -a "$scratch/output")
-}
-
-# unpack_package DIR: builds and unpacks the Debian package. It reuses the image's program if that is up to date.
-unpack_package() {
-    local program package options=()
-    if program=$(tests/image program); then options=(--program "$program"); fi
-    package=$(deploy/package "${options[@]}" --out "$1") && dpkg-deb --extract "$package" "$1/package"
 }
 
 # install_from_git DIR: installs the last commit from an empty target directory, and prints the time and the size.
@@ -195,10 +197,11 @@ install_from_git() {
     rm -rf "$scratch/install-target"
 }
 
-# Tries the programs from the Debian package and from a git URL. Both stay in the cache until the next run.
+# Tries the programs from the release's Debian package and from a git URL. Both stay in the cache until the next run.
 stage_install() {
     local root=$QUORATE_CACHE/installed
     tests/versions/release d1308e97 >/dev/null && rm -rf "$root" && mkdir "$root" || return 1
-    unpack_package "$root" && try_installed "$root/package/usr/bin/quorate" || return 1
+    need_release && dpkg-deb --extract "$QUORATE_RELEASE"/quorate_*.deb "$root/package" || return 1
+    try_installed "$root/package/usr/bin/quorate" || return 1
     install_from_git "$root/cargo" && try_installed "$root/cargo/bin/quorate"
 }

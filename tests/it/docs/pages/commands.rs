@@ -68,7 +68,11 @@ const TESTED_ELSEWHERE: &[(&str, &str, &str)] = &[
         "tests/lab/operations/package.rs",
         "systemctl start quorate",
     ),
-    ("podman build --file deploy/Containerfile ", "tests/image", "--file deploy/Containerfile"),
+    (
+        "podman build --file deploy/Containerfile ",
+        "deploy/lib/image.sh",
+        "--file deploy/Containerfile",
+    ),
     (
         "kubectl --context prod apply -k deploy/kubernetes/patient",
         "tests/lab/operations/manifests.rs",
