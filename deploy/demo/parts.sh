@@ -244,6 +244,9 @@ wait_for() {
     [ "$said" = no ] || printf ' %s\n' "$(since "$began")"
 }
 
+# kill_now PID: the shell reports a child that dies of SIGKILL when it collects it, so collect it here, silently.
+kill_now() { kill -KILL "$1" && wait "$1"; } 2>/dev/null
+
 # end PID: SIGTERM, and SIGKILL for what does not go.
 end() {
     local left=100
@@ -252,7 +255,13 @@ end() {
         sleep 0.1
         left=$((left - 1))
     done
-    kill -KILL "$1" 2>/dev/null
+    kill_now "$1"
+}
+
+# end_parts NAME…: ends those that were started.
+end_parts() {
+    local name
+    for name in "$@"; do [ -z "${parts[$name]-}" ] || end "${parts[$name]}"; done
 }
 
 # leftovers: what etcd runs in our folder, also copies that quorate started to read them. Nobody else knows the folder.
@@ -265,7 +274,7 @@ leftovers() {
 } 2>/dev/null
 
 clean_up() {
-    local status=$? name pid
+    local status=$? pid
     trap - EXIT
     trap '' INT TERM HUP
     [ -n "${work-}" ] || { stop_postgres; exit "$status"; }
@@ -273,10 +282,10 @@ clean_up() {
     [ "$status" != 130 ] || [ -z "${healed_at-}" ] || status=0
     [ "$status" = 0 ] || [ "$status" = 130 ] || show_logs
     if_verbose say "Stopping the processes …"
-    for name in load quorate leader prometheus alertmanager "${extra_parts[@]}"; do
-        [ -z "${parts[$name]-}" ] || end "${parts[$name]}"
-    done
+    # Clients stop before their servers: the API server does not exit while a kubelet still watches it.
+    end_parts load quorate leader prometheus alertmanager
     [ ! -e "$work/machine.pid" ] || "$root/deploy/demo/machine" "$work" set power 0
+    end_parts "${extra_parts[@]}"
     for pid in $(leftovers); do end "$pid"; done
     stop_postgres
     wait 2>/dev/null

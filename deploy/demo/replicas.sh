@@ -32,7 +32,7 @@ kill_leader_when_due() {
     [ -n "${parts[leader]-}" ] && [ -n "$run" ] || return 0
     api "/api/v1/runs/$run" | jq -e '.steps[] | select(.path == "start" and .state == "done")' >/dev/null || return 0
     tell_new
-    { kill -9 "${parts[leader]}" && wait "${parts[leader]}"; } 2>/dev/null
+    kill_now "${parts[leader]}"
     unset 'parts[leader]'
     tell "$EPOCHREALTIME" "Killed quorate's leader with SIGKILL, in the middle of the rebuild."
     wait_for 40 "the standby takes over" is_leader "$quorate_url"
