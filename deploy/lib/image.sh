@@ -35,7 +35,9 @@ write_build_sources() {
 
 # base_root DIR OPTION…: the image is published, so it must not keep this machine's name, resolver, proxy or mirror.
 base_root() {
+    # Without the hook, apt installs usrmerge and all of Perl.
     debian_root "$base_release" "$1" "$work/sources.list" --variant=minbase "${@:2}" \
+        --hook-dir=/usr/share/mmdebstrap/hooks/merged-usr \
         --dpkgopt='path-exclude=/usr/share/'{doc,info,locale,man}'/*' --dpkgopt='path-include=/usr/share/doc/*/copyright'
     rm -f "$1"/etc/apt/sources.list.d/* &&
         truncate --size 0 "$1"/etc/{hostname,resolv.conf,apt/apt.conf.d/99mmdebstrap} &&
@@ -88,8 +90,7 @@ copy_program() {
         buildah rm "$container" >/dev/null || die "cannot copy the program out of the image"
 }
 
-# save_image IMAGE FILE: a compressed archive for `podman load` and `docker load`.
+# save_image IMAGE FILE: an archive for `podman load` and `docker load`. Debian 12's buildah cannot load it if it is gzipped.
 save_image() {
-    buildah push --quiet "$1" "docker-archive:$work/image.tar:$1" && gzip --no-name <"$work/image.tar" >"$2" ||
-        die "cannot save the image to $2"
+    buildah push --quiet "$1" "docker-archive:$work/image.tar:$1" && mv "$work/image.tar" "$2" || die "cannot save the image to $2"
 }
