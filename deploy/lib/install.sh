@@ -9,7 +9,7 @@
 # The result is $QUORATE_CACHE/env: ETCD, ETCDUTL, ETCDCTL, PROMETHEUS, PROMTOOL, ALERTMANAGER,
 # ALERTMANAGER_NEW, each an absolute path. The options add to it:
 #   --tests          GRAFANA_PYTHON, a Python with Grafana's dashboard library
-#   --lints          the same with ruff and mypy, shellcheck, and CARGO_DENY
+#   --lints          the same with ruff and mypy, shellcheck, CARGO_DENY and ACTIONLINT
 #   --hosts          as --tests, namespace tools, PostgreSQL, PgBouncer, PROMETHEUS_2_53, and HOST_ROOT, the image of
 #                    the systemd test hosts
 #   --postgres       nothing, but installs PostgreSQL
@@ -285,6 +285,12 @@ find_grafana_python() {
     done_step
 }
 
+find_actionlint() {
+    actionlint=$(command -v actionlint) && return
+    conda_package actionlint=1.7.12
+    actionlint=$conda_bin/actionlint
+}
+
 find_python_linters() {
     local wanted=(ruff==0.17.8 mypy==2.5.0)
     "$grafana_python" -m pip install --quiet --no-index "${wanted[@]}" >/dev/null 2>&1 && return
@@ -315,7 +321,7 @@ write_env() {
         say "ALERTMANAGER=$alertmanager"
         say "ALERTMANAGER_NEW=$alertmanager_new"
         [ "$tests" = no ] || say "GRAFANA_PYTHON=$grafana_python"
-        [ "$lints" = no ] || say "CARGO_DENY=$cargo_deny"
+        [ "$lints" = no ] || printf '%s\n' "CARGO_DENY=$cargo_deny" "ACTIONLINT=$actionlint"
         [ "$hosts" = no ] || say "PROMETHEUS_2_53=$prometheus_2_53_dir/usr/bin/prometheus"
         [ -z "$host_root" ] || say "HOST_ROOT=$host_root"
     } | update_env
@@ -371,7 +377,7 @@ system_packages
 find_etcd
 find_alertmanagers
 [ "$tests" = no ] || find_grafana_python
-[ "$lints" = no ] || { find_cargo_deny && find_python_linters; }
+[ "$lints" = no ] || { find_cargo_deny && find_actionlint && find_python_linters; }
 host_root=''
 [ "$hosts" = no ] || { find_host_root && find_etcd_3_4 && find_prometheus_2_53; }
 write_env

@@ -17,6 +17,7 @@ stage_scripts() {
     done < <(find .ci benches dashboards deploy docs rules src tests -type f \
         \( -perm -u+x -o -name '*.sh' -o -name '*.py' \) | grep -vxFf tests/support/unlinted-scripts)
     shellcheck --external-sources "${shell[@]}" || status=1
+    "$ACTIONLINT" .github/workflows/*.yaml || status=1
     for file in "${python[@]}"; do
         "$GRAFANA_PYTHON" -m ruff check --no-cache --quiet "$file" || status=1
         [[ "$file" == tests/* ]] || "$GRAFANA_PYTHON" -m mypy --strict --cache-dir "$scratch/mypy" "$file" || status=1
@@ -35,6 +36,9 @@ stage_deny() {
         return 1
     fi
 }
+
+# In no tier: it downloads the RustSec database, so its result can change without a commit.
+stage_advisories() { install_linters && "$CARGO_DENY" --locked check advisories; }
 
 stage_clippy() { cargo clippy --locked --lib --bins --benches --test '*' -- -D warnings; }
 

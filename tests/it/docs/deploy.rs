@@ -41,10 +41,14 @@ fn manifest_alerts_match_shipped_alerts() {
 }
 
 #[test]
-fn image_uses_required_rust_version() {
+fn images_use_required_rust_version() {
     let (cargo, image) = (read_repo_file("Cargo.toml"), read_repo_file("deploy/Containerfile"));
     let version = Regex::new(r#"rust-version = "(.*)""#).unwrap().captures(&cargo).unwrap();
     assert!(image.contains(&format!("/rust:{}-", &version[1])), "{}", &version[1]);
+    for name in ["advisories", "ci", "release"] {
+        let workflow = read_repo_file(&format!(".github/workflows/{name}.yaml"));
+        assert!(workflow.contains(&format!(" rust:{}-", &version[1])), "{name}");
+    }
 }
 
 /// Every file that the configuration names must come from the image or the Secret.
