@@ -36,6 +36,8 @@ const BACKTEST_BATCH: u16 = 512;
 pub(crate) struct RuleEditor {
     files: RuleFiles,
     texts: OnceLock<BTreeMap<String, String>>,
+    /// The file of each document, by its kind and name.
+    origins: OnceLock<BTreeMap<(String, String), String>>,
     loaded: Arc<Rules>,
     clusters: Vec<Arc<Cluster>>,
     catalogue: Catalogue,
@@ -53,6 +55,7 @@ impl RuleEditor {
         Self {
             files: RuleFiles::read(config, &loaded),
             texts: OnceLock::new(),
+            origins: OnceLock::new(),
             loaded,
             clusters: config.clusters.clone(),
             catalogue,
@@ -113,6 +116,19 @@ impl DraftDocuments {
 impl RuleTools for RuleEditor {
     fn files(&self) -> &BTreeMap<String, String> {
         self.texts.get_or_init(|| self.files.all_files().into_iter().collect())
+    }
+
+    fn file_of(&self, kind: &str, name: &str) -> Option<&str> {
+        let origins = self.origins.get_or_init(|| {
+            let mut files: Vec<_> = self.files().iter().collect();
+            // A user's document replaces the built-in one of its name.
+            files.sort_by_key(|(file, _)| !file.starts_with("<built-in>"));
+            let documents = files.into_iter().flat_map(|(file, text)| {
+                document_kinds_and_names(text).into_iter().map(|key| (key, file.clone()))
+            });
+            documents.collect()
+        });
+        origins.get(&(kind.to_owned(), name.to_owned())).map(String::as_str)
     }
 
     fn check(&self, draft: &Draft) -> DraftCheckView {

@@ -53,7 +53,7 @@ fn render_role(rules: &Rules, catalogue: &Catalogue) -> String {
     }
     for playbook in rules.playbooks.values() {
         for call in playbook.action_calls() {
-            permissions::needed_by_call(call, catalogue)
+            permissions::used_by_call(call, catalogue)
                 .for_each(|verbs| need(verbs, playbook.name.as_str()));
         }
     }

@@ -28,6 +28,11 @@ pub trait RuleTools: Send + Sync {
     /// The text of each rule file, by name.
     fn files(&self) -> &BTreeMap<String, String>;
 
+    /// The name of the file that defines the document of this kind, such as `Playbook`, and this name.
+    fn file_of(&self, _kind: &str, _name: &str) -> Option<&str> {
+        None
+    }
+
     /// Validates a draft.
     fn check(&self, draft: &Draft) -> DraftCheckView;
 

@@ -1,17 +1,23 @@
 //! The Kubernetes objects that a scenario defines.
 
-use std::{collections::BTreeMap, fmt};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
 
 use serde_json::{Value as Json, json};
 
 use super::FakeTarget;
 use quorate_domain::{
-    base::text,
+    base::{text, time::Time},
+    node::labels::LabelSelector,
     rules::{
         action::{Call, ErrorKind, Failure},
         scenario::ScriptedObject,
     },
+    run::change::canonical_text,
 };
+use quorate_targets::{SELECTED_MAX, Selection};
 
 /// The identity of an object.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,9 +37,9 @@ impl ObjectKey {
         }
     }
 
-    /// An object that has only its name and namespace.
+    /// An object that has only its identity.
     fn bare_object(&self) -> Json {
-        let mut object = json!({"metadata": {"name": self.name}});
+        let mut object = json!({"metadata": {"name": self.name, "uid": self.to_string()}});
         if let Some(namespace) = &self.namespace {
             object["metadata"]["namespace"] = json!(namespace);
         }
@@ -50,19 +56,49 @@ impl fmt::Display for ObjectKey {
     }
 }
 
-/// The defined objects. While there are none, every object exists without fields, and changes are not kept.
+/// An object with its past.
+#[derive(Clone, Debug, Default)]
+pub(super) struct SimObject {
+    pub(super) fields: Json,
+    pub(super) events: Vec<Json>,
+    /// The number and the pod template of each revision.
+    pub(super) revisions: Vec<(i64, Json)>,
+}
+
+impl SimObject {
+    /// Sets the fields. As in Kubernetes, a pod template that returns gets a new revision number.
+    fn update(&mut self, fields: Json) {
+        let template = &fields["spec"]["template"];
+        if !template.is_null() && *template != self.fields["spec"]["template"] {
+            let next = self.revisions.last().map_or(1, |(number, _)| number + 1);
+            self.revisions.retain(|(_, earlier)| earlier != template);
+            self.revisions.push((next, template.clone()));
+        }
+        self.fields = fields;
+    }
+}
+
+/// The defined objects. Until there is one, every object exists without fields, and changes are not kept.
 #[derive(Debug, Default)]
-pub(super) struct SimObjects(BTreeMap<ObjectKey, Json>);
+pub(super) struct SimObjects {
+    all: BTreeMap<ObjectKey, SimObject>,
+    /// How many objects were ever created. It makes the UID of each differ.
+    created: usize,
+}
 
 impl SimObjects {
+    pub(super) fn are_defined(&self) -> bool {
+        self.created > 0
+    }
+
     /// A copy of the object that a call names.
-    pub(super) fn read(&self, call: &Call) -> Result<Json, Failure> {
+    pub(super) fn read(&self, call: &Call) -> Result<SimObject, Failure> {
         let key = ObjectKey::of_call(call);
-        if self.0.is_empty() {
-            return Ok(key.bare_object());
+        if !self.are_defined() {
+            return Ok(SimObject { fields: key.bare_object(), ..SimObject::default() });
         }
-        self.0.get(&key).cloned().ok_or_else(|| {
-            let known = text::list(self.0.keys());
+        self.all.get(&key).cloned().ok_or_else(|| {
+            let known = text::list(self.all.keys());
             Failure::new(
                 ErrorKind::NotFound,
                 format!("{key} does not exist. The scenario defines {known}"),
@@ -70,22 +106,75 @@ impl SimObjects {
         })
     }
 
-    /// Replaces the object that a call names.
-    pub(super) fn replace(&mut self, call: &Call, object: Json) {
-        if let Some(stored) = self.0.get_mut(&ObjectKey::of_call(call)) {
-            *stored = object;
+    /// Replaces the fields of the object that a call names.
+    pub(super) fn replace(&mut self, call: &Call, fields: Json) {
+        if let Some(stored) = self.all.get_mut(&ObjectKey::of_call(call)) {
+            stored.update(fields);
         }
+    }
+
+    /// The objects of a kind that a selection includes.
+    pub(super) fn select(
+        &self,
+        kind: &str,
+        selection: &Selection<'_>,
+    ) -> Result<Vec<&Json>, Failure> {
+        let labels = (!selection.labels.is_empty())
+            .then(|| LabelSelector::parse(selection.labels))
+            .transpose();
+        let labels = labels
+            .map_err(|error| Failure::new(ErrorKind::Invalid, format!("`selector`: {error}")))?;
+        let is_selected = |object: &&Json| {
+            let own = object["metadata"]["labels"].as_object().into_iter().flatten();
+            let own =
+                own.filter_map(|(key, value)| Some((key.as_str(), value.as_str()?))).collect();
+            labels.as_ref().is_none_or(|labels| labels.matches(&own))
+                && selection.fields.split(',').all(|term| has_field(object, term))
+                && selection.includes(object)
+        };
+        let in_place = self.all.iter().filter(|(key, _)| {
+            key.kind == kind
+                && selection.namespace.is_none_or(|it| key.namespace.as_deref() == Some(it))
+        });
+        let found: Vec<_> =
+            in_place.map(|(_, object)| &object.fields).filter(is_selected).collect();
+        if found.len() > SELECTED_MAX { Err(selection.too_many_error()) } else { Ok(found) }
+    }
+
+    pub(super) fn delete(&mut self, uids: &BTreeSet<String>) {
+        self.all.retain(|_, object| {
+            !uids.contains(object.fields["metadata"]["uid"].as_str().unwrap_or_default())
+        });
     }
 }
 
+/// Whether an object satisfies one term of a field selector, such as `status.phase!=Running`.
+fn has_field(object: &Json, term: &str) -> bool {
+    let Some((path, wanted)) = term.split_once('=') else { return term.is_empty() };
+    let value =
+        path.trim().trim_end_matches('!').split('.').fold(object, |parent, key| &parent[key]);
+    let value =
+        value.as_str().map_or_else(|| canonical_text(value).unwrap_or_default(), str::to_owned);
+    (value == wanted.trim_start_matches('=').trim()) != path.ends_with('!')
+}
+
 impl FakeTarget {
-    /// Creates a Kubernetes object, or merges fields into it.
+    /// Creates a Kubernetes object at the time `now`, or merges fields into it.
     #[doc(hidden)]
-    pub fn script_object(&self, script: ScriptedObject) {
-        let ScriptedObject { kind, namespace, name, fields } = script;
-        let mut world = self.lock_model();
-        let entry = world.objects.0.entry(ObjectKey { kind, namespace, name });
-        merge(entry.or_insert_with_key(ObjectKey::bare_object), &fields, ListMerge::Replace);
+    pub fn script_object(&self, script: ScriptedObject, now: Time) {
+        let ScriptedObject { kind, namespace, name, fields, events } = script;
+        let SimObjects { all, created } = &mut self.lock_model().objects;
+        let object = all.entry(ObjectKey { kind, namespace, name }).or_insert_with_key(|key| {
+            *created += 1;
+            let mut fields = key.bare_object();
+            fields["metadata"]["uid"] = json!(format!("uid-{created}"));
+            fields["metadata"]["creationTimestamp"] = json!(text::time(now));
+            SimObject { fields, ..SimObject::default() }
+        });
+        let mut merged = object.fields.clone();
+        merge(&mut merged, &fields, ListMerge::Replace);
+        object.update(merged);
+        object.events.extend(events);
     }
 }
 

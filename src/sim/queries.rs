@@ -1,25 +1,39 @@
 //! Scripted results of Prometheus queries.
 
+use std::collections::BTreeMap;
+
 use super::{FakeTarget, world::SimClusterModel};
 use quorate_domain::{
     cell::effect::NamedPrometheusQuery,
     rules::{
         action::{Call, CallSuccess, ErrorKind, Failure},
         expr::Value,
-        scenario::ScriptedQuery,
+        scenario::{ScriptedQuery, ScriptedSeries},
     },
 };
 
 impl FakeTarget {
     /// Sets the result of the matching queries from now on.
     pub fn script_query(&self, script: ScriptedQuery) {
-        self.lock_model().queries.push(script);
+        self.lock_model().queries.push((script, None));
+    }
+
+    /// Like [`FakeTarget::script_query`], and a playbook's query gets these series.
+    #[doc(hidden)]
+    pub fn script_series(&self, script: ScriptedQuery, series: ScriptedSeries) {
+        self.lock_model().queries.push((script, Some(series)));
     }
 
     pub(super) fn query_result(&self, query: &NamedPrometheusQuery) -> Result<f64, String> {
         let matches =
             |one: &&ScriptedQuery| one.name == query.name && query.text.contains(&one.containing);
-        let result = self.lock_model().queries.iter().rfind(matches).map(|one| one.result);
+        let result = self
+            .lock_model()
+            .queries
+            .iter()
+            .map(|(one, _)| one)
+            .rfind(matches)
+            .map(|one| one.result);
         result.unwrap_or(Err("no result is scripted")).map_err(str::to_owned)
     }
 }
@@ -27,17 +41,20 @@ impl FakeTarget {
 /// Answers a playbook's query. It has no name, so the latest script applies whose `containing` matches.
 pub(super) fn run_query(world: &SimClusterModel, call: &Call) -> Result<CallSuccess, Failure> {
     let promql = call.text("query").unwrap_or_default();
-    let script = world.queries.iter().rfind(|one| promql.contains(&one.containing));
-    let output = match script.map(|one| one.result) {
-        None | Some(Err(ScriptedQuery::EMPTY)) => Value::map([("series", Value::list(Vec::new()))]),
-        Some(Err(why)) => {
+    let series = match world.queries.iter().rfind(|(one, _)| promql.contains(&one.containing)) {
+        Some((_, Some(series))) => series.clone(),
+        None | Some((ScriptedQuery { result: Err(ScriptedQuery::EMPTY), .. }, _)) => Vec::new(),
+        Some((ScriptedQuery { result: Err(why), .. }, _)) => {
             return Err(Failure::new(ErrorKind::Other, format!("the query failed: {why}")));
         }
-        Some(Ok(number)) => {
-            let value = ("value", Value::Double(number));
-            let series = Value::map([value.clone(), ("labels", Value::map::<&str>([]))]);
-            Value::map([value, ("series", Value::list(vec![series]))])
-        }
+        Some((ScriptedQuery { result: Ok(value), .. }, _)) => vec![(BTreeMap::new(), *value)],
     };
+    let only =
+        if let [(_, value)] = series[..] { Some(("value", Value::Double(value))) } else { None };
+    let series = series.into_iter().map(|(labels, value)| {
+        let labels = Value::map(labels.into_iter().map(|(name, value)| (name, Value::str(value))));
+        Value::map([("value", Value::Double(value)), ("labels", labels)])
+    });
+    let output = Value::map(only.into_iter().chain([("series", Value::list(series.collect()))]));
     Ok(CallSuccess { output, changed: false })
 }

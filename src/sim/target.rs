@@ -93,8 +93,10 @@ impl FakeTarget {
     }
 
     async fn execute_call(&self, call: &Call, before: &Value) -> Result<CallSuccess, Failure> {
-        let completed = model::with_earlier_boot_id(call, before);
-        let call: &Call = &completed;
+        let call = &model::with_planned_change(
+            model::with_earlier_boot_id(call, before).into_owned(),
+            before,
+        );
         let wrongs = {
             let mut world = self.lock_model();
             world.calls.push((call.action.clone(), call_subject(call)));

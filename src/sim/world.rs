@@ -23,7 +23,7 @@ use quorate_domain::{
     rules::{
         action::{Call, CallSuccess, Failure},
         scenario::{
-            ScriptedQuery,
+            ScriptedQuery, ScriptedSeries,
             state::{QuotaFullCause, SimulatedMemberState},
         },
     },
@@ -155,7 +155,7 @@ pub(super) struct SimClusterModel {
     pub(super) alerts: Option<Vec<AlertState>>,
     /// The silences that Alertmanager lists.
     pub(super) silences: Vec<quorate_domain::alert::silence::Silence>,
-    pub(super) queries: Vec<ScriptedQuery>,
+    pub(super) queries: Vec<(ScriptedQuery, Option<ScriptedSeries>)>,
     pub(super) replies: Vec<ActiveScript>,
     pub(super) objects: SimObjects,
     pub(super) revision_max: Option<i64>,

@@ -51,7 +51,17 @@ pub use self::host::storage::{
 pub use self::{
     actions::request::{describe_request, interpret_response},
     host::actions::script::interpret_exit,
-    kubernetes::actions::resources::patch::restoring_patch,
+    kubernetes::actions::{
+        resources::{
+            delete::deletion_result,
+            events::{ObjectEvent, events_result},
+            list::Listing,
+            patch::restoring_patch,
+            scale::scale_change,
+            selection::{SELECTED_MAX, Selection},
+        },
+        workloads::undo::{plan_rollback, rollback_patch, rollback_result},
+    },
 };
 
 use std::{

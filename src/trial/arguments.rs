@@ -1,14 +1,26 @@
-//! Compares the journalled arguments of a step with those that a scenario expects.
+//! Compares the journalled arguments and output of a step with those that a scenario expects.
 
 use serde_json::Value as Json;
 
-use quorate_domain::{rules::expr::Value, run::state::Run};
+use quorate_domain::{
+    rules::expr::Value,
+    run::state::{Run, StepRun},
+};
 
 /// The arguments of the step with this name or path, or `null` if no such action has started. Of several such steps, as
 /// in a loop, one that matches is preferred. Other arguments are left out if the step has all those in `wanted`.
 pub(super) fn step_arguments(run: &Run, step: &str, wanted: &Json) -> Json {
+    step_values(run, step, wanted, |row| Some(&row.args))
+}
+
+/// Like [`step_arguments`], for the output of a step that has succeeded.
+pub(super) fn step_output(run: &Run, step: &str, wanted: &Json) -> Json {
+    step_values(run, step, wanted, StepRun::output)
+}
+
+fn step_values(run: &Run, step: &str, wanted: &Json, of: fn(&StepRun) -> Option<&Json>) -> Json {
     let rows = run.steps.iter().filter(|(path, _)| path.name() == step || path.to_string() == step);
-    let started = rows.map(|(_, row)| &row.args).filter(|args| args.is_object());
+    let started = rows.filter_map(|(_, row)| of(row)).filter(|args| args.is_object());
     let Some(args) = started.max_by_key(|args| contains(args, wanted)) else { return Json::Null };
     let names = wanted.as_object().into_iter().flatten().map(|(name, _)| name);
     let selected = names.map(|name| Some((name.clone(), args.get(name)?.clone())));

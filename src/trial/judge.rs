@@ -242,6 +242,10 @@ fn actual_fact(
             let args = run.map(|run| arguments::step_arguments(run, step, wanted));
             ExpectedFact::Args(step.clone(), args.unwrap_or_default())
         }
+        ExpectedFact::Output(step, wanted) => {
+            let output = run.map(|run| arguments::step_output(run, step, wanted));
+            ExpectedFact::Output(step.clone(), output.unwrap_or_default())
+        }
     }
 }
 
@@ -265,7 +269,8 @@ fn fact_satisfies(got: &ExpectedFact, wanted: &ExpectedFact) -> bool {
             let mut rest = got.iter();
             wanted.iter().all(|name| rest.any(|done| done == name))
         }
-        (ExpectedFact::Args(_, got), ExpectedFact::Args(_, wanted)) => {
+        (ExpectedFact::Args(_, got), ExpectedFact::Args(_, wanted))
+        | (ExpectedFact::Output(_, got), ExpectedFact::Output(_, wanted)) => {
             arguments::contains(got, wanted)
         }
         // A run that was rolled back also counts as failed.
@@ -294,6 +299,10 @@ fn format_fact(fact: &ExpectedFact) -> String {
             format!("args of {step}: no action step with this name has started")
         }
         ExpectedFact::Args(step, args) => format!("args of {step}: {args}"),
+        ExpectedFact::Output(step, output) if output.is_null() => {
+            format!("output of {step}: no step with this name has succeeded")
+        }
+        ExpectedFact::Output(step, output) => format!("output of {step}: {output}"),
     }
 }
 

@@ -220,12 +220,11 @@ fn unused_scripts(scenario: &Scenario, stage: &TrialHarness) -> Vec<UnmetExpecta
         .collect()
 }
 
-/// Sets a query's result. Returns the reason if it names a query that does not exist.
-fn apply_query_script(
+/// Returns the reason if a script names a query that does not exist.
+fn check_query_name(
     script: &ScriptedQuery,
     stage: &TrialHarness,
 ) -> Result<Option<String>, TrialError> {
-    stage.model.script_query(script.clone());
     let (cell, name) = (stage.cell()?, &script.name);
     let exists = name.is_empty()
         || cell.setup.rules.responses.values().any(|one| one.queries.contains_key(name));
@@ -285,13 +284,20 @@ async fn apply_timeline_event(
             });
             return Ok(None);
         }
-        ScenarioEventKind::Query(script) => return apply_query_script(script, stage),
+        ScenarioEventKind::Query(script) => {
+            stage.model.script_query(script.clone());
+            return check_query_name(script, stage);
+        }
+        ScenarioEventKind::Series(script, series) => {
+            stage.model.script_series(script.clone(), series.clone());
+            return check_query_name(script, stage);
+        }
         ScenarioEventKind::Replies(script) => {
             stage.model.script_replies(script.clone());
             return Ok(None);
         }
         ScenarioEventKind::Object(script) => {
-            stage.model.script_object(script.clone());
+            stage.model.script_object(script.clone(), now);
             return Ok(None);
         }
         ScenarioEventKind::Restart => return stage.restart_engine(now).await.map(|()| None),

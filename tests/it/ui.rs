@@ -1,6 +1,7 @@
 //! What the web UI renders on the server, and the commands that interrupt a run.
 
 mod alert_details;
+mod own_alerts;
 mod pending;
 mod records;
 mod run_form;

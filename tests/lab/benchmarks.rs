@@ -35,6 +35,7 @@ use crate::{
 
 mod defrag;
 mod failed_nodes;
+mod failed_pods;
 mod fencing;
 mod incidents;
 mod replay;

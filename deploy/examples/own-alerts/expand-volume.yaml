@@ -1,4 +1,4 @@
-# Expands a volume that is almost full by 20%. Needs the kubelet's metrics, and a StorageClass that allows expansion.
+# Expands a volume that is almost full by 20%, up to a cap. Needs the kubelet's metrics, and a StorageClass that allows expansion.
 apiVersion: quorate/v1
 kind: Response
 metadata: {name: volume-full, description: A volume is almost full.}
@@ -25,28 +25,28 @@ kind: Playbook
 metadata: {name: expand-volume, description: Expand a PersistentVolumeClaim by 20%.}
 spec:
   params:
-    namespace: {type: string, required: true}
-    claim: {type: string, required: true}
+    namespace: {type: string, required: true, description: The claim's namespace.}
+    claim: {type: string, required: true, description: The claim's name.}
+    cap: {type: string, default: 100Gi, description: The largest size to request.}
+  let:
+    capacity: quantity(steps.read.output.object.status.capacity.storage)
+    requested: quantity(steps.read.output.object.spec.resources.requests.storage)
+    wanted: math.least(capacity * 1.2, quantity(params.cap))
   steps:
-    - name: ask # before the read, because the claim can change while the request is open
-      approve: {show: [evidence, commands]}
     - name: read
-      register: old
       kubernetes.get: {kind: persistentvolumeclaim, namespace: "${params.namespace}", name: "${params.claim}"}
-    - name: expand # keeps the request of a resize in progress, so that it is never lowered
+    - name: below_cap
+      title: Check the cap
+      expect: {that: wanted > capacity, message: "${params.claim} has reached its cap of ${params.cap}."}
+    - name: expand
+      when: wanted > requested # a resize may be in progress
       kubernetes.patch:
         kind: persistentvolumeclaim
         namespace: "${params.namespace}"
         name: "${params.claim}"
-        patch:
-          spec:
-            resources:
-              requests:
-                storage: >-
-                  ${quantity_bytes(old.object.spec.resources.requests.storage) > quantity_bytes(old.object.status.capacity.storage)
-                  ? old.object.spec.resources.requests.storage
-                  : string(quantity_bytes(old.object.status.capacity.storage) / 1048576 * 120 / 100) + "Mi"}
+        patch: {spec: {resources: {requests: {storage: "${format_quantity(wanted)}"}}}}
     - name: resized
+      title: Wait for the resize
       kubernetes.get: {kind: persistentvolumeclaim, namespace: "${params.namespace}", name: "${params.claim}"}
-      until: steps.resized.output.object.status.capacity.storage != old.object.status.capacity.storage
+      until: quantity(steps.resized.output.object.status.capacity.storage) > capacity
       retry: {attempts: 60, delay: 10s}

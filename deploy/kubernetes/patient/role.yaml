@@ -33,7 +33,7 @@ rules:
     resources: [daemonsets]
     resourceNames: [kured]
     verbs: [get, patch]
-  # etcd-rebuild-statefulset, etcd-rejoin-pod, etcd-replace-pod, etcd-restore-statefulset
+  # etcd-rebuild-statefulset, etcd-rejoin-pod, etcd-replace-pod, etcd-restore-statefulset, network-apply, network-restart
   - apiGroups: [apps]
     resources: [statefulsets]
     verbs: [get]

@@ -7,8 +7,9 @@ use quorate_domain::{
     cell::Cell,
     rules::playbook::model::DestructionLevel,
     run::{
+        change::CHANGE_FIELD,
         event::Outcome,
-        state::{Run, StepStatus},
+        state::{Run, StepRun, StepStatus},
     },
 };
 use quorate_http::views::{RunView, problem, status};
@@ -57,8 +58,11 @@ fn outcome_notification(cell: &Cell, run: &Run) -> Option<Notification> {
     }
     let losses = cell.state.losses.values().filter(|loss| loss.run == run.id);
     let losses = losses.map(|loss| format!("Data loss: {}.", loss.loss.describe()));
-    // Only the steps show what was rolled back.
-    let view = if run.entries.is_empty() {
+    // Only the steps show what was rolled back or changed, and which message was not sent.
+    let is_eventful = |row: &StepRun| {
+        matches!(row.stage, StepStatus::Failed { .. }) || row.before.get(CHANGE_FIELD).is_some()
+    };
+    let view = if run.entries.is_empty() && !run.steps.values().any(is_eventful) {
         RunView::summary(run)
     } else {
         RunView::detailed(cell, run, run.at)

@@ -27,7 +27,7 @@ use quorate_domain::{
 use quorate_engine::state::EngineState;
 use quorate_http::{
     HEARTBEAT_ALERT,
-    views::{ApprovalRequestView, RunView, problem, status},
+    views::{ApprovalRequestView, ChangeView, RunView, problem, status},
 };
 use quorate_targets::monitoring::notify::{NOTE, Notification};
 
@@ -228,6 +228,7 @@ fn approval_request_text(run: &RunView, ask: &ApprovalRequestView) -> String {
     };
     let mut lines =
         vec![format!("Approval needed: {}", run.problem), format!("Proposed action: {action}.")];
+    lines.extend(ChangeView::sentences(&ask.changes));
     lines.extend(ask.survivor.as_ref().map(|member| format!("Survivor: {member}.")));
     lines.extend(ask.loss.as_ref().map(|loss| format!("Data loss: {}.", loss.text)));
     lines.extend(ask.earlier_denials.iter().map(|one| format!("Past denial: {}", one.describe())));
@@ -237,7 +238,10 @@ fn approval_request_text(run: &RunView, ask: &ApprovalRequestView) -> String {
         lines.extend(gist.instead.as_deref().map(sentence));
         // Only a request to rebuild from a survivor names one. For any other request, the operator decides by the run's
         // subject, such as a node, and by its warnings, so include them.
-        let subject = gist.subject.iter().filter(|subject| !run.problem.contains(subject.as_str()));
+        let subject = gist
+            .subject
+            .iter()
+            .filter(|subject| gist.alerts.is_empty() && !run.problem.contains(subject.as_str()));
         let details = subject.chain(&gist.warnings).filter(|_| ask.survivor.is_none());
         lines.extend(details.map(|line| format!("Note: {}", sentence(line))));
     }

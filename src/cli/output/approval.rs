@@ -15,6 +15,15 @@ pub(super) fn write_approval_request(
 ) {
     page.heading("Approval request");
     page.optional_field("Action", Some(&run.description).filter(|text| !text.is_empty()));
+    for change in &ask.changes {
+        page.field("Change", &change.text);
+        let details = change.unquoted_details();
+        if full {
+            details.iter().for_each(|line| page.field("", line));
+        } else if !details.is_empty() {
+            page.field("", "--full lists them all.");
+        }
+    }
     page.optional_field("Reason", ask.why.as_ref());
     for denial in &ask.earlier_denials {
         page.field("Past denial", denial.describe());
@@ -51,9 +60,11 @@ fn write_request_summary(
     gist: &ApprovalSummary,
     page: &mut TextPage,
 ) {
-    page.optional_field("Subject", gist.subject.as_ref());
-    gist.alerts.iter().for_each(|alert| page.field("Alert", alert));
-    gist.queries.iter().for_each(|query| page.field("Query", query));
+    // The page's first lines already state the subject and the readings of a user's own alert.
+    if gist.alerts.is_empty() {
+        page.optional_field("Subject", gist.subject.as_ref());
+        gist.queries.iter().for_each(|query| page.field("Query", query));
+    }
     page.optional_field("etcd", Some(&gist.verdict).filter(|verdict| !verdict.is_empty()));
     page.optional_field("Not serving", (!gist.away.is_empty()).then(|| gist.away.join("; ")));
     let mut warnings: Vec<&str> = gist.warnings.iter().map(String::as_str).collect();

@@ -3,7 +3,7 @@
 use super::Cell;
 use crate::{
     rules::playbook::model::{CleanupEntry, Step, StepKind},
-    run::{event::EntryKey, path::Path, state::Run},
+    run::{change::kind_in_words, event::EntryKey, path::Path, state::Run},
 };
 
 impl Cell {
@@ -22,7 +22,35 @@ impl Cell {
     /// What the step at `path` does, with the member that it acts on if it has started.
     #[doc(hidden)]
     pub fn describe_step(&self, run: &Run, path: &Path) -> Option<String> {
-        Some(self.describe_step_kind(run.plan.step(path)?, target_member(run, path)))
+        let step = run.plan.step(path)?;
+        Some(
+            self.step_title(run, path)
+                .unwrap_or_else(|| self.describe_step_kind(step, target_member(run, path))),
+        )
+    }
+
+    /// The title that the playbook gives a step, or else the one of its action.
+    #[doc(hidden)]
+    pub fn step_title(&self, run: &Run, path: &Path) -> Option<String> {
+        let step = run.plan.step(path)?;
+        if step.title.is_some() {
+            return step.title.clone();
+        }
+        let StepKind::Action(call) = &step.kind else { return None };
+        let title = self.setup.catalogue.get(call.action.as_str())?.title?;
+        let journalled = run.steps.get(path).map(|row| &row.args);
+        let argument = |name: &str| {
+            let value = journalled.and_then(|args| args[name].as_str());
+            value.or_else(|| call.args.get(name)?.literal_text())
+        };
+        let kind = argument("kind").map_or("object", kind_in_words);
+        let name = argument("name").map(|name| match argument("namespace") {
+            Some(namespace) => format!(" {namespace}/{name}"),
+            None => format!(" {name}"),
+        });
+        let place = argument("namespace").map(|namespace| format!(" in {namespace}"));
+        let title = title.replace("{kind}", kind).replace(" {name}", &name.unwrap_or_default());
+        Some(title.replace(" {place}", &place.unwrap_or_default()))
     }
 
     /// What an `undo` or `finally` entry does.

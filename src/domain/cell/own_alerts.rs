@@ -23,6 +23,9 @@ const LISTED_ALERTS_MAX: usize = 5;
 /// The evidence of a response that acts on its alert alone.
 const ALERT_ONLY_EVIDENCE: &str = "the alert is firing";
 
+/// The most characters of an alert's `summary` that a sentence quotes.
+const SUMMARY_CHARS_MAX: usize = 200;
+
 /// A subject that the user's own alerts describe.
 #[derive(Debug)]
 pub(super) struct CustomAlertDomain;
@@ -64,6 +67,11 @@ impl FaultDomain for CustomAlertDomain {
             assess_last_sample(cell, subject).unwrap_or_else(|| (None, "not checked yet".into()));
         let verdict =
             confirms.map_or("unknown", |holds| if holds { "confirmed" } else { "not_confirmed" });
+        let why = match cell.alert_summary(subject).filter(|_| confirms == Some(true)) {
+            Some(summary) if why == ALERT_ONLY_EVIDENCE => summary,
+            Some(summary) => format!("{summary} ({why})"),
+            None => why,
+        };
         (verdict.into(), why)
     }
 }
@@ -132,6 +140,21 @@ impl Cell {
             && !collect_action_calls(&run.plan.steps).into_iter().any(is_on_etcd)
     }
 
+    /// The `summary` annotation of the subject's first firing alert that has one, as plain text on one line.
+    fn alert_summary(&self, subject: &Subject) -> Option<String> {
+        self.signals.alerts_of(subject).into_iter().find_map(|alert| {
+            let summary = alert.annotations.as_ref().filter(|_| alert.firing)?.get("summary");
+            // In quorate's own sentences, backticks mark commands.
+            let words: Vec<_> = summary
+                .split(|c: char| c.is_whitespace() || c.is_control())
+                .filter(|it| !it.is_empty())
+                .collect();
+            let line: String =
+                words.join(" ").replace('`', "'").chars().take(SUMMARY_CHARS_MAX).collect();
+            Some(line.trim_end_matches('.').to_owned()).filter(|line| !line.is_empty())
+        })
+    }
+
     /// The subject's firing alerts, for an approval request.
     pub(super) fn alert_lines(&self, subject: &Subject) -> Vec<String> {
         let mut firing = self.signals.alerts_of(subject);
@@ -180,7 +203,13 @@ impl Cell {
         let Some(incident) = self.state.open_incident_for(subject) else {
             return Some(format!("{} has no open incident for {name}.", response.name));
         };
-        let state = match assess_last_sample(self, subject) {
+        let sample = assess_last_sample(self, subject);
+        if let (Some((Some(true), why)), Some(summary)) = (&sample, self.alert_summary(subject)) {
+            let reading =
+                if why == ALERT_ONLY_EVIDENCE { String::new() } else { format!(", {why}") };
+            return Some(format!("{summary}: {name}{reading}."));
+        }
+        let state = match sample {
             None => "has not been checked yet".to_owned(),
             Some((Some(true), why)) if why == ALERT_ONLY_EVIDENCE => "is firing".to_owned(),
             Some((Some(true), why)) => format!("is firing: {why}"),

@@ -252,6 +252,15 @@ pub struct ActionSpec {
     /// Whether the action's change outlasts a rollback unless its step has `undo` or `finally`.
     #[doc(hidden)]
     pub lasts_without_undo: bool,
+    /// Whether the `before` state describes the action's change to Kubernetes objects, so that a request can show it.
+    #[doc(hidden)]
+    pub describes_change: bool,
+    /// The title of a step that has none. `{kind}`, `{name}` and `{place}` stand for the object that its arguments name.
+    #[doc(hidden)]
+    pub title: Option<&'static str>,
+    /// The Kubernetes permissions with which the action gives better results. It also works without them.
+    #[doc(hidden)]
+    pub optional_verbs: &'static [RequiredRbacRule],
     /// The capabilities that the etcd members' platform must have.
     pub capabilities: &'static [PlatformCapability],
     /// The default timeout of one attempt.
@@ -306,6 +315,9 @@ impl ActionSpec {
             verbs: &[],
             literal_arg: None,
             lasts_without_undo: false,
+            describes_change: false,
+            title: None,
+            optional_verbs: &[],
             capabilities: &[],
             timeout: if changes == ChangeScope::Nothing { READ_TIMEOUT } else { WRITE_TIMEOUT },
         }

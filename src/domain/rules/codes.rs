@@ -81,6 +81,7 @@ codes! {
     PHASE_ORDER "Q230" Error "A phase is missing or out of order.";
     UNSAFE_VALUE "Q231" Warning "A `${…}` is in a script, command or request where some values are refused or not escaped.";
     ALERT_TEMPLATE "Q232" Warning "An argument has a Prometheus template such as `{{ $labels.job }}`, which is not expanded.";
+    UNTYPED_OPERAND "Q233" Warning "A field of an object or a reply is used in arithmetic with a double, which fails if it is an int.";
     // References between documents.
     UNKNOWN_PLAYBOOK "Q301" Error "A ladder, a call or a policy names a playbook that is not loaded.";
     UNKNOWN_RESPONSE "Q302" Warning "`inhibits` names a response that is not loaded.";

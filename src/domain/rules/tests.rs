@@ -15,6 +15,7 @@ mod definitions;
 mod playbooks;
 mod reply_values;
 mod responses;
+mod substitution;
 
 /// A small catalogue with one action of each kind that the tests need.
 pub(crate) fn catalogue() -> Catalogue {

@@ -11,7 +11,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
-use super::{path::Path, plan::Plan};
+use super::{change::StepChange, path::Path, plan::Plan};
 use crate::{
     base::{
         id::{EtcdId, IncidentId, MemberName, RunId},
@@ -121,6 +121,10 @@ pub struct ApprovalRequest {
     /// The commands that will run after approval, if shown.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub commands: Vec<String>,
+    /// What the remaining steps would do to Kubernetes objects, as far as that is known. Always shown.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[doc(hidden)]
+    pub changes: Vec<StepChange>,
     /// The members whose hosts were reachable when approval was requested. The approver was not asked to power these
     /// hosts off, so one that becomes unreachable later must not be assumed to be off.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]

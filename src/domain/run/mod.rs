@@ -11,6 +11,7 @@
 //! | [`path`] | The position of a step in a run |
 //! | [`plan`] | The resolved playbook, stored with the run |
 //! | `scope` | The run's locks, and the nodes that it may disrupt |
+//! | `change` | What a step does to Kubernetes objects |
 //! | [`event`] | The journal records |
 //! | [`state`] | The state built from the records |
 //! | [`apply`] | Validating and applying a record |
@@ -25,6 +26,8 @@
 pub mod alert;
 pub mod apply;
 mod attestation;
+#[doc(hidden)]
+pub mod change;
 pub mod event;
 pub mod forecast;
 mod forward;

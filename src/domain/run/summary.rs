@@ -78,7 +78,10 @@ impl From<&Run> for Summary {
             started_at: run.started_at,
             at: run.at,
             version: run.version,
-            ask: run.ask.clone(),
+            // A deletion can list thousands of objects.
+            ask: run.ask.as_ref().map(|(step, ask)| {
+                (step.clone(), ApprovalRequest { changes: Vec::new(), ..ask.clone() })
+            }),
             approval: run.approval.clone(),
             denied: run.denied.clone(),
             waited: run.waited,

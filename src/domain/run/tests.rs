@@ -253,6 +253,7 @@ fn approval_requested(path: &str) -> RunEvent {
     let (survivor, show, loss) = (None, Vec::new(), None);
     let (evidence, commands, until) = (Vec::new(), Vec::new(), Time(1_000_000));
     let ask = ApprovalRequest {
+        changes: Vec::new(),
         digest: "d".into(),
         why: None,
         gist: None,

@@ -6,6 +6,7 @@
 
 mod corruption;
 mod data;
+mod expendable;
 mod facts;
 mod fencing;
 mod history;
@@ -70,6 +71,8 @@ checks! {
         "Before a rebuild starts a survivor whose data it has moved aside: other data has been put in its place.";
     DataAccountedFor "data-accounted-for" data::check_data_accounted_for,
         "Before a rebuild moves a member's data aside: the run has tried to read that data, and data that seems lost was not just moved.";
+    DataExpendable "data-expendable" expendable::check_data_expendable,
+        "Only where a playbook requires it, before a joining member's old data is moved aside: that data has no keys, belongs to a member that a repair has replaced, or is this cluster's and lists no quorum of other members.";
     OwnData "own-data" data::check_data_not_replaced,
         "Before a voter is started or restarted: its data is the data that it last served with.";
     MembersAgree "members-agree" data::check_members_agree,
@@ -134,6 +137,7 @@ impl Check {
                 &["host"]
             }
             Self::OwnData
+            | Self::DataExpendable
             | Self::Restartable
             | Self::QuorumPreserved
             | Self::NotAVoter

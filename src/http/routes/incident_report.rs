@@ -72,11 +72,14 @@ fn explain_not_found(id: &str) -> Refusal {
     })
 }
 
-async fn load_report(api: &ApiState, id: &str) -> Result<Option<IncidentReportView>, Refusal> {
+pub(crate) async fn load_report(
+    api: &ApiState,
+    id: &str,
+) -> Result<Option<IncidentReportView>, Refusal> {
     let Some(id) = ids::incident(api, id).await? else { return Ok(None) };
     let find = move |state: &EngineState| {
         let cell = state.cell_of_incident(id)?;
-        let positions = journal_positions(&cell.state, cell.state.incidents.get(&id)?);
+        let positions = journal_positions(&cell, cell.state.incidents.get(&id)?);
         Some((cell, positions))
     };
     let Some((cell, positions)) = api.read_state_blocking(find).await? else { return Ok(None) };

@@ -12,6 +12,7 @@ use serde::Deserialize;
 
 use super::{
     layout::{self, NavSection},
+    repairs::repairs_card,
     widgets::percent_encode,
 };
 use crate::{
@@ -76,7 +77,10 @@ pub(super) async fn page(
     let Query(selection) = selection.map_err(|error| Refusal::Usage(error.body_text()))?;
     let tools = api.rule_tools()?;
     let content = match selection.file.as_deref() {
-        None => render_file_list(tools.files()),
+        None => render_file_list(
+            tools.files(),
+            &repairs_card(&api.handle.state().settings().rules, &*tools),
+        ),
         Some("") => {
             render_editor(None, template_text(selection.template.as_deref().unwrap_or("playbook"))?)
         }
@@ -107,7 +111,7 @@ fn split_folder_and_file(name: &str) -> (&str, &str) {
     name.rsplit_once('/').unwrap_or((".", name))
 }
 
-fn render_file_list(files: &BTreeMap<String, String>) -> Markup {
+fn render_file_list(files: &BTreeMap<String, String>, repairs: &Markup) -> Markup {
     let mut folders = BTreeMap::<_, Vec<_>>::new();
     for name in files.keys() {
         folders.entry(split_folder_and_file(name).0).or_default().push(name);
@@ -128,6 +132,7 @@ fn render_file_list(files: &BTreeMap<String, String>) -> Markup {
         @if files.is_empty() {
             p.empty { "No rules are loaded. Set " code { "rules: builtin" } " in quorate.yaml." }
         }
+        (repairs)
         @for (folder, names) in folders {
             section.card.rule-files {
                 h2 { (folder.replace("<built-in>/", "Built-in ")) }

@@ -10,6 +10,7 @@ pub(crate) mod layout;
 mod login;
 mod messages;
 mod pages;
+mod repairs;
 mod steps;
 mod widgets;
 

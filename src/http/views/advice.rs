@@ -229,6 +229,11 @@ fn run_steps(run: &RunView) -> Vec<NextStepView> {
             Command::InspectRun(id),
         ));
     }
+    if !run.unsent.is_empty() {
+        let text =
+            "Correct the playbook, so that its message is sent next time. See the failed step";
+        next.push(NextStepView::with(text, Command::InspectRun(id)));
+    }
     next.extend(leftover_steps(run));
     next
 }

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{CommandPhaseView, IncidentDiagnosticView, LossBounds};
+use super::{ChangeView, CommandPhaseView, IncidentDiagnosticView, LossBounds};
 use quorate_domain::{
     base::{
         id::{MemberName, PlaybookName, RunId},
@@ -105,6 +105,9 @@ pub struct ApprovalRequestView {
     /// Reasons why the loss may be larger.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub caveats: Vec<String>,
+    /// What the following steps will do to Kubernetes objects. An approval covers only this.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub changes: Vec<ChangeView>,
     /// The supporting readings.
     pub evidence: Vec<String>,
     /// A summary of the evidence.
@@ -158,6 +161,7 @@ impl ApprovalRequestView {
             loss_lower: ask.loss.as_ref().map_or(0, |loss| loss.lower),
             loss_upper: ask.loss.as_ref().and_then(|loss| loss.upper.max_revisions()),
             caveats: ask.loss.iter().flat_map(Loss::caveats).collect(),
+            changes: ask.changes.iter().map(ChangeView::planned).collect(),
             evidence: ask.evidence.clone(),
             gist: ask.gist.clone(),
             commands: ask.commands.clone(),

@@ -6,7 +6,7 @@ use serde::Serialize;
 use similar::TextDiff;
 use utoipa::ToSchema;
 
-use super::run::step_kind_label;
+use super::run_steps::step_kind_label;
 use crate::editor::{DRAFT_NAME, Draft};
 use quorate_domain::rules::{
     diagnostic::Diagnostic,
@@ -151,7 +151,7 @@ fn outline_phases(steps: &[Step]) -> Vec<PhaseOutline> {
                 return outline_phases(steps);
             }
             (None, StepKind::Approve(_)) => "Request approval".into(),
-            (None, _) => format!("Step {}", first.name),
+            (None, _) => first.title.clone().unwrap_or_else(|| format!("Step {}", first.name)),
         };
         let mut phase =
             PhaseOutline { title, hook: first.is_hook, irreversible: false, steps: Vec::new() };

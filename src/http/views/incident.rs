@@ -33,6 +33,9 @@ pub struct IncidentView {
     pub subject: BTreeMap<String, String>,
     /// `pending`, `confirmed`, `repairing`, `quarantine` or `closed`.
     pub phase: String,
+    /// Whether its open run is `awaiting_approval` or `parked`. `phase` is `repairing` in both cases.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub run_state: Option<String>,
     /// Whether the incident is open for a current loss of quorum.
     #[serde(default)]
     pub quorum_lost: bool,
@@ -146,6 +149,7 @@ impl IncidentView {
         let streaks = cell.streaks_of(incident.id);
         let due = response.filter(|_| open).and_then(|r| streaks.confirming.grace_end(&r.grace));
         let queue = find_queue_entry(cell, incident);
+        let last_run = incident.runs.last().and_then(|(id, ..)| cell.state.runs.get(id));
         // The journal records why an incident waits only when the kind of reason changes.
         let current_text = queue.as_ref().filter(|it| it.run.is_none()).map(|it| it.text.clone());
         // Only faults of etcd and the API servers explain others. This spares a search for each node's incident.
@@ -158,6 +162,9 @@ impl IncidentView {
             response: incident.subject.response.clone(),
             subject: incident.subject.labels.iter().cloned().collect(),
             phase: incident.phase().into(),
+            run_state: last_run
+                .filter(|run| run.waits_for_operator())
+                .map(|run| run.state().into()),
             quorum_lost: cell.is_quorum_outage(incident),
             outcome: incident.closed.map(|(outcome, _)| outcome.label().into()),
             opened_at: incident.opened_at,
@@ -193,6 +200,12 @@ impl IncidentView {
             signals: Vec::new(),
             timeline: Vec::new(),
         }
+    }
+
+    /// The state that a badge shows: the outcome, or else what the incident waits for, or else its phase.
+    pub(crate) fn status_label(&self) -> &str {
+        let queued = self.queue.as_ref().map(|_| super::queue::QUEUED_STATE);
+        self.outcome.as_deref().or(queued).or(self.run_state.as_deref()).unwrap_or(&self.phase)
     }
 
     /// Whether the incident is in its grace period although the last probe did not show the failure.

@@ -6,6 +6,7 @@
 pub mod advice;
 mod ask;
 mod chain;
+mod change;
 mod cluster;
 mod commands;
 mod diagnostic;
@@ -36,6 +37,7 @@ pub(crate) mod queue;
 mod replicas;
 mod requests;
 mod run;
+mod run_steps;
 mod schemas;
 #[doc(hidden)]
 pub mod status;
@@ -48,6 +50,7 @@ use utoipa::ToSchema;
 
 pub use self::{
     ask::{ApprovalRequestView, DenialView},
+    change::{ChangeView, FieldChangeView},
     cluster::{
         AttestationView, ClusterView, LastLeaderObservation, ManualRecoveryView, MemberView,
         PauseView, ReadingView, RecoveryCheckView,
@@ -70,9 +73,8 @@ pub use self::{
     queue::{BreakerView, DisruptionView, OpenRunView, QueueEntryView, describe_locks},
     replicas::{ReplicaView, ReplicasView},
     requests::{GroupedRequestView, RequestGroupView, needs_full_review, request_token},
-    run::{
-        ApprovalView, CleanupEntryView, FailureView, LeftoverView, ParkedView, RunView, StepView,
-    },
+    run::{ApprovalView, FailureView, LeftoverView, ParkedView, RunView},
+    run_steps::{CleanupEntryView, StepView},
     why::{GracePeriodView, MatcherHitView, ResponseView, WhySubject, WhyView},
 };
 use quorate_domain::{

@@ -39,6 +39,7 @@ pub(super) struct PhaseStep<'a> {
     path: &'a str,
     depth: usize,
     does: &'a str,
+    title: Option<&'a str>,
     phase: Option<&'a str>,
     state: &'a str,
     irreversible: bool,
@@ -53,6 +54,7 @@ impl<'a> PhaseStep<'a> {
             path: &step.path,
             depth: step.depth,
             does: &step.does,
+            title: step.title.as_deref(),
             phase: step.phase.as_deref(),
             state: if is_ruled_out { "skipped" } else { &step.state },
             irreversible: step.irreversible,
@@ -71,6 +73,7 @@ impl<'a> PhaseStep<'a> {
             path: &step.path,
             depth: step.depth,
             does: if step.does.starts_with("calls ") { "call" } else { &step.does },
+            title: step.title.as_deref(),
             phase: step.phase.as_deref(),
             state: if is_always_skipped(step) { "skipped" } else { "pending" },
             irreversible: step.irreversible,
@@ -80,7 +83,7 @@ impl<'a> PhaseStep<'a> {
 
     fn title(&self) -> String {
         let name = self.path.rsplit('.').next().unwrap_or(self.path);
-        match (self.phase, self.does) {
+        match (self.phase.or(self.title), self.does) {
             (Some(title), _) => title.into(),
             (None, "approve") => PhaseView::APPROVAL_TITLE.into(),
             (None, "wait") if name == "verify" => "Check the result".into(),
@@ -132,7 +135,9 @@ pub(super) fn group_into_phases(items: &[PhaseStep<'_>], has_failed: bool) -> Ve
         let state = phase_state(&steps, Some(index) == current, has_failed);
         let running = steps.iter().rfind(|step| step.state == "running");
         let failed = || steps.iter().rfind(|step| step.has_failed());
-        let named = steps.first().filter(|step| step.phase.is_none() && title.starts_with("Step "));
+        let named = steps.first().filter(|step| {
+            step.phase.is_none() && step.title.is_none() && title.starts_with("Step ")
+        });
         PhaseView {
             named_step: named.map(|step| step.path.into()),
             title,

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use utoipa::ToSchema;
 
-use super::{ApprovalRequestView, problem};
+use super::{ApprovalRequestView, ChangeView, problem};
 use quorate_domain::{
     base::{
         id::{PlaybookName, RunId},
@@ -48,7 +48,7 @@ pub struct GroupedRequestView {
     pub digest: String,
     /// What is wrong.
     pub problem: String,
-    /// The reason for asking, and the warnings. An approval accepts them.
+    /// What will change, the reason for asking, and the warnings. An approval accepts them.
     pub notes: Vec<String>,
 }
 
@@ -60,7 +60,8 @@ impl GroupedRequestView {
         let denial = denial.map(|(by, reason)| format!("{by} denied an earlier request: {reason}"));
         let warnings = ask.gist.into_iter().flat_map(|gist| gist.warnings);
         let notes =
-            ask.why.into_iter().chain(denial).chain(warnings).map(|note| text::sentence(&note));
+            ChangeView::sentences(&ask.changes).chain(ask.why).chain(denial).chain(warnings);
+        let notes = notes.map(|note| text::sentence(&note));
         let problem = problem::describe_run_target(cell, run);
         Some(Self { run: run.id, digest: ask.digest, problem, notes: notes.collect() })
     }

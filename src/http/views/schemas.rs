@@ -55,6 +55,8 @@ pub(super) struct PredictedStep {
     holes: Vec<String>,
     /// The title of its phase or hook.
     phase: Option<String>,
+    /// The title that the playbook gives it.
+    title: Option<String>,
 }
 
 /// A condition of a step, evaluated against the current state.

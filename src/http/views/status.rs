@@ -144,6 +144,14 @@ pub(crate) fn alert_status(alert: &AlertView, is_matched: bool) -> String {
 
 /// The status of a run. Each state and outcome begins with a label of its own.
 pub fn run_status(run: &RunView) -> String {
+    let has_ended = run.finished_at.is_some();
+    let changes = super::ChangeView::sentences(&run.changes).filter(|_| has_ended);
+    let lines =
+        std::iter::once(describe_run_state(run)).chain(changes).chain(run.unsent.iter().cloned());
+    lines.collect::<Vec<_>>().join(" ")
+}
+
+fn describe_run_state(run: &RunView) -> String {
     let name = format!("{} in {} ({})", run.playbook, run.cluster, run.id.short());
     let cause =
         run.failure.as_ref().map(|failure| format!(" Cause: {}", sentence(&failure.message)));

@@ -18,7 +18,9 @@ mod resources;
 mod services;
 mod upkeep;
 
-pub(super) use self::{backups::back_up, power::with_earlier_boot_id};
+pub(super) use self::{
+    backups::back_up, power::with_earlier_boot_id, resources::with_planned_change,
+};
 use super::{
     replies,
     world::{SimClusterModel, SimMachine},
@@ -26,9 +28,7 @@ use super::{
 use quorate_domain::{
     base::id::MemberName,
     rules::{
-        action::{
-            Call, CallSuccess, EARLY_OUTPUT_FIELD, ErrorKind, Failure, InterruptedCallStatus,
-        },
+        action::{Call, CallSuccess, ErrorKind, Failure, InterruptedCallStatus},
         expr::Value,
     },
 };
@@ -148,11 +148,15 @@ pub(super) const ACTION_MODELS: &[ActionModel] = &[
     rerunnable_action("kubernetes.check_healers", nodes::check_remediation_controllers),
     rerunnable_action("kubernetes.cordon", nodes::cordon),
     probed_action("kubernetes.delete", nodes::delete_node, nodes::probe_delete),
+    rerunnable_action("kubernetes.delete_jobs", resources::delete),
+    rerunnable_action("kubernetes.delete_pods", resources::delete),
     rerunnable_action("kubernetes.diff", |world, _| nodes::diff_manifest(world)),
     rerunnable_action("kubernetes.drain", nodes::drain),
+    rerunnable_action("kubernetes.events", |world, call| resources::read_events(world, call)),
     rerunnable_action("kubernetes.evict", |world, _| resources::evict(world)),
     rerunnable_action("kubernetes.forget_node", nodes::forget_node),
     rerunnable_action("kubernetes.get", |world, call| resources::get(world, call)),
+    rerunnable_action("kubernetes.list", |world, call| resources::list(world, call)),
     rerunnable_action("kubernetes.logs", resources::read_log),
     rerunnable_action("kubernetes.network", |world, call| nodes::inspect_network(world, call)),
     rerunnable_action("kubernetes.node", |world, call| nodes::read_node(world, call)),
@@ -166,6 +170,7 @@ pub(super) const ACTION_MODELS: &[ActionModel] = &[
     rerunnable_action("kubernetes.resume_healers", nodes::resume_remediation_controllers),
     rerunnable_action("kubernetes.resume_health_checks", |world, _| nodes::resume_noop(world)),
     rerunnable_action("kubernetes.rollout_restart", |world, _| nodes::rollout_restart(world)),
+    rerunnable_action("kubernetes.rollout_undo", resources::undo_rollout),
     rerunnable_action("kubernetes.run_job", resources::run_job),
     rerunnable_action("kubernetes.scale", resources::change),
     rerunnable_action("kubernetes.taint", nodes::taint),
@@ -196,17 +201,24 @@ fn find_action_model(call: &Call) -> Option<&'static ActionModel> {
 
 /// Reads the state that a call is about to change.
 pub(super) fn read_before_state(world: &SimClusterModel, call: &Call) -> Result<Value, Failure> {
+    match call.action.as_str() {
+        "kubernetes.patch" | "kubernetes.scale" => {
+            return resources::read_before_change(world, call);
+        }
+        "kubernetes.delete_jobs" | "kubernetes.delete_pods" => {
+            return resources::read_before_deletion(world, call);
+        }
+        "kubernetes.rollout_undo" => return resources::read_before_rollback(world, call),
+        _ => {}
+    }
     let leading = world.cluster_with_leader().map(|id| ("cluster_id", Value::str(id.to_string())));
     let machine = world.machine_of(call);
     let machine =
         machine.map(|machine| host::read_before_state(machine, call)).into_iter().flatten();
     let service = call.text("service").map(|_| services::read_before_state(world, call));
     let boot = (call.action == "host.reboot").then(|| power::read_boot_id(world, call));
-    let early = matches!(call.action.as_str(), "kubernetes.patch" | "kubernetes.scale")
-        .then(|| resources::change_output(world, call));
-    let early = early.transpose()?.map(|output| (EARLY_OUTPUT_FIELD, output));
     let fields = machine.chain(leading).chain(service.into_iter().flatten()).chain(boot);
-    Ok(Value::map(fields.chain(early)))
+    Ok(Value::map(fields))
 }
 
 /// Performs a call on the model.

@@ -32,6 +32,7 @@ impl NotifyAction {
                 optional_arg("severity", severity, "The severity: `warning` (default) or `critical`."),
                 optional_arg("channel", channel, "The only channel to send to. By default, all configured channels."),
             ])
+            .titled("Send a message")
             .affects_only_notifications()
             .sends_text_to_channels(),
         )

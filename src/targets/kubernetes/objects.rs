@@ -32,6 +32,10 @@ const MAX_PATCH_ATTEMPTS: u32 = 48;
 const CONFLICT_DELAY_FIRST: Duration = Duration::from_millis(20);
 const CONFLICT_DELAY_MAX: Duration = Duration::from_millis(500);
 
+/// The objects in one page of a list, and the most pages.
+const PAGE_SIZE: &str = "250";
+const PAGES_MAX: usize = 1000;
+
 /// Total time that one request may wait for a server that answers 429.
 const THROTTLED_WAIT_MAX: Duration = Duration::from_mins(1);
 /// The delay after a 429 without `Retry-After`, and the shortest delay.
@@ -306,6 +310,32 @@ impl KubeObjectClient {
         Ok(list["items"].as_array_mut().map(std::mem::take).unwrap_or_default())
     }
 
+    /// Passes each object of a list to `take`, until that fails. Only one page is in memory at a time.
+    pub(super) async fn list_in_pages(
+        &self,
+        path: &str,
+        query: &[(&str, &str)],
+        mut take: impl FnMut(Json) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        let mut next = String::new();
+        for _ in 0..PAGES_MAX {
+            let own = [("limit", PAGE_SIZE), ("continue", next.as_str())];
+            let pairs = query.iter().chain(&own).filter(|(_, value)| !value.is_empty());
+            let mut url = reqwest::Url::parse("http://server/").expect("a valid URL");
+            url.query_pairs_mut().extend_pairs(pairs);
+            let mut page = self.get(&format!("{path}?{}", url.query().unwrap_or_default())).await?;
+            let items = page["items"].as_array_mut().map(std::mem::take).unwrap_or_default();
+            items.into_iter().try_for_each(&mut take)?;
+            page["metadata"]["continue"].as_str().unwrap_or_default().clone_into(&mut next);
+            if next.is_empty() {
+                return Ok(());
+            }
+        }
+        let message =
+            format!("{path} has more than {PAGES_MAX} pages. Narrow the list with a selector");
+        Err(Failure::new(ErrorKind::Invalid, message))
+    }
+
     /// Lists a custom resource that may not be installed. Returns the path of its group's preferred version, and the
     /// objects. The group is read first, because a list without permission is denied even if the resource does not
     /// exist.
@@ -349,12 +379,13 @@ impl KubeObjectClient {
         self.request_json(Method::PATCH, path, Some((format, body))).await
     }
 
-    /// Deletes the object only if it has this UID.
+    /// Deletes the object only if it has this UID. It keeps its grace period, and what it owns is deleted afterwards.
     pub(super) async fn delete(&self, path: &str, uid: &str) -> Result<(), KubeRequestError> {
         let options = json!({
             "apiVersion": "v1", "kind": "DeleteOptions", "preconditions": {"uid": uid},
+            "propagationPolicy": "Background",
         });
-        self.request_json(Method::DELETE, path, Some(("json", &options))).await.map(drop)
+        self.request_text(&Method::DELETE, path, Some(("json", &options))).await.map(drop)
     }
 
     /// Applies the merge patch that `change` computes from `object`, and returns whether there was one. On a conflict,

@@ -9,7 +9,10 @@ use futures::future::{join3, try_join_all};
 use serde_json::json;
 
 use super::{
-    actions::resources::kind::{NAMED_KIND, Resource},
+    actions::resources::{
+        kind::{NAMED_KIND, Resource},
+        protected::READ_ETCD_SET,
+    },
     objects::{KubeObjectClient, KubeRequestError, get_from_any_server},
 };
 use crate::Target;
@@ -40,6 +43,17 @@ pub fn needed_by_call<'c>(
     })
 }
 
+/// The permissions that one step needs, and those with which it gives better results.
+#[doc(hidden)]
+pub fn used_by_call<'c>(
+    call: &'c ActionCall,
+    catalogue: &'c Catalogue,
+) -> impl Iterator<Item = RequiredRbacRule> + 'c {
+    let optional =
+        catalogue.get(call.action.as_str()).into_iter().flat_map(|spec| spec.optional_verbs);
+    needed_by_call(call, catalogue).chain(optional.copied())
+}
+
 /// Replaces a rule's wildcards with the group and resource that the step's `kind` names. Other rules are unchanged.
 fn narrow_to_named_kind(rule: &RequiredRbacRule, call: &ActionCall) -> Option<RequiredRbacRule> {
     if rule.group != NAMED_KIND {
@@ -64,7 +78,7 @@ fn intern(text: &str) -> &'static str {
 /// with `kind: deployment` needs no rule for `daemonsets`. A node is never another kind, since a machine may be deleted through it.
 fn is_for_other_kind(verbs: &RequiredRbacRule, spec: &ActionSpec, call: &ActionCall) -> bool {
     let kind = verbs.resource.trim_end_matches('s');
-    kind != "node" && spec.args.iter().any(|arg| {
+    kind != "node" && *verbs != READ_ETCD_SET && spec.args.iter().any(|arg| {
         matches!(&arg.ty, ArgType::Word(kinds) if kinds.contains(&kind))
             && matches!(call.args.get(arg.name), Some(Arg::Template(given)) if given.is_literal() && given.source() != kind)
     })

@@ -60,8 +60,8 @@ async fn check_reports_positions_phases_and_diff() {
     let unused = edited_draft(
         &app,
         "etcd-restart-member.yaml",
-        "params: {",
-        "params: {spare: {type: int, default: 1}, ",
+        "params:\n",
+        "params:\n    spare: {type: int, default: 1}\n",
     )
     .await;
     let result = post_draft(&app, "check", &unused).await.json;

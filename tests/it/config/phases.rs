@@ -118,3 +118,13 @@ async fn export_and_explain_expand_phases() {
         assert!(text.contains("    - name: fenced\n") && !text.contains("\n    - use: "), "{text}");
     }
 }
+
+#[tokio::test]
+async fn check_suggests_double_for_untyped_operand() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("raise.yaml");
+    let example = fs::read_to_string("deploy/examples/own-alerts/raise-autoscaler.yaml").unwrap();
+    fs::write(&file, example.replace("double(maximum)", "maximum")).unwrap();
+    let checked = format!("{:?}", run_quorate(&["check", file.to_str().unwrap()], &[]).await);
+    assert!(checked.contains("Q233") && checked.contains("write double(maximum)"), "{checked}");
+}

@@ -82,3 +82,28 @@ async fn offered_overrides_start_blocked_run() {
     assert_eq!(app.get(&format!("/api/v1/runs/{run}")).await.json["params"]["keep"], 5);
     app.stop().await;
 }
+
+#[tokio::test]
+async fn form_explains_playbooks_and_hides_helpers() {
+    let app = start_healthy().await;
+    let list = get_page_as_approver(&app, FORM).await;
+    assert!(!list.contains("etcd-join-member"), "{list}");
+    assert!(
+        markup_between(&list, "?playbook=etcd-rebuild-hosts", "</tr>").contains("Can lose data")
+    );
+    assert!(!markup_between(&list, "?playbook=etcd-backup", "</tr>").contains("badge"));
+    let form = get_page_as_approver(&app, &format!("{FORM}?playbook=etcd-compact")).await;
+    assert!(form.contains("How many revisions of history to keep."), "{form}");
+    app.stop().await;
+}
+
+#[tokio::test]
+async fn playbooks_page_links_alerts_to_repairs() {
+    let app = crate::harness::TestApp::start_from_files().await;
+    let page = get_page_as_approver(&app, "/ui/playbooks").await;
+    let row = markup_between(&page, "<code>etcdInsufficientMembers</code>", "</tr>");
+    for name in ["etcd-quorum-lost", "etcd-rebuild-hosts"] {
+        assert!(row.contains(&format!("{name}.yaml\">{name}</a>")), "{row}");
+    }
+    app.stop().await;
+}

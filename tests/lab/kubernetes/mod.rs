@@ -2,6 +2,7 @@
 
 mod api_servers;
 mod attestation;
+pub(crate) mod changes;
 mod combined_outage;
 pub(crate) mod concurrency;
 mod controllers;
@@ -18,4 +19,4 @@ pub(crate) mod managed;
 pub(crate) mod nodes;
 pub(crate) mod rbac;
 mod replaced_machines;
-mod resources;
+pub(crate) mod resources;

@@ -18,11 +18,11 @@ use crate::{
     steps::{CLUSTER, await_run, cli_stdout, runs, step_output},
 };
 
-const CORE: &str = "/api/v1/namespaces/default";
-const WEB: &str = "/apis/apps/v1/namespaces/default/deployments/web";
+pub(crate) const CORE: &str = "/api/v1/namespaces/default";
+pub(crate) const WEB: &str = "/apis/apps/v1/namespaces/default/deployments/web";
 
 /// A rule file with one playbook for each name and list of steps. Each has the optional parameter `value`.
-fn playbooks(all: &[(&str, &str)]) -> String {
+pub(crate) fn playbooks(all: &[(&str, &str)]) -> String {
     let documents = all.iter().map(|(name, steps)| {
         format!(
             "apiVersion: quorate/v1\nkind: Playbook\nmetadata: {{name: {name}, description: For tests.}}\n\
@@ -34,7 +34,11 @@ fn playbooks(all: &[(&str, &str)]) -> String {
 
 /// Starts quorate with these rules and exactly their role, and waits until it sees `n1`.
 #[track_caller]
-fn start_with_own_role(etcd: &LabEtcd, kubernetes: &LabKubernetes, rules: &str) -> LabQuorate {
+pub(crate) fn start_with_own_role(
+    etcd: &LabEtcd,
+    kubernetes: &LabKubernetes,
+    rules: &str,
+) -> LabQuorate {
     let section = json!({"kubeconfig": kubernetes.write_account_kubeconfig()});
     let setup = managed_cluster_setup(etcd, &section).with_rule_file(rules);
     kubernetes.set_account_role(&LabKubernetes::role_for_files([setup
@@ -45,21 +49,32 @@ fn start_with_own_role(etcd: &LabEtcd, kubernetes: &LabKubernetes, rules: &str) 
     quorate
 }
 
-/// Starts a manual run, and approves it if it asks.
+/// Starts a manual run, and returns it once it asks for approval or ends.
 #[track_caller]
-fn start_run(quorate: &LabQuorate, playbook: &str, value: &str) {
+pub(crate) fn request_run(quorate: &LabQuorate, playbook: &str, value: &str) -> Value {
     let set = format!("--set=value={value}");
     let overrides = ["--override=backoff", "--override=cooldown", "--override=attempts"];
     let how = ["run", playbook, set.as_str(), "--cluster", CLUSTER, "--reason", "test"];
     cli_stdout(quorate, &[&how[..], &overrides[..]].concat());
-    let run = await_run(quorate, &["awaiting_approval", "succeeded", "failed"]);
+    await_run(quorate, &["awaiting_approval", "succeeded", "failed"])
+}
+
+/// Starts a manual run, and approves it if it asks.
+#[track_caller]
+pub(crate) fn start_run(quorate: &LabQuorate, playbook: &str, value: &str) {
+    let run = request_run(quorate, playbook, value);
     if run["state"] == "awaiting_approval" {
         approve(quorate, &run);
     }
 }
 
 #[track_caller]
-fn assert_run_fails(quorate: &LabQuorate, playbook: &str, value: &str, part: &str) -> Value {
+pub(crate) fn assert_run_fails(
+    quorate: &LabQuorate,
+    playbook: &str,
+    value: &str,
+    part: &str,
+) -> Value {
     start_run(quorate, playbook, value);
     let run = await_run(quorate, &["failed"]);
     assert!(run["failure"]["message"].as_str().unwrap().contains(part), "{run:#}");
@@ -107,7 +122,8 @@ fn documented_playbook_expands_alerting_volume() {
     let alert = alert.label("namespace", "default").label("persistentvolumeclaim", "data");
     assert_eq!(quorate.post_webhook(&alert).code, 200);
     let request = await_run(&quorate, &["awaiting_approval"]);
-    assert!(request.to_string().contains("<storage>"), "{request:#}");
+    let shown = json!([{"name": "spec.resources.requests.storage", "old": "10Gi", "new": "12Gi"}]);
+    assert_eq!(request["ask"]["changes"][0]["fields"], shown, "{request:#}");
     approve(&quorate, &request);
     eventually(GENEROUS_TIMEOUT, "the claim requests more", || {
         kubernetes.get(&format!("{claims}/data"))["spec"]["resources"]["requests"]["storage"]

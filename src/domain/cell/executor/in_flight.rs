@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use super::checks::CheckEvaluation;
+use super::{approval::ChangePreviews, checks::CheckEvaluation};
 use crate::{
     base::{id::RunId, shared::SharedMap, time::Time},
     cell::effect::{CallSite, ProbePace},
@@ -37,6 +37,8 @@ pub(super) struct InFlightRunWork {
     pub(super) waits: BTreeMap<WaitKey, ConditionWaitState>,
     /// The safety checks that are collecting evidence, by step.
     pub(super) evaluations: BTreeMap<Path, CheckEvaluation>,
+    /// The changes that are being read for an approval request.
+    pub(super) previews: Option<ChangePreviews>,
     /// The steps whose safety checks have passed since the run was last interrupted. The value is the member's WAL
     /// position, if it must be journalled with the step for a later check.
     pub(super) cleared: BTreeMap<Path, Option<Value>>,

@@ -142,6 +142,7 @@ impl RunExecutor<'_> {
         let driving = &mut self.work;
         driving.is_taken_up = true;
         driving.evaluations.clear();
+        driving.previews = None;
         driving.cleared.clear();
         // No condition was evaluated during the interruption, so restart each wait's timeout, and the time for which
         // its condition has held.

@@ -338,6 +338,7 @@ impl<'d> RunExecutor<'d> {
     pub(super) fn apply_call_result(&mut self, answer: &ActionCallResult) {
         let ActionCallResult { key: CallKey { run, place }, result } = answer.clone();
         if matches!(place, CallSite::Reading(..)) {
+            self.store_preview(&place, &result);
             return self.store_reading(&place, result);
         }
         // A result from a finished run, or from before a restart, matches no call. The call is requested again if needed.

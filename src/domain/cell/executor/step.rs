@@ -233,6 +233,11 @@ impl RunExecutor<'_> {
         since: Time,
     ) -> MadeProgress {
         let StepKind::Action(action) = &at.step.kind else { return false };
+        let before =
+            &match (StepGates { executor: self, run, at, action }).check_object_change(before) {
+                Ok(before) => before,
+                Err(blocked) => return blocked == GateBlocked::Changed,
+            };
         let gates = StepGates { executor: self, run, at, action };
         let StepClearance { begin_by, stale_at, quiesced, wal } =
             match gates.check_before_start(call, since) {

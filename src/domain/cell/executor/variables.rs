@@ -265,7 +265,11 @@ impl RunExecutor<'_> {
         }
         let filled = self.evaluate_args(run, at, &action.args, &[])?;
         let filled = filled.map_err(|error| self.explain_eval_error(&error));
-        let checked = filled.and_then(|args| {
+        let checked = filled.and_then(|mut args| {
+            // A message that is only `${…}` has the type of its value, but is meant as text.
+            if let Some(text) = args.get_mut("text").filter(|_| action.traits.is_incidental) {
+                *text = text.to_display_text().map_or(Value::Null, Value::str);
+            }
             arguments::check_call(&action.action, &action.traits, &args, &run.plan).map(|()| args)
         });
         Some(checked.map_err(|wrong| Failure::new(ErrorKind::Invalid, wrong)))

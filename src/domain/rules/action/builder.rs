@@ -75,6 +75,27 @@ impl ActionSpec {
         Self { lasts_without_undo: true, ..self }
     }
 
+    /// Declares that the `before` state describes the action's change to Kubernetes objects.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn describes_its_change(self) -> Self {
+        Self { describes_change: true, ..self }
+    }
+
+    /// Sets the title of a step that has none.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn titled(self, title: &'static str) -> Self {
+        Self { title: Some(title), ..self }
+    }
+
+    /// Sets the Kubernetes permissions with which the action gives better results.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_use_permissions(self, optional_verbs: &'static [RequiredRbacRule]) -> Self {
+        Self { optional_verbs, ..self }
+    }
+
     /// Names the output field that holds the size of a member's data, in bytes.
     #[must_use]
     pub fn reports_data_size_in(self, field: &'static str) -> Self {

@@ -7,6 +7,7 @@ use super::{
     ast::{Ast, AstKind},
     check::{Checker, LoopVariable, TypedNode, TypedNodeKind},
     near::nearest_name,
+    numbers::MathFunction,
     strings::StringMethod,
     tree::{ExprNode, ExprNodeKind, ExprRegex, Function, Loop, LoopKind},
 };
@@ -19,21 +20,27 @@ use crate::{
 };
 
 /// The functions, called as `name(…)`.
-const FUNCTIONS: [&str; 10] = [
+const FUNCTIONS: [&str; 13] = [
     "age",
     "double",
     "duration",
     "format_bytes",
+    "format_quantity",
     "has",
     "int",
+    "isQuantity",
+    "quantity",
     "quantity_bytes",
     "quorum",
     "size",
     "string",
 ];
 /// The methods, called as `value.name(…)`.
-const METHODS: [&str; 20] = [
+const METHODS: [&str; 26] = [
+    "add",
     "all",
+    "asApproximateFloat",
+    "asInteger",
     "charAt",
     "contains",
     "endsWith",
@@ -41,6 +48,8 @@ const METHODS: [&str; 20] = [
     "exists_one",
     "filter",
     "indexOf",
+    "isGreaterThan",
+    "isLessThan",
     "join",
     "lastIndexOf",
     "lowerAscii",
@@ -50,6 +59,7 @@ const METHODS: [&str; 20] = [
     "size",
     "split",
     "startsWith",
+    "sub",
     "substring",
     "trim",
     "upperAscii",
@@ -59,7 +69,12 @@ const HOST_METHODS: [HostLookup; 2] = [HostLookup::Node, HostLookup::Member];
 
 /// The names of all functions and methods.
 pub fn callable_names() -> impl Iterator<Item = &'static str> {
-    FUNCTIONS.into_iter().chain(METHODS).chain(HOST_METHODS.map(HostLookup::method_name))
+    let of_objects = HOST_METHODS.map(HostLookup::method_name).into_iter();
+    FUNCTIONS
+        .into_iter()
+        .chain(METHODS)
+        .chain(of_objects)
+        .chain(MathFunction::ALL.map(MathFunction::name))
 }
 
 impl Checker<'_> {
@@ -80,6 +95,11 @@ impl Checker<'_> {
         {
             return self.check_simple_call(Function::HostOf(of), &[arg], &[Type::Str], Type::Str);
         }
+        if matches!(&target.kind, AstKind::Name(object) if object == "math")
+            && let Some(function) = MathFunction::from_name(name)
+        {
+            return self.check_math_call(span, function, args);
+        }
         self.check_method(span, target, name, args)
     }
 
@@ -90,8 +110,6 @@ impl Checker<'_> {
 
     fn check_function(&mut self, span: &Range<usize>, name: &str, args: &[Ast]) -> TypedNodeKind {
         const NUMERIC: [Type; 3] = [Type::Int, Type::Double, Type::Str];
-        const SCALAR: [Type; 6] =
-            [Type::Bool, Type::Int, Type::Double, Type::Str, Type::Duration, Type::Time];
         match (name, args) {
             ("has", [path]) => self.check_has(path),
             ("duration", [text]) => self.check_duration(text),
@@ -108,13 +126,30 @@ impl Checker<'_> {
             ("quorum", [x]) => {
                 self.check_simple_call(Function::Quorum, &[x], &[Type::Int], Type::Int)
             }
-            ("string", [x]) => self.check_simple_call(Function::String, &[x], &SCALAR, Type::Str),
+            ("quantity", [x]) => {
+                self.check_simple_call(Function::Quantity, &[x], &NUMERIC, Type::Double)
+            }
+            ("isQuantity", [x]) => {
+                self.check_simple_call(Function::IsQuantity, &[x], &[Type::Str], Type::Bool)
+            }
+            ("format_quantity", [x]) => {
+                self.check_simple_call(Function::FormatQuantity, &[x], &NUMERIC[..2], Type::Str)
+            }
+            ("string", [x]) => self.check_string_conversion(x),
             ("int", [x]) => self.check_simple_call(Function::Int, &[x], &NUMERIC, Type::Int),
             ("double", [x]) => {
                 self.check_simple_call(Function::Double, &[x], &NUMERIC, Type::Double)
             }
             _ => self.report_invalid_call(span, name, args.len(), &FUNCTIONS, &METHODS),
         }
+    }
+
+    fn check_string_conversion(&mut self, x: &Ast) -> TypedNodeKind {
+        let (node, ty) = self.check(x)?;
+        if ty == Type::Null {
+            return self.fail(CompileProblem::new(x.span.clone(), "null has no text"));
+        }
+        Some((ExprNodeKind::Call(Function::String, vec![node]), Type::Str))
     }
 
     fn check_method(
@@ -158,12 +193,18 @@ impl Checker<'_> {
             ("contains", [x]) => {
                 self.check_simple_call(Function::Contains, &[target, x], text, Type::Bool)
             }
+            ("asInteger" | "asApproximateFloat", [])
+            | ("add" | "sub" | "isLessThan" | "isGreaterThan", [_]) => {
+                self.check_quantity_method(target, name, args.first())
+            }
             _ if self.is_hosts_variable(target) => {
                 let known = HOST_METHODS.map(HostLookup::method_name);
                 self.report_invalid_call(span, name, args.len(), &known, &FUNCTIONS)
             }
             _ => {
-                self.check(target)?;
+                if MathFunction::from_common_name(name).is_none() {
+                    self.check(target)?;
+                }
                 self.report_invalid_call(span, name, args.len(), &METHODS, &FUNCTIONS)
             }
         }
@@ -196,6 +237,9 @@ impl Checker<'_> {
             return self.fail(CompileProblem::new(span.clone(), message));
         }
         let problem = CompileProblem::new(span.clone(), format!("no function {name:?}"));
+        if let Some(meant) = MathFunction::from_common_name(name) {
+            return self.fail(problem.with_help(format!("call it as math.{}(…)", meant.name())));
+        }
         let found = nearest_name(name, known.iter().chain(otherwise).copied());
         self.fail(match found {
             Some(found) if found == name && METHODS.contains(&name) => {
@@ -221,7 +265,9 @@ impl Checker<'_> {
     }
 
     fn check_has(&mut self, path: &Ast) -> TypedNodeKind {
-        if !matches!(path.kind, AstKind::Name(_) | AstKind::Select(..) | AstKind::Index(..)) {
+        let is_path =
+            matches!(path.kind, AstKind::Name(_) | AstKind::Select(..) | AstKind::Index(..));
+        if !is_path && !self.is_substituted {
             let problem =
                 CompileProblem::new(path.span.clone(), "has() takes the path of a reading");
             return self.fail(problem.with_help("for example, has(etcd.members[m].revision)"));
@@ -294,7 +340,7 @@ impl Checker<'_> {
         let is_taken = name == "now"
             || (name != ALERT_VARIABLE && self.schema.bindings.contains_key(name.as_str()))
             || self.scope.iter().any(|bound| *bound.name == **name);
-        if is_taken {
+        if is_taken && !self.is_substituted {
             let message = format!("{name:?} is the name of another variable");
             return self.fail(CompileProblem::new(variable.span.clone(), message));
         }
@@ -303,7 +349,7 @@ impl Checker<'_> {
             let message = format!("{over_ty} is neither a list nor a map");
             return self.fail(CompileProblem::new(over.span.clone(), message));
         };
-        if self.scope.len() == MAX_LOOPS {
+        if self.scope.len() == MAX_LOOPS && !self.is_substituted {
             let message = format!("more than {MAX_LOOPS} nested loops");
             return self.fail(CompileProblem::new(variable.span.clone(), message));
         }

@@ -21,7 +21,7 @@ pub(super) struct CheckedExpr {
 
 /// Checks a whole expression. Fails with at least one problem.
 pub(super) fn check(ast: &Ast, schema: &Schema) -> Result<CheckedExpr, Vec<CompileProblem>> {
-    let mut checker = Checker { schema, scope: vec![], slots: 0, problems: vec![] };
+    let mut checker = Checker::new(schema);
     match checker.check(ast) {
         // A `let` definition passes its type on, so a chain of them could nest it until the stack overflows.
         Some((_, ty)) if list_depth(&ty) > MAX_HEIGHT => {
@@ -33,6 +33,26 @@ pub(super) fn check(ast: &Ast, schema: &Schema) -> Result<CheckedExpr, Vec<Compi
         }
         _ => Err(checker.problems),
     }
+}
+
+/// Builds the tree of an expression that consists of checked parts: an expression, and the definitions of its `let`
+/// names. Their types need no second check, and their loops may share a variable's name or exceed `MAX_LOOPS` together.
+pub(super) fn check_substituted(ast: &Ast) -> Result<CheckedExpr, CompileProblem> {
+    let schema = Schema::default().with("hosts", Type::Any);
+    let mut checker = Checker { is_substituted: true, ..Checker::new(&schema) };
+    let checked = checker.check(ast);
+    if let Some(problem) = checker.problems.pop() {
+        return Err(problem);
+    }
+    let (root, ty) = checked.expect("a failed check reports a problem");
+    Ok(CheckedExpr { root, ty, slots: checker.slots })
+}
+
+/// The span of the first value of unknown type that is used in arithmetic with a double. That fails if it is an int.
+pub(super) fn find_untyped_operand(ast: &Ast, schema: &Schema) -> Option<Range<usize>> {
+    let mut checker = Checker::new(schema);
+    checker.check(ast);
+    checker.untyped_operand
 }
 
 fn list_depth(ty: &Type) -> usize {
@@ -51,6 +71,10 @@ pub(super) struct Checker<'a> {
     /// The variables of the enclosing loops, outermost first.
     pub(super) scope: Vec<LoopVariable>,
     pub(super) slots: usize,
+    /// See [`check_substituted`].
+    pub(super) is_substituted: bool,
+    /// See [`find_untyped_operand`].
+    untyped_operand: Option<Range<usize>>,
     problems: Vec<CompileProblem>,
 }
 
@@ -59,7 +83,12 @@ pub(super) type TypedNode = Option<(ExprNode, Type)>;
 /// Like `TypedNode`, but without the node's span.
 pub(super) type TypedNodeKind = Option<(ExprNodeKind, Type)>;
 
-impl Checker<'_> {
+impl<'a> Checker<'a> {
+    fn new(schema: &'a Schema) -> Self {
+        let (scope, problems) = (Vec::new(), Vec::new());
+        Self { schema, scope, slots: 0, is_substituted: false, untyped_operand: None, problems }
+    }
+
     pub(super) fn fail<T>(&mut self, problem: CompileProblem) -> Option<T> {
         self.problems.push(problem);
         None
@@ -123,7 +152,7 @@ impl Checker<'_> {
     }
 
     fn check_variable(&mut self, ast: &Ast, name: &str) -> TypedNodeKind {
-        if let Some(bound) = self.scope.iter().find(|bound| &*bound.name == name) {
+        if let Some(bound) = self.scope.iter().rfind(|bound| &*bound.name == name) {
             return Some((ExprNodeKind::Slot(bound.slot, bound.name.clone()), bound.ty.clone()));
         }
         if name == "now" {
@@ -131,6 +160,9 @@ impl Checker<'_> {
         }
         if let Some((name, ty)) = self.schema.bindings.get_key_value(name) {
             return Some((ExprNodeKind::Root(name.clone()), ty.clone()));
+        }
+        if self.is_substituted {
+            return Some((ExprNodeKind::Root(name.into()), Type::Any));
         }
         let bindings = self.schema.bindings.keys().map(|root| &**root);
         let bound = self.scope.iter().map(|bound| &*bound.name);
@@ -215,6 +247,11 @@ impl Checker<'_> {
         let ((x, x_ty), (y, y_ty)) = (x?, y?);
         let ty = self.operator_result_type(&ast.span, op, &x_ty, &y_ty)?;
         self.check_enum_comparison(&ast.span, op, (&x, &x_ty), (&y, &y_ty))?;
+        if ty == Type::Any && self.untyped_operand.is_none() {
+            let untyped =
+                [(&x, &y_ty), (&y, &x_ty)].into_iter().find(|(_, ty)| **ty == Type::Double);
+            self.untyped_operand = untyped.map(|(node, _)| node.span.clone());
+        }
         Some((ExprNodeKind::Binary(op, Box::new(x), Box::new(y)), ty))
     }
 
@@ -339,7 +376,7 @@ fn with_operand_hint(problem: CompileProblem, op: Op, x: &Type, y: &Type) -> Com
         };
     }
     if is_either(&Type::Int) && is_either(&Type::Double) {
-        return problem.with_help("convert one side with double(x) or int(x)");
+        return problem.with_help(super::MIXED_NUMBERS_HELP);
     }
     if is_either(&Type::Duration) && is_either(&Type::Int) {
         return problem.with_help("write a duration as duration(\"5m\")");

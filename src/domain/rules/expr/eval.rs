@@ -95,6 +95,14 @@ impl Evaluator<'_, '_> {
         self.charge_fuel(bytes / BYTES_PER_STEP)
     }
 
+    /// [`Value::to_display_text`], charged before it is built: values share structure, so the JSON can be huge.
+    pub(super) fn display_text(&mut self, value: &Value) -> Result<Option<String>, EvalError> {
+        if matches!(value, Value::List(_) | Value::Map(_)) {
+            charge_for_value(value, self.fuel, 0)?;
+        }
+        Ok(value.to_display_text())
+    }
+
     pub(super) fn eval(&mut self, node: &ExprNode) -> Result<Value, EvalError> {
         self.charge_fuel(1)?;
         match &node.kind {

@@ -16,6 +16,7 @@ mod eval;
 mod lex;
 mod named;
 mod near;
+mod numbers;
 mod ops;
 mod parse;
 mod quantity;
@@ -23,6 +24,7 @@ mod quantity;
 pub mod reply;
 pub mod stored;
 mod strings;
+mod substitute;
 pub mod template;
 mod trace;
 mod tree;
@@ -39,6 +41,7 @@ use serde::{Deserialize, Serialize};
 
 #[doc(hidden)]
 pub use self::escape::Syntax;
+pub(crate) use self::substitute::Substitutions;
 pub use self::{
     calls::callable_names,
     named::{NameKind, named_in_expression, named_in_template},
@@ -202,6 +205,10 @@ struct CompiledExpr {
     slots: usize,
 }
 
+/// The advice for arithmetic that mixes an int and a double.
+pub(crate) const MIXED_NUMBERS_HELP: &str =
+    "convert one side with double(x) or int(x), as in int(math.ceil(double(x) * 1.2))";
+
 impl Expr {
     /// Parses and checks an expression. Fails with at least one problem.
     pub fn compile(source: &str, schema: &Schema) -> Result<Self, Vec<CompileProblem>> {
@@ -224,6 +231,13 @@ impl Expr {
         }
         let message = format!("expected a condition (bool), found {}", expr.ty());
         Err(vec![CompileProblem::new(0..source.len(), message)])
+    }
+
+    /// The part of the source that has no static type, such as an object's field, and is used in arithmetic with a
+    /// double. `schema` is the one that the expression was compiled with.
+    pub(crate) fn untyped_operand_of_double(&self, schema: &Schema) -> Option<&str> {
+        let span = check::find_untyped_operand(&parse::parse(self.source()).ok()?, schema)?;
+        self.source().get(span)
     }
 
     /// The result type, or [`Type::Any`] if it is known only at run time.

@@ -7,7 +7,7 @@ use super::{
     EvalError, HostLookup, Value,
     ast::Op,
     eval::Evaluator,
-    quantity,
+    numbers, quantity,
     tree::{ExprNode, Function},
     value::{compare_values, truncate},
 };
@@ -129,6 +129,10 @@ impl Evaluator<'_, '_> {
             Function::Age => self.call_age(node, args),
             Function::FormatBytes => call_format_bytes(node, args),
             Function::QuantityBytes => call_quantity_bytes(node, args),
+            Function::Quantity => numbers::call_quantity(node, args),
+            Function::IsQuantity => numbers::call_is_quantity(node, args),
+            Function::FormatQuantity => numbers::call_format_quantity(node, args),
+            Function::Math(function) => self.call_math(node, function, args),
             Function::Quorum => call_quorum(node, args),
             Function::Size => call_size(node, args),
             Function::String => self.call_string(node, args),
@@ -172,7 +176,7 @@ impl Evaluator<'_, '_> {
         if let [Value::Str(text)] = args {
             return Ok(Value::Str(text.clone()));
         }
-        let text = args.first().and_then(Value::to_text);
+        let text = args.first().map(|value| self.display_text(value)).transpose()?.flatten();
         let text: Arc<str> =
             text.ok_or_else(|| invalid_arguments_error(node, Function::String, args))?.into();
         self.charge_fuel_for_text(text.len())?;
@@ -331,6 +335,9 @@ fn call_double(node: &ExprNode, args: &[Value]) -> Result<Value, EvalError> {
 
 fn invalid_operands_error(node: &ExprNode, op: Op, x: &Value, y: &Value) -> EvalError {
     let message = format!("invalid operation: {} {op} {}", x.type_name(), y.type_name());
+    if matches!((x, y), (Value::Int(_), Value::Double(_)) | (Value::Double(_), Value::Int(_))) {
+        return EvalError::error(&node.span, format!("{message}; {}", super::MIXED_NUMBERS_HELP));
+    }
     EvalError::error(&node.span, message)
 }
 

@@ -62,8 +62,21 @@ fn flatten(root: &ExprNode) -> Vec<FlatNode> {
 impl Expr {
     /// Whether the expression mentions this variable. The variable of a loop such as `map` does not count.
     pub(crate) fn reads_variable(&self, name: &str) -> bool {
+        self.variable_uses().iter().any(|(used, _)| &**used == name)
+    }
+
+    /// Each use of a variable, with its span. The variable of a loop does not count.
+    pub(super) fn variable_uses(&self) -> Vec<(Arc<str>, Range<usize>)> {
+        let uses = flatten(&self.0.root).into_iter().filter_map(|FlatNode(from, to, kind)| {
+            if let FlatNodeKind::Root(name) = kind { Some((name, from..to)) } else { None }
+        });
+        uses.collect()
+    }
+
+    /// Whether a loop such as `map` has a variable of this name, and uses it.
+    pub(super) fn has_loop_variable(&self, name: &str) -> bool {
         let nodes = flatten(&self.0.root);
-        nodes.iter().any(|node| matches!(&node.2, FlatNodeKind::Root(root) if &**root == name))
+        nodes.iter().any(|node| matches!(&node.2, FlatNodeKind::Slot(_, own) if &**own == name))
     }
 }
 

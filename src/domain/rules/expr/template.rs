@@ -1,5 +1,5 @@
 //! Strings with `${…}` in them. `$${` is a literal `${`; a string that is exactly one `${…}` keeps
-//! the type of the value.
+//! the type of the value. Inside other text, a list or a map is written as JSON.
 //!
 //! The end of an expression is found with the parser's own tokens, so brackets, strings and
 //! comments inside it do not end it early.
@@ -53,7 +53,7 @@ impl Template {
             match part {
                 TemplateSegment::Text(text) => pieces.push(TemplatePiece::Text(text)),
                 TemplateSegment::Expr(span) => match Expr::compile(&source[span.clone()], schema) {
-                    Ok(expr) if is_whole || can_be_interpolated(expr.ty()) => {
+                    Ok(expr) if is_whole || *expr.ty() != Type::Null => {
                         pieces.push(TemplatePiece::Expr(span.start, expr));
                     }
                     Ok(expr) => {
@@ -165,7 +165,12 @@ impl Template {
                         EvalError::error(&(*at..*at + expr.source().len()), why)
                             .attribute_to_reply(expr.source())
                     };
-                    let mut text = value.to_text().ok_or_else(|| {
+                    // A command, a URL or a query gets no JSON, which its author is unlikely to have meant.
+                    let text = match syntax {
+                        None | Some(Syntax::Text) => value.to_display_text(),
+                        Some(_) => value.to_text(),
+                    };
+                    let mut text = text.ok_or_else(|| {
                         error(format!("cannot interpolate {} into a string", value.type_name()))
                     })?;
                     if let Some(syntax) = syntax
@@ -234,20 +239,6 @@ fn eval_at_offset(
     fuel: &mut u64,
 ) -> Result<Value, EvalError> {
     expr.eval_with_fuel(bindings, fuel).map_err(|stop| stop.shifted(at))
-}
-
-fn can_be_interpolated(ty: &Type) -> bool {
-    match ty {
-        Type::Any
-        | Type::Bool
-        | Type::Int
-        | Type::Double
-        | Type::Str
-        | Type::Word(_)
-        | Type::Duration
-        | Type::Time => true,
-        Type::Null | Type::List(_) | Type::Map(_) | Type::Record(_) => false,
-    }
 }
 
 /// A segment of a template's source.

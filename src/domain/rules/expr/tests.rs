@@ -7,6 +7,7 @@ mod differential;
 mod drafts;
 mod grammar;
 mod hostile;
+mod numbers;
 mod problems;
 mod replies;
 mod semantics;

@@ -4,7 +4,7 @@ use std::{ops::Range, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use super::{HostLookup, Value, ast::Op, strings::StringMethod};
+use super::{HostLookup, Value, ast::Op, numbers::MathFunction, strings::StringMethod};
 
 /// One node of the checked tree.
 #[derive(Debug, PartialEq)]
@@ -133,6 +133,10 @@ pub(super) enum Function {
     Age,
     FormatBytes,
     QuantityBytes,
+    Quantity,
+    IsQuantity,
+    FormatQuantity,
+    Math(MathFunction),
     Quorum,
     Size,
     String,
@@ -153,6 +157,10 @@ impl Function {
             Self::Age => "age",
             Self::FormatBytes => "format_bytes",
             Self::QuantityBytes => "quantity_bytes",
+            Self::Quantity => "quantity",
+            Self::IsQuantity => "isQuantity",
+            Self::FormatQuantity => "format_quantity",
+            Self::Math(function) => function.name(),
             Self::Quorum => "quorum",
             Self::Size => "size",
             Self::String => "string",

@@ -116,6 +116,12 @@ impl Value {
         }
     }
 
+    /// Like [`Value::to_text`], but writes a list or a map as JSON.
+    pub(crate) fn to_display_text(&self) -> Option<String> {
+        let is_nested = matches!(self, Self::List(_) | Self::Map(_));
+        if is_nested { Some(self.to_json().to_string()) } else { self.to_text() }
+    }
+
     /// The name of the value's type, for messages.
     pub fn type_name(&self) -> &'static str {
         match self {

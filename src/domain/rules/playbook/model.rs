@@ -44,6 +44,8 @@ pub struct Playbook {
     pub description: String,
     /// What the playbook may destroy.
     pub destroys: DestructionLevel,
+    /// Whether it is meant only to be called by other playbooks, so that lists and forms leave it out.
+    pub is_helper: bool,
     /// The declared parameters.
     pub params: Vec<Param>,
     /// The time limit of a run, excluding the wait for approval, `undo` and `finally`.
@@ -192,6 +194,9 @@ pub struct CalleeSummary {
 pub struct Step {
     /// The step's name, which is unique in the playbook.
     pub name: String,
+    /// What the step does, in words.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub title: Option<String>,
     /// The action or control construct that the step runs.
     pub kind: StepKind,
     /// The step's condition. The step is skipped if it is false, and fails if it is unknown.

@@ -40,6 +40,9 @@ pub enum ParamType {
 pub struct Param {
     /// The parameter's name.
     pub name: String,
+    /// What the parameter means, in one line.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub description: Option<String>,
     /// The parameter's type.
     #[serde(rename = "type")]
     pub ty: ParamType,

@@ -8,7 +8,10 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc, time::Duration};
 
 use sha2::{Digest, Sha256};
 
-use super::model::{CalleeSummary, DestructionLevel, Playbook, Step};
+use super::{
+    model::{CalleeSummary, DestructionLevel, Playbook, Step},
+    phases::all_step_nodes,
+};
 use crate::{
     base::id::PlaybookName,
     rules::{
@@ -20,7 +23,9 @@ use crate::{
         vocabulary,
         yaml::{
             Node, ScalarValue, YamlValue,
-            read::{Bounds, DiagnosticSink, MapReader, duration, list, read_keyword, text},
+            read::{
+                Bounds, DiagnosticSink, MapReader, boolean, duration, list, read_keyword, text,
+            },
         },
     },
 };
@@ -49,6 +54,8 @@ const TIMEOUT_RANGE: Bounds<Duration> = Duration::from_millis(1)..=Duration::fro
 const DEFAULT_RUN_TIMEOUT: Duration = Duration::from_hours(1);
 /// The maximum length of a list of steps, so that an approver can still read it. The shipped rebuild has 22 steps.
 const STEPS_MAX: usize = 100;
+/// The maximum length of a step's title and of a parameter's description.
+const LINE_CHARS_MAX: usize = 200;
 
 /// Parses a playbook's spec. `document` is its source text, and `callees` the playbooks that it may call.
 ///
@@ -75,7 +82,8 @@ pub(crate) fn parse_with_hooks(
 ) -> Option<Playbook> {
     let mut fields = MapReader::of(head.spec, sink)?;
     let destroys = fields.get("destroys");
-    let declared = fields.get("params");
+    let is_helper = fields.get("helper").and_then(|node| boolean(node, sink)).unwrap_or(false);
+    let (declared, named) = (fields.get("params"), fields.get("let"));
     let timeout = fields.get("timeout").and_then(|node| duration(node, &TIMEOUT_RANGE, sink));
     let steps = fields.require("steps", sink);
     let verify = fields.get("verify");
@@ -92,6 +100,9 @@ pub(crate) fn parse_with_hooks(
         declared, &params,
     )));
     let mut scope = outer.clone();
+    if let Some(node) = named {
+        scope.read_definitions(node, &all_step_nodes(steps), sink);
+    }
     let mut parser = StepParser {
         catalogue,
         callees,
@@ -106,6 +117,7 @@ pub(crate) fn parse_with_hooks(
     let StepParser { mut laws, called, included, calls_unread, .. } = parser;
     // Stop if there are no steps, because the remaining checks would only repeat that error.
     let mut steps = steps?;
+    scope.report_waiting_definitions(sink);
     laws.check_safety_rules(destroys.as_ref(), &params, verify.is_some(), sink);
     laws.check_fencing(&steps, &head.name_span, sink);
     let verify = verify.filter(|_| !laws.has_phase_error);
@@ -122,6 +134,7 @@ pub(crate) fn parse_with_hooks(
         name: PlaybookName::from(head.name.as_str()),
         description: head.description.clone(),
         destroys: kind,
+        is_helper,
         params,
         timeout: timeout.unwrap_or(DEFAULT_RUN_TIMEOUT),
         steps,
@@ -144,6 +157,19 @@ pub(crate) fn parse_with_hooks(
             refusal: laws.refusal,
         },
     })
+}
+
+/// Reads a title or a description: one line of plain text.
+fn read_line(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<String> {
+    let line = text(node, sink)?.trim();
+    if line.is_empty() || line.contains('\n') || line.chars().count() > LINE_CHARS_MAX {
+        let message = format!("one line of 1 to {LINE_CHARS_MAX} characters was expected here");
+        sink.add(&codes::OUT_OF_RANGE, &node.span, message);
+    } else if line.contains("${") {
+        let message = "`${…}` is not expanded here";
+        sink.add_help(&codes::NOT_HERE, &node.span, message, "write plain text");
+    }
+    Some(line.to_owned())
 }
 
 /// The SHA-256 digest of `text`, in hex.

@@ -1,6 +1,6 @@
 //! Lists the expressions of steps, and finds the variables that they read.
 
-use super::model::{Arg, Step, StepKind};
+use super::model::{ActionCall, Arg, Step, StepKind};
 use crate::rules::expr::{Expr, Template};
 
 /// Whether these steps read a variable that every scope has, such as `alert`, where no step shadows it.
@@ -80,5 +80,61 @@ fn arg_expressions(arg: &Arg) -> Vec<&Expr> {
         Arg::Literal(_) => Vec::new(),
         Arg::List(items) => items.iter().flat_map(arg_expressions).collect(),
         Arg::Map(fields) => fields.values().flat_map(arg_expressions).collect(),
+    }
+}
+
+/// An expression or a template that can be rewritten.
+pub(crate) enum ExpressionMut<'e> {
+    Expr(&'e mut Expr),
+    Template(&'e mut Template),
+}
+
+impl ExpressionMut<'_> {
+    pub(crate) fn parts(&self) -> Vec<&Expr> {
+        match self {
+            Self::Expr(expr) => vec![expr],
+            Self::Template(template) => template.expressions().collect(),
+        }
+    }
+}
+
+/// All of a step's own expressions, without those of the steps inside it.
+pub(crate) fn expressions_mut(step: &mut Step) -> Vec<ExpressionMut<'_>> {
+    use ExpressionMut::{Expr, Template};
+    let mut all: Vec<_> = match &mut step.kind {
+        StepKind::Action(ActionCall { args, .. })
+        | StepKind::Call { with: args, .. }
+        | StepKind::Require { args, .. } => args.values_mut().flat_map(arg_templates_mut).collect(),
+        StepKind::Foreach { items, until, .. } => {
+            [items].into_iter().chain(until).map(Expr).collect()
+        }
+        StepKind::Wait { until, message, .. } => {
+            message.iter_mut().map(Template).chain([Expr(until)]).collect()
+        }
+        StepKind::Expect { that, message } => vec![Expr(that), Template(message)],
+        StepKind::RecordLoss { survivor, rebuilt } => vec![Template(survivor), Template(rebuilt)],
+        StepKind::RecordNote(note) => vec![Template(note)],
+        StepKind::Approve(_) => Vec::new(),
+    };
+    all.extend(step.when.iter_mut().map(Expr));
+    if let Some(until) = step.until.as_deref_mut() {
+        all.push(Expr(&mut until.that));
+        all.extend(until.message.iter_mut().map(Template));
+    }
+    for entry in step.undo.iter_mut().chain(&mut step.finally) {
+        all.extend(entry.when.iter_mut().map(Expr));
+        all.extend(entry.call.args.values_mut().flat_map(arg_templates_mut));
+    }
+    all
+}
+
+pub(crate) fn arg_templates_mut(arg: &mut Arg) -> Vec<ExpressionMut<'_>> {
+    match arg {
+        Arg::Template(template) | Arg::Escaped(_, template) => {
+            vec![ExpressionMut::Template(template)]
+        }
+        Arg::Literal(_) => Vec::new(),
+        Arg::List(items) => items.iter_mut().flat_map(arg_templates_mut).collect(),
+        Arg::Map(fields) => fields.values_mut().flat_map(arg_templates_mut).collect(),
     }
 }

@@ -10,12 +10,14 @@ use crate::{
     inventory::Mode,
     rules::{
         codes,
+        definitions::Definitions,
         document::DocumentHeader,
         expr::{Expr, Schema, Template, Type},
         playbook::{
             escaping::EscapingPolicy,
             model::Arg,
             parse::{compile_condition, literal_value, sha256_hex},
+            reads::ExpressionMut,
         },
         vocabulary,
         yaml::{
@@ -148,7 +150,7 @@ fn read_response_spec(
     let (memory, stale_after) = (read_duration("memory"), read_duration("stale_after"));
     let grace = fields.require("grace", sink).and_then(|node| parse_grace(node, None, sink));
     let queries = fields.get("queries");
-    let confirm = fields.require("confirm", sink);
+    let (named, confirm) = (fields.get("let"), fields.require("confirm", sink));
     let inhibits = fields.get("inhibits").map(|node| parse_inhibits(node, sink, places));
     let quarantine = fields.entry("quarantine");
     let guards = fields.get("guards").and_then(|node| guards::read(node, &Guards::default(), sink));
@@ -170,13 +172,30 @@ fn read_response_spec(
     let queries = queries.map(|node| queries::read(node, &mut schema, sink)).unwrap_or_default();
     let is_own = about.is_some_and(RepairComponent::uses_custom_evidence);
     let when = when.and_then(|node| compile_condition(node, &trigger, sink));
-    let confirm = confirm.and_then(|node| compile_condition(node, &schema, sink));
-    places.quarantine = quarantine.map(|(key, _)| key.span.clone());
-    let quarantine = quarantine.and_then(|(_, node)| parse_quarantine(node, &schema, sink));
-    let mut ladder = ladder.map(|node| parse_rungs(node, &schema, sink, places));
-    for rung in ladder.iter_mut().flatten() {
-        EscapingPolicy::new(is_own, BTreeMap::new()).mark_args(&mut rung.with);
+    let mut shared = Definitions::default();
+    if let Some(node) = named {
+        shared.read(node, (&schema, &schema), &[], sink);
     }
+    let schema = shared.added_to(schema);
+    let confirm = confirm.and_then(|node| {
+        let mut expr = compile_condition(node, &schema, sink)?;
+        shared.substitute([ExpressionMut::Expr(&mut expr)], &schema, &node.span, sink);
+        Some(expr)
+    });
+    places.quarantine = quarantine.map(|(key, _)| key.span.clone());
+    let quarantine = quarantine.and_then(|(_, node)| {
+        let mut rule = parse_quarantine(node, &schema, sink)?;
+        shared.substitute([ExpressionMut::Expr(&mut rule.until)], &schema, &node.span, sink);
+        Some(rule)
+    });
+    let ladder = ladder.map(|node| {
+        let mut rungs = parse_rungs(node, &schema, sink, places);
+        for rung in &mut rungs {
+            definitions::substitute_in_rung(rung, (&shared, &schema), &node.span, sink);
+            EscapingPolicy::new(is_own, BTreeMap::new()).mark_args(&mut rung.with);
+        }
+        rungs
+    });
     Some(Response {
         name: ResponseName::from(head.name.as_str()),
         description: head.description.clone(),

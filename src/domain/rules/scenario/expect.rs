@@ -185,7 +185,13 @@ fn parse_facts(
             .and_then(|node| parse_step_names(node, sink))
             .map(ExpectedFact::Undone),
     );
-    facts.extend(fields.get("args").map(|node| parse_step_args(node, sink)).unwrap_or_default());
+    let by_step: [(&str, StepFact); 2] =
+        [("args", ExpectedFact::Args), ("outputs", ExpectedFact::Output)];
+    for (key, fact) in by_step {
+        facts.extend(
+            fields.get(key).map(|node| parse_step_values(node, fact, sink)).unwrap_or_default(),
+        );
+    }
     let mut many = |key| {
         let got = fields.get(key).and_then(|node| count(node, &(0..=u32::MAX), sink));
         got.map(|count| count as usize)
@@ -204,11 +210,17 @@ fn parse_step_names(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Vec<St
     Some(names)
 }
 
+type StepFact = fn(String, serde_json::Value) -> ExpectedFact;
+
 /// Reads `args`, a map from step names to some of their arguments.
-fn parse_step_args(node: &Node, sink: &mut DiagnosticSink<'_>) -> Vec<ExpectedFact> {
+fn parse_step_values(
+    node: &Node,
+    fact: StepFact,
+    sink: &mut DiagnosticSink<'_>,
+) -> Vec<ExpectedFact> {
     let steps = read_non_empty_map(node, sink).into_iter();
     let steps = steps.filter(|(_, args)| !read_non_empty_map(args, sink).is_empty());
-    steps.map(|(step, args)| ExpectedFact::Args(step.name.clone(), json_value(args))).collect()
+    steps.map(|(step, args)| fact(step.name.clone(), json_value(args))).collect()
 }
 
 fn read_non_empty_map<'n>(

@@ -104,12 +104,16 @@ fn event_keys() -> Vec<KeySchema> {
         optional_key("status", keyword_form(&ScenarioAlertStatus::WORDS), "The alert's status.").with_default("firing"),
         optional_key("copies", ValueSchema::unsigned_int(ALERT_COPIES_RANGE), "The number of alerts to send. They differ in the label `copy`."),
     ];
+    let series = ValueSchema::list(ValueSchema::Keys(vec![
+        optional_key("labels", ValueSchema::map(ValueSchema::TEXT), "The labels of the series."),
+        required_key("value", ValueSchema::Number(query::QUERY_VALUE_RANGE), "The value of the series."),
+    ]));
     let query = vec![
         optional_key("name", ValueSchema::name(NamingConvention::Snake), "The name of the query in its response. Omit it for a playbook's \
             queries, which get the latest result that `containing` allows."),
         optional_key("containing", ValueSchema::TEXT, "Applies only if the query contains this text, such as a label value."),
-        required_key("result", ValueSchema::Either(vec![ValueSchema::Number(query::QUERY_VALUE_RANGE), keyword_form(&query::QUERY_FAILURES)]), "The query's value, or \
-            the way in which it fails."),
+        required_key("result", ValueSchema::Either(vec![ValueSchema::Number(query::QUERY_VALUE_RANGE), keyword_form(&query::QUERY_FAILURES), series]),
+            "The query's value, the way in which it fails, or a list of series."),
     ];
     let fail = vec![
         required_key("action", ValueSchema::TEXT, "The action that fails."),
@@ -164,11 +168,19 @@ fn replies_key(name: &'static str, source: ReplySource) -> KeySchema {
 
 #[rustfmt::skip]
 fn object_key() -> KeySchema {
+    let event = vec![
+        required_key("reason", ValueSchema::TEXT, "The event's reason, such as `BackOff`."),
+        required_key("message", ValueSchema::TEXT, "The event's message."),
+        optional_key("type", ValueSchema::one_of_strings(&super::object::EVENT_TYPES), "The event's type.")
+            .with_default(super::object::EVENT_TYPES[0]),
+    ];
     let keys = vec![
         required_key("kind", ValueSchema::TEXT, "The object's kind, as the playbook writes it."),
         optional_key("namespace", ValueSchema::TEXT, "The object's namespace, if its kind has namespaces."),
         required_key("name", ValueSchema::TEXT, "The object's name."),
-        required_key("fields", ValueSchema::map(ValueSchema::Anything), "The fields to set, as a JSON merge patch."),
+        optional_key("fields", ValueSchema::map(ValueSchema::Anything), "The fields to set, as a JSON merge patch. \
+            Each new `spec.template` is a revision that a rollback can return to."),
+        optional_key("events", ValueSchema::list(ValueSchema::Keys(event)), "Events to add to the object."),
     ];
     alternative_key("object", ValueSchema::Keys(keys), "Creates or changes a Kubernetes object. Once there is one, no others exist.")
 }
@@ -188,6 +200,8 @@ fn expectation_keys() -> Vec<KeySchema> {
         optional_key("undone", steps(), "Steps that the last run rolled back, in this order."),
         optional_key("args", ValueSchema::map(ValueSchema::map(ValueSchema::Anything)), "Arguments with which steps of the last run \
             started, by the step's name or path. Maps may have further keys."),
+        optional_key("outputs", ValueSchema::map(ValueSchema::map(ValueSchema::Anything)), "Outputs of steps of the last run, \
+            like `args`."),
         optional_key("runs", many(), "The total number of runs of the selected incidents."),
         optional_key("incidents", many(), "The number of selected incidents."),
         optional_key("state", ValueSchema::map(ValueSchema::Anything), "Response expressions, each with its expected value or `unknown`."),

@@ -26,6 +26,8 @@ mod tests;
 mod timeline;
 
 #[doc(hidden)]
+pub use self::query::ScriptedSeries;
+#[doc(hidden)]
 pub use self::{
     object::ScriptedObject,
     replies::{ReplySource, ScriptedReplies, ScriptedReply},
@@ -181,6 +183,9 @@ pub enum ScenarioEventKind {
     /// A Kubernetes object is created or changed.
     #[doc(hidden)]
     Object(ScriptedObject),
+    /// The result of a query becomes these series.
+    #[doc(hidden)]
+    Series(ScriptedQuery, ScriptedSeries),
 }
 
 /// The status of a simulated alert.
@@ -282,6 +287,9 @@ pub enum ExpectedFact {
     /// The step with this name or path started with at least these arguments.
     #[doc(hidden)]
     Args(String, serde_json::Value),
+    /// The step with this name or path has at least this output.
+    #[doc(hidden)]
+    Output(String, serde_json::Value),
 }
 
 /// A value that is sampled while a scenario runs.

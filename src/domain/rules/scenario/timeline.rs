@@ -48,9 +48,7 @@ pub(super) fn parse_event(
     all.extend(fields.get("state").and_then(|node| parse_state_event(node, cluster, sink)));
     all.extend(fields.get("alert").and_then(|node| parse_alert_event(node, cluster, sink)));
     all.extend(fields.get("fail").and_then(|node| parse_fail_event(node, catalogue, sink)));
-    all.extend(
-        fields.get("query").and_then(|node| query::read(node, sink)).map(ScenarioEventKind::Query),
-    );
+    all.extend(fields.get("query").and_then(|node| query::read(node, sink)));
     for (key, source) in ReplySource::WORDS {
         let script = fields.get(key).and_then(|node| replies::read(node, source, sink));
         all.extend(script.map(ScenarioEventKind::Replies));

@@ -345,6 +345,11 @@ impl YamlTreeBuilder<'_> {
             while !self.text.is_char_boundary(at) {
                 at -= 1;
             }
+            if let Some((span, name)) = hints::find_false_space(self.text, at) {
+                let message = format!("invalid YAML: this is {name}");
+                let help = "replace it with an ordinary space".to_owned();
+                return self.problems.push((&codes::NOT_YAML, span, message, Some(help)));
+            }
             let end = self.text[at..].chars().next().map_or(at, |c| at + c.len_utf8());
             self.problems.push((
                 &codes::NOT_YAML,

@@ -1,4 +1,4 @@
-//! Detects two common quoting mistakes that break the YAML syntax.
+//! Detects common mistakes that break the YAML syntax: missing quotes, and characters that only look like a space.
 //!
 //! `when: !x` is a YAML tag, and `{a: ${b}}` opens a second map. The parser's own error mentions brackets, so these
 //! hints point to the missing quotes instead.
@@ -38,6 +38,24 @@ pub(super) fn find_mistakes(text: &str) -> Vec<SyntaxMistake> {
         offset += line.len();
     }
     found
+}
+
+/// The last character up to the line of byte `at` that looks like a space or like nothing, where YAML needs a real
+/// space: in the indentation, or after a `:` or a `-`. Returns its span and its name.
+pub(super) fn find_false_space(text: &str, at: usize) -> Option<(Range<usize>, String)> {
+    let end = text[at..].find('\n').map_or(text.len(), |length| at + length);
+    text[..end].char_indices().rev().find_map(|(index, c)| {
+        let name = match c {
+            '\u{a0}' | '\u{202f}' => "a non-breaking space",
+            '\u{200b}' | '\u{2060}' => "a zero-width space",
+            _ if c.is_whitespace() && !c.is_ascii() => "a Unicode space",
+            _ => return None,
+        };
+        let before = text[..index].rsplit('\n').next().unwrap_or_default();
+        let is_structural = before.trim_matches([' ', '-']).is_empty() || before.ends_with(':');
+        let name = format!("{name} (U+{:04X})", u32::from(c));
+        (is_structural && !before.contains('#')).then(|| (index..index + c.len_utf8(), name))
+    })
 }
 
 /// Suggests a fix for the syntax error at byte `at`, based on that line and the parser's message `info`.

@@ -26,8 +26,8 @@ const VERSION_3_KINDS: [&str; 11] = [
 ];
 
 /// The kinds that version 4 added or changed.
-const VERSION_4_KINDS: [&str; 4] =
-    ["run_started", "watch_set", "incident_snoozed", "incident_retried"];
+const VERSION_4_KINDS: [&str; 5] =
+    ["approval_asked", "run_started", "watch_set", "incident_snoozed", "incident_retried"];
 
 fn read_fixture(version: u16, kind: &str) -> Option<String> {
     let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/journal");

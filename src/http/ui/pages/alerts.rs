@@ -134,7 +134,7 @@ fn alert_row(state: &EngineState, alert: &Alert) -> [Markup; 4] {
     let result = html! {
         @if let Some(incident) = incident {
             (link("incidents", incident.id, incident.response.as_str())) " "
-            (badge(incident.outcome.as_ref().unwrap_or(&incident.phase)))
+            (badge(incident.status_label()))
             @if incident.runs.is_empty() { p { (text_with_code_spans(&status::incident_status(&incident))) } }
         } @else {
             (status::alert_status(&view, !view.responses.is_empty()))

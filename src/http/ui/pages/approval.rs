@@ -15,7 +15,7 @@ use crate::{
             timestamp,
         },
     },
-    views::{ApprovalRequestView, RunView},
+    views::{ApprovalRequestView, ChangeView, RunView},
 };
 use quorate_domain::{base::time::Time, rules::response::Role};
 
@@ -26,6 +26,19 @@ pub(super) struct ApprovalCard<'a> {
     pub(super) role: Role,
     pub(super) destroys_data: bool,
     pub(super) now: Time,
+}
+
+/// Each change as a sentence, with the fields or names that it leaves out folded beneath it.
+pub(super) fn render_changes(changes: &[ChangeView]) -> Markup {
+    html! {
+        @for change in changes {
+            p.change.wrap { (change.text) }
+            @let details = change.unquoted_details();
+            @if !details.is_empty() {
+                details { summary { "Show all " (details.len()) } pre.output { (details.join("\n")) } }
+            }
+        }
+    }
 }
 
 impl ApprovalCard<'_> {
@@ -71,10 +84,13 @@ impl ApprovalCard<'_> {
             @for denial in &ask.earlier_denials { p.notice.bad { strong { "Past denial: " } (denial.describe()) } }
             dl.facts {
                 (definition_entry("Action", non_empty(&self.run.description)))
+                (definition_entry("Change", (!ask.changes.is_empty()).then(|| render_changes(&ask.changes))))
                 (definition_entry("Needed because", ask.why.as_deref().map(text_with_code_spans)))
-                (definition_entry("Subject", gist.subject))
-                (definition_entry("Alert", paragraphs(&gist.alerts)))
-                (definition_entry("Query", paragraphs(&gist.queries)))
+                // The heading already states the subject and the readings of a user's own alert.
+                @if gist.alerts.is_empty() {
+                    (definition_entry("Subject", gist.subject))
+                    (definition_entry("Query", paragraphs(&gist.queries)))
+                }
                 (definition_entry("Not serving", paragraphs(&gist.away)))
                 @if let Some((survivor, prefix)) = ask.survivor.as_ref().zip(prefix) {
                     dt { "Survivor" }

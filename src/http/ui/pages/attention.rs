@@ -184,6 +184,13 @@ pub(super) fn cluster_tasks_card(
     tasks_card(&render_task_rows(entries.collect(), &here, state.now()))
 }
 
+/// The "Needs attention" card with only the run of this incident.
+pub(super) fn own_tasks_card(state: &EngineState, cell: &Cell, id: IncidentId) -> Markup {
+    let tasks = operator_tasks(state, cell, |_| false).into_iter();
+    let own = tasks.filter(|task| task.incident() == Some(id)).map(|task| (cell, (task, None)));
+    tasks_card(&render_task_rows(own.collect(), &format!("/ui/incidents/{id}"), state.now()))
+}
+
 pub(super) fn task_rows<'a>(
     state: &EngineState,
     cells: impl Iterator<Item = &'a Cell>,

@@ -99,7 +99,8 @@ fn column_chart(
                     }
                 }
             }
-            div.ends { (timestamp(start.unwrap_or(report.from))) (timestamp(report.until)) }
+            // The browser adds the local time after each `time`, so each end needs an element of its own.
+            div.ends { span { (timestamp(start.unwrap_or(report.from))) } span { (timestamp(report.until)) } }
         }
     }
 }

@@ -24,7 +24,7 @@ use crate::{
             render_labels, state_css_class, table, text_with_code_spans, timestamp,
         },
     },
-    views::{ClusterView, IncidentView, PolicyView, RunView, problem, queue::QUEUED_STATE},
+    views::{ClusterView, IncidentView, PolicyView, RunView, problem},
 };
 use quorate_domain::{
     base::{text, time::Time},
@@ -192,13 +192,12 @@ fn incidents_card(cell: &Cell, view: &ClusterView, now: Time) -> Markup {
     let closed = cell.state.incidents.values().rev().filter(|one| one.closed.is_some());
     let shown = open.iter().copied().take(ROWS_MAX).chain(closed.take(HISTORY_MAX));
     let rows = shown.map(|one| IncidentView::summary(cell, one)).map(|one| {
-        let phase = if one.queue.is_some() { QUEUED_STATE } else { one.phase.as_str() };
         [
             html! {
                 (link("incidents", one.id, one.response.as_str())) (render_labels(&one.subject))
                 @if let Some(outage) = outage_of(one.id) { (outages::incident_list(outage)) }
             },
-            badge(one.outcome.as_deref().unwrap_or(phase)),
+            badge(one.status_label()),
             relative_time(one.opened_at, now),
         ]
     });

@@ -6,13 +6,15 @@ use axum::extract::{Path, State};
 use maud::{Markup, html};
 
 use super::{
-    PageResult, alerts, attention, diagnostics::render_diagnostics, load_explanation, members,
-    nodes, not_found, outages, run, runbooks, timeline::timeline_card,
+    PageResult, alerts, attention,
+    diagnostics::render_diagnostics,
+    load_explanation, members, nodes, not_found, outages, run, runbooks,
+    timeline::{duration_card, timeline_card},
 };
 use crate::{
     ApiState,
     auth::identity::CallerIdentity,
-    routes::ids,
+    routes::{ids, incident_report::load_report},
     ui::{
         commands,
         layout::{NavSection, live_page},
@@ -21,7 +23,7 @@ use crate::{
             render_next_steps, text_with_code_spans,
         },
     },
-    views::{IncidentView, WhySubject, WhyView, status},
+    views::{IncidentView, WhySubject, WhyView, incident_report::own_alert_response, status},
 };
 use quorate_domain::{base::text, cell::Cell, rules::response::RepairComponent};
 
@@ -35,25 +37,31 @@ pub(super) async fn page(
     let (why, cell) = load_explanation(&api, question).await?.ok_or_else(missing)?;
     let (incident, cluster) =
         why.incident.as_ref().zip(why.evidence.as_ref()).ok_or_else(missing)?;
+    let report = load_report(&api, &incident.id.to_string()).await?;
+    let stored = cell.state.incidents.get(&incident.id);
+    let is_own_alert = stored.is_some_and(|one| own_alert_response(&cell, one).is_some());
     let state = api.handle.state();
     let (now, is_open) = (state.now(), incident.outcome.is_none());
     let body = html! {
         header.title {
             (breadcrumbs(&incident.cluster, incident.id.short()))
-            h1 { (incident.response) } (badge(incident.outcome.as_ref().unwrap_or(&incident.phase)))
+            h1 { (incident.response) } (badge(incident.status_label()))
             div.actions {
                 (report_link(incident))
                 @if is_open { (commands::retry_control(&identity, incident)) (commands::pause_controls(&identity, &cell, cluster)) }
             }
             p { @if !is_open { "Now: " } (why.problem) }
         }
+        @if let Some(report) = &report { (duration_card(report)) }
         @if let Some(outage) = why.outage() { (outages::cause_notice(outage, incident.id)) }
-        // Show what needs attention in the whole cluster, because the run that waits for an operator may belong to
-        // another incident of the same outage.
-        @if cell.state.open_run().is_some() || !why.losses.is_empty() || attention::is_outage(state, &cell) {
+        // Except for a user's own alert, show what needs attention in the whole cluster: the run that waits for an
+        // operator may belong to another incident of the same outage.
+        @if is_own_alert {
+            (attention::own_tasks_card(state, &cell, incident.id))
+        } @else if cell.state.open_run().is_some() || !why.losses.is_empty() || attention::is_outage(state, &cell) {
             (attention::cluster_tasks_card(state, &cell, Some(incident.id)))
         }
-        @if is_open { (super::requests::request_groups_card(&identity, &cluster.request_groups)) }
+        @if is_open && !is_own_alert { (super::requests::request_groups_card(&identity, &cluster.request_groups)) }
         p.notice.info { (text_with_code_spans(&why.summary)) }
         // After an earlier run, the summary is about that run.
         @if let Some(entry) = incident.queue.as_ref().filter(|entry| entry.run.is_none() && !why.runs.is_empty()) {
@@ -64,7 +72,7 @@ pub(super) async fn page(
                 (render_grace_period(&cell, incident))
                 @if let Some(outage) = why.outage() { (outages::outage_card(outage)) }
                 @if !incident.diagnostics.is_empty() { (card("Diagnostics", render_diagnostics(&incident.diagnostics))) }
-                (timeline_card(&why, incident))
+                @if let Some(report) = &report { (timeline_card(report)) }
                 (run::runs_card(&why.runs, now))
                 (render_next_steps(&why.steps, &format!("/ui/incidents/{}", incident.id)))
                 @if is_open && is_about_etcd(&cell, incident) { (members::members_card(&identity, &cell, cluster)) }

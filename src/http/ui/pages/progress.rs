@@ -82,7 +82,10 @@ fn render_phase(
     } else {
         phase.started_at.zip(end).map(|(start, end)| end.since(start))
     };
-    let current = phase.step.as_deref().filter(|path| phase.named_step.as_deref() != Some(*path));
+    let current = phase.step.as_deref().filter(|path| {
+        let is_titled = step.is_some_and(|step| step.title.as_ref() == Some(&phase.title));
+        !is_titled && phase.named_step.as_deref() != Some(*path)
+    });
     html! {
         li.row.(state_css_class(&phase.state)) {
             div.muted[phase.state == "pending"] {

@@ -63,7 +63,8 @@ pub(super) async fn runs_page(
     let (part, missing) =
         shards::collect_from_shards(&api, ShardedList::Runs, &filters, own).await?;
     let settings = api.handle.state().settings();
-    let names = settings.rules.playbooks.keys().map(|name| (name.as_str(), name.to_string()));
+    let names = settings.rules.playbooks.values().filter(|playbook| !playbook.is_helper);
+    let names = names.map(|playbook| (playbook.name.as_str(), playbook.name.to_string()));
     let playbooks = select("playbook", "Playbook", "Any playbook", &filters.playbook, names);
     let states = [&[QUEUED_STATE][..], RUN_STATES, &["undone", "abandoned"]].concat();
     let headings = ["Run", "Cluster", "State", "Started", "Duration"];
@@ -128,7 +129,6 @@ fn api_query(filters: &ListFilters) -> Result<Uri, Refusal> {
 }
 
 fn incident_row(incident: &IncidentView, now: Time) -> [Markup; 5] {
-    let phase = if incident.queue.is_some() { QUEUED_STATE } else { incident.phase.as_str() };
     [
         html! {
             (link("incidents", incident.id, incident.response.as_str()))
@@ -136,7 +136,7 @@ fn incident_row(incident: &IncidentView, now: Time) -> [Markup; 5] {
             small { (incident.id.short()) }
         },
         cluster_link(&incident.cluster),
-        badge(incident.outcome.as_deref().unwrap_or(phase)),
+        badge(incident.status_label()),
         relative_time(incident.opened_at, now),
         duration_cell(incident.opened_at, incident.closed_at, now),
     ]

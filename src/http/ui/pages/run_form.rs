@@ -33,7 +33,7 @@ use quorate_domain::{
     rules::{
         expr::Value,
         playbook::{
-            model::Playbook,
+            model::{DestructionLevel, Playbook},
             params::{Param, ParamType},
         },
     },
@@ -97,7 +97,7 @@ pub(super) async fn page(
     let body = html! {
         header.title {
             (breadcrumbs(cell.name(), html! { a href=(form_path(cell.name().as_str())) { (TITLE) } (chosen) }))
-            h1 { (chosen) }
+            h1 { (chosen) } (destruction_badge(playbook))
             p { (playbook.description) }
         }
         div.columns.run-form {
@@ -153,15 +153,24 @@ fn is_list(param: &Param) -> bool {
     matches!(param.ty, ParamType::List | ParamType::Voters)
 }
 
+/// Marks a playbook that destroys something.
+pub(crate) fn destruction_badge(playbook: &Playbook) -> Markup {
+    match playbook.destroys {
+        DestructionLevel::Nothing => html! {},
+        DestructionLevel::Member => html! { span.badge.warn { "Replaces a member" } },
+        DestructionLevel::Data => html! { span.badge.bad { "Can lose data" } },
+    }
+}
+
 fn render_choice(identity: &CallerIdentity, cell: &Cell) -> Response {
     let playbooks = cell.setup.rules.playbooks.values();
     let rows: Vec<_> = playbooks
-        .filter(|playbook| cell.is_suitable(playbook))
+        .filter(|playbook| !playbook.is_helper && cell.is_suitable(playbook))
         .map(|playbook| {
             let name = playbook.name.as_str();
             [
                 html! { a href={ "?playbook=" (percent_encode(name)) } { (name) } },
-                html! { (playbook.description) },
+                html! { (playbook.description) " " (destruction_badge(playbook)) },
             ]
         })
         .collect();
@@ -213,6 +222,7 @@ fn render_field(cell: &Cell, param: &Param, default: Option<&Value>, query: &For
                 @if is_required { ", required" }
                 ")"
             }
+            @if let Some(about) = &param.description { small { (text_with_code_spans(about)) } }
             @if matches!(param.ty, ParamType::Bool) {
                 select name=(key) required[is_required] { (boolean_options(default.as_deref(), query.get(&key).map(String::as_str))) }
             } @else {

@@ -37,7 +37,12 @@ impl IncidentReportView {
         if self.next.is_empty() {
             page.paragraph("Nothing.");
         }
-        page.list(&self.next, escape_step);
+        page.push_block(self.next.iter().map(|line| {
+            format!(
+                "- {}",
+                if self.has_own_backticks(line) { escape_step(line) } else { escape(line) }
+            )
+        }));
         let linked = self.linked.iter().map(|one| {
             let about = format!("{} {}", one.response, format_labels(&one.subject));
             let outcome = one.outcome.as_deref().unwrap_or("open").replace('_', " ");
@@ -47,6 +52,10 @@ impl IncidentReportView {
         self.write_timeline(&mut page);
         self.write_evidence(&mut page);
         page.text
+    }
+
+    fn escape_sentence(&self, text: &str) -> String {
+        if self.has_own_backticks(text) { escape_keeping_code(text) } else { escape(text) }
     }
 
     fn write_summary(&self, page: &mut MarkdownPage) {
@@ -64,7 +73,7 @@ impl IncidentReportView {
         page.heading("Summary");
         page.push_block(facts.map(|(name, text)| {
             // The approval quotes an operator's reason.
-            let text = if name == "Approval" { escape(text) } else { escape_keeping_code(text) };
+            let text = if name == "Approval" { escape(text) } else { self.escape_sentence(text) };
             format!("- **{name}:** {text}")
         }));
     }
@@ -115,7 +124,7 @@ impl IncidentReportView {
             // Other entries quote alerts, operators and output.
             let keeps_code = entry.text.starts_with("quorate ") && !entry.text.contains('|');
             let text =
-                if keeps_code { escape_keeping_code(&entry.text) } else { escape(&entry.text) };
+                if keeps_code { self.escape_sentence(&entry.text) } else { escape(&entry.text) };
             format!("| {} | {text} |", time(entry.at))
         });
         page.heading("Timeline");
@@ -126,7 +135,7 @@ impl IncidentReportView {
     fn write_evidence(&self, page: &mut MarkdownPage) {
         let alert =
             (!self.alert.is_empty()).then(|| format!("Alert: {}", format_labels(&self.alert)));
-        let readings = self.evidence.iter().map(|line| escape_keeping_code(line));
+        let readings = self.evidence.iter().map(|line| self.escape_sentence(line));
         let lines: Vec<String> = alert.as_deref().map(escape).into_iter().chain(readings).collect();
         if !lines.is_empty() {
             page.heading("Evidence");

@@ -12,12 +12,11 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+pub(crate) use self::sources::{journal_positions, own_alert_response};
 use self::{impact::ImpactView, summary::IncidentSummaryView, timeline::OperatorDecisionView};
-pub(crate) use self::{
-    sources::journal_positions,
-    summary::{describe_outcome, describe_run_outcome},
+use super::{
+    ChangeView, IncidentDiagnosticView, LossView, RunView, TimelineEntryView, advice, labels_to_map,
 };
-use super::{IncidentDiagnosticView, LossView, RunView, TimelineEntryView, advice, labels_to_map};
 use quorate_domain::{
     base::{
         id::{ClusterName, IncidentId, ResponseName},
@@ -57,6 +56,9 @@ pub struct IncidentReportView {
     pub impact: ImpactView,
     /// The time spent in each stage, in order.
     pub stages: Vec<StageDurationView>,
+    /// What its runs did to Kubernetes objects.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub changes: Vec<ChangeView>,
     /// What operators decided, oldest first.
     pub decisions: Vec<OperatorDecisionView>,
     /// The incident's runs and the cluster's manual runs while it was open, without their steps.
@@ -113,12 +115,13 @@ impl IncidentReportView {
         records: &[(Time, Record)],
         now: Time,
     ) -> Self {
-        let related = sources::related_runs(&cell.state, incident);
+        let related = sources::related_runs(cell, incident);
         let runs: Vec<RunView> =
             related.iter().map(|run| RunView::detailed(cell, run, now)).collect();
-        let losses = sources::related_losses(&cell.state, incident, &related);
+        let losses = sources::related_losses(cell, incident, &related);
         let impact = ImpactView::new(incident, records, now);
         let (timeline, decisions) = timeline::build(incident, &impact, records, &runs, &losses);
+        let changes = runs.iter().flat_map(|run| run.changes.iter().cloned()).collect();
         let linked = linked_incidents(cell, incident);
         let evidence = evidence(records);
         let next = remaining_work(cell, incident, &runs, &losses, &evidence);
@@ -140,6 +143,7 @@ impl IncidentReportView {
                 incident, records, &impact, &decisions, &runs, &losses, &linked,
             ),
             stages: stages.collect(),
+            changes,
             decisions,
             runs: related.iter().copied().map(RunView::summary).collect(),
             linked,
@@ -155,6 +159,24 @@ impl IncidentReportView {
             impact,
             losses,
         }
+    }
+}
+
+impl IncidentReportView {
+    /// Whether backticks in a sentence of the report are quorate's own, and so mark code. Those of labels, values and
+    /// operators' reasons must stay text.
+    pub(crate) fn has_own_backticks(&self, sentence: &str) -> bool {
+        let labels = self.alert.values().chain(self.subject.values());
+        let values =
+            self.changes.iter().flat_map(|one| &one.fields).flat_map(|it| [&it.old, &it.new]);
+        let reasons = self.decisions.iter().map(|one| &one.reason);
+        let mut quoted = labels.chain(values).chain(reasons).filter(|text| text.contains('`'));
+        // Quoting may have escaped other characters, so compare only the part that would become code.
+        !quoted.any(|text| {
+            text.split('`').skip(1).any(|part| {
+                sentence.contains(&format!("`{}", part.split(['"', '\\']).next().unwrap_or(part)))
+            })
+        })
     }
 }
 

@@ -5,8 +5,10 @@ use std::collections::BTreeSet;
 use crate::views::LossView;
 use quorate_domain::{
     base::time::Time,
+    cell::Cell,
     incident::{Incident, IncidentEvent, observation::SubjectObservation},
     journal::{cluster::ClusterState, record::Record},
+    rules::response::Response,
     run::state::Run,
 };
 
@@ -16,36 +18,48 @@ const RECORDS_MAX: usize = 20_000;
 /// How many positions before an incident's first record are searched. An attestation may precede the alert.
 const LOOK_BACK: u64 = 200;
 
-/// The incident's runs, and the manual runs that were open at the same time, oldest first.
-pub(super) fn related_runs<'s>(state: &'s ClusterState, incident: &Incident) -> Vec<&'s Run> {
+/// The response of an incident about one of the user's own alerts. Such an incident is unrelated to the cluster's other
+/// repairs.
+pub(crate) fn own_alert_response<'c>(cell: &'c Cell, incident: &Incident) -> Option<&'c Response> {
+    let response = cell.response(incident.subject.response.as_str())?;
+    response.about.uses_custom_evidence().then_some(response)
+}
+
+/// The incident's runs, and the manual runs that were open at the same time and may have affected it, oldest first.
+pub(super) fn related_runs<'s>(cell: &'s Cell, incident: &Incident) -> Vec<&'s Run> {
+    let state = &cell.state;
+    let may_affect = |run: &Run| {
+        own_alert_response(cell, incident)
+            .is_none_or(|own| own.ladder.iter().any(|rung| rung.playbook == run.plan.playbook))
+    };
     let is_related = |run: &&Run| {
         // A summary's plan does not say whether the run was a backup or a drill.
         let is_routine = run.plan.is_routine() || state.routines.contains_key(&run.plan.playbook);
         let overlaps = run.finished.as_ref().is_none_or(|(.., at)| *at >= incident.opened_at)
             && incident.closed.is_none_or(|(_, at)| run.started_at <= at);
         incident.runs.iter().any(|(id, ..)| *id == run.id)
-            || (run.incident.is_none() && !is_routine && overlaps)
+            || (run.incident.is_none() && !is_routine && overlaps && may_affect(run))
     };
     state.runs.values().filter(is_related).collect()
 }
 
-/// The losses of `runs`, and any others that were recorded while the incident was open.
-pub(super) fn related_losses(
-    state: &ClusterState,
-    incident: &Incident,
-    runs: &[&Run],
-) -> Vec<LossView> {
+/// The losses of `runs`, and any others that were recorded while a built-in incident was open.
+pub(super) fn related_losses(cell: &Cell, incident: &Incident, runs: &[&Run]) -> Vec<LossView> {
     let open = incident.opened_at..=incident.closed.map_or(Time::MAX, |(_, at)| at);
-    let losses = state.losses.values();
+    let is_built_in = own_alert_response(cell, incident).is_none();
+    let losses = cell.state.losses.values();
     losses
-        .filter(|loss| open.contains(&loss.at) || runs.iter().any(|run| run.id == loss.run))
+        .filter(|loss| {
+            (is_built_in && open.contains(&loss.at)) || runs.iter().any(|run| run.id == loss.run)
+        })
         .map(LossView::new)
         .collect()
 }
 
 /// The journal positions of the incident, of its related runs, and of the cluster's own records from that time, such as
 /// attestations and pauses. The latter have no index, so they are the positions that no incident or run has.
-pub(crate) fn journal_positions(state: &ClusterState, incident: &Incident) -> Vec<u64> {
+pub(crate) fn journal_positions(cell: &Cell, incident: &Incident) -> Vec<u64> {
+    let state = &cell.state;
     let (Some(first), Some(last)) = (incident.places.first(), incident.places.last()) else {
         return Vec::new();
     };
@@ -54,7 +68,7 @@ pub(crate) fn journal_positions(state: &ClusterState, incident: &Incident) -> Ve
     let indexed = state.incidents.values().flat_map(|one| &one.places);
     let indexed = indexed.chain(state.runs.values().flat_map(|run| &run.places));
     let indexed: BTreeSet<u64> = indexed.copied().filter(|place| range.contains(place)).collect();
-    let of_runs = related_runs(state, incident).into_iter().flat_map(|run| &run.places);
+    let of_runs = related_runs(cell, incident).into_iter().flat_map(|run| &run.places);
     let own = incident.places.iter().chain(of_runs).copied();
     let of_cluster = range.filter(|place| !indexed.contains(place));
     let mut positions: Vec<u64> = own.chain(of_cluster).take(RECORDS_MAX).collect();

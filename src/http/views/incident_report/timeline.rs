@@ -8,7 +8,7 @@ use super::{
     impact::ImpactView,
     summary::{describe_loss, describe_outcome, describe_run_outcome},
 };
-use crate::views::{LossView, RunView, TimelineEntryView, status::with_verdict_names};
+use crate::views::{LossView, PhaseView, RunView, TimelineEntryView, status::with_verdict_names};
 use quorate_domain::{
     base::{
         text::{self, capitalize, sentence},
@@ -69,6 +69,7 @@ pub(super) fn build(
     // Phases and losses come before the records, so that they precede a run's end in the same millisecond.
     for run in runs {
         timeline.add_phases(run);
+        timeline.add_changes(run);
     }
     for loss in losses {
         timeline.add_loss(loss);
@@ -126,10 +127,21 @@ impl TimelineBuilder {
                 "failed" => "Phase failed",
                 _ => continue,
             };
+            // The request and its answer have lines of their own.
+            if phase.title == PhaseView::APPROVAL_TITLE {
+                continue;
+            }
             let Some(at) = phase.updated_at else { continue };
             let is_final = phase.point_of_no_return && run.past_return.is_some();
             let note = if is_final { " This was the point of no return." } else { "" };
             self.add(at, format!("{result}: {}{note}", sentence(&phase.title)));
+        }
+    }
+
+    fn add_changes(&mut self, run: &RunView) {
+        for change in &run.changes {
+            let step = run.steps.iter().find(|step| step.path == change.step);
+            self.add(step.and_then(|step| step.at).unwrap_or(run.updated_at), change.text.clone());
         }
     }
 
@@ -264,6 +276,9 @@ fn describe_incident_event(event: &IncidentEvent) -> Option<String> {
             "" => "An alert opened the incident.".into(),
             name => format!("The alert {name} opened the incident."),
         },
+        IncidentEvent::IncidentConfirmed { verdict, .. } if verdict == "confirmed" => {
+            "Confirmed: The alert held for the whole grace period.".into()
+        }
         IncidentEvent::IncidentConfirmed { .. } => {
             "Confirmed: Probes showed the fault for the whole grace period.".into()
         }

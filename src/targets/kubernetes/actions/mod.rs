@@ -6,7 +6,7 @@ pub(super) mod controllers;
 mod drain;
 pub(super) mod nodes;
 pub(crate) mod resources;
-mod workloads;
+pub(crate) mod workloads;
 
 pub(super) use self::controllers::{
     kured::describe_stale_lock as stale_kured_lock, machine_check::describe_overdue_pause,
@@ -25,11 +25,16 @@ pub(crate) fn all_actions() -> Vec<Box<dyn Action>> {
         Box::new(drain::DrainNode::new()),
         Box::new(drain::single_pod::EvictPod::new()),
         Box::new(resources::get::GetObject::new()),
+        Box::new(resources::list::ListObjects::new()),
+        Box::new(resources::events::ReadEvents::new()),
+        Box::new(resources::delete::DeleteObjects::pods()),
+        Box::new(resources::delete::DeleteObjects::jobs()),
         Box::new(resources::scale::ScaleObject::new()),
         Box::new(resources::patch::PatchObject::new()),
         Box::new(resources::logs::ReadPodLog::new()),
         Box::new(resources::job::RunJob::new()),
         Box::new(workloads::rollout::RolloutRestart::new()),
+        Box::new(workloads::undo::RolloutUndo::new()),
         Box::new(workloads::rollout::FindNetworkDaemonSets::new()),
         Box::new(workloads::apply::DiffManifest::new()),
         Box::new(workloads::apply::ApplyManifest::new()),

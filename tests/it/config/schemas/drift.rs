@@ -77,7 +77,7 @@ fn grammar_drift_is_detected() {
     );
     assert_eq!(
         changed(&|spec| spec.iter_mut().for_each(|key| key.need = KeyRequirement::Required)),
-        13
+        14
     );
     assert_eq!(changed(&set("about", ValueSchema::one_of_strings(&["etcd"]))), 1);
     let second = std::time::Duration::from_secs(1);

@@ -38,8 +38,14 @@ impl LabKubernetes {
     /// Starts a control plane backed by `etcd`, adds these nodes, and waits until they are ready.
     #[track_caller]
     pub(crate) fn start_with_nodes(etcd: &LabEtcd, nodes: &[&str]) -> Self {
+        Self::start_with_controllers(etcd, nodes, "")
+    }
+
+    /// Like [`Self::start_with_nodes`], with more controllers, each preceded by a comma.
+    #[track_caller]
+    pub(crate) fn start_with_controllers(etcd: &LabEtcd, nodes: &[&str], more: &str) -> Self {
         let mut kubernetes = Self::start_api_server_only(etcd);
-        kubernetes.start_controllers("");
+        kubernetes.start_controllers(more);
         kubernetes.start_kubelets(NODE_LEASE_SECONDS);
         kubernetes.add_nodes(nodes);
         kubernetes

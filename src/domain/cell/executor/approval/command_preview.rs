@@ -18,6 +18,7 @@ use crate::{
         bindings::{self, Bindings},
         expr::{Expr, Template, Value},
         playbook::{
+            arguments::check_call,
             model::{ActionCall, Arg, CleanupEntry, Step, StepKind, collect_action_calls},
             params::Param,
         },
@@ -69,18 +70,38 @@ pub(super) fn remaining_commands(
     look: &Observation,
     now: Time,
 ) -> Vec<String> {
+    list_remaining(run, from, cell, look, now).flat_map(|listing| listing.out).collect()
+}
+
+/// The calls that remain in a run from the step `from` on, if their arguments are known and they may run.
+pub(super) fn remaining_calls(
+    run: &Run,
+    from: &Path,
+    cell: &Cell,
+    look: &Observation,
+    now: Time,
+) -> Vec<(Path, Call)> {
+    list_remaining(run, from, cell, look, now).flat_map(|listing| listing.calls).collect()
+}
+
+fn list_remaining<'a>(
+    run: &'a Run,
+    from: &'a Path,
+    cell: &'a Cell,
+    look: &'a Observation,
+    now: Time,
+) -> impl Iterator<Item = CommandListing<'a>> {
     // List the innermost playbook first, then its callers.
     let around = (0..=from.depth()).map(|up| (0..=up).fold(from.clone(), |path, _| path.scope()));
     let scopes = around.filter(|scope| scope.is_root() || run.calls.contains_key(scope));
-    let left = scopes.flat_map(|scope| {
+    scopes.map(move |scope| {
         let mut values = values::variables_in_scope(run, &scope);
         add_etcd_variables(&mut values, look);
         let listing = CommandListing::new(cell, values, run.id, Some(run), now);
         let mut listing = CommandListing { from: Some(from), ..listing };
         listing.list_steps(steps_in_scope(&run.plan, &scope), &scope, &LoopVariableLabels::new());
-        listing.out
-    });
-    left.collect()
+        listing
+    })
 }
 
 /// The index of the line in `commands` that names the point of no return.
@@ -232,6 +253,8 @@ struct CommandListing<'a> {
     /// The parameters of the current called playbook that are unknown until the run, as `params.NAME`.
     open_params: Vec<String>,
     out: Vec<String>,
+    /// The listed calls whose arguments are all known.
+    calls: Vec<(Path, Call)>,
 }
 
 impl<'a> CommandListing<'a> {
@@ -255,6 +278,7 @@ impl<'a> CommandListing<'a> {
             is_preview: true,
             open_params: Vec::new(),
             out: Vec::new(),
+            calls: Vec::new(),
         }
     }
 
@@ -269,8 +293,9 @@ impl<'a> CommandListing<'a> {
         let mut phase = None;
         for &step in &steps {
             let path = scope.step(step.name.as_str());
-            if self.run.is_some_and(|run| run.steps.contains_key(&path)) {
-                continue; // Already started, or the approval step itself.
+            if self.run.is_some_and(|run| run.steps.contains_key(&path)) && self.from != Some(&path)
+            {
+                continue; // Already started.
             }
             let (start, is_new_phase) = (self.out.len(), phase != step.phase.as_ref());
             let when = self.condition_suffix(step.when.as_ref());
@@ -300,6 +325,9 @@ impl<'a> CommandListing<'a> {
                     let until = step.until.as_ref().map(|until| one_line(until.that.source()));
                     let until = until.map(|until| format!(" until {until}")).unwrap_or_default();
                     self.push_comment(&path, &format!("{}{until}{when}", call.action));
+                    self.calls.extend(
+                        self.known_call(step, call, shown).map(|call| (path.clone(), call)),
+                    );
                     self.list_action(call, shown);
                 }
                 StepKind::Wait { until, .. } => {
@@ -325,6 +353,29 @@ impl<'a> CommandListing<'a> {
                 self.list_cleanup(&scope.step(step.name.as_str()), step, shown);
             }
         }
+    }
+
+    /// A step's call, unless an argument is still unknown or its condition is false now.
+    fn known_call(
+        &self,
+        step: &Step,
+        action: &ActionCall,
+        shown: &LoopVariableLabels,
+    ) -> Option<Call> {
+        let has_placeholders =
+            !self.open_params.is_empty() || shown.iter().any(|(_, item)| item.starts_with('<'));
+        if has_placeholders
+            || step.when.as_ref().is_some_and(|it| it.eval_bool(&self.bindings) == Ok(false))
+        {
+            return None;
+        }
+        let args = action
+            .args
+            .iter()
+            .map(|(name, arg)| Some((name.clone(), arg.fill(&self.bindings).ok()?)));
+        let args = args.collect::<Option<_>>()?;
+        check_call(&action.action, &action.traits, &args, &self.run?.plan).ok()?;
+        Some(Call::new(action.action.clone(), args, self.id, self.bindings.now))
     }
 
     /// Whether an expression has its final value already, whatever the probes and the earlier steps will find.

@@ -53,6 +53,9 @@ pub struct StepPrediction {
     /// The title of its phase or hook, if it is a top-level step of one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub phase: Option<String>,
+    /// The title that the playbook gives it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub title: Option<String>,
 }
 
 /// An expression and its current value.
@@ -109,7 +112,17 @@ pub fn predict(plan: &Plan, cell: &Cell, now: Time) -> (Vec<StepPrediction>, Opt
 impl StepPrediction {
     fn new(path: String, depth: usize, does: String) -> Self {
         let (outcome, conditions, holes) = ("runs".into(), Vec::new(), BTreeSet::new());
-        Self { path, depth, does, outcome, irreversible: false, conditions, holes, phase: None }
+        Self {
+            path,
+            depth,
+            does,
+            outcome,
+            irreversible: false,
+            conditions,
+            holes,
+            phase: None,
+            title: None,
+        }
     }
 }
 
@@ -160,6 +173,7 @@ impl DryRunWalker {
                 StepPrediction::new(path.to_string(), depth, describe_step_kind(&step.kind));
             told.irreversible = step.irreversible;
             told.phase.clone_from(&step.phase);
+            told.title.clone_from(&step.title);
             let place = self.out.len();
             if defines(step, ALERT_VARIABLE) {
                 self.scope.never.remove(ALERT_VARIABLE);

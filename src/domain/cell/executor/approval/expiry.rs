@@ -56,6 +56,7 @@ impl RunExecutor<'_> {
         let mut ask =
             self.build_approval_request(run, at, &look, chosen.as_ref(), (digest, &open.show));
         ask.why.clone_from(&open.why);
+        ask.changes.clone_from(&open.changes);
         let event = RunEvent::ApprovalAsked { step: at.path.clone(), ask: Box::new(ask) };
         self.record_run_event(run.id, event);
         Some(())

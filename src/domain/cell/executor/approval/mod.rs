@@ -1,5 +1,6 @@
 //! Requests approval, and checks that it still applies before the point of no return.
 
+mod changes;
 pub mod command_preview;
 pub(in crate::cell) mod defragmentation;
 pub mod dry_run;
@@ -7,12 +8,14 @@ mod expiry;
 mod findings;
 mod power;
 mod repeated_stop;
+mod request;
 mod summary;
 
-use std::{collections::BTreeSet, fmt::Write as _, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
-use sha2::{Digest as _, Sha256};
-
+pub(super) use self::changes::ChangePreviews;
+use self::changes::{PreviewedChanges, digest_with_changes};
+pub use self::request::evidence_lines;
 use super::{MadeProgress, RunExecutor, cancel::is_cancellable_rebuild};
 use crate::{
     base::{
@@ -21,12 +24,10 @@ use crate::{
         time::Time,
     },
     cell::{
-        commands::attestations,
         effect::TelemetryEvent,
         guards::{self, GuardInputs, LossEstimateSource},
     },
     etcd::{
-        health::versions,
         probe::{
             evidence::{Epoch, MemberEvidence},
             observation::Observation,
@@ -35,7 +36,6 @@ use crate::{
             digest::{self, Survivor},
             loss::{Loss, LossUpperBound, UnboundedReason},
         },
-        verdict::Judgement,
     },
     incident::decision::{Decision, Reason},
     inventory::Mode,
@@ -43,18 +43,15 @@ use crate::{
         action::{ChangeScope, ErrorKind, Failure},
         expr::Value,
         output::SurvivorChoice,
-        playbook::model::{
-            ActionCall, ApprovalSection, DestructionLevel, OnError, Step, StepKind,
-            needs_no_survivor,
+        playbook::{
+            model::{
+                ActionCall, ApprovalSection, DestructionLevel, OnError, Step, StepKind,
+                needs_no_survivor,
+            },
+            parse::sha256_hex,
         },
     },
-    run::{
-        event::{ApprovalRequest, ApprovalSummary, RunEvent},
-        path::Path,
-        plan::nested_steps,
-        state::{Run, StepStatus},
-        todo::LocatedStep,
-    },
+    run::{event::RunEvent, path::Path, plan::nested_steps, state::Run, todo::LocatedStep},
 };
 
 /// The failure message when the cluster's state no longer matches the state that the operator approved.
@@ -100,6 +97,9 @@ impl RunExecutor<'_> {
         at: &LocatedStep<'_>,
         show: &[ApprovalSection],
     ) -> ApprovalStatus {
+        if self.awaits_previews(at) {
+            return ApprovalStatus::Later;
+        }
         let not_before = self.earliest_approval_probe_time(run, at);
         // An approval applies only to the request that it answered.
         let answer = run.approval.as_ref().filter(|_| step_made_last_request(run, at));
@@ -136,15 +136,42 @@ impl RunExecutor<'_> {
                 };
             }
             Ok(Some(OperatorApprovalNeeded { why })) => {
-                let mut ask =
-                    self.build_approval_request(run, at, &look, chosen.as_ref(), (digest, show));
-                ask.why = why;
-                let event = RunEvent::ApprovalAsked { step: at.path.clone(), ask: Box::new(ask) };
-                self.record_run_event(run.id, event);
+                let Some(previewed) = self.preview_changes(run, at, &look) else {
+                    return ApprovalStatus::Later;
+                };
+                self.request_approval(run, at, (&look, show), why, previewed);
             }
             Err(failure) => self.fail_unstarted(run, at, failure),
         }
         ApprovalStatus::Asked
+    }
+
+    /// Journals the request. If the requesting step is already known to fail, records that instead.
+    fn request_approval(
+        &mut self,
+        run: &Run,
+        at: &LocatedStep<'_>,
+        (look, show): (&Observation, &[ApprovalSection]),
+        why: Option<String>,
+        PreviewedChanges { changes, failures }: PreviewedChanges,
+    ) {
+        if let Some((_, failure)) = failures.iter().find(|(step, _)| *step == at.path) {
+            return self.record_failed_attempt(run.id, &at.path, failure.clone(), true);
+        }
+        let chosen = Self::chosen_survivor(run);
+        let digest = digest_with_changes(self.state_digest(run, look, chosen.as_ref()), &changes);
+        let mut ask = self.build_approval_request(run, at, look, chosen.as_ref(), (digest, show));
+        (ask.why, ask.changes) = (why, changes);
+        if let Some(gist) = &mut ask.gist {
+            gist.warnings.extend(failures.iter().map(|(step, failure)| {
+                format!(
+                    "The change of the step {step} cannot be shown: {}",
+                    text::sentence(&failure.message)
+                )
+            }));
+        }
+        let event = RunEvent::ApprovalAsked { step: at.path.clone(), ask: Box::new(ask) };
+        self.record_run_event(run.id, event);
     }
 
     /// Decides whether an operator must approve. `None` lets the run proceed without one.
@@ -234,81 +261,6 @@ impl RunExecutor<'_> {
         let before = run.steps.values().map(|row| row.at).max().unwrap_or(run.started_at);
         let due = answered.filter(|_| step_made_last_request(run, at));
         due.unwrap_or(before).max(self.work.floor)
-    }
-
-    fn build_approval_request(
-        &self,
-        run: &Run,
-        at: &LocatedStep<'_>,
-        look: &Observation,
-        chosen: Option<&SurvivorChoice>,
-        (digest, show): (String, &[ApprovalSection]),
-    ) -> ApprovalRequest {
-        let mut warnings = chosen.map_or_else(
-            || ignored_failures(run).chain(playbook_notes(run)).collect(),
-            |chosen| chosen.notes.clone(),
-        );
-        warnings.extend(self.draft.cell.repair_findings(run));
-        warnings.extend(unmask_warning(run, look));
-        warnings.extend(self.draft.cell.power_warnings(run, self.draft.now));
-        let tools = self.draft.cell.sight.tools.as_ref().and_then(|tools| tools.as_ref().ok());
-        warnings.extend(tools.zip(chosen).and_then(|(tools, chosen)| {
-            versions::older_joiners_warning(tools, &chosen.member, look.judgement.voters.iter())
-        }));
-        let cell = &self.draft.cell;
-        let (mut gist, mut of_etcd) = (ApprovalSummary::default(), Vec::new());
-        if !cell.is_unrelated_to_etcd(run) {
-            warnings.extend(attestations::describe_attestations(
-                cell,
-                &look.judgement,
-                self.draft.now,
-            ));
-            if Mode::from(run.mode) != Mode::Auto {
-                warnings.extend(cell.unverifiable_rebuild_risks(Some(look))); // In `auto` mode, this is the reason for asking.
-            }
-            gist = summary::approval_summary(
-                &look.judgement,
-                run.plan.destroys,
-                chosen.map(|one| &one.member),
-            );
-            of_etcd = evidence_lines(&look.judgement);
-        }
-        let aim = cell.subject_of_run(run);
-        let (subject, queries) = (aim.evidence_line(cell), cell.query_lines(&aim.subject));
-        let alerts = if aim.about.uses_custom_evidence() {
-            cell.alert_lines(&aim.subject)
-        } else {
-            Vec::new()
-        };
-        let evidence = [subject.as_slice(), &alerts, &queries, &of_etcd, &warnings].concat();
-        let kept = chosen.map(|chosen| chosen.kept.revision);
-        let gist = ApprovalSummary { subject, kept, warnings, alerts, queries, ..gist };
-        let ask = ApprovalRequest {
-            digest,
-            why: None,
-            survivor: chosen.map(|chosen| chosen.member.clone()),
-            show: show.to_vec(),
-            loss: self.estimate_loss(chosen),
-            evidence,
-            gist: Some(gist),
-            reachable: members_on_reachable_hosts(look),
-            aside: self
-                .draft
-                .cell
-                .unrestored_data(look)
-                .iter()
-                .map(|left| left.member.into())
-                .collect(),
-            commands: command_preview::remaining_commands(
-                run,
-                &at.path,
-                &self.draft.cell,
-                look,
-                self.draft.now,
-            ),
-            until: self.draft.now.after(self.approval_timeout(run)),
-        };
-        ask.retain_sections(show)
     }
 
     fn approval_timeout(&self, run: &Run) -> Duration {
@@ -449,8 +401,18 @@ impl RunExecutor<'_> {
         Some(loss)
     }
 
-    /// The digest of the current state, to which an approval is bound.
+    /// The digest to which an approval is bound: that of the current state, and of the changes in the last request.
     pub(super) fn approval_digest(
+        &self,
+        run: &Run,
+        look: &Observation,
+        chosen: Option<&SurvivorChoice>,
+    ) -> String {
+        let shown = run.ask.as_ref().map_or(&[][..], |(_, ask)| &ask.changes);
+        digest_with_changes(self.state_digest(run, look, chosen), shown)
+    }
+
+    fn state_digest(
         &self,
         run: &Run,
         look: &Observation,
@@ -459,11 +421,7 @@ impl RunExecutor<'_> {
         if self.draft.cell.is_unrelated_to_etcd(run) {
             // The run's subject and parameters cannot change, and etcd's state is irrelevant to it, so hash only the
             // run ID and the plan.
-            let mut hex = String::new();
-            for byte in Sha256::digest(format!("{} {}", run.id, run.plan.digest)) {
-                write!(hex, "{byte:02x}").expect("writing to a string cannot fail");
-            }
-            return hex;
+            return sha256_hex(&format!("{} {}", run.id, run.plan.digest));
         }
         let version = |name: &MemberName, readings: &MemberEvidence| {
             let readings = run.quiesced.get(name).unwrap_or(readings);
@@ -578,57 +536,4 @@ fn request_showed_objection(run: &Run) -> bool {
 /// Whether this step made the last approval request.
 fn step_made_last_request(run: &Run, at: &LocatedStep<'_>) -> bool {
     run.ask.as_ref().is_some_and(|(step, _)| *step == at.path)
-}
-
-/// The failures of earlier steps that the run continued past.
-fn ignored_failures(run: &Run) -> impl Iterator<Item = String> {
-    run.steps.iter().filter_map(|(path, row)| match &row.stage {
-        StepStatus::Failed { failure, last: true } => Some(format!("{path}: {}", failure.message)),
-        StepStatus::Failed { .. }
-        | StepStatus::Started
-        | StepStatus::Done { .. }
-        | StepStatus::Skipped
-        | StepStatus::Disproved
-        | StepStatus::Doubted { .. } => None,
-    })
-}
-
-/// The notes that the playbook has recorded so far.
-fn playbook_notes(run: &Run) -> impl Iterator<Item = String> {
-    run.steps.iter().filter_map(|(path, row)| {
-        let is_note = matches!(run.plan.step(path)?.kind, StepKind::RecordNote(_));
-        row.output().filter(|_| is_note)?["note"].as_str().map(str::to_owned)
-    })
-}
-
-/// The verdict and each member's state, one line each.
-pub fn evidence_lines(judgement: &Judgement) -> Vec<String> {
-    if judgement.members.is_empty() {
-        return Vec::new();
-    }
-    let head = format!("verdict {}: {}", judgement.quorum, judgement.reason);
-    let members = judgement.members.iter().map(|(name, state)| {
-        let revision =
-            state.revision.map_or(String::new(), |revision| format!(", revision {revision}"));
-        let class = if state.permanence.is_some() { ", permanently lost" } else { "" };
-        format!("{name}: {}{revision}{class}", state.why)
-    });
-    std::iter::once(head).chain(members).collect()
-}
-
-/// Warns that a rebuild will unmask and start the members that are masked.
-fn unmask_warning(run: &Run, look: &Observation) -> Option<String> {
-    let members = look.evidence.members.iter();
-    let masked: Vec<&str> = members
-        .filter(|(name, one)| run.quiesced.get(*name).unwrap_or(one).masked)
-        .map(|(name, _)| name.as_str())
-        .collect();
-    let rebuilds = run.plan.destroys == DestructionLevel::Data;
-    (rebuilds && !masked.is_empty()).then(|| {
-        format!(
-            "Masked by an operator or blocked by an earlier run: {}. This run unmasks and starts every member that it \
-             can reach, so approve only if the masks are no longer needed.",
-            masked.join(", ")
-        )
-    })
 }

@@ -3,6 +3,7 @@
 //! A step passes [`StepGates::check_before_read`], has its target's state read, passes
 //! [`StepGates::check_before_start`], and then acts.
 
+mod changes;
 mod confirmation;
 mod fencing;
 mod limits;

@@ -22,8 +22,13 @@ use crate::{
 
 /// The `require` checks that are repeated after an interruption. Playbooks put them before a step that fences a member.
 /// The engine does not make these checks itself at that step, so it would otherwise act on old results.
-const REPEATED_CHECKS: [Check; 4] =
-    [Check::QuorumStillLost, Check::NotAVoter, Check::SingleCluster, Check::QuorumPreserved];
+const REPEATED_CHECKS: [Check; 5] = [
+    Check::DataExpendable,
+    Check::QuorumStillLost,
+    Check::NotAVoter,
+    Check::SingleCluster,
+    Check::QuorumPreserved,
+];
 
 /// The maximum age of host readings when a resumed run passes its point of no return. If they are older, operators may
 /// have built another cluster on those hosts since.

@@ -78,9 +78,9 @@ fn lone_expression_keeps_its_type() {
             "\"1m30s since 1970-01-01T00:06:40.000Z\"",
         ),
         ("plain $${text}", "\"plain ${text}\""),
-        ("v=${params}", "! cannot interpolate map into a string"),
+        ("v=${params}", r#""v={\"n\":3,\"node\":\"nX\",\"ok\":\"n1\"}""#),
         ("v=${etcd.verdict}", "? etcd.verdict"),
-        ("é ${nodes.map(n, n)}", "5..20 cannot interpolate list of string into a string"),
+        ("é ${nodes.map(n, n)}", r#""é [\"n1\",\"n2\"]""#),
         ("é ${etcd.verdct}", "5..16 no field \"verdct\", did you mean \"verdict\"?"),
         ("${t +} ${1 +}", "5..5 a value was expected here; 12..12 a value was expected here"),
     ] {

@@ -276,6 +276,7 @@ fn verify_step(until: Expr, message: Option<Template>, steps: &[Step]) -> Step {
         finally: Vec::new(),
         irreversible: false,
         on_error: OnError::Fail,
+        title: None,
         phase: None,
         is_hook: false,
     }

@@ -72,6 +72,7 @@ impl StepParser<'_, '_> {
         let so_far = [("output", Type::map(Type::Any))].into_iter().chain(ended.clone());
         inner
             .declare_step_output(name, Type::record_of(so_far.map(|(name, ty)| (name.into(), ty))));
+        inner.resolve_definitions(self.sink);
         let asked = self.laws.approved;
         let body = body.map(|node| self.parse_steps(node, &mut inner, around));
         self.laws.approved = asked; // The loop may have no items, so its approval cannot count.
@@ -88,6 +89,7 @@ impl StepParser<'_, '_> {
             let fields = [("output", output.clone())].into_iter().chain(ended.clone());
             let fields = fields.map(|(name, ty)| (name.into(), ty));
             seen.declare_step_output(name, Type::record_of(fields));
+            seen.resolve_definitions(self.sink);
             compile_condition(node, &seen.schema(), self.sink)
         });
         let kind = (|| {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::{DEFAULT_RUN_TIMEOUT, STEPS_MAX, TIMEOUT_RANGE, control, steps};
 use crate::rules::{
     action::{ActionSpec, ArgType, Catalogue, ErrorKind},
+    definitions,
     form::{FileSchema, KeySchema, ValueSchema, alternative_key, optional_key, required_key},
     playbook::{model::DestructionLevel, params::ParamType, phases},
     vocabulary::DATA_LOCATIONS,
@@ -26,6 +27,11 @@ pub fn playbook_file_schema(catalogue: &Catalogue) -> FileSchema {
             determines the guards that apply. Required if a step is irreversible.").with_default(DestructionLevel::Nothing.label()),
         optional_key("params", ValueSchema::map_with_named_keys(NamingConvention::Snake, ValueSchema::Keys(param_keys())), "The parameters, by name. \
             A rung, a calling playbook or an operator supplies their values."),
+        optional_key("helper", ValueSchema::Bool, "Whether the playbook is meant only for `call`. Lists and forms leave it out, \
+            but `quorate run` can still start it.").with_default(false),
+        definitions::key_schema(definitions::KEY_PATTERN, "Up to 16 named expressions for the playbook's own steps and `verify`. Each can use those above it. \
+            A name stands for its expression, which is evaluated wherever the name is used. One that reads a step's output \
+            can be used after that step."),
         optional_key("timeout", TIMEOUT_SCHEMA, "The time limit for a run, excluding the wait for approval, `undo` and `finally`.")
             .with_default_duration(DEFAULT_RUN_TIMEOUT),
         required_key("steps", ValueSchema::List(Box::new(ValueSchema::Either(vec![ValueSchema::Part("step"), phase_schema()])), 1..=STEPS_MAX), "The steps \
@@ -87,6 +93,7 @@ fn param_keys() -> Vec<KeySchema> {
     vec![
         required_key("type", ValueSchema::one_of_strings(&ParamType::ALL.map(ParamType::label)), "The type of the parameter. \
             A `voter` is identified by its name, or by its peer URL if it is not in the inventory."),
+        optional_key("description", ValueSchema::TEXT, "What the parameter means, in one line. The run form shows it."),
         optional_key("required", ValueSchema::Bool, "Whether the parameter is required.").with_default(false),
         optional_key("default", ValueSchema::Anything, "The value that is used if none is given."),
         optional_key("min", bound(), "The smallest value of an `int` or a `float`."),
@@ -102,6 +109,10 @@ fn common_step_keys() -> Vec<KeySchema> {
         required_key("name", ValueSchema::name(NamingConvention::Snake), "The name of the step, unique in the playbook. Expressions refer to it \
             as `steps.NAME`. Each step also has one action, or one of `foreach`, `wait`, `expect`, `require`, \
             `record`, `approve` and `call`."),
+        optional_key("title", ValueSchema::TEXT, "What the step does, in one line of plain text. Requests, plans and the run's \
+            progress show it instead of the name."),
+        definitions::key_schema(definitions::KEY_PATTERN, "Up to 16 named expressions for this step and the later steps of its list, including those inside \
+            them. Each can use those above it, and hides an earlier name."),
         optional_key("when", ValueSchema::Condition, "The step is skipped if this condition is false, and fails if it is unknown. A \
             step that stops, masks or empties a member evaluates it again before each retry, and fails unless it is \
             still true."),

@@ -193,10 +193,14 @@ impl StepParser<'_, '_> {
             included: Vec::new(),
             calls_unread: false,
         };
+        // A `let` name does not cross into another file, so a phase can gain one without a conflict.
+        let own_definitions = take(&mut scope.definitions);
         let steps = inner.parse_steps(list, scope, EnclosingLoops::default());
         self.laws = inner.laws;
         self.called.extend(inner.called);
         self.calls_unread |= inner.calls_unread;
+        scope.definitions = own_definitions;
+        scope.resolve_definitions(self.sink);
         let laws = &mut self.laws;
         let spans = laws.names.values_mut().chain(&mut laws.irreversible[irreversible..]);
         for span in spans.chain(laws.questions[questions..].iter_mut().map(|(span, _)| span)) {

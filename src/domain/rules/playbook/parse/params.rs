@@ -47,6 +47,7 @@ fn parse_param(key: &Key, node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<
     let ty = ty.and_then(ParamType::parse);
     let required = fields.get("required").and_then(|node| boolean(node, sink)).unwrap_or(false);
     let default = fields.get("default");
+    let description = fields.get("description").and_then(|node| super::read_line(node, sink));
     let any = i64::MIN..=i64::MAX;
     let bounds = [fields.entry("min"), fields.entry("max")];
     let pattern = fields.entry("pattern");
@@ -71,6 +72,7 @@ fn parse_param(key: &Key, node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<
     });
     let mut param = Param {
         name: key.name.clone(),
+        description,
         ty,
         required,
         default: None,

@@ -4,9 +4,14 @@ use std::{collections::BTreeMap, ops::Range, sync::Arc};
 
 use crate::rules::{
     codes,
+    definitions::Definitions,
     expr::{Schema, Type},
+    playbook::reads::ExpressionMut,
     vocabulary,
-    yaml::read::{DiagnosticSink, NamingConvention},
+    yaml::{
+        Node,
+        read::{DiagnosticSink, NamingConvention},
+    },
 };
 
 /// The variables that a step can use. A loop body gets a clone, so that its names do not leak.
@@ -16,15 +21,69 @@ pub(super) struct VariableScope {
     steps: BTreeMap<Arc<str>, Type>,
     /// Names given by `register` and `as`.
     names: BTreeMap<Arc<str>, Type>,
+    /// Names given by `let`.
+    pub(super) definitions: Definitions,
+    /// The playbook's step names and registered names, which a `let` above them may read.
+    later: Arc<[String]>,
 }
 
 impl VariableScope {
     pub(super) fn new(base: Schema) -> Self {
-        Self { base, steps: BTreeMap::new(), names: BTreeMap::new() }
+        let (steps, names) = (BTreeMap::new(), BTreeMap::new());
+        Self { base, steps, names, definitions: Definitions::default(), later: Arc::new([]) }
+    }
+
+    /// Reads a `let`. A definition that reads one of the `steps` can be used once that step is declared.
+    pub(super) fn read_definitions(
+        &mut self,
+        node: &Node,
+        steps: &[&Node],
+        sink: &mut DiagnosticSink<'_>,
+    ) {
+        let names = steps.iter().flat_map(|step| [step.get("name"), step.get("register")]);
+        let names: Vec<&str> = names.flatten().filter_map(Node::as_str).collect();
+        let reserved = self.base.with("steps", Type::Any).with("self", Type::Any);
+        self.definitions.read(node, (&self.variables(), &reserved), &names, sink);
+        self.later =
+            self.later.iter().cloned().chain(names.into_iter().map(str::to_owned)).collect();
+    }
+
+    /// Defines the `let` names whose steps have been declared since.
+    pub(super) fn resolve_definitions(&mut self, sink: &mut DiagnosticSink<'_>) {
+        if self.definitions.has_waiting() {
+            let later: Vec<&str> = self.later.iter().map(String::as_str).collect();
+            self.definitions.resolve(&self.variables(), &later, sink);
+        }
+    }
+
+    /// Reports the `let` names that read a step which never came into scope.
+    pub(super) fn report_waiting_definitions(&mut self, sink: &mut DiagnosticSink<'_>) {
+        self.later = Arc::new([]);
+        self.resolve_definitions(sink);
+    }
+
+    /// Replaces the `let` names in expressions that are written within `span`.
+    pub(super) fn substitute<'e>(
+        &self,
+        expressions: impl IntoIterator<Item = ExpressionMut<'e>>,
+        span: &Range<usize>,
+        sink: &mut DiagnosticSink<'_>,
+    ) {
+        self.definitions.substitute(
+            expressions,
+            &self.schema().with("self", Type::Any),
+            span,
+            sink,
+        );
     }
 
     /// The schema of all variables that are in scope.
     pub(super) fn schema(&self) -> Schema {
+        self.definitions.added_to(self.variables())
+    }
+
+    /// The schema without the `let` names.
+    fn variables(&self) -> Schema {
         let steps = self.steps.iter().map(|(name, ty)| (Arc::clone(name), ty.clone()));
         let mut schema = self.base.with("steps", Type::record_of(steps));
         schema.bindings.extend(self.names.iter().map(|(name, ty)| (Arc::clone(name), ty.clone())));
@@ -83,7 +142,10 @@ impl VariableScope {
         if !NamingConvention::Snake.check(name, span, sink) {
             return;
         }
-        if vocabulary::BUILTIN_VARIABLES.contains(&name) || self.names.contains_key(name) {
+        // A definition that reads the alert would read the variable instead.
+        let hides_alert = name == vocabulary::ALERT_VARIABLE && !self.definitions.is_empty();
+        let is_taken = self.names.contains_key(name) || self.definitions.has(name);
+        if vocabulary::BUILTIN_VARIABLES.contains(&name) || is_taken || hides_alert {
             let message = format!("the name `{name}` is already in use");
             sink.add_help(&codes::NAME_TAKEN, span, message, "choose another name");
         }

@@ -3,8 +3,9 @@
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
 use super::{
-    EnclosingLoops, StepParser, TIMEOUT_RANGE, compile_condition, scope::VariableScope,
-    until::parse_until,
+    EnclosingLoops, StepParser, TIMEOUT_RANGE, compile_condition, read_line,
+    scope::VariableScope,
+    until::{parse_until, reject_probe_variables},
 };
 use crate::rules::{
     action::{ActionSpec, ErrorKind},
@@ -14,6 +15,7 @@ use crate::rules::{
     playbook::{
         arguments,
         model::{ActionCall, Arg, CleanupEntry, DestructionLevel, OnError, Retry, Step, StepKind},
+        reads::expressions_mut,
         traits::ActionTraits,
     },
     yaml::{
@@ -83,6 +85,10 @@ impl StepParser<'_, '_> {
         }
         let mut fields = MapReader::of(node, self.sink)?;
         let name = fields.require("name", self.sink);
+        let title = fields.get("title").and_then(|node| read_line(node, self.sink));
+        if let Some(named) = fields.get("let") {
+            scope.read_definitions(named, &[node], self.sink);
+        }
         let beside = RawStepOptions {
             name: String::new(),
             name_span: name.map_or_else(|| fields.span.clone(), |node| node.span.clone()),
@@ -104,17 +110,22 @@ impl StepParser<'_, '_> {
         let found = self.take_kind_key(&mut fields, CONTROL_KEYS);
         self.laws.has_gap |= found.is_none();
         let beside = RawStepOptions { name: name.unwrap_or_default(), ..beside };
-        let step = found.and_then(|(key, value)| {
+        let mut step = found.and_then(|(key, value)| {
             if CONTROL_KEYS.contains(&key.name.as_str()) {
                 self.parse_control_step(key, value, &beside, scope, around)
             } else {
                 self.parse_action_step(key, value, &beside, scope, around)
             }
         });
-        if step.is_none() {
+        if let Some(step) = &mut step {
+            step.title = title;
+            scope.substitute(expressions_mut(step), &node.span, self.sink);
+            reject_probe_variables(step, beside.until.map(|(_, node)| node), self.sink);
+        } else {
             // Declare the step anyway, so that later references do not cause more errors.
             let register = beside.register.and_then(|(_, node)| node.as_str());
             scope.declare_invalid_step(&beside.name, register);
+            scope.resolve_definitions(self.sink);
         }
         step
     }
@@ -205,9 +216,21 @@ impl StepParser<'_, '_> {
         let on_error =
             if spec.is_incidental && !irreversible { OnError::Continue } else { on_error };
         self.check_action_safety_rules(key, spec, value, beside, irreversible.then_some(around));
+        let member = value.get("member").and_then(Node::as_str);
+        if let Some(member) =
+            member.filter(|_| spec.fences && !self.laws.has_gap && !self.laws.approved)
+        {
+            let when = beside.when.and_then(Node::as_str).unwrap_or_default();
+            self.check_fence_guard(
+                key,
+                member,
+                &scope.definitions.substituted_source(when, &schema),
+            );
+        }
 
         scope.declare_step_output(&beside.name, Type::record([("output", spec.output.clone())]));
         let register = self.parse_register(beside.register, &spec.output, scope);
+        scope.resolve_definitions(self.sink);
         let entries = scope.schema_of_entry(&spec.output);
         let undo = self.parse_cleanup_entries(beside.undo, &entries);
         let finally = self.parse_cleanup_entries(beside.finally, &entries);
@@ -227,6 +250,7 @@ impl StepParser<'_, '_> {
             finally,
             irreversible,
             on_error,
+            title: None,
             phase: None,
             is_hook: false,
         })
@@ -276,30 +300,25 @@ impl StepParser<'_, '_> {
             let help = format!("add {inverse} for the same `member`");
             self.sink.add_help(&codes::NOT_THE_INVERSE, &undo.span, message, help);
         }
-        if let Some(member) = member.filter(|_| fences && !self.laws.approved) {
-            self.check_fence_guard(key, member, beside.when);
-        }
     }
 
     /// Checks the `when` of a step that fences a member before any approval. Reports the step unless its `when`
     /// requires that the member serves no clients.
-    fn check_fence_guard(&mut self, key: &Key, member: &str, when: Option<&Node>) {
+    fn check_fence_guard(&mut self, key: &Key, member: &str, when: &str) {
         let variable = member.trim_start_matches("${").trim_end_matches('}');
         let help =
             format!("put an `approve` step before it, or `when: 'etcd.members[{variable}].quiet'`");
-        let (code, message) =
-            match FenceCondition::classify(when.and_then(Node::as_str).unwrap_or_default(), member)
-            {
-                FenceCondition::Quiet => return,
-                FenceCondition::NotServing => (
-                    &codes::WEAK_FENCE_GUARD,
-                    "is refused at run time if the member may still serve other clients",
-                ),
-                FenceCondition::Missing => (
-                    &codes::FENCE_BEFORE_APPROVE,
-                    "may take down a serving member before the run requests approval",
-                ),
-            };
+        let (code, message) = match FenceCondition::classify(when, member) {
+            FenceCondition::Quiet => return,
+            FenceCondition::NotServing => (
+                &codes::WEAK_FENCE_GUARD,
+                "is refused at run time if the member may still serve other clients",
+            ),
+            FenceCondition::Missing => (
+                &codes::FENCE_BEFORE_APPROVE,
+                "may take down a serving member before the run requests approval",
+            ),
+        };
         self.sink.add_help(code, &key.span, format!("{} {message}", key.name), help);
     }
 
@@ -334,6 +353,7 @@ impl StepParser<'_, '_> {
         } else {
             scope.declare_step_output(&beside.name, Type::record([]));
         }
+        scope.resolve_definitions(self.sink);
         Some(Step {
             name: beside.name.clone(),
             kind: kind?,
@@ -346,6 +366,7 @@ impl StepParser<'_, '_> {
             finally: Vec::new(),
             irreversible: false,
             on_error,
+            title: None,
             phase: None,
             is_hook: false,
         })

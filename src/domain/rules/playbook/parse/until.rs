@@ -4,8 +4,8 @@ use super::{compile_condition, control::condition_with_message, scope::VariableS
 use crate::rules::{
     action::ChangeScope,
     codes,
-    expr::{Expr, Schema, Template},
-    playbook::model::{ActionCall, Until},
+    expr::Template,
+    playbook::model::{ActionCall, Step, Until},
     vocabulary::PROBE_VARIABLES,
     yaml::{Key, Node, YamlValue, read::DiagnosticSink},
 };
@@ -39,22 +39,18 @@ pub(super) fn parse_until(
     } else {
         Until { that: compile_condition(node, &scope.schema(), sink)?, message: None }
     };
-    reject_probe_variables(&until, node, scope.schema(), sink);
     Some(Box::new(until))
 }
 
 /// Reports an `until` that reads a probe result. It is evaluated as soon as an output arrives, without a probe.
 pub(super) fn reject_probe_variables(
-    until: &Until,
-    node: &Node,
-    mut schema: Schema,
+    step: &Step,
+    node: Option<&Node>,
     sink: &mut DiagnosticSink<'_>,
 ) {
-    schema.bindings.retain(|name, _| !PROBE_VARIABLES.contains(&&**name));
-    let is_unusable = |text: &Template| Template::compile(text.source(), &schema).is_err();
-    if Expr::compile(until.that.source(), &schema).is_err()
-        || until.message.as_ref().is_some_and(is_unusable)
-    {
+    let Some((until, node)) = step.until.as_deref().zip(node) else { return };
+    let mut all = until.message.iter().flat_map(Template::expressions).chain([&until.that]);
+    if all.any(|expr| PROBE_VARIABLES.iter().any(|name| expr.reads_variable(name))) {
         let message =
             "a condition on a repeated action cannot read `etcd`, `hosts`, `api` or `nodes`";
         sink.add_help(&codes::BAD_EXPRESSION, &node.span, message, "use a `wait` step for those");

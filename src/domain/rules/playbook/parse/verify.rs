@@ -16,6 +16,7 @@ use crate::rules::{
     playbook::{
         arguments::read_query,
         model::{OnError, Retry, Step, StepKind, Until},
+        reads::{ExpressionMut, expressions_mut},
     },
     yaml::{
         Node, YamlValue,
@@ -40,6 +41,24 @@ pub(super) fn read_verify(
     steps: &mut Vec<Step>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<(Expr, Option<Template>)> {
+    let written = steps.len();
+    let (mut that, mut message) = read_as_written(node, catalogue, &mut scope, steps, sink)?;
+    let own = message.iter_mut().map(ExpressionMut::Template);
+    scope.substitute(own.chain([ExpressionMut::Expr(&mut that)]), &node.span, sink);
+    if let Some(query) = steps.get_mut(written) {
+        scope.substitute(expressions_mut(query), &node.span, sink);
+        reject_probe_variables(query, Some(node), sink);
+    }
+    Some((that, message))
+}
+
+fn read_as_written(
+    node: &Node,
+    catalogue: &Catalogue,
+    scope: &mut VariableScope,
+    steps: &mut Vec<Step>,
+    sink: &mut DiagnosticSink<'_>,
+) -> Option<(Expr, Option<Template>)> {
     if !matches!(node.kind, YamlValue::Map(_)) {
         return Some((compile_condition(node, &scope.schema(), sink)?, None));
     }
@@ -55,7 +74,7 @@ pub(super) fn read_verify(
                 "`retry` applies only to a `verify` with `query`",
             );
         }
-        let (that, message) = compile_check(that, message, &scope, sink)?;
+        let (that, message) = compile_check(that, message, scope, sink)?;
         return Some((that, Some(message)));
     };
     let (spec, argument) = catalogue.values().find_map(|spec| Some((spec, spec.promql_in?)))?;
@@ -67,9 +86,8 @@ pub(super) fn read_verify(
     let name = verify_step_name(steps);
     scope.declare_step_output(&name, Type::record([("output", spec.output.clone())]));
     scope.declare_variable(QUERY_VARIABLE, &query_key.span, spec.output.clone(), sink);
-    let (that, message) = compile_check(that, message, &scope, sink)?;
+    let (that, message) = compile_check(that, message, scope, sink)?;
     let until = Until { that, message: Some(message) };
-    reject_probe_variables(&until, node, scope.schema(), sink);
     let has_succeeded = Expr::compile_bool(&format!("has(steps.{name}.output)"), &scope.schema());
     steps.push(Step {
         name,
@@ -83,6 +101,7 @@ pub(super) fn read_verify(
         finally: Vec::new(),
         irreversible: false,
         on_error: OnError::Fail,
+        title: Some("Check the result".into()),
         phase: None,
         is_hook: false,
     });

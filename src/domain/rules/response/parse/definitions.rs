@@ -1,19 +1,17 @@
-//! Parses and type-checks a rung's `let`.
+//! Parses and type-checks a rung's `let`, and applies the response's own.
+
+use std::ops::Range;
 
 use crate::rules::{
-    codes,
-    expr::{Expr, Schema, Type},
-    playbook::parse::compile_expression,
-    response::definitions::Definition,
-    yaml::{
-        Key, Node, locate,
-        read::{DiagnosticSink, MapReader, NamingConvention},
+    definitions::{Definitions, check_name, check_order, entries},
+    expr::{Schema, Type},
+    playbook::{
+        parse::compile_expression,
+        reads::{ExpressionMut, arg_templates_mut},
     },
+    response::{Rung, definitions::Definition},
+    yaml::{Node, read::DiagnosticSink},
 };
-
-/// The maximum number of named expressions in a rung's `let`. Each has its own evaluation cost limit, so this bounds
-/// the cost of a rung.
-const DEFINITIONS_MAX: usize = 16;
 
 /// Reads the named expressions of a rung's `let` in order, and adds each to `schema`. An invalid one is added as `Any`,
 /// so that its uses cause no further errors.
@@ -22,15 +20,10 @@ pub(super) fn read(
     schema: &mut Schema,
     sink: &mut DiagnosticSink<'_>,
 ) -> Vec<Definition> {
-    let Some(mut fields) = MapReader::of(node, sink) else { return Vec::new() };
-    let entries = fields.take_remaining();
-    if let Some((key, _)) = entries.get(DEFINITIONS_MAX) {
-        let message = format!("`let` has more than {DEFINITIONS_MAX} definitions");
-        sink.add(&codes::OUT_OF_RANGE, &key.span, message);
-    }
+    let entries = entries(node, sink);
     let mut definitions = Vec::new();
     for (index, (key, value)) in entries.iter().enumerate() {
-        let is_usable = check_name(key, schema, sink);
+        let is_usable = check_name(&key.name, &key.span, schema, sink);
         let is_in_order = check_order(value, &entries[index..], schema, sink);
         let expr = is_in_order.then(|| compile_expression(value, schema, sink)).flatten();
         if is_usable {
@@ -42,40 +35,15 @@ pub(super) fn read(
     definitions
 }
 
-/// Reports a name that is malformed, or that already means something in an expression.
-fn check_name(key: &Key, schema: &Schema, sink: &mut DiagnosticSink<'_>) -> bool {
-    let name = key.name.as_str();
-    if !NamingConvention::Snake.check(name, &key.span, sink) {
-        return false;
-    }
-    let is_variable_or_literal = Expr::compile(name, schema).is_ok();
-    let is_keyword = Expr::compile(name, &schema.with(name, Type::Any)).is_err();
-    if is_variable_or_literal || is_keyword {
-        let message = format!("the name `{name}` is already in use");
-        sink.add_help(&codes::NAME_TAKEN, &key.span, message, "choose another name");
-        return false;
-    }
-    true
-}
-
-/// Reports an expression in a `let` that refers to itself or to a later one. `pending` holds those not yet defined.
-fn check_order(
-    node: &Node,
-    pending: &[(&Key, &Node)],
-    schema: &Schema,
+/// Replaces the names of the response's `let` in a rung.
+pub(super) fn substitute_in_rung(
+    rung: &mut Rung,
+    (shared, schema): (&Definitions, &Schema),
+    span: &Range<usize>,
     sink: &mut DiagnosticSink<'_>,
-) -> bool {
-    let Some(source) = node.as_str() else { return true };
-    let problems = Expr::compile(source, schema).err().unwrap_or_default();
-    let early_use = problems.iter().find_map(|problem| {
-        let name = source.get(problem.span.clone())?;
-        let is_pending = pending.iter().any(|(key, _)| key.name == name);
-        (is_pending && !schema.bindings.contains_key(name)).then_some((name, &problem.span))
-    });
-    let Some((name, span)) = early_use else { return true };
-    let span = locate(sink.text(), node, span);
-    let message = format!("`{name}` is used before it is defined");
-    let help = "a definition can use only those above it";
-    sink.add_help(&codes::BAD_EXPRESSION, &span, message, help);
-    false
+) {
+    let own = rung.definitions.iter_mut().map(|one| &mut one.expr);
+    let conditions = own.chain(&mut rung.when).map(ExpressionMut::Expr);
+    let with = rung.with.values_mut().flat_map(arg_templates_mut);
+    shared.substitute(conditions.chain(with), schema, span, sink);
 }

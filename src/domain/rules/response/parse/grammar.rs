@@ -9,6 +9,7 @@ use super::{
 use crate::{
     inventory::Mode,
     rules::{
+        definitions,
         form::{FileSchema, KeySchema, ValueSchema, optional_key, required_key},
         response::{Approval, Guards, RepairComponent, Role},
         yaml::read::NamingConvention,
@@ -41,6 +42,8 @@ pub fn grammar() -> FileSchema {
         required_key("grace", ValueSchema::Keys(grace_keys()), "How long `confirm` must hold before a repair starts."),
         optional_key("queries", ValueSchema::map_with_named_keys(NamingConvention::Snake, ValueSchema::TEXT), "PromQL queries, by name. Each must return one number, \
             or `confirm` is unknown. Quoted strings in a query may contain `${…}`."),
+        definitions::key_schema(definitions::KEY_PATTERN, "Up to 16 named expressions that `confirm`, `quarantine` and the rungs can use. Each can use \
+            those above it."),
         required_key("confirm", ValueSchema::Condition, "The condition that must hold in every probe of the grace period."),
         optional_key("inhibits", ValueSchema::list(ValueSchema::name(NamingConvention::Kebab)), "The responses that must wait while this response's \
             subject is unhealthy."),
@@ -133,12 +136,11 @@ pub(in crate::rules) fn guard_keys() -> Vec<KeySchema> {
 
 #[rustfmt::skip]
 fn rung_keys() -> Vec<KeySchema> {
-    let expression = ValueSchema::Either(vec![ValueSchema::Text("an expression", None), ValueSchema::Bool]);
     vec![
         required_key("playbook", ValueSchema::name(NamingConvention::Kebab), "The playbook to run."),
         optional_key("after", DURATION_FORM, "The minimum time between confirming the failure and running this rung.")
             .with_default_duration(Duration::ZERO),
-        optional_key("let", ValueSchema::map_with_named_keys(NamingConvention::Snake, expression), "Up to 16 named expressions that this rung's `when` and \
+        definitions::key_schema(NamingConvention::Snake.pattern(), "Up to 16 named expressions that this rung's `when` and \
             `with` can use. Each can use those above it. A name is unknown if its expression is."),
         optional_key("optional", ValueSchema::Bool, "Whether the ladder continues if this rung's approval request is denied or expires. \
             An override must name the rung's playbook to remove its approval, and `rung` does not count it.").with_default(false),

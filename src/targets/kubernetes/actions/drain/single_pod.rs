@@ -50,6 +50,7 @@ impl EvictPod {
                 "Evicts one pod within its disruption budget, and waits until it is gone. Static pods and the pods of \
                  a managed etcd are refused.",
             )
+            .titled("Evict the pod {name}")
             .with_args(pod_args([allow_arg()]))
             .with_timeout(Duration::from_mins(2))
             .writes_survive_rollback()

@@ -36,6 +36,7 @@ impl GetObject {
                 OnResume::Rerun,
                 "Reads one object of up to 64 KiB, which is stored with the run. Secrets are refused.",
             )
+            .titled("Read the {kind} {name}")
             .with_args(object_args([]))
             .needs_literal("kind", |kind| Resource::parse(kind).map(drop))
             .with_output(Type::record([("object", Type::Any)]))

@@ -9,6 +9,7 @@ use std::time::Duration;
 use serde_json::{Value as Json, json};
 
 use super::{
+    events::{LIST_EVENTS, latest_events},
     logs::{DEFAULT_LINES, READ_LOG, read_log},
     subject::{connect, invalid, name_arg},
 };
@@ -93,6 +94,8 @@ impl RunJob {
                 optional_arg("pod", fields(), pod),
             ])
             .needs_literal("image", |_| Ok(()))
+            .titled("Run a Job {place}")
+            .may_use_permissions(&[LIST_EVENTS])
             .changes_declared_in("changes")
             .with_output(Type::record([("name", Type::Str), ("log", Type::Str)]))
             .with_timeout(DEFAULT_TIMEOUT)
@@ -250,7 +253,7 @@ impl<'c> StartedJob<'c> {
     async fn wait_for_output(&self) -> Result<Value, Failure> {
         let path = format!("/apis/batch/v1/namespaces/{}/jobs/{}", self.namespace, self.name);
         // Kubernetes deletes the pod at the Job's deadline, so remember why it did not start.
-        let mut obstacle = None;
+        let (mut obstacle, mut had_pod) = (None, false);
         loop {
             let job = match self.server.get(&path).await {
                 Ok(job) => job,
@@ -263,7 +266,10 @@ impl<'c> StartedJob<'c> {
                 Err(refusal) => return Err(Failure { still_running: true, ..refusal.failure }),
             };
             let pod = self.find_pod().await.unwrap_or_default();
-            if !pod.is_null() && pod["metadata"]["deletionTimestamp"].is_null() {
+            had_pod |= !pod.is_null();
+            if !had_pod {
+                obstacle = self.why_pod_is_refused().await.or(obstacle);
+            } else if !pod.is_null() && pod["metadata"]["deletionTimestamp"].is_null() {
                 obstacle = (pod["status"]["phase"] == "Pending").then(|| why_not_running(&pod));
             }
             if true_condition(&job, "Complete").is_some() {
@@ -278,12 +284,24 @@ impl<'c> StartedJob<'c> {
                 return Err(Failure { output, ..self.failure(kind, &what) });
             }
             if deadline::effect_time_remaining().is_some_and(|left| left < DEADLINE_MARGIN) {
-                let failure =
-                    self.failure(ErrorKind::Timeout, "has not ended, and may still be running");
+                let cause = obstacle.map(|why| format!(": {why}")).unwrap_or_default();
+                let failure = self.failure(
+                    ErrorKind::Timeout,
+                    &format!("has not ended, and may still be running{cause}"),
+                );
                 return Err(Failure { still_running: true, ..failure });
             }
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// The Job controller's last reason for not creating the pod, such as a Pod Security level or a quota.
+    async fn why_pod_is_refused(&self) -> Option<String> {
+        let events =
+            latest_events(&self.server, Some(self.namespace), "Job", &self.name).await.ok()?;
+        let event =
+            events.into_iter().rfind(|one| one.is_warning && one.reason == "FailedCreate")?;
+        Some(event.message.trim_end_matches('.').to_owned())
     }
 
     async fn find_pod(&self) -> Option<Json> {
@@ -316,7 +334,7 @@ impl<'c> StartedJob<'c> {
     }
 }
 
-/// Explains a Job's `Failed` condition. `obstacle` is why its pod was last seen pending.
+/// Explains a Job's `Failed` condition. `obstacle` is why its pod was refused, or last seen pending.
 fn describe_failure(condition: &Json, pod: &Json, obstacle: Option<&str>) -> (ErrorKind, String) {
     if condition["reason"] == "DeadlineExceeded" {
         let cause = obstacle.map(|why| format!(": {why}")).unwrap_or_default();

@@ -3,13 +3,18 @@
 use super::subject::{connect, invalid, pod_args, pod_path};
 use crate::{
     dispatch::action::{Action, ActionContext, ActionFuture, optional_arg},
-    kubernetes::objects::{KubeObjectClient, validate_object_name},
+    kubernetes::{
+        actions::nodes::subject::annotation,
+        objects::{KubeObjectClient, validate_object_name},
+        statefulset::array_items,
+    },
 };
 use quorate_domain::rules::{
     action::{ActionSpec, ArgType, CallSuccess, ChangeScope, Failure, OnResume, RequiredRbacRule},
     expr::{Type, Value},
 };
 
+const DEFAULT_CONTAINER_ANNOTATION: &str = "kubectl.kubernetes.io/default-container";
 pub(super) const DEFAULT_LINES: i64 = 200;
 const LINES_MAX: i64 = 1000;
 /// The most bytes that the kubelet sends. It counts them from the first requested line.
@@ -34,11 +39,12 @@ impl ReadPodLog {
                 OnResume::Rerun,
                 "Reads the end of a pod's log. Up to 16 KiB is stored with the run.",
             )
+            .titled("Read the log of the pod {name}")
             .with_args(pod_args([
                 optional_arg(
                     "container",
                     ArgType::Text,
-                    "The container's name, if the pod has several.",
+                    "The container's name, if the pod has several. Defaults to the pod's `default-container` annotation.",
                 ),
                 optional_arg(
                     "lines",
@@ -48,7 +54,8 @@ impl ReadPodLog {
                 optional_arg("instance", ArgType::Word(&["current", "previous"]), instance),
             ]))
             .with_output(Type::record([("log", Type::Str)]))
-            .needs_permissions(&[READ_LOG]),
+            .needs_permissions(&[READ_LOG])
+            .may_use_permissions(&[RequiredRbacRule { group: "", resource: "pods", name: None, verbs: &["get"] }]),
         )
     }
 }
@@ -68,17 +75,28 @@ impl Action for ReadPodLog {
             if !(1..=LINES_MAX).contains(&lines) {
                 return Err(invalid(format!("`lines` must be from 1 to {LINES_MAX}, not {lines}")));
             }
-            let container = on.call.text("container").map(validate_object_name).transpose()?;
+            let (pod, server) = (pod_path(on.call)?, connect(on).await?);
+            let container = match on.call.text("container") {
+                Some(name) => Some(name.to_owned()),
+                None => default_container(&server, &pod).await,
+            };
+            let container = container.as_deref().map(validate_object_name).transpose()?;
             let query = format!(
                 "tailLines={lines}&container={}&previous={}",
                 container.unwrap_or_default(),
                 on.call.text("instance") == Some("previous")
             );
-            let pod = pod_path(on.call)?;
-            let log = read_log(&connect(on).await?, &pod, &query).await?;
+            let log = read_log(&server, &pod, &query).await?;
             Ok(CallSuccess { output: Value::map([("log", Value::str(log))]), changed: false })
         })
     }
+}
+
+/// The container that a pod's annotation names, if the pod can be read and has it.
+async fn default_container(server: &KubeObjectClient, path: &str) -> Option<String> {
+    let pod = server.get(path).await.ok()?;
+    let name = annotation(&pod, DEFAULT_CONTAINER_ANNOTATION)?;
+    array_items(&pod["spec"]["containers"]).any(|one| one["name"] == name).then(|| name.to_owned())
 }
 
 /// Reads the end of the log of the pod with the API path `pod`.

@@ -1,12 +1,16 @@
-//! General actions for users' playbooks: they read or change an object of any kind, read a log or run a Job.
+//! General actions for users' playbooks: they list, read, change or delete objects, read a log or run a Job.
 
+pub(crate) mod delete;
+pub(crate) mod events;
 pub(super) mod get;
 pub(super) mod job;
 pub(in crate::kubernetes) mod kind;
+pub(crate) mod list;
 pub(super) mod logs;
 pub(crate) mod patch;
-pub(super) mod protected;
-pub(super) mod scale;
+pub(in crate::kubernetes) mod protected;
+pub(crate) mod scale;
+pub(crate) mod selection;
 pub(super) mod subject;
 
 #[cfg(test)]

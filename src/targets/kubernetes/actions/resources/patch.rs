@@ -11,8 +11,8 @@ use super::{
     kind::{NAMED_KIND, Resource},
     protected::READ_ETCD_SET,
     subject::{
-        fetch_changeable, fetch_recorded, invalid, kubectl_on_object, object_args, record_previous,
-        recorded_output,
+        ensure_unedited, fetch_changeable, fetch_recorded, invalid, kubectl_on_object, object_args,
+        record_previous, recorded_output,
     },
 };
 use crate::{
@@ -28,6 +28,7 @@ use quorate_domain::{
         },
         expr::{Type, Value},
     },
+    run::change::{MAINTAINED_FIELDS, ObjectChange},
 };
 
 const MERGE_PATCH: &str = "merge-patch+json";
@@ -37,16 +38,8 @@ const EMPTY_PATCH: &str = "{}";
 const PREVIOUS_BYTES_MAX: u64 = 32 << 10;
 /// The length limit of an error message. The API server may quote the whole object in one.
 const MESSAGE_BYTES_MAX: usize = 1024;
-/// The most dry runs on an object that its controller updates at the same time.
-const DRY_RUNS_MAX: usize = 8;
-/// The fields that the API server and controllers maintain, which are never restored.
-const MAINTAINED_FIELDS: [&str; 5] = [
-    ".metadata.annotations.deprecated.daemonset.template.generation",
-    ".metadata.generation",
-    ".metadata.managedFields",
-    ".metadata.resourceVersion",
-    ".status",
-];
+/// The most attempts on an object that its controller updates at the same time.
+const SENDS_MAX: usize = 16;
 
 /// The `kubernetes.patch` action.
 #[derive(Debug)]
@@ -72,6 +65,8 @@ impl PatchObject {
             ]))
             .needs_literal("kind", |kind| Resource::parse_changeable(kind).map(drop))
             .with_output(Type::record([("previous", Type::record([("uid", Type::Str), ("patch", Type::Str)]))]))
+            .titled("Change the {kind} {name}")
+            .describes_its_change()
             .change_lasts_without_undo()
             .needs_permissions(&[
                 RequiredRbacRule { group: NAMED_KIND, resource: NAMED_KIND, name: None, verbs: &["get", "patch"] },
@@ -90,7 +85,8 @@ impl Action for PatchObject {
         Box::pin(async move {
             let request = PatchRequest::from_call(on.call)?;
             let mut found = fetch_changeable(on, "").await?;
-            let reverse = request.find_reverse(&mut found).await?;
+            let patched = request.dry_run(&mut found).await?;
+            let reverse = restoring_patch(&found.object, &patched);
             if reverse.len() as u64 > PREVIOUS_BYTES_MAX {
                 let limit = text::bytes(PREVIOUS_BYTES_MAX);
                 return Err(invalid(format!(
@@ -100,7 +96,8 @@ impl Action for PatchObject {
             }
             let previous =
                 Value::map([("uid", Value::str(found.uid())), ("patch", Value::str(reverse))]);
-            Ok(record_previous(&found, previous))
+            let kind = on.call.text("kind").unwrap_or_default();
+            Ok(record_previous(&ObjectChange::between(kind, &found.object, &patched), previous))
         })
     }
 
@@ -115,8 +112,13 @@ impl Action for PatchObject {
             let reverse = output.get("previous").and_then(|previous| previous.get("patch"));
             let changed = reverse.and_then(Value::as_str) != Some(EMPTY_PATCH);
             if changed {
-                let found = fetch_recorded(on, "", before).await?;
-                request.send(&found, PatchMode::Real).await.map_err(abbreviate)?;
+                let mut found = fetch_recorded(on, "", before).await?;
+                // `restore` overwrites later edits, because a rollback must not stop halfway.
+                let is_allowed = |object: &Json| match request.restores {
+                    None => ensure_unedited(before, object),
+                    Some(_) => Ok(()),
+                };
+                request.send_until_current(&mut found, PatchMode::Real, is_allowed).await?;
             }
             Ok(CallSuccess { output, changed })
         })
@@ -139,7 +141,7 @@ impl Action for PatchObject {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum PatchMode {
     Real,
-    /// The server validates the patch against the version that was read, and changes nothing.
+    /// The server validates the patch, and changes nothing.
     DryRun,
 }
 
@@ -173,17 +175,26 @@ impl<'c> PatchRequest<'c> {
         Ok(Self { patch, restores })
     }
 
-    /// The merge patch that would revert this request, as JSON text.
-    async fn find_reverse(&self, found: &mut FetchedObject) -> Result<String, Failure> {
+    /// The object as it would be after this request.
+    async fn dry_run(&self, found: &mut FetchedObject) -> Result<Json, Failure> {
         if self.restores.is_some_and(|uid| uid != found.uid()) {
-            return Ok(EMPTY_PATCH.to_owned()); // The change is gone with the object that had it.
+            return Ok(found.object.clone()); // The change is gone with the object that had it.
         }
+        self.send_until_current(found, PatchMode::DryRun, |_| Ok(())).await
+    }
+
+    /// Patches exactly the version that was read and `is_allowed`. Reads the object again if it has changed since.
+    async fn send_until_current(
+        &self,
+        found: &mut FetchedObject,
+        mode: PatchMode,
+        is_allowed: impl Fn(&Json) -> Result<(), Failure>,
+    ) -> Result<Json, Failure> {
         let uid = found.uid().to_owned();
-        for _ in 0..DRY_RUNS_MAX {
-            match self.send(found, PatchMode::DryRun).await {
-                Ok(patched) => {
-                    return Ok(restoring_patch(&found.object, &patched));
-                }
+        for _ in 0..SENDS_MAX {
+            is_allowed(&found.object)?;
+            match self.send(found, mode).await {
+                Ok(patched) => return Ok(patched),
                 Err(refusal) if refusal.code() == 409 => {
                     found.object = found.server.get(&found.path).await?;
                 }
@@ -202,9 +213,8 @@ impl<'c> PatchRequest<'c> {
         let mut body = self.patch.clone();
         body["metadata"]["uid"] = json!(found.uid());
         let mut path = format!("{}?fieldManager=quorate&fieldValidation=Strict", found.path);
+        body["metadata"]["resourceVersion"] = found.object["metadata"]["resourceVersion"].clone();
         if mode == PatchMode::DryRun {
-            body["metadata"]["resourceVersion"] =
-                found.object["metadata"]["resourceVersion"].clone();
             path.push_str("&dryRun=All");
         }
         if self.restores.is_none() {
@@ -227,7 +237,7 @@ fn reverse_patch(at: &str, old: &Json, new: &Json) -> Map<String, Json> {
     let keys: BTreeSet<&String> =
         [old, new].into_iter().filter_map(Json::as_object).flat_map(Map::keys).collect();
     let changes = keys.into_iter().filter_map(|key| {
-        let (path, was, now) = (format!("{at}.{key}"), &old[key], &new[key]);
+        let (path, was, now) = (format!("{at}/{key}"), &old[key], &new[key]);
         if was == now || MAINTAINED_FIELDS.contains(&path.as_str()) {
             return None;
         }

@@ -16,7 +16,7 @@ use quorate_domain::{
 };
 
 /// The permission that `ensure_unprotected` needs for objects other than pods.
-pub(super) const READ_ETCD_SET: RequiredRbacRule =
+pub(in crate::kubernetes) const READ_ETCD_SET: RequiredRbacRule =
     RequiredRbacRule { group: "apps", resource: "statefulsets", name: None, verbs: &["get"] };
 
 /// Fails if the object, of the resource `plural`, is protected or if that cannot be determined.

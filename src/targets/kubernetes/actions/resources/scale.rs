@@ -1,14 +1,14 @@
 //! `kubernetes.scale` sets the number of replicas through the `scale` subresource, which needs no permission to change
 //! anything else.
 
-use serde_json::json;
+use serde_json::{Value as Json, json};
 
 use super::{
     kind::{NAMED_KIND, Resource},
     protected::READ_ETCD_SET,
     subject::{
-        fetch_changeable, fetch_recorded, invalid, kubectl_on_object, object_args, record_previous,
-        recorded_output,
+        ensure_unedited, fetch_changeable, fetch_recorded, invalid, kubectl_on_object, object_args,
+        record_previous, recorded_output,
     },
 };
 use crate::{
@@ -21,6 +21,7 @@ use quorate_domain::rules::{
     },
     expr::{Type, Value},
 };
+use quorate_domain::run::change::{FieldChange, ObjectChange};
 
 const SUBRESOURCE: &str = "/scale";
 /// The kinds with a short name that have the subresource.
@@ -43,6 +44,8 @@ impl ScaleObject {
             .with_args(object_args([required_arg("replicas", ArgType::Int, "The new number of replicas.")]))
             .needs_literal("kind", check_kind)
             .with_output(Type::record([("previous", Type::Int)]))
+            .titled("Scale the {kind} {name}")
+            .describes_its_change()
             .change_lasts_without_undo()
             .needs_permissions(&[
                 RequiredRbacRule { group: NAMED_KIND, resource: "*/scale", name: None, verbs: &["get", "patch"] },
@@ -71,7 +74,12 @@ impl Action for ScaleObject {
             let scale = fetch_changeable(on, SUBRESOURCE).await?;
             // With a dry run, a refusal fails the step before it starts, so that nothing needs a rollback.
             set_replicas(&scale, wanted, "&dryRun=All").await?;
-            Ok(record_previous(&scale, Value::Int(current_replicas(&scale))))
+            let (kind, current) =
+                (on.call.text("kind").unwrap_or_default(), current_replicas(&scale));
+            Ok(record_previous(
+                &scale_change(kind, &scale.object, current, wanted),
+                Value::Int(current),
+            ))
         })
     }
 
@@ -83,6 +91,7 @@ impl Action for ScaleObject {
         Box::pin(async move {
             let (wanted, output) = (wanted_replicas(on.call)?, recorded_output(before)?.clone());
             let scale = fetch_recorded(on, SUBRESOURCE, before).await?;
+            ensure_unedited(before, &json!({"spec": {"replicas": current_replicas(&scale)}}))?;
             set_replicas(&scale, wanted, "").await?;
             // An interrupted attempt may already have made the change.
             let changed = current_replicas(&scale) != wanted
@@ -95,6 +104,18 @@ impl Action for ScaleObject {
         let replicas = on.call.args.get("replicas").and_then(Value::to_text).unwrap_or_default();
         vec![kubectl_on_object(on.call, "scale", &["--replicas", &replicas])]
     }
+}
+
+/// The change of an object's replicas.
+pub fn scale_change(kind: &str, object: &Json, current: i64, wanted: i64) -> ObjectChange {
+    // A custom resource may keep the number anywhere.
+    let pointer = if kind.contains('.') { "" } else { "/spec/replicas" };
+    let mut change = ObjectChange::between(kind, object, object);
+    change.fields.extend(
+        (current != wanted)
+            .then(|| FieldChange::new("replicas", pointer, &json!(current), &json!(wanted))),
+    );
+    change
 }
 
 fn wanted_replicas(call: &Call) -> Result<i64, Failure> {

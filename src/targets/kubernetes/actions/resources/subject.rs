@@ -13,21 +13,28 @@ use crate::{
         statefulset::array_items,
     },
 };
-use quorate_domain::rules::{
-    action::{ArgSpec, ArgType, Call, EARLY_OUTPUT_FIELD, ErrorKind, Failure},
-    expr::Value,
+use quorate_domain::{
+    rules::{
+        action::{ArgSpec, ArgType, Call, EARLY_OUTPUT_FIELD, ErrorKind, Failure},
+        expr::Value,
+    },
+    run::change::ObjectChange,
 };
 
-pub(super) fn invalid(message: impl Into<String>) -> Failure {
+pub(in crate::kubernetes::actions) fn invalid(message: impl Into<String>) -> Failure {
     Failure::new(ErrorKind::Invalid, message)
+}
+
+pub(super) fn kind_arg() -> ArgSpec {
+    let help = "The object's kind, as a literal: a built-in kind in lower case, such as `deployment`, or \
+        `RESOURCE.GROUP`.";
+    required_arg("kind", ArgType::Text, help)
 }
 
 /// The arguments that identify an object, followed by `more`.
 pub(super) fn object_args(more: impl IntoIterator<Item = ArgSpec>) -> Vec<ArgSpec> {
-    let kind = "The object's kind, as a literal: a built-in kind in lower case, such as `deployment`, or \
-        `RESOURCE.GROUP`.";
     let own = [
-        required_arg("kind", ArgType::Text, kind),
+        kind_arg(),
         optional_arg(
             "namespace",
             ArgType::Text,
@@ -79,20 +86,8 @@ pub(super) async fn fetch(
     let name = name_arg(on.call, "name")?;
     let namespace = on.call.text("namespace").map(validate_object_name).transpose()?;
     let server = connect(on).await?;
-    let (base, is_namespaced) = discover(&server, resource).await?;
-    let plural = resource.plural;
-    let path = match (namespace, is_namespaced) {
-        (Some(namespace), true) => {
-            format!("{base}/namespaces/{namespace}/{plural}/{name}{subresource}")
-        }
-        (None, false) => format!("{base}/{plural}/{name}{subresource}"),
-        (None, true) => {
-            return Err(invalid(format!("{plural} are in namespaces. Add `namespace`")));
-        }
-        (Some(_), false) => {
-            return Err(invalid(format!("{plural} have no namespace. Remove `namespace`")));
-        }
-    };
+    let collection = discover(&server, resource).await?.collection_path(resource, namespace)?;
+    let path = format!("{collection}/{name}{subresource}");
     let object = server.get(&path).await?;
     Ok(FetchedObject { server, path, object })
 }
@@ -110,12 +105,39 @@ pub(super) async fn fetch_changeable(
     Ok(found)
 }
 
-/// Finds the path of the API version that serves a resource, and whether the resource has namespaces. Like kubectl, it
-/// tries the group's preferred version first.
-async fn discover(
+/// Where and how the API server serves a resource.
+pub(super) struct ServedResource {
+    /// The path of the API version.
+    pub(super) base: String,
+    /// The API's name of the kind, such as `Deployment`.
+    pub(super) kind: String,
+    is_namespaced: bool,
+}
+
+impl ServedResource {
+    /// The path of the resource's objects in a namespace. Fails unless one is given exactly if the resource has them.
+    pub(super) fn collection_path(
+        &self,
+        resource: Resource<'_>,
+        namespace: Option<&str>,
+    ) -> Result<String, Failure> {
+        let (base, plural) = (&self.base, resource.plural);
+        match (namespace, self.is_namespaced) {
+            (Some(namespace), true) => Ok(format!("{base}/namespaces/{namespace}/{plural}")),
+            (None, false) => Ok(format!("{base}/{plural}")),
+            (None, true) => Err(invalid(format!("{plural} are in namespaces. Add `namespace`"))),
+            (Some(_), false) => {
+                Err(invalid(format!("{plural} have no namespace. Remove `namespace`")))
+            }
+        }
+    }
+}
+
+/// Finds the API version that serves a resource. Like kubectl, it tries the group's preferred version first.
+pub(super) async fn discover(
     server: &KubeObjectClient,
     resource: Resource<'_>,
-) -> Result<(String, bool), Failure> {
+) -> Result<ServedResource, Failure> {
     let Resource { group, plural } = resource;
     let bases: Vec<String> = if group.is_empty() {
         vec!["/api/v1".to_owned()]
@@ -133,7 +155,8 @@ async fn discover(
     for base in bases {
         let listing = server.get(&base).await?;
         if let Some(found) = array_items(&listing["resources"]).find(|one| one["name"] == plural) {
-            return Ok((base, found["namespaced"] == true));
+            let kind = found["kind"].as_str().unwrap_or_default().to_owned();
+            return Ok(ServedResource { base, kind, is_namespaced: found["namespaced"] == true });
         }
     }
     Err(invalid(format!(
@@ -141,10 +164,28 @@ async fn discover(
     )))
 }
 
-/// The `before` state of a change: the object's UID, and the step's output with the `previous` value.
-pub(super) fn record_previous(found: &FetchedObject, previous: Value) -> Value {
+/// The `before` state of a change: the object's UID, the change, and the step's output with the `previous` value.
+pub(super) fn record_previous(change: &ObjectChange, previous: Value) -> Value {
     let output = Value::map([("previous", previous)]);
-    Value::map([("uid", Value::str(found.uid())), (EARLY_OUTPUT_FIELD, output)])
+    Value::map([
+        ("uid", Value::str(change.uid.as_str())),
+        change.to_entry(),
+        (EARLY_OUTPUT_FIELD, output),
+    ])
+}
+
+/// Fails if someone has edited a field of the recorded change in `object`. An earlier version recorded no change.
+pub(in crate::kubernetes::actions) fn ensure_unedited(
+    before: &Value,
+    object: &Json,
+) -> Result<(), Failure> {
+    match ObjectChange::in_state(before).and_then(|change| change.find_edit_in(object)) {
+        Some(edit) => {
+            Err(Failure::new(ErrorKind::Conflict, format!("{edit}. It was left as it is"))
+                .before_any_change())
+        }
+        None => Ok(()),
+    }
 }
 
 /// The output that `record_previous` put into the `before` state.

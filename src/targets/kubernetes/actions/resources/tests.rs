@@ -327,7 +327,8 @@ async fn repeated_scale_keeps_old_value() {
 #[tokio::test]
 async fn patch_records_its_reverse() {
     let (fake, path) = (FakeCluster::start().await, format!("{APPS}/deployments/web"));
-    let mut patched = fake.add(&path, json!({"spec": {"gone": 1, "list": [1], "same": 1}}));
+    let spec = json!({"gone": 1, "list": [1], "same": 1});
+    let mut patched = fake.add(&path, json!({"metadata": {"resourceVersion": "7"}, "spec": spec}));
     patched["spec"] = json!({"added": {"a": 1}, "list": [1, 2], "same": 1});
     patched["metadata"]["labels"] = json!({"a": "b"});
     patched["metadata"]["generation"] = json!(2);
@@ -337,7 +338,7 @@ async fn patch_records_its_reverse() {
 
     fake.run("patch", &named("deployment", "web", json!({"restore": previous}))).await.unwrap();
     let reverse = json!({
-        "metadata": {"uid": "web", "labels": {"a": null}},
+        "metadata": {"uid": "web", "resourceVersion": "7", "labels": {"a": null}},
         "spec": {"added": null, "gone": 1, "list": [1]},
     });
     assert_eq!(fake.writes()[1..], [reverse]);

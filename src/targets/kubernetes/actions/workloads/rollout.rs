@@ -41,6 +41,7 @@ impl RolloutRestart {
                 "Performs a rolling restart of a DaemonSet, Deployment or StatefulSet, without changing its \
                  configuration.",
             )
+            .titled("Restart the {kind} {name}")
             .with_args(workload::workload_args())
             .writes_survive_rollback()
             .needs_permissions(&[

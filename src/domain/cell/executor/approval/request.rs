@@ -1,0 +1,149 @@
+//! Builds an approval request.
+
+use super::{command_preview, members_on_reachable_hosts, summary};
+use crate::{
+    cell::{commands::attestations, executor::RunExecutor},
+    etcd::{health::versions, probe::observation::Observation, verdict::Judgement},
+    inventory::Mode,
+    rules::{
+        output::SurvivorChoice,
+        playbook::model::{ApprovalSection, DestructionLevel, StepKind},
+    },
+    run::{
+        event::{ApprovalRequest, ApprovalSummary},
+        state::{Run, StepStatus},
+        todo::LocatedStep,
+    },
+};
+
+impl RunExecutor<'_> {
+    /// The request of the step `at`, without the reason for asking and without changes.
+    pub(super) fn build_approval_request(
+        &self,
+        run: &Run,
+        at: &LocatedStep<'_>,
+        look: &Observation,
+        chosen: Option<&SurvivorChoice>,
+        (digest, show): (String, &[ApprovalSection]),
+    ) -> ApprovalRequest {
+        let mut warnings = chosen.map_or_else(
+            || ignored_failures(run).chain(playbook_notes(run)).collect(),
+            |chosen| chosen.notes.clone(),
+        );
+        warnings.extend(self.draft.cell.repair_findings(run));
+        warnings.extend(unmask_warning(run, look));
+        warnings.extend(self.draft.cell.power_warnings(run, self.draft.now));
+        let tools = self.draft.cell.sight.tools.as_ref().and_then(|tools| tools.as_ref().ok());
+        warnings.extend(tools.zip(chosen).and_then(|(tools, chosen)| {
+            versions::older_joiners_warning(tools, &chosen.member, look.judgement.voters.iter())
+        }));
+        let cell = &self.draft.cell;
+        let (mut gist, mut of_etcd) = (ApprovalSummary::default(), Vec::new());
+        if !cell.is_unrelated_to_etcd(run) {
+            warnings.extend(attestations::describe_attestations(
+                cell,
+                &look.judgement,
+                self.draft.now,
+            ));
+            if Mode::from(run.mode) != Mode::Auto {
+                warnings.extend(cell.unverifiable_rebuild_risks(Some(look))); // In `auto` mode, this is the reason for asking.
+            }
+            gist = summary::approval_summary(
+                &look.judgement,
+                run.plan.destroys,
+                chosen.map(|one| &one.member),
+            );
+            of_etcd = evidence_lines(&look.judgement);
+        }
+        let aim = cell.subject_of_run(run);
+        let (subject, queries) = (aim.evidence_line(cell), cell.query_lines(&aim.subject));
+        let alerts = if aim.about.uses_custom_evidence() {
+            cell.alert_lines(&aim.subject)
+        } else {
+            Vec::new()
+        };
+        let evidence = [subject.as_slice(), &alerts, &queries, &of_etcd, &warnings].concat();
+        let kept = chosen.map(|chosen| chosen.kept.revision);
+        let gist = ApprovalSummary { subject, kept, warnings, alerts, queries, ..gist };
+        let ask = ApprovalRequest {
+            digest,
+            why: None,
+            survivor: chosen.map(|chosen| chosen.member.clone()),
+            show: show.to_vec(),
+            loss: self.estimate_loss(chosen),
+            evidence,
+            gist: Some(gist),
+            reachable: members_on_reachable_hosts(look),
+            aside: self
+                .draft
+                .cell
+                .unrestored_data(look)
+                .iter()
+                .map(|left| left.member.into())
+                .collect(),
+            commands: command_preview::remaining_commands(
+                run,
+                &at.path,
+                &self.draft.cell,
+                look,
+                self.draft.now,
+            ),
+            changes: Vec::new(),
+            until: self.draft.now.after(self.approval_timeout(run)),
+        };
+        ask.retain_sections(show)
+    }
+}
+
+/// The failures of earlier steps that the run continued past.
+fn ignored_failures(run: &Run) -> impl Iterator<Item = String> {
+    run.steps.iter().filter_map(|(path, row)| match &row.stage {
+        StepStatus::Failed { failure, last: true } => Some(format!("{path}: {}", failure.message)),
+        StepStatus::Failed { .. }
+        | StepStatus::Started
+        | StepStatus::Done { .. }
+        | StepStatus::Skipped
+        | StepStatus::Disproved
+        | StepStatus::Doubted { .. } => None,
+    })
+}
+
+/// The notes that the playbook has recorded so far.
+fn playbook_notes(run: &Run) -> impl Iterator<Item = String> {
+    run.steps.iter().filter_map(|(path, row)| {
+        let is_note = matches!(run.plan.step(path)?.kind, StepKind::RecordNote(_));
+        row.output().filter(|_| is_note)?["note"].as_str().map(str::to_owned)
+    })
+}
+
+/// The verdict and each member's state, one line each.
+pub fn evidence_lines(judgement: &Judgement) -> Vec<String> {
+    if judgement.members.is_empty() {
+        return Vec::new();
+    }
+    let head = format!("verdict {}: {}", judgement.quorum, judgement.reason);
+    let members = judgement.members.iter().map(|(name, state)| {
+        let revision =
+            state.revision.map_or(String::new(), |revision| format!(", revision {revision}"));
+        let class = if state.permanence.is_some() { ", permanently lost" } else { "" };
+        format!("{name}: {}{revision}{class}", state.why)
+    });
+    std::iter::once(head).chain(members).collect()
+}
+
+/// Warns that a rebuild will unmask and start the members that are masked.
+fn unmask_warning(run: &Run, look: &Observation) -> Option<String> {
+    let members = look.evidence.members.iter();
+    let masked: Vec<&str> = members
+        .filter(|(name, one)| run.quiesced.get(*name).unwrap_or(one).masked)
+        .map(|(name, _)| name.as_str())
+        .collect();
+    let rebuilds = run.plan.destroys == DestructionLevel::Data;
+    (rebuilds && !masked.is_empty()).then(|| {
+        format!(
+            "Masked by an operator or blocked by an earlier run: {}. This run unmasks and starts every member that it \
+             can reach, so approve only if the masks are no longer needed.",
+            masked.join(", ")
+        )
+    })
+}

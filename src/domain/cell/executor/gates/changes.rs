@@ -1,0 +1,87 @@
+//! Keeps a step from overwriting someone else's edit of an object, and from deleting what no approver has seen.
+
+use std::sync::Arc;
+
+use super::{GateBlocked, StepGates};
+use crate::{
+    cell::executor::approval::ApprovalStatus,
+    rules::{
+        action::{ChangeScope, ErrorKind, Failure},
+        expr::Value,
+        playbook::model::ApprovalSection,
+    },
+    run::change::ObjectChange,
+};
+
+impl StepGates<'_, '_> {
+    /// Checks the change that the step's `before` state describes. Returns the state with which the step may act.
+    pub(in crate::cell::executor) fn check_object_change(
+        mut self,
+        before: &Value,
+    ) -> Result<Value, GateBlocked> {
+        let Self { run, at, .. } = self;
+        // A retry has the state of the first attempt, which has passed.
+        let is_first = run.steps.get(&at.path).is_none_or(|row| !row.started);
+        let Some(mut change) = is_first.then(|| ObjectChange::in_state(before)).flatten() else {
+            return Ok(before.clone());
+        };
+        let request = run.ask.as_ref().filter(|_| run.approval.is_some());
+        let shown = request.and_then(|(_, ask)| ask.changes.iter().find(|one| one.step == at.path));
+        let shown = shown.map(|one| &one.change);
+        if change.deletes.is_none() {
+            let shown = shown.filter(|_| run.last_own_change(&change.uid).is_none());
+            let edit = run
+                .find_edit_since_read(&change)
+                .or_else(|| change.find_edit_since_request(shown?));
+            return match edit {
+                Some(edit) => {
+                    Err(self.stop_for_conflict(&format!("{edit}. It was left as it is.")))
+                }
+                None => Ok(before.clone()),
+            };
+        }
+        let Some((asking, _)) = request else { return Ok(before.clone()) };
+        if shown.is_none()
+            && *asking != at.path
+            && change.deletes.as_ref().is_some_and(|all| !all.is_empty())
+        {
+            return self.request_approval_of_deletion().map(|()| before.clone());
+        }
+        change.limit_deletions_to(shown);
+        let (field, limited) = change.to_entry();
+        let mut fields = before.as_map().cloned().unwrap_or_default();
+        fields.insert(field.into(), limited);
+        Ok(Value::Map(Arc::new(fields)))
+    }
+
+    /// Asks again for a deletion whose objects were not known when the run was approved.
+    fn request_approval_of_deletion(&mut self) -> Result<(), GateBlocked> {
+        let Self { run, at, .. } = *self;
+        if run.past_return.is_some() {
+            return Err(self.stop_for_conflict(
+                "Nothing was deleted, because the approval request could not list the objects. Move the step before \
+                 the point of no return.",
+            ));
+        }
+        match self.executor.request_or_check_approval(run, at, &ApprovalSection::ALL) {
+            ApprovalStatus::Given { .. } => Ok(()),
+            ApprovalStatus::Later => Err(GateBlocked::Waiting),
+            ApprovalStatus::Asked => {
+                self.drop_prepared_call();
+                Err(GateBlocked::Changed)
+            }
+        }
+    }
+
+    /// Cancels a run that has changed nothing, so that the next one starts from the present state. Fails any other.
+    fn stop_for_conflict(&mut self, why: &str) -> GateBlocked {
+        let Self { run, at, .. } = *self;
+        self.drop_prepared_call();
+        if run.has_changed(ChangeScope::affects_cluster) || run.past_return.is_some() {
+            self.executor.fail_unstarted(run, at, Failure::new(ErrorKind::Conflict, why));
+        } else {
+            self.executor.cancel(run.id, why);
+        }
+        GateBlocked::Changed
+    }
+}

@@ -1,0 +1,197 @@
+//! `kubernetes.delete_pods` and `kubernetes.delete_jobs` delete the objects of a namespace that match a selection.
+//!
+//! The objects are listed, and journalled with their UIDs, before any is deleted. One is deleted only if it is on that
+//! list and still matches, so neither a retry nor a late approval reaches an object that appeared since.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use futures::{StreamExt as _, stream};
+use serde_json::json;
+
+use super::{
+    protected::{READ_ETCD_SET, ensure_unprotected},
+    selection::{Selection, selection_args},
+    subject::{connect, invalid},
+};
+use crate::{
+    dispatch::action::{Action, ActionContext, ActionFuture, required_arg},
+    kubernetes::{
+        actions::nodes::subject::{MIRROR_ANNOTATION, arg_or_placeholder, format_kubectl_command},
+        objects::{KubeObjectClient, validate_object_name},
+    },
+};
+use quorate_domain::{
+    base::text,
+    rules::{
+        action::{
+            ActionSpec, ArgType, CallSuccess, ChangeScope, Failure, OnResume, RequiredRbacRule,
+        },
+        expr::{Type, Value},
+    },
+    run::change::{DELETED_FIELD, ObjectChange},
+};
+
+/// The most deletions in flight.
+const CONCURRENCY: usize = 8;
+
+/// The action for one kind.
+#[derive(Debug)]
+pub(in crate::kubernetes::actions) struct DeleteObjects {
+    spec: ActionSpec,
+    kind: &'static str,
+}
+
+impl DeleteObjects {
+    pub(in crate::kubernetes::actions) fn pods() -> Self {
+        let help = "Deletes up to 5,000 pods, with their grace periods and regardless of disruption budgets. Static pods \
+            and the pods of a managed etcd are refused.";
+        let spec = Self::declare("kubernetes.delete_pods", help)
+            .titled("Delete pods {place}")
+            .needs_permissions(&[RequiredRbacRule {
+                group: "",
+                resource: "pods",
+                name: None,
+                verbs: &["delete", "list"],
+            }]);
+        Self { spec, kind: "pod" }
+    }
+
+    pub(in crate::kubernetes::actions) fn jobs() -> Self {
+        let spec = Self::declare(
+            "kubernetes.delete_jobs",
+            "Deletes up to 5,000 Jobs. Kubernetes then deletes their pods.",
+        )
+        .titled("Delete Jobs {place}")
+        .needs_permissions(&[
+            RequiredRbacRule {
+                group: "batch",
+                resource: "jobs",
+                name: None,
+                verbs: &["delete", "list"],
+            },
+            READ_ETCD_SET,
+        ]);
+        Self { spec, kind: "job" }
+    }
+
+    fn declare(name: &'static str, help: &'static str) -> ActionSpec {
+        let namespace = required_arg("namespace", ArgType::Text, "The namespace.");
+        ActionSpec::new(name, ChangeScope::Nodes, OnResume::Rerun, help)
+            .with_args([namespace].into_iter().chain(selection_args()).collect())
+            .with_output(Type::record([
+                (DELETED_FIELD, Type::list(Type::Str)),
+                ("count", Type::Int),
+            ]))
+            .with_timeout(Duration::from_mins(10))
+            .describes_its_change()
+            .writes_survive_rollback()
+    }
+
+    /// The API path of the collection, and the name and UID of each selected object that is not being deleted yet.
+    /// Fails if one is protected. With `among`, objects with other UIDs are ignored.
+    async fn select(
+        &self,
+        on: ActionContext<'_>,
+        server: &KubeObjectClient,
+        among: Option<&BTreeSet<&str>>,
+    ) -> Result<(String, Vec<(String, String)>), Failure> {
+        let mut found = Vec::new();
+        let selection = Selection::for_deletion(self.kind, on.call)?;
+        let keep = |object: serde_json::Value| {
+            let metadata = &object["metadata"];
+            let is_listed = among
+                .is_none_or(|uids| uids.contains(metadata["uid"].as_str().unwrap_or_default()));
+            if is_listed && metadata["deletionTimestamp"].is_null() {
+                let mirror = &metadata["annotations"][MIRROR_ANNOTATION];
+                let [name, namespace, uid] = ["name", "namespace", "uid"].map(|key| &metadata[key]);
+                found.push(json!({"metadata": {
+                    "name": name, "namespace": namespace, "uid": uid, "annotations": {MIRROR_ANNOTATION: mirror},
+                }}));
+            }
+            Ok(())
+        };
+        let path = selection.for_each(server, keep).await?;
+        let (plural, mut objects) = (format!("{}s", self.kind), Vec::new());
+        for object in found {
+            ensure_unprotected(on.cluster, server, &plural, &object).await?;
+            let field = |key: &str| object["metadata"][key].as_str().unwrap_or_default();
+            objects
+                .push((validate_object_name(field("name"))?.to_owned(), field("uid").to_owned()));
+        }
+        Ok((path, objects))
+    }
+
+    async fn delete(&self, on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
+        let listed = ObjectChange::in_state(before).and_then(|change| change.deletes);
+        let listed =
+            listed.ok_or_else(|| invalid("the objects were not listed").before_any_change())?;
+        let uids = listed.iter().map(|(_, uid)| uid.as_str()).collect();
+        let server = connect(on).await.map_err(Failure::before_any_change)?;
+        let (path, objects) =
+            self.select(on, &server, Some(&uids)).await.map_err(Failure::before_any_change)?;
+        let (total, server, path) = (objects.len(), &server, &path);
+        let mut results = stream::iter(objects)
+            .map(|(name, uid)| async move {
+                (server.delete(&format!("{path}/{name}"), &uid).await, name)
+            })
+            .buffered(CONCURRENCY);
+        // One object that cannot be deleted must not keep the others.
+        let (mut deleted, mut failure) = (Vec::new(), None);
+        while let Some((result, name)) = results.next().await {
+            match result {
+                Ok(()) => deleted.push(name),
+                Err(refusal) if refusal.is_not_found() || refusal.code() == 409 => {} // Gone, or replaced.
+                Err(refusal) if refusal.failure.may_be_transient() => {
+                    failure = Some(refusal.failure);
+                    break;
+                }
+                Err(refusal) => failure = failure.or(Some(refusal.failure)),
+            }
+        }
+        match failure {
+            None => Ok(deletion_result(deleted)),
+            Some(failure) => {
+                let count = text::count(total, self.kind);
+                let message =
+                    format!("only {} of {count} were deleted: {}", deleted.len(), failure.message);
+                Err(Failure { message, ..failure })
+            }
+        }
+    }
+}
+
+/// The result of deleting the objects with these names.
+pub fn deletion_result(names: Vec<String>) -> CallSuccess {
+    let (count, changed) =
+        (Value::Int(i64::try_from(names.len()).unwrap_or(i64::MAX)), !names.is_empty());
+    let names = Value::list(names.into_iter().map(Value::str).collect());
+    CallSuccess { output: Value::map([(DELETED_FIELD, names), ("count", count)]), changed }
+}
+
+impl Action for DeleteObjects {
+    fn spec(&self) -> &ActionSpec {
+        &self.spec
+    }
+
+    fn read_before_state<'a>(&'a self, on: ActionContext<'a>) -> ActionFuture<'a, Value> {
+        Box::pin(async move {
+            let (_, objects) = self.select(on, &connect(on).await?, None).await?;
+            let namespace = on.call.text("namespace").unwrap_or_default();
+            Ok(Value::map([ObjectChange::deletion(self.kind, namespace, objects).to_entry()]))
+        })
+    }
+
+    fn act<'a>(
+        &'a self,
+        on: ActionContext<'a>,
+        before: &'a Value,
+    ) -> ActionFuture<'a, CallSuccess> {
+        Box::pin(self.delete(on, before))
+    }
+
+    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
+        let words =
+            ["-n", arg_or_placeholder(on.call, "namespace", "<namespace>"), "delete", self.kind];
+        vec![format!("{} [each selected {}, by name]", format_kubectl_command(&words), self.kind)]
+    }
+}
