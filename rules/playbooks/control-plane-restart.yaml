@@ -12,6 +12,7 @@ spec:
   steps:
     # API servers go first, because the controllers and schedulers watch them.
     - name: services
+      title: Restart the control plane services
       foreach:
         in: '["api_server", "controller_manager", "scheduler"]'
         as: service

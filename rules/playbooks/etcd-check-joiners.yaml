@@ -6,14 +6,15 @@ metadata:
   name: etcd-check-joiners
   description: Report which members cannot join a rebuilt cluster.
 spec:
+  helper: true
   destroys: nothing
   params:
-    members: {type: list, required: true}
-    database: {type: int, required: true, min: 0}  # the size of the database in bytes
+    members: {type: list, required: true, description: "The members that are to join."}
+    database: {type: int, required: true, min: 0, description: "The size of the database in bytes."}
   timeout: 10m
   steps:
-    # Note each member that lacks disk space or cannot be started with the join flags.
     - name: each
+      title: Check disk space and join flags
       on_error: continue
       foreach:
         in: 'params.members.filter(m, hosts[hosts.of_member(m)].reachable)'
@@ -30,8 +31,7 @@ spec:
                 freed, the run parks after the other members have joined.
           - name: unit
             host.service.look: {member: "${m}"}
-          # A full database is compacted before any member joins, so this may resolve itself.
-          - name: quota
+          - name: quota  # a full database is compacted before any member joins, so this may resolve itself
             when: 'has(steps.unit.output.quota) && params.database > steps.unit.output.quota'
             record:
               note: >-
@@ -44,21 +44,21 @@ spec:
               note: >-
                 Before fencing, ${m} could not be configured to join: ${steps.unit.output.unjoinable}. Unless this is
                 fixed, the run parks after the other members have joined.
-
-    # Note the members that could not be checked.
     - name: unchecked
+      title: Report unchecked members
       foreach:
         in: 'params.members.filter(m, has(steps.each.failed) && m in steps.each.failed)'
         as: m
         do:
           - name: unknown
-            record:
-              note: "Before fencing, quorate could not check whether ${m} can join: ${steps.each.why[m]}"
+            record: {note: "Before fencing, quorate could not check whether ${m} can join: ${steps.each.why[m]}"}
 
-    # An attestation ends with the old cluster, so the caller passes this result to the join.
-    - name: unmounted
+    - name: unmounted  # an attestation ends with the old cluster, so the caller passes this result to the join
+      title: Report missing volumes
+      let:
+        is_attested[m]: 'has(etcd.members[m].permanence) && etcd.members[m].permanence == "attested"'
       foreach:
-        in: 'params.members.filter(m, has(etcd.members[m].unmounted) && has(etcd.members[m].permanence) && etcd.members[m].permanence == "attested")'
+        in: 'params.members.filter(m, has(etcd.members[m].unmounted) && is_attested[m])'
         as: m
         do:
           - name: given_up
@@ -66,9 +66,8 @@ spec:
               note: >-
                 ${m} was attested as lost, so it joins with its current data directory although its former data volume
                 is not mounted there.
-
-    # Note the learners, which a rebuild leaves alone.
     - name: learners
+      title: Report learners
       foreach:
         in: 'etcd.members.filter(m, has(etcd.members[m].learner) && etcd.members[m].learner && !(m in params.members))'
         as: m

@@ -7,11 +7,12 @@ metadata:
   name: etcd-check-place
   description: Check that a member can join on its host.
 spec:
+  helper: true
   destroys: nothing
   params:
-    member: {type: string, required: true}
-    new: {type: bool, default: false}  # whether the member has never run on this host
-    database: {type: int, default: 0, min: 0}  # the size of the database in bytes, if known
+    member: {type: string, required: true, description: "The member that is to join."}
+    new: {type: bool, default: false, description: "Whether the member has never run on this host."}
+    database: {type: int, default: 0, min: 0, description: "The size of the database in bytes, if known."}
   timeout: 10m
   steps:
     # Check the member's volume, its service, whose data is there, its free space and its quota.

@@ -9,18 +9,21 @@ metadata:
 spec:
   destroys: nothing
   params:
-    keep: {type: int, default: 1000, min: 0}  # revisions of history to keep
-    skip_small: {type: bool, default: false}  # whether members with little to gain are left alone
+    keep: {type: int, default: 1000, min: 0, description: "How many revisions of history to keep."}
+    skip_small: {type: bool, default: false, description: "Skip members with little to gain."}
   timeout: 2h
   steps:
     # Find out whether history is the cause, then request approval, saying which clients the compaction affects. The
     # keys are read from a follower if there is one.
     - name: space
+      title: Measure the database
       etcd.space: {}
     - name: keys
+      title: Find what takes the space
       etcd.key_usage:
         member: "${(etcd.following.filter(m, !(m in etcd.leaders)) + etcd.leaders)[0]}"
     - name: is_history
+      title: Check that compaction can help
       expect:
         that: '!has(steps.space.output.quota) || steps.keys.output.bytes <= steps.space.output.quota / 100 * 75'
         message: >-
@@ -29,6 +32,7 @@ spec:
           ${steps.keys.output.largest}. Delete unneeded keys, or restart the members one at a time with a larger
           --quota-backend-bytes (at most 8 GiB).
     - name: watchers
+      title: Warn about watchers
       record:
         note: >-
           ${format_bytes(steps.space.output.used)} are in use, of which live keys take about

@@ -10,6 +10,7 @@ spec:
   timeout: 5m
   steps:
     - name: disks
+      title: Compare the disks
       foreach:
         in: 'etcd.voters'
         as: m
@@ -21,12 +22,14 @@ spec:
                 ${has(etcd.members[m].fsync_ms) ? string(etcd.members[m].fsync_ms) + " ms" : "unknown"} for a WAL sync,
                 ${has(etcd.members[m].commit_ms) ? string(etcd.members[m].commit_ms) + " ms" : "unknown"} for a commit.
     - name: no_target
+      title: Report that no disk is faster
       when: 'size(etcd.fast_disks) == 0'
       record:
         note: >-
           No voter is known to have a fast disk, so moving the leadership would not help. Look for a common cause, such
           as shared storage, an IOPS limit or a heavy writer.
     - name: report
+      title: Send the comparison
       when: 'size(etcd.fast_disks) == 0'
       notify:
         text: >-

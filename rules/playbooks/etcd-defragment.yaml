@@ -10,7 +10,7 @@ metadata:
 spec:
   destroys: nothing
   params:
-    skip_small: {type: bool, default: true}  # whether members with little to gain are left alone
+    skip_small: {type: bool, default: true, description: "Skip members with little to gain."}
   timeout: 2h
   steps:
     # Request approval, showing what there is to gain.

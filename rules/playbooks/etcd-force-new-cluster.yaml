@@ -15,19 +15,23 @@ metadata:
 spec:
   destroys: data
   params:
-    max_lag: {type: int, default: 100, min: 0}  # revisions that a learner may lag by when it is promoted
+    max_lag: {type: int, default: 100, min: 0,
+      description: "How many revisions a learner may lag by when it is promoted."}
   timeout: 1h
   steps:
     - name: rebuild
+      title: Rebuild the cluster
       call:
         playbook: etcd-rebuild-hosts
         with: {force: true, max_lag: "${params.max_lag}"}
 
     # The inventory is tested first, so that the approval request omits this step where it cannot apply.
     - name: control_plane
+      title: Restart the control plane
       when: 'cluster.hosts.exists(h, cluster.hosts[h].control_plane) && has(api.servers)'
       call: {playbook: control-plane-restart, with: {}}
     - name: caches
+      title: Warn about client caches
       record:
         note: >-
           The cluster kept its ID, and its revision was not raised. If writes were lost, clients may still cache them,

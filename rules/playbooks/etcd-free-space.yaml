@@ -9,8 +9,8 @@ metadata:
 spec:
   destroys: nothing
   params:
-    keep: {type: int, default: 1000, min: 0}  # revisions of history to keep
-    skip_small: {type: bool, default: false}  # whether members with little to gain are left alone
+    keep: {type: int, default: 1000, min: 0, description: "How many revisions of history to keep."}
+    skip_small: {type: bool, default: false, description: "Skip members with little to gain."}
   timeout: 2h
   steps:
     # Request approval.
@@ -25,6 +25,7 @@ spec:
 
     # Warn early: once the keys alone fill the quota, this playbook cannot help.
     - name: soon
+      title: Warn that the database may fill again
       when: 'has(steps.live.output.quota) && steps.live.output.used > steps.live.output.quota / 2'
       record:
         note: >-

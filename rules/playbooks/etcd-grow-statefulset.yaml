@@ -10,7 +10,8 @@ metadata:
 spec:
   destroys: nothing
   params:
-    max_lag: {type: int, default: 100, min: 0}  # revisions that a learner may lag by when it is promoted
+    max_lag: {type: int, default: 100, min: 0,
+      description: "How many revisions a learner may lag by when it is promoted."}
   timeout: 2h
   steps:
     # Check that the cluster has a leader, and that an earlier run left the StatefulSet held.

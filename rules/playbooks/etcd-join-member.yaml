@@ -7,14 +7,17 @@ metadata:
   name: etcd-join-member
   description: Add an empty member as a learner and promote it.
 spec:
+  helper: true
   destroys: nothing
   params:
-    member: {type: member, required: true}
-    source: {type: member, required: true}  # a voter whose revision the learner must reach
-    peers: {type: string, default: ""}  # its peer URLs; by default those in the inventory
-    max_lag: {type: int, default: 100, min: 0}  # revisions that a learner may lag by when it is promoted
-    on_trial: {type: bool, default: false}  # whether the caller's rollback removes even a healthy new voter
-    unmounted: {type: bool, default: false}  # whether the volume that held its data was given up
+    member: {type: member, required: true, description: "The member to add."}
+    source: {type: member, required: true, description: "A voter whose revision the learner must reach."}
+    peers: {type: string, default: "", description: "Its peer URLs; by default those in the inventory."}
+    max_lag: {type: int, default: 100, min: 0,
+      description: "How many revisions a learner may lag by when it is promoted."}
+    on_trial: {type: bool, default: false,
+      description: "Whether the caller's rollback removes even a healthy new voter."}
+    unmounted: {type: bool, default: false, description: "Whether the volume that held its data was given up."}
   timeout: 1h
   steps:
     # Add the member as a learner, start it, and wait until it has caught up.

@@ -11,6 +11,8 @@ spec:
   timeout: 5m
   steps:
     - name: look
+      title: Diagnose the election
       etcd.diagnose: {}
     - name: told
+      title: Report the cause
       record: {note: "${steps.look.output.page}"}

@@ -9,10 +9,11 @@ metadata:
 spec:
   destroys: member
   params:
-    old: {type: voter, required: true}  # its peer URL, as `quorate clusters` lists it
-    also: {type: voters, default: []}  # other lost voters; etcd-rejoin-member adds their successors
-    member: {type: string, required: true}  # the new member, from the inventory
-    max_lag: {type: int, default: 100, min: 0}  # revisions that a learner may lag by when it is promoted
+    old: {type: voter, required: true, description: "The peer URL of the lost voter, as `quorate clusters` lists it."}
+    also: {type: voters, default: [], description: "Other lost voters; etcd-rejoin-member adds their successors."}
+    member: {type: string, required: true, description: "The new member, from the inventory."}
+    max_lag: {type: int, default: 100, min: 0,
+      description: "How many revisions a learner may lag by when it is promoted."}
   timeout: 1h
   steps:
     # Check that the cluster can do without the old voter and that the new host is ready. Snapshot the leader.

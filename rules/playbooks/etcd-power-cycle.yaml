@@ -8,7 +8,8 @@ metadata:
 spec:
   destroys: nothing
   params:
-    members: {type: list, default: []}  # the members whose hosts to cycle; by default, as many as a quorum needs
+    members: {type: list, default: [],
+      description: "The members whose hosts to cycle; by default, as many as a quorum needs."}
   timeout: 1h
   steps:
     # Check that each controller belongs to its host.

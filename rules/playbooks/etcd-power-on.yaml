@@ -9,7 +9,7 @@ metadata:
 spec:
   destroys: nothing
   params:
-    all: {type: bool, default: false}  # whether to wait until every such member follows the leader
+    all: {type: bool, default: false, description: "Whether to wait until every such member follows the leader."}
   timeout: 30m
   steps:
     # Switch the hosts on, and wait for a quorum.

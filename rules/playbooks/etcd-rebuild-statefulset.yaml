@@ -9,9 +9,12 @@ metadata:
 spec:
   destroys: data
   params:
-    bump: {type: int, default: 1000000000, min: 1000000}  # added to the revision, so that no client cache is ahead
-    max_lag: {type: int, default: 100, min: 0}  # revisions that a learner may lag by when it is promoted
-    force: {type: bool, default: false}  # keep the old cluster ID; the flag is never put in the pod template
+    bump: {type: int, default: 1000000000, min: 1000000,
+      description: "Added to the revision, so that no client cache is ahead."}
+    max_lag: {type: int, default: 100, min: 0,
+      description: "How many revisions a learner may lag by when it is promoted."}
+    force: {type: bool, default: false,
+      description: "Keep the old cluster ID; the flag is never put in the pod template."}
   timeout: 2h
   steps:
     # Check that the StatefulSet can be repaired, and attach a helper pod to each volume.

@@ -10,8 +10,9 @@ metadata:
 spec:
   destroys: nothing
   params:
-    member: {type: member, required: true}
-    max_lag: {type: int, default: 100, min: 0}  # revisions that a learner may lag by when it is promoted
+    member: {type: member, required: true, description: "The member to add back."}
+    max_lag: {type: int, default: 100, min: 0,
+      description: "How many revisions a learner may lag by when it is promoted."}
   timeout: 1h
   steps:
     # Check that the cluster can take a member, and that the member's host is ready.

@@ -10,13 +10,15 @@ metadata:
 spec:
   destroys: nothing
   params:
-    member: {type: member, required: true}
-    max_lag: {type: int, default: 100, min: 0}  # revisions that a learner may lag by when it is promoted
+    member: {type: member, required: true, description: "The member to add back."}
+    max_lag: {type: int, default: 100, min: 0,
+      description: "How many revisions a learner may lag by when it is promoted."}
   timeout: 1h
   steps:
     # Check that the voters are healthy, and that the pod has a volume and can be replaced.
     - use: check-pod
     - name: missing
+      title: Check that the member is missing
       expect:
         that: '(params.member in etcd.joinable || params.member in etcd.promotable) && !has(etcd.members[params.member].taken)'
         message: >-
@@ -26,6 +28,7 @@ spec:
     - name: ask
       approve: {show: [evidence, commands]}
     - name: still_missing
+      title: Check that it is still missing
       expect:
         that: '(params.member in etcd.joinable || params.member in etcd.promotable) && !has(etcd.members[params.member].taken)'
         message: >-

@@ -16,6 +16,7 @@ spec:
     # Request approval, and move the leadership to the majority. POINT OF NO RETURN: remove the member, keep its data,
     # and add it back as a learner.
     - name: replace
+      title: Replace the corrupt member
       when: 'steps.corrupt.output.member != ""'
       call: {playbook: etcd-replace-member, with: {member: "${steps.corrupt.output.member}"}}
 

@@ -10,10 +10,13 @@ metadata:
 spec:
   destroys: member
   params:
-    member: {type: member, required: true}
-    also: {type: voters, default: []}  # other lost voters; one on an unreachable host is only removed
-    max_lag: {type: int, default: 100, min: 0}  # revisions that a learner may lag by when it is promoted
+    member: {type: member, required: true, description: "The member to replace."}
+    also: {type: voters, default: [], description: "Other lost voters; one on an unreachable host is only removed."}
+    max_lag: {type: int, default: 100, min: 0,
+      description: "How many revisions a learner may lag by when it is promoted."}
   timeout: 1h
+  let:
+    others_are_back: 'params.also.all(m, !(m in steps.away.output) || m in etcd.voters)'
   steps:
     # Check that the cluster can do without the member and that its host is ready. Snapshot the leader.
     - use: check-replacement
@@ -28,5 +31,5 @@ spec:
     # Add them back one at a time, then compare all members.
     - use: add-member
   verify:
-    that: 'params.member in etcd.voters && etcd.members[params.member].alive && params.also.all(m, !(m in steps.away.output) || m in etcd.voters)'
+    that: 'params.member in etcd.voters && etcd.members[params.member].alive && others_are_back'
     message: "A replaced member is not a live voter. Run `quorate clusters ${cluster.name}` to see every member."

@@ -9,8 +9,9 @@ metadata:
 spec:
   destroys: member
   params:
-    member: {type: member, required: true}
-    max_lag: {type: int, default: 100, min: 0}  # revisions that a learner may lag by when it is promoted
+    member: {type: member, required: true, description: "The member to replace."}
+    max_lag: {type: int, default: 100, min: 0,
+      description: "How many revisions a learner may lag by when it is promoted."}
   timeout: 1h
   steps:
     # Check that the other voters are healthy, and that the pod has a volume and can be replaced.
@@ -20,6 +21,7 @@ spec:
     - name: ask
       approve: {show: [evidence, commands]}
     - name: still_lost
+      title: Check that the member is still lost
       expect:
         that: 'params.member in etcd.lost'
         message: "${params.member} is not a permanently lost voter. Nothing was changed."

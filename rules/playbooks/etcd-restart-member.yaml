@@ -8,7 +8,8 @@ metadata:
   description: Restart an unresponsive etcd member.
 spec:
   destroys: nothing
-  params: {member: {type: member, required: true}}
+  params:
+    member: {type: member, required: true, description: "The member to restart."}
   timeout: 20m
   steps:
     # Check that the member has its own data and could be started again.

@@ -14,10 +14,14 @@ metadata:
 spec:
   destroys: data
   params:
-    backup: {type: string, default: ""}  # the run of etcd-backup that took it; by default the newest
-    bump: {type: int, default: 1000000000, min: 1000000}  # added to the revision, so that no client cache is ahead
-    max_lag: {type: int, default: 100, min: 0}  # revisions that a learner may lag by when it is promoted
+    backup: {type: string, default: "", description: "The run of etcd-backup that took it; by default the newest."}
+    bump: {type: int, default: 1000000000, min: 1000000,
+      description: "Added to the revision, so that no client cache is ahead."}
+    max_lag: {type: int, default: 100, min: 0,
+      description: "How many revisions a learner may lag by when it is promoted."}
   timeout: 1h
+  let:
+    all_rejoined: 'size(steps.rejoin.failed) == 0 && size(etcd.voters) == size(steps.rejoin.output) + 1'
   steps:
     # Find the backups in the bucket and on every reachable host, and choose the newest. Sets `chosen`.
     - use: find-backup
@@ -40,5 +44,5 @@ spec:
     - use: rejoin-members
     - use: verify-cluster
   verify:
-    that: 'size(steps.rejoin.failed) == 0 && size(etcd.voters) == size(steps.rejoin.output) + 1 && etcd.verdict in ["healthy", "single"] && etcd.has_quorum'
+    that: 'all_rejoined && etcd.verdict in ["healthy", "single"] && etcd.has_quorum'
     message: "Not every reachable member is a healthy voter. Fix the cause, then resume the run."

@@ -12,9 +12,11 @@ metadata:
 spec:
   destroys: data
   params:
-    backup: {type: string, default: ""}  # the run of etcd-backup that took it; by default the newest
-    bump: {type: int, default: 1000000000, min: 1000000}  # added to the revision, so that no client cache is ahead
-    max_lag: {type: int, default: 100, min: 0}  # revisions that a learner may lag by when it is promoted
+    backup: {type: string, default: "", description: "The run of etcd-backup that took it; by default the newest."}
+    bump: {type: int, default: 1000000000, min: 1000000,
+      description: "Added to the revision, so that no client cache is ahead."}
+    max_lag: {type: int, default: 100, min: 0,
+      description: "How many revisions a learner may lag by when it is promoted."}
   timeout: 2h
   steps:
     # Find the backups in the bucket and on the volumes, and choose the newest. Sets `chosen` and `set`.

@@ -9,19 +9,22 @@ metadata:
 spec:
   destroys: nothing
   params:
-    member: {type: member, required: true}
-    fail: {type: bool, default: false}  # whether to fail after saving
+    member: {type: member, required: true, description: "The member to back up."}
+    fail: {type: bool, default: false, description: "Whether to fail after saving."}
   timeout: 2h
   steps:
     - name: save
+      title: Back up the survivor
       etcd.save_backup: {member: "${params.member}"}
       retry: {attempts: 3, delay: 5s, on: [timeout, unavailable]}
     - name: s3_upload
+      title: Upload the backup
       when: 'has(cluster.etcd.bucket)'
       on_error: continue
       etcd.upload_backup: {member: "${params.member}"}
       retry: {attempts: 2, delay: 1s, on: [unavailable]}
     - name: saved_at
+      title: Report where the backup is
       record:
         note: >-
           The backup of ${params.member} is ${steps.save.output.path} on the quorate server
@@ -29,6 +32,7 @@ spec:
           has(steps.s3_upload.output) ? ", and was uploaded to " + steps.s3_upload.output.url :
           has(cluster.etcd.bucket) ? ", but its upload failed" : ""}.
     - name: not_repaired
+      title: Report that the cluster is still down
       expect:
         that: '!params.fail'
         message: >-

@@ -9,8 +9,8 @@ metadata:
 spec:
   destroys: nothing
   params:
-    members: {type: list, default: []}  # the members to start; by default all that are down
-    all: {type: bool, default: false}  # whether to wait until every started member follows the leader
+    members: {type: list, default: [], description: "The members to start; by default all that are down."}
+    all: {type: bool, default: false, description: "Whether to wait until every started member follows the leader."}
   timeout: 10m
   steps:
     # Check that no member's data was replaced, and read how far each WAL goes.

@@ -8,6 +8,7 @@ metadata:
   name: etcd-stop-blank-members
   description: Stop the voters that have no data and keep restarting.
 spec:
+  helper: true
   destroys: nothing
   timeout: 10m
   steps:

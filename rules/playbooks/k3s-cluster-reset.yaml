@@ -15,15 +15,18 @@ metadata:
 spec:
   destroys: data
   params:
-    max_lag: {type: int, default: 100, min: 0}  # revisions that a learner may lag by when it is promoted
+    max_lag: {type: int, default: 100, min: 0,
+      description: "How many revisions a learner may lag by when it is promoted."}
   timeout: 1h
   steps:
     # The first attempt may fail if a k3s server has just restarted.
     - name: rebuild
+      title: Reset the cluster
       call:
         playbook: etcd-rebuild-hosts
         with: {force: true, k3s: true, max_lag: "${params.max_lag}"}
     - name: caches
+      title: Warn about client caches
       record:
         note: >-
           The cluster kept its ID, and its revision was not raised. The k3s servers were restarted. If writes were lost,

@@ -10,10 +10,12 @@ metadata:
 spec:
   destroys: nothing
   params:
-    file: {type: string, required: true}  # a DaemonSet and its ConfigMaps, each with a namespace
-    sha256: {type: string, required: true}
-    conflicts: {type: string, default: refuse}  # `overwrite` also sets fields that another manager owns
-    despite: {type: list, default: []}  # controllers to ignore: cluster-api, medik8s
+    file: {type: string, required: true,
+      description: "A manifest with a DaemonSet and its ConfigMaps, each with a namespace."}
+    sha256: {type: string, required: true, description: "The SHA-256 checksum of the file."}
+    conflicts: {type: string, default: refuse,
+      description: "`refuse`, or `overwrite` to also set fields that another manager owns."}
+    despite: {type: list, default: [], description: "Controllers to ignore: cluster-api, medik8s."}
   timeout: 1h
   steps:
     # Compute the diff with a dry run.

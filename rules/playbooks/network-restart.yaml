@@ -8,8 +8,8 @@ metadata:
 spec:
   destroys: nothing
   params:
-    also: {type: list, default: []}  # the DaemonSets of a network that quorate does not recognise
-    despite: {type: list, default: []}  # controllers to ignore: cluster-api, medik8s
+    also: {type: list, default: [], description: "The DaemonSets of a network that quorate does not recognise."}
+    despite: {type: list, default: [], description: "Controllers to ignore: cluster-api, medik8s."}
   timeout: 1h
   steps:
     # Find the DaemonSets of the network plugin and of kube-proxy.

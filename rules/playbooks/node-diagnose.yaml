@@ -8,14 +8,16 @@ metadata:
 spec:
   destroys: nothing
   params:
-    node: {type: node, required: true}
+    node: {type: node, required: true, description: "The node."}
   timeout: 5m
   steps:
     - name: logs
+      title: Read the node's logs
       when: 'has(nodes[params.node].host)'
       on_error: continue
       host.logs: {host: "${hosts.of_node(params.node)}"}
     - name: report
+      title: Send the logs
       notify:
         text: >-
           ${params.node} reports ${size(nodes[params.node].problems) > 0 ? nodes[params.node].problems.join(", ") : "no problem"}.

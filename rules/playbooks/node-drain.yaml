@@ -9,9 +9,10 @@ metadata:
 spec:
   destroys: nothing
   params:
-    node: {type: node, required: true}
-    allow: {type: list, default: []}  # pods that may be evicted without approval: emptydir, unmanaged
-    despite: {type: list, default: []}  # controllers to ignore: karpenter, cluster-api, medik8s, system-upgrade, kured
+    node: {type: node, required: true, description: "The node."}
+    allow: {type: list, default: [], description: "Pods that may be evicted without approval: emptydir, unmanaged."}
+    despite: {type: list, default: [],
+      description: "Controllers to ignore: karpenter, cluster-api, medik8s, system-upgrade, kured."}
   timeout: 1h
   steps:
     # Find other controllers that act on the node, and pods whose eviction would lose data.
@@ -26,6 +27,7 @@ spec:
 
     # Pods on an unresponsive kubelet are reported, not force-deleted.
     - name: stuck
+      title: Report stuck pods
       when: 'size(steps.drain.output.stuck) > 0'
       record:
         note: >-
@@ -33,6 +35,7 @@ spec:
           unresponsive. They terminate when the kubelet returns or the machine is confirmed to be off. In the second
           case, run `quorate attest ${cluster.name} ${params.node} --off --reason '…'`.
     - name: reminder
+      title: Explain how to uncordon the node
       record: {note: "To schedule pods on the node again now: kubectl uncordon ${params.node}"}
   verify:
     that: 'nodes[params.node].cordoned'

@@ -9,9 +9,10 @@ metadata:
 spec:
   destroys: nothing
   params:
-    node: {type: node, required: true}
-    leave_off: {type: bool, default: false}  # whether the machine stays off, and its node cordoned
-    despite: {type: list, default: []}  # controllers to ignore: karpenter, cluster-api, medik8s, system-upgrade, kured
+    node: {type: node, required: true, description: "The node."}
+    leave_off: {type: bool, default: false, description: "Whether the machine stays off, and its node cordoned."}
+    despite: {type: list, default: [],
+      description: "Controllers to ignore: karpenter, cluster-api, medik8s, system-upgrade, kured."}
   timeout: 1h
   steps:
     # Check that the controller belongs to this machine, and that nothing vital runs on it.

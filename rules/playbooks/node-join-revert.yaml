@@ -9,10 +9,11 @@ metadata:
 spec:
   destroys: nothing
   params:
-    host: {type: host, required: true}
-    node: {type: string, required: true}
-    datastore: {type: string, default: etcd, pattern: "etcd|external|dqlite"}  # `dqlite` moves the host's directory aside
-    max_age: {type: duration, default: 6h}  # an older node did not fail to join
+    host: {type: host, required: true, description: "The host, from the inventory."}
+    node: {type: string, required: true, description: "The name of the node that failed to join."}
+    datastore: {type: string, default: etcd, pattern: "etcd|external|dqlite",
+      description: "etcd, external or dqlite. With dqlite, the host's directory is moved aside."}
+    max_age: {type: duration, default: 6h, description: "An older node is refused, because it did not fail to join."}
   timeout: 1h
   steps:
     # Check that the node is new and not ready, and that etcd can do without its member.

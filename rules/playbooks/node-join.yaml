@@ -14,9 +14,10 @@ metadata:
 spec:
   destroys: nothing
   params:
-    host: {type: host, required: true}
-    node: {type: string, required: true}
-    max_lag: {type: int, default: 100, min: 0}  # revisions that a learner may lag by when it is promoted
+    host: {type: host, required: true, description: "The host, from the inventory."}
+    node: {type: string, required: true, description: "The name that the node will have."}
+    max_lag: {type: int, default: 100, min: 0,
+      description: "How many revisions a learner may lag by when it is promoted."}
   timeout: 1h
   steps:
     # Check that the host is unused, and that the cluster can take a member.

@@ -8,9 +8,10 @@ metadata:
 spec:
   destroys: nothing
   params:
-    node: {type: node, required: true}
-    allow: {type: list, default: []}  # pods that may be evicted without approval: emptydir, unmanaged
-    despite: {type: list, default: []}  # controllers to ignore: karpenter, cluster-api, medik8s, system-upgrade, kured
+    node: {type: node, required: true, description: "The node."}
+    allow: {type: list, default: [], description: "Pods that may be evicted without approval: emptydir, unmanaged."}
+    despite: {type: list, default: [],
+      description: "Controllers to ignore: karpenter, cluster-api, medik8s, system-upgrade, kured."}
   timeout: 90m
   steps:
     # Find other controllers that act on the node, and pods whose eviction would lose data.

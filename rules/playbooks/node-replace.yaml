@@ -8,15 +8,19 @@ metadata:
 spec:
   destroys: nothing
   params:
-    node: {type: node, required: true}
-    allow: {type: list, default: [emptydir]}
-    off: {type: string}  # how the power-off was confirmed, such as "ipmitool, 14:02"
-    hook: {type: string}  # a URL that gets a POST request to replace the machine
-    token_file: {type: string, default: /dev/null}  # has the value of the Authorization header
-    despite: {type: list, default: []}  # controllers to ignore: karpenter, cluster-api, medik8s, system-upgrade, kured
+    node: {type: node, required: true, description: "The node."}
+    allow: {type: list, default: [emptydir],
+      description: "Pods that may be evicted without approval: emptydir, unmanaged."}
+    off: {type: string, description: 'How the power-off was confirmed, such as "ipmitool, 14:02".'}
+    hook: {type: string, description: "A URL that gets a POST request to replace the machine."}
+    token_file: {type: string, default: /dev/null,
+      description: "A file with the value of the hook's Authorization header."}
+    despite: {type: list, default: [],
+      description: "Controllers to ignore: karpenter, cluster-api, medik8s, system-upgrade, kured."}
   timeout: 2h
   steps:
     - name: needed
+      title: Check that the node needs replacing
       expect:
         that: '!nodes[params.node].ready || nodes[params.node].remedy == "replace"'
         message: "${params.node} is ready, or its state is unknown. Nothing was changed."
@@ -24,10 +28,12 @@ spec:
     # Find other controllers that act on the node, and pods whose eviction would lose data.
     - use: check-drain
     - name: can
+      title: Check that the machine can be replaced
       expect:
         that: 'has(params.hook) || steps.controllers.output.has_machine'
         message: "${params.node} has no Cluster API Machine, is not managed by Karpenter, and `hook` is not set. Nothing was evicted."
     - name: not_own
+      title: Check that quorate does not run on it
       expect:
         that: '!steps.pods.output.runs_quorate'
         message: "quorate's own pod runs on ${params.node}. Move that pod, or replace the machine yourself. Nothing was evicted."
@@ -38,6 +44,7 @@ spec:
 
     # Pause the other controllers, cordon the node and evict its pods, unless it has recovered meanwhile.
     - name: still_needed
+      title: Check that it still needs replacing
       expect:
         that: '!nodes[params.node].ready || nodes[params.node].remedy == "replace"'
         message: "${params.node} has recovered, or its state is unknown. Nothing was changed."

@@ -8,8 +8,9 @@ metadata:
 spec:
   destroys: nothing
   params:
-    node: {type: node, required: true}
-    despite: {type: list, default: []}  # controllers to ignore: karpenter, cluster-api, medik8s, system-upgrade, kured
+    node: {type: node, required: true, description: "The node."}
+    despite: {type: list, default: [],
+      description: "Controllers to ignore: karpenter, cluster-api, medik8s, system-upgrade, kured."}
   timeout: 20m
   steps:
     # Fail if a restart would not help: a full disk, an expired certificate or a masked unit.

@@ -19,11 +19,11 @@ spec:
   stale_after: 8h5m
 
   grace: {for: 1m, samples: 4, max_gap: 30s}
-  # The second line is unknown while a quota is, so that a missing reading does not refute the alert.
-  confirm: >-
-    (size(etcd.fragmented) + size(etcd.near_quota) > 0
-    || (signals.quota.firing > 0 && !etcd.voters.all(m, etcd.members[m].quota_bytes > 0)))
-    && size(etcd.not_following) == 0 && size(etcd.alarms) == 0
+  let:
+    is_bloated: 'size(etcd.fragmented) + size(etcd.near_quota) > 0'
+    # Unknown while a quota is, so that a missing reading does not refute the alert.
+    quota_is_unknown: 'signals.quota.firing > 0 && !etcd.voters.all(m, etcd.members[m].quota_bytes > 0)'
+  confirm: '(is_bloated || quota_is_unknown) && size(etcd.not_following) == 0 && size(etcd.alarms) == 0'
 
   # Locks only the control plane, so worker nodes can be repaired meanwhile.
   concurrency: 1

@@ -20,14 +20,16 @@ spec:
   stale_after: 8h5m
 
   grace: {for: 20s, samples: 3, max_gap: 15s}
-  # A member that was restarted without a quorum answers no requests. Only its host shows that it is running. A member
-  # that rejects quorate's credentials looks the same, so another member or an alert must report the missing leader.
+  let:
+    majority_runs: 'size(etcd.alive) >= quorum(size(etcd.voters))'
+    # A member that was restarted without a quorum answers no requests. Only its host shows that it is running. A member
+    # that rejects quorate's credentials looks the same, so another member or an alert must report the missing leader.
+    is_reported: 'size(etcd.leaderless) > 0 || signals.no_leader.firing + signals.no_leader.resolved > 0'
+    majority_has_no_leader: 'majority_runs && size(etcd.following) == 0 && is_reported'
+    can_start_or_save: 'size(etcd.exited) > 0 || !("read_data" in cluster.etcd.capabilities)'
+    survivor_needs_help: '!has(etcd.verdict) && size(etcd.leaderless) > 0 && can_start_or_save'
   confirm: >-
-    signals.changes.firing > 0 || etcd.verdict == "leaderless_alive"
-    || (size(etcd.alive) >= quorum(size(etcd.voters)) && size(etcd.following) == 0
-      && (size(etcd.leaderless) > 0 || signals.no_leader.firing + signals.no_leader.resolved > 0))
-    || (!has(etcd.verdict) && size(etcd.leaderless) > 0
-      && (size(etcd.exited) > 0 || !("read_data" in cluster.etcd.capabilities)))
+    signals.changes.firing > 0 || etcd.verdict == "leaderless_alive" || majority_has_no_leader || survivor_needs_help
 
   guards:
     cooldown: 10m                             # do not repeat the diagnosis sooner

@@ -19,10 +19,11 @@ spec:
   # Longer than a manual restart or a reboot. Each member has its own grace period, and `away` lists those that have
   # been down for all of it. A member that is rebooting is left alone even if another has been down for longer.
   grace: {for: 3m, samples: 9, max_gap: 30s}
-  # Includes `single`, because a rebuild leaves a cluster of one while the other hosts are off.
-  confirm: >-
-    (etcd.verdict == "degraded" && size(etcd.not_following) > 0)
-    || (etcd.verdict in ["healthy", "single"] && size(etcd.non_voters) > 0)
+  let:
+    voter_is_down: 'etcd.verdict == "degraded" && size(etcd.not_following) > 0'
+    # Includes `single`, because a rebuild leaves a cluster of one while the other hosts are off.
+    member_is_missing: 'etcd.verdict in ["healthy", "single"] && size(etcd.non_voters) > 0'
+  confirm: 'voter_is_down || member_is_missing'
 
   # Locks only the control plane, so worker nodes can be repaired meanwhile.
   concurrency: 1

@@ -17,11 +17,11 @@ spec:
   stale_after: 8h5m
 
   grace: {for: 2m, samples: 8, max_gap: 30s}
-  # The second line is unknown while the leader's latency is, so that a missing reading does not refute the alert.
-  confirm: >-
-    (etcd.leaders.exists(m, m in etcd.slow_disks)
-    || !etcd.leaders.all(m, etcd.members[m].fsync_ms >= 0))
-    && size(etcd.not_following) == 0
+  let:
+    leader_is_slow: 'etcd.leaders.exists(m, m in etcd.slow_disks)'
+    # Unknown while the leader's latency is, so that a missing reading does not refute the alert.
+    latency_is_unknown: '!etcd.leaders.all(m, etcd.members[m].fsync_ms >= 0)'
+  confirm: '(leader_is_slow || latency_is_unknown) && size(etcd.not_following) == 0'
 
   # Locks only the control plane, so worker nodes can be repaired meanwhile.
   concurrency: 1

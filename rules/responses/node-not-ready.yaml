@@ -15,6 +15,9 @@ spec:
   stale_after: 8h5m
 
   grace: {for: 2m, samples: 8, max_gap: 30s}
+  let:
+    machine: 'hosts[nodes[subject.node].host]'
+    is_dead: 'nodes[subject.node].verdict == "unreachable" && !machine.reachable'
   # While the API server is down, node status is stale, so the verdict is unknown and the fault is not confirmed.
   confirm: 'nodes[subject.node].verdict in ["not_ready", "unreachable"]'
 
@@ -35,14 +38,14 @@ spec:
     - playbook: node-restart-kubelet
       retry: true
       with: {node: "${subject.node}"}
-      when: 'hosts[nodes[subject.node].host].reachable'      # a restart needs access to the host
+      when: 'machine.reachable'      # a restart needs access to the host
     # The restart did not help. `mode: propose` requires approval even in auto mode. If the request of an `optional`
     # rung is denied, the ladder continues.
     - playbook: node-reboot
       mode: propose
       optional: true
       with: {node: "${subject.node}"}
-      when: 'hosts[nodes[subject.node].host].reachable'
+      when: 'machine.reachable'
     # The machine is dead or hangs, and its power controller answers.
     - playbook: node-fence
       mode: propose
@@ -51,10 +54,7 @@ spec:
       with: {node: "${subject.node}"}
       let:
         has_pods: 'has(nodes[subject.node].stuck_pods) && size(nodes[subject.node].stuck_pods) > 0'
-      when: >-
-        cluster.has_power && nodes[subject.node].verdict == "unreachable"
-        && !hosts[nodes[subject.node].host].reachable && has(hosts[nodes[subject.node].host].power)
-        && (has_pods || !nodes[subject.node].cordoned)
+      when: 'cluster.has_power && is_dead && has(machine.power) && (has_pods || !nodes[subject.node].cordoned)'
     # Pods are stuck, and quorate cannot switch the machine off. Replacing the machine frees them instead.
     - playbook: node-release
       mode: propose

@@ -43,7 +43,9 @@ steps:
 
     # If the new member's data differs, the run rolls back: this undo removes the member, and the join's undo cleans up.
     - name: differs
-      when: 'has(steps.compare.output) && !steps.compare.output.equal && params.member in steps.join.output && !has(steps.remove.output)'
+      let:
+        data_differs: 'has(steps.compare.output) && !steps.compare.output.equal'
+      when: 'data_differs && params.member in steps.join.output && !has(steps.remove.output)'
       host.service.mask: {member: "${params.member}"}
       undo:
         - etcd.member_remove: {id: "${steps.join.output[params.member].again.add.id}"}

@@ -31,10 +31,13 @@ steps:
         - etcd.data_out: {member: "${params.member}", to: failed}
           when: '!(params.member in etcd.voters)'
     - name: caught_up
+      let:
+        joiner: 'etcd.members[params.member]'
+        source: 'etcd.members[params.source]'
+        has_caught_up: 'joiner.revision + params.max_lag >= source.revision'
+        source_is_down: 'has(source.alive) && !source.alive'
       wait:
-        until: >-
-          etcd.members[params.member].revision + params.max_lag >= etcd.members[params.source].revision
-          || (has(etcd.members[params.source].alive) && !etcd.members[params.source].alive)
+        until: 'has_caught_up || source_is_down'
         timeout: 15m
         poll: 500ms
         message: "${params.member} did not catch up. Check the pod ${params.member} and its log."

@@ -22,10 +22,11 @@ steps:
     # Without its volume, the member would write to the disk below the mount point, and the next mount would hide its
     # data.
     - name: mounted
+      let:
+        joiner: 'etcd.members[params.member]'
+        attested_lost: 'has(joiner.permanence) && joiner.permanence == "attested"'
       expect:
-        that: >-
-          params.unmounted || !has(etcd.members[params.member].unmounted)
-          || (has(etcd.members[params.member].permanence) && etcd.members[params.member].permanence == "attested")
+        that: 'params.unmounted || !has(joiner.unmounted) || attested_lost'
         message: >-
           ${params.member} was not added, because its data volume is missing: ${etcd.members[params.member].unmounted}.
           Mount the volume or its replacement. To use the directory as it is, attest that the old data is lost:
@@ -36,13 +37,14 @@ steps:
     # voter before stopping it, because the removal may need its vote. It keeps a voter that has another ID, and one
     # that works unless `on_trial` is set. The finalizer removes a leftover learner, which would block every later join.
     - name: add
+      let:
+        is_voter: 'params.member in etcd.voters'
+        follows_no_leader: 'has(joiner.follows) && !joiner.follows'
       etcd.member_add_learner: {member: "${params.member}", peers: "${params.peers}"}
       retry: {attempts: 80, delay: 250ms, on: [unhealthy_cluster, unavailable, timeout, conflict]}
       undo:
         - etcd.member_remove: {id: "${self.output.id}"}
-          when: >-
-            has(self.output) && params.member in etcd.voters && etcd.members[params.member].id == self.output.id
-            && (params.on_trial || (has(etcd.members[params.member].follows) && !etcd.members[params.member].follows))
+          when: 'has(self.output) && is_voter && joiner.id == self.output.id && (params.on_trial || follows_no_leader)'
           retry: {attempts: 20, delay: 1s, on: [unhealthy_cluster, unavailable, timeout, refused_by_guard]}
         - host.service.mask: {member: "${params.member}"}
           when: '!(params.member in etcd.voters)'
@@ -67,6 +69,10 @@ steps:
     # `voters` is unknown, and `learner` is known only after a promotion. A promoted member that has its data stays
     # unmasked.
     - name: args
+      let:
+        promoted_without_quorum: '!has(etcd.voters) && has(joiner.learner)'
+        was_observed: 'has(joiner.data) || has(joiner.permanence) || joiner.closed'
+        lacks_data: '!has(joiner.data) || joiner.data != "present"'
       host.service.set_args:
         member: "${params.member}"
         args:
@@ -74,21 +80,13 @@ steps:
           initial-cluster: "${steps.add.output.initial_cluster}"
       finally:
         - host.service.mask: {member: "${params.member}"}
-          when: >-
-            !has(etcd.voters) && has(etcd.members[params.member].learner)
-              && (has(etcd.members[params.member].data) || has(etcd.members[params.member].permanence) || etcd.members[params.member].closed)
-            ? !has(etcd.members[params.member].data) || etcd.members[params.member].data != "present"
-            : !(params.member in etcd.voters)
+          when: 'promoted_without_quorum && was_observed ? lacks_data : !(params.member in etcd.voters)'
         - host.service.reset_args: {member: "${params.member}"}
     - name: unmask
       host.service.unmask: {member: "${params.member}"}
       finally:
         - host.service.mask: {member: "${params.member}"}
-          when: >-
-            !has(etcd.voters) && has(etcd.members[params.member].learner)
-              && (has(etcd.members[params.member].data) || has(etcd.members[params.member].permanence) || etcd.members[params.member].closed)
-            ? !has(etcd.members[params.member].data) || etcd.members[params.member].data != "present"
-            : !(params.member in etcd.voters)
+          when: 'promoted_without_quorum && was_observed ? lacks_data : !(params.member in etcd.voters)'
     - name: start_learner
       host.service.start: {member: "${params.member}"}
       timeout: 2m
@@ -100,23 +98,27 @@ steps:
 
     # A learner that receives a snapshot can be unresponsive for 7 seconds.
     - name: caught_up
+      let:
+        source: 'etcd.members[params.source]'
+        source_is_lost: 'has(source.permanence)'
+        either_exited: >-
+          [params.member, params.source].exists(m, etcd.members[m].closed && hosts[hosts.of_member(m)].reachable)
+        has_caught_up: 'joiner.revision + params.max_lag >= source.revision'
       wait:
-        until: >-
-          has(etcd.members[params.source].permanence) || etcd.verdict == "lost"
-          || [params.member, params.source].exists(m, etcd.members[m].closed && hosts[hosts.of_member(m)].reachable)
-          || etcd.members[params.member].revision + params.max_lag >= etcd.members[params.source].revision
+        until: 'source_is_lost || etcd.verdict == "lost" || either_exited || has_caught_up'
         timeout: 20m
         poll: 500ms
         message: "${params.member} did not catch up. Check the log of ${params.member} and its connection to ${params.source}."
 
     # Allow for a host that is rebooting.
     - name: stays_down
-      when: '[params.member, params.source].exists(m, has(etcd.members[m].closed) && etcd.members[m].closed) || (has(etcd.verdict) && etcd.verdict == "lost")'
+      let:
+        either_port_closed: >-
+          [params.member, params.source].exists(m, has(etcd.members[m].closed) && etcd.members[m].closed)
+        quorum_is_lost: 'has(etcd.verdict) && etcd.verdict == "lost"'
+      when: 'either_port_closed || quorum_is_lost'
       wait:
-        until: >-
-          has(etcd.members[params.source].permanence) || etcd.verdict == "lost"
-          || [params.member, params.source].exists(m, etcd.members[m].closed && hosts[hosts.of_member(m)].reachable)
-          || etcd.members[params.member].revision + params.max_lag >= etcd.members[params.source].revision
+        until: 'source_is_lost || etcd.verdict == "lost" || either_exited || has_caught_up'
         for: 30s
         timeout: 20m
         poll: 1s

@@ -42,12 +42,16 @@ steps:
 
     # Wait until all nodes are ready, or until the rest are few enough to be repaired one by one.
     - name: helps
+      let:
+        all_ready: 'nodes.all(n, (has(nodes[n].ready) && nodes[n].ready) || n in steps.kept_away.output)'
+        some_recovered: >-
+          nodes.exists(n, has(nodes[n].recovered_at) && nodes[n].recovered_at >= steps.apply.output.at
+          && nodes[n].ready)
+        few_remain: >-
+          size(nodes.filter(n, !has(nodes[n].verdict) || nodes[n].verdict == "not_ready")) * 100 <= size(nodes) * 40
       on_error: continue
       wait:
-        until: >-
-          nodes.all(n, (has(nodes[n].ready) && nodes[n].ready) || n in steps.kept_away.output)
-          || (nodes.exists(n, has(nodes[n].recovered_at) && nodes[n].recovered_at >= steps.apply.output.at && nodes[n].ready)
-            && size(nodes.filter(n, !has(nodes[n].verdict) || nodes[n].verdict == "not_ready")) * 100 <= size(nodes) * 40)
+        until: 'all_ready || (some_recovered && few_remain)'
         for: 10s
         timeout: 10m
         poll: 5s
@@ -55,24 +59,24 @@ steps:
 
     # Keep the health checks paused for the slowest nodes, even if the repair failed.
     - name: last_ones
+      let:
+        was_unreachable_before[n]: 'nodes[n].verdict == "unreachable" && nodes[n].since < steps.apply.output.at'
       when: 'steps.checks.output.any'
       on_error: continue
       wait:
-        until: >-
-          nodes.all(n, has(nodes[n].verdict) && (nodes[n].ready || nodes[n].deleting
-            || (nodes[n].verdict == "unreachable" && nodes[n].since < steps.apply.output.at)))
+        until: 'nodes.all(n, has(nodes[n].verdict) && (nodes[n].ready || nodes[n].deleting || was_unreachable_before[n]))'
         timeout: 10m
         poll: 5s
         message: "Some nodes are still not ready. Run `quorate clusters ${cluster.name}` to see what each kubelet reports."
 
     # A node that has become unreachable has not recovered.
     - name: ready
+      let:
+        some_became_unreachable: >-
+          nodes.exists(n, has(nodes[n].verdict) && nodes[n].verdict == "unreachable"
+          && nodes[n].since > steps.apply.output.at)
       expect:
-        that: >-
-          nodes.all(n, (has(nodes[n].ready) && nodes[n].ready) || n in steps.kept_away.output)
-          || (nodes.exists(n, has(nodes[n].recovered_at) && nodes[n].recovered_at >= steps.apply.output.at && nodes[n].ready)
-            && size(nodes.filter(n, !has(nodes[n].verdict) || nodes[n].verdict == "not_ready")) * 100 <= size(nodes) * 40
-            && !nodes.exists(n, has(nodes[n].verdict) && nodes[n].verdict == "unreachable" && nodes[n].since > steps.apply.output.at))
+        that: 'all_ready || (some_recovered && few_remain && !some_became_unreachable)'
         message: >-
           The manifest was applied and is not rolled back, but
           ${size(nodes.filter(n, !has(nodes[n].ready) || !nodes[n].ready))} node(s) are not ready. Run

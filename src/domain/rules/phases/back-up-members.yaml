@@ -2,23 +2,29 @@ title: Back up each voter
 steps:
     # A restored copy matches its own member even if that member's data is wrong, so compare the voters first.
     - name: voter_hashes
+      let:
+        only_load_balancer: 'cluster.etcd.layout == "endpoints" && !has(etcd.following)'
+        all_were_replaced: 'etcd.voters.all(v, has(etcd.members[v].replaced))'
       etcd.compare_hashes:
         ignore: >-
-          ${cluster.etcd.layout == "endpoints" && !has(etcd.following) ? [] :
-          etcd.following.filter(m, has(etcd.members[m].replaced) && !etcd.voters.all(v, has(etcd.members[v].replaced)))}
+          ${only_load_balancer ? [] : etcd.following.filter(m, has(etcd.members[m].replaced) && !all_were_replaced)}
     - name: voter_hashes_warning
       when: 'steps.voter_hashes.output.warning != ""'
       record: {note: 'Warning: ${steps.voter_hashes.output.warning}'}
 
     # One full disk must not prevent the other backups. A voter whose data was replaced is skipped, unless all were.
     - name: each
+      let:
+        can_read_data: '"read_data" in cluster.etcd.capabilities'
+        has_host[m]: 'etcd.members[m].host != ""'
+        agrees[m]: '!(m in steps.voter_hashes.output.excluded)'
+        has_original_data[m]: '!has(etcd.members[m].replaced) || all_were_replaced'
+        is_reachable[m]: 'cluster.etcd.layout == "statefulset" || hosts[etcd.members[m].host].reachable'
       on_error: continue
       foreach:
         in: >-
-          !("read_data" in cluster.etcd.capabilities) ? [] : etcd.following.filter(m, etcd.members[m].host != ""
-            && !(m in steps.voter_hashes.output.excluded)
-            && (!has(etcd.members[m].replaced) || etcd.voters.all(v, has(etcd.members[v].replaced)))
-            && (cluster.etcd.layout == "statefulset" || hosts[etcd.members[m].host].reachable))
+          !can_read_data ? []
+          : etcd.following.filter(m, has_host[m] && agrees[m] && has_original_data[m] && is_reachable[m])
         as: m
         do:
           - name: helper_pod
@@ -48,14 +54,12 @@ steps:
     # Without access to the data, one voter's snapshot is streamed to the server. Followers go first, to spare the leader.
     # If no member has ever answered at its own URL, a load balancer in `etcd.endpoints` may still lead to one.
     - name: to_server
+      let:
+        followers_first: 'etcd.following.filter(m, !(m in etcd.leaders)) + etcd.following.filter(m, m in etcd.leaders)'
+        candidates: 'followers_first.filter(m, agrees[m]).filter(m, has_original_data[m])'
       on_error: continue
       foreach:
-        in: >-
-          "read_data" in cluster.etcd.capabilities ? [] :
-            cluster.etcd.layout == "endpoints" && !has(etcd.following) ? etcd.members.filter(m, true) :
-            (etcd.following.filter(m, !(m in etcd.leaders)) + etcd.following.filter(m, m in etcd.leaders))
-            .filter(m, !(m in steps.voter_hashes.output.excluded))
-            .filter(m, !has(etcd.members[m].replaced) || etcd.voters.all(v, has(etcd.members[v].replaced)))
+        in: 'can_read_data ? [] : only_load_balancer ? etcd.members.filter(m, true) : candidates'
         as: m
         until: 'size(steps.to_server.output) > 0'
         do:
@@ -68,13 +72,15 @@ steps:
                 The backup of ${has(etcd.following) ? m : "one voter"} is ${steps.save.output.path} on the quorate server
                 (revision ${steps.save.output.revision}, ${format_bytes(steps.save.output.backup_bytes)}).
     - name: any
+      let:
+        host_failures: 'steps.each.failed.map(m, m + ": " + steps.each.why[m])'
+        server_failures: 'steps.to_server.failed.map(m, m + ": " + steps.to_server.why[m])'
+        none_was_tried: 'size(steps.each.failed) + size(steps.to_server.failed) == 0'
       expect:
         that: 'size(steps.each.output) + size(steps.to_server.output) > 0'
         message: >-
-          No backup was made. ${size(steps.each.failed) + size(steps.to_server.failed) == 0 ?
-          "No voter follows a leader, has the majority's data and has a reachable host." :
-          (steps.each.failed.map(m, m + ": " + steps.each.why[m])
-          + steps.to_server.failed.map(m, m + ": " + steps.to_server.why[m])).join(" | ")}
+          No backup was made. ${none_was_tried ? "No voter follows a leader, has the majority's data and has a reachable
+          host." : (host_failures + server_failures).join(" | ")}
     - name: missing
       when: 'size(steps.each.failed) > 0'
       record:
@@ -82,12 +88,13 @@ steps:
 
     # One copy in the bucket is enough. A member that lags behind another is not used.
     - name: to_bucket
+      let:
+        kept: 'steps.each.output'
+        has_bucket: 'has(cluster.etcd.bucket)'
+        is_newest[m]: 'kept.all(v, kept[v].snapshot.revision <= kept[m].snapshot.revision)'
       on_error: continue
       foreach:
-        in: >-
-          steps.each.output.filter(m, has(cluster.etcd.bucket)
-            && steps.each.output.all(v, steps.each.output[v].snapshot.revision <= steps.each.output[m].snapshot.revision))
-            + steps.to_server.output.filter(m, has(cluster.etcd.bucket))
+        in: 'kept.filter(m, has_bucket && is_newest[m]) + steps.to_server.output.filter(m, has_bucket)'
         as: m
         until: 'size(steps.to_bucket.output) > 0'
         do:

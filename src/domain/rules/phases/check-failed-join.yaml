@@ -61,9 +61,10 @@ steps:
                 The etcd member ${m} is not in the inventory, so this run does not remove it. If the failed join added
                 it, run `etcdctl member remove ${etcd.members[m].id}`.
     - name: member
+      let:
+        listed_on_host: 'etcd.members.filter(m, etcd.members[m].host == params.host && has(etcd.members[m].started))'
       foreach:
-        in: >-
-          params.datastore != "etcd" ? [] : etcd.members.filter(m, etcd.members[m].host == params.host && has(etcd.members[m].started))
+        in: 'params.datastore != "etcd" ? [] : listed_on_host'
         as: m
         do:
           # Once a voter has started, only the age of its Node object can show that it joined recently.
@@ -74,8 +75,8 @@ steps:
                 ${m} is a voter that has already started, and no Node object shows that it joined recently. Nothing was
                 changed.
           - name: arithmetic
+            let:
+              others_keep_quorum: 'size(etcd.following.filter(v, v != m)) >= quorum(size(etcd.voters) - 1)'
             expect:
-              that: >-
-                etcd.members[m].learner
-                || (size(etcd.voters) > 1 && size(etcd.following.filter(v, v != m)) >= quorum(size(etcd.voters) - 1))
+              that: 'etcd.members[m].learner || (size(etcd.voters) > 1 && others_keep_quorum)'
               message: "Removing ${m} would leave too few voters for a quorum. Nothing was changed."

@@ -29,9 +29,11 @@ steps:
         as: m
         do:
           - name: room_for_it
+            let:
+              is_healthy: 'etcd.verdict in ["healthy", "single"] && etcd.has_quorum'
+              has_learner: 'etcd.members.exists(v, has(etcd.members[v].started) && !(v in etcd.voters))'
             expect:
-              that: >-
-                etcd.verdict in ["healthy", "single"] && etcd.has_quorum && !etcd.members.exists(v, has(etcd.members[v].started) && !(v in etcd.voters))
+              that: 'is_healthy && !has_learner'
               message: >-
                 The cluster is unhealthy or another member is joining, and etcd adds one member at a time. Nothing was
                 changed.
@@ -39,12 +41,13 @@ steps:
             host.service.look: {member: "${m}"}
           # A static pod counts as running while its manifest is in place, but has no process without a kubelet.
           - name: blank
+            let:
+              service: 'steps.unit.output'
+              is_stopped: 'cluster.etcd.layout == "static_pods" ? !has(service.pid) : !service.running'
+              has_blank_disk: 'service.data != "present" && !has(service.unwritable)'
+              not_masked_by_operator: '!has(service.masked) || !service.masked || has(service.left_by)'
             expect:
-              that: >-
-                (cluster.etcd.layout == "static_pods" ? !has(steps.unit.output.pid) : !steps.unit.output.running)
-                && steps.unit.output.data != "present" && !has(steps.unit.output.unwritable)
-                && !has(etcd.members[m].taken)
-                && (!has(steps.unit.output.masked) || !steps.unit.output.masked || has(steps.unit.output.left_by))
+              that: 'is_stopped && has_blank_disk && !has(etcd.members[m].taken) && not_masked_by_operator'
               message: >-
                 ${m} is running, has data, cannot write to its data directory, or was masked by an operator. Nothing was
                 changed. The playbook etcd-rejoin-member moves old data aside.

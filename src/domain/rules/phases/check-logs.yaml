@@ -4,10 +4,11 @@ steps:
     # Without a leader, the next election decides what the cluster holds. A voter whose data was replaced could elect
     # one that lags. It must be stopped if it runs, or attested if it is down.
     - name: remember
+      let:
+        member[m]: 'etcd.members[m]'
+        is_given_up[m]: 'm in etcd.lost && member[m].data == "present"'
       foreach:
-        in: >-
-          etcd.voters.filter(m, !etcd.operational && has(etcd.members[m].replaced)
-            && !(m in etcd.lost && etcd.members[m].data == "present"))
+        in: 'etcd.voters.filter(m, !etcd.operational && has(member[m].replaced) && !is_given_up[m])'
         as: m
         do:
           - name: remembers
@@ -15,11 +16,11 @@ steps:
 
     # Find the members that hang, and those that a manual restore has pointed at another directory.
     - name: units
+      let:
+        is_observed[m]: 'has(member[m].data) || member[m].may_run'
       on_error: continue
       foreach:
-        in: >-
-          etcd.voters.filter(m, !etcd.operational && !etcd.members[m].serving
-            && (has(etcd.members[m].data) || etcd.members[m].may_run))
+        in: 'etcd.voters.filter(m, !etcd.operational && !member[m].serving && is_observed[m])'
         as: m
         mode: {parallel: 9}
         do:
@@ -33,21 +34,23 @@ steps:
                 starts only members that have every write. To start the others after this run, stop the service of ${m}
                 and run this playbook again.
     - name: same_places
+      let:
+        services: 'steps.units.output'
+        is_attested[m]: 'has(member[m].permanence) && member[m].permanence == "attested"'
+        repointed: 'services.filter(m, has(services[m].next.repointed))'
       expect:
-        that: >-
-          !steps.units.output.exists(m, has(steps.units.output[m].next.repointed)
-            && !(has(etcd.members[m].permanence) && etcd.members[m].permanence == "attested"))
+        that: '!services.exists(m, has(services[m].next.repointed) && !is_attested[m])'
         message: >-
-          No member was started, because a service's settings do not match the inventory
-          (${steps.units.output.filter(m, has(steps.units.output[m].next.repointed)).map(m,
-          m + ": " + steps.units.output[m].next.repointed).join("; ")}).
-          If a manual restore is in progress, finish it on every host, then start the members manually.
+          No member was started, because a service's settings do not match the inventory (${repointed.map(m, m + ": " +
+          services[m].next.repointed).join("; ")}). If a manual restore is in progress, finish it on every host, then
+          start the members manually.
 
     # The WAL of a member that ran with --force-new-cluster would look like the best one. An operator must decide which
     # cluster is meant.
     - name: forced
       foreach:
-        in: 'steps.units.output.filter(m, size(etcd.voters) > 1 && has(steps.units.output[m].next.lists) && !has(etcd.members[m].permanence))'
+        in: >-
+          services.filter(m, size(etcd.voters) > 1 && has(services[m].next.lists) && !has(etcd.members[m].permanence))
         as: m
         do:
           - name: not_forced

@@ -12,10 +12,11 @@ steps:
         message: >-
           `old` and `also` must name different voters of a degraded cluster that still has quorum. Nothing was changed.
     - name: fit_new
+      let:
+        new_host: 'hosts[hosts.of_member(params.member)]'
+        is_listed: 'has(etcd.members[params.member].started)'
       expect:
-        that: >-
-          has(hosts[hosts.of_member(params.member)].reachable) && hosts[hosts.of_member(params.member)].reachable
-          && !has(etcd.members[params.member].started)
+        that: 'has(new_host.reachable) && new_host.reachable && !is_listed'
         message: >-
           ${params.member} is not in the inventory, is on an unreachable host, or is already in the cluster. Nothing was
           changed.

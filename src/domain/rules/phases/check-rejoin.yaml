@@ -8,13 +8,14 @@ steps:
     # With the verdict `single`, the voter must be the leader. Otherwise more members may have joined since the member
     # list was read.
     - name: fit
+      let:
+        joiner: 'etcd.members[params.member]'
+        cluster_works: 'etcd.verdict in ["healthy", "degraded"] || (etcd.verdict == "single" && size(etcd.leaders) > 0)'
+        has_never_voted: '!(params.member in etcd.voters) || !joiner.started'
+        is_running_member: 'has(joiner.started) && has(joiner.alive) && joiner.alive'
+        host_answers: 'hosts[hosts.of_member(params.member)].reachable'
       expect:
-        that: >-
-          (etcd.verdict in ["healthy", "degraded"] || (etcd.verdict == "single" && size(etcd.leaders) > 0))
-          && (!(params.member in etcd.voters) || !etcd.members[params.member].started)
-          && !(has(etcd.members[params.member].started)
-            && has(etcd.members[params.member].alive) && etcd.members[params.member].alive)
-          && hosts[hosts.of_member(params.member)].reachable
+        that: 'cluster_works && has_never_voted && !is_running_member && host_answers'
         message: >-
           ${params.member} is already in the cluster or joining it, its host is unreachable, or the cluster has no
           quorum. Nothing was changed.

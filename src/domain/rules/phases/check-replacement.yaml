@@ -17,10 +17,10 @@ steps:
         that: 'params.also.all(v, v != params.member && v in etcd.voters)'
         message: "`also` must name only other voters of this cluster. Nothing was changed."
     - name: units
+      let:
+        outgoing: '[params.member] + params.also'
       foreach:
-        in: >-
-          ([params.member] + params.also)
-          .filter(m, has(hosts[hosts.of_member(m)].reachable) && hosts[hosts.of_member(m)].reachable)
+        in: 'outgoing .filter(m, has(hosts[hosts.of_member(m)].reachable) && hosts[hosts.of_member(m)].reachable)'
         as: m
         do:
           - name: place

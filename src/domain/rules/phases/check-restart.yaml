@@ -4,10 +4,11 @@ steps:
     - name: state
       host.service.look: {member: "${params.member}"}
     - name: own_machine
+      let:
+        service: 'steps.state.output'
+        target: 'etcd.members[params.member]'
       expect:
-        that: >-
-          !has(steps.state.output.owner) || !has(etcd.members[params.member].id)
-          || steps.state.output.owner == etcd.members[params.member].id
+        that: '!has(service.owner) || !has(target.id) || service.owner == target.id'
         message: >-
           The etcd process on the host of ${params.member} is another member (${steps.state.output.owner}). Nothing was
           stopped. Check the host's `address` in the inventory.

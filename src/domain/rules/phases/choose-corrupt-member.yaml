@@ -18,9 +18,9 @@ steps:
       etcd.find_corrupt: {}
       retry: {attempts: 5, delay: 1s, on: [moved, timeout, unavailable]}
     - name: finding
+      let:
+        culprit: 'steps.corrupt.output.member'
       record:
         note: >-
-          ${steps.corrupt.output.member == ""
-          ? "All voters have the same data, so no member is replaced"
-          : steps.corrupt.output.member + " was found corrupt, because a majority of the voters had other data"}:
-          ${steps.corrupt.output.hashes}.
+          ${culprit == "" ? "All voters have the same data, so no member is replaced" : culprit + " was found corrupt,
+          because a majority of the voters had other data"}: ${steps.corrupt.output.hashes}.

@@ -2,12 +2,12 @@ title: Confirm the new cluster and record the loss
 after: [start-restored, start-restored-pod]
 steps:
     - name: single
+      let:
+        survivor: 'etcd.members[chosen.member]'
+        leads_alone: 'size(etcd.voters) == 1 && survivor.leader'
+        has_restored_data: 'survivor.id == restored.member_id && survivor.revision >= restored.revision'
       wait:
-        until: >-
-          size(etcd.voters) == 1
-          && etcd.members[chosen.member].leader
-          && etcd.members[chosen.member].id == restored.member_id
-          && etcd.members[chosen.member].revision >= restored.revision
+        until: 'leads_alone && has_restored_data'
         timeout: 2m
         poll: 100ms
         message: "${chosen.member} did not become the leader of the restored cluster. Check its log, then resume."

@@ -21,12 +21,17 @@ steps:
         that: 'size(steps.found.output) + size(steps.found.failed) > 0'
         message: "No host with `control_plane: true` has an API server that is not ready, so nothing was restarted."
     - name: helps
+      let:
+        findings: 'steps.found.output'
+        restartable: '["starts", "stopped", "crashes", "hangs", "kubelet", "runtime"]'
+        is_excluded[h]: 'api.servers.exists(s, s.host == h && s.kept_away)'
+        reasons: >-
+          findings.map(h, h + ": " + (is_excluded[h]
+          ? "its node is cordoned or under maintenance" : findings[h].look.why))
+        failures: 'steps.found.failed.map(h, h + ": " + steps.found.why[h])'
       expect:
         that: >-
-          steps.found.output.exists(h, steps.found.output[h].look.trouble
-            in ["starts", "stopped", "crashes", "hangs", "kubelet", "runtime"]
-            && !api.servers.exists(s, s.host == h && s.kept_away))
+          findings.exists(h, findings[h].look.trouble in restartable
+          && !is_excluded[h])
         message: >-
-          A restart would not help, so nothing was restarted. ${(steps.found.output.map(h, h + ": " +
-          (api.servers.exists(s, s.host == h && s.kept_away) ? "its node is cordoned or under maintenance" :
-          steps.found.output[h].look.why)) + steps.found.failed.map(h, h + ": " + steps.found.why[h])).join(" | ")}
+          A restart would not help, so nothing was restarted. ${(reasons + failures).join(" | ")}

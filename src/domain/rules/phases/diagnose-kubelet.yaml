@@ -14,10 +14,11 @@ steps:
 
     # A restarted kubelet ignores its static pods until it reaches an API server (kubernetes#105543).
     - name: no_dead_plane
+      let:
+        its_api_server_is_ready: >-
+          has(api.servers) && api.servers.exists(s, s.host == hosts.of_node(params.node) && has(s.ready) && s.ready)
       expect:
-        that: >-
-          !nodes[params.node].control_plane || (has(api.servers)
-            && api.servers.exists(s, s.host == hosts.of_node(params.node) && has(s.ready) && s.ready))
+        that: '!nodes[params.node].control_plane || its_api_server_is_ready'
         message: >-
           The kubelet was not restarted, because ${params.node} is a control plane node and its API server is not known
           to be ready. Fix the API server first (playbook api-server-restart), and make sure that its host has

@@ -11,12 +11,12 @@ steps:
 
     # An unreachable host is switched off if its controller answers. It stays off.
     - name: fence_power
+      let:
+        machine[m]: 'hosts[hosts.of_member(m)]'
       when: 'cluster.has_power'
       on_error: continue
       foreach:
-        in: >-
-          chosen.others.filter(m, !hosts[hosts.of_member(m)].reachable && has(hosts[hosts.of_member(m)].power)
-            && has(etcd.members[m].permanence))
+        in: 'chosen.others.filter(m, !machine[m].reachable && has(machine[m].power) && has(etcd.members[m].permanence))'
         as: m
         mode: {parallel: 9}
         do:

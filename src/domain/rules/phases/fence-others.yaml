@@ -27,12 +27,12 @@ steps:
 
     # An unreachable host is switched off if its controller answers. It stays off.
     - name: fence_power
+      let:
+        machine[m]: 'hosts[hosts.of_member(m)]'
       when: 'cluster.has_power'
       on_error: continue
       foreach:
-        in: >-
-          chosen.others.filter(m, !hosts[hosts.of_member(m)].reachable && has(hosts[hosts.of_member(m)].power)
-            && has(etcd.members[m].permanence))
+        in: 'chosen.others.filter(m, !machine[m].reachable && has(machine[m].power) && has(etcd.members[m].permanence))'
         as: m
         mode: {parallel: 9}
         do:
@@ -86,11 +86,18 @@ steps:
             when: '!steps.fence_mask.output.put'
             host.service.look: {member: "${m}"}
           - name: was_masked
+            let:
+              found_masked: >-
+                !steps.fence_mask.output.put && has(steps.fence_proof.output.masked) && steps.fence_proof.output.masked
+              masked_while_fencing: 'has(steps.fence_blank.output.each[m].blank_mask)'
+              was_unmasked_at_start: 'has(steps.unread.output[m].lies.masked) && !steps.unread.output[m].lies.masked'
+              retry_may_have_masked: 'size(steps.denied.failed) > 0 && was_unmasked_at_start'
+              masked_while_inspecting: 'has(steps.blank.output.each[m].blank_mask)'
+              masked_while_retrying: >-
+                steps.denied.output.exists(d, has(steps.denied.output[d].denied_blank.each[m].blank_mask))
             when: >-
-              !steps.fence_mask.output.put && has(steps.fence_proof.output.masked) && steps.fence_proof.output.masked
-              && !has(steps.fence_blank.output.each[m].blank_mask)
-              && !(size(steps.denied.failed) > 0 && has(steps.unread.output[m].lies.masked) && !steps.unread.output[m].lies.masked)
-              && !has(steps.blank.output.each[m].blank_mask) && !steps.denied.output.exists(d, has(steps.denied.output[d].denied_blank.each[m].blank_mask))
+              found_masked && !masked_while_fencing && !retry_may_have_masked && !masked_while_inspecting
+              && !masked_while_retrying
             record:
               note: >-
                 ${m} was masked before this run, so an operator may want it off. This run unmasks and starts it when it

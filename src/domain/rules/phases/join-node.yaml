@@ -5,10 +5,11 @@ steps:
     - name: kubelet_now
       host.service.diagnose: {host: "${params.host}", service: kubelet}
     - name: at_rest_now
+      let:
+        node_exists: 'params.node in nodes'
+        host_has_node: 'nodes.exists(n, has(nodes[n].host) && nodes[n].host == params.host)'
       expect:
-        that: >-
-          !steps.kubelet_now.output.running && !(params.node in nodes)
-          && !nodes.exists(n, has(nodes[n].host) && nodes[n].host == params.host)
+        that: '!steps.kubelet_now.output.running && !node_exists && !host_has_node'
         message: >-
           A kubelet was started on ${params.host}, or ${params.node} was registered, outside this run. quorate leaves it
           as it is.
@@ -82,9 +83,7 @@ steps:
     - name: at_rest_still
       when: 'cluster.etcd.layout != "static_pods"'
       expect:
-        that: >-
-          !steps.kubelet_still.output.running && !(params.node in nodes)
-          && !nodes.exists(n, has(nodes[n].host) && nodes[n].host == params.host)
+        that: '!steps.kubelet_still.output.running && !node_exists && !host_has_node'
         message: >-
           A kubelet was started on ${params.host}, or ${params.node} was registered, outside this run. quorate leaves it
           as it is.

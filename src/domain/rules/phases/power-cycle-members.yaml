@@ -10,9 +10,10 @@ steps:
         do:
           # The host or the quorum may have come back since the approval.
           - name: power_off
-            when: >-
-              !hosts[hosts.of_member(m)].reachable && !etcd.members[m].serving
-              && (size(params.members) > 0 || !(has(etcd.has_quorum) && etcd.has_quorum))
+            let:
+              is_dead: '!hosts[hosts.of_member(m)].reachable && !etcd.members[m].serving'
+              has_quorum: 'has(etcd.has_quorum) && etcd.has_quorum'
+            when: 'is_dead && (size(params.members) > 0 || !has_quorum)'
             power.off: {host: "${hosts.of_member(m)}"}
             retry: {attempts: 2, delay: 2s, on: [timeout, unavailable]}
           - name: power_on

@@ -10,10 +10,12 @@ steps:
 
     # etcd would also promote a learner that is down.
     - name: serves_again
+      let:
+        joiner: 'etcd.members[params.member]'
+        source: 'etcd.members[params.source]'
+        source_is_down: 'has(source.alive) && !source.alive'
       wait:
-        until: >-
-          (etcd.members[params.member].serving && etcd.members[params.member].alive)
-          || (has(etcd.members[params.source].alive) && !etcd.members[params.source].alive)
+        until: '(joiner.serving && joiner.alive) || source_is_down'
         timeout: 5m
         poll: 500ms
         message: "${params.member} did not serve again after its pod was replaced. Check the pod ${params.member} and its log."
@@ -21,12 +23,11 @@ steps:
     # An ordered StatefulSet creates no pod after one that is not ready, and the learner is not ready without its
     # source. If the source's pod was deleted, the learner keeps the cluster down.
     - name: stays_down
+      let:
+        has_caught_up: 'joiner.revision + params.max_lag >= source.revision'
       when: 'has(etcd.members[params.source].alive) && !etcd.members[params.source].alive'
       wait:
-        until: >-
-          (etcd.members[params.member].serving
-            && etcd.members[params.member].revision + params.max_lag >= etcd.members[params.source].revision)
-          || (has(etcd.members[params.source].alive) && !etcd.members[params.source].alive)
+        until: '(joiner.serving && has_caught_up) || source_is_down'
         for: 30s
         timeout: 15m
         poll: 1s
@@ -34,7 +35,9 @@ steps:
 
     # Stops the learner in that case. Without a quorum, this is the last point at which it is known not to be a voter.
     - name: make_way
-      when: '(has(etcd.members[params.source].alive) && !etcd.members[params.source].alive) && !(has(etcd.voters) && params.member in etcd.voters)'
+      let:
+        is_voter: 'has(etcd.voters) && params.member in etcd.voters'
+      when: 'source_is_down && !is_voter'
       statefulset.open: {member: "${params.member}"}
       finally: [{statefulset.stop: {member: "${params.member}"}}]
     - name: source_lives

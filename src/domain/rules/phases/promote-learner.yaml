@@ -22,19 +22,23 @@ steps:
 
     # If one of two voters exits now, the quorum is lost, and no other repair starts while this run lasts.
     - name: votes
+      let:
+        joiner: 'etcd.members[params.member]'
+        source: 'etcd.members[params.source]'
+        joiner_is_lost: 'has(joiner.permanence)'
+        source_is_lost: 'has(source.permanence)'
+        joiner_exited: 'joiner.closed && hosts[hosts.of_member(params.member)].reachable'
+        joiner_votes: 'params.member in etcd.voters && joiner.alive'
       wait:
-        until: >-
-          has(etcd.members[params.member].permanence) || (has(etcd.members[params.source].permanence) && etcd.verdict == "lost")
-          || (etcd.members[params.member].closed && hosts[hosts.of_member(params.member)].reachable)
-          || (params.member in etcd.voters && etcd.members[params.member].alive)
+        until: 'joiner_is_lost || (source_is_lost && etcd.verdict == "lost") || joiner_exited || joiner_votes'
         timeout: 60s
         poll: 250ms
         message: "${params.member} was promoted but is not a live voter. Check the log of ${params.member} and its connection to ${params.source}."
     - name: not_lost
+      let:
+        quorum_is_lost: 'has(etcd.verdict) && etcd.verdict == "lost"'
       expect:
-        that: >-
-          !has(etcd.members[params.member].permanence)
-          && !(has(etcd.members[params.source].permanence) && has(etcd.verdict) && etcd.verdict == "lost")
+        that: '!joiner_is_lost && !(source_is_lost && quorum_is_lost)'
         message: >-
           ${params.member} was promoted, but
           ${has(etcd.members[params.member].permanence) ? "is" : params.source + " is"} now permanently lost. Abandon
@@ -48,11 +52,11 @@ steps:
       when: 'has(steps.ended.output) && !has(etcd.voters) && hosts[hosts.of_member(params.source)].reachable'
       host.service.look: {member: "${params.source}"}
     - name: outvotes_nobody
+      let:
+        source_lists_only_both: 'has(steps.company.output.lists) && size(steps.company.output.lists) <= 2'
       when: 'has(steps.ended.output) && !steps.ended.output.running'
       expect:
-        that: >-
-          has(etcd.voters)
-          || (steps.promote.output.voters == 2 && has(steps.company.output.lists) && size(steps.company.output.lists) <= 2)
+        that: 'has(etcd.voters) || (steps.promote.output.voters == 2 && source_lists_only_both)'
         message: >-
           ${params.member} exited after its promotion, and the other voters have no quorum without it. Starting it now
           could outvote the only member that has a write. Start the other voters first, but none that lost its data, was
@@ -62,11 +66,13 @@ steps:
     # Start the member once, on the WAL that it was promoted with, unless an operator wants it off. `beside` refuses a
     # member that has since run with --force-new-cluster, which would make the source exit.
     - name: start_voter
-      when: >-
-        has(steps.ended.output) && !steps.ended.output.running && !has(steps.ended.output.repointed)
-        && has(steps.ended.output.owner) && steps.ended.output.owner == steps.add.output.id
-        && !(has(steps.ended.output.masked) && steps.ended.output.masked)
-        && (!has(etcd.voters) || params.member in etcd.voters)
+      let:
+        service: 'steps.ended.output'
+        has_exited: 'has(steps.ended.output) && !service.running'
+        has_own_data: '!has(service.repointed) && has(service.owner) && service.owner == steps.add.output.id'
+        is_masked: 'has(service.masked) && service.masked'
+        may_be_voter: '!has(etcd.voters) || params.member in etcd.voters'
+      when: 'has_exited && has_own_data && !is_masked && may_be_voter'
       host.service.start:
         member: "${params.member}"
         disabled: refuse
@@ -75,9 +81,7 @@ steps:
       on_error: continue
     - name: runs_again
       expect:
-        that: >-
-          !has(steps.ended.output) || steps.ended.output.running || has(steps.start_voter.output)
-          || !etcd.members[params.member].closed
+        that: '!has(service) || service.running || has(steps.start_voter.output) || !joiner.closed'
         message: >-
           ${params.member} exited after its promotion. It failed to restart, or was not restarted because it was masked,
           disabled, removed, given --force-new-cluster or another data directory, or its data changed. Start it only if

@@ -8,10 +8,11 @@ steps:
         as: m
         do:
           - name: room_for_all
+            let:
+              disk: 'steps.hosts_fit.output[m].room'
+              copy_bytes: 'disk.data_bytes + 134217728'
             expect:
-              that: >-
-                steps.hosts_fit.output[m].room.free_bytes
-                > (size(etcd.voters) + 2) * (steps.hosts_fit.output[m].room.data_bytes + 134217728)
+              that: 'disk.free_bytes > (size(etcd.voters) + 2) * copy_bytes'
               message: >-
                 ${m} has too little disk space for the drill, which needs a snapshot and one copy of the data per voter.
           - name: snapshot

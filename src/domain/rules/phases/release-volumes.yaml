@@ -5,12 +5,13 @@ steps:
     # The operator may have powered off the wrong machine. Any answer counts: from the host, even a refusal, from an
     # etcd member or from an API server.
     - name: is_off
+      let:
+        machine: 'nodes[params.node].host'
+        runs_etcd: 'etcd.members.exists(m, etcd.members[m].host == machine && etcd.members[m].serving)'
+        runs_api_server: 'has(api.servers) && api.servers.exists(s, s.host == machine && has(s.ready) && s.ready)'
       when: 'size(steps.drain.output.stuck) > 0 && has(params.off)'
       expect:
-        that: >-
-          !has(nodes[params.node].host) || !(hosts[nodes[params.node].host].reachable
-            || etcd.members.exists(m, etcd.members[m].host == nodes[params.node].host && etcd.members[m].serving)
-            || (has(api.servers) && api.servers.exists(s, s.host == nodes[params.node].host && has(s.ready) && s.ready)))
+        that: '!has(machine) || !(hosts[machine].reachable || runs_etcd || runs_api_server)'
         message: "The machine of ${params.node} still responds, so it is not off. No volume was detached."
     - name: out_of_service
       when: 'size(steps.drain.output.stuck) > 0 && has(params.off)'

@@ -12,10 +12,11 @@ steps:
         that: '!steps.again.output.ready && !(has(nodes[params.node].ready) && nodes[params.node].ready)'
         message: "${params.node} has become ready. Nothing was changed."
     - name: still_no_other
+      let:
+        node_is_gone_or_ours: '!steps.again.output.there || steps.again.output.on_host'
+        host_has_other_node: 'nodes.exists(n, n != params.node && has(nodes[n].host) && nodes[n].host == params.host)'
       expect:
-        that: >-
-          (!steps.again.output.there || steps.again.output.on_host)
-          && !nodes.exists(n, n != params.node && has(nodes[n].host) && nodes[n].host == params.host)
+        that: 'node_is_gone_or_ours && !host_has_other_node'
         message: >-
           ${params.host} is now another node of this cluster, or ${params.node} is now on another host. Nothing was
           changed.

@@ -27,10 +27,10 @@ steps:
 
     # A kubelet first reports Ready before it has checked anything, so wait for two lease renewals.
     - name: ready
+      let:
+        restarted_at: 'has(steps.kubelet.output) ? steps.kubelet.output.at : steps.runtime.output.at'
       wait:
-        until: >-
-          nodes[params.node].ready && nodes[params.node].renewed_twice_since
-            > (has(steps.kubelet.output) ? steps.kubelet.output.at : steps.runtime.output.at)
+        until: 'nodes[params.node].ready && nodes[params.node].renewed_twice_since > restarted_at'
         for: 10s
         timeout: 5m
         poll: 5s

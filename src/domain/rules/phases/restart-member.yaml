@@ -40,9 +40,11 @@ steps:
 
     # The condition is evaluated again after an interruption, because the quorum may depend on the member by then.
     - name: stop
-      when: >-
-        size(etcd.following.filter(v, v != params.member)) >= quorum(size(etcd.voters))
-        && (has(steps.kill.output) || !(has(etcd.members[params.member].follows) && etcd.members[params.member].follows))
+      let:
+        target: 'etcd.members[params.member]'
+        others_keep_quorum: 'size(etcd.following.filter(v, v != params.member)) >= quorum(size(etcd.voters))'
+        follows_leader: 'has(target.follows) && target.follows'
+      when: 'others_keep_quorum && (has(steps.kill.output) || !follows_leader)'
       host.service.stop: {member: "${params.member}"}
       timeout: 3m
       undo: [{host.service.start: {member: "${params.member}", ended_by: crash}}]
@@ -59,7 +61,7 @@ steps:
     # The member reads its database and then catches up. A lost quorum ends the wait.
     - name: serves
       wait:
-        until: 'etcd.members[params.member].serving && etcd.members[params.member].follows || etcd.verdict in ["lost", "leaderless_alive"]'
+        until: 'target.serving && target.follows || etcd.verdict in ["lost", "leaderless_alive"]'
         for: 3s
         timeout: 10m
         poll: 1s

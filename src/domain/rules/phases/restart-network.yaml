@@ -30,14 +30,20 @@ steps:
     # Stops when a node becomes unreachable, when all are ready, or when the rest are few enough to be repaired one by
     # one.
     - name: parts
+      let:
+        some_became_unreachable: >-
+          nodes.exists(n, has(nodes[n].verdict) && nodes[n].verdict == "unreachable"
+          && nodes[n].since > steps.begun.output.at)
+        all_ready: 'nodes.all(n, (has(nodes[n].ready) && nodes[n].ready) || n in steps.kept_away.output)'
+        some_recovered: >-
+          nodes.exists(n, has(nodes[n].recovered_at) && nodes[n].recovered_at >= steps.begun.output.at
+          && nodes[n].ready)
+        few_remain: >-
+          size(nodes.filter(n, !has(nodes[n].verdict) || nodes[n].verdict == "not_ready")) * 100 <= size(nodes) * 40
       foreach:
         in: '["plugin", "proxy"]'
         as: part
-        until: >-
-          nodes.exists(n, has(nodes[n].verdict) && nodes[n].verdict == "unreachable" && nodes[n].since > steps.begun.output.at)
-          || nodes.all(n, (has(nodes[n].ready) && nodes[n].ready) || n in steps.kept_away.output)
-          || (nodes.exists(n, has(nodes[n].recovered_at) && nodes[n].recovered_at >= steps.begun.output.at && nodes[n].ready)
-            && size(nodes.filter(n, !has(nodes[n].verdict) || nodes[n].verdict == "not_ready")) * 100 <= size(nodes) * 40)
+        until: 'some_became_unreachable || all_ready || (some_recovered && few_remain)'
         do:
           - name: restart
             foreach:
@@ -53,11 +59,7 @@ steps:
                 - name: helps
                   on_error: continue
                   wait:
-                    until: >-
-                      nodes.exists(n, has(nodes[n].verdict) && nodes[n].verdict == "unreachable" && nodes[n].since > steps.begun.output.at)
-                      || nodes.all(n, (has(nodes[n].ready) && nodes[n].ready) || n in steps.kept_away.output)
-                      || (nodes.exists(n, has(nodes[n].recovered_at) && nodes[n].recovered_at >= steps.begun.output.at && nodes[n].ready)
-                        && size(nodes.filter(n, !has(nodes[n].verdict) || nodes[n].verdict == "not_ready")) * 100 <= size(nodes) * 40)
+                    until: 'some_became_unreachable || all_ready || (some_recovered && few_remain)'
                     for: 10s
                     timeout: 10m
                     poll: 5s
@@ -65,12 +67,12 @@ steps:
 
     # Keep the health checks paused for the slowest nodes, even if the repair failed.
     - name: last_ones
+      let:
+        was_unreachable_before[n]: 'nodes[n].verdict == "unreachable" && nodes[n].since < steps.begun.output.at'
       when: 'steps.checks.output.any'
       on_error: continue
       wait:
-        until: >-
-          nodes.all(n, has(nodes[n].verdict) && (nodes[n].ready || nodes[n].deleting
-            || (nodes[n].verdict == "unreachable" && nodes[n].since < steps.begun.output.at)))
+        until: 'nodes.all(n, has(nodes[n].verdict) && (nodes[n].ready || nodes[n].deleting || was_unreachable_before[n]))'
         timeout: 10m
         poll: 5s
         message: "Some nodes are still not ready. Run `quorate clusters ${cluster.name}` to see what each kubelet reports."
@@ -82,10 +84,7 @@ steps:
           the API server.
     - name: ready
       expect:
-        that: >-
-          nodes.all(n, (has(nodes[n].ready) && nodes[n].ready) || n in steps.kept_away.output)
-          || (nodes.exists(n, has(nodes[n].recovered_at) && nodes[n].recovered_at >= steps.begun.output.at && nodes[n].ready)
-            && size(nodes.filter(n, !has(nodes[n].verdict) || nodes[n].verdict == "not_ready")) * 100 <= size(nodes) * 40)
+        that: 'all_ready || (some_recovered && few_remain)'
         message: >-
           The pod network was restarted, but ${size(nodes.filter(n, !has(nodes[n].ready) || !nodes[n].ready))} node(s)
           are still not ready. Run `quorate clusters ${cluster.name}` to see what each kubelet reports.

@@ -58,15 +58,20 @@ steps:
             etcd.member_remove: {id: "${etcd.members[m].id}", live: refuse}
             retry: {attempts: 10, delay: 500ms, on: [unhealthy_cluster, unavailable, timeout, refused_by_guard]}
     - name: away
+      let:
+        also_removed: 'params.also.filter(m, m in steps.remove_also.output && !(m in etcd.voters))'
       foreach:
-        in: '([params.member] + params.also.filter(m, m in steps.remove_also.output && !(m in etcd.voters))).filter(m, m in steps.units.output)'
+        in: '([params.member] + also_removed).filter(m, m in steps.units.output)'
         as: m
         do:
           # If a voter of this name appears from here on, an operator has added it back.
           - name: still_out
             require: {check: not-a-voter, member: "${m}"}
           - name: hold_also
-            when: '(m != params.member || !has(steps.hold.output)) && ((!has(etcd.voters) && !etcd.members[m].follows) || !(m in etcd.voters))'
+            let:
+              not_held_yet: 'm != params.member || !has(steps.hold.output)'
+              is_out_of_cluster: '(!has(etcd.voters) && !etcd.members[m].follows) || !(m in etcd.voters)'
+            when: 'not_held_yet && is_out_of_cluster'
             host.service.mask: {member: "${m}"}
           - name: stop
             when: '(!has(etcd.voters) && !etcd.members[m].follows) || !(m in etcd.voters)'

@@ -54,9 +54,10 @@ steps:
           # An attestation also covers a member whose process quorate has never seen on its host, such as one whose disk
           # was moved.
           - name: quiet_copy
-            when: >-
-              (has(etcd.members[m].permanence) && !steps.state.output.running && !steps.state.output.answers)
-              || etcd.members[m].quiet || has(steps.quiet_stop.output)
+            let:
+              is_lost_and_stopped: >-
+                has(etcd.members[m].permanence) && !steps.state.output.running && !steps.state.output.answers
+            when: 'is_lost_and_stopped || etcd.members[m].quiet || has(steps.quiet_stop.output)'
             # If the host dies during the copy, the run waits 6 minutes, then parks.
             etcd.data_copy: {member: "${m}", to: scratch}
             timeout: 10m
@@ -85,7 +86,9 @@ steps:
         as: b
         do:
           - name: blank_unmask
-            when: '!has(steps.blank.output.each[b].blank_mask.blank) || steps.blank.output.each[b].blank_mask.blank in ["answered", "silent"]'
+            let:
+              our_mask: 'steps.blank.output.each[b].blank_mask'
+            when: '!has(our_mask.blank) || our_mask.blank in ["answered", "silent"]'
             host.service.unmask:
               member: "${b}"
               whose: "${steps.blank.output.each[b].tries.on_demand ? 'ours' : 'any'}"
@@ -107,10 +110,11 @@ steps:
     # With etcd authentication, no client can log in without a quorum, and from 3.6 not even the status is readable.
     # After a separate approval, such a member is stopped and copied. The copy accepts the password.
     - name: denied
+      let:
+        member[m]: 'etcd.members[m]'
+        answers_requests[m]: 'has(member[m].alive) && member[m].alive && has(member[m].quiet) && !member[m].quiet'
       foreach:
-        in: >-
-          steps.save.failed.filter(m, steps.save.kind[m] == "denied" && (etcd.members[m].serving
-            || (has(etcd.members[m].alive) && etcd.members[m].alive && has(etcd.members[m].quiet) && !etcd.members[m].quiet)))
+        in: 'steps.save.failed.filter(m, steps.save.kind[m] == "denied" && (member[m].serving || answers_requests[m]))'
         as: m
         do:
           - name: denied_state
@@ -163,18 +167,23 @@ steps:
         do:
           # After a failed copy, it is not known whether another member answers it.
           - name: denied_blank_unmask
-            when: >-
-              (has(etcd.members[m].data) && etcd.members[m].data == "present")
-              || steps.denied.output.exists(d, has(steps.denied.output[d].denied_blank.each[m].blank_mask)
-                && (!has(steps.denied.output[d].denied_blank.each[m].blank_mask.blank)
-                  || steps.denied.output[d].denied_blank.each[m].blank_mask.blank in ["answered", "silent"]))
+            let:
+              # What the copy of each member `d` did about `m`.
+              stop[d]: 'steps.denied.output[d].denied_blank.each[m]'
+              is_harmless[d]: '!has(stop[d].blank_mask.blank) || stop[d].blank_mask.blank in ["answered", "silent"]'
+              has_data: 'has(etcd.members[m].data) && etcd.members[m].data == "present"'
+              may_start_safely: 'steps.denied.output.exists(d, has(stop[d].blank_mask) && is_harmless[d])'
+              masked_by_retry: 'steps.denied.output.exists(d, has(stop[d].blank_mask) && !stop[d].tries.on_demand)'
+            when: 'has_data || may_start_safely'
             host.service.unmask:
               member: "${m}"
-              whose: "${steps.denied.output.exists(d, has(steps.denied.output[d].denied_blank.each[m].blank_mask) && !steps.denied.output[d].denied_blank.each[m].tries.on_demand) ? 'any' : 'ours'}"
+              whose: "${masked_by_retry ? 'any' : 'ours'}"
               blank: answered
             retry: {attempts: 15, delay: 1s, on: [refused_by_guard]}
           - name: denied_blank_kept
-            when: '!has(steps.denied_blank_unmask.output) && (!(m in steps.blank_free.output) || has(steps.blank_free.output[m].blank_unmask))'
+            let:
+              first_mask_is_gone: '!(m in steps.blank_free.output) || has(steps.blank_free.output[m].blank_unmask)'
+            when: '!has(steps.denied_blank_unmask.output) && first_mask_is_gone'
             record:
               note: >-
                 ${m} has no data, and no other member is known to answer it. It stays stopped until this run adds it

@@ -38,33 +38,37 @@ steps:
           # A member whose WAL lags waits until it cannot outvote the best one. Each retry uses a new probe.
           # An isolated voter, or one that keeps restarting without data, can block the start until that voter is stopped.
           - name: outvoted
+            let:
+              member[v]: 'etcd.members[v]'
+              service[v]: 'steps.units.output[v].next'
+              wal[v]: 'steps.logs.output[v].log'
+              # check-logs tried to read its WAL, so its host answers and it has data.
+              was_read[v]: 'v in steps.logs.output || v in steps.logs.failed'
+              runs_without_data[v]: 'service[v].running && has(service[v].data) && service[v].data != "present"'
+              may_be_starting[v]: '!has(member[v].alive) && was_read[v]'
+              is_selected[v]: 'size(params.members) == 0 || v in params.members'
+              not_tried_yet[v]: '!(v in steps.start.failed) && !(v in steps.start.output)'
+              serves_last_write[v]: 'has(member[v].revision) && member[v].revision >= etcd.committed.revision'
+              logged_last_write[v]: >-
+                v in steps.logs.output && wal[v].index >= etcd.committed.index && wal[v].term >= etcd.committed.term
+              majority_is_alive: 'has(etcd.verdict) && etcd.verdict == "leaderless_alive"'
+              blank_peer_could_vote[v]: 'steps.units.output.exists(b, b != v && runs_without_data[b])'
+              may_vote[v]: 'member[v].may_run || (v in steps.units.output && runs_without_data[v]) || may_be_starting[v]'
+              has_every_write[v]: '!has(etcd.committed) || etcd.operational || serves_last_write[v] || logged_last_write[v]'
+              counts[v]: 'was_read[v] || member[v].may_run || majority_is_alive || blank_peer_could_vote[v]'
             etcd.may_start:
               member: "${m}"
               voters: "${etcd.voters}"
               logs: "${steps.logs.output}"
-              # Includes members that were just started, or that keep restarting without data.
-              running: "${etcd.voters.filter(v, etcd.members[v].may_run
-                  || (v in steps.units.output && steps.units.output[v].next.running
-                    && has(steps.units.output[v].next.data) && steps.units.output[v].next.data != 'present')
-                  || (!has(etcd.members[v].alive) && (v in steps.logs.output || v in steps.logs.failed)))}"
+              running: "${etcd.voters.filter(v, may_vote[v])}"
               serving: "${etcd.voters.filter(v, etcd.members[v].serving)}"
-              hanging: "${steps.units.output.filter(v, steps.units.output[v].next.hangs)}"
+              hanging: "${steps.units.output.filter(v, service[v].hangs)}"
               # The voters that this run has yet to start.
-              down: "${etcd.down.filter(v, !(v in etcd.lost) && (size(params.members) == 0 || v in params.members)
-                  && (v in steps.logs.output || v in steps.logs.failed)
-                  && !(v in steps.start.failed) && !(v in steps.start.output))}"
+              down: "${etcd.down.filter(v, !(v in etcd.lost) && is_selected[v] && was_read[v] && not_tried_yet[v])}"
               # The voters that have every write known to be acknowledged.
-              whole: "${etcd.voters.filter(v, !has(etcd.committed) || etcd.operational
-                  || (has(etcd.members[v].revision) && etcd.members[v].revision >= etcd.committed.revision)
-                  || (v in steps.logs.output && steps.logs.output[v].log.index >= etcd.committed.index
-                    && steps.logs.output[v].log.term >= etcd.committed.term))}"
-              # The voters whose writes must survive the election. A voter whose host is off counts only if a majority
-              # is alive, or if a member without data could vote.
-              heeded: "${etcd.not_lost.filter(v, !etcd.operational
-                  && (v in steps.logs.output || v in steps.logs.failed || etcd.members[v].may_run
-                    || (has(etcd.verdict) && etcd.verdict == 'leaderless_alive')
-                    || steps.units.output.exists(b, b != v && steps.units.output[b].next.running
-                      && has(steps.units.output[b].next.data) && steps.units.output[b].next.data != 'present')))}"
+              whole: "${etcd.voters.filter(v, has_every_write[v])}"
+              # The voters whose writes must survive the election.
+              heeded: "${etcd.not_lost.filter(v, !etcd.operational && counts[v])}"
             retry: {attempts: 45, delay: 1s, on: [not_in_sync]}
           # Check again, because the member may have waited for its turn or for an approval.
           - name: still_wanted
@@ -89,30 +93,34 @@ steps:
         that: 'size(steps.start.output) + size(steps.start.failed) > 0'
         message: "There is no member to start: none is known to be down with its data intact."
     - name: not_outvoted
+      let:
+        one_was_held_back: 'steps.start.failed.exists(m, steps.start.kind[m] == "conflict")'
+        running_voters: 'etcd.voters.filter(v, etcd.members[v].may_run || v in steps.start.output)'
       expect:
-        that: >-
-          !steps.start.failed.exists(m, steps.start.kind[m] == "conflict")
-          || etcd.voters.filter(v, etcd.members[v].may_run || v in steps.start.output).size() >= quorum(size(etcd.voters))
+        that: '!one_was_held_back || running_voters.size() >= quorum(size(etcd.voters))'
         message: >-
           Too few members could be started safely
           [${steps.start.failed.map(m, m + ": " + steps.start.why[m]).join(" | ")}]. Attest a member only if it is
           permanently lost: `quorate attest ${cluster.name} MEMBER --gone --despite-data --reason '…'`. Then run
           `quorate run etcd-start-members --cluster ${cluster.name} --override backoff --reason '…'`.
     - name: any_started
+      let:
+        attest_hint: >-
+          etcd.has_quorum ? "If a member's data is damaged, attest it with `--gone --despite-data` to replace it. " : ""
+        failures: 'steps.start.failed.map(m, m + ": " + steps.start.why[m])'
       expect:
         that: 'steps.start.output.exists(m, has(steps.start.output[m].process))'
         message: >-
-          No member could be started. ${size(steps.start.failed) == 0
-          ? "The members that were down are no longer voters."
-          : "Fix the cause before the next start. "
-          + (etcd.has_quorum ? "If a member's data is damaged, attest it with `--gone --despite-data` to replace it. " : "")
-          + steps.start.failed.map(m, m + ": " + steps.start.why[m]).join("; ")}
+          No member could be started. ${size(steps.start.failed) == 0 ? "The members that were down are no longer
+          voters." : "Fix the cause before the next start. " + attest_hint + failures.join("; ")}
     - name: enough_started
+      let:
+        startable: >-
+          etcd.not_lost.filter(m, etcd.members[m].may_run
+          || !(m in steps.start.failed && steps.start.kind[m] == "tool"))
       when: 'size(etcd.not_lost) >= quorum(size(etcd.voters))'
       expect:
-        that: >-
-          size(etcd.not_lost.filter(m, etcd.members[m].may_run || !(m in steps.start.failed && steps.start.kind[m] == "tool")))
-          >= quorum(size(etcd.voters))
+        that: 'size(startable) >= quorum(size(etcd.voters))'
         message: >-
           The cluster has no quorum without the members that failed to start. Fix the cause before the next start.
           ${steps.start.failed.map(m, m + ": " + steps.start.why[m]).join(" | ")}
@@ -134,11 +142,12 @@ steps:
           ${size(etcd.voters)} voters are permanently lost. The running members stay up so that a rebuild can use their
           data.
     - name: joined
+      let:
+        all_follow_or_exited: >-
+          steps.start.output.all(m, m in etcd.exited || (has(etcd.members[m].follows) && etcd.members[m].follows))
       when: 'params.all'
       wait:
-        until: >-
-          steps.start.output.all(m, m in etcd.exited || (has(etcd.members[m].follows) && etcd.members[m].follows))
-          || etcd.verdict in ["lost", "leaderless_alive"]
+        until: 'all_follow_or_exited || etcd.verdict in ["lost", "leaderless_alive"]'
         timeout: 5m
         poll: 1s
         message: "Not every started member follows the leader. Check their logs."
@@ -151,9 +160,12 @@ steps:
           - name: exited_unit
             host.service.look: {member: "${m}"}
     - name: stayed_up
+      let:
+        exits: 'steps.exited.output'
+        exit_errors: >-
+          exits.map(m, m + ": " + (has(exits[m].exited_unit.exit_error) ? exits[m].exited_unit.exit_error
+          : "see its log"))
       expect:
         that: 'size(steps.exited.output) + size(steps.exited.failed) == 0'
         message: >-
-          etcd exited again after its start. ${etcd.has_quorum
-          ? "If a member's data is damaged, attest it with `--gone --despite-data` to replace it. " : ""}${steps.exited.output.map(m, m + ": "
-          + (has(steps.exited.output[m].exited_unit.exit_error) ? steps.exited.output[m].exited_unit.exit_error : "see its log")).join("; ")}
+          etcd exited again after its start. ${attest_hint}${exit_errors.join("; ")}

@@ -6,11 +6,14 @@ steps:
     # If it comes up while the run is parked, it stays masked; with custom commands, also after `abandon`.
     # If an operator starts it first, the run parks, and the loss is recorded only when the run is abandoned.
     - name: start
+      let:
+        survivor: 'etcd.members[chosen.member]'
+        runs_alone: 'has(etcd.verdict) && etcd.verdict == "single"'
+        is_restored_cluster: 'has(etcd.id) && etcd.id == restored.cluster_id'
+        is_restored_member: 'has(survivor.id) && survivor.id == restored.member_id'
       irreversible: true
       host.service.start: {member: "${chosen.member}", masked: unmask}
       timeout: 2m
       finally:
         - host.service.unmask: {member: "${chosen.member}", whose: ours}
-          when: >-
-            !has(self.output) && has(etcd.verdict) && etcd.verdict == "single" && has(etcd.id) && etcd.id == restored.cluster_id
-            && has(etcd.members[chosen.member].id) && etcd.members[chosen.member].id == restored.member_id
+          when: '!has(self.output) && runs_alone && is_restored_cluster && is_restored_member'

@@ -2,12 +2,13 @@ title: Stop the members without data
 steps:
     # Wait for every host to answer. A member whose host misses one probe would otherwise be overlooked.
     - name: all_seen
+      let:
+        member[m]: 'etcd.members[m]'
+        never_started[m]: 'has(member[m].started) && !member[m].started'
+        host_reported[m]: '(has(member[m].data) || has(member[m].permanence)) && hosts[member[m].host].reachable'
       on_error: continue
       wait:
-        until: >-
-          etcd.voters.all(m, etcd.members[m].serving || etcd.members[m].host == ""
-            || (has(etcd.members[m].started) && !etcd.members[m].started)
-            || ((has(etcd.members[m].data) || has(etcd.members[m].permanence)) && hosts[etcd.members[m].host].reachable))
+        until: 'etcd.voters.all(m, member[m].serving || member[m].host == "" || never_started[m] || host_reported[m])'
         timeout: 10s
         poll: 500ms
         message: "Some hosts did not answer. Run `quorate clusters ${cluster.name}` to see every member."
@@ -25,19 +26,20 @@ steps:
 
     # This includes a member whose volume is not mounted, because etcd would start on the empty mount point.
     - name: each
+      let:
+        is_reachable[m]: 'member[m].host != "" && hosts[hosts.of_member(m)].reachable'
       foreach:
-        in: >-
-          etcd.voters.filter(m, !(m in etcd.with_data) && !etcd.members[m].serving
-            && etcd.members[m].host != "" && hosts[hosts.of_member(m)].reachable)
+        in: 'etcd.voters.filter(m, !(m in etcd.with_data) && !member[m].serving && is_reachable[m])'
         as: m
         do:
           - name: tries
             host.service.look: {member: "${m}"}
           # The poll interval is chosen not to coincide with the member's restarts.
           - name: between_tries
-            when: >-
-              (steps.tries.output.running || steps.tries.output.maskable) && !steps.tries.output.hangs
-              && (!has(etcd.members[m].started) || etcd.members[m].started)
+            let:
+              service: 'steps.tries.output'
+              has_started_before: '!has(etcd.members[m].started) || etcd.members[m].started'
+            when: '(service.running || service.maskable) && !service.hangs && has_started_before'
             on_error: continue
             wait:
               until: 'has(etcd.members[m].quiet)'
@@ -46,7 +48,9 @@ steps:
               message: "The state of ${m} is unknown, because it keeps restarting. Check its log."
           # Mask the member, or a dependent unit, a socket or a supervisor would start it again.
           - name: blank_mask
-            when: 'etcd.members[m].quiet && has(etcd.members[m].quiet) && steps.tries.output.maskable && !steps.tries.output.hangs && steps.tries.output.data != "present"'
+            let:
+              is_blank: '!service.hangs && service.data != "present"'
+            when: 'etcd.members[m].quiet && has(etcd.members[m].quiet) && service.maskable && is_blank'
             host.service.mask:
               member: "${m}"
               hung: "${steps.hung.output.filter(v, steps.hung.output[v].seen.hangs)}"
@@ -59,7 +63,7 @@ steps:
                 when: 'hosts[hosts.of_member(m)].reachable'
           # Also stops a member that started between the reading and the mask.
           - name: blank_stop
-            when: 'etcd.members[m].quiet && (steps.tries.output.running || has(steps.blank_mask.output)) && !steps.tries.output.hangs && steps.tries.output.data != "present"'
+            when: 'etcd.members[m].quiet && (service.running || has(steps.blank_mask.output)) && is_blank'
             host.service.stop: {member: "${m}"}
             timeout: 90s
             undo:
