@@ -1,8 +1,10 @@
 //! The journal: its record types, the cluster state that they produce, and snapshots of that state.
 
 pub mod cluster;
-pub(crate) mod departures;
 #[doc(hidden)]
+#[doc(hidden)]
+pub mod decoder;
+pub(crate) mod departures;
 pub mod disruptions;
 pub mod health;
 #[doc(hidden)]

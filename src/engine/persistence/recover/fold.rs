@@ -2,15 +2,23 @@
 //!
 //! An unreadable snapshot is logged, and its entries are replayed instead. The next snapshot replaces it.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use futures::{StreamExt as _, TryStreamExt as _, stream};
+use tokio::time::Instant;
 
 use super::error::StartError;
 use crate::format_error_chain;
 use quorate_domain::{
     base::{id::ClusterName, time::Time},
-    journal::{cluster::ClusterState, record::Record, snapshot::Snapshot},
+    journal::{cluster::ClusterState, decoder::RecordDecoder, record::Record, snapshot::Snapshot},
 };
 use quorate_store::{Entry, Store, StreamHead, StreamName};
 
@@ -24,6 +32,9 @@ const INLINE_DECODE_BYTES: usize = 100_000;
 /// Without this, 10,000 runs would take 8 GB of memory.
 const ENTRIES_PER_SUMMARIZE: u64 = 1_000;
 
+/// How often a replay logs its progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+
 /// The state of one stream, replayed up to some entry.
 #[derive(Debug, Default)]
 pub struct ReplayedStream {
@@ -35,25 +46,65 @@ pub struct ReplayedStream {
     pub(super) headless: Vec<u64>,
 }
 
+/// What the replays of all streams share.
+struct Replay<'s> {
+    store: &'s Arc<dyn Store>,
+    decoder: Mutex<RecordDecoder>,
+    /// About how many entries must be replayed.
+    total: AtomicU64,
+    done: AtomicU64,
+    logged_at: Mutex<Instant>,
+}
+
+impl<'s> Replay<'s> {
+    fn new(store: &'s Arc<dyn Store>, heads: &[StreamHead]) -> Self {
+        let total =
+            heads.iter().map(|head| head.n.saturating_sub(head.compacted)).sum::<u64>().into();
+        Self {
+            store,
+            decoder: Mutex::default(),
+            total,
+            done: 0.into(),
+            logged_at: Instant::now().into(),
+        }
+    }
+
+    fn decode(&self, entry: &Entry) -> Result<Record, StartError> {
+        let mut decoder = self.decoder.lock().unwrap_or_else(PoisonError::into_inner);
+        decoder.decode(&entry.kind, entry.ver, &entry.body).map_err(|source| StartError::Journal {
+            stream: entry.stream.clone(),
+            n: entry.n,
+            written_by: self.store.written_by().unwrap_or_else(|| "of unknown version".into()),
+            source,
+        })
+    }
+
+    /// Counts an entry, and logs the progress of a long replay.
+    fn count_entry(&self) {
+        let done = self.done.fetch_add(1, Relaxed) + 1;
+        let mut logged_at = self.logged_at.lock().unwrap_or_else(PoisonError::into_inner);
+        if logged_at.elapsed() >= PROGRESS_INTERVAL {
+            *logged_at = Instant::now();
+            let total = self.total.load(Relaxed).max(done);
+            tracing::info!("replaying the journal: {done} of about {total} records");
+        }
+    }
+}
+
 impl ReplayedStream {
     /// Applies the next entry, and periodically reduces finished incidents and runs to summaries.
-    fn replay_entry(&mut self, entry: &Entry, store: &Arc<dyn Store>) -> Result<(), StartError> {
-        self.apply(entry, store)?;
+    fn replay_entry(&mut self, entry: &Entry, replay: &Replay<'_>) -> Result<(), StartError> {
+        self.apply(entry, replay)?;
+        replay.count_entry();
         if self.tail.is_multiple_of(ENTRIES_PER_SUMMARIZE) {
             self.state.summarize_all_final();
         }
         Ok(())
     }
 
-    fn apply(&mut self, entry: &Entry, store: &Arc<dyn Store>) -> Result<(), StartError> {
+    fn apply(&mut self, entry: &Entry, replay: &Replay<'_>) -> Result<(), StartError> {
         let (stream, n) = (entry.stream.clone(), entry.n);
-        let record = Record::decode(&entry.kind, entry.ver, &entry.body);
-        let record = record.map_err(|source| StartError::Journal {
-            stream: stream.clone(),
-            n,
-            written_by: store.written_by().unwrap_or_else(|| "of unknown version".into()),
-            source,
-        })?;
+        let record = replay.decode(entry)?;
         self.state.next = n;
         let legal = self.state.apply(&record, entry.at);
         legal.map_err(|source| StartError::Illegal { stream, n, source })?;
@@ -70,16 +121,12 @@ impl ReplayedStream {
         Ok(())
     }
 
-    fn replay_entries(
-        &mut self,
-        entries: &[Entry],
-        store: &Arc<dyn Store>,
-    ) -> Result<(), StartError> {
-        entries.iter().try_for_each(|entry| self.replay_entry(entry, store))
+    fn replay_entries(&mut self, entries: &[Entry], replay: &Replay<'_>) -> Result<(), StartError> {
+        entries.iter().try_for_each(|entry| self.replay_entry(entry, replay))
     }
 
     /// Loads the state from a stream's snapshot, if it has one.
-    async fn from_snapshot(head: &StreamHead, store: &Arc<dyn Store>) -> Result<Self, StartError> {
+    async fn from_snapshot(head: &StreamHead, replay: &Replay<'_>) -> Result<Self, StartError> {
         // Treat a missing snapshot of a compacted stream as unreadable.
         let bytes = head.snapshot.clone().or_else(|| (head.compacted > 0).then(Vec::new));
         let Some(bytes) = bytes else { return Ok(Self::default()) };
@@ -93,10 +140,10 @@ impl ReplayedStream {
         let mut folded = Self::default();
         match snapshot {
             Ok(snapshot) => {
-                let open = store.read_at(&head.stream, snapshot.open.clone()).await?;
+                let open = replay.store.read_at(&head.stream, snapshot.open.clone()).await?;
                 // Use `apply`, not `replay_entry`, which may reduce incidents and runs to summaries. Until the snapshot
                 // is restored, it is unknown whether these can be reduced.
-                open.iter().try_for_each(|entry| folded.apply(entry, store))?;
+                open.iter().try_for_each(|entry| folded.apply(entry, replay))?;
                 let last_at = snapshot.at;
                 let state = snapshot.restore(folded.state, upto);
                 Ok(Self { state, last_at, ..Self::default() })
@@ -104,9 +151,10 @@ impl ReplayedStream {
             Err(error) => {
                 tracing::warn!(stream = %head.stream, error = %format_error_chain(&error),
                     "cannot read the journal snapshot; replaying all entries instead, and a new snapshot will follow");
-                let mut before = store.read(&head.stream, 0).await?;
+                replay.total.fetch_add(upto, Relaxed);
+                let mut before = replay.store.read(&head.stream, 0).await?;
                 before.retain(|entry| entry.n < upto);
-                folded.replay_entries(&before, store)?;
+                folded.replay_entries(&before, replay)?;
                 Ok(folded)
             }
         }
@@ -123,8 +171,9 @@ pub(super) async fn replay_stream(
     head: &StreamHead,
     store: &Arc<dyn Store>,
 ) -> Result<ReplayedStream, StartError> {
-    let mut folded = ReplayedStream::from_snapshot(head, store).await?;
-    folded.replay_entries(&store.read(&head.stream, head.compacted).await?, store)?;
+    let replay = &Replay::new(store, std::slice::from_ref(head));
+    let mut folded = ReplayedStream::from_snapshot(head, replay).await?;
+    folded.replay_entries(&store.read(&head.stream, head.compacted).await?, replay)?;
     folded.advance_to_head(head);
     Ok(folded)
 }
@@ -134,12 +183,13 @@ pub async fn replay_all_streams(
     store: &Arc<dyn Store>,
 ) -> Result<BTreeMap<ClusterName, ReplayedStream>, StartError> {
     let heads = store.streams().await?;
+    let replay = &Replay::new(store, &heads);
     let begun = heads.iter().filter_map(|head| match &head.stream {
         StreamName::Cluster(name) => Some((name.clone(), head)),
         StreamName::Process => None,
     });
     let begun = stream::iter(begun).map(|(name, head)| async move {
-        Ok::<_, StartError>((name, ReplayedStream::from_snapshot(head, store).await?))
+        Ok::<_, StartError>((name, ReplayedStream::from_snapshot(head, replay).await?))
     });
     let begun: Vec<_> = begun.buffered(SNAPSHOT_LOAD_CONCURRENCY).try_collect().await?;
     let mut folded: BTreeMap<ClusterName, ReplayedStream> = begun.into_iter().collect();
@@ -148,7 +198,7 @@ pub async fn replay_all_streams(
         for entry in chunk? {
             let StreamName::Cluster(name) = &entry.stream else { continue };
             if let Some(folded) = folded.get_mut(name) {
-                folded.replay_entry(&entry, store)?;
+                folded.replay_entry(&entry, replay)?;
             }
         }
     }
