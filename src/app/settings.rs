@@ -46,6 +46,9 @@ fn max_waiting_probes() -> usize {
 const BENCHMARK_RETENTION_ENV_VAR: &str = "QUORATE_BENCH_RETENTION";
 
 fn benchmark_retention() -> Option<Duration> {
+    if !cfg!(feature = "bench-retention") {
+        return None;
+    }
     let text = env::var(BENCHMARK_RETENTION_ENV_VAR).ok()?;
     let retention = parse_duration(&text).ok()?;
     tracing::warn!(

@@ -426,10 +426,10 @@ fn random_runs_keep_invariants_and_finish() {
     }
 }
 
-/// Checks the same invariants with different seeds on each test run.
+/// Checks the same invariants with seeds from `QUORATE_TEST_SEED`.
 #[test]
 fn fresh_seeds_keep_run_invariants() {
-    let fresh = u64::from(std::process::id()).wrapping_mul(0x9E37_79B9_7F4A_7C15);
+    let fresh = crate::test_seed::seed().wrapping_mul(0x9E37_79B9_7F4A_7C15);
     println!("fresh seed: {fresh}");
     for n in 0..100 {
         simulate_run(fresh.wrapping_add(n));
