@@ -16,12 +16,10 @@
 mod args;
 mod ask;
 mod audit;
-mod check;
 mod client;
 mod contexts;
 mod decide;
 mod doctor;
-mod explain;
 mod focus;
 mod help;
 mod init;
@@ -30,11 +28,9 @@ mod local;
 mod out;
 mod output;
 mod policy;
-mod rbac;
 pub mod render;
 mod report;
-mod rules;
-mod schema;
+mod rule_files;
 mod store;
 mod trial;
 mod why;
@@ -43,6 +39,7 @@ use std::{env, process::ExitCode};
 
 use clap::{Command, CommandFactory as _, FromArgMatches};
 
+use self::rule_files::{check, explain, rbac, rules, schema};
 use self::{
     args::{AgentArgs, Cli, CliSubcommand, HostSubcommand, RulesSubcommand, StoreSubcommand},
     out::CliOutput,

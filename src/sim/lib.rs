@@ -17,11 +17,9 @@ pub mod lives;
 mod look;
 mod model;
 mod nodes;
-mod objects;
 mod planes;
 mod power;
-mod queries;
-mod replies;
+mod scripted;
 mod services;
 mod storage;
 mod target;
@@ -40,6 +38,7 @@ use std::{
 use tokio::{sync::watch, time::Instant};
 
 pub use self::faults::{Fault, FaultBehavior, FaultTiming, FaultedRequestKind};
+use self::scripted::{objects, queries, replies};
 use self::world::SimClusterModel;
 pub use quorate_domain::rules::scenario::state::{
     ControlPlaneState, QuotaFullCause, SimulatedApiState, SimulatedMemberState, SimulatedNodeState,

@@ -25,20 +25,16 @@
 #[doc(hidden)]
 pub mod alert;
 pub mod apply;
-mod attestation;
 #[doc(hidden)]
 pub mod change;
 pub mod event;
+mod facts;
 pub mod forecast;
-mod forward;
-mod held;
 mod legal;
-pub(super) mod lists;
 pub mod next;
 pub mod parking;
 pub mod path;
 pub mod plan;
-mod promoted;
 pub mod resume;
 #[doc(hidden)]
 pub mod scope;
@@ -46,8 +42,12 @@ pub mod state;
 pub(crate) mod stop;
 pub mod summary;
 pub mod todo;
-pub(crate) mod transcript;
 pub mod values;
+mod walk;
 
 #[cfg(test)]
 mod tests;
+
+pub(crate) use self::facts::transcript;
+use self::walk::forward;
+pub(super) use self::walk::lists;

@@ -4,40 +4,20 @@
 //! server's responses. [`advice`] derives the operator's next steps from them.
 
 pub mod advice;
-mod ask;
-mod chain;
-mod change;
-mod cluster;
-mod commands;
-mod diagnostic;
-mod doctor;
+mod clusters;
 #[doc(hidden)]
 pub mod draft;
-mod health;
-mod incident;
 #[doc(hidden)]
 pub mod incident_report;
-mod kept;
-mod loss;
+mod incidents;
 #[doc(hidden)]
 pub mod markdown;
-mod nodes;
-mod outage;
 #[doc(hidden)]
 pub mod period;
-mod phases;
-mod plan;
-mod policy;
-mod power;
 #[doc(hidden)]
 pub mod problem;
-mod problems;
-mod progress;
-pub(crate) mod queue;
 mod replicas;
-mod requests;
-mod run;
-mod run_steps;
+mod runs;
 mod schemas;
 #[doc(hidden)]
 pub mod status;
@@ -48,6 +28,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use self::clusters::{cluster, doctor, health, nodes, policy, power, problems};
+use self::incidents::{diagnostic, incident, loss, outage};
+pub(crate) use self::runs::queue;
+use self::runs::{ask, change, commands, kept, phases, plan, progress, requests, run, run_steps};
 pub use self::{
     ask::{ApprovalRequestView, DenialView},
     change::{ChangeView, FieldChangeView},

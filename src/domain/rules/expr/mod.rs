@@ -8,23 +8,18 @@
 //! Protobuf messages, bytes, unsigned integers and assignments are deliberately unsupported. An expression can read the
 //! outside world only through [`Variables`].
 
-mod ast;
 mod calls;
 mod check;
 pub(super) mod escape;
 mod eval;
-mod lex;
+mod functions;
 mod named;
 mod near;
-mod numbers;
-mod ops;
-mod parse;
-mod quantity;
 #[doc(hidden)]
 pub mod reply;
 pub mod stored;
-mod strings;
 mod substitute;
+mod syntax;
 pub mod template;
 mod trace;
 mod tree;
@@ -41,7 +36,9 @@ use serde::{Deserialize, Serialize};
 
 #[doc(hidden)]
 pub use self::escape::Syntax;
+use self::functions::{numbers, ops, quantity, strings};
 pub(crate) use self::substitute::Substitutions;
+use self::syntax::{ast, lex, parse};
 pub use self::{
     calls::callable_names,
     named::{NameKind, named_in_expression, named_in_template},

@@ -1,38 +1,17 @@
 //! The pages, and the request parsing that they share.
 
-mod alert_details;
-mod alerts;
-mod approval;
 mod attention;
 mod audit;
-mod backups;
 mod charts;
-mod cluster;
-mod command_list;
-mod condition;
-mod diagnostics;
-mod doctor;
+mod clusters;
 mod fleet;
-mod health_chart;
 mod history;
-mod incident;
-mod losses;
-mod members;
-mod nodes;
-mod outages;
+mod incidents;
 mod pending;
-mod policy;
-mod progress;
-mod queue;
 mod records;
-mod requests;
-mod run;
-pub(super) mod run_form;
-mod run_preview;
 mod runbooks;
+mod runs;
 pub(super) mod shards;
-mod short_names;
-mod timeline;
 
 use std::sync::Arc;
 
@@ -45,6 +24,12 @@ use axum::{
 };
 use serde::Deserialize;
 
+use self::clusters::{
+    backups, cluster, condition, doctor, health_chart, members, nodes, policy, short_names,
+};
+use self::incidents::{alert_details, alerts, diagnostics, incident, losses, outages, timeline};
+pub(super) use self::runs::run_form;
+use self::runs::{approval, command_list, progress, queue, requests, run, run_preview};
 use crate::{
     ApiState,
     error::{Refusal, truncate_value},

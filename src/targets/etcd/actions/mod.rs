@@ -1,31 +1,22 @@
 //! The etcd actions, one file per family.
 
-mod assess;
-mod backup;
-mod bucket;
 mod choose;
 mod claim;
-mod compare;
-mod corruption;
-mod diagnose;
-mod divergence;
+mod copies;
 pub mod force;
 mod in_sync;
-mod key_usage;
+mod inspection;
 mod leader;
 pub(crate) mod membership;
 mod prepare;
-mod rehearse;
 mod restore;
-mod save;
-mod scratch;
-mod snapshot;
-mod space;
 pub mod turn;
 mod upkeep;
 mod write;
 
 pub(crate) use self::choose::HashSnapshot;
+use self::copies::{backup, bucket, rehearse, save, scratch, snapshot};
+use self::inspection::{assess, compare, corruption, diagnose, divergence, key_usage, space};
 use crate::dispatch::action::{Action, ActionContext, optional_arg};
 use quorate_domain::{
     inventory::Member,

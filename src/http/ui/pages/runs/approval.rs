@@ -1,0 +1,165 @@
+//! An open approval request. The form carries the digest of the evidence shown beside it. Live updates change neither
+//! the digest nor the evidence, so an operator approves exactly what they read.
+
+use maud::{Markup, html};
+
+use crate::{
+    auth::identity::CallerIdentity,
+    ui::pages::{
+        command_list::render_command_phases, diagnostics::render_diagnostics, losses, non_empty,
+    },
+    ui::{
+        commands::{attest_off_control, controls_for_role, reason_field},
+        widgets::{
+            countdown, definition_entry, format_seconds, paragraphs, text_with_code_spans,
+            timestamp,
+        },
+    },
+    views::{ApprovalRequestView, ChangeView, RunView},
+};
+use quorate_domain::{base::time::Time, rules::response::Role};
+
+pub(crate) struct ApprovalCard<'a> {
+    pub(crate) run: &'a RunView,
+    pub(crate) ask: &'a ApprovalRequestView,
+    /// The lowest role that may approve.
+    pub(crate) role: Role,
+    pub(crate) destroys_data: bool,
+    pub(crate) now: Time,
+}
+
+/// Each change as a sentence, with the fields or names that it leaves out folded beneath it.
+pub(crate) fn render_changes(changes: &[ChangeView]) -> Markup {
+    html! {
+        @for change in changes {
+            p.change.wrap { (change.text) }
+            @let details = change.unquoted_details();
+            @if !details.is_empty() {
+                details { summary { "Show all " (details.len()) } pre.output { (details.join("\n")) } }
+            }
+        }
+    }
+}
+
+impl ApprovalCard<'_> {
+    pub(crate) fn render(&self, identity: &CallerIdentity) -> Markup {
+        let Self { run, ask, .. } = self;
+        html! {
+            section #approval .card aria-label="Approval request" data-digest=(ask.digest) {
+                h2 { (non_empty(&run.problem).unwrap_or("Approval needed")) }
+                (self.render_summary())
+                (render_diagnostics(&ask.diagnostics))
+                p.outdated.notice.bad role="alert" hidden {
+                    "The evidence has changed, so this request can no longer be approved. "
+                    a href="" { "Review the new request" }
+                }
+                @if identity.caller.role >= Role::Operator { (self.render_form(identity.caller.role >= self.role && ask.attest_off.is_none())) }
+                @if let Some(node) = &ask.attest_off {
+                    (controls_for_role(identity, Role::Approver, "attest", attest_off_control(run, node.as_str())))
+                } @else {
+                    (controls_for_role(identity, self.role, "approve", ""))
+                }
+                @if self.destroys_data { small { "Afterwards, restart the clients that cache etcd data, such as API servers. The loss record has the details." } }
+                @if ask.renews {
+                    small { (ask.describe_expiry()) " A denial stops the run." }
+                } @else {
+                    small { (countdown(ask.until, self.now)) ". A denial stops the run. Without an answer, it is rolled back at " (timestamp(ask.until)) "." }
+                }
+                (self.render_evidence())
+            }
+        }
+    }
+
+    /// Includes every warning. Only supporting detail is folded away.
+    fn render_summary(&self) -> Markup {
+        let (ask, gist) = (self.ask, self.ask.gist.clone().unwrap_or_default());
+        let prefix = ask.survivor.as_ref().map(|name| format!("{name}: "));
+        let (notes, warnings): (Vec<_>, Vec<_>) = gist
+            .warnings
+            .into_iter()
+            .partition(|line| prefix.as_ref().is_some_and(|prefix| line.starts_with(prefix)));
+        let duration =
+            ask.takes_seconds.map(|count| format!("About {}", format_seconds(count.max(1))));
+        html! {
+            @for denial in &ask.earlier_denials { p.notice.bad { strong { "Past denial: " } (denial.describe()) } }
+            dl.facts {
+                (definition_entry("Action", non_empty(&self.run.description)))
+                (definition_entry("Change", (!ask.changes.is_empty()).then(|| render_changes(&ask.changes))))
+                (definition_entry("Needed because", ask.why.as_deref().map(text_with_code_spans)))
+                // The heading already states the subject and the readings of a user's own alert.
+                @if gist.alerts.is_empty() {
+                    (definition_entry("Subject", gist.subject))
+                    (definition_entry("Query", paragraphs(&gist.queries)))
+                }
+                (definition_entry("Not serving", paragraphs(&gist.away)))
+                @if let Some((survivor, prefix)) = ask.survivor.as_ref().zip(prefix) {
+                    dt { "Survivor" }
+                    dd {
+                        strong { (survivor) }
+                        @if let Some(revision) = gist.kept { " at revision " (revision) }
+                        @for note in &notes { "; " (&note[prefix.len()..]) }
+                    }
+                }
+                @if let Some(loss) = &ask.loss {
+                    dt { "Data loss" }
+                    dd { p.message.loss[loss.upper != Some(0)] { (losses::loss_headline(loss, self.now)) } @for caveat in &ask.caveats { small { (text_with_code_spans(caveat)) } } }
+                }
+                (definition_entry("Warning", (!warnings.is_empty()).then(|| html! { @for warning in &warnings { p { (text_with_code_spans(warning)) } } })))
+                (definition_entry("Evidence", paragraphs(&ask.evidence).filter(|_| ask.gist.is_none())))
+                (definition_entry("Duration", duration.as_ref().or(ask.takes.as_ref())))
+            }
+            @if let Some(alternative) = gist.instead { p.notice.info { strong { "Alternative: " } (text_with_code_spans(&alternative)) } }
+        }
+    }
+
+    /// Approve and deny share one reason field. The form has no submit button, so that Enter triggers neither.
+    fn render_form(&self, may_approve: bool) -> Markup {
+        let cluster = &self.run.cluster;
+        let path = |answer: &str| format!("/api/v1/runs/{}/{answer}", self.run.id);
+        html! {
+            form #approve method="dialog" {
+                fieldset {
+                    div.pair {
+                        (reason_field())
+                        @if self.destroys_data && may_approve {
+                            label {
+                                "Type " strong { (cluster) } " to confirm"
+                                input data-confirm=(cluster) autocomplete="off" autocapitalize="none" spellcheck="false";
+                            }
+                        }
+                    }
+                    div.actions {
+                        @if may_approve {
+                            button.(if self.destroys_data { "danger" } else { "primary" })
+                                type="button" name="digest" value=(self.ask.digest)
+                                data-command=(path("approve")) data-success="Approved." data-needs-confirmation { "Approve" }
+                        }
+                        button type="button" data-command=(path("deny")) { "Deny" }
+                    }
+                }
+            }
+        }
+    }
+
+    fn render_evidence(&self) -> Markup {
+        let ask = self.ask;
+        html! {
+            details {
+                summary { "Full evidence" }
+                dl.facts {
+                    (definition_entry("Verdict", ask.gist.as_ref().and_then(|gist| non_empty(&gist.verdict))))
+                    (definition_entry("Evidence", paragraphs(&ask.evidence)))
+                    (definition_entry("Loss bounds", ask.loss.as_ref().and_then(|loss| paragraphs(&loss.rests_on))))
+                    (definition_entry("Estimate", ask.takes.as_ref()))
+                    dt { "CLI" } dd { code { (ask.granting_command(self.run).line()) } }
+                }
+            }
+            @if !ask.command_phases.is_empty() {
+                details {
+                    summary { "Commands after approval" }
+                    (render_command_phases(&ask.command_phases))
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,218 @@
+//! `etcd.keep_backup` stores a run's snapshot as a backup. `etcd.take_backup` uses a backup as the run's snapshot.
+
+use std::fs;
+
+use crate::{
+    dispatch::action::{
+        Action, ActionContext, ActionFuture, member_arg, optional_arg, required_arg,
+    },
+    etcd::actions::{rehearse::remove_run_files, snapshot},
+    etcd::snapshot::backups::{BackupMetadata, MemberBackupStore},
+    host::{
+        process::command::DATA_DIR_TIMEOUT,
+        storage::files::{self, run_blocking},
+    },
+};
+use quorate_domain::{
+    base::{id::RunId, text},
+    inventory::platform::PlatformCapability,
+    rules::{
+        action::{
+            ActionSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume,
+            RetainedFileKind,
+        },
+        expr::{Type, Value},
+    },
+    safety::Role,
+};
+
+/// The rebuilds that have an open loss record or are still monitored. The executor adds them to the call.
+pub(crate) fn open_rebuild_runs(on: ActionContext<'_>) -> Vec<RunId> {
+    let listed = on.call.args.get("rebuilds").and_then(Value::as_list).unwrap_or_default();
+    listed.iter().filter_map(|id| RunId::parse(id.as_str()?)).collect()
+}
+
+/// Multiplies a size by a factor.
+#[expect(
+    clippy::cast_precision_loss,
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "a rough size"
+)]
+pub(crate) fn scale_bytes(bytes: u64, factor: f64) -> u64 {
+    (bytes as f64 * factor) as u64
+}
+
+/// The `etcd.keep_backup` action.
+#[derive(Debug)]
+pub(crate) struct KeepBackup(ActionSpec);
+
+impl KeepBackup {
+    pub(crate) fn new() -> Self {
+        Self(
+            ActionSpec::new(
+                "etcd.keep_backup",
+                ChangeScope::OwnFiles,
+                OnResume::Rerun,
+                "Keeps this run's snapshot as a backup. Removes backups beyond `etcd.backups.keep` and `max_age`, then \
+                 the oldest ones until a repair has enough disk space (1.5 times `min_free`). The last backup before a \
+                 rebuild is kept while that rebuild's loss record is open or the rebuild is still being watched.",
+            )
+            .needs_capabilities(&[PlatformCapability::ReadData])
+            .with_args(vec![member_arg(), required_arg("snapshot", ArgType::Any, "The output of etcd.snapshot.")])
+            .with_output(Type::record([
+                ("path", Type::Str),
+                ("backup_bytes", Type::Int),
+                ("removed", Type::Int),
+                ("removed_runs", Type::list(Type::Str)),
+            ]))
+            .reports_figures(),
+        )
+    }
+}
+
+impl Action for KeepBackup {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    fn act<'a>(
+        &'a self,
+        on: ActionContext<'a>,
+        _before: &'a Value,
+    ) -> ActionFuture<'a, CallSuccess> {
+        Box::pin(async move {
+            let (backups, places) =
+                (MemberBackupStore::for_member(on.cluster, on.member()?), on.data_paths()?);
+            let snapshot = on.call.args.get("snapshot").unwrap_or(&Value::Null);
+            let bytes = snapshot.get("bytes").cloned();
+            let bytes = bytes.ok_or_else(|| {
+                Failure::new(ErrorKind::Invalid, "`snapshot` is not the output of etcd.snapshot")
+            })?;
+            let (run, at) = (on.call.run, on.call.started_at);
+            let note = BackupMetadata { run, at, snapshot: snapshot.to_json() };
+            // Remove old backups until 50% more space is free than a repair needs, because the data grows. This must
+            // happen before the disk fills: old backups are removed only here, and on a full disk a backup fails before
+            // it reaches this step.
+            let factor = on.cluster.etcd.backups.min_free_factor * 1.5;
+            let mut rebuilds = open_rebuild_runs(on);
+            run_blocking(move |_| {
+                backups.put(&places.snapshot(), &note)?;
+                rebuilds.extend(backups.runs_after_revision_drops()?);
+                remove_run_files(&places)?;
+                let mut gone = backups.apply_retention(run, &rebuilds, at)?;
+                let needed = scale_bytes(files::directory_bytes(&places.data_dir)?, factor);
+                gone.extend(backups.free_disk_space(run, &rebuilds, needed)?);
+                let removed = i64::try_from(gone.len()).unwrap_or(i64::MAX);
+                let gone = gone.iter().map(|run| Value::str(run.to_string()));
+                let output = Value::map([
+                    ("path", Value::str(backups.backup_path(run).to_string_lossy())),
+                    ("backup_bytes", bytes),
+                    ("removed", Value::Int(removed)),
+                    ("removed_runs", Value::list(gone.collect())),
+                ]);
+                Ok(CallSuccess { output, changed: true })
+            })
+            .await
+        })
+    }
+
+    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
+        let (Ok(member), Ok(places)) = (on.member(), on.data_paths()) else { return Vec::new() };
+        let to = MemberBackupStore::for_member(on.cluster, member).backup_path(on.call.run);
+        vec![format!("mv {} {}", places.snapshot().display(), to.display())]
+    }
+}
+
+/// The `etcd.take_backup` action.
+#[derive(Debug)]
+pub(crate) struct TakeBackup(ActionSpec);
+
+impl TakeBackup {
+    pub(crate) fn new() -> Self {
+        let help = "The full ID of the run that took the backup. If empty, the newest intact backup is used.";
+        Self(
+            ActionSpec::new(
+                "etcd.take_backup",
+                ChangeScope::OwnFiles,
+                OnResume::Rerun,
+                "Verifies the checksum of a backup on the member's host, and uses that backup as this run's snapshot.",
+            )
+            .needs_capabilities(&[PlatformCapability::ReadData])
+            .with_args(vec![member_arg(), optional_arg("backup", ArgType::Text, help)])
+            .with_output(snapshot::snapshot_output_type())
+            .supplies_backup_as_survivor()
+            .reports_data_size_in("bytes")
+            .always_needs_approval()
+            .with_timeout(DATA_DIR_TIMEOUT)
+            .leaves_files(RetainedFileKind::Copy)
+            .with_role(Role::TakeBackup),
+        )
+    }
+}
+
+impl Action for TakeBackup {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    fn act<'a>(
+        &'a self,
+        on: ActionContext<'a>,
+        _before: &'a Value,
+    ) -> ActionFuture<'a, CallSuccess> {
+        Box::pin(take_backup(on))
+    }
+
+    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
+        let (Ok(member), Ok(places)) = (on.member(), on.data_paths()) else { return Vec::new() };
+        let from = MemberBackupStore::for_member(on.cluster, member).dir;
+        vec![format!("cp {}/<backup>.db {}", from.display(), places.snapshot().display())]
+    }
+}
+
+async fn take_backup(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let (shelf, places) =
+        (MemberBackupStore::for_member(on.cluster, on.member()?), on.data_paths()?);
+    let wanted = on.call.text("backup").unwrap_or_default().to_owned();
+    run_blocking(move |stop| {
+        let (notes, mut spoilt) = (shelf.list_metadata()?, 0);
+        let torn = shelf.runs_with_unreadable_metadata(&notes);
+        let is_wanted =
+            |run: RunId| ["", &run.to_string(), &run.short()].contains(&wanted.as_str());
+        for note in notes {
+            if !is_wanted(note.run) {
+                continue;
+            }
+            if !shelf.is_intact(&note, stop)? {
+                spoilt += 1;
+                continue;
+            }
+            let (from, to) = (shelf.backup_path(note.run), places.snapshot());
+            files::make_dir(places.backup_dir())?;
+            files::remove_created_path(&to)?;
+            fs::hard_link(&from, &to)
+                .or_else(|_| fs::copy(&from, &to).map(drop))
+                .map_err(|error| files::io_failure("copying", &from, &error))?;
+            spoilt += torn.iter().filter(|run| wanted.is_empty() && **run > note.run).count();
+            let newer = if spoilt == 0 {
+                String::new()
+            } else {
+                format!("; skipped {}", text::count(spoilt, "newer corrupt backup"))
+            };
+            let mut told = note.snapshot;
+            told["path"] = to.to_string_lossy().into();
+            told["named"] = (!wanted.is_empty()).into();
+            told["backup_of"] = format!("{} ({}{newer})", text::time(note.at), note.run).into();
+            return Ok(CallSuccess {
+                output: Value::from_json(&told).unwrap_or(Value::Null),
+                changed: true,
+            });
+        }
+        let (dir, which) = (shelf.dir.display(), if wanted.is_empty() { "no" } else { "no such" });
+        spoilt += torn.iter().filter(|run| is_wanted(**run)).count();
+        let message = format!("there is {which} intact backup in {dir} ({spoilt} corrupt)");
+        Err(Failure::new(ErrorKind::NotFound, message).before_any_change())
+    })
+    .await
+}

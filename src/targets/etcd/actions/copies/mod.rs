@@ -1,0 +1,8 @@
+//! Actions that take, keep and test snapshots and backups.
+
+pub(super) mod backup;
+pub(super) mod bucket;
+pub(super) mod rehearse;
+pub(super) mod save;
+pub(super) mod scratch;
+pub(super) mod snapshot;

@@ -1,0 +1,271 @@
+//! `etcd.save_backup`, which streams a member's snapshot to the server's disk, for clusters whose data directories are
+//! out of reach.
+//!
+//! The server has no `etcdutl`, so it cannot test a restore. It checks the stream's SHA-256 and reads every page of the
+//! database that is in use. The metadata has the member's own hash of its keys, as for any other backup.
+
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use serde_json::{Value as Json, json};
+
+use crate::{
+    dispatch::action::{Action, ActionContext, ActionFuture, member_arg, optional_arg},
+    etcd::actions::{
+        backup::scale_bytes,
+        snapshot::{
+            hash_keys_at_revision, prepare_partial_file, stream_snapshot_to_file,
+            unusable_data_reason,
+        },
+    },
+    etcd::{
+        client::{EtcdCallError, EtcdConnection, RAFT_CALL_TIMEOUT},
+        probe::fetch_member_status,
+        snapshot::backups::{BackupMetadata, MemberBackupStore, are_kept_on_server},
+    },
+    host::storage::{
+        database::{SnapshotContents, read_snapshot},
+        files::{self, run_blocking},
+    },
+};
+use quorate_domain::{
+    base::text,
+    etcd::probe::{evidence::MemberStatus, reading::UnknownReadingCause},
+    inventory::Cluster,
+    rules::{
+        action::{ActionSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume},
+        expr::{Type, Value},
+    },
+};
+
+const SAVE_TIMEOUT: Duration = Duration::from_mins(30);
+/// The file that receives a snapshot. Each attempt replaces the remains of the last one.
+const PARTIAL_SNAPSHOT_FILE: &str = "snapshot.partial";
+
+const NO_TOKEN_ADVICE: &str = ". quorate's token has expired or was lost in a restart, and a new login needs a quorum. \
+    Leave the member running, and copy its data directory instead. To avoid this, authenticate with a client \
+    certificate or raise the lifetime of etcd's tokens";
+
+/// The `etcd.save_backup` action.
+#[derive(Debug)]
+pub(crate) struct SaveBackup(ActionSpec);
+
+impl SaveBackup {
+    pub(crate) fn new() -> Self {
+        Self(
+            ActionSpec::new(
+                "etcd.save_backup",
+                ChangeScope::OwnFiles,
+                OnResume::Rerun,
+                "Streams a snapshot of the member to `etcd.backups.dir` on the quorate server, without needing a \
+                 leader. Verifies its checksum and structure, keeps it as a backup, and removes expired backups. Only \
+                 for clusters that lack the capability `read_data`.",
+            )
+            .with_args(vec![member_arg(), optional_arg("from", ArgType::Word(&["member", "endpoints"]), "Where the snapshot comes from: the `member` (default), or any voter with a leader that answers at `etcd.endpoints`, such as behind a load balancer.")])
+            .with_output(Type::record([
+                ("path", Type::Str),
+                ("revision", Type::Int),
+                ("backup_bytes", Type::Int),
+                ("removed_runs", Type::list(Type::Str)),
+            ]))
+            .reports_figures()
+            .with_timeout(SAVE_TIMEOUT),
+        )
+    }
+}
+
+impl Action for SaveBackup {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    fn runs_on_member_host(&self) -> bool {
+        false
+    }
+
+    fn lock_path(&self, on: ActionContext<'_>) -> Result<Option<PathBuf>, Failure> {
+        Ok(Some(server_store(on)?.dir.join(".lock")))
+    }
+
+    fn act<'a>(
+        &'a self,
+        on: ActionContext<'a>,
+        _before: &'a Value,
+    ) -> ActionFuture<'a, CallSuccess> {
+        Box::pin(save_backup(on))
+    }
+
+    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
+        let (Ok(member), Ok(store)) = (on.member(), server_store(on)) else { return Vec::new() };
+        let to = store.backup_path(on.call.run);
+        vec![format!("etcdctl --endpoints {} snapshot save {}", member.client, to.display())]
+    }
+}
+
+/// The cluster's backups on the server. Fails if `etcd.backups.dir` is a directory on the members' hosts.
+fn server_store(on: ActionContext<'_>) -> Result<MemberBackupStore, Failure> {
+    if are_kept_on_server(on.cluster) {
+        return Ok(MemberBackupStore::for_member(on.cluster, on.member()?));
+    }
+    let message = format!(
+        "{} keeps its backups beside its members, not on the server. Use the playbook etcd-backup",
+        on.cluster.name
+    );
+    Err(Failure::new(ErrorKind::Invalid, message).before_any_change())
+}
+
+async fn save_backup(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let (store, run, at) = (server_store(on)?, on.call.run, on.call.started_at);
+    let (partial, path) = (store.dir.join(PARTIAL_SNAPSHOT_FILE), store.backup_path(run));
+    prepare_partial_file(&store.dir, &partial).await?;
+    let (name, url) = snapshot_source(on).await?;
+    let received = Box::pin(receive_snapshot(on.cluster, (name, url), &partial)).await;
+    // Leave 50% more free space than the next backup needs, because the data grows.
+    let factor = on.cluster.etcd.backups.min_free_factor * 1.5;
+    run_blocking(move |_| {
+        let mut snapshot = received.inspect_err(|_| {
+            files::remove_created_path(&partial).ok(); // The next attempt retries a failed removal.
+        })?;
+        snapshot["path"] = json!(path.to_string_lossy());
+        let note = BackupMetadata { run, at, snapshot };
+        files::remove_created_path(&path)?; // An interrupted attempt may have stored it.
+        store.put(&partial, &note)?;
+        let bytes = note.snapshot["bytes"].as_u64().unwrap_or(0);
+        let drops = store.runs_after_revision_drops()?;
+        let mut removed = store.apply_retention(run, &drops, at)?;
+        removed.extend(store.free_disk_space(run, &drops, scale_bytes(bytes, factor))?);
+        let removed = removed.iter().map(|old| Value::str(old.to_string()));
+        let output = Value::map([
+            ("path", Value::str(path.to_string_lossy())),
+            ("revision", Value::Int(note.snapshot["revision"].as_i64().unwrap_or(0))),
+            ("backup_bytes", Value::Int(i64::try_from(bytes).unwrap_or(i64::MAX))),
+            ("removed_runs", Value::list(removed.collect())),
+        ]);
+        Ok(CallSuccess { output, changed: true })
+    })
+    .await
+}
+
+/// The name and URL of what the snapshot is taken from.
+async fn snapshot_source(on: ActionContext<'_>) -> Result<(&str, &str), Failure> {
+    if on.call.text("from") != Some("endpoints") {
+        let member = on.member()?;
+        return Ok((member.name.as_str(), &member.client));
+    }
+    for url in on.cluster.etcd.discovery.iter().flat_map(|discovery| &discovery.endpoints) {
+        let status = fetch_member_status(on.cluster, url, on.cluster.probe_timeout).await;
+        if status.is_ok_and(|status| status.leader.is_some() && !status.learner) {
+            return Ok((url, url));
+        }
+    }
+    let message = "no voter follows a leader, and none with a leader answers at `etcd.endpoints`";
+    Err(Failure::new(ErrorKind::NotFound, message).before_any_change())
+}
+
+/// Streams a snapshot to a file and verifies it. Returns the fields of `etcd.snapshot`'s output, except for `path` and
+/// for `hash`, which only etcdutl computes.
+async fn receive_snapshot(
+    cluster: &Cluster,
+    (name, url): (&str, &str),
+    to: &Path,
+) -> Result<Json, Failure> {
+    let what = format!("taking a snapshot of {name}");
+    let failed = |mut error: EtcdCallError| {
+        if cluster.etcd.auth.is_some() && error.lacks_valid_token() {
+            error.detail.push_str(NO_TOKEN_ADVICE);
+        } else if error.cause == UnknownReadingCause::Auth {
+            error.detail.push_str(". A snapshot needs a user with the root role in `etcd.auth`");
+        }
+        error.to_failure(&what)
+    };
+    let (mut api, status) = connect_and_catch_up(cluster, url).await.map_err(failed)?;
+    if let Some(why) = unusable_data_reason(&status, false) {
+        return Err(Failure::new(ErrorKind::Conflict, format!("{what} was refused: {why}")));
+    }
+    let factor = cluster.etcd.backups.min_free_factor;
+    ensure_free_space(to, scale_bytes(status.db_size.unsigned_abs(), factor)).await?;
+    let (sha256, bytes) = stream_snapshot_to_file(&mut api, to, &what, failed).await?;
+    let file = to.to_owned();
+    let contents = run_blocking(move |stop| Ok(read_snapshot(&file, stop))).await?;
+    let SnapshotContents { revision, entries } = contents.ok_or_else(|| {
+        let message = format!("{what}: the database is damaged. Check the member's disk");
+        Failure::new(ErrorKind::Conflict, message)
+    })?;
+    let (hash_kv, compact_revision) =
+        hash_keys_at_revision(&mut api, revision, &status, false).await.map_err(failed)?;
+    Ok(json!({
+        "revision": revision,
+        "keys": entries,
+        "bytes": bytes,
+        "sha256": sha256,
+        "of": "member",
+        "member_id": status.member_id.to_string(),
+        "cluster_id": status.cluster_id.to_string(),
+        "version": status.version,
+        "index": status.applied_index,
+        "term": status.raft_term,
+        "hash_kv": hash_kv,
+        "compact_revision": compact_revision,
+    }))
+}
+
+/// Connects to a member. If it has a leader, this logs in and waits until it has applied every committed write. Neither
+/// is possible without a leader, so the token from the last probe is used then.
+async fn connect_and_catch_up(
+    cluster: &Cluster,
+    url: &str,
+) -> Result<(EtcdConnection, MemberStatus), EtcdCallError> {
+    let etcd = &cluster.etcd;
+    let mut api = EtcdConnection::connect(etcd, url, false, RAFT_CALL_TIMEOUT).await?;
+    if api.status_as_user().await?.leader.is_some() {
+        api = EtcdConnection::connect(etcd, url, true, RAFT_CALL_TIMEOUT).await?;
+        api.linearizable_read().await?;
+    }
+    let status = api.status().await?;
+    Ok((api, status))
+}
+
+/// Fails unless the disk of `file` has this much free space. quorate's journal may be on the same disk.
+async fn ensure_free_space(file: &Path, needed: u64) -> Result<(), Failure> {
+    let dir = file.parent().unwrap_or(file).to_owned();
+    run_blocking(move |_| {
+        let free = files::free_bytes(&dir)?;
+        if free >= needed {
+            return Ok(());
+        }
+        let message = format!(
+            "{} on the quorate server has {} free, but `etcd.backups.min_free` requires {}. Free some space, or point \
+             `etcd.backups.dir` at another disk",
+            dir.display(),
+            text::bytes(free),
+            text::bytes(needed)
+        );
+        Err(Failure::new(ErrorKind::DiskFull, message))
+    })
+    .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{missing_tools, mk_call, mk_cluster, run_action};
+
+    #[tokio::test]
+    async fn cluster_with_hosts_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let cluster = mk_cluster(dir.path(), &[1, 2, 3], missing_tools());
+        let call = mk_call("etcd.save_backup", &[("member", Value::str("m1"))]);
+        assert_eq!(run_action(&cluster, &call).await.unwrap_err().kind, ErrorKind::Invalid);
+        assert!(!cluster.etcd.backups.dir.exists());
+    }
+
+    #[tokio::test]
+    async fn full_disk_is_refused() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join(PARTIAL_SNAPSHOT_FILE);
+        assert_eq!(ensure_free_space(&file, 1).await, Ok(()));
+        assert_eq!(ensure_free_space(&file, u64::MAX).await.unwrap_err().kind, ErrorKind::DiskFull);
+    }
+}

@@ -1,0 +1,357 @@
+//! `etcd.snapshot`, the only way in which a recovery reads a member's data.
+//!
+//! `Maintenance.Snapshot` is served from applied state and needs no leader. The stream ends with its own SHA-256. The
+//! file gets its final name only if it matches that checksum and etcdutl can read it. `member/snap/db` is never used
+//! directly, because it lacks unflushed writes.
+
+use std::{path::Path, time::Duration};
+
+use ring::digest::{Context, SHA256};
+use tokio::io::AsyncWriteExt as _;
+
+use crate::{
+    dispatch::{
+        action::{Action, ActionContext, ActionFuture, ETCD_ID_TYPE, member_arg, optional_arg},
+        progress::ByteProgress,
+    },
+    etcd::{
+        client::{EtcdCallError, EtcdConnection, RAFT_CALL_TIMEOUT, call_with_timeout},
+        snapshot::{etcdutl, retention, scratch},
+    },
+    host::{
+        process::command::DATA_DIR_TIMEOUT,
+        storage::{
+            copy::hex,
+            files::{self, run_blocking},
+        },
+    },
+};
+use quorate_domain::{
+    base::text,
+    etcd::{
+        health::alarm::{Alarm, CORRUPT, alarms},
+        probe::{evidence::MemberStatus, reading::UnknownReadingCause},
+    },
+    inventory::{Cluster, Member, platform::PlatformCapability},
+    rules::{
+        action::{
+            ActionSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume,
+            RetainedFileKind,
+        },
+        expr::{Type, Value},
+    },
+    safety::Role,
+};
+
+/// The longest wait for the next chunk of the snapshot stream.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
+/// Length of the SHA-256 that ends the stream.
+const CHECKSUM_BYTES: usize = 32;
+
+/// The `etcd.snapshot` action.
+#[derive(Debug)]
+pub(crate) struct TakeSnapshot(ActionSpec);
+
+impl TakeSnapshot {
+    pub(crate) fn new() -> Self {
+        Self(
+            ActionSpec::new(
+                "etcd.snapshot",
+                ChangeScope::OwnFiles,
+                OnResume::Rerun,
+                "Takes a snapshot through the member's API, without needing a leader, and verifies it.",
+            )
+            .needs_capabilities(&[PlatformCapability::ReadData])
+            .with_args(vec![
+                member_arg(),
+                optional_arg(
+                    "of",
+                    ArgType::Word(&["member", "scratch"]),
+                    "The source of the snapshot: `member` (default) or its `scratch` copy.",
+                ),
+            ])
+            .with_output(snapshot_output_type())
+            .with_timeout(DATA_DIR_TIMEOUT)
+            .leaves_files(RetainedFileKind::Copy)
+            .reports_data_size_in("bytes")
+            .with_role(Role::Snapshot),
+        )
+    }
+}
+
+impl Action for TakeSnapshot {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    fn act<'a>(
+        &'a self,
+        on: ActionContext<'a>,
+        _before: &'a Value,
+    ) -> ActionFuture<'a, CallSuccess> {
+        Box::pin(take_snapshot(on))
+    }
+
+    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
+        let (Ok(member), Ok(places)) = (on.member(), on.data_paths()) else { return Vec::new() };
+        let scratch = on.call.text("of") == Some("scratch");
+        let from = if scratch { "<scratch copy>" } else { &member.client };
+        let to = places.snapshot();
+        vec![format!("etcdctl --endpoints {from} snapshot save {}", to.display())]
+    }
+}
+
+/// The output type that describes a snapshot.
+pub(crate) fn snapshot_output_type() -> Type {
+    Type::record([
+        ("path", Type::Str),
+        ("revision", Type::Int),
+        ("hash", Type::Str),
+        ("keys", Type::Int),
+        ("bytes", Type::Int),
+        ("sha256", Type::Str),
+        ("of", Type::Str),
+        ("member_id", ETCD_ID_TYPE),
+        ("cluster_id", ETCD_ID_TYPE),
+        ("version", Type::Str),
+        ("index", Type::Int),
+        ("term", Type::Int),
+        ("hash_kv", Type::Int),
+        ("compact_revision", Type::Int),
+        ("why_not", Type::Str),
+        ("backup_of", Type::Str),
+        ("named", Type::Bool),
+    ])
+}
+
+/// Takes the snapshot and verifies it.
+async fn take_snapshot(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
+    let ActionContext { cluster, call } = on;
+    let (member, places) = (on.member()?, on.data_paths()?);
+    let of = call.text("of").unwrap_or("member");
+    let scratch = of == "scratch";
+    let url = if scratch {
+        scratch::endpoint_starting_if_needed(cluster, &places, member.name.as_str()).await?
+    } else {
+        member.client.clone()
+    };
+    // Detect an outdated etcdutl before any member is stopped.
+    etcdutl::can_bump_revision(cluster).await?;
+    let what = format!("taking a snapshot of {}", member.name);
+    let failed = |mut trouble: EtcdCallError| {
+        if trouble.cause == UnknownReadingCause::Auth {
+            trouble.detail.push_str(&access_denied_advice(cluster, member, scratch));
+            if cluster.etcd.auth.is_none() {
+                trouble.kind = ErrorKind::Invalid; // Without a user, a copy would deny access too.
+            }
+        }
+        trouble.to_failure(&what)
+    };
+    // Log in only if this is a disposable copy of the member (`scratch`), which is its own leader. A real member
+    // without quorum cannot process a login.
+    let mut api = EtcdConnection::connect(&cluster.etcd, &url, scratch, RAFT_CALL_TIMEOUT)
+        .await
+        .map_err(failed)?;
+    let status = api.status().await.map_err(failed)?;
+
+    let path = places.snapshot();
+    let partial = path.with_extension("partial");
+    prepare_partial_file(places.backup_dir(), &partial).await?;
+    let finished = async {
+        let (sha256, bytes) = stream_snapshot_to_file(&mut api, &partial, &what, failed).await?;
+        let held = etcdutl::snapshot_status(cluster, &partial).await?;
+        let (hash_kv, compact_revision) =
+            hash_keys_at_revision(&mut api, held.revision, &status, scratch)
+                .await
+                .map_err(failed)?;
+        Ok::<_, Failure>((sha256, bytes, held, hash_kv, compact_revision))
+    };
+    let finished = finished.await;
+    let (from, to, cluster_id) = (partial, path.clone(), status.cluster_id);
+    let revision = finished.as_ref().ok().map(|(_, _, held, ..)| held.revision);
+    run_blocking(move |_| {
+        let Some(revision) = revision else { return files::remove_created_path(&from).map(drop) };
+        files::remove_created_path(&to)?;
+        files::rename(&from, &to)?;
+        retention::record_and_prune(&places, cluster_id, revision).ok(); // The next snapshot retries a failed cleanup.
+        Ok(())
+    })
+    .await?;
+    let (sha256, bytes, held, hash_kv, compact_revision) = finished?;
+    let int = |number: u64| Value::Int(i64::try_from(number).unwrap_or(i64::MAX));
+    let why_not = unusable_data_reason(&status, scratch).map(|why| ("why_not", Value::str(why)));
+    let fields = [
+        ("path", Value::str(path.to_string_lossy())),
+        ("revision", Value::Int(held.revision)),
+        ("hash", Value::str(held.hash)),
+        ("keys", Value::Int(held.keys)),
+        ("bytes", int(bytes)),
+        ("sha256", Value::str(sha256)),
+        ("of", Value::str(of)),
+        ("member_id", Value::str(status.member_id.to_string())),
+        ("cluster_id", Value::str(status.cluster_id.to_string())),
+        ("version", Value::str(status.version)),
+        ("index", int(status.applied_index)),
+        ("term", int(status.raft_term)),
+        ("hash_kv", Value::Int(hash_kv)),
+        ("compact_revision", Value::Int(compact_revision)),
+    ];
+    Ok(CallSuccess { output: Value::map(fields.into_iter().chain(why_not)), changed: true })
+}
+
+/// Creates the backup directory, and removes the partial file of an earlier attempt.
+pub(crate) async fn prepare_partial_file(backup_dir: &Path, partial: &Path) -> Result<(), Failure> {
+    let (dir, stale) = (backup_dir.to_owned(), partial.to_owned());
+    run_blocking(move |_| {
+        files::make_dir(&dir)?;
+        // Unlink the old file, so that a pending write from an earlier attempt cannot land in the new one.
+        files::remove_created_path(&stale)
+    })
+    .await?;
+    Ok(())
+}
+
+/// The hash of the member's keys at the snapshot's revision, and its compaction revision.
+pub(crate) async fn hash_keys_at_revision(
+    api: &mut EtcdConnection,
+    revision: i64,
+    status: &MemberStatus,
+    scratch: bool,
+) -> Result<(i64, i64), EtcdCallError> {
+    let (hash, compacted) = api.hash_kv(revision, status).await?;
+    if compacted < revision && !scratch && status.leader.is_some() {
+        // If the member was compacted to exactly this revision, etcd returned a cached older hash that no copy would
+        // match. Fail in that case.
+        api.ensure_history_before(revision).await?;
+    }
+    Ok((hash, compacted))
+}
+
+/// Advice to append when etcd denies access to a snapshot. It depends on whether `etcd.auth` is set, and on whether the
+/// request went to a disposable copy (`scratch`) or to the member itself, which needs a quorum for logins.
+fn access_denied_advice(cluster: &Cluster, member: &Member, scratch: bool) -> String {
+    let name = &member.name;
+    match (&cluster.etcd.auth, scratch) {
+        (None, _) => {
+            ". Set `etcd.auth` to a user with the root role and that user's password".into()
+        }
+        (Some(auth), true) => {
+            format!(
+                ". Check that user {} has the configured password and the root role",
+                auth.username
+            )
+        }
+        (Some(_), false) => format!(
+            ". Logging in needs quorum, and quorate has no valid token for {name}. A copy of its data accepts the \
+             password, so {name} will be stopped and copied after approval"
+        ),
+    }
+}
+
+/// Why this member's data must not be used for a rebuild. Every member reports a CORRUPT alarm, but it excludes only
+/// the member that it names, or all if it names none.
+pub(crate) fn unusable_data_reason(status: &MemberStatus, scratch: bool) -> Option<&'static str> {
+    let corrupt = |alarm: Alarm| {
+        alarm.kind == CORRUPT && alarm.about.is_none_or(|about| about == status.member_id)
+    };
+    if alarms(status).any(corrupt) {
+        return Some("the member has a CORRUPT alarm");
+    }
+    (status.learner && !scratch).then_some("the member is a learner")
+}
+
+/// Streams the snapshot to a file and checks its checksum. Returns the file's SHA-256 and length.
+pub(crate) async fn stream_snapshot_to_file(
+    api: &mut EtcdConnection,
+    to: &Path,
+    what: &str,
+    failed: impl Fn(EtcdCallError) -> Failure,
+) -> Result<(String, u64), Failure> {
+    let unwritten = |error: std::io::Error| files::io_failure("writing", to, &error);
+    let file = tokio::fs::File::create(to).await.map_err(unwritten)?;
+    let mut file = tokio::io::BufWriter::with_capacity(1 << 20, file);
+    let mut chunks =
+        call_with_timeout(RAFT_CALL_TIMEOUT, api.client().snapshot()).await.map_err(&failed)?;
+    let (mut checksum, mut bytes) = (StreamChecksum::new(), 0_u64);
+    let receive = async {
+        while let Some(chunk) =
+            call_with_timeout(CHUNK_TIMEOUT, chunks.message()).await.map_err(&failed)?
+        {
+            let blob = chunk.blob();
+            file.write_all(blob).await.map_err(unwritten)?;
+            checksum.update(blob);
+            bytes += blob.len() as u64;
+            ByteProgress::current().set(bytes);
+        }
+        file.flush().await.map_err(unwritten)
+    };
+    files::with_writeback(to, Box::pin(receive)).await?;
+    file.into_inner().sync_all().await.map_err(unwritten)?;
+    let Some(sha256) = checksum.verify() else {
+        let message = format!(
+            "{what}: the received data ({}) does not match its checksum",
+            text::bytes(bytes)
+        );
+        return Err(Failure::new(ErrorKind::Unavailable, message));
+    };
+    Ok((sha256, bytes))
+}
+
+/// Hashes a stream that ends with the SHA-256 of everything before it.
+struct StreamChecksum {
+    /// The hash of all bytes before `tail`.
+    body: Context,
+    /// The last bytes received, which are the checksum if the stream ends here.
+    tail: Vec<u8>,
+}
+
+impl StreamChecksum {
+    fn new() -> Self {
+        Self { body: Context::new(&SHA256), tail: Vec::new() }
+    }
+
+    fn update(&mut self, chunk: &[u8]) {
+        self.tail.extend_from_slice(chunk);
+        let settled = self.tail.len().saturating_sub(CHECKSUM_BYTES);
+        self.body.update(&self.tail[..settled]);
+        self.tail.drain(..settled);
+    }
+
+    /// The SHA-256 of the whole stream in hex, or `None` if the stream does not match its checksum.
+    fn verify(self) -> Option<String> {
+        let mut whole = self.body.clone();
+        whole.update(&self.tail);
+        (self.body.finish().as_ref() == self.tail.as_slice()).then(|| hex(whole.finish().as_ref()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use sha2::{Digest as _, Sha256};
+
+    use super::*;
+
+    fn verify_in_chunks(stream: &[u8], size: usize) -> Option<String> {
+        let mut checksum = StreamChecksum::new();
+        for chunk in stream.chunks(size) {
+            checksum.update(chunk);
+        }
+        checksum.verify()
+    }
+
+    #[test]
+    fn stream_checksum_detects_damage() {
+        let mut stream = vec![7_u8; 200];
+        let trailer = Sha256::digest(&stream);
+        stream.extend_from_slice(&trailer);
+        let whole = hex(&Sha256::digest(&stream));
+        for size in [1, 31, 32, 200, 1000] {
+            assert_eq!(verify_in_chunks(&stream, size).as_ref(), Some(&whole), "{size}");
+        }
+        for length in [0, 31, 200, 231] {
+            assert_eq!(verify_in_chunks(&stream[..length], 64), None, "cut to {length}");
+        }
+        stream[100] ^= 1;
+        assert_eq!(verify_in_chunks(&stream, 64), None);
+    }
+}

@@ -1,0 +1,125 @@
+//! `etcd.diagnose`, which finds out why running members have no leader.
+//!
+//! It queries every member's host and changes nothing, so it is always safe to run.
+
+use std::{
+    collections::BTreeMap,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use futures::future::join_all;
+
+use crate::{
+    dispatch::{
+        action::{Action, ActionContext, ActionFuture},
+        deadline::run_detached,
+    },
+    etcd::probe::peer_connectivity::{MemberDiagnosticsReport, MemberDiagnosticsRequest},
+    host::remote::request_on_host,
+};
+use quorate_domain::{
+    base::{id::MemberName, time::Time},
+    etcd::health::diagnosis::{TimedHostReport, diagnose},
+    inventory::{Cluster, Member},
+    rules::{
+        action::{ActionSpec, CallSuccess, ChangeScope, OnResume},
+        expr::{Type, Value},
+    },
+};
+
+/// The time limit for a host's checks. It tests all of its peers concurrently, with generous timeouts.
+const HOST_CHECKS_TIMEOUT: Duration = Duration::from_secs(30);
+/// Extra time allowed for reaching the host.
+const HOST_CONNECT_ALLOWANCE: Duration = Duration::from_secs(5);
+
+/// The result for a cluster with only `etcd.endpoints`.
+const NO_HOSTS_PAGE: &str = "quorate has no access to the members' hosts, so it cannot test the connections between them. \
+    Read the members' logs, and check their peer certificates, peer ports, DNS names, disks and clocks.";
+
+/// The `etcd.diagnose` action.
+#[derive(Debug)]
+pub(crate) struct DiagnoseEtcd(ActionSpec);
+
+impl DiagnoseEtcd {
+    pub(crate) fn new() -> Self {
+        Self(
+            ActionSpec::new(
+                "etcd.diagnose",
+                ChangeScope::Nothing,
+                OnResume::Rerun,
+                "Diagnoses why running members have no leader. Each host checks its peers' ports, certificates and DNS \
+                 names, and its own disk. The hosts' clocks are also compared.",
+            )
+            .with_timeout((HOST_CHECKS_TIMEOUT + HOST_CONNECT_ALLOWANCE) * 2)
+            .with_output(Type::record([("causes", Type::list(Type::Str)), ("page", Type::Str)])),
+        )
+    }
+}
+
+impl Action for DiagnoseEtcd {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    fn act<'a>(
+        &'a self,
+        on: ActionContext<'a>,
+        _before: &'a Value,
+    ) -> ActionFuture<'a, CallSuccess> {
+        Box::pin(async move {
+            if on.cluster.etcd.discovery.is_some() {
+                let output =
+                    [("causes", Value::list(Vec::new())), ("page", Value::str(NO_HOSTS_PAGE))];
+                return Ok(CallSuccess { output: Value::map(output), changed: false });
+            }
+            let asked =
+                on.cluster.etcd.members.iter().map(|member| run_host_checks(on.cluster, member));
+            let heard: BTreeMap<_, _> = run_detached(join_all(asked)).await.into_iter().collect();
+            let found = diagnose(on.cluster, &heard, now());
+            let causes = found.causes.into_iter().map(Value::str).collect();
+            let output = [("causes", Value::list(causes)), ("page", Value::str(found.page))];
+            Ok(CallSuccess { output: Value::map(output), changed: false })
+        })
+    }
+}
+
+fn now() -> Time {
+    Time(0).after(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
+}
+
+async fn run_host_checks(
+    cluster: &Cluster,
+    member: &Member,
+) -> (MemberName, Result<TimedHostReport, String>) {
+    let began = now();
+    let question = MemberDiagnosticsRequest(member.name.clone());
+    let asked = tokio::time::timeout(
+        HOST_CHECKS_TIMEOUT + HOST_CONNECT_ALLOWANCE,
+        request_on_host(cluster, &member.host, question, HOST_CHECKS_TIMEOUT),
+    );
+    let heard = match asked.await {
+        Ok(Ok(MemberDiagnosticsReport { now: theirs, seen })) => {
+            Ok(TimedHostReport { ahead_ms: min_clock_offset_ms(began, theirs, now()), seen })
+        }
+        Ok(Err(failure)) => Err(failure.message),
+        Err(_) => Err(format!("{} does not respond", member.host)),
+    };
+    (member.name.clone(), heard)
+}
+
+/// The smallest clock offset, in milliseconds, that explains a remote time read between `began` and `ended`. Positive
+/// means ahead.
+fn min_clock_offset_ms(began: Time, theirs: Time, ended: Time) -> i64 {
+    if theirs < began { theirs.0 - began.0 } else { (theirs.0 - ended.0).max(0) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn clock_offset_excludes_round_trip() {
+        let read = |theirs| min_clock_offset_ms(Time(100), Time(theirs), Time(200));
+        assert_eq!([50, 100, 150, 200, 260].map(read), [-50, 0, 0, 0, 60]);
+    }
+}
