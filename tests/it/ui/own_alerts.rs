@@ -18,7 +18,7 @@ metadata: {name: tell, description: For tests.}
 spec:
   params: {index: {type: int, default: 0, description: Which map to send.}}
   steps:
-    - {name: send, notify: {text: "${[{'a': [1]}][params.index]}"}}
+    - {name: send, notify: {text: "${[{'a': [1]}, 1][params.index]}"}}
 "#;
 
 async fn start() -> TestApp {
@@ -127,7 +127,7 @@ async fn label_with_backticks_stays_text() {
 async fn map_is_sent_as_json_and_failed_message_shows() {
     let app = start().await;
     let mut results = Vec::new();
-    for index in ["--set=index=0", "--set=index=1"] {
+    for index in ["--set=index=0", "--set=index=2"] {
         let started = app
             .cli(&["run", "tell", index, "--cluster=c1", "--override=cooldown", "--reason=x"])
             .await;

@@ -44,15 +44,20 @@ fn create_failed_pods(kubernetes: &LabKubernetes) {
 fn of_a_namespace() {
     let etcd = LabEtcdBuilder::with_members(1).start();
     let kubernetes = LabKubernetes::start_with_nodes(&etcd, &["n1"]);
-    let quorate = start_with_own_role(&etcd, &kubernetes, &playbooks(&[("clean", DELETE_STEP)]));
+    let mut quorate =
+        start_with_own_role(&etcd, &kubernetes, &playbooks(&[("clean", DELETE_STEP)]));
     let assert_no_pods = || assert_eq!(kubernetes.get(&format!("{CORE}/pods"))["items"], json!([]));
 
     create_failed_pods(&kubernetes);
-    let (idle_kb, began) = (peak_memory_kb(&quorate.pid().to_string()), Instant::now());
+    let (idle_kb, began) =
+        (peak_memory_kb(&quorate.daemon().pid().unwrap().to_string()), Instant::now());
     approve(&quorate, &request_run(&quorate, "clean", "none"));
     await_run(&quorate, &["succeeded"]);
     report_duration("quorate_ms", began.elapsed());
-    report_figure("extra_kb", &(peak_memory_kb(&quorate.pid().to_string()) - idle_kb).to_string());
+    report_figure(
+        "extra_kb",
+        &(peak_memory_kb(&quorate.daemon().pid().unwrap().to_string()) - idle_kb).to_string(),
+    );
     assert_no_pods();
 
     create_failed_pods(&kubernetes);
