@@ -145,7 +145,7 @@ await step("the approval for a custom alert shows the alert and the query, and n
   await api("/api/v2/alerts", [{ labels: { alertname: "QueueFull", cluster: "lab", queue: "mail" } }]);
   await operator.goto("/ui");
   await link(operator, "Review: Approval needed in lab").click();
-  const facts = operator.locator("#approval > dl");
+  const facts = operator.locator("#approval > h2");
   await see(facts, "QueueFull");
   await see(facts, /depth.*42/);
   assert.doesNotMatch(await operator.locator("main").innerText(), /etcd|quorum|survivor|data loss/i);

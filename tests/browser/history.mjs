@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 
 import { api, button, finish, inspect, lab, link, logIn, newPage, see, step } from "./support.mjs";
 
-const page = await logIn(await newPage(), "viewer");
+const page = await logIn(await newPage({ timezoneId: "Asia/Kolkata" }), "viewer");
 
 await step("an empty period has no charts", async () => {
   await link(page, "History").click();
@@ -22,6 +22,9 @@ await step("a rebuild appears in the figures and the charts", async () => {
   const chart = page.getByRole("img", { name: "Median per day" });
   const [frame, column] = await Promise.all([chart.boundingBox(), chart.locator("rect").boundingBox()]);
   assert.ok(column.height > frame.height * 0.9 && column.width < frame.width / 10, JSON.stringify(column));
+  const ends = page.locator("#time-to-repair .ends");
+  await see(ends, " local)");
+  assert.equal(await ends.locator("> *").count(), 2, "a local time is not a tick of its own");
   await page.getByText("Show as a table").press("Enter");
   await see(page.locator("#incidents-over-time table"), "Repaired: 1");
   await inspect(page, "history");

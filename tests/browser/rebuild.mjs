@@ -99,9 +99,10 @@ await step("the loss is acknowledged", async () => {
 await step("the timeline and the audit log name the user", async () => {
   await page.goto(await notifiedLink);
   await link(page, "Incident").click();
-  await see(page, "approved by oncall-approver: both disks are gone");
-  await see(page, "Loss acknowledged by oncall-approver");
-  await see(page, "outage began");
+  await see(page.locator("#duration"), /^Approval: \d/);
+  await see(page, /oncall-approver approved .* Reason: both disks are gone/);
+  await see(page, "oncall-approver acknowledged the data loss");
+  await see(page, "Outage began");
   await inspect(page, "incident");
   const [download] = await Promise.all([page.waitForEvent("download"), link(page, "Download report").click()]);
   assert.match(download.suggestedFilename(), /^inc_[0-9a-f]{8}\.md$/);

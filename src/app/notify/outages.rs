@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use super::consolidate::run_and_incident;
 use quorate_domain::{
     base::{
-        id::{ClusterName, IncidentId, LossId, RunId},
+        id::{ClusterName, IncidentId, LossId, ResponseName, RunId},
         time::Time,
     },
     cell::{
@@ -138,6 +138,10 @@ impl OutageItem {
         })
     }
 
+    pub(super) fn is_own_alert(&self, cell: &Cell) -> bool {
+        own_response(cell, &self.fault).is_some()
+    }
+
     pub(super) fn is_self_check(&self) -> bool {
         is_self_check(&self.fault)
     }
@@ -147,6 +151,13 @@ impl OutageItem {
 fn is_self_check(fault: &str) -> bool {
     matches!(fault.split('/').nth(1), Some("capability" | "deaf"))
         && !fault.starts_with(SCHEDULE_FAULT)
+}
+
+/// The response of a fault that is one of the user's own alerts. That such a fault began together with one of another
+/// response does not suggest a common cause.
+fn own_response<'c>(cell: &'c Cell, fault: &str) -> Option<&'c ResponseName> {
+    let name = &cell.state.incidents.get(&IncidentId::parse(fault)?)?.subject.response;
+    cell.response(name.as_str())?.about.uses_custom_evidence().then_some(name)
 }
 
 fn incident_severity(cell: &Cell, problems: &[Problem], incident: &Incident) -> Severity {
@@ -186,12 +197,16 @@ impl Outage {
             || self.faults.keys().any(|fault| is_shown_by(fault, problem))
     }
 
-    fn accepts(&self, item: &OutageItem, lasting: Option<Severity>) -> bool {
+    fn accepts(&self, cell: &Cell, item: &OutageItem, lasting: Option<Severity>) -> bool {
+        let is_alike =
+            |fault: &String| own_response(cell, fault) == own_response(cell, &item.fault);
         let gap = item.began.since(self.grown_at).max(self.grown_at.since(item.began));
         match lasting {
             _ if item.severity == Severity::Info => false,
             Some(Severity::Critical) => true,
-            Some(Severity::Warning) => gap <= FAULT_GAP_MAX || item.is_self_check(),
+            Some(Severity::Warning) => {
+                (gap <= FAULT_GAP_MAX || item.is_self_check()) && self.faults.keys().any(is_alike)
+            }
             Some(Severity::Info) | None => false,
         }
     }
@@ -288,7 +303,7 @@ impl Outages {
             outage.release_self_checks(&is_lasting);
         }
         for item in &items {
-            add_item(&mut outages, item, &is_lasting, now);
+            add_item(cell, &mut outages, item, &is_lasting, now);
         }
         outages.retain_mut(|outage| {
             outage.faults.retain(|fault, _| {
@@ -312,6 +327,7 @@ impl Outages {
 
 /// Adds an item's fault to the outage that has it or its cause, or else to one that accepts it, or else to a new one.
 fn add_item(
+    cell: &Cell,
     outages: &mut Vec<Outage>,
     item: &OutageItem,
     is_lasting: &impl Fn(&str) -> bool,
@@ -319,7 +335,7 @@ fn add_item(
 ) {
     let having = |fault: &String| outages.iter().position(|one| one.faults.contains_key(fault));
     let index = having(&item.fault).or_else(|| having(item.cause.as_ref()?)).or_else(|| {
-        outages.iter().rposition(|one| one.accepts(item, one.lasting_severity(is_lasting)))
+        outages.iter().rposition(|one| one.accepts(cell, item, one.lasting_severity(is_lasting)))
     });
     let index = index.unwrap_or_else(|| {
         let mut ids = (now.0..=i64::MAX).map(|stamp| format!("{}-{stamp}", item.told.cluster));

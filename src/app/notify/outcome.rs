@@ -5,7 +5,8 @@ use std::{collections::BTreeMap, time::Duration};
 use quorate_domain::{
     base::time::Time,
     cell::Cell,
-    rules::playbook::model::DestructionLevel,
+    incident::Incident,
+    rules::playbook::model::{ActionCall, DestructionLevel, collect_action_calls},
     run::{
         change::CHANGE_FIELD,
         event::Outcome,
@@ -19,13 +20,15 @@ use quorate_targets::monitoring::notify::{FINISHED, Notification};
 /// still open and has no later run.
 const ANNOUNCED_FOR: Duration = Duration::from_mins(10);
 
-/// The minimum time that the notification of a failed run stays active, even if its incident has closed since.
+/// The minimum time that the notification of a failed run stays active, even if its incident has closed or been
+/// repaired since.
 const ANNOUNCED_AT_LEAST: Duration = Duration::from_mins(1);
 
 /// The most notes of a successful run that its notification quotes.
 const NOTES_MAX: usize = 5;
 
-/// The outcomes of a cluster's recent runs. Scheduled runs are announced only if they fail, and diagnostics never.
+/// The outcomes of a cluster's recent runs. Scheduled runs are announced only if they fail, and diagnostics only
+/// if they fail and should have sent a message.
 pub(super) fn recent_outcome_notifications(
     cell: &Cell,
     now: Time,
@@ -40,7 +43,9 @@ pub(super) fn recent_outcome_notifications(
         .filter_map(|run| outcome_notification(cell, run));
     let is_settled = move |run: &Run| {
         let incident = run.incident.and_then(|id| cell.state.incidents.get(&id));
-        now.since(run.at) >= ANNOUNCED_AT_LEAST && incident.is_some_and(|one| one.closed.is_some())
+        let is_repaired = |one: &Incident| matches!(one.runs.last(), Some((id, _, Some(Outcome::Succeeded))) if *id > run.id);
+        now.since(run.at) >= ANNOUNCED_AT_LEAST
+            && incident.is_some_and(|one| one.closed.is_some() || is_repaired(one))
     };
     let recent = recent.filter_map(move |run| {
         outcome_notification(cell, run).filter(|one| one.is_event() || !is_settled(run))
@@ -49,11 +54,16 @@ pub(super) fn recent_outcome_notifications(
 }
 
 fn outcome_notification(cell: &Cell, run: &Run) -> Option<Notification> {
+    let is_diagnostic = cell.state.is_diagnostic(run);
     let kind = match run.finished.as_ref()?.0 {
         Outcome::Succeeded | Outcome::Cancelled => FINISHED,
+        // A diagnostic pages nobody.
+        _ if is_diagnostic => FINISHED,
         Outcome::Undone | Outcome::Failed | Outcome::Parked => "failed",
     };
-    if (kind == FINISHED && run.plan.is_routine()) || cell.state.is_diagnostic(run) {
+    if (kind == FINISHED && run.plan.is_routine())
+        || (is_diagnostic && !failed_before_its_message(cell, run))
+    {
         return None;
     }
     let losses = cell.state.losses.values().filter(|loss| loss.run == run.id);
@@ -84,6 +94,17 @@ fn outcome_notification(cell: &Cell, run: &Run) -> Option<Notification> {
             .join(" "),
         command: format!("quorate why {}", run.id.short()),
     })
+}
+
+/// Whether a run should have sent a message, but failed without sending any.
+fn failed_before_its_message(cell: &Cell, run: &Run) -> bool {
+    let sends = |call: &ActionCall| {
+        cell.setup.catalogue.get(call.action.as_str()).is_some_and(|it| it.tells)
+    };
+    !matches!(run.finished, Some((Outcome::Succeeded | Outcome::Cancelled, ..)))
+        && collect_action_calls(&run.plan.steps).into_iter().any(sends)
+        && !super::standing::started_action_calls(run)
+            .any(|(_, call, row)| sends(call) && row.output().is_some())
 }
 
 /// What a successful run that destroys nothing has recorded since its first change, such as the space that it freed.

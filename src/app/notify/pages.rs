@@ -91,6 +91,12 @@ impl<'a> OutageReport<'a> {
         if with_requests && !requests.is_empty() {
             let each = requests.iter().map(|run| describe_request(run));
             lines.insert(0, format!("Approval needed: {}.", short_list(each)));
+            let asks = requests.iter().filter_map(|run| run.ask.as_ref());
+            let changes: Vec<_> = asks.flat_map(|(_, ask)| &ask.changes).collect();
+            lines.extend(quote(
+                changes.iter().map(|one| one.change.describe_planned()),
+                "more change",
+            ));
         }
         let others = self
             .open_items()
@@ -119,9 +125,17 @@ impl<'a> OutageReport<'a> {
             ));
         }
         lines.extend(quote(snoozes.into_iter(), "more snooze"));
-        // Events of one kind mostly repeat each other.
-        let mut kinds = BTreeSet::new();
-        let first: Vec<_> = others.iter().filter(|item| kinds.insert(item.told.kind)).collect();
+        // Events of one kind mostly repeat each other, so only a few that have different causes are quoted.
+        let cause = |item: &OutageItem| {
+            let (_, failure, _) = run_and_incident(self.cell, &item.told).0?.finished.as_ref()?;
+            failure.as_ref().filter(|_| item.is_own_alert(self.cell)).map(|it| it.message.clone())
+        };
+        let mut seen = BTreeSet::new();
+        let is_new = |item: &&&OutageItem| {
+            let quoted = seen.iter().filter(|(kind, _)| *kind == item.told.kind).count();
+            quoted < QUOTED_MAX && seen.insert((item.told.kind, cause(item)))
+        };
+        let first: Vec<_> = others.iter().filter(is_new).collect();
         lines.extend(first.iter().map(|item| item.told.text.clone()));
         let more = others.len() - first.len();
         lines.extend((more > 0).then(|| format!("And {}.", text::count(more, "similar event"))));

@@ -98,13 +98,22 @@ impl Rounds {
                 report.current.items.iter().map(move |item| (&*item.told.key, report.current))
             })
             .collect();
+        // The page of a user's own alert stays open until the alert resolves, so a run's result is sent by itself.
+        let own_alerts: BTreeSet<&str> = (reports.clone())
+            .flat_map(|report| {
+                report.current.items.iter().filter(move |it| it.is_own_alert(report.cell))
+            })
+            .map(|item| &*item.told.key)
+            .collect();
         let mut round = Round::default();
         for told in events.into_iter().filter(|told| !unprobed.contains(&told.cluster)) {
             let items = covered.remove(&told.key).unwrap_or_default();
             let outage =
                 [&told.key].into_iter().chain(&items).find_map(|key| outage_of.get(&**key));
-            let is_separate = SEPARATE_KINDS.contains(&told.kind)
-                || (told.kind == FINISHED && outage.is_some_and(|it| !it.outage.has_paged));
+            let is_unreported =
+                outage.is_some_and(|it| !it.outage.has_paged) || own_alerts.contains(&*told.key);
+            let is_separate =
+                SEPARATE_KINDS.contains(&told.kind) || (told.kind == FINISHED && is_unreported);
             if is_separate && settings.has_slack && standing::is_for_channel(&told, "slack") {
                 round.posts.push(Post::for_notification(&told));
             }

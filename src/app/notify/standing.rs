@@ -311,7 +311,9 @@ pub(super) fn is_for_channel(notification: &Notification, channel: &str) -> bool
 }
 
 /// The action calls that a run has started, including `undo` and `finally` entries, each with its path.
-fn started_action_calls(run: &Run) -> impl Iterator<Item = (String, &ActionCall, &StepRun)> {
+pub(super) fn started_action_calls(
+    run: &Run,
+) -> impl Iterator<Item = (String, &ActionCall, &StepRun)> {
     let steps = run.steps.iter().filter_map(|(path, row)| {
         let StepKind::Action(call) = &run.plan.step(path)?.kind else { return None };
         Some((path.to_string(), call, row))

@@ -16,7 +16,7 @@ pub(super) fn write_approval_request(
     page.heading("Approval request");
     page.optional_field("Action", Some(&run.description).filter(|text| !text.is_empty()));
     for change in &ask.changes {
-        page.field("Change", &change.text);
+        page.field("Effect", &change.text);
         let details = change.unquoted_details();
         if full {
             details.iter().for_each(|line| page.field("", line));

@@ -65,8 +65,9 @@ impl FaultDomain for CustomAlertDomain {
     fn verdict(&self, cell: &Cell, subject: &Subject) -> (String, String) {
         let (confirms, why) =
             assess_last_sample(cell, subject).unwrap_or_else(|| (None, "not checked yet".into()));
-        let verdict =
-            confirms.map_or("unknown", |holds| if holds { "confirmed" } else { "not_confirmed" });
+        let verdict = confirms.map_or("unknown", |holds| {
+            if holds { crate::incident::observation::OWN_ALERT_CONFIRMED } else { "not_confirmed" }
+        });
         let why = match cell.alert_summary(subject).filter(|_| confirms == Some(true)) {
             Some(summary) if why == ALERT_ONLY_EVIDENCE => summary,
             Some(summary) => format!("{summary} ({why})"),

@@ -41,6 +41,15 @@ impl Incident {
         self.diagnostics.iter().any(|one| one.outcome.is_none())
     }
 
+    /// Whether this diagnostic has been started, and has not failed before an operator's retry.
+    pub(crate) fn has_tried_diagnostic(&self, playbook: &PlaybookName) -> bool {
+        let is_retried = |one: &IncidentDiagnostic| {
+            one.outcome.is_some_and(|it| it != Outcome::Succeeded)
+                && self.retried_at.is_some_and(|at| one.at < at)
+        };
+        self.diagnostics.iter().any(|one| one.playbook == *playbook && !is_retried(one))
+    }
+
     /// The runs of its diagnostics, oldest first.
     #[doc(hidden)]
     pub fn diagnostic_runs(&self) -> impl Iterator<Item = RunId> {

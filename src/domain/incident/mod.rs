@@ -319,6 +319,10 @@ pub struct Incident {
     #[serde(skip)]
     #[doc(hidden)]
     pub is_retry_due: bool,
+    /// When an operator last asked for a retry. Only open incidents need it, and those are replayed.
+    #[serde(skip)]
+    #[doc(hidden)]
+    pub retried_at: Option<Time>,
     /// The moments that separate its stages. A summary keeps only the first failed probe.
     #[serde(default, skip_serializing_if = "IncidentMilestones::has_no_failure")]
     #[doc(hidden)]
@@ -414,6 +418,7 @@ impl Incident {
             operator_call: None,
             snooze: None,
             is_retry_due: false,
+            retried_at: None,
             milestones: IncidentMilestones::default(),
             runs: Vec::new(),
             diagnostics: Vec::new(),
@@ -577,6 +582,7 @@ impl Incident {
             operator_call: None,
             snooze: None,
             is_retry_due: false,
+            retried_at: None,
             milestones: self.milestones.to_summary(),
             runs: self.runs.clone(),
             diagnostics: self.diagnostics.iter().map(IncidentDiagnostic::without_output).collect(),

@@ -7,6 +7,10 @@ use crate::base::{
     time::Time,
 };
 
+/// The verdict of a user's own alert whose `confirm` holds.
+#[doc(hidden)]
+pub const OWN_ALERT_CONFIRMED: &str = "confirmed";
+
 /// The verdict of an observation in which etcd has a quorum, but an alarm blocks all writes.
 pub(crate) const WRITES_BLOCKED: &str = "writes_blocked";
 
@@ -88,6 +92,7 @@ impl SubjectObservation {
             (SubjectCondition::Unhealthy, "degraded") => "The cluster was degraded",
             (SubjectCondition::Unhealthy, "not_ready") => "Kubernetes reported a node as not ready",
             (SubjectCondition::Unhealthy, "unreachable") => "Kubernetes could not reach a node",
+            (SubjectCondition::Unhealthy, OWN_ALERT_CONFIRMED) => "The alert reported a fault",
             (SubjectCondition::Unhealthy, _) => "Probes showed the fault",
         };
         format!("{state}. Details: {}", sentence(&self.text))
@@ -102,7 +107,9 @@ impl SubjectObservation {
             "first failed probe: Probes showed a different fault until {}. This time does not count as detection.",
             text::time(self.since)
         );
-        let change = format!("{}: {}", self.condition.change_from(before), self.describe());
+        let is_own_alert = self.verdict == OWN_ALERT_CONFIRMED;
+        let change = if is_own_alert { "fault began" } else { self.condition.change_from(before) };
+        let change = format!("{change}: {}", self.describe());
         let earlier = self.unhealthy_since.map(|at| (at, earlier));
         earlier.into_iter().chain([(self.since, change)])
     }

@@ -43,6 +43,7 @@ impl Incident {
             snooze.until = snooze.until.min(at);
         }
         (self.standing, self.is_retry_due) = (None, true);
+        self.retried_at = Some(at);
         format!("retried by {by}: {reason}")
     }
 }

@@ -110,6 +110,15 @@ pub struct Plan {
 }
 
 impl Plan {
+    /// The description that the playbook had when the run started. `None` in a run's summary, which has no text.
+    #[doc(hidden)]
+    pub fn description(&self) -> Option<String> {
+        // The text has the called playbooks too, and can be long.
+        let (start, _) = self.text.split_once("\nspec:")?;
+        let header = crate::rules::yaml::documents(start).0.into_iter().next()?;
+        Some(header.root.get("metadata")?.get("description")?.as_str()?.to_owned())
+    }
+
     /// Resolves a playbook for a cluster and its last known nodes. Returns one message for each invalid parameter, or
     /// the reason why the playbook is unsafe to run.
     pub fn new(

@@ -51,8 +51,9 @@ pub(super) fn steps(view: &WhyView) -> Vec<NextStepView> {
     next.extend(
         failure_step(view).filter(|step| next.iter().all(|one| one.command != step.command)),
     );
-    let others =
-        others.into_iter().filter(|problem| !is_busy || is_worth_mentioning(view, problem));
+    let others = others
+        .into_iter()
+        .filter(|problem| !(is_busy || view.is_own_alert()) || is_worth_mentioning(view, problem));
     if let Some(cluster) = &view.evidence {
         add_problem_steps(cluster, others, &mut next);
     }

@@ -94,3 +94,27 @@ async fn diagnostic_informs_without_paging() {
     }
     app.stop().await;
 }
+
+#[tokio::test]
+async fn failed_report_is_announced_and_can_be_retried() {
+    let (chat, mut messages) = start_flaky_receiver().await;
+    let app = TestApp::start_from_files().await;
+    fs::write(app.path("chat"), chat).unwrap();
+    let rules = RULES_YAML
+        .replace(
+            r#"record: {note: "<b>97% full</b>"}"#,
+            "expect: {that: 'false', message: No access.}",
+        )
+        .replace(", {playbook: repair, mode: propose}", "");
+    fs::write(app.path("rules/responses/backlog.yaml"), rules).unwrap();
+    app.replace_in_file("quorate.yaml", "watch:", "notify: {webhook: {url_file: chat}}\nwatch:");
+    assert_eq!(app.reload().await.code, 200);
+    app.post_alerts(&json!([firing_alert(&json!({"alertname": "Backlog", "cluster": "c1"}))]))
+        .await;
+    while !next_message(&mut messages).await.to_string().contains("No access.") {}
+
+    let incident = app.get("/api/v1/incidents").await.json["items"][0]["id"].take();
+    assert_eq!(app.cli(&["retry", incident.as_str().unwrap(), "--reason=x"]).await.code, 0);
+    app.eventually("/api/v1/runs", |runs| runs["items"][1].is_object()).await;
+    app.stop().await;
+}

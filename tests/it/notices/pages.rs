@@ -180,3 +180,30 @@ async fn one_command_decides_the_requests_shown() {
     assert_ne!(await_first_request(&app).await, denied["id"]);
     app.stop().await;
 }
+
+#[tokio::test]
+#[ignore = "tier: ci"]
+async fn own_responses_have_own_pages_and_results() {
+    let (app, mut pager) = start().await;
+    for name in ["one", "two"] {
+        let rules = format!(
+            "apiVersion: quorate/v1\nkind: Response\nmetadata: {{name: {name}}}\nspec: {{about: custom, \
+             signals: {{a: '{{alertname=\"{name}\"}}'}}, when: 'signals.a.firing > 0', confirm: 'true', \
+             grace: {{for: 1s, samples: 2, max_gap: 1s}}, ladder: [{{playbook: fix-{name}, mode: propose}}]}}\n---\n\
+             apiVersion: quorate/v1\nkind: Playbook\nmetadata: {{name: fix-{name}, description: Fix {name}.}}\n\
+             spec: {{steps: [{{name: ask, approve: {{show: [evidence]}}}}]}}\n"
+        );
+        std::fs::write(app.path(&format!("rules/responses/{name}.yaml")), rules).unwrap();
+    }
+    assert_eq!(app.reload().await.code, 200);
+    let alerts =
+        ["one", "two"].map(|name| firing_alert(&json!({"alertname": name, "cluster": "c1"})));
+    app.post_alerts(&json!(alerts)).await;
+    app.eventually("/api/v1/runs", |runs| runs["items"][1]["ask"]["open"] == true).await;
+    pager.await_event("Proposed action: Fix one").await;
+    pager.await_event("Proposed action: Fix two").await;
+    assert_eq!(pager.page_count("outage"), 2, "{:#?}", pager.events);
+    assert_eq!(app.cli(&["approve", &await_first_request(&app).await, "--reason=x"]).await.code, 0);
+    pager.await_event("Succeeded: fix-").await;
+    app.stop().await;
+}

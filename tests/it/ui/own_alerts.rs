@@ -33,12 +33,16 @@ async fn start() -> TestApp {
     .await
 }
 
-/// Fires the alert for an autoscaler, and returns the run once it awaits approval.
-async fn request_raise(app: &TestApp, name: &str) -> Value {
+fn set_maximum(app: &TestApp, name: &str, maximum: u32) {
     let (kind, namespace) = ("horizontalpodautoscaler".to_owned(), Some("shop".to_owned()));
-    let fields = json!({"spec": {"maxReplicas": 10}});
+    let fields = json!({"spec": {"maxReplicas": maximum}});
     let object = ScriptedObject { kind, namespace, name: name.into(), fields, events: Vec::new() };
     app.patient.script_object(object, Time(0));
+}
+
+/// Fires the alert for an autoscaler, and returns the run once it awaits approval.
+async fn request_raise(app: &TestApp, name: &str) -> Value {
+    set_maximum(app, name, 10);
     let labels = json!({"alertname": "KubeHpaMaxedOut", "cluster": "c1", "namespace": "shop", "horizontalpodautoscaler": name});
     let mut alert = firing_alert(&labels);
     alert["annotations"] = json!({"summary": "The autoscaler is at its maximum."});
@@ -150,5 +154,28 @@ async fn map_is_sent_as_json_and_failed_message_shows() {
         unsent.contains("step send was not sent") && !unsent.contains("needs nothing more"),
         "{unsent}"
     );
+    app.stop().await;
+}
+
+#[tokio::test]
+async fn request_after_an_edit_warns_of_it() {
+    let app = start().await;
+    let run = request_raise(&app, "web").await;
+    assert!(get_page_as_approver(&app, "/ui").await.contains("Alerts confirmed"));
+    set_maximum(&app, "web", 30);
+    let answer = json!({"reason": "go", "digest": run["ask"]["digest"]});
+    assert_eq!(
+        app.post(&format!("/api/v1/runs/{}/approve", run["id"].as_str().unwrap()), &answer)
+            .await
+            .code,
+        200
+    );
+    let is_next = |runs: &Value| {
+        runs["items"][0]["id"] != run["id"] && runs["items"][0]["ask"]["open"] == true
+    };
+    let ask = &app.eventually("/api/v1/runs", is_next).await["items"][0]["ask"];
+    assert_eq!(ask["changes"][0]["fields"][0]["new"], "36");
+    let warning = ask["gist"]["warnings"][0].as_str().unwrap();
+    assert!(warning.contains("was 10 and is now 30") && warning.contains("deny"), "{warning}");
     app.stop().await;
 }

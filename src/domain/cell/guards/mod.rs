@@ -122,7 +122,7 @@ pub(super) fn due_diagnostic<'r>(
     let is_pending = |rung: &Rung| {
         rung.is_diagnostic
             && confirmed_at.after(rung.after) <= now
-            && incident.diagnostics.iter().all(|one| one.playbook != rung.playbook)
+            && !incident.has_tried_diagnostic(&rung.playbook)
     };
     if !response.ladder.iter().any(is_pending) {
         return None;

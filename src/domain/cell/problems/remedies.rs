@@ -229,6 +229,8 @@ impl Cell {
         if response.is_some_and(|response| response.about.uses_custom_evidence()) {
             return vec![Instruction::say(if reason == Reason::Unknown {
                 "Check the alert's labels, and try the response's queries in Prometheus."
+            } else if incident.is_some_and(|one| !one.diagnostics.is_empty()) {
+                "quorate has only a diagnostic for this alert. Read its output, and fix the fault manually."
             } else {
                 "No playbook covers this alert, so deal with it manually."
             })];

@@ -85,6 +85,9 @@ steps:
           - name: fence_proof
             when: '!steps.fence_mask.output.put'
             host.service.look: {member: "${m}"}
+          # Tells an operator's mask from this run's own. `fence_blank`, `blank` (inspect-members) and `denied_blank`
+          # (snapshot-survivors) call etcd-stop-blank-members, whose loop `each` masks a member in its step `blank_mask`.
+          # `put` is true if `fence_mask` added the mask, and `lies` is the member's service as inspect-members read it.
           - name: was_masked
             let:
               found_masked: >-

@@ -23,7 +23,11 @@ pub(crate) fn transcript(run: &Run) -> String {
         if let Some(output) = row.output() {
             sections.extend(step.kind.recorded_note(output).map(str::to_owned));
             let fields = output.as_object().filter(|_| matches!(step.kind, StepKind::Action(_)));
-            for (name, value) in fields.into_iter().flatten() {
+            // A field `text` states the others for people.
+            let has_text = fields.is_some_and(|all| all.contains_key("text"));
+            for (name, value) in
+                fields.into_iter().flatten().filter(|(name, _)| !has_text || *name == "text")
+            {
                 sections.extend(section(&format!("{path}.{name}"), &field_text(value)));
             }
         } else if let StepStatus::Failed { failure, .. } = &row.stage {

@@ -247,7 +247,10 @@ fn task_row(cell: &Cell, (task, outage): &TaskEntry<'_>, here: &str, now: Time) 
     let ((title, detail), since) = match task {
         OperatorTask::Run(run, problem) => match &run.parked {
             Some(parked) => (("Run parked", parking::cause(parked).to_owned()), Some(run.at)),
-            None => (("Approval needed", problem.summary.clone()), Some(run.at)),
+            None => (
+                ("Approval needed", format!("{} Proposed: {}", problem.summary, run.plan.playbook)),
+                Some(run.at),
+            ),
         },
         OperatorTask::Problem(problem) => (describe_problem(cell, problem), Some(problem.since)),
         OperatorTask::Unmanaged(cause) => {

@@ -9,7 +9,6 @@ use super::{
     LinkedIncidentView, confirmation,
     details::{main_failure, without_ignored_readings},
     impact::ImpactView,
-    sources::incident_events,
     timeline::OperatorDecisionView,
 };
 use crate::views::{ChangeView, LossView, RunView};
@@ -18,7 +17,7 @@ use quorate_domain::{
         text::{self, capitalize, sentence},
         time::Time,
     },
-    incident::{Incident, IncidentEvent, IncidentOutcome},
+    incident::{Incident, IncidentOutcome},
     journal::record::Record,
 };
 
@@ -63,12 +62,8 @@ impl IncidentSummaryView {
         let expected = runs.iter().filter(|run| losses.iter().all(|loss| loss.run != run.id));
         let expected = expected.filter_map(describe_expected_loss);
         Self {
-            failure: describe_failure(incident, records),
-            duration: if is_confirmed_by_queries(records) {
-                describe_open_time(incident)
-            } else {
-                describe_duration(incident, impact)
-            },
+            failure: describe_failure(records),
+            duration: describe_duration(incident, impact),
             repair: join_or(repairs, "quorate ran no repair."),
             approval: join_or(answers, &unanswered),
             data_loss: join_or(
@@ -98,7 +93,7 @@ pub(super) fn format_seconds(seconds: f64) -> String {
     text::duration(Duration::try_from_secs_f64(seconds).unwrap_or_default())
 }
 
-fn describe_failure(incident: &Incident, records: &[(Time, Record)]) -> String {
+fn describe_failure(records: &[(Time, Record)]) -> String {
     let first = main_failure(records).map(|one| without_ignored_readings(&one.describe()));
     match (first, confirmation(records).map(without_ignored_readings)) {
         // The first failed probe may have caught only part of the failure.
@@ -106,22 +101,11 @@ fn describe_failure(incident: &Incident, records: &[(Time, Record)]) -> String {
             format!("{first} At confirmation: {}", sentence(&reason))
         }
         (Some(first), _) => first,
-        (None, Some(reason)) if is_confirmed_by_queries(records) => {
-            let name = incident.alert.get("alertname");
-            format!("The alert {name} was confirmed: {}", sentence(&reason))
-        }
         (None, Some(reason)) => {
             format!("Probes confirmed the fault. Details: {}", sentence(&reason))
         }
         (None, None) => "Probes did not confirm the alert.".into(),
     }
-}
-
-/// Whether the incident is about one of the user's own alerts, for which no probes are recorded.
-fn is_confirmed_by_queries(records: &[(Time, Record)]) -> bool {
-    incident_events(records).any(
-        |event| matches!(event, IncidentEvent::IncidentConfirmed { verdict, .. } if verdict == "confirmed"),
-    )
 }
 
 fn describe_cause(cause: &LinkedIncidentView) -> String {
@@ -134,17 +118,6 @@ fn describe_cause(cause: &LinkedIncidentView) -> String {
     format!(
         "This incident is a symptom of {id} ({response}), which {state}. For its report, run `quorate report {id}`."
     )
-}
-
-fn describe_open_time(incident: &Incident) -> String {
-    let from = text::time(incident.opened_at);
-    match incident.closed {
-        Some((_, at)) => {
-            let (took, until) = (text::duration(at.since(incident.opened_at)), text::time(at));
-            format!("The incident was open for {took}, from {from} to {until}.")
-        }
-        None => format!("The incident has been open since {from}."),
-    }
 }
 
 fn describe_duration(incident: &Incident, impact: &ImpactView) -> String {

@@ -16,7 +16,7 @@ use quorate_domain::{
     },
     incident::{
         Incident, IncidentEvent,
-        observation::{SubjectCondition, SubjectObservation},
+        observation::{OWN_ALERT_CONFIRMED, SubjectCondition, SubjectObservation},
     },
     journal::record::Record,
     run::{
@@ -276,7 +276,7 @@ fn describe_incident_event(event: &IncidentEvent) -> Option<String> {
             "" => "An alert opened the incident.".into(),
             name => format!("The alert {name} opened the incident."),
         },
-        IncidentEvent::IncidentConfirmed { verdict, .. } if verdict == "confirmed" => {
+        IncidentEvent::IncidentConfirmed { verdict, .. } if verdict == OWN_ALERT_CONFIRMED => {
             "Confirmed: The alert held for the whole grace period.".into()
         }
         IncidentEvent::IncidentConfirmed { .. } => {

@@ -277,7 +277,14 @@ impl RunView {
         let params = run.plan.params.iter();
         view.params = params.map(|(name, value)| (name.clone(), value.to_json())).collect();
         let playbook = cell.setup.rules.playbooks.get(&run.plan.playbook);
-        view.description = playbook.map(|one| one.description.clone()).unwrap_or_default();
+        view.description = match playbook.filter(|one| one.digest == run.plan.digest) {
+            Some(playbook) => playbook.description.clone(),
+            None => run
+                .plan
+                .description()
+                .or_else(|| Some(playbook?.description.clone()))
+                .unwrap_or_default(),
+        };
         view.problem = problem::describe_run_target(cell, run);
         let losses = cell.state.losses.values().filter(|loss| loss.run == run.id);
         view.losses = losses.map(LossView::new).collect();

@@ -2,7 +2,8 @@
 
 use super::{command_preview, members_on_reachable_hosts, summary};
 use crate::{
-    cell::{commands::attestations, executor::RunExecutor},
+    base::text,
+    cell::{Cell, commands::attestations, executor::RunExecutor},
     etcd::{health::versions, probe::observation::Observation, verdict::Judgement},
     inventory::Mode,
     rules::{
@@ -10,7 +11,7 @@ use crate::{
         playbook::model::{ApprovalSection, DestructionLevel, StepKind},
     },
     run::{
-        event::{ApprovalRequest, ApprovalSummary},
+        event::{ApprovalRequest, ApprovalSummary, Outcome},
         state::{Run, StepStatus},
         todo::LocatedStep,
     },
@@ -32,6 +33,7 @@ impl RunExecutor<'_> {
         );
         warnings.extend(self.draft.cell.repair_findings(run));
         warnings.extend(unmask_warning(run, look));
+        warnings.extend(cancellation_warning(&self.draft.cell, run));
         warnings.extend(self.draft.cell.power_warnings(run, self.draft.now));
         let tools = self.draft.cell.sight.tools.as_ref().and_then(|tools| tools.as_ref().ok());
         warnings.extend(tools.zip(chosen).and_then(|(tools, chosen)| {
@@ -93,6 +95,19 @@ impl RunExecutor<'_> {
         };
         ask.retain_sections(show)
     }
+}
+
+/// Warns if the incident's previous run was cancelled after it had proposed a change. Someone may have fixed the object
+/// since, and this run would start from their fix.
+fn cancellation_warning(cell: &Cell, run: &Run) -> Option<String> {
+    let runs = &cell.state.incidents.get(&run.incident?)?.runs;
+    let (previous, ..) = runs.iter().rfind(|(id, ..)| *id != run.id)?;
+    let previous = cell.state.runs.get(previous).filter(|it| it.approval.is_some())?;
+    let (Outcome::Cancelled, Some(cause), _) = previous.finished.as_ref()? else { return None };
+    (!previous.ask.as_ref()?.1.changes.is_empty()).then(|| {
+        let cause = text::sentence(&cause.message);
+        format!("The previous run was cancelled. {cause} If the fault has been fixed since, deny this request.")
+    })
 }
 
 /// The failures of earlier steps that the run continued past.

@@ -53,6 +53,7 @@ impl ClusterCondition {
             cell.setup.is_retired.then_some(Self(ConditionSeverity::Unknown, "Not configured")),
             cell.inventory().has_etcd().then(|| Self::of_etcd(cell)),
             Self::of_kubernetes(cell),
+            Self::of_own_alerts(cell),
         ];
         parts
             .into_iter()
@@ -92,6 +93,17 @@ impl ClusterCondition {
             "forming" => Self(ConditionSeverity::Unknown, "Forming"),
             _ => UNKNOWN,
         }
+    }
+
+    fn of_own_alerts(cell: &Cell) -> Option<Self> {
+        let confirmed = cell.state.open_incidents().filter(|one| one.confirmed_at.is_some());
+        let mut responses =
+            confirmed.filter_map(|one| cell.response(one.subject.response.as_str()));
+        responses
+            .any(|response| {
+                response.about.uses_custom_evidence() && response.impact != Impact::Upkeep
+            })
+            .then_some(Self(ConditionSeverity::Degraded, "Alerts confirmed"))
     }
 
     fn of_kubernetes(cell: &Cell) -> Option<Self> {

@@ -16,7 +16,11 @@ pub(crate) fn duration_card(report: &IncidentReportView) -> Markup {
     let total: u64 = stages.iter().map(|(_, seconds)| seconds).sum();
     let starts =
         stages.iter().scan(0, |end, (_, seconds)| Some(std::mem::replace(end, *end + seconds)));
-    let label = if report.outcome.is_some() { "Lasted " } else { "Open for " };
+    let label = match report.outcome.as_deref() {
+        None => "Open for ",
+        Some("recovered") => "Repaired in ",
+        Some(_) => "Lasted ",
+    };
     html! {
         section #duration .card aria-label="Duration" {
             h2 { (label) (format_seconds(total)) }
@@ -32,7 +36,7 @@ pub(crate) fn duration_card(report: &IncidentReportView) -> Markup {
             }
             // While the incident is open, the page's heading states the problem.
             @if report.outcome.is_some() { p { (with_unbroken_times(&report.summary.failure)) } }
-            @if !report.impact.periods.is_empty() { p { (with_unbroken_times(&report.summary.duration)) } }
+            @if report.impact.outage_seconds.is_some_and(|seconds| seconds > 0.0) { p { (with_unbroken_times(&report.summary.duration)) } }
             (render_changes(&report.changes))
         }
     }

@@ -84,7 +84,7 @@ impl ApprovalCard<'_> {
             @for denial in &ask.earlier_denials { p.notice.bad { strong { "Past denial: " } (denial.describe()) } }
             dl.facts {
                 (definition_entry("Action", non_empty(&self.run.description)))
-                (definition_entry("Change", (!ask.changes.is_empty()).then(|| render_changes(&ask.changes))))
+                (definition_entry("Effect", (!ask.changes.is_empty()).then(|| render_changes(&ask.changes))))
                 (definition_entry("Needed because", ask.why.as_deref().map(text_with_code_spans)))
                 // The heading already states the subject and the readings of a user's own alert.
                 @if gist.alerts.is_empty() {

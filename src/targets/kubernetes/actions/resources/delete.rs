@@ -152,8 +152,7 @@ impl DeleteObjects {
             None => Ok(deletion_result(deleted)),
             Some(failure) => {
                 let count = text::count(total, self.kind);
-                let message =
-                    format!("only {} of {count} were deleted: {}", deleted.len(), failure.message);
+                let message = format!("deleted {} of {count}: {}", deleted.len(), failure.message);
                 Err(Failure { message, ..failure })
             }
         }
