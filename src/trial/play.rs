@@ -27,6 +27,7 @@ use quorate_domain::{
     journal::{cluster::ClusterState, record::Attribution},
     rules::{
         Rules,
+        action::ErrorKind,
         response::RepairComponent,
         scenario::{
             Event, Scenario, ScenarioAlertStatus, ScenarioCommand, ScenarioEventKind, ScriptedQuery,
@@ -250,6 +251,13 @@ fn count_action_calls(stage: &TrialHarness, action: &str) -> usize {
     stage.model.calls().iter().filter(|(name, _)| name == action).count()
 }
 
+fn fail_next_calls(stage: &TrialHarness, action: &str, error: ErrorKind, times: Option<u32>) {
+    let before = u32::try_from(count_action_calls(stage, action)).unwrap_or(u32::MAX - 1);
+    let calls = before + 1..=before.saturating_add(times.unwrap_or(u32::MAX));
+    let fault = Fault::new(FaultedRequestKind::Act, action, FaultBehavior::Fails(error));
+    stage.model.add_fault(Fault { calls, ..fault });
+}
+
 /// Applies one timeline event. Returns the reason if it could not take effect.
 async fn apply_timeline_event(
     event: &Event,
@@ -276,12 +284,7 @@ async fn apply_timeline_event(
                 .then(|| "the cluster does not accept writes".into()));
         }
         ScenarioEventKind::Fail { action, error, times } => {
-            let before = u32::try_from(count_action_calls(stage, action)).unwrap_or(u32::MAX - 1);
-            let calls = before + 1..=before.saturating_add(times.unwrap_or(u32::MAX));
-            stage.model.add_fault(Fault {
-                calls,
-                ..Fault::new(FaultedRequestKind::Act, action, FaultBehavior::Fails(*error))
-            });
+            fail_next_calls(stage, action, *error, *times);
             return Ok(None);
         }
         ScenarioEventKind::Query(script) => {

@@ -19,7 +19,9 @@ pub(super) fn write_approval_request(
         page.field("Effect", &change.text);
         let details = change.unquoted_details();
         if full {
-            details.iter().for_each(|line| page.field("", line));
+            for line in details {
+                page.field("", line);
+            }
         } else if !details.is_empty() {
             page.field("", "--full lists them all.");
         }

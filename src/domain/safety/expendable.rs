@@ -115,10 +115,15 @@ fn is_voter(etcd: &Judgement, id: &str, except: Option<&str>) -> Truth {
 
 /// True if one is true, even if others are unknown.
 fn any(truths: impl IntoIterator<Item = Truth>) -> Truth {
-    truths.into_iter().fold(Some(false), |so_far, next| match (so_far, next) {
-        (Some(true), _) | (_, Some(true)) => Some(true),
-        _ => so_far.and(next),
-    })
+    let mut result = Some(false);
+    for truth in truths {
+        match truth {
+            Some(true) => return truth,
+            Some(false) => {}
+            None => result = None,
+        }
+    }
+    result
 }
 
 /// False if one is false, even if others are unknown.

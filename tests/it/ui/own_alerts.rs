@@ -28,7 +28,7 @@ async fn start() -> TestApp {
     let example = example
         .replace("{for: 1m, samples: 2, max_gap: 40s}", "{for: 1s, samples: 2, max_gap: 1s}");
     TestApp::start_with_nodes(patient, |_, files| {
-        files[0].1 += &format!("\n---\n{example}---{MESSAGES}")
+        files[0].1.extend(["\n---\n", &example, "---", MESSAGES]);
     })
     .await
 }

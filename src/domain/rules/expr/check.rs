@@ -40,11 +40,11 @@ pub(super) fn check(ast: &Ast, schema: &Schema) -> Result<CheckedExpr, Vec<Compi
 pub(super) fn check_substituted(ast: &Ast) -> Result<CheckedExpr, CompileProblem> {
     let schema = Schema::default().with("hosts", Type::Any);
     let mut checker = Checker { is_substituted: true, ..Checker::new(&schema) };
-    let checked = checker.check(ast);
+    let typed = checker.check(ast);
     if let Some(problem) = checker.problems.pop() {
         return Err(problem);
     }
-    let (root, ty) = checked.expect("a failed check reports a problem");
+    let (root, ty) = typed.expect("a failed check reports a problem");
     Ok(CheckedExpr { root, ty, slots: checker.slots })
 }
 

@@ -89,16 +89,11 @@ pub(crate) fn parse_with_hooks(
     let verify = fields.get("verify");
     fields.finish(sink);
 
-    let destroys = destroys.map(|node| {
-        let got = read_keyword(node, &DestructionLevel::ALL.map(DestructionLevel::label), sink);
-        let kind = DestructionLevel::ALL.into_iter().find(|kind| Some(kind.label()) == got);
-        (kind.unwrap_or(DestructionLevel::Data), node.span.clone())
-    });
+    let destroys = destroys.map(|node| (read_destruction_level(node, sink), node.span.clone()));
     let kind = destroys.as_ref().map_or(DestructionLevel::Nothing, |(kind, _)| *kind);
     let params = declared.map(|node| params::parse_params(node, sink)).unwrap_or_default();
-    let outer = VariableScope::new(vocabulary::playbook_schema(params::params_record_type(
-        declared, &params,
-    )));
+    let params_type = params::params_record_type(declared, &params);
+    let outer = VariableScope::new(vocabulary::playbook_schema(params_type));
     let mut scope = outer.clone();
     if let Some(node) = named {
         scope.read_definitions(node, &all_step_nodes(steps), sink);
@@ -157,6 +152,13 @@ pub(crate) fn parse_with_hooks(
             refusal: laws.refusal,
         },
     })
+}
+
+/// An invalid level counts as the worst one.
+fn read_destruction_level(node: &Node, sink: &mut DiagnosticSink<'_>) -> DestructionLevel {
+    let got = read_keyword(node, &DestructionLevel::ALL.map(DestructionLevel::label), sink);
+    let level = DestructionLevel::ALL.into_iter().find(|level| Some(level.label()) == got);
+    level.unwrap_or(DestructionLevel::Data)
 }
 
 /// Reads a title or a description: one line of plain text.

@@ -150,7 +150,7 @@ fn read_response_spec(
     let (memory, stale_after) = (read_duration("memory"), read_duration("stale_after"));
     let grace = fields.require("grace", sink).and_then(|node| parse_grace(node, None, sink));
     let queries = fields.get("queries");
-    let (named, confirm) = (fields.get("let"), fields.require("confirm", sink));
+    let (definitions, confirm) = (fields.get("let"), fields.require("confirm", sink));
     let inhibits = fields.get("inhibits").map(|node| parse_inhibits(node, sink, places));
     let quarantine = fields.entry("quarantine");
     let guards = fields.get("guards").and_then(|node| guards::read(node, &Guards::default(), sink));
@@ -172,30 +172,11 @@ fn read_response_spec(
     let queries = queries.map(|node| queries::read(node, &mut schema, sink)).unwrap_or_default();
     let is_own = about.is_some_and(RepairComponent::uses_custom_evidence);
     let when = when.and_then(|node| compile_condition(node, &trigger, sink));
-    let mut shared = Definitions::default();
-    if let Some(node) = named {
-        shared.read(node, (&schema, &schema), &[], sink);
-    }
-    let schema = shared.added_to(schema);
-    let confirm = confirm.and_then(|node| {
-        let mut expr = compile_condition(node, &schema, sink)?;
-        shared.substitute([ExpressionMut::Expr(&mut expr)], &schema, &node.span, sink);
-        Some(expr)
-    });
+    let shared = SharedDefinitions::read(definitions, schema, sink);
+    let confirm = confirm.and_then(|node| shared.read_confirm(node, sink));
     places.quarantine = quarantine.map(|(key, _)| key.span.clone());
-    let quarantine = quarantine.and_then(|(_, node)| {
-        let mut rule = parse_quarantine(node, &schema, sink)?;
-        shared.substitute([ExpressionMut::Expr(&mut rule.until)], &schema, &node.span, sink);
-        Some(rule)
-    });
-    let ladder = ladder.map(|node| {
-        let mut rungs = parse_rungs(node, &schema, sink, places);
-        for rung in &mut rungs {
-            definitions::substitute_in_rung(rung, (&shared, &schema), &node.span, sink);
-            EscapingPolicy::new(is_own, BTreeMap::new()).mark_args(&mut rung.with);
-        }
-        rungs
-    });
+    let quarantine = quarantine.and_then(|(_, node)| shared.read_quarantine(node, sink));
+    let ladder = ladder.map(|node| shared.read_ladder(node, is_own, sink, places));
     Some(Response {
         name: ResponseName::from(head.name.as_str()),
         description: head.description.clone(),
@@ -384,6 +365,58 @@ fn parse_inhibits(
         }
     }
     names
+}
+
+/// The `let` of a response's `spec`, with the variables of the keys that can use it.
+struct SharedDefinitions {
+    names: Definitions,
+    schema: Schema,
+}
+
+impl SharedDefinitions {
+    fn read(node: Option<&Node>, schema: Schema, sink: &mut DiagnosticSink<'_>) -> Self {
+        let mut names = Definitions::default();
+        if let Some(node) = node {
+            names.read(node, (&schema, &schema), &[], sink);
+        }
+        Self { schema: names.added_to(schema), names }
+    }
+
+    fn read_confirm(&self, node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Expr> {
+        let mut expr = compile_condition(node, &self.schema, sink)?;
+        self.names.substitute([ExpressionMut::Expr(&mut expr)], &self.schema, &node.span, sink);
+        Some(expr)
+    }
+
+    fn read_quarantine(
+        &self,
+        node: &Node,
+        sink: &mut DiagnosticSink<'_>,
+    ) -> Option<RecoveryQuarantine> {
+        let mut rule = parse_quarantine(node, &self.schema, sink)?;
+        self.names.substitute(
+            [ExpressionMut::Expr(&mut rule.until)],
+            &self.schema,
+            &node.span,
+            sink,
+        );
+        Some(rule)
+    }
+
+    fn read_ladder(
+        &self,
+        node: &Node,
+        is_own_alert: bool,
+        sink: &mut DiagnosticSink<'_>,
+        places: &mut ResponseSpans,
+    ) -> Vec<Rung> {
+        let mut rungs = parse_rungs(node, &self.schema, sink, places);
+        for rung in &mut rungs {
+            definitions::substitute_in_rung(rung, (&self.names, &self.schema), &node.span, sink);
+            EscapingPolicy::new(is_own_alert, BTreeMap::new()).mark_args(&mut rung.with);
+        }
+        rungs
+    }
 }
 
 fn parse_quarantine(

@@ -69,6 +69,21 @@ fn cluster_keys() -> Vec<KeySchema> {
 }
 
 #[rustfmt::skip]
+fn query_keys() -> Vec<KeySchema> {
+    let series = ValueSchema::list(ValueSchema::Keys(vec![
+        optional_key("labels", ValueSchema::map(ValueSchema::TEXT), "The labels of the series."),
+        required_key("value", ValueSchema::Number(query::QUERY_VALUE_RANGE), "The value of the series."),
+    ]));
+    vec![
+        optional_key("name", ValueSchema::name(NamingConvention::Snake), "The name of the query in its response. Omit it for a playbook's \
+            queries, which get the latest result that `containing` allows."),
+        optional_key("containing", ValueSchema::TEXT, "Applies only if the query contains this text, such as a label value."),
+        required_key("result", ValueSchema::Either(vec![ValueSchema::Number(query::QUERY_VALUE_RANGE), keyword_form(&query::QUERY_FAILURES), series]),
+            "The query's value, the way in which it fails, or a list of series."),
+    ]
+}
+
+#[rustfmt::skip]
 fn event_keys() -> Vec<KeySchema> {
     let member = ValueSchema::Either(vec![keyword_form(&MEMBER_WORDS), ValueSchema::Text("`laggard(N)`", Some(r"^laggard\([0-9]+\)$"))]);
     let state = vec![
@@ -104,17 +119,7 @@ fn event_keys() -> Vec<KeySchema> {
         optional_key("status", keyword_form(&ScenarioAlertStatus::WORDS), "The alert's status.").with_default("firing"),
         optional_key("copies", ValueSchema::unsigned_int(ALERT_COPIES_RANGE), "The number of alerts to send. They differ in the label `copy`."),
     ];
-    let series = ValueSchema::list(ValueSchema::Keys(vec![
-        optional_key("labels", ValueSchema::map(ValueSchema::TEXT), "The labels of the series."),
-        required_key("value", ValueSchema::Number(query::QUERY_VALUE_RANGE), "The value of the series."),
-    ]));
-    let query = vec![
-        optional_key("name", ValueSchema::name(NamingConvention::Snake), "The name of the query in its response. Omit it for a playbook's \
-            queries, which get the latest result that `containing` allows."),
-        optional_key("containing", ValueSchema::TEXT, "Applies only if the query contains this text, such as a label value."),
-        required_key("result", ValueSchema::Either(vec![ValueSchema::Number(query::QUERY_VALUE_RANGE), keyword_form(&query::QUERY_FAILURES), series]),
-            "The query's value, the way in which it fails, or a list of series."),
-    ];
+    let query = query_keys();
     let fail = vec![
         required_key("action", ValueSchema::TEXT, "The action that fails."),
         optional_key("error", ValueSchema::one_of_strings(&ErrorKind::ALL.map(ErrorKind::label)), "The kind of error.")

@@ -66,10 +66,10 @@ impl Action for ReadEvents {
             let resource =
                 Resource::parse(on.call.text("kind").unwrap_or_default()).map_err(invalid)?;
             let (namespace, server) = (on.call.text("namespace"), connect(on).await?);
-            let served = discover(&server, resource).await?;
-            served.collection_path(resource, namespace)?;
+            let kind = discover(&server, resource).await?;
+            kind.collection_path(resource, namespace)?;
             let events =
-                latest_events(&server, namespace, &served.kind, name_arg(on.call, "name")?).await?;
+                latest_events(&server, namespace, &kind.kind, name_arg(on.call, "name")?).await?;
             Ok(events_result(&events))
         })
     }

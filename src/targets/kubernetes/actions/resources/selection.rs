@@ -173,10 +173,10 @@ impl<'c> Selection<'c> {
         mut take: impl FnMut(Json) -> Result<(), Failure> + Send,
     ) -> Result<String, Failure> {
         let resource = Resource::parse(self.kind).map_err(invalid)?;
-        let served = discover(server, resource).await?;
+        let kind = discover(server, resource).await?;
         let path = match self.namespace {
-            None => format!("{}/{}", served.base, resource.plural),
-            namespace => served.collection_path(resource, namespace)?,
+            None => format!("{}/{}", kind.base, resource.plural),
+            namespace => kind.collection_path(resource, namespace)?,
         };
         let (fields, mut count) = (self.server_side_fields(), 0);
         let query = [("labelSelector", self.labels), ("fieldSelector", fields.as_str())];
