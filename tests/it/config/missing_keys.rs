@@ -86,7 +86,9 @@ impl YamlKeySite<'_> {
             _ => std::slice::from_ref(self.value),
         };
         let texts = texts.iter().filter_map(Node::as_str);
-        [self.key.name.as_str()].into_iter().chain(texts).chain(below).collect()
+        let names = [self.key.name.as_str()].into_iter().chain(texts).chain(below);
+        // The key `name[m]` of a `let` defines `name`.
+        names.map(|name| name.split_once('[').map_or(name, |(name, _)| name)).collect()
     }
 
     /// Whether deleting this key explains the diagnostic, and it is reported where a user would expect.
@@ -103,6 +105,9 @@ impl YamlKeySite<'_> {
             let before = text[..self.key.span.start].rfind(key);
             before.is_some_and(|at| lines.position(at).0 == found.line)
         };
+        let line_of = |key: &str| text.find(key).map(|at| lines.position(at + 1).0);
+        let own_let = line_of("\n  let:").zip(line_of("\n  steps:"));
+        let is_in_playbook_let = own_let.is_some_and(|(from, to)| (from..to).contains(&found.line));
         match found.id {
             // A missing key is reported at the start of its map. A key missing from `etcd` may be reported at a member
             // instead.
@@ -119,6 +124,11 @@ impl YamlKeySite<'_> {
                 let inferred = if is_join { Some("node") } else { self.value.as_str() };
                 self.key.name == "about"
                     && found.message.contains(&format!("`{}`", inferred.unwrap()))
+            }
+            // The playbook's own `let`, which precedes its steps, reads an output of a deleted one.
+            "Q111" if is_in_playbook_let => {
+                ["use", "steps"].contains(&self.key.name.as_str())
+                    || self.referable_names().iter().any(is_named)
             }
             // A later step reads an output of the deleted phase.
             "Q111" if self.key.name == "use" => found.line > line(self.key),

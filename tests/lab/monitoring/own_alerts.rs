@@ -108,8 +108,12 @@ fn approve(quorate: &LabQuorate, alert: &str, result: &str) {
     eprintln!("{page}");
     for (field, text) in [("alerts", alert), ("queries", result)] {
         assert!(gist[field][0].as_str().unwrap().contains(text), "{gist}");
-        assert!(page.split_once("Approval request").unwrap().1.contains(text));
     }
+    assert!(page.contains(alert));
+    assert!(
+        page.split_once("What to do").unwrap().0.contains(result.trim_end()),
+        "the page leads with the reading"
+    );
     assert!(!page.contains("etcd"));
     cli_stdout(
         quorate,

@@ -238,8 +238,37 @@ fn inject_failure_steps(dir: &Path, playbook: &str) -> Vec<String> {
         serde_yaml::from_str(&phases::inline_phases(&fs::read_to_string(&file).unwrap())).unwrap();
     all["spec"]["params"]["fail"] = json!({"type": "string", "default": ""});
     let names = inject_into_step_list(dir, &mut all["spec"]["steps"]);
-    fs::write(file, serde_yaml::to_string(&all).unwrap()).unwrap();
+    write_playbook(&file, &all);
     names
+}
+
+/// Writes a playbook that was edited as JSON, whose keys are sorted. A `let` needs each name before its uses.
+pub(super) fn write_playbook(file: &Path, playbook: &Value) {
+    let mut yaml = serde_yaml::to_value(playbook).unwrap();
+    order_definitions(&mut yaml);
+    fs::write(file, serde_yaml::to_string(&yaml).unwrap()).unwrap();
+}
+
+fn order_definitions(node: &mut serde_yaml::Value) {
+    if let Some(names) = node.get_mut("let").and_then(|it| it.as_mapping_mut()) {
+        let mut left: Vec<_> = std::mem::take(names).into_iter().collect();
+        while !left.is_empty() {
+            let uses_pending = |text: &str| {
+                let paths = text.split(|c: char| !c.is_alphanumeric() && !"_.".contains(c));
+                paths.filter_map(|path| path.split('.').next()).any(|root| {
+                    left.iter()
+                        .any(|(key, _)| key.as_str().unwrap().split('[').next() == Some(root))
+                })
+            };
+            let next = left.iter().position(|(_, text)| !uses_pending(text.as_str().unwrap()));
+            names.extend([left.remove(next.unwrap())]);
+        }
+    }
+    match node {
+        serde_yaml::Value::Mapping(map) => map.values_mut().for_each(order_definitions),
+        serde_yaml::Value::Sequence(items) => items.iter_mut().for_each(order_definitions),
+        _ => {}
+    }
 }
 
 fn inject_into_step_list(dir: &Path, steps: &mut Value) -> Vec<String> {

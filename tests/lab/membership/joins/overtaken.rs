@@ -28,7 +28,7 @@ fn insert_gate_step(bed: &mut NodeJoinHarness<'_>, playbook: &str, before: &str)
     let at = steps.iter().position(|step| step["name"] == before).unwrap();
     let wait = json!({"until": format!("'{GATE_NODE_NAME}' in nodes"), "timeout": "20m"});
     steps.insert(at, json!({"name": "gate", "wait": wait}));
-    fs::write(file, serde_yaml::to_string(&all).unwrap()).unwrap();
+    super::bed::write_playbook(&file, &all);
     restart_quorate(bed);
 }
 
