@@ -213,7 +213,10 @@ fn changed_evidence_voids_approval() {
     let pid = etcd.pid("m1");
     fs::rename(&found, disk).unwrap();
     cli_stdout(&quorate, &["approve", run_id(&run), "--reason", "both disks are gone"]);
-    let run = await_run(&quorate, &["failed"]);
+    // It may no longer be the newest run, because quorate then starts m3.
+    let view = || quorate.get(&format!("runs/{}", run_id(&run))).json();
+    eventually(GENEROUS_TIMEOUT, "the run ends", || view()["outcome"].is_string());
+    let run = view();
     assert_eq!((&run["outcome"], &run["past_return"]), (&json!("undone"), &json!(null)), "{run:#}");
     let message = run["failure"]["message"].as_str().unwrap();
     assert!(message.contains("The approval no longer applies"), "{message}");
