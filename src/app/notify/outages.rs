@@ -153,11 +153,11 @@ fn is_self_check(fault: &str) -> bool {
         && !fault.starts_with(SCHEDULE_FAULT)
 }
 
-/// The response of a fault that is one of the user's own alerts. That such a fault began together with one of another
-/// response does not suggest a common cause.
+/// The response of a fault that is one of the user's own alerts. Such faults are grouped by response, because
+/// unrelated alerts often fire within minutes of each other.
 fn own_response<'c>(cell: &'c Cell, fault: &str) -> Option<&'c ResponseName> {
-    let name = &cell.state.incidents.get(&IncidentId::parse(fault)?)?.subject.response;
-    cell.response(name.as_str())?.about.uses_custom_evidence().then_some(name)
+    let incident = cell.state.incidents.get(&IncidentId::parse(fault)?)?;
+    Some(&cell.own_alert_response(incident)?.name)
 }
 
 fn incident_severity(cell: &Cell, problems: &[Problem], incident: &Incident) -> Severity {

@@ -43,7 +43,12 @@ pub(super) fn recent_outcome_notifications(
         .filter_map(|run| outcome_notification(cell, run));
     let is_settled = move |run: &Run| {
         let incident = run.incident.and_then(|id| cell.state.incidents.get(&id));
-        let is_repaired = |one: &Incident| matches!(one.runs.last(), Some((id, _, Some(Outcome::Succeeded))) if *id > run.id);
+        let is_repaired = |one: &Incident| {
+            let last = one.runs.last();
+            last.is_some_and(|(id, _, outcome)| {
+                *id > run.id && *outcome == Some(Outcome::Succeeded)
+            })
+        };
         now.since(run.at) >= ANNOUNCED_AT_LEAST
             && incident.is_some_and(|one| one.closed.is_some() || is_repaired(one))
     };
@@ -98,9 +103,7 @@ fn outcome_notification(cell: &Cell, run: &Run) -> Option<Notification> {
 
 /// Whether a run should have sent a message, but failed without sending any.
 fn failed_before_its_message(cell: &Cell, run: &Run) -> bool {
-    let sends = |call: &ActionCall| {
-        cell.setup.catalogue.get(call.action.as_str()).is_some_and(|it| it.tells)
-    };
+    let sends = |call: &ActionCall| cell.sends_message(&call.action);
     !matches!(run.finished, Some((Outcome::Succeeded | Outcome::Cancelled, ..)))
         && collect_action_calls(&run.plan.steps).into_iter().any(sends)
         && !super::standing::started_action_calls(run)

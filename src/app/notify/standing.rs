@@ -281,7 +281,7 @@ fn playbook_message_notifications(cell: &Cell, now: Time) -> impl Iterator<Item 
         cell.state.runs.values().filter(move |run| now.since(run.at) < MESSAGE_DELIVERY_WINDOW);
     lately.flat_map(move |run| {
         started_action_calls(run).filter_map(move |(place, call, row)| {
-            let tells = cell.setup.catalogue.get(call.action.as_str())?.tells;
+            let tells = cell.sends_message(&call.action);
             let is_told =
                 tells && row.output().is_some() && now.since(row.at) < MESSAGE_DELIVERY_WINDOW;
             let text = format!(

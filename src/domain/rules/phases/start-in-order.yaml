@@ -60,6 +60,7 @@ steps:
               member: "${m}"
               voters: "${etcd.voters}"
               logs: "${steps.logs.output}"
+              # Includes members that were just started, or that keep restarting without data.
               running: "${etcd.voters.filter(v, may_vote[v])}"
               serving: "${etcd.voters.filter(v, etcd.members[v].serving)}"
               hanging: "${steps.units.output.filter(v, service[v].hangs)}"
@@ -67,7 +68,8 @@ steps:
               down: "${etcd.down.filter(v, !(v in etcd.lost) && is_selected[v] && was_read[v] && not_tried_yet[v])}"
               # The voters that have every write known to be acknowledged.
               whole: "${etcd.voters.filter(v, has_every_write[v])}"
-              # The voters whose writes must survive the election.
+              # The voters whose writes must survive the election. A voter whose host is off counts only if a majority
+              # is alive, or if a member without data could vote.
               heeded: "${etcd.not_lost.filter(v, !etcd.operational && counts[v])}"
             retry: {attempts: 45, delay: 1s, on: [not_in_sync]}
           # Check again, because the member may have waited for its turn or for an approval.

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-pub(crate) use self::sources::{journal_positions, own_alert_response};
+pub(crate) use self::sources::journal_positions;
 use self::{impact::ImpactView, summary::IncidentSummaryView, timeline::OperatorDecisionView};
 use super::{
     ChangeView, IncidentDiagnosticView, LossView, RunView, TimelineEntryView, advice, labels_to_map,

@@ -8,7 +8,6 @@ use quorate_domain::{
     cell::Cell,
     incident::{Incident, IncidentEvent, observation::SubjectObservation},
     journal::{cluster::ClusterState, record::Record},
-    rules::response::Response,
     run::state::Run,
 };
 
@@ -18,18 +17,12 @@ const RECORDS_MAX: usize = 20_000;
 /// How many positions before an incident's first record are searched. An attestation may precede the alert.
 const LOOK_BACK: u64 = 200;
 
-/// The response of an incident about one of the user's own alerts. Such an incident is unrelated to the cluster's other
-/// repairs.
-pub(crate) fn own_alert_response<'c>(cell: &'c Cell, incident: &Incident) -> Option<&'c Response> {
-    let response = cell.response(incident.subject.response.as_str())?;
-    response.about.uses_custom_evidence().then_some(response)
-}
-
 /// The incident's runs, and the manual runs that were open at the same time and may have affected it, oldest first.
 pub(super) fn related_runs<'s>(cell: &'s Cell, incident: &Incident) -> Vec<&'s Run> {
     let state = &cell.state;
+    // A user's own alert is unrelated to the cluster's other repairs.
     let may_affect = |run: &Run| {
-        own_alert_response(cell, incident)
+        cell.own_alert_response(incident)
             .is_none_or(|own| own.ladder.iter().any(|rung| rung.playbook == run.plan.playbook))
     };
     let is_related = |run: &&Run| {
@@ -46,7 +39,7 @@ pub(super) fn related_runs<'s>(cell: &'s Cell, incident: &Incident) -> Vec<&'s R
 /// The losses of `runs`, and any others that were recorded while a built-in incident was open.
 pub(super) fn related_losses(cell: &Cell, incident: &Incident, runs: &[&Run]) -> Vec<LossView> {
     let open = incident.opened_at..=incident.closed.map_or(Time::MAX, |(_, at)| at);
-    let is_built_in = own_alert_response(cell, incident).is_none();
+    let is_built_in = cell.own_alert_response(incident).is_none();
     let losses = cell.state.losses.values();
     losses
         .filter(|loss| {

@@ -314,14 +314,15 @@ impl RunView {
 
 /// A run continues past a failed message, so its outcome does not show one.
 fn unsent_messages(cell: &Cell, steps: &[StepView]) -> Vec<String> {
-    let sends = |action: &str| cell.setup.catalogue.get(action).is_some_and(|spec| spec.tells);
     let calls = steps.iter().flat_map(|step| {
         let entries = step.entries.iter().map(move |entry| (step, &entry.does, &entry.failure));
         std::iter::once((step, &step.does, &step.failure)).chain(entries)
     });
-    let failed = calls.filter(|(_, action, _)| sends(action)).filter_map(|(step, _, failure)| {
-        let cause = text::sentence(&failure.as_ref()?.message);
-        Some(format!("The message of step {} was not sent: {cause}", step.path))
-    });
+    let failed = calls.filter(|(_, action, _)| cell.sends_message(action)).filter_map(
+        |(step, _, failure)| {
+            let cause = text::sentence(&failure.as_ref()?.message);
+            Some(format!("The message of step {} was not sent: {cause}", step.path))
+        },
+    );
     failed.collect()
 }

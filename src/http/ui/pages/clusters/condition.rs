@@ -97,12 +97,9 @@ impl ClusterCondition {
 
     fn of_own_alerts(cell: &Cell) -> Option<Self> {
         let confirmed = cell.state.open_incidents().filter(|one| one.confirmed_at.is_some());
-        let mut responses =
-            confirmed.filter_map(|one| cell.response(one.subject.response.as_str()));
+        let mut responses = confirmed.filter_map(|one| cell.own_alert_response(one));
         responses
-            .any(|response| {
-                response.about.uses_custom_evidence() && response.impact != Impact::Upkeep
-            })
+            .any(|response| response.impact != Impact::Upkeep)
             .then_some(Self(ConditionSeverity::Degraded, "Alerts confirmed"))
     }
 

@@ -23,7 +23,7 @@ use crate::{
             render_next_steps, text_with_code_spans,
         },
     },
-    views::{IncidentView, WhySubject, WhyView, incident_report::own_alert_response, status},
+    views::{IncidentView, WhySubject, WhyView, status},
 };
 use quorate_domain::{base::text, cell::Cell, rules::response::RepairComponent};
 
@@ -38,8 +38,7 @@ pub(crate) async fn page(
     let (incident, cluster) =
         why.incident.as_ref().zip(why.evidence.as_ref()).ok_or_else(missing)?;
     let report = load_report(&api, &incident.id.to_string()).await?;
-    let stored = cell.state.incidents.get(&incident.id);
-    let is_own_alert = stored.is_some_and(|one| own_alert_response(&cell, one).is_some());
+    let is_own_alert = why.is_own_alert();
     let state = api.handle.state();
     let (now, is_open) = (state.now(), incident.outcome.is_none());
     let body = html! {
