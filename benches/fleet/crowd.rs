@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     path::Path,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
@@ -14,10 +15,9 @@ use quorate::{
         base::time::Time,
         cell::Cell,
     },
-    engine::clock::Clock,
+    engine::{Handle, clock::Clock},
     store::open_embedded,
 };
-use tokio_util::sync::CancellationToken;
 
 use super::house::{
     FleetHarness, cluster_name, cpu_seconds, incident_alert, print_measurement, resident_mb,
@@ -111,24 +111,15 @@ pub(crate) async fn bench_incident_storm(
     // Choose clusters that have lost quorum or are unresponsive.
     let sick: Vec<usize> = (0..clusters).filter(|number| number % 3 != 0).take(incidents).collect();
     ensure!(sick.len() == incidents, "{clusters} clusters are too few");
-    let (began, opened) = (Instant::now(), house.handle.state().now());
-    let is_over = CancellationToken::new();
-    let sending = async {
-        let _ends = is_over.drop_guard_ref();
-        let one = |number: &usize| vec![incident_alert(&house.handle, &cluster_name(*number), "")];
-        try_join_all(sick.iter().map(|number| house.handle.submit_alerts(one(number)))).await?;
-        while count_decided_clusters(&house, &sick) < incidents {
-            tokio::time::sleep(Duration::from_millis(5)).await;
-        }
-        anyhow::Ok(began.elapsed())
-    };
+    let opened = house.handle.state().now();
+    // In its own task, or its work would count as the latency of the timed webhooks.
+    let storm = tokio::spawn(open_incidents(house.handle.clone(), sick.clone()));
     // Send at least as many webhooks as when idle, so that the percentiles are comparable.
-    let meanwhile = time_alert_deliveries(&house, clusters, "storm", |sent| {
-        sent < TIMED_WEBHOOKS || !is_over.is_cancelled()
-    });
-    let (took, others) = tokio::join!(sending, meanwhile);
-    let others = others?;
-    print_measurement("last_decision_s", took?.as_secs_f64());
+    let others = time_alert_deliveries(&house, clusters, "storm", |sent| {
+        sent < TIMED_WEBHOOKS || !storm.is_finished()
+    })
+    .await?;
+    print_measurement("last_decision_s", storm.await??.as_secs_f64());
     print_measurement("storm_p99_us", percentile(&others, 99));
     print_measurement("storm_longest_us", others.last().copied().unwrap_or_default());
     let missed = count_probe_gaps(&house, &sick, opened).await?;
@@ -137,20 +128,20 @@ pub(crate) async fn bench_incident_storm(
     house.stop().await
 }
 
-fn cells_by_number(
-    house: &FleetHarness,
-    numbers: &[usize],
-) -> impl Iterator<Item = std::sync::Arc<Cell>> {
-    let state = house.handle.state().clone();
-    let names: Vec<String> = numbers.iter().map(|number| cluster_name(*number)).collect();
-    names.into_iter().filter_map(move |name| state.cell(&name))
-}
-
-fn count_decided_clusters(house: &FleetHarness, numbers: &[usize]) -> usize {
-    let has = |cell: &std::sync::Arc<Cell>| {
-        cell.state.open_incidents().any(|incident| incident.standing.is_some())
-    };
-    cells_by_number(house, numbers).filter(has).count()
+/// Sends one alert for each cluster in `numbers`, all at once. Returns the time until the last incident has a decision.
+async fn open_incidents(handle: Handle, numbers: Vec<usize>) -> Result<Duration> {
+    let names: Vec<String> = numbers.into_iter().map(cluster_name).collect();
+    let began = Instant::now();
+    let send = |name: &String| handle.submit_alerts(vec![incident_alert(&handle, name, "")]);
+    try_join_all(names.iter().map(send)).await?;
+    let is_decided =
+        |cell: Arc<Cell>| cell.state.open_incidents().any(|incident| incident.standing.is_some());
+    for name in &names {
+        while !handle.state().cell(name).is_some_and(is_decided) {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    }
+    Ok(began.elapsed())
 }
 
 /// Watches the clusters in `numbers` for a minute. Counts those that go unprobed for longer than `grace.max_gap` of the
@@ -162,7 +153,7 @@ async fn count_probe_gaps(house: &FleetHarness, numbers: &[usize], opened: Time)
     let until = Instant::now() + Duration::from_mins(1);
     while Instant::now() < until {
         let now = house.handle.state().now();
-        for cell in cells_by_number(house, numbers) {
+        for cell in numbers.iter().filter_map(|n| house.handle.state().cell(&cluster_name(*n))) {
             // Time before the incident opened does not count as a gap.
             let at = cell.last_observation().context("it was looked at")?.evidence.at.max(opened);
             let (_, missed) = last.get(cell.name().as_str()).copied().unwrap_or_default();

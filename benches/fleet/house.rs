@@ -1,6 +1,6 @@
 //! Runs an engine on simulated clusters and measures its CPU and memory use.
 
-use std::{fs, path::Path, sync::Arc, time::Duration};
+use std::{fs, path::Path, sync::Arc, thread::available_parallelism, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use quorate::{
@@ -16,7 +16,10 @@ use quorate::{
     telemetry::metrics::Metrics,
 };
 use rustix::time::{ClockId, clock_gettime};
-use tokio::task::JoinHandle;
+use tokio::{
+    runtime::{self, Runtime},
+    task::JoinHandle,
+};
 use tokio_util::sync::CancellationToken;
 
 /// How long a probe waits for an unresponsive member.
@@ -25,12 +28,33 @@ pub(crate) const UNRESPONSIVE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The default probe interval.
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// A running engine and its metrics.
+/// A runtime that can be dropped inside another one.
+struct SideRuntime(Option<Runtime>);
+
+impl SideRuntime {
+    fn start(name: &str, workers: usize) -> Result<(Self, runtime::Handle)> {
+        let mut builder = runtime::Builder::new_multi_thread();
+        let runtime = builder.thread_name(name).worker_threads(workers).enable_all().build()?;
+        let handle = runtime.handle().clone();
+        Ok((Self(Some(runtime)), handle))
+    }
+}
+
+impl Drop for SideRuntime {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.0.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+/// A running engine and its metrics. As in `app::serve`, only the alert intake stays on the caller's runtime.
 pub(crate) struct FleetHarness {
     pub(crate) handle: Handle,
     metrics: Arc<Metrics>,
     cancel: CancellationToken,
     task: JoinHandle<Result<(), Fatal>>,
+    _runtimes: [SideRuntime; 3],
 }
 
 impl FleetHarness {
@@ -51,11 +75,16 @@ impl FleetHarness {
             shutdown_grace: Duration::from_secs(5),
         };
         let metrics = Arc::new(Metrics::new("bench", "bench"));
-        let (engine, handle) =
+        let (mut engine, handle) =
             Engine::start(settings, clusters, store, metrics.clone(), clock).await?;
         let cancel = CancellationToken::new();
-        let task = tokio::spawn(engine.run(cancel.clone()));
-        Ok(Self { handle, metrics, cancel, task })
+        let cores = available_parallelism()?.get();
+        let (cells, on_cells) = SideRuntime::start("cells", 1)?;
+        let (effects, on_effects) = SideRuntime::start("effects", cores)?;
+        let (routine, on_routine) = SideRuntime::start("routine", cores.div_ceil(2))?;
+        engine.set_effect_runtimes(on_effects, on_routine);
+        let task = on_cells.spawn(engine.run(cancel.clone()));
+        Ok(Self { handle, metrics, cancel, task, _runtimes: [cells, effects, routine] })
     }
 
     /// The number of probe rounds so far. Each round reads three client ports.
