@@ -154,7 +154,7 @@ fn rebuild_awaiting_approval_survives_upgrade() {
 #[test]
 #[ignore = "tier: all"]
 fn documented_upgrade_keeps_open_run() {
-    let old_program = build_release_binary(THIRD_RELEASE);
+    let old_program = build_release_binary(FOURTH_RELEASE);
     let etcd = LabEtcdBuilder::with_members(3).start();
     let setup = QuorateSetup::for_cluster(&etcd, CLUSTER).without_rule_files();
     let mut quorate = with_replaceable_server(setup, &old_program).start();
