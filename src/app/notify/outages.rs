@@ -138,6 +138,11 @@ impl OutageItem {
         })
     }
 
+    /// Whether it needs an operator for this fault.
+    fn waits_on(&self, fault: &str) -> bool {
+        self.needs_operator && self.fault == fault
+    }
+
     pub(super) fn is_own_alert(&self, cell: &Cell) -> bool {
         own_response(cell, &self.fault).is_some()
     }
@@ -290,20 +295,23 @@ impl Outages {
         let items = notifications.filter_map(|one| OutageItem::new(cell, problems, one, now));
         let mut items: Vec<_> = items.collect();
         items.sort_by_key(|item| (item.severity, item.is_self_check(), item.began));
-        let is_lasting = |fault: &str| {
+        let is_unrepaired = |fault: &str| {
             let incident = IncidentId::parse(fault).and_then(|id| cell.state.incidents.get(&id));
             let run = RunId::parse(fault).and_then(|id| cell.state.runs.get(&id));
             incident.is_some_and(|one| one.closed.is_none())
                 || run.is_some_and(|run| run.finished.is_none())
                 || problems.iter().any(|problem| is_shown_by(fault, problem))
-                || items.iter().any(|item| item.needs_operator && item.fault == fault)
+                || items.iter().any(|item| item.waits_on(fault) && item.told.kind != "loss")
         };
+        // An unacknowledged loss keeps its page open, but a later fault needs a page of its own.
+        let is_lasting =
+            |fault: &str| is_unrepaired(fault) || items.iter().any(|item| item.waits_on(fault));
         let mut outages = self.0.remove(cell.name()).unwrap_or_default();
         for outage in &mut outages {
             outage.release_self_checks(&is_lasting);
         }
         for item in &items {
-            add_item(cell, &mut outages, item, &is_lasting, now);
+            add_item(cell, &mut outages, item, &is_unrepaired, now);
         }
         outages.retain_mut(|outage| {
             outage.faults.retain(|fault, _| {
@@ -330,12 +338,12 @@ fn add_item(
     cell: &Cell,
     outages: &mut Vec<Outage>,
     item: &OutageItem,
-    is_lasting: &impl Fn(&str) -> bool,
+    is_unrepaired: &impl Fn(&str) -> bool,
     now: Time,
 ) {
     let having = |fault: &String| outages.iter().position(|one| one.faults.contains_key(fault));
     let index = having(&item.fault).or_else(|| having(item.cause.as_ref()?)).or_else(|| {
-        outages.iter().rposition(|one| one.accepts(cell, item, one.lasting_severity(is_lasting)))
+        outages.iter().rposition(|one| one.accepts(cell, item, one.lasting_severity(is_unrepaired)))
     });
     let index = index.unwrap_or_else(|| {
         let mut ids = (now.0..=i64::MAX).map(|stamp| format!("{}-{stamp}", item.told.cluster));

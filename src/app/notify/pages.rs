@@ -60,20 +60,23 @@ impl<'a> OutageReport<'a> {
         }
     }
 
-    /// The keys of the items that a page announces when they are new: every request, loss and snooze, and what is
-    /// as severe as the page.
+    /// The keys of what a page announces when it is new: every request, parked run, loss and snooze, and the most
+    /// severe of the open items. A page can outlast the fault that set its severity.
     pub(super) fn announced_keys(&self, severity: Severity) -> BTreeSet<String> {
-        let is_worst = self.current.outage.pages.first() == Some(&severity);
-        let news = self
-            .open_items()
-            .filter(|item| is_worst && !item.is_self_check() && item.told.kind != "down");
-        let news = news
-            .filter(|item| item.severity == severity || ["ask", "loss"].contains(&item.told.kind));
-        let snoozes = self
-            .snoozes()
-            .filter(|_| is_worst)
-            .map(|(id, snooze)| format!("{id}/{}", snooze.until.0));
-        news.map(|item| item.told.key.clone()).chain(snoozes).collect()
+        if self.current.outage.pages.first() != Some(&severity) {
+            return BTreeSet::new();
+        }
+        let items = || self.open_items().filter(|item| !item.is_self_check());
+        let worst = items().map(|item| item.severity).min();
+        let news = items().filter(|item| match item.told.kind {
+            "ask" | "park" | "loss" => true,
+            "down" => false,
+            _ => Some(item.severity) == worst,
+        });
+        // Stands for `down`, which is news only if nothing else is critical.
+        let critical = worst.filter(|it| *it == Severity::Critical).map(|it| it.label().to_owned());
+        let snoozes = self.snoozes().map(|(id, snooze)| format!("{id}/{}", snooze.until.0));
+        news.map(|item| item.told.key.clone()).chain(critical).chain(snoozes).collect()
     }
 
     /// The only item that needs an operator, whose page is then the one to link to.
@@ -88,7 +91,11 @@ impl<'a> OutageReport<'a> {
             self.problems.iter().filter(|one| self.current.outage.covers(one)).collect();
         let mut lines = quote(own.iter().map(|problem| problem.summary.clone()), "more problem");
         let requests: Vec<_> = self.requests().collect();
-        if with_requests && !requests.is_empty() {
+        if with_requests && requests.len() == 1 {
+            // In full, so that an earlier loss is not taken for the one that it would cause.
+            let request = self.open_items().find(|item| self.request_of(item).is_some());
+            lines.splice(..0, request.map(|item| item.told.text.clone()));
+        } else if with_requests && !requests.is_empty() {
             let each = requests.iter().map(|run| describe_request(run));
             lines.insert(0, format!("Approval needed: {}.", short_list(each)));
             let asks = requests.iter().filter_map(|run| run.ask.as_ref());
@@ -127,6 +134,9 @@ impl<'a> OutageReport<'a> {
         lines.extend(quote(snoozes.into_iter(), "more snooze"));
         // Events of one kind mostly repeat each other, so only a few that have different causes are quoted.
         let cause = |item: &OutageItem| {
+            if item.told.kind == "loss" {
+                return Some(item.told.key.clone());
+            }
             let (_, failure, _) = run_and_incident(self.cell, &item.told).0?.finished.as_ref()?;
             failure.as_ref().filter(|_| item.is_own_alert(self.cell)).map(|it| it.message.clone())
         };

@@ -1,7 +1,7 @@
 //! With `group_by: outage`, an outage is one page. Its requests are announced and decided together.
 
 use quorate::{
-    domain::rules::scenario::state::SimulatedChange,
+    domain::rules::{action::ErrorKind, scenario::state::SimulatedChange},
     sim::{QuotaFullCause, SimulatedMemberState, SimulatedNodeState},
 };
 use serde_json::{Value, json};
@@ -41,9 +41,7 @@ async fn await_first_request(app: &TestApp) -> String {
 #[ignore = "tier: ci"]
 async fn late_rebuild_is_one_page() {
     let (app, mut pager) = start().await;
-    app.patient.set_member_state("m2", SimulatedMemberState::Gone);
-    app.patient.set_member_state("m3", SimulatedMemberState::Gone);
-    app.post_alerts(&json!([quorum_alert()])).await;
+    lose_quorum(&app).await;
     let run = await_first_request(&app).await;
     pager.await_event("Outage in c1. Approval needed: etcd in c1").await;
     for _ in 0..4 {
@@ -59,6 +57,63 @@ async fn late_rebuild_is_one_page() {
     pager.settle().await;
     assert_eq!(page_history(&pager), ["critical trigger", "critical resolve"]);
     assert_eq!(pager.page_count("outage"), 1, "{:#?}", pager.events);
+    app.stop().await;
+}
+
+async fn lose_quorum(app: &TestApp) {
+    app.patient.set_member_state("m2", SimulatedMemberState::Gone);
+    app.patient.set_member_state("m3", SimulatedMemberState::Gone);
+    app.post_alerts(&json!([quorum_alert()])).await;
+}
+
+/// Approves a rebuild and waits for this state of its run, and for the page about its loss. Returns the run's ID.
+async fn rebuild_until(app: &TestApp, pager: &mut Pager, state: &str) -> String {
+    lose_quorum(app).await;
+    let run = await_first_request(app).await;
+    pager.await_event("Outage in c1. Approval needed").await;
+    assert_eq!(app.cli(&["approve", &run, "--reason=x"]).await.code, 0);
+    app.eventually("/api/v1/runs", |runs| runs["items"][0]["state"] == state).await;
+    pager.await_event("Possible data loss").await;
+    run
+}
+
+#[tokio::test]
+#[ignore = "tier: full"]
+async fn relapse_updates_the_page() {
+    let (app, mut pager) = start().await;
+    rebuild_until(&app, &mut pager, "succeeded").await;
+    pager.events.clear();
+    lose_quorum(&app).await;
+    app.eventually("/api/v1/clusters/c1", |c1| c1.to_string().contains("has lost quorum")).await;
+    pager.await_event("Not repaired yet: etcd in c1 has lost quorum").await;
+    app.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "tier: full"]
+async fn unacknowledged_loss_absorbs_no_later_fault() {
+    let (app, mut pager) = start().await;
+    rebuild_until(&app, &mut pager, "succeeded").await;
+    pager.await_no_incident(&app).await;
+    fail_nodes(&app, &["n11"]).await;
+    await_first_request(&app).await;
+    pager.await_event("c1 is at risk. Approval needed: Node n11").await;
+    assert_eq!(pager.page_count("outage"), 2, "{:#?}", pager.events);
+    assert_eq!(page_history(&pager), ["critical trigger", "warning trigger"]);
+    app.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "tier: full"]
+async fn run_that_parks_with_quorum_updates_the_critical_page() {
+    let (app, mut pager) = start().await;
+    drop(app.patient.clone().fail_from_nth_call("etcd.compare", 1, ErrorKind::Tool));
+    let run = rebuild_until(&app, &mut pager, "parked").await;
+    pager.settle().await;
+    pager.events.clear();
+    assert_eq!(app.cli(&["resume", &run, "--reason=x"]).await.code, 0);
+    pager.await_event("Parked: etcd-rebuild-hosts").await;
+    assert_eq!(page_history(&pager), ["critical trigger"]);
     app.stop().await;
 }
 
@@ -114,9 +169,7 @@ async fn worse_fault_pages_again() {
     fail_nodes(&app, &["n11"]).await;
     await_first_request(&app).await;
     let first = pager.await_event("c1 is at risk").await;
-    app.patient.set_member_state("m2", SimulatedMemberState::Gone);
-    app.patient.set_member_state("m3", SimulatedMemberState::Gone);
-    app.post_alerts(&json!([quorum_alert()])).await;
+    lose_quorum(&app).await;
     app.eventually("/api/v1/runs", |runs| runs["items"][0]["playbook"] == "etcd-rebuild-hosts")
         .await;
     let second = pager.await_event("Outage in c1").await;
