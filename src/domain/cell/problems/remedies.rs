@@ -140,6 +140,10 @@ impl Cell {
             _ => return None,
         };
         all.push(match self.manual_repair(problem, response, now) {
+            ManualRepair::Ready(command) if reason == Reason::Cooldown && overrides_attempts(&command) => {
+                let lead = "The limit of `guards.attempts` is reached, so no repair starts after the cooldown.";
+                Instruction::with(format!("{lead} {offer}"), command)
+            }
             ManualRepair::Ready(command) => Instruction::with(format!("{lead} {offer}"), command),
             ManualRepair::NeedsAlert
                 if matches!(reason, Reason::Cooldown | Reason::Backoff | Reason::Attempts) =>
@@ -377,4 +381,8 @@ impl Cell {
         let said = off.chain(advice.map(str::to_owned)).map(Instruction::say);
         said.chain(unsettled.iter().map(attest)).collect()
     }
+}
+
+fn overrides_attempts(command: &Command) -> bool {
+    matches!(command, Command::Run { overrides, .. } if overrides.contains(&Reason::Attempts))
 }

@@ -1,6 +1,8 @@
 //! The list of current problems, and their next steps.
 
-use crate::harness::{EngineHarness, HarnessConfig, sample_attribution, three_member_cluster};
+use crate::harness::{
+    EngineHarness, HarnessConfig, sample_attribution, shipped_rules, three_member_cluster,
+};
 use quorate_domain::{
     cell::{
         commands::types::ManualRunRequest,
@@ -81,6 +83,28 @@ async fn advised_run_repairs_member_without_alert() {
         let is_over =
             async |bed: &EngineHarness| bed.runs().await.iter().all(|run| run.finished.is_some());
         bed.wait_until(120, "the run ends", is_over).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn cooldown_promises_no_repair_beyond_the_attempt_limit() {
+    for (max, expected) in [("max: 3", "continues by itself"), ("max: 1", "no repair starts")] {
+        let bed = start(Mode::Propose).await;
+        let mut rules = shipped_rules();
+        for (_, text) in &mut rules {
+            *text = text.replace("attempts: {max: 3", &format!("attempts: {{{max}"));
+        }
+        bed.reload_rules(&rules).await;
+        bed.lose_majority().await;
+        let run = bed.wait_for_approval_request().await;
+        bed.approve(&run, None).await.unwrap();
+        assert_eq!(bed.wait_until_finished_or_parked(600).await.state(), "succeeded");
+        bed.advance_secs(20).await;
+        bed.lose_majority().await;
+        bed.advance_secs(100).await;
+        assert_eq!(bed.decision_reason("etcd-quorum-lost").await, "cooldown");
+        let advice = first_step(&bed).instructions[0].lines().join(" ");
+        assert!(advice.contains(expected), "{advice}");
     }
 }
 
