@@ -1,6 +1,8 @@
 //! States what quorate is doing or has done, for `why`, `runs` and notifications. It reads only views.
 
-use super::{AlertView, DecisionView, IncidentView, QueueEntryView, RunView, StepView, WhyView};
+use super::{
+    AlertView, DecisionView, IncidentView, LossView, QueueEntryView, RunView, StepView, WhyView,
+};
 use quorate_domain::{
     base::text::{self, sentence},
     run::state::LASTING_CHANGES_MARK,
@@ -17,11 +19,19 @@ const VERDICT_NAMES: [(&str, &str); 6] = [
 
 /// The status of the last run, or else of the incident or alert.
 pub fn summary(view: &WhyView) -> String {
-    let loss = view.losses.iter().find(|loss| loss.state == "possible");
-    let loss = loss.map(|loss| format!("Possible data loss: {}.", loss.bounds.text));
-    let unfinished = view.runs.iter().rev().find(|run| run.finished_at.is_none());
+    let run = view.runs.iter().rfind(|run| run.finished_at.is_none()).or(view.runs.last());
+    let is_earlier = |loss: &LossView| run.is_some_and(|run| run.id != loss.run);
+    let losses = view.losses.iter().filter(|loss| loss.state == "possible");
+    let loss = losses.min_by_key(|loss| is_earlier(loss)).map(|loss| {
+        let lead = if is_earlier(loss) {
+            "An earlier run may have lost data"
+        } else {
+            "Possible data loss"
+        };
+        format!("{lead}: {}.", loss.bounds.text)
+    });
     let verdict = view.evidence.as_ref().map(|cluster| cluster.verdict.as_str());
-    match (unfinished.or(view.runs.last()).map(run_status), loss) {
+    match (run.map(run_status), loss) {
         (Some(run), Some(loss)) => format!("{run} {loss}"),
         (Some(one), None) | (None, Some(one)) => one,
         (None, None) => match (&view.incident, view.alerts.first()) {

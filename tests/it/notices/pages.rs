@@ -81,11 +81,19 @@ async fn rebuild_until(app: &TestApp, pager: &mut Pager, state: &str) -> String 
 #[ignore = "tier: full"]
 async fn relapse_updates_the_page() {
     let (app, mut pager) = start().await;
-    rebuild_until(&app, &mut pager, "succeeded").await;
+    let first = rebuild_until(&app, &mut pager, "succeeded").await;
     pager.events.clear();
     lose_quorum(&app).await;
     app.eventually("/api/v1/clusters/c1", |c1| c1.to_string().contains("has lost quorum")).await;
     pager.await_event("Not repaired yet: etcd in c1 has lost quorum").await;
+
+    let incident = app.get(&format!("/api/v1/runs/{first}")).await.json["incident"].take();
+    let output = app.cli(&["retry", incident.as_str().unwrap(), "--reason=x"]).await;
+    assert_eq!(output.code, 0, "{output:?}");
+    await_first_request(&app).await;
+    pager.await_event("Survivor: m1. Data loss: ").await;
+    let why = app.cli(&["why", incident.as_str().unwrap()]).await.stdout;
+    assert!(why.contains("decision. An earlier run may have lost data: "), "{why}");
     app.stop().await;
 }
 
