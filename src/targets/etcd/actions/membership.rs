@@ -471,6 +471,14 @@ fn add_learner_failure(
     trouble: &EtcdCallError,
 ) -> Failure {
     let failure = trouble.to_failure(what);
+    // etcd derives a new member's ID from its peer URLs and the current second, and reports the ID of a removed member
+    // as "not found". A retry in the next second gets another ID.
+    if failure.kind == ErrorKind::NotFound {
+        let message = format!(
+            "{what}: etcd chose the ID of a member that was removed within the same second. Try again"
+        );
+        return Failure::new(ErrorKind::Conflict, message);
+    }
     let Some(other) = there.iter().find(|listed| listed.learner) else { return failure };
     if failure.kind != ErrorKind::TooManyLearners {
         return failure;

@@ -33,6 +33,16 @@ fn removal_needs_quorum_before_and_after() {
 }
 
 #[test]
+fn reused_member_id_is_a_conflict() {
+    let cluster = mk_cluster(Path::new("/x"), &[1, 2, 3, 4, 5, 6], missing_tools());
+    let detail = "etcdserver: member not found";
+    let (cause, kind) = crate::etcd::client::classify(5, detail);
+    let error = EtcdCallError::new(cause, kind, detail);
+    let failure = add_learner_failure("adding m3", &member_names(&cluster), &[], &error);
+    assert_eq!(failure.kind, ErrorKind::Conflict, "{}", failure.message);
+}
+
+#[test]
 fn initial_cluster_names_every_member() {
     let cluster = mk_cluster(Path::new("/x"), &[1, 2, 3, 4, 5, 6], missing_tools());
     let listed = |id, name: &str, port, learner| ListedMember {
