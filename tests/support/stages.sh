@@ -204,7 +204,7 @@ install_from_git() {
 # Tries the programs from the release's Debian package and from a git URL. Both stay in the cache until the next run.
 stage_install() {
     local root=$QUORATE_CACHE/installed
-    tests/versions/release ee616119 >/dev/null && rm -rf "$root" && mkdir "$root" || return 1
+    tests/versions/release f664d35a >/dev/null && rm -rf "$root" && mkdir "$root" || return 1
     need_release && dpkg-deb --extract "$QUORATE_RELEASE"/quorate_*.deb "$root/package" || return 1
     try_installed "$root/package/usr/bin/quorate" || return 1
     install_from_git "$root/cargo" && try_installed "$root/cargo/bin/quorate"

@@ -57,3 +57,9 @@ async fn database_of_d1308e97_opens_whole() {
 async fn database_of_ee616119_opens_whole() {
     assert_database_opens_whole("ee616119").await;
 }
+
+#[tokio::test]
+#[ignore = "tier: ci"]
+async fn database_of_f664d35a_opens_whole() {
+    assert_database_opens_whole("f664d35a").await;
+}

@@ -20,7 +20,7 @@ use tempfile::TempDir;
 
 use crate::harness::{TestApp, repo_path};
 
-const RELEASES: [&str; 4] = ["35097a75", "f74fbeb2", "d1308e97", "ee616119"];
+const RELEASES: [&str; 5] = ["35097a75", "f74fbeb2", "d1308e97", "ee616119", "f664d35a"];
 const RECORDED_STATES: [&str; 3] = ["at-rest", "awaiting-approval", "past-no-return"];
 
 /// One recorded state of a release, unpacked beside that release's configuration and rules.

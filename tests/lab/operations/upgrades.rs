@@ -25,6 +25,7 @@ const FIRST_RELEASE: &str = "35097a75";
 const SECOND_RELEASE: &str = "f74fbeb2";
 const THIRD_RELEASE: &str = "d1308e97";
 const FOURTH_RELEASE: &str = "ee616119";
+const FIFTH_RELEASE: &str = "f664d35a";
 
 fn build_release_binary(release: &str) -> PathBuf {
     let built = Command::new(repo_path("tests/versions/release")).arg(release).output().unwrap();
@@ -117,9 +118,15 @@ fn rules_of_ee616119_rebuild_a_cluster() {
 }
 
 #[test]
+#[ignore = "tier: full"]
+fn rules_of_f664d35a_rebuild_a_cluster() {
+    assert_old_rules_rebuild(FIFTH_RELEASE);
+}
+
+#[test]
 #[ignore = "tier: all"]
 fn rebuild_awaiting_approval_survives_upgrade() {
-    for release in [FIRST_RELEASE, SECOND_RELEASE, THIRD_RELEASE, FOURTH_RELEASE] {
+    for release in [FIRST_RELEASE, SECOND_RELEASE, THIRD_RELEASE, FOURTH_RELEASE, FIFTH_RELEASE] {
         let etcd = LabEtcdBuilder::with_members(3).start();
         let mut quorate = setup_for_release(&etcd, release, &build_release_binary(release))
             .edit_rules("responses", crate::steps::shorten_cooldown_and_backoff)
@@ -154,7 +161,7 @@ fn rebuild_awaiting_approval_survives_upgrade() {
 #[test]
 #[ignore = "tier: all"]
 fn documented_upgrade_keeps_open_run() {
-    let old_program = build_release_binary(FOURTH_RELEASE);
+    let old_program = build_release_binary(FIFTH_RELEASE);
     let etcd = LabEtcdBuilder::with_members(3).start();
     let setup = QuorateSetup::for_cluster(&etcd, CLUSTER).without_rule_files();
     let mut quorate = with_replaceable_server(setup, &old_program).start();
@@ -205,7 +212,7 @@ fn repair_added_by_upgrade_needs_approval() {
 #[test]
 #[ignore = "tier: all"]
 fn upgrade_after_restore_completes_rebuild() {
-    for release in [FIRST_RELEASE, SECOND_RELEASE, THIRD_RELEASE, FOURTH_RELEASE] {
+    for release in [FIRST_RELEASE, SECOND_RELEASE, THIRD_RELEASE, FOURTH_RELEASE, FIFTH_RELEASE] {
         let etcd = LabEtcdBuilder::with_members(3).start();
         let (setup, hold) = with_blocked_service_command(
             setup_for_release(&etcd, release, &build_release_binary(release)),
