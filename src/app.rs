@@ -58,10 +58,6 @@ use quorate_store::{Store, embedded_exists, open_embedded};
 use quorate_targets::{Target, cluster::target_factory, dispatch::catalogue::catalogue};
 use quorate_telemetry::metrics::Metrics;
 
-// The released names of renamed items.
-#[doc(hidden)]
-pub use self::{AppParts as Parts, TargetFactory as Targets};
-
 /// This program's version.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -183,7 +179,7 @@ impl App {
         let (bytes, kept, named) = (store.clone(), store.clone(), clusters.clone());
         let foreign = role.as_ref().map(|role| role.foreign_clusters(&config)).unwrap_or_default();
         let (counted, ticking) = (metrics.clone(), clock.clone());
-        let started = Engine::start_shard(settings, named, foreign, store, counted, ticking).await;
+        let started = Engine::start(settings, named, foreign, store, counted, ticking).await;
         let (mut engine, handle) = started.context("the journal could not be replayed")?;
         if let Some(role) = &role {
             role.guard_effects_with_lease(&handle).await?;

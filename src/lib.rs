@@ -13,7 +13,7 @@
 //! | [`domain`] | Rules, verdicts, incidents and runs, without I/O | |
 //! | [`store`] | The durable journal | domain |
 //! | [`telemetry`] | Logs and metrics | domain |
-//! | [`targets`] | Probes and actions for etcd, Kubernetes and hosts; the host [`agent`] | domain |
+//! | [`targets`] | Probes and actions for etcd, Kubernetes and hosts; the host agent | domain |
 //! | [`sim`] | A model of the targets | domain, targets |
 //! | [`engine`] | Alert intake, commits and effects | domain, store, telemetry, targets |
 //! | [`http`] | The webhook, the API and authentication | domain, telemetry, engine |
@@ -65,11 +65,15 @@ pub mod app;
 pub mod cli;
 pub mod config;
 mod editor;
-mod facade;
-mod former_names;
 pub mod trial;
 
-pub use self::facade::{agent, domain, engine, http, sim, store, targets, telemetry};
+pub use quorate_domain as domain;
+pub use quorate_engine as engine;
+pub use quorate_http as http;
+pub use quorate_sim as sim;
+pub use quorate_store as store;
+pub use quorate_targets as targets;
+pub use quorate_telemetry as telemetry;
 
 /// Large fleets hold many small, long-lived allocations from many threads. glibc's allocator needs a fifth more
 /// memory for them, and half as much time again for a probe.

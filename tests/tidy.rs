@@ -72,7 +72,7 @@ fn every_rust_file_is_tidy() {
 #[test]
 fn action_names_are_not_hardcoded() {
     let source = repo_root().join("src");
-    let names = quorate::targets::catalogue::catalogue();
+    let names = quorate::targets::dispatch::catalogue::catalogue();
     let mut offences = Vec::new();
     for path in rust_files(&source) {
         let relative = path.strip_prefix(&source).unwrap().display().to_string();

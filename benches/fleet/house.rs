@@ -12,7 +12,7 @@ use quorate::{
     engine::{Engine, Fatal, Handle, Settings, clock::Clock},
     sim::FakeTarget,
     store::Store,
-    targets::{Target, catalogue::catalogue},
+    targets::{Target, dispatch::catalogue::catalogue},
     telemetry::metrics::Metrics,
 };
 use rustix::time::{ClockId, clock_gettime};
@@ -76,7 +76,7 @@ impl FleetHarness {
         };
         let metrics = Arc::new(Metrics::new("bench", "bench"));
         let (mut engine, handle) =
-            Engine::start(settings, clusters, store, metrics.clone(), clock).await?;
+            Engine::start(settings, clusters, Vec::new(), store, metrics.clone(), clock).await?;
         let cancel = CancellationToken::new();
         let cores = available_parallelism()?.get();
         let (cells, on_cells) = SideRuntime::start("cells", 1)?;

@@ -16,7 +16,7 @@ use futures::future::join_all;
 use quorate::{
     config,
     domain::{base::time::Time, inventory::Cluster},
-    targets::{Depth, Target, catalogue::catalogue, cluster::create_target},
+    targets::{Depth, Target, cluster::create_target, dispatch::catalogue::catalogue},
 };
 use reqwest::Client;
 use rustix::process::{Pid, Signal, kill_process, nice};

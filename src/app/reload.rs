@@ -274,7 +274,7 @@ impl Reloader {
         let clusters = self.clusters_with_targets(&config, &changed);
         let rules = settings.rules.clone();
         let reload = quorate_engine::EngineReload { settings, clusters: clusters.clone() };
-        let taken = self.reach.handle.reload_shard(reload, foreign).await;
+        let taken = self.reach.handle.reload(reload, foreign).await;
         taken.map_err(|error| rejection_with_message(format_error_chain(&error)))?;
         if let Some(role) = &self.role {
             role.process.clone().publish_reloaded_config(config.clone(), rules.clone()).await;

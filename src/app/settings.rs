@@ -70,7 +70,7 @@ pub(super) fn declare_metrics(
         responses: about_etcd.map(|response| response.name.clone()).collect(),
     };
     let clusters: Vec<ClusterName> = clusters.iter().map(|(c, _)| c.name.clone()).collect();
-    metrics.declare_except(&clusters, &rules.ladders(), &omitted);
+    metrics.declare(&clusters, &rules.ladders(), &omitted);
 }
 
 pub(super) fn engine_settings(

@@ -146,8 +146,8 @@ pub(super) fn run_child(child: &ChildArgs) -> ExitCode {
 pub(super) fn run_pod_relay(
     PodArgs { namespace, node, volume_of, kubeconfig, context }: PodArgs,
 ) -> Result<(), CliError> {
-    let of_node = quorate_targets::AgentInPod::OfNode(node.as_deref().unwrap_or_default());
-    let meant = volume_of.as_deref().map_or(of_node, quorate_targets::AgentInPod::OnVolumeOf);
+    let of_node = quorate_targets::AgentPodSelector::OfNode(node.as_deref().unwrap_or_default());
+    let meant = volume_of.as_deref().map_or(of_node, quorate_targets::AgentPodSelector::OnVolumeOf);
     let way =
         kubeconfig.map_or(Kubernetes::InCluster, |file| Kubernetes::Kubeconfig { file, context });
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

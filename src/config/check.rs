@@ -47,7 +47,6 @@ pub struct CheckResult {
     /// configuration could not be read, because the names that it defines would be wrongly reported as unknown.
     pub clusters: Vec<Arc<Cluster>>,
     /// The longest `watch.every` of the configurations.
-    #[doc(hidden)]
     pub watch_every: Duration,
 }
 

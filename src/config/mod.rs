@@ -47,13 +47,6 @@ pub(crate) use retained::RetainedConfig;
 pub(crate) use server::notify::parse_runbook_url;
 pub use server::postgres::Postgres;
 
-// The released names of renamed items.
-#[doc(hidden)]
-pub use self::{
-    CheckResult as Checked, ConfigAndRules as Opened, ConfigChangeKind as Kind,
-    ProbeScheduleConfig as Poll, ProbeScheduleConfig as Watch, WatchedConfigFiles as Sources,
-    format_changes as told, read_agent_limits as agent,
-};
 pub(crate) use values::resolve_path::{resolve_one_path, resolve_paths};
 
 /// The validated configuration of `serve`.
@@ -84,10 +77,8 @@ pub struct Config {
     /// The notification channels; none by default.
     pub notify: Vec<Channel>,
     /// Whether the channels get one page for each outage, instead of a notification for each event.
-    #[doc(hidden)]
     pub pages_by_outage: bool,
     /// The Slack app.
-    #[doc(hidden)]
     pub slack: Option<quorate_targets::monitoring::slack::SlackSettings>,
     /// The runbook page that notifications link to.
     pub runbook_url: String,

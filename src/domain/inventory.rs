@@ -2,11 +2,9 @@
 //!
 //! `${member}` has already been substituted in each member's paths and command arguments.
 
-#[doc(hidden)]
 pub mod discovery;
 pub mod platform;
 mod policy;
-#[doc(hidden)]
 pub mod power;
 pub mod s3;
 pub mod sample;
@@ -21,7 +19,6 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)]
 pub use self::policy::PolicyEntry;
 pub use self::triggers::Triggers;
 use super::{
@@ -76,7 +73,6 @@ pub enum LossBudget {
 }
 
 /// The limits on the nodes that quorate may cordon, taint, drain or delete without approval.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DisruptionBudget {
     /// How many nodes may be out of service at once.
@@ -112,7 +108,6 @@ pub struct Cluster {
     pub hosting: Option<Kubernetes>,
     /// The namespace and name of every etcd `StatefulSet` in the inventory, if this entry has a Kubernetes API. Two
     /// kubeconfigs may lead to the same cluster, so the list includes those of all other entries.
-    #[doc(hidden)]
     pub managed_sets: Option<Arc<BTreeSet<(String, String)>>>,
     /// The management cluster that runs Cluster API and Argo CD, if it is a separate one.
     pub management: Option<Kubernetes>,
@@ -121,17 +116,14 @@ pub struct Cluster {
     /// How to reach the nodes that `hosts` does not list.
     pub node_template: Option<Box<Host>>,
     /// The power control of the nodes that do not take theirs from the template, by node name.
-    #[doc(hidden)]
     pub node_power: BTreeMap<String, power::Power>,
     /// The changes to the default table of node conditions and their remedies.
-    #[doc(hidden)]
     pub node_conditions: ConditionTable,
     /// The Prometheus that monitors the cluster.
     pub prometheus: Option<Endpoint>,
     /// The Alertmanager that handles the cluster's alerts.
     pub alertmanager: Option<Endpoint>,
     /// Whether alerts come only from polling `alertmanager`, with no route to the webhook.
-    #[doc(hidden)]
     pub polls_alerts: bool,
     /// The global `control_targets`, as URLs or host:port. They are probed to detect whether quorate is
     /// network-isolated.
@@ -139,26 +131,22 @@ pub struct Cluster {
     /// How much quorate may do without approval.
     pub mode: Mode,
     /// The exceptions to `mode`, by playbook and node.
-    #[doc(hidden)]
     pub policy: Vec<PolicyEntry>,
     /// What opens incidents.
     pub triggers: Triggers,
     /// The data loss that `auto` mode accepts. With `None`, any loss needs approval.
     pub loss_budget: Option<LossBudget>,
     /// The limits on disrupted nodes.
-    #[doc(hidden)]
     pub disruption_budget: DisruptionBudget,
     /// The scheduled playbooks, each with its interval.
     pub schedule: Vec<(PlaybookName, Duration)>,
     /// The scheduled playbooks that may start only at certain times, each with those windows.
-    #[doc(hidden)]
     pub schedule_windows: Vec<(PlaybookName, Vec<Window>)>,
     /// The maintenance windows, during which no repair starts.
     pub maintenance: Vec<Window>,
     /// The timeout of one probe.
     pub probe_timeout: Duration,
     /// The directory of the server's configuration file, at which a playbook's relative paths start.
-    #[doc(hidden)]
     pub config_dir: PathBuf,
     /// The configured shard; see [`Cluster::shard`].
     pub shard: Option<String>,
@@ -228,7 +216,6 @@ pub struct Etcd {
     pub members: Vec<Member>,
     /// How to find the members, if the entry has `etcd.endpoints`. Agents do not need it.
     #[serde(skip)]
-    #[doc(hidden)]
     pub discovery: Option<Box<discovery::Discovery>>,
     /// Client certificates for the client and peer ports.
     pub tls: Option<Tls>,
@@ -247,7 +234,6 @@ pub struct Etcd {
 impl Etcd {
     /// The settings of a cluster without an `etcd` section. It still has a backup directory, because hosts report the
     /// free space there.
-    #[doc(hidden)]
     pub fn unconfigured() -> Self {
         Self {
             members: Vec::new(),
@@ -471,7 +457,6 @@ pub struct Host {
     pub services: BTreeMap<String, HostService>,
     /// How the host is switched off and on. Only the server uses it, so it is not sent to agents.
     #[serde(skip)]
-    #[doc(hidden)]
     pub power: Option<Box<power::Power>>,
 }
 
@@ -516,7 +501,6 @@ pub enum Transport {
 
 impl Transport {
     /// The transport of a host that has only power control, and is never connected to.
-    #[doc(hidden)]
     pub const NONE: Self = Self::Agent(Vec::new());
 }
 
@@ -561,7 +545,6 @@ impl Cluster {
     }
 
     /// Whether `triggers` lists `probes`.
-    #[doc(hidden)]
     pub fn has_probe_trigger(&self) -> bool {
         self.triggers != Triggers::Alerts
     }
@@ -572,13 +555,11 @@ impl Cluster {
     }
 
     /// Whether a listed host or the node template has power control.
-    #[doc(hidden)]
     pub fn has_power(&self) -> bool {
         self.has_node_power() || self.hosts.values().any(|host| host.power.is_some())
     }
 
     /// Whether `kubernetes.nodes` gives any node power control.
-    #[doc(hidden)]
     pub fn has_node_power(&self) -> bool {
         !self.node_power.is_empty()
             || self.node_template.as_ref().is_some_and(|host| host.power.is_some())

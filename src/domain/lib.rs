@@ -24,7 +24,6 @@ pub mod api_server;
 pub mod base;
 pub mod cell;
 pub mod etcd;
-mod former_names;
 pub mod host;
 pub mod incident;
 pub mod inventory;

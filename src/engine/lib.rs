@@ -12,7 +12,6 @@ pub mod alerts;
 pub mod clock;
 pub mod commands;
 mod effects;
-mod former_names;
 pub mod handle;
 pub mod persistence;
 pub mod report;
@@ -21,8 +20,7 @@ pub mod state;
 
 use std::{sync::Arc, time::Duration};
 
-#[doc(hidden)]
-pub use self::persistence::recover::fold::{ReplayedStream, replay_all_streams as fold_journal};
+pub use self::persistence::recover::fold::{ReplayedStream, replay_all_streams};
 pub use self::{
     handle::Handle,
     persistence::recover::StartError,
@@ -34,13 +32,8 @@ use quorate_domain::{
     rules::{Rules, action::Catalogue},
 };
 
-// The names that these items had in quorate 0.2.0.
-#[doc(hidden)]
-pub use self::{EngineReload as Reload, format_error_chain as chain};
-
 /// The clusters of other shards. They take part in matching, so that an alert that matches clusters in two shards is
 /// ignored in both.
-#[doc(hidden)]
 pub type OtherShardClusters = Vec<(ClusterName, Matchers)>;
 
 /// The engine's settings. A reload replaces them.

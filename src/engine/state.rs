@@ -45,7 +45,6 @@ pub struct EngineState {
     /// The feed of committed changes.
     pub feed: Arc<Feed>,
     /// The snapshots and copies in progress.
-    #[doc(hidden)]
     pub transfers: Transfers,
     pub(super) journal: Journal,
     settings: RwLock<Arc<Settings>>,
@@ -210,11 +209,6 @@ impl EngineState {
     /// Why a cluster's cell has stopped, if it has.
     pub fn why_stopped(&self, name: &ClusterName) -> Option<String> {
         read(&self.stopped).get(name).cloned()
-    }
-
-    /// The number of stopped cells.
-    pub fn stopped_count(&self) -> usize {
-        read(&self.stopped).len()
     }
 
     /// A loaded response.

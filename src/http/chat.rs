@@ -77,7 +77,6 @@ impl ChatDecision {
 
 impl ApiState {
     /// Carries out a decision. Returns the reason for each request that was left unchanged.
-    #[doc(hidden)]
     pub async fn decide_from_chat(&self, decision: &ChatDecision) -> Vec<String> {
         let Some(replica) = self.replica() else { return self.decide_here(decision).await };
         let placement = replica.fleet.placement();

@@ -12,13 +12,9 @@
 
 pub mod audit;
 pub mod auth;
-#[doc(hidden)]
 pub mod chat;
-#[doc(hidden)]
 pub mod editor;
 pub mod error;
-mod former_names;
-#[doc(hidden)]
 pub mod replicas;
 pub mod routes;
 pub mod server;
@@ -35,7 +31,6 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 
-#[doc(hidden)]
 pub use self::routes::{openapi::document as openapi_document, payload::parse_recorded_body};
 use self::{error::Refusal, server::request_limits::RequestClass};
 pub use self::{
@@ -45,13 +40,6 @@ pub use self::{
         serve::{TlsProvider, serve},
     },
     state::{ApiState, Settings},
-};
-
-// The names that these items had in quorate 0.2.0.
-#[doc(hidden)]
-pub use self::{
-    FRESH_PROBE_TIMEOUT as LOOK_WITHIN, HEARTBEAT_ALERT as HEARTBEAT,
-    RESPONSE_TIMEOUT as ANSWER_WITHIN, TlsProvider as Entrance, parse_recording as recorded,
 };
 
 /// Builds the router. Each route belongs to a class, such as webhooks or commands, which determines its authentication

@@ -169,13 +169,11 @@ impl ApiState {
     }
 
     /// Replaces the settings for browser users.
-    #[doc(hidden)]
     pub fn set_browser_settings(&self, settings: BrowserSettings) {
         *self.browser_settings.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(settings);
     }
 
     /// Makes this server one of several replicas.
-    #[doc(hidden)]
     pub fn set_replica(&self, replica: Replica) {
         self.replica.get_or_init(|| replica);
     }
@@ -192,7 +190,6 @@ impl ApiState {
     }
 
     /// Lets browser users log in.
-    #[doc(hidden)]
     pub fn enable_sessions(&self, sessions: Sessions) {
         self.sessions.get_or_init(|| sessions);
     }
@@ -203,7 +200,6 @@ impl ApiState {
     }
 
     /// Sets the functions with which the playbook editor tries out drafts against the rules that were just loaded.
-    #[doc(hidden)]
     pub fn set_rule_tools(&self, tools: Arc<dyn RuleTools>) {
         *self.rule_tools.write().unwrap_or_else(PoisonError::into_inner) = Some(tools);
     }
@@ -228,7 +224,6 @@ impl ApiState {
     }
 
     /// Sets what `doctor` says about Slack.
-    #[doc(hidden)]
     pub fn set_chat_check(&self, check: Option<PreflightCheckView>) {
         *self.chat_check.lock().unwrap_or_else(PoisonError::into_inner) = check;
     }

@@ -68,7 +68,6 @@ impl SimCertificates {
 
 impl FakeTarget {
     /// Gives every member kubeadm's certificates in this state. `sync_inventory_hosts` then makes them static pods.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_kubeadm_certificates(self, state: SimulatedCertificateState) -> Self {
         self.with_model_change(|world| {

@@ -24,7 +24,6 @@ pub(super) struct SimDiscovery {
 
 impl FakeTarget {
     /// Turns `cluster` into an entry with only `etcd.endpoints`, and limits probes to the client ports and Prometheus.
-    #[doc(hidden)]
     pub fn use_endpoints_only(&self, cluster: &mut Cluster) {
         let mut world = self.lock_model();
         let members = std::mem::take(&mut cluster.etcd.members);

@@ -13,7 +13,6 @@ use quorate_domain::{
 
 impl FakeTarget {
     /// The result of a full etcd probe.
-    #[doc(hidden)]
     pub fn answer_etcd_probe(&self, now: Time) -> Input {
         let world = self.lock_model();
         Input::Looked(Box::new(EtcdProbeResult {
@@ -26,7 +25,6 @@ impl FakeTarget {
     }
 
     /// The result of a probe of the API servers and nodes. The API server must not be set to hang.
-    #[doc(hidden)]
     pub fn answer_node_probe(&self, request: &NodeProbeRequest, now: Time) -> Input {
         let probed = self.probe_kubernetes(request.leases, || now).now_or_never();
         Input::NodesLooked(probed.map(|(servers, nodes)| {

@@ -8,7 +8,6 @@
 mod certificates;
 mod discovery;
 mod faults;
-mod former_names;
 mod hardware;
 mod instant;
 mod kubernetes;
@@ -43,7 +42,6 @@ use self::world::SimClusterModel;
 pub use quorate_domain::rules::scenario::state::{
     ControlPlaneState, QuotaFullCause, SimulatedApiState, SimulatedMemberState, SimulatedNodeState,
 };
-#[doc(hidden)]
 pub use quorate_domain::rules::scenario::state::{
     SimulatedCertificateState, SimulatedControllerState, SimulatedMachineState,
 };
@@ -57,14 +55,6 @@ use quorate_domain::{
     rules::{action::ErrorKind, scenario::state::SimulatedChange},
 };
 use quorate_targets::AlertState;
-
-// The names that these items had in quorate 0.2.0.
-#[doc(hidden)]
-pub use self::{
-    ControlPlaneState as PlaneState, FaultBehavior as Wrong, FaultTiming as Moment,
-    FaultedRequestKind as Ask, QuotaFullCause as Filled, SimulatedApiState as ApiState,
-    SimulatedMemberState as State, SimulatedNodeState as NodeState,
-};
 
 /// A simulated target cluster. Clones share their state, so a restarted engine finds what the previous one left.
 #[derive(Clone)]
@@ -164,13 +154,6 @@ impl FakeTarget {
         self
     }
 
-    /// Sets a member to [`SimulatedMemberState::Laggard`], `lacks` revisions behind.
-    #[must_use]
-    pub fn with_lagging_member(self, member: &str, lacks: i64) -> Self {
-        self.set_member_state(member, SimulatedMemberState::Laggard(lacks));
-        self
-    }
-
     /// Gives a member different data from the others at the same revision.
     #[must_use]
     pub fn diverged(self, member: &str) -> Self {
@@ -178,7 +161,6 @@ impl FakeTarget {
     }
 
     /// Corrupts a member's data, and raises the `CORRUPT` alarm.
-    #[doc(hidden)]
     pub fn corrupt_member(&self, member: &str) {
         self.lock_model().raise_corrupt_alarm(member, true);
     }
@@ -384,7 +366,6 @@ impl FakeTarget {
     }
 
     /// Sets the silences that Alertmanager lists.
-    #[doc(hidden)]
     pub fn set_silences(&self, silences: Vec<quorate_domain::alert::silence::Silence>) {
         self.lock_model().silences = silences;
     }
@@ -397,11 +378,6 @@ impl FakeTarget {
     /// Sets the version of the etcd tools on the hosts. The members always run 3.5.16.
     pub fn set_tools_version(&self, version: &str) {
         self.lock_model().tools = version.into();
-    }
-
-    /// Sets the highest revision that Prometheus reports. `None` means that it has no sample.
-    pub fn set_prometheus_max_revision(&self, revision: Option<i64>) {
-        self.lock_model().revision_max = revision;
     }
 
     /// Performs `count` client writes. Returns whether the cluster accepted them.

@@ -56,7 +56,6 @@ impl FakeTarget {
     }
 
     /// Puts a node in a zone.
-    #[doc(hidden)]
     pub fn set_node_zone(&self, name: &str, zone: &str) {
         if let Some(node) = self.lock_model().kubernetes.nodes.get_mut(name) {
             node.zone = Some(zone.into());
@@ -64,7 +63,6 @@ impl FakeTarget {
     }
 
     /// Replaces a node's labels.
-    #[doc(hidden)]
     pub fn set_node_labels<'l>(
         &self,
         name: &str,
@@ -76,7 +74,6 @@ impl FakeTarget {
     }
 
     /// Uncordons a node, as an operator would.
-    #[doc(hidden)]
     pub fn uncordon(&self, name: &str) {
         if let Some(node) = self.lock_model().kubernetes.nodes.get_mut(name) {
             (node.cordoned_by, node.is_drained) = (None, false);
@@ -84,7 +81,6 @@ impl FakeTarget {
     }
 
     /// The nodes that runs have cordoned, each with its run.
-    #[doc(hidden)]
     pub fn cordons_by_runs(&self) -> Vec<(NodeName, RunId)> {
         let world = self.lock_model();
         let nodes = world.kubernetes.nodes.iter();
@@ -96,13 +92,11 @@ impl FakeTarget {
     }
 
     /// The runs that share the cluster-wide pause of other controllers. Empty if nothing is paused.
-    #[doc(hidden)]
     pub fn shared_pause_holders(&self) -> Vec<RunId> {
         self.lock_model().kubernetes.shared_pause.iter().copied().collect()
     }
 
     /// Sets whether a node has a pod that cannot end while the node is unreachable or broken.
-    #[doc(hidden)]
     pub fn set_stateful_pod(&self, name: &str, has_pod: bool) {
         if let Some(node) = self.lock_model().kubernetes.nodes.get_mut(name) {
             node.has_stateful_pod = has_pod;
@@ -110,14 +104,12 @@ impl FakeTarget {
     }
 
     /// Whether a node's kubelet reports it as ready.
-    #[doc(hidden)]
     pub fn is_node_ready(&self, name: &str) -> bool {
         let world = self.lock_model();
         world.kubernetes.nodes.get(name).is_some_and(|node| node.state == SimulatedNodeState::Ready)
     }
 
     /// The pods that are stuck on a node.
-    #[doc(hidden)]
     pub fn pods_stuck_on(&self, name: &str) -> Option<StuckPods> {
         let world = self.lock_model();
         let node = world.kubernetes.nodes.get(name)?;

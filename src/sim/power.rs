@@ -28,7 +28,6 @@ pub(super) fn configured_power(world: &SimClusterModel, host: &HostName) -> Opti
     Some(Box::new(Power { driver, is_verified: false, has_persistent_disks: false }))
 }
 
-#[doc(hidden)]
 impl FakeTarget {
     /// Gives each of these hosts a power controller that answers and identifies its machine.
     #[must_use]

@@ -30,7 +30,6 @@ pub(super) struct SimStorage {
 
 impl crate::FakeTarget {
     /// Sets whether a member's present WAL is damaged, so that etcd exits at every start.
-    #[doc(hidden)]
     pub fn set_wal_damaged(&self, member: &str, is_damaged: bool) {
         let mut world = self.lock_model();
         let data = world.machines.get(member).and_then(|machine| machine.data.as_ref());
@@ -40,7 +39,6 @@ impl crate::FakeTarget {
     }
 
     /// Stops a member as an operator would, so that its service manager reports a clean stop.
-    #[doc(hidden)]
     pub fn stop_member_cleanly(&self, member: &str) {
         self.set_member_state(member, crate::SimulatedMemberState::Stopped);
         if let Some(machine) = self.lock_model().machines.get_mut(member) {

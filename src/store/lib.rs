@@ -15,10 +15,8 @@ mod chunks;
 mod contract;
 mod embedded;
 mod error;
-mod former_names;
 mod memory;
 mod position;
-#[doc(hidden)]
 pub mod postgres;
 #[cfg(test)]
 #[path = "../../tests/support/postgres.rs"]
@@ -40,19 +38,13 @@ use quorate_domain::{
     journal::record::{Record, VERSION},
 };
 
-#[doc(hidden)]
 pub use self::embedded::embedded_exists;
-#[doc(hidden)]
 pub use self::embedded::open_embedded_bounded;
 pub use self::{
     embedded::{Inspection, inspect, open_embedded},
     error::{StoreError, StoreErrorSource},
     memory::{MemoryStore, memory},
 };
-
-// The names that these items had in quorate 0.2.0.
-#[doc(hidden)]
-pub use self::{CommitFuture as Pending, StoreErrorSource as Cause};
 
 /// The maximum number of batches waiting for the writer. It exceeds what all connections and runs can have in flight.
 /// One sync of about 2 ms drains the queue, so a full queue means that the disk is hung.
@@ -268,14 +260,12 @@ impl NewEntry {
     }
 
     /// The encoded record.
-    #[doc(hidden)]
     pub fn body(&self) -> &str {
         &self.body
     }
 
     /// Builds an entry without verifying its body. For tests of invalid entries, and for benchmarks that copy long
     /// histories.
-    #[doc(hidden)]
     pub fn unchecked(kind: &'static str, ver: u16, at: Time, body: &str) -> Self {
         Self { kind, ver, at, body: body.into() }
     }

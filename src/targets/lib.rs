@@ -6,13 +6,10 @@
 pub(crate) mod actions;
 pub mod agent;
 pub mod cluster;
-#[doc(hidden)]
 pub mod detect;
 pub mod dispatch;
-#[doc(hidden)]
 pub mod epoch;
 pub mod etcd;
-mod former_names;
 mod host;
 mod kubernetes;
 pub mod monitoring;
@@ -31,23 +28,20 @@ pub use self::{
     },
     kubernetes::{
         BASE_PERMISSIONS as KUBERNETES_ALWAYS,
-        pod::{AgentPodSelector as AgentInPod, relay as relay_to_pod},
+        pod::{AgentPodSelector, relay as relay_to_pod},
     },
 };
 
-#[doc(hidden)]
 pub use self::host::actions::protection::set_database_hosts;
-pub use self::kubernetes::{permissions, validate_kubeconfig as inspect_kubeconfig};
+pub use self::kubernetes::{permissions, validate_kubeconfig};
 
 // For the fuzz targets.
-#[doc(hidden)]
 pub use self::host::storage::{
     wal::member_id as wal_member_id,
     wal_tail::{WalPosition, last_position as last_wal_position},
 };
 
 // The simulator shares these with the real actions.
-#[doc(hidden)]
 pub use self::{
     actions::request::{describe_request, interpret_response},
     host::actions::script::interpret_exit,
@@ -96,18 +90,6 @@ use quorate_domain::{
     },
 };
 
-// The names that these items had in quorate 0.2.0.
-#[doc(hidden)]
-pub use self::{
-    BRIEF_PROBE_TIMEOUT as BRIEF, HostAllowlists as Limits,
-    set_supervisor_program as bind_children_by,
-};
-
-/// Validates a kubeconfig offline. The error says what is wrong with it.
-pub fn check_kubeconfig(way: &quorate_domain::inventory::Kubernetes) -> Result<(), String> {
-    kubernetes::validate_kubeconfig(way).map(drop)
-}
-
 /// How thorough a probe is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Depth {
@@ -143,7 +125,6 @@ pub trait Target: Send + Sync + Debug {
     ) -> BoxFuture<'a, EtcdEvidence>;
 
     /// Sets the journaled members of a cluster with only `etcd.endpoints`, which later probes and calls work on.
-    #[doc(hidden)]
     fn set_discovered_members(&self, _known: &Arc<DiscoveredMembers>) {}
 
     /// Reads the state that a call is about to change. The result is journaled before the call acts.
@@ -227,7 +208,6 @@ pub trait Target: Send + Sync + Debug {
     }
 
     /// Lists the pods that cannot move while a node is unreachable. `None` if they cannot be listed.
-    #[doc(hidden)]
     fn stuck_pods<'a>(
         &'a self,
         _node: &'a quorate_domain::base::id::NodeName,
@@ -236,7 +216,6 @@ pub trait Target: Send + Sync + Debug {
     }
 
     /// Reads a host's power controller. If `identify` is true, then also asks the host for its identity.
-    #[doc(hidden)]
     fn probe_power<'a>(
         &'a self,
         _host: &'a HostName,
@@ -281,7 +260,6 @@ pub trait Target: Send + Sync + Debug {
     }
 
     /// Finds out which alerting rules, scrape targets and metrics the cluster has.
-    #[doc(hidden)]
     fn survey_monitoring(&self) -> BoxFuture<'_, MonitoringSurvey> {
         Box::pin(std::future::ready(MonitoringSurvey::default()))
     }
@@ -298,13 +276,11 @@ pub trait Target: Send + Sync + Debug {
     }
 
     /// The active and pending silences in the cluster's Alertmanager.
-    #[doc(hidden)]
     fn silences(&self) -> BoxFuture<'_, Result<Vec<Silence>, Failure>> {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }
 
     /// The labels of the members' Prometheus targets, as far as they can be read.
-    #[doc(hidden)]
     fn target_labels(&self) -> BoxFuture<'_, BTreeMap<MemberName, Labels>> {
         Box::pin(std::future::ready(BTreeMap::new()))
     }

@@ -3,6 +3,5 @@
 //! This crate makes no decisions and does not depend on the engine. Events are counted through typed methods. Gauges
 //! are computed at scrape time, so they cannot drift from the state that they report.
 
-mod former_names;
 pub mod log;
 pub mod metrics;

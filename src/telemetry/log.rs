@@ -85,7 +85,7 @@ pub fn subscriber<W>(
 where
     W: for<'w> MakeWriter<'w> + Send + Sync + 'static,
 {
-    let parsed = EnvFilter::builder().parse(translate_filter_paths(filter));
+    let parsed = EnvFilter::builder().parse(filter);
     let parsed = parsed.map_err(|source| LogError::Filter { filter: filter.into(), source })?;
     let lines = tracing_subscriber::fmt().with_env_filter(parsed).with_timer(MillisTimestampFormat);
     Ok(match format {
@@ -97,14 +97,6 @@ where
             let lines = lines.json().flatten_event(true).with_writer(JsonEscapingWriter(to));
             Box::new(lines.finish())
         }
-    })
-}
-
-/// Translates public paths such as `quorate::engine` to the crates that log, such as `quorate_engine`.
-fn translate_filter_paths(filter: &str) -> String {
-    let filter = filter.replace("quorate::agent", "quorate::targets::agent");
-    ["engine", "http", "store", "targets"].iter().fold(filter, |filter, name| {
-        filter.replace(&format!("quorate::{name}"), &format!("quorate_{name}"))
     })
 }
 
@@ -255,12 +247,10 @@ mod tests {
     }
 
     #[test]
-    fn public_path_filter_matches_crate() {
-        for (filter, expected) in [
-            ("quorate::engine=debug", true),
-            ("quorate=debug", true),
-            ("quorate::http=debug", false),
-        ] {
+    fn filter_matches_crate_prefix() {
+        for (filter, expected) in
+            [("quorate_engine=debug", true), ("quorate=debug", true), ("quorate_http=debug", false)]
+        {
             let lines = subscriber(Format::Text, filter, false, io::sink).unwrap();
             let is_logged =
                 || tracing::enabled!(target: "quorate_engine::shell", tracing::Level::DEBUG);

@@ -26,11 +26,3 @@ pub(crate) use self::{
     play::{configured_cluster, run_scenario_until, run_scenario_with_config},
     simulate::clusters_from_labels,
 };
-
-// The released names of renamed items.
-#[doc(hidden)]
-pub use self::{
-    AssumedCondition as Assumed, DivergentDecision as Otherwise, IncidentTimelineLine as Line,
-    RuleElementKind as Part, ScenarioResult as Played, SimulationResult as Simulated,
-    UnmetExpectation as Miss, run_scenario as play,
-};

@@ -272,11 +272,8 @@ async fn apply_timeline_event(
             }
             return Ok(None);
         }
-        ScenarioEventKind::Alerts(all, status) => {
-            return stage.deliver(incoming_alerts(all, *status, None, now)).await.map(|()| None);
-        }
-        ScenarioEventKind::AnnotatedAlerts(all, status, annotations) => {
-            let alerts = incoming_alerts(all, *status, Some(annotations), now);
+        ScenarioEventKind::Alerts(all, status, annotations) => {
+            let alerts = incoming_alerts(all, *status, annotations.as_ref(), now);
             return stage.deliver(alerts).await.map(|()| None);
         }
         ScenarioEventKind::Write(count) => {

@@ -230,12 +230,21 @@ impl TrialHarness {
             self.store = self.store.restart();
         }
         let metrics = Arc::new(Metrics::new("", ""));
-        metrics.declare(std::slice::from_ref(self.cluster_name()), &self.settings.rules.ladders());
+        let (names, ladders) =
+            (std::slice::from_ref(self.cluster_name()), self.settings.rules.ladders());
+        metrics.declare(names, &ladders, &quorate_telemetry::metrics::WithoutEtcd::default());
         let target: Arc<dyn Target> = Arc::new(self.model.clone());
         let clusters = vec![(Arc::clone(&self.cluster), target)];
         let (settings, store) = (self.settings.clone(), Arc::clone(&self.store));
         let began = (at, Instant::now());
-        let started = Engine::start(settings, clusters, store, Arc::clone(&metrics), Clock::at(at));
+        let started = Engine::start(
+            settings,
+            clusters,
+            Vec::new(),
+            store,
+            Arc::clone(&metrics),
+            Clock::at(at),
+        );
         let (engine, handle) = started.await.map_err(|error| engine_error(&error))?;
         let state = Arc::downgrade(handle.state());
         let scrape = move || state.upgrade().map(|state| state.scrape(0)).unwrap_or_default();

@@ -19,7 +19,7 @@ use quorate::{
     http::auth::local_token,
     sim::FakeTarget,
     store::{MemoryStore, Store, memory, open_embedded},
-    targets::{Target, catalogue::catalogue},
+    targets::{Target, dispatch::catalogue::catalogue},
 };
 use reqwest::{Client, Method, RequestBuilder};
 use serde_json::{Value, json};

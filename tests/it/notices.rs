@@ -21,7 +21,7 @@ use quorate::{
     sim::{
         Fault, FaultBehavior, FaultTiming, FaultedRequestKind, QuotaFullCause, SimulatedMemberState,
     },
-    targets::{AlertState, notify::Channel},
+    targets::{AlertState, monitoring::notify::Channel},
 };
 use serde_json::{Value, json};
 use tokio::{net::TcpListener, sync::mpsc};

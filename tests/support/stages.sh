@@ -44,8 +44,6 @@ stage_clippy() { cargo clippy --locked --lib --bins --benches --test '*' -- -D w
 
 stage_doc() { RUSTDOCFLAGS=-Dwarnings cargo doc --locked --no-deps && cargo test --locked --doc; }
 
-stage_api() { tests/versions/typecheck ee616119; }
-
 stage_unit() {
     local programs program status=0
     # The store's tests in this tier start PostgreSQL.

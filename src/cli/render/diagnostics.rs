@@ -11,10 +11,6 @@ use quorate_domain::rules::{
     secrets::mask_file,
 };
 
-// The released names of renamed items.
-#[doc(hidden)]
-pub use self::render_at_most as first;
-
 /// How diagnostics are printed.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Format {

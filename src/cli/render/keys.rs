@@ -5,10 +5,6 @@ use quorate_domain::{
     rules::form::{FileSchema, KeyRequirement, KeySchema, ValueSchema, format_size},
 };
 
-// The released names of renamed items.
-#[doc(hidden)]
-pub use self::{KeyDoc as Entry, describe_key as described, key_docs_by_section as entries};
-
 /// Describes a key: its meaning, its type, whether it is required, and its default.
 pub fn describe_key(key: &KeySchema) -> String {
     let need = match key.need {

@@ -27,7 +27,7 @@ use quorate_domain::{
     inventory::DEFAULT_SHARD,
     rules::yaml::read::NamingConvention,
 };
-use quorate_engine::fold_journal;
+use quorate_engine::replay_all_streams;
 use quorate_http::audit;
 use quorate_store::{
     Store,
@@ -233,7 +233,7 @@ async fn prepare_move(
     clusters: &[ClusterName],
 ) -> anyhow::Result<Vec<i64>> {
     let store = source.open_store().await?;
-    let journals = fold_journal(&store).await?;
+    let journals = replay_all_streams(&store).await?;
     for name in clusters {
         if let Some(run) = journals.get(name).and_then(|journal| journal.state.open_run()) {
             bail!(

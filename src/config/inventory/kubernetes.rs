@@ -81,7 +81,7 @@ fn read_api_access(
     };
     let Some(file) = file.filter(|_| kubeconfig_exists(&way)) else { return Some(way) };
     let span = &context.unwrap_or(file).span;
-    match quorate_targets::inspect_kubeconfig(&way) {
+    match quorate_targets::validate_kubeconfig(&way) {
         Ok(None) => {}
         Ok(Some(why)) => {
             let message = format!("quorate cannot use this kubeconfig here: {why}");

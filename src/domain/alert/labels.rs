@@ -10,7 +10,6 @@ use serde::{
     de::{MapAccess, Visitor},
 };
 
-#[doc(hidden)]
 pub use super::pattern::LARGE_PATTERNS_MAX;
 use super::{packed, pattern::PatternCompiler};
 

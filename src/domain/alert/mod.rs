@@ -10,14 +10,12 @@ mod fingerprint_index;
 mod incoming;
 mod known;
 pub mod labels;
-#[doc(hidden)]
 pub mod links;
 mod owner;
 mod packed;
 mod pattern;
 mod room;
 mod row;
-#[doc(hidden)]
 pub mod silence;
 #[cfg(test)]
 mod tests;

@@ -10,7 +10,6 @@ const LENGTH_MAX: usize = 128 << 10;
 /// A pattern is large if it compiles to more than this. A list of a few dozen names is not.
 const SMALL_BYTES_MAX: usize = 64 << 10;
 /// The maximum number of large patterns in a matcher list. A dozen bytes can compile to megabytes.
-#[doc(hidden)]
 pub const LARGE_PATTERNS_MAX: usize = 32;
 /// The maximum number of patterns of any size in a matcher list.
 const PATTERNS_MAX: usize = 1000;

@@ -9,7 +9,6 @@ const ALERT_NAME: &str = "alertname";
 
 /// A silence that has not expired.
 #[derive(Clone, Debug)]
-#[non_exhaustive]
 pub struct Silence {
     /// The alerts that it covers.
     pub matchers: Matchers,
@@ -21,7 +20,6 @@ pub struct Silence {
 
 /// The result of reading a cluster's silences.
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct KnownSilences {
     /// The silences that may cover alerts of the cluster.
     pub silences: Vec<Silence>,

@@ -63,7 +63,6 @@ pub fn sentence(text: &str) -> String {
 }
 
 /// Makes the first letter uppercase, if it is ASCII.
-#[doc(hidden)]
 pub fn capitalize(text: &str) -> String {
     let mut text = text.to_owned();
     if let Some(first) = text.get_mut(..1) {

@@ -78,7 +78,6 @@ pub enum DurationError {
 }
 
 /// A string that does not name the start of a period.
-#[doc(hidden)]
 #[derive(Clone, Debug, thiserror::Error, PartialEq, Eq)]
 pub enum SinceError {
     /// It is neither a duration nor a time.
@@ -151,7 +150,6 @@ pub fn parse_duration(text: &str) -> Result<Duration, DurationError> {
 }
 
 /// Parses the start of a period: a duration before `now`, or an RFC 3339 time.
-#[doc(hidden)]
 pub fn parse_since(text: &str, now: Time) -> Result<Time, SinceError> {
     match parse_duration(text) {
         Ok(span) => Ok(now.before(span)),

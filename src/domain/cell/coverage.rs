@@ -21,7 +21,6 @@ const METRICS_VARIABLES: [&str; 6] =
 
 /// A gap that leaves some faults unrepaired.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct CoverageGap {
     /// The kind of gap.
     pub what: &'static str,
@@ -40,7 +39,6 @@ pub struct LoadedAlertRule {
 
 /// What a cluster's monitoring provides. The default shows no gap.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct MonitoringSurvey {
     /// Prometheus's alerting rules, or why it does not list them. `None` if it was not reached.
     pub alert_rules: Option<Result<Vec<LoadedAlertRule>, String>>,
@@ -51,10 +49,8 @@ pub struct MonitoringSurvey {
     /// The serving members whose metrics no source provides.
     pub without_metrics: Vec<MemberName>,
     /// The entries of `etcd.endpoints` that no longer answer, each with its failure.
-    #[doc(hidden)]
     pub dead_endpoints: Vec<String>,
     /// What the Kubernetes role lacks for the repairs that follow an attestation.
-    #[doc(hidden)]
     pub role_gap: Option<String>,
 }
 

@@ -8,7 +8,6 @@ use crate::{
 
 impl Cell {
     /// The first sentence of an action's description, without its full stop. An unknown action keeps its name.
-    #[doc(hidden)]
     pub fn describe_action(&self, action: &str, member: Option<&str>) -> String {
         let what = self
             .setup
@@ -20,7 +19,6 @@ impl Cell {
     }
 
     /// What the step at `path` does, with the member that it acts on if it has started.
-    #[doc(hidden)]
     pub fn describe_step(&self, run: &Run, path: &Path) -> Option<String> {
         let step = run.plan.step(path)?;
         Some(
@@ -30,7 +28,6 @@ impl Cell {
     }
 
     /// The title that the playbook gives a step, or else the one of its action.
-    #[doc(hidden)]
     pub fn step_title(&self, run: &Run, path: &Path) -> Option<String> {
         let step = run.plan.step(path)?;
         if step.title.is_some() {
@@ -54,7 +51,6 @@ impl Cell {
     }
 
     /// What an `undo` or `finally` entry does.
-    #[doc(hidden)]
     pub fn describe_cleanup(&self, run: &Run, key: &EntryKey, entry: &CleanupEntry) -> String {
         self.describe_action(&entry.call.action, target_member(run, &key.step))
     }

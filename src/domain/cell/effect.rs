@@ -24,7 +24,6 @@ pub enum Effect {
     /// Probes the API servers and nodes. Yields `NodesLooked`.
     LookAtNodes(NodeProbeRequest),
     /// Probes power controllers. Yields `PowerProbed`.
-    #[doc(hidden)]
     ProbePower(PowerProbeRequest),
     /// Runs an incident's Prometheus queries. Yields `Queried`.
     Query {
@@ -98,7 +97,6 @@ pub struct NodeProbeRequest {
     /// The hosts whose services to probe.
     pub hosts: Vec<HostName>,
     /// The unreachable nodes whose pods to list.
-    #[doc(hidden)]
     pub pods: Vec<crate::base::id::NodeName>,
     /// Whether to list the node leases, which take megabytes with thousands of nodes.
     pub leases: bool,
@@ -216,7 +214,6 @@ pub enum TelemetryEvent {
 }
 
 /// The hosts whose power controllers a probe reads.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PowerProbeRequest {
     /// The hosts that do not answer. Only their controllers are asked.

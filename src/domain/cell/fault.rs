@@ -41,7 +41,6 @@ pub trait FaultDomain: Debug + Sync {
     }
 
     /// When the subject last got worse, because another of its parts failed. `None` if it has no parts.
-    #[doc(hidden)]
     fn latest_failure(&self, _: &Cell) -> Option<Time> {
         None
     }

@@ -46,7 +46,6 @@ pub enum Input {
     /// A probe of the API servers and nodes has finished. `None` if it returned no result.
     NodesLooked(Option<Box<NodeProbeResult>>),
     /// A probe of power controllers has finished.
-    #[doc(hidden)]
     PowerProbed(Vec<(crate::base::id::HostName, crate::host::power::PowerReading)>),
     /// An incident's queries have finished.
     Queried {
@@ -64,12 +63,10 @@ pub enum Input {
     /// The request to the cluster's Alertmanager has finished, successfully or not.
     Reconciled,
     /// Like `Reconciled`, with the silences that the Alertmanager gave.
-    #[doc(hidden)]
     SilencesRead(Arc<crate::alert::silence::KnownSilences>),
     /// The results of the preflight checks. Empty if they timed out.
     Examined(Vec<Finding>),
     /// What the preflight checks found out about the cluster's monitoring. It precedes their results.
-    #[doc(hidden)]
     MonitoringSurveyed(Box<super::coverage::MonitoringSurvey>),
     /// The data comparison after a rebuild has finished. True if all members have the same data, false if they differ,
     /// `None` if they could not be compared.
@@ -88,7 +85,6 @@ pub enum Input {
     /// Drops the incidents and runs that ended before this time.
     Sweep(Time),
     /// Drops the health records up to and including this journal position.
-    #[doc(hidden)]
     HealthRecordsExpired(u64),
     /// How many milliseconds the system's wall clock is now ahead of quorate's internal clock. Negative if it is
     /// behind.
@@ -131,7 +127,6 @@ pub struct NodeProbeResult {
     /// The state of the services on the hosts that were probed.
     pub hosts: HostReadings,
     /// The stuck pods of each node that was asked for, if they could be listed.
-    #[doc(hidden)]
     pub pods: Vec<(crate::base::id::NodeName, Option<crate::node::evidence::StuckPods>)>,
 }
 

@@ -22,11 +22,9 @@
 //! `problems` lists what is wrong now. [`guards`] evaluates what can hold back a repair. [`fault`]
 //! abstracts over etcd, API servers, nodes and the network.
 
-#[doc(hidden)]
 pub mod admission;
 mod cleanup;
 pub mod commands;
-#[doc(hidden)]
 pub mod coverage;
 mod descriptions;
 mod discovery;
@@ -41,14 +39,11 @@ mod instance;
 mod observe;
 mod own_alerts;
 mod planning;
-#[doc(hidden)]
 pub mod policy;
-#[doc(hidden)]
 pub mod problems;
 mod reload;
 mod setup;
 mod simulation;
-#[doc(hidden)]
 pub mod suitability;
 #[cfg(test)]
 mod tests;
@@ -75,7 +70,6 @@ pub use self::{
     setup::{CellConfig, CommandRenderer},
     variables::response_bindings,
 };
-#[doc(hidden)]
 pub use self::{instance::alerted_host, simulation::QueryLookup};
 use crate::{
     alert::silence::KnownSilences,
@@ -397,7 +391,6 @@ impl Cell {
     }
 
     /// The most important open run that is a repair, and is neither waiting for an operator nor queued.
-    #[doc(hidden)]
     pub fn active_repair_run(&self) -> Option<&crate::run::state::Run> {
         let mut runs = self.state.open_run().into_iter().chain(self.state.open_runs());
         runs.find(|run| {

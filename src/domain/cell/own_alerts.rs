@@ -119,14 +119,12 @@ fn result_text(name: &str, result: &Result<f64, String>) -> String {
 
 impl Cell {
     /// The incident's response, if it is about one of the user's own alerts.
-    #[doc(hidden)]
     pub fn own_alert_response(&self, incident: &crate::incident::Incident) -> Option<&Response> {
         let response = self.response(incident.subject.response.as_str())?;
         response.about.uses_custom_evidence().then_some(response)
     }
 
     /// Whether an action sends a message to the notification channels.
-    #[doc(hidden)]
     pub fn sends_message(&self, action: &str) -> bool {
         self.setup.catalogue.get(action).is_some_and(|spec| spec.tells)
     }
@@ -208,7 +206,6 @@ impl Cell {
     }
 
     /// The state of a subject in one sentence. `None` unless its response is `host` or `custom`.
-    #[doc(hidden)]
     pub fn custom_alert_status(&self, subject: &Subject) -> Option<String> {
         let response = self
             .response(subject.response.as_str())

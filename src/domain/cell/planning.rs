@@ -35,7 +35,6 @@ impl Cell {
 
     /// Whether to offer the playbook for this cluster. This is stricter than `plan`, which accepts a playbook for
     /// Kubernetes without a `kubernetes` section, because some act only on hosts.
-    #[doc(hidden)]
     pub fn is_suitable(&self, playbook: &Playbook) -> bool {
         let cluster = self.inventory();
         !lacks_kubernetes_for(playbook, cluster)

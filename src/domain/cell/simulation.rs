@@ -39,7 +39,6 @@ pub type QueryLookup<'a> = &'a dyn Fn(&str, Time) -> Option<Result<f64, String>>
 impl Cell {
     /// Like [`Cell::step`], but every run succeeds as it starts, without approval and without executing a step. Closed
     /// incidents and their runs are dropped, so only the records show them.
-    #[doc(hidden)]
     pub fn step_without_acting(&self, inputs: &[Input], now: Time) -> CellTransition {
         let cached_cluster_variable = Some((Arc::clone(self.inventory()), cluster_variable(self)));
         let cell = Self { cached_cluster_variable, ..self.clone() };
@@ -61,7 +60,6 @@ impl Cell {
 
     /// For each `host` or `custom` incident that was sampled at `now`, takes its next samples in advance for as long as
     /// they cannot change its decision. `limit` gives a time before which a subject's alerts do not change.
-    #[doc(hidden)]
     pub fn skip_quiet_samples(
         &mut self,
         now: Time,

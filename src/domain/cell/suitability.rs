@@ -123,7 +123,6 @@ fn doctor_advice(cluster: &Cluster) -> String {
 }
 
 /// The warning for a cluster on which nothing can confirm that an unresponsive member is down.
-#[doc(hidden)]
 pub fn second_source_warning(cluster: &Cluster) -> Option<&'static str> {
     let has_no_source = cluster.has_etcd()
         && cluster.etcd.capabilities().is_empty()

@@ -7,9 +7,7 @@
 //! | [`trouble`] | The root cause of a service's failure |
 
 pub mod evidence;
-#[doc(hidden)]
 pub mod machines;
-#[doc(hidden)]
 pub mod power;
 pub mod trouble;
 

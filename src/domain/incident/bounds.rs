@@ -46,9 +46,4 @@ impl CardinalityLimit {
     pub fn responses_at_limit(&self) -> impl Iterator<Item = &ResponseName> {
         self.full.iter()
     }
-
-    /// Whether any response is at the limit.
-    pub fn is_any_reached(&self) -> bool {
-        !self.full.is_empty()
-    }
 }

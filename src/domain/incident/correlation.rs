@@ -225,7 +225,6 @@ fn is_firing_or_recent(alert: &Alert, response: &Response, now: Time) -> bool {
 }
 
 /// The subject that an alert with these labels has in a response.
-#[doc(hidden)]
 pub fn subject_of_alert(cluster: &ClusterName, response: &Response, alert: &Labels) -> Subject {
     let labels = response.subject.iter().filter(|name| *name != "cluster");
     let labels = labels.map(|name| (name.clone(), alert.get(name).to_owned()));

@@ -51,7 +51,6 @@ impl Incident {
     }
 
     /// The runs of its diagnostics, oldest first.
-    #[doc(hidden)]
     pub fn diagnostic_runs(&self) -> impl Iterator<Item = RunId> {
         self.diagnostics.iter().filter_map(|one| one.run)
     }

@@ -8,20 +8,16 @@ pub mod basis;
 pub mod bounds;
 pub mod correlation;
 pub mod decision;
-#[doc(hidden)]
 pub mod diagnostic;
 pub mod grace;
 pub mod guard;
 pub mod guard_report;
 mod hindsight;
-#[doc(hidden)]
 pub mod observation;
 mod operator_call;
 pub mod owners;
 pub mod reason;
-#[doc(hidden)]
 pub mod snooze;
-#[doc(hidden)]
 pub mod stages;
 
 use serde::{Deserialize, Serialize};
@@ -226,7 +222,6 @@ kinds! { IncidentEvent {
 impl IncidentEvent {
     /// Whether this is a decision not to repair because probes no longer show the fault. One follows every successful
     /// repair, where a timeline omits it.
-    #[doc(hidden)]
     pub fn finds_fault_gone(&self) -> bool {
         let Self::Decided { reason, verdict, .. } = self else { return false };
         reason.as_deref() == Some(reason::Reason::NotConfirmed.label())
@@ -309,33 +304,26 @@ pub struct Incident {
     /// The last `ask` or `escalate` decision, until its cause ends. It is not stored, because an open incident is
     /// always rebuilt from its records.
     #[serde(skip)]
-    #[doc(hidden)]
     pub operator_call: Option<CurrentDecision>,
     /// Its last snooze, which may have ended. Like `operator_call`, it is not stored.
     #[serde(skip)]
-    #[doc(hidden)]
     pub snooze: Option<Snooze>,
     /// Whether an operator has asked for a retry, which has not started yet.
     #[serde(skip)]
-    #[doc(hidden)]
     pub is_retry_due: bool,
     /// When an operator last asked for a retry. Only open incidents need it, and those are replayed.
     #[serde(skip)]
-    #[doc(hidden)]
     pub retried_at: Option<Time>,
     /// The moments that separate its stages. A summary keeps only the first failed probe.
     #[serde(default, skip_serializing_if = "IncidentMilestones::has_no_failure")]
-    #[doc(hidden)]
     pub milestones: IncidentMilestones,
     /// Its finished runs with their outcomes, in the order in which they ended, and then its open runs, oldest first.
     pub runs: Vec<(RunId, PlaybookName, Option<Outcome>)>,
     /// Its diagnostics, oldest first. Their runs are not in `runs`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[doc(hidden)]
     pub diagnostics: Vec<IncidentDiagnostic>,
     /// The playbooks that only `observe` mode kept from starting. Unlike the decision, they remain after a recovery.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[doc(hidden)]
     pub observed_playbooks: Vec<PlaybookName>,
     /// The index of the next rung.
     pub rung: usize,
@@ -599,14 +587,12 @@ impl Incident {
     }
 
     /// Its runs that have not ended, oldest first. There are two while a retry works beside an approval request.
-    #[doc(hidden)]
     pub fn open_runs(&self) -> impl DoubleEndedIterator<Item = (RunId, &PlaybookName)> {
         let open = self.runs.iter().filter(|(.., outcome)| outcome.is_none());
         open.map(|(run, playbook, _)| (*run, playbook))
     }
 
     /// The run that says most about its state: the oldest open one, or else the last.
-    #[doc(hidden)]
     pub fn current_run(&self) -> Option<RunId> {
         let open = self.open_runs().next().map(|(run, _)| run);
         open.or_else(|| self.runs.last().map(|(run, ..)| *run))

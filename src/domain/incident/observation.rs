@@ -8,7 +8,6 @@ use crate::base::{
 };
 
 /// The verdict of a user's own alert whose `confirm` holds.
-#[doc(hidden)]
 pub const OWN_ALERT_CONFIRMED: &str = "confirmed";
 
 /// The verdict of an observation in which etcd has a quorum, but an alarm blocks all writes.

@@ -70,7 +70,6 @@ impl ClusterMatcherIndex {
 
     /// The missing labels that keep an alert from matching any cluster. Empty if it has all labels that some cluster
     /// requires.
-    #[doc(hidden)]
     pub fn missing_labels(&self, labels: &Labels) -> BTreeSet<&str> {
         let is_missing = |name: &&String| labels.get(name).is_empty();
         if self.required.iter().any(|names| !names.iter().any(|name| is_missing(&name))) {

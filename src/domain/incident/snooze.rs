@@ -5,7 +5,6 @@ use crate::base::{text, time::Time};
 
 /// A hold that an operator has put on an incident with a denial.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Snooze {
     /// The operator.
     pub by: String,
@@ -25,7 +24,6 @@ impl Snooze {
 
 impl Incident {
     /// The snooze that is in force.
-    #[doc(hidden)]
     pub fn snooze_at(&self, now: Time) -> Option<&Snooze> {
         self.snooze.as_ref().filter(|snooze| now < snooze.until && self.closed.is_none())
     }

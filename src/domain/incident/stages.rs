@@ -76,7 +76,6 @@ pub struct IncidentMilestones {
 
 impl Incident {
     /// The first probe that showed this failure or, if none was recorded, the opening of the incident.
-    #[doc(hidden)]
     pub fn failed_at(&self) -> Time {
         self.milestones.failed_at.unwrap_or(self.opened_at)
     }

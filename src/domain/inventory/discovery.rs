@@ -112,7 +112,6 @@ impl DiscoveredMember {
 
 impl Cluster {
     /// This entry with the discovered members filled in. An entry that lists its members is unchanged.
-    #[doc(hidden)]
     #[must_use]
     pub fn with_discovered_members(&self, known: &DiscoveredMembers) -> Self {
         let mut cluster = self.clone();

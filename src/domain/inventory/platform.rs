@@ -43,14 +43,12 @@ impl fmt::Display for PlatformCapability {
 }
 
 /// Names capabilities in a sentence, such as "the capability `read_data`".
-#[doc(hidden)]
 pub fn describe_capabilities(capabilities: &[PlatformCapability]) -> String {
     let noun = if capabilities.len() == 1 { "capability" } else { "capabilities" };
     format!("the {noun} {}", text::list(capabilities.iter().map(|one| format!("`{one}`"))))
 }
 
 /// The fixed properties of a platform.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PlatformProperties {
     /// The value of `etcd.layout`.
@@ -64,7 +62,6 @@ pub struct PlatformProperties {
 }
 
 /// The layout of a cluster with only `etcd.endpoints`.
-#[doc(hidden)]
 pub const ENDPOINTS_LAYOUT: &str = "endpoints";
 
 const COMMANDS: PlatformProperties = PlatformProperties {
@@ -95,7 +92,6 @@ pub(crate) fn capabilities_of_stored_layout(layout: &str) -> &'static [PlatformC
 
 impl Service {
     /// The properties of the platform that runs this kind of service.
-    #[doc(hidden)]
     pub fn platform(&self) -> PlatformProperties {
         match self {
             Self::Command(_) => COMMANDS,
@@ -128,7 +124,6 @@ impl Etcd {
     }
 
     /// A message such as "needs the capability `read_data`, which …" if the platform lacks any of `needs`.
-    #[doc(hidden)]
     pub fn why_incapable(&self, needs: &[PlatformCapability]) -> Option<String> {
         let mut missing = needs.to_vec();
         missing.retain(|need| !self.capabilities().contains(need));
@@ -142,7 +137,6 @@ impl Etcd {
     }
 
     /// Whether the members run on hosts that quorate can reach.
-    #[doc(hidden)]
     pub fn has_host_access(&self) -> bool {
         self.capabilities().contains(&PlatformCapability::HostAccess)
     }

@@ -7,7 +7,6 @@ use crate::{base::id::PlaybookName, node::labels::LabelSelector};
 
 /// One entry of a policy. The first entry that matches a run decides its mode.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PolicyEntry {
     /// The playbooks that it applies to. Empty means all.
     pub playbooks: Vec<PlaybookName>,

@@ -27,7 +27,6 @@ pub struct S3 {
 
 impl S3 {
     /// The value of `keep` that turns the retention off.
-    #[doc(hidden)]
     pub const KEEP_ALL: usize = usize::MAX;
 }
 

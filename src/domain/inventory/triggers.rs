@@ -2,7 +2,6 @@
 
 /// A cluster's `triggers`. They apply to the responses with `watch: auto`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Triggers {
     /// Only alerts open incidents.
     #[default]

@@ -59,23 +59,18 @@ pub struct ClusterState {
     /// The components that are currently unhealthy.
     pub health: SharedMap<ClusterComponent, UnhealthyState>,
     /// The periods in which components were unhealthy before.
-    #[doc(hidden)]
     pub health_history: Arc<HealthHistory>,
     /// The latest results of schedulable playbooks, from both scheduled and manual runs.
     pub routines: BTreeMap<PlaybookName, PlaybookRunHistory>,
     /// The files that each run left on the hosts. Entries are never removed.
     pub kept: SharedMap<RunId, RetainedRunFiles>,
     /// The nodes that quorate has taken out of service, and the circuit breaker.
-    #[doc(hidden)]
     pub disruptions: Arc<Disruptions>,
     /// Whether each listed host's power controller was seen to belong to it.
-    #[doc(hidden)]
     pub power_mappings: Arc<PowerMappings>,
     /// The members whose hosts must not be switched on.
-    #[doc(hidden)]
     pub boot_risks: Arc<BootRisks>,
     /// The members of a cluster with only `etcd.endpoints`.
-    #[doc(hidden)]
     pub discovered: Arc<DiscoveredMembers>,
     /// The health records that retention will delete.
     pub(super) health_index: Arc<HealthRecordIndex>,
@@ -289,7 +284,6 @@ impl ClusterState {
     }
 
     /// Whether a diagnostic rung started this run.
-    #[doc(hidden)]
     pub fn is_diagnostic(&self, run: &Run) -> bool {
         let incident = run.incident.and_then(|id| self.incidents.get(&id));
         incident.is_some_and(|one| one.diagnostic_runs().any(|id| id == run.id))
@@ -357,7 +351,6 @@ impl ClusterState {
     }
 
     /// The unfinished runs, oldest first. They may be parked.
-    #[doc(hidden)]
     pub fn open_runs(&self) -> impl Iterator<Item = &Run> + Clone {
         self.open_runs.iter().filter_map(|id| self.runs.get(id))
     }
@@ -380,7 +373,6 @@ impl ClusterState {
     }
 
     /// The unfinished run that is changing etcd or an API server, or else one that may do so.
-    #[doc(hidden)]
     pub fn control_plane_run(&self) -> Option<&Run> {
         self.open_run().filter(|run| run.plan.scope.includes_control_plane())
     }
@@ -416,7 +408,6 @@ impl ClusterState {
     }
 
     /// The loss records of rebuilds and restores, oldest first. Each rebuild or restore has exactly one record.
-    #[doc(hidden)]
     pub fn rebuild_losses(&self) -> impl DoubleEndedIterator<Item = &LossRecord> {
         self.losses.values().filter(|loss| loss.is_from_rebuild())
     }

@@ -47,7 +47,6 @@ impl ClusterState {
     ///
     /// The stored snapshot must cover the entries before `snapshot_end`. Later records are kept, because one of them
     /// may end a fault that the snapshot contains.
-    #[doc(hidden)]
     pub fn last_expired_health_record(&self, before: Time, snapshot_end: u64) -> Option<u64> {
         let cutoff = self.health.values().map(|fault| fault.since).fold(before, Time::min);
         let records = self.health_index.records.iter();
@@ -61,7 +60,6 @@ impl ClusterState {
     }
 
     /// The positions of the health records that this state has and `later` has pruned, oldest first.
-    #[doc(hidden)]
     pub fn pruned_health_positions(&self, later: &Self) -> Vec<u64> {
         let first_kept = later.health_index.records.first().map_or(u64::MAX, |record| record.0);
         let positions = self.health_index.records.iter().map(|record| record.0);

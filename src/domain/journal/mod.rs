@@ -1,19 +1,15 @@
 //! The journal: its record types, the cluster state that they produce, and snapshots of that state.
 
 pub mod cluster;
-#[doc(hidden)]
-#[doc(hidden)]
 pub mod decoder;
 pub(crate) mod departures;
 pub mod disruptions;
 pub mod health;
-#[doc(hidden)]
 pub mod health_history;
 mod health_index;
 pub mod kept;
 pub(crate) mod legacy_text;
 pub mod record;
 pub mod routine;
-#[doc(hidden)]
 pub mod schema1;
 pub mod snapshot;

@@ -20,7 +20,6 @@ pub struct Node {
     /// The `Ready` condition, or `None` if it was never posted.
     pub ready: Option<NodeReadyCondition>,
     /// All conditions, including `Ready`.
-    #[doc(hidden)]
     pub conditions: Vec<super::conditions::NodeCondition>,
     /// The node's taints.
     pub taints: Vec<Taint>,
@@ -33,17 +32,14 @@ pub struct Node {
     /// Whether quorate's agent can run on the node: it runs Linux, and no label excludes it.
     pub can_run_agent: bool,
     /// The node's labels. `None` if there are too many to keep.
-    #[doc(hidden)]
     pub labels: Option<super::labels::NodeLabels>,
     /// The node's availability zone.
     pub zone: Option<Arc<str>>,
     /// The ID of the machine that the node runs on.
     pub machine: Option<Uuid>,
     /// The system UUID that the machine's firmware reports.
-    #[doc(hidden)]
     pub system_uuid: Option<Uuid>,
     /// The kernel's boot ID, which changes at every boot.
-    #[doc(hidden)]
     pub boot_id: Option<Uuid>,
     /// The node's `spec.providerID`.
     pub provider_id: Option<Arc<str>>,
@@ -74,7 +70,6 @@ pub struct Taint {
 }
 
 /// The pods, as `namespace/name`, that cannot move while their node is unreachable.
-#[doc(hidden)]
 pub type StuckPods = Arc<[Arc<str>]>;
 
 /// All nodes by name. Clones share unchanged entries.

@@ -51,7 +51,6 @@ struct Requirement {
 
 /// Why a label selector cannot be parsed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[non_exhaustive]
 pub enum SelectorError {
     /// The selector, or a part between commas, is empty.
     #[error("a requirement is missing")]

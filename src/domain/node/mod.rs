@@ -11,13 +11,10 @@
 //! | [`place`] | The mapping from nodes to inventory hosts |
 //! | [`verdict`] | `ready`, `not_ready`, `unreachable`, `excluded` or `unknown`, with a reason |
 
-#[doc(hidden)]
 pub mod conditions;
-#[doc(hidden)]
 pub mod discovered;
 pub mod evidence;
 pub mod heartbeat;
-#[doc(hidden)]
 pub mod labels;
 pub mod others;
 pub mod place;

@@ -166,21 +166,16 @@ pub struct NodeState {
     /// or the API server does not count.
     pub recovered_at: Option<Time>,
     /// When the node last recovered since it booted, and the time before that.
-    #[doc(hidden)]
     pub recoveries: [Option<Time>; 2],
     /// When the kubelet was first seen to report a graceful shutdown, unless the node has been ready since.
     shutdown_at: Option<Time>,
     /// The conditions that call for a remedy, the most serious first.
-    #[doc(hidden)]
     pub problems: Vec<NodeProblem>,
     /// Since when the node has been ready, without a problem that needs a repair.
-    #[doc(hidden)]
     pub healthy_since: Option<Time>,
     /// Whether its cordon is one that quorate will lift.
-    #[doc(hidden)]
     pub has_own_cordon: bool,
     /// The pods that cannot move while the node is unreachable, if they were read.
-    #[doc(hidden)]
     pub stuck_pods: Option<StuckPods>,
     /// Whether the lease is being renewed, or `None` if that is unknown.
     pub lease_fresh: Option<bool>,
@@ -240,13 +235,11 @@ impl NodeState {
     }
 
     /// The remedy for the node's most serious problem.
-    #[doc(hidden)]
     pub fn remedy(&self) -> Remedy {
         self.problems.first().map_or(Remedy::Ignore, |problem| problem.remedy)
     }
 
     /// The reason for the verdict, followed by the node's problems.
-    #[doc(hidden)]
     pub fn describe(&self) -> String {
         if self.problems.is_empty() {
             return self.why.to_string();
@@ -290,13 +283,9 @@ pub struct NodeVerdictInputs<'a> {
     pub now: Time,
 }
 
-/// Computes the verdict for every node. `before` is the previous result.
-pub fn judge(look: &NodeVerdictInputs<'_>, before: Option<&Judgement>) -> Judgement {
-    judge_with_own_cordons(look, before, &BTreeSet::new())
-}
-
-/// Like [`judge`]. The cordon of a node in `own_cordons` does not exclude it from repairs.
-pub(crate) fn judge_with_own_cordons(
+/// Computes the verdict for every node. `before` is the previous result. The cordon of a node in `own_cordons` does not
+/// exclude it from repairs.
+pub(crate) fn judge(
     look: &NodeVerdictInputs<'_>,
     before: Option<&Judgement>,
     own_cordons: &BTreeSet<NodeName>,

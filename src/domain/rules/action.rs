@@ -117,7 +117,6 @@ pub enum ArgType {
     /// An absolute path, usually from an earlier step's output.
     Path,
     /// A file on the server. A relative path starts at the configuration file's directory.
-    #[doc(hidden)]
     ServerFile,
     /// An integer.
     Int,
@@ -156,12 +155,10 @@ pub struct RequiredRbacRule {
 }
 
 /// Validates the value of a literal argument when a playbook is loaded. The error is a message for the user.
-#[doc(hidden)]
 pub type LiteralCheck = fn(&str) -> Result<(), String>;
 
 /// The field of an action's `before` state that holds its output, if that is known in advance. The state is journalled
 /// before the action starts, so `undo` can read this output even if the step has no result.
-#[doc(hidden)]
 pub const EARLY_OUTPUT_FIELD: &str = "output";
 
 /// The declaration of one action in the catalogue.
@@ -247,19 +244,14 @@ pub struct ActionSpec {
     /// resource stand for those that a step's `kind` argument names.
     pub verbs: &'static [RequiredRbacRule],
     /// The name of an argument that must be a literal, and the check of its value.
-    #[doc(hidden)]
     pub literal_arg: Option<(&'static str, LiteralCheck)>,
     /// Whether the action's change outlasts a rollback unless its step has `undo` or `finally`.
-    #[doc(hidden)]
     pub lasts_without_undo: bool,
     /// Whether the `before` state describes the action's change to Kubernetes objects, so that a request can show it.
-    #[doc(hidden)]
     pub describes_change: bool,
     /// The title of a step that has none. `{kind}`, `{name}` and `{place}` stand for the object that its arguments name.
-    #[doc(hidden)]
     pub title: Option<&'static str>,
     /// The Kubernetes permissions with which the action gives better results. It also works without them.
-    #[doc(hidden)]
     pub optional_verbs: &'static [RequiredRbacRule],
     /// The capabilities that the etcd members' platform must have.
     pub capabilities: &'static [PlatformCapability],

@@ -64,7 +64,6 @@ pub fn loss_budget_schema() -> ValueSchema {
 }
 
 /// Reads a disruption budget. Omitted keys keep their defaults.
-#[doc(hidden)]
 pub fn disruption_budget(node: &Node, sink: &mut DiagnosticSink<'_>) -> DisruptionBudget {
     let usual = DisruptionBudget::default();
     let Some(mut fields) = MapReader::of(node, sink) else { return usual };
@@ -79,7 +78,6 @@ pub fn disruption_budget(node: &Node, sink: &mut DiagnosticSink<'_>) -> Disrupti
 }
 
 /// The schema of the value that [`disruption_budget`] reads.
-#[doc(hidden)]
 #[rustfmt::skip]
 pub fn disruption_budget_schema() -> ValueSchema {
     let limit = || ValueSchema::Either(vec![ValueSchema::unsigned_int(NODE_COUNT_RANGE), ValueSchema::Text("a percentage, such as 10%", Some("^[0-9]+%$"))]);
@@ -93,7 +91,6 @@ pub fn disruption_budget_schema() -> ValueSchema {
 }
 
 /// Reads `triggers`, such as `[alerts, probes]`.
-#[doc(hidden)]
 pub fn triggers(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Triggers> {
     let items = list(node, sink)?;
     if items.is_empty() {
@@ -111,13 +108,11 @@ pub fn triggers(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Triggers> 
 }
 
 /// The schema of the value that [`triggers`] reads.
-#[doc(hidden)]
 pub fn triggers_schema() -> ValueSchema {
     ValueSchema::non_empty_list(ValueSchema::one_of_strings(Triggers::WORDS))
 }
 
 /// Reads `policy`. Its playbooks are checked once the rules are loaded.
-#[doc(hidden)]
 pub fn policy(node: &Node, sink: &mut DiagnosticSink<'_>) -> Vec<PolicyEntry> {
     let items = list(node, sink).unwrap_or_default();
     items.iter().filter_map(|item| policy_entry(item, sink)).collect()
@@ -152,7 +147,6 @@ fn policy_entry(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<PolicyEntr
 }
 
 /// The schema of the value that [`policy`] reads.
-#[doc(hidden)]
 #[rustfmt::skip]
 pub fn policy_schema() -> ValueSchema {
     ValueSchema::list(ValueSchema::Keys(vec![

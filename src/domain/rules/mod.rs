@@ -14,16 +14,13 @@ pub mod entry;
 pub mod expr;
 pub mod form;
 pub mod glossary;
-#[doc(hidden)]
 pub mod hook;
 mod loader;
 pub mod output;
-#[doc(hidden)]
 pub mod overrides;
 pub mod playbook;
 pub mod response;
 pub mod scenario;
-#[doc(hidden)]
 pub mod secrets;
 #[cfg(test)]
 mod tests;
@@ -60,7 +57,6 @@ pub struct Rules {
 
 impl Rules {
     /// Whether a signal of some response matches an alert.
-    #[doc(hidden)]
     pub fn matches(&self, labels: &crate::alert::labels::Labels) -> bool {
         self.responses.values().any(|response| response.matching_signals(labels).next().is_some())
     }
@@ -85,7 +81,6 @@ impl Rules {
     }
 
     /// The rules that apply to a cluster. They include its overrides, and omit etcd responses if it has no etcd.
-    #[doc(hidden)]
     pub fn applicable_to(self: &Arc<Self>, cluster: &crate::inventory::Cluster) -> Arc<Self> {
         let rules = self.for_cluster(&cluster.name);
         if cluster.has_etcd() {

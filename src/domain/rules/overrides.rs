@@ -45,19 +45,16 @@ impl Rules {
     }
 
     /// Like [`Rules::for_cluster`], by reference.
-    #[doc(hidden)]
     pub fn for_cluster_ref(&self, cluster: &ClusterName) -> &Self {
         self.overridden.clusters.get(cluster).map_or(self, Arc::as_ref)
     }
 
     /// The clusters that have overrides of their own, and their rules.
-    #[doc(hidden)]
     pub fn overridden_clusters(&self) -> impl Iterator<Item = (&ClusterName, &Arc<Self>)> {
         self.overridden.clusters.iter()
     }
 
     /// The parameters of a manual run: those that overrides set, merged with `given`, which takes precedence.
-    #[doc(hidden)]
     pub fn manual_params(
         &self,
         playbook: &PlaybookName,

@@ -92,7 +92,6 @@ pub struct Response {
     /// Whether quorate's own probes can open an incident without an alert (`watch` in YAML).
     pub opens_by_poll: bool,
     /// Whether the cluster's `triggers` decide what opens an incident (`watch: auto` in YAML).
-    #[doc(hidden)]
     pub follows_triggers: bool,
     /// How long after it is resolved an alert is still counted in the variable `signals.NAME.resolved`.
     pub memory: Duration,
@@ -111,17 +110,14 @@ pub struct Response {
     /// The preconditions for a repair.
     pub guards: Guards,
     /// How many of the response's runs may work at once. With `None`, each run has the cluster to itself.
-    #[doc(hidden)]
     pub concurrency: Option<Concurrency>,
     /// The playbooks to try, in order.
     pub ladder: Vec<Rung>,
     /// The settings for approval requests.
     pub approval: Approval,
     /// How long a node must be healthy before the cordon and taint of its repair are removed. With `None`, they stay.
-    #[doc(hidden)]
     pub return_to_service: Option<Duration>,
     /// How much its fault matters, unless a probe shows a problem of a known kind.
-    #[doc(hidden)]
     pub impact: crate::cell::problems::Impact,
     /// The response's YAML document.
     pub text: String,
@@ -131,7 +127,6 @@ pub struct Response {
 
 impl Response {
     /// Whether probes open this response's incidents in `cluster`.
-    #[doc(hidden)]
     pub fn is_watched_in(&self, cluster: &Cluster) -> bool {
         self.opens_by_poll || (self.follows_triggers && cluster.has_probe_trigger())
     }
@@ -192,7 +187,6 @@ impl Response {
     }
 
     /// Whether a rung with `retry` runs this playbook.
-    #[doc(hidden)]
     pub fn retries(&self, playbook: &PlaybookName) -> bool {
         self.ladder.iter().any(|rung| rung.is_retried && rung.playbook == *playbook)
     }
@@ -276,7 +270,6 @@ impl NodeLimit {
 }
 
 /// The limit on the number of a response's runs that work at once.
-#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Concurrency {
     /// A count, or a percentage of the cluster's nodes.
@@ -363,13 +356,10 @@ pub struct Rung {
     /// Whether the rung is only an offer. If its approval request is denied or expires, the ladder continues. Overrides
     /// do not count it in `rung`, and remove its approval only if they name its playbook, so that adding such a rung
     /// does not change what an existing override means.
-    #[doc(hidden)]
     pub is_optional: bool,
     /// Whether the rung only collects information. It runs once per incident, and is not part of any attempt.
-    #[doc(hidden)]
     pub is_diagnostic: bool,
     /// Whether the rung is tried again after a failure, also while later rungs have their turn (`retry` in YAML).
-    #[doc(hidden)]
     pub is_retried: bool,
     /// The playbook's parameters.
     pub with: BTreeMap<String, Arg>,
@@ -475,7 +465,6 @@ pub struct Approval {
     /// How long to wait for approval before the run is cancelled.
     pub timeout: Duration,
     /// Whether an unanswered request is renewed while its repair is still the best one (`renew` in YAML).
-    #[doc(hidden)]
     pub is_renewed: bool,
 }
 

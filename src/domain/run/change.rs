@@ -36,7 +36,6 @@ pub const QUOTED_MAX: usize = 5;
 /// A change to one object, or the deletion of several.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-#[non_exhaustive]
 pub struct ObjectChange {
     /// The kind, as a playbook writes it.
     pub kind: String,
@@ -55,7 +54,6 @@ pub struct ObjectChange {
 
 /// A field's old and new value, each as JSON text. `None` means that the field is absent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct FieldChange {
     /// The path for people, such as `spec.containers[web].image`.
     pub name: String,
@@ -72,7 +70,6 @@ pub struct FieldChange {
 
 /// The change that an approval request shows for one step.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
 pub struct StepChange {
     /// The step.
     pub step: Path,

@@ -123,7 +123,6 @@ pub struct ApprovalRequest {
     pub commands: Vec<String>,
     /// What the remaining steps would do to Kubernetes objects, as far as that is known. Always shown.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[doc(hidden)]
     pub changes: Vec<StepChange>,
     /// The members whose hosts were reachable when approval was requested. The approver was not asked to power these
     /// hosts off, so one that becomes unreachable later must not be assumed to be off.

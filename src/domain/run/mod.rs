@@ -22,10 +22,8 @@
 //! | `transcript` | The output of a diagnostic, as text |
 //! | [`values`] | The run's variables in expressions |
 
-#[doc(hidden)]
 pub mod alert;
 pub mod apply;
-#[doc(hidden)]
 pub mod change;
 pub mod event;
 mod facts;
@@ -36,7 +34,6 @@ pub mod parking;
 pub mod path;
 pub mod plan;
 pub mod resume;
-#[doc(hidden)]
 pub mod scope;
 pub mod state;
 pub(crate) mod stop;

@@ -75,7 +75,6 @@ pub struct Plan {
     pub params: BTreeMap<String, Value>,
     /// The alert that started the run, if a response did.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub alert: Option<RunAlert>,
     /// The members that a templated argument may name, in inventory order.
     pub members: Vec<MemberName>,
@@ -93,7 +92,6 @@ pub struct Plan {
     pub ordered: Option<RequestedRunSettings>,
     /// The run's locks, and the nodes that it may disrupt.
     #[serde(default, skip_serializing_if = "RunScope::is_default")]
-    #[doc(hidden)]
     pub scope: RunScope,
     /// The top-level steps.
     pub steps: Vec<Step>,
@@ -111,7 +109,6 @@ pub struct Plan {
 
 impl Plan {
     /// The description that the playbook had when the run started. `None` in a run's summary, which has no text.
-    #[doc(hidden)]
     pub fn description(&self) -> Option<String> {
         // The text has the called playbooks too, and can be long.
         let (start, _) = self.text.split_once("\nspec:")?;

@@ -18,7 +18,6 @@ use crate::{
 };
 
 /// A part of a cluster that only one run at a time may change.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Lock {
@@ -53,7 +52,6 @@ impl fmt::Display for Lock {
 }
 
 /// The locks that a run needs, and the nodes that it may disrupt.
-#[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RunScope {
     /// The locks. Empty if the run only reads. They include the control plane whenever the run may touch etcd, even if
@@ -160,7 +158,6 @@ impl Run {
     }
 
     /// Whether the run cannot continue without an operator: it is parked, or waits for approval.
-    #[doc(hidden)]
     pub fn waits_for_operator(&self) -> bool {
         self.parked.is_some() || self.is_awaiting_approval()
     }

@@ -29,7 +29,6 @@ use crate::{
 };
 
 /// Ends the sentence of a run's failure that names a step whose changes stay.
-#[doc(hidden)]
 pub const LASTING_CHANGES_MARK: &str = "cannot be rolled back.";
 
 /// The status of a step, or of an `undo` or `finally` entry.
@@ -348,7 +347,6 @@ impl Run {
     }
 
     /// When the open request would have expired without its renewals. It identifies the request.
-    #[doc(hidden)]
     pub fn first_request_expiry(&self) -> Option<Time> {
         let (_, ask) = self.ask.as_ref()?;
         let first = self.approval_request_times().last().copied();
@@ -468,13 +466,11 @@ impl Run {
     }
 
     /// The time up to `now` for which the run's approval requests were open.
-    #[doc(hidden)]
     pub fn approval_time(&self, now: Time) -> Duration {
         self.approval_waited + self.asked_at.map_or(Duration::ZERO, |asked| now.since(asked))
     }
 
     /// When the run requested approval, oldest first.
-    #[doc(hidden)]
     pub fn approval_request_times(&self) -> &[Time] {
         &self.requested_at
     }

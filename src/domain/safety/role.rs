@@ -3,7 +3,6 @@
 /// The part that an action plays in a repair. The catalogue declares it, so it also applies to plans that an earlier
 /// version stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Role {
     /// Reads a member's service and data directory.
     ReadService,

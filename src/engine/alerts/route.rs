@@ -30,7 +30,6 @@ pub(crate) struct AlertsMissingLabel {
 impl AlertTable {
     /// The `alerts` check of `doctor`. Unless the cluster has `poll_only`, only a webhook delivery proves that
     /// Alertmanager routes alerts to quorate. An alert that was merely read from its API does not.
-    #[doc(hidden)]
     pub fn check_alert_route(&self, cluster: &Cluster, rules: &Rules) -> Finding {
         let owner = self.current_cluster_index().owner_id_for_cluster(&cluster.name);
         let has = |wanted: &dyn Fn(&Alert) -> bool| {
@@ -75,7 +74,6 @@ impl AlertTable {
 
     /// Whether a webhook has delivered an alert with this name for the cluster. Alerts are stored, so this outlasts a
     /// restart.
-    #[doc(hidden)]
     pub fn has_delivered(
         &self,
         cluster: &quorate_domain::base::id::ClusterName,

@@ -46,6 +46,8 @@ pub struct Filter {
     pub silenced: bool,
     /// Only alerts whose fingerprint is in this range.
     pub prints: Option<RangeInclusive<u64>>,
+    /// Only alerts that started or stopped firing at or after this time.
+    pub since: Option<Time>,
 }
 
 /// Selects alerts by the cluster that they belong to.
@@ -75,18 +77,6 @@ impl AlertTable {
 
     /// Returns up to `limit` matching alerts with IDs above `after`. Yields to other tasks between batches.
     pub async fn page(&self, after: Option<i64>, limit: usize, filter: &Filter) -> Page {
-        self.page_since(after, limit, filter, None).await
-    }
-
-    /// Like [`Self::page`], but only for alerts that started or stopped firing at or after `since`.
-    #[doc(hidden)]
-    pub async fn page_since(
-        &self,
-        after: Option<i64>,
-        limit: usize,
-        filter: &Filter,
-        since: Option<Time>,
-    ) -> Page {
         let (mut alerts, mut at) = (Vec::new(), after);
         let owner = match &filter.owner {
             None => None,
@@ -100,7 +90,7 @@ impl AlertTable {
         };
         let wants = |alert: &Alert| {
             filter.firing.is_none_or(|firing| alert.firing == firing)
-                && since.is_none_or(|since| alert.changed_at >= since)
+                && filter.since.is_none_or(|since| alert.changed_at >= since)
                 && (alert.silenced || !filter.silenced)
                 && filter.prints.as_ref().is_none_or(|prints| prints.contains(&alert.fingerprint()))
         };

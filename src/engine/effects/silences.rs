@@ -23,7 +23,7 @@ pub(super) async fn add_unlisted_silenced_alerts(
     listed: &mut Vec<AlertState>,
 ) {
     let owner = Some(AlertOwnerFilter::To(cluster.clone()));
-    let filter = Filter { owner, firing: Some(true), silenced: true, prints: None };
+    let filter = Filter { owner, firing: Some(true), silenced: true, prints: None, since: None };
     let mut missing = table.page(None, usize::MAX, &filter).await.alerts;
     let present: BTreeSet<u64> = listed.iter().map(|alert| fingerprint(&alert.labels)).collect();
     missing.retain(|alert| !present.contains(&alert.fingerprint()));

@@ -20,7 +20,6 @@ const READ_BATCH_SIZE: usize = 1_000;
 
 impl Handle {
     /// Reads the records at these positions of a cluster's stream, with their times. Deleted entries are skipped.
-    #[doc(hidden)]
     pub async fn load_records(
         &self,
         cluster: &ClusterName,

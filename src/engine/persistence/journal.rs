@@ -119,16 +119,6 @@ impl CommitError {
             Self::Refused(_) | Self::Ended(_) => false,
         }
     }
-
-    /// The underlying store error.
-    pub fn source_error(&self) -> &StoreError {
-        match self {
-            Self::Refused(error)
-            | Self::NotDurable(error)
-            | Self::Unknown(error)
-            | Self::Ended(error) => error,
-        }
-    }
 }
 
 impl Journal {

@@ -4,5 +4,4 @@ pub mod feed;
 pub(crate) mod logs;
 pub(crate) mod notices;
 mod scrape;
-#[doc(hidden)]
 pub mod transfers;

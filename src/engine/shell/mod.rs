@@ -105,20 +105,8 @@ fn sweep_interval(settings: &Settings) -> Duration {
 }
 
 impl Engine {
-    /// Replays the journal and prepares the main loop, which `run` starts.
+    /// Replays the journal and prepares the main loop, which `run` starts. `foreign` lists the clusters of other shards.
     pub async fn start(
-        settings: Settings,
-        clusters: Vec<(Arc<Cluster>, Arc<dyn Target>)>,
-        store: Arc<dyn Store>,
-        metrics: Arc<Metrics>,
-        clock: Clock,
-    ) -> Result<(Self, Handle), StartError> {
-        Self::start_shard(settings, clusters, Vec::new(), store, metrics, clock).await
-    }
-
-    /// Like [`Self::start`], for one shard. `foreign` lists the clusters of the other shards.
-    #[doc(hidden)]
-    pub async fn start_shard(
         settings: Settings,
         clusters: Vec<(Arc<Cluster>, Arc<dyn Target>)>,
         foreign: crate::OtherShardClusters,

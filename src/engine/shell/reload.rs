@@ -33,18 +33,12 @@ pub enum ReloadError {
 
 impl Handle {
     /// Applies a new configuration, and returns once it has been passed to every cell. Reloads run one at a time, so
-    /// that two of them cannot both claim the journal stream of an added cluster.
+    /// that two of them cannot both claim the journal stream of an added cluster. `foreign` lists the clusters of other shards.
     ///
     /// # Errors
     ///
     /// Nothing is changed if the reload fails.
-    pub async fn reload(&self, reload: EngineReload) -> Result<(), ReloadError> {
-        self.reload_shard(reload, Vec::new()).await
-    }
-
-    /// Like [`Self::reload`], for one shard. `foreign` lists the clusters of the other shards.
-    #[doc(hidden)]
-    pub async fn reload_shard(
+    pub async fn reload(
         &self,
         reload: EngineReload,
         foreign: OtherShardClusters,

@@ -7,15 +7,12 @@
 //! without a preflight, and must not name another origin. A request admitted only because it is local must name a
 //! loopback host, which defeats DNS rebinding.
 
-#[doc(hidden)]
 pub mod identity;
 pub mod local_token;
 pub(crate) mod login;
 pub(crate) mod middleware;
-#[doc(hidden)]
 pub mod proxy;
 pub mod secret;
-#[doc(hidden)]
 pub mod session;
 pub mod webhook;
 

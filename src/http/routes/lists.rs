@@ -231,8 +231,9 @@ pub(crate) async fn alerts(
         firing,
         silenced: paging.state.as_deref() == Some("silenced"),
         prints: None,
+        since,
     };
-    let found = state.alerts.page_since(after, paging.limit(), &filter, since).await;
+    let found = state.alerts.page(after, paging.limit(), &filter).await;
     let items = found.alerts.iter().map(|alert| AlertView::new(state, alert)).collect();
     let next = found.next.map(|id| id.to_string());
     Ok(Json(Page { items, next, missing_shards: Vec::new() }))

@@ -15,11 +15,6 @@ use quorate_domain::{
 /// The most problems whose steps a page shows beside those of its own subject.
 const OTHER_PROBLEMS_MAX: usize = 5;
 
-/// The operator's next steps, most urgent first. Empty if there are none.
-pub fn next_steps(view: &WhyView) -> Vec<String> {
-    lines(&steps(view))
-}
-
 fn lines(steps: &[NextStepView]) -> Vec<String> {
     steps.iter().flat_map(NextStepView::lines).collect()
 }
@@ -129,7 +124,6 @@ fn add_problem_steps<'a>(
 }
 
 /// The steps for some of a cluster's problems, on a page that states the first of them in its heading.
-#[doc(hidden)]
 pub fn for_problems(cluster: &ClusterView, problems: &[&ProblemView]) -> Vec<String> {
     let Some((first, others)) = problems.split_first() else { return Vec::new() };
     let mut next =
@@ -139,7 +133,6 @@ pub fn for_problems(cluster: &ClusterView, problems: &[&ProblemView]) -> Vec<Str
 }
 
 /// The steps for some of a cluster's problems, on a page that states none of them elsewhere.
-#[doc(hidden)]
 pub fn for_unstated_problems(cluster: &ClusterView, problems: &[&ProblemView]) -> Vec<String> {
     let mut next = Vec::new();
     add_problem_steps(cluster, problems.iter().copied(), &mut next);
@@ -147,7 +140,6 @@ pub fn for_unstated_problems(cluster: &ClusterView, problems: &[&ProblemView]) -
 }
 
 /// What to say when [`next_steps`] has no step for the operator.
-#[doc(hidden)]
 pub fn idle_message(view: &WhyView) -> String {
     match (view.runs.last(), &view.evidence) {
         (Some(run), _) if run.finished_at.is_none() => idle_run_message(run),
@@ -159,7 +151,6 @@ pub fn idle_message(view: &WhyView) -> String {
 const NO_ACTION: &str = "No action is needed.";
 
 /// What to say when no problem of a cluster has a step to show.
-#[doc(hidden)]
 pub fn idle_cluster_message(cluster: &ClusterView) -> String {
     // Servers before 0.4.0 list no problems, and a cluster has none until its first probe.
     let is_verdict_good =
@@ -171,7 +162,6 @@ pub fn idle_cluster_message(cluster: &ClusterView) -> String {
 }
 
 /// What to say when [`for_run`] has no step for the operator.
-#[doc(hidden)]
 pub fn idle_run_message(run: &RunView) -> String {
     match run.outcome.as_deref() {
         None if run.queue.is_some() => format!(
@@ -195,7 +185,6 @@ pub fn idle_run_message(run: &RunView) -> String {
 }
 
 /// The steps for a run that needs approval, is parked, or has left changes behind.
-#[doc(hidden)]
 pub fn for_run(run: &RunView) -> Vec<String> {
     lines(&run_steps(run))
 }
@@ -275,13 +264,11 @@ fn leftover_steps(run: &RunView) -> impl Iterator<Item = NextStepView> {
 }
 
 /// The lines that the playbook recorded for the operator.
-#[doc(hidden)]
 pub fn operator_notes(run: &RunView) -> impl Iterator<Item = &str> {
     run.steps.iter().filter_map(StepView::note).flat_map(str::lines)
 }
 
 /// The steps for a loss that has not been acknowledged.
-#[doc(hidden)]
 pub fn for_loss(loss: &LossView) -> Vec<String> {
     lines(&loss_steps(loss))
 }

@@ -74,7 +74,6 @@ impl DraftCheckView {
     }
 
     /// Sets the kind and name of each built-in rule that the draft would replace.
-    #[doc(hidden)]
     #[must_use]
     pub fn replacing(mut self, rules: Vec<(String, String)>) -> Self {
         self.replaces = rules.into_iter().map(|(kind, name)| ReplacedRule { kind, name }).collect();

@@ -5,21 +5,15 @@
 
 pub mod advice;
 mod clusters;
-#[doc(hidden)]
 pub mod draft;
-#[doc(hidden)]
 pub mod incident_report;
 mod incidents;
-#[doc(hidden)]
 pub mod markdown;
-#[doc(hidden)]
 pub mod period;
-#[doc(hidden)]
 pub mod problem;
 mod replicas;
 mod runs;
 mod schemas;
-#[doc(hidden)]
 pub mod status;
 pub(crate) mod why;
 

@@ -70,7 +70,6 @@ pub(crate) fn incident_status(incident: &IncidentView) -> String {
 }
 
 /// The incident's running diagnostic, or its place in the queue, or else its decision.
-#[doc(hidden)]
 pub fn current_decision_status(incident: &IncidentView) -> Option<String> {
     if let Some(open) = incident.diagnostics.iter().find(|one| one.outcome.is_none()) {
         return Some(format!("In progress: the diagnostic {} is running.", open.playbook));
@@ -87,7 +86,6 @@ pub fn current_decision_status(incident: &IncidentView) -> Option<String> {
 }
 
 /// Names the cause of an incident that is a symptom of an open one.
-#[doc(hidden)]
 pub fn cause_status(view: &WhyView) -> Option<String> {
     let (outage, own) = (view.outage()?, view.incident.as_ref()?.id);
     let cause = outage.cause.filter(|cause| *cause != own)?;

@@ -94,13 +94,11 @@ pub struct ResponseView {
 
 impl WhyView {
     /// Whether the incident is for a user-defined alert.
-    #[doc(hidden)]
     pub fn is_own_alert(&self) -> bool {
         self.response.as_ref().is_some_and(|response| response.own_alert)
     }
 
     /// The node that the incident or the last run is about.
-    #[doc(hidden)]
     pub fn node(&self) -> Option<&NodeView> {
         let of_incident = self.incident.as_ref().map(|incident| &incident.subject);
         let subject = of_incident.or(self.runs.last().map(|run| &run.subject))?;
@@ -108,7 +106,6 @@ impl WhyView {
     }
 
     /// The outage that the incident is part of.
-    #[doc(hidden)]
     pub fn outage(&self) -> Option<&OutageView> {
         let id = self.incident.as_ref()?.id;
         self.evidence.as_ref()?.outages.iter().find(|outage| outage.includes(id))

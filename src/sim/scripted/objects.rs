@@ -160,7 +160,6 @@ fn has_field(object: &Json, term: &str) -> bool {
 
 impl FakeTarget {
     /// Creates a Kubernetes object at the time `now`, or merges fields into it.
-    #[doc(hidden)]
     pub fn script_object(&self, script: ScriptedObject, now: Time) {
         let ScriptedObject { kind, namespace, name, fields, events } = script;
         let SimObjects { all, created } = &mut self.lock_model().objects;

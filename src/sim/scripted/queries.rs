@@ -19,7 +19,6 @@ impl FakeTarget {
     }
 
     /// Like [`FakeTarget::script_query`], and a playbook's query gets these series.
-    #[doc(hidden)]
     pub fn script_series(&self, script: ScriptedQuery, series: ScriptedSeries) {
         self.lock_model().queries.push((script, Some(series)));
     }

@@ -47,14 +47,12 @@ impl ActiveScript {
 
 impl FakeTarget {
     /// Sets the replies to the matching calls from now on.
-    #[doc(hidden)]
     pub fn script_replies(&self, script: ScriptedReplies) {
         let active = ActiveScript { script, answered: 0, calls: BTreeSet::new() };
         self.lock_model().replies.push(active);
     }
 
     /// For each script in the order of addition, the reason why it has answered no call, or `None` if it has.
-    #[doc(hidden)]
     pub fn unused_script_reasons(&self) -> Vec<Option<String>> {
         self.lock_model().replies.iter().map(ActiveScript::why_unused).collect()
     }

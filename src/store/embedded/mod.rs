@@ -62,7 +62,6 @@ pub fn open_embedded(dir: &Path, version: &str) -> Result<Arc<dyn Store>, StoreE
 }
 
 /// Like [`open_embedded`], but limits the database to `pages_max` pages, to simulate a disk that fills up.
-#[doc(hidden)]
 pub fn open_embedded_bounded(
     dir: &Path,
     version: &str,

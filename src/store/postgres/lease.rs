@@ -205,7 +205,6 @@ impl Lease {
     }
 
     /// The highest commit counter that the database has confirmed to this holder.
-    #[doc(hidden)]
     pub fn confirmed_commits(&self) -> u64 {
         self.0.confirmed.load(Ordering::SeqCst)
     }

@@ -43,13 +43,6 @@ pub use self::{
 };
 use self::{connection::PostgresConnection, endpoint::PostgresEndpoint};
 
-// The names that these items had in quorate 0.2.0.
-#[doc(hidden)]
-pub use self::{
-    BaselineWriter as BareWriter, LeaseTiming as Timing, ReplicaRegistration as Replica,
-    StoreContentSummary as Summary,
-};
-
 /// One installation's database. Clones share a connection, which reconnects on demand.
 #[derive(Clone, Debug)]
 pub struct Database {
@@ -97,13 +90,11 @@ impl Database {
 
     /// Accepts only the schema with this installation id from now on, such as the one that this process used before it
     /// restarted. Does nothing if an id is already set.
-    #[doc(hidden)]
     pub fn expect_installation(&self, id: &str) {
         self.endpoint.installation.get_or_init(|| id.to_owned());
     }
 
     /// The only installation that this handle accepts.
-    #[doc(hidden)]
     pub fn expected_installation(&self) -> Option<&str> {
         self.shared.installation()
     }
@@ -118,7 +109,6 @@ impl Database {
     }
 
     /// Like [`Self::status`], but fails for anything that would keep a new replica from writing.
-    #[doc(hidden)]
     pub async fn preflight(&self) -> Result<DatabaseStatus, Error> {
         let (status, Options { schema, durability, .. }) = (self.status().await?, self.options());
         if let Some(problem) = status.durability_problem {

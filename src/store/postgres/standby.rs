@@ -61,7 +61,6 @@ impl Standby {
 
     /// Sets the number of commits to `shard` that the database had confirmed before this process restarted. If the next
     /// poll finds fewer, it records that the database has lost commits.
-    #[doc(hidden)]
     pub fn expect_commits(&mut self, shard: &str, confirmed: u64) {
         let before = Shard { name: shard.to_owned(), confirmed, ..Shard::default() };
         self.seen.insert(shard.to_owned(), (before, Instant::now()));

@@ -44,7 +44,6 @@ pub fn needed_by_call<'c>(
 }
 
 /// The permissions that one step needs, and those with which it gives better results.
-#[doc(hidden)]
 pub fn used_by_call<'c>(
     call: &'c ActionCall,
     catalogue: &'c Catalogue,
@@ -91,7 +90,6 @@ pub fn needed_by_responses(rules: &Rules, catalogue: &Catalogue) -> BTreeSet<Req
 
 /// The permissions that a cluster's role must have. Like [`needed_by_responses`], without the rungs that the cluster's
 /// configuration rules out, such as fencing in a cluster without power control, and those that no setting opts in to.
-#[doc(hidden)]
 pub fn needed_for_cluster(
     rules: &Rules,
     catalogue: &Catalogue,
@@ -120,9 +118,7 @@ fn is_unsolicited(rung: &Rung, rules: &Rules, cluster: &Cluster) -> bool {
 }
 
 /// The permissions that `doctor` reviews for one cluster.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default)]
-#[non_exhaustive]
 pub struct RoleNeeds {
     /// A role without one of these fails the check.
     pub required: BTreeSet<RequiredRbacRule>,

@@ -28,18 +28,15 @@ const SUMMARY_BYTES_MAX: usize = 1024;
 const REPLY_BYTES_MAX: usize = 300;
 
 /// Where the Debian package installs the runbooks. The shipped alert rules link there too.
-#[doc(hidden)]
 pub const DEFAULT_RUNBOOK_URL: &str = "file:///usr/share/doc/quorate/docs/runbooks.md";
 
 /// The kind of notification that a playbook's `notify` step sends. It is an event, and is never resolved.
 pub const NOTE: &str = "note";
 
 /// The kind of notification for a run that succeeded or was cancelled. It needs no action, and is never resolved.
-#[doc(hidden)]
 pub const FINISHED: &str = "finished";
 
 /// The kind of an outage's page.
-#[doc(hidden)]
 pub const OUTAGE: &str = "outage";
 
 /// The most updates of one notification that Alertmanager holds at once.
@@ -95,7 +92,6 @@ pub struct Notification {
 
 /// What the notifier knows about a notification beyond its text.
 #[derive(Clone, Debug, Default)]
-#[doc(hidden)]
 pub struct Details {
     /// The outage that it belongs to.
     pub outage: String,
@@ -107,7 +103,6 @@ pub struct Details {
 
 /// The pages that a notification links to.
 #[derive(Clone, Copy, Debug)]
-#[doc(hidden)]
 pub struct Links<'a> {
     /// The runbooks.
     pub runbooks: &'a str,
@@ -148,7 +143,6 @@ impl Channel {
 
     /// The shortest time between two requests. `None` for Alertmanager, which is configured per cluster and is not
     /// rate-limited.
-    #[doc(hidden)]
     pub fn min_request_interval(&self) -> Option<Duration> {
         match self {
             Self::Alertmanager => None,
@@ -159,14 +153,6 @@ impl Channel {
     }
 
     /// Sends a notification as active if `stands` is true, and otherwise as resolved.
-    pub async fn send(&self, told: &Notification, stands: bool, now: Time) -> Result<(), String> {
-        let links = Links { runbooks: DEFAULT_RUNBOOK_URL, page: None };
-        let sent = self.deliver((told, &Details::default()), stands, now, links).await;
-        sent.map_err(|error| error.to_string())
-    }
-
-    /// Like [`Self::send`], with links to the runbooks and to a page of the web UI.
-    #[doc(hidden)]
     pub async fn deliver(
         &self,
         (told, details): (&Notification, &Details),
@@ -215,7 +201,6 @@ impl Channel {
 
 /// Why a channel did not accept a notification.
 #[derive(Clone, Debug, thiserror::Error)]
-#[doc(hidden)]
 pub enum DeliveryError {
     /// There was no response, or a server error.
     #[error("{0}")]
@@ -276,7 +261,6 @@ fn with_link(mut event: Json, page: Option<&str>) -> Json {
 }
 
 /// Escapes text, so that output from a host cannot mention users or create links.
-#[doc(hidden)]
 pub fn escape_for_slack(text: &str) -> String {
     text.replace('&', "&amp;").replace('<', "&lt;").replace('>', "&gt;")
 }
@@ -305,7 +289,6 @@ pub(super) fn check_delivery_reply(reply: &HttpReply, secret: &str) -> Result<()
 
 impl Notification {
     /// Whether it reports something that happened, as opposed to a condition that is resolved later.
-    #[doc(hidden)]
     pub fn is_event(&self) -> bool {
         [NOTE, FINISHED].contains(&self.kind)
     }
@@ -401,6 +384,17 @@ mod tests {
     use crate::net::http::TrustedCas;
     use quorate_domain::inventory::Credentials;
 
+    async fn send(
+        channel: &Channel,
+        notification: &Notification,
+        is_active: bool,
+    ) -> Result<(), String> {
+        let links = Links { runbooks: DEFAULT_RUNBOOK_URL, page: None };
+        let sent =
+            channel.deliver((notification, &Details::default()), is_active, Time(0), links).await;
+        sent.map_err(|error| error.to_string())
+    }
+
     #[tokio::test]
     async fn missing_alertmanager_fails_delivery() {
         let told = Notification {
@@ -412,9 +406,9 @@ mod tests {
             text: "it asks".into(),
             command: "quorate approve".into(),
         };
-        let why = Channel::Alertmanager.send(&told, true, Time(0)).await.unwrap_err();
+        let why = send(&Channel::Alertmanager, &told, true).await.unwrap_err();
         assert!(why.contains("c1 has no `alertmanager`") && why.contains("it asks"), "{why}");
-        assert_eq!(Channel::Alertmanager.send(&told, false, Time(0)).await, Ok(()));
+        assert_eq!(send(&Channel::Alertmanager, &told, false).await, Ok(()));
     }
 
     #[tokio::test]
@@ -442,7 +436,7 @@ mod tests {
             }
             head
         };
-        let (_, head) = tokio::join!(Channel::Alertmanager.send(&told, true, Time(0)), listening);
+        let (_, head) = tokio::join!(send(&Channel::Alertmanager, &told, true), listening);
         for line in [
             "POST /alertmanager/api/v2/alerts HTTP/1.1",
             "x-scope-orgid: team-a",
@@ -494,7 +488,7 @@ mod tests {
         for channel in
             [pager("https://127.0.0.2:1"), pager("https://127.0.0.3:1"), Channel::Alertmanager]
         {
-            channel.send(&told, true, Time(0)).await.unwrap_err();
+            send(&channel, &told, true).await.unwrap_err();
         }
         let client = http::client(TrustedCas::System, REQUEST_TIMEOUT).await.unwrap();
         http::get(&client, "https://127.0.0.5:1", &[]).await.unwrap_err();
@@ -515,7 +509,7 @@ mod tests {
             command,
         };
         let pager = Channel::PagerDuty { url: String::new(), key_file: "/nowhere".into() };
-        assert!(pager.send(&note, true, Time(0)).await.is_err(), "whatever is sent fails here");
-        assert_eq!(pager.send(&note, false, Time(0)).await, Ok(()));
+        assert!(send(&pager, &note, true).await.is_err(), "whatever is sent fails here");
+        assert_eq!(send(&pager, &note, false).await, Ok(()));
     }
 }

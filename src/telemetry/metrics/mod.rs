@@ -21,7 +21,6 @@ use std::{
 
 use prometheus_client::{encoding::text, registry::Registry};
 
-#[doc(hidden)]
 pub use self::{concurrency::ConcurrencyScrape, replicas::ReplicaScrape, scrape::WithoutEtcd};
 use self::{
     labels::labels,
@@ -87,18 +86,9 @@ impl Metrics {
     }
 
     /// Creates the series for these clusters, responses and playbooks, with a value of 0 if they are new. Counters of
-    /// removed ones remain. With very many clusters, only non-zero cluster series are exposed.
+    /// removed ones remain. With very many clusters, only non-zero cluster series are exposed. The clusters in `omitted`
+    /// get no etcd series.
     pub fn declare(
-        &self,
-        clusters: &[ClusterName],
-        responses: &[(ResponseName, Vec<PlaybookName>)],
-    ) {
-        self.declare_except(clusters, responses, &WithoutEtcd::default());
-    }
-
-    /// Like [`Self::declare`], but omits the etcd series of clusters that have no etcd.
-    #[doc(hidden)]
-    pub fn declare_except(
         &self,
         clusters: &[ClusterName],
         responses: &[(ResponseName, Vec<PlaybookName>)],
@@ -207,7 +197,6 @@ impl Metrics {
     }
 
     /// Records the time that a repaired incident spent in one stage.
-    #[doc(hidden)]
     pub fn repair_stage(&self, response: &ResponseName, stage: &'static str, took: Duration) {
         let labels = labels!(response: response, stage: stage);
         let durations = &self.events.repair_stage_duration_seconds;
@@ -215,7 +204,6 @@ impl Metrics {
     }
 
     /// Counts a finished run.
-    #[doc(hidden)]
     pub fn run_finished(
         &self,
         cluster: &ClusterName,

@@ -56,12 +56,10 @@ pub struct Scrape {
     /// Clusters whose only etcd voter is down.
     pub sole_voter_down: Vec<ClusterName>,
     /// The number of members that serve a certificate that is due for renewal.
-    #[doc(hidden)]
     pub certificates_due: Vec<(ClusterName, u64)>,
     /// The number of manual cleanup tasks that abandoned repairs left.
     pub repair_leftovers: Vec<(ClusterName, u64)>,
     /// The number of current problems, by cluster, kind and impact.
-    #[doc(hidden)]
     pub problems: Vec<(ClusterName, &'static str, &'static str, u64)>,
     /// The number of warnings about each cluster, by topic.
     pub cluster_warnings: Vec<(ClusterName, &'static str, u64)>,
@@ -74,10 +72,8 @@ pub struct Scrape {
     /// Nodes by verdict.
     pub nodes: Vec<(ClusterName, &'static str, u64)>,
     /// Node problems by remedy.
-    #[doc(hidden)]
     pub node_problems: Vec<(ClusterName, &'static str, u64)>,
     /// Hosts that do not answer, by the state that their power controller reports.
-    #[doc(hidden)]
     pub unreachable_hosts_power: Vec<(ClusterName, &'static str, u64)>,
     /// Stored runs by state.
     pub runs_in_state: Vec<(&'static str, u64)>,
@@ -93,7 +89,6 @@ pub struct Scrape {
     /// Failed member probes, by cluster, member, probe and cause.
     pub probes_failed: Vec<(ClusterName, MemberName, &'static str, &'static str)>,
     /// The size, used bytes and quota of each member's database, where they are known.
-    #[doc(hidden)]
     pub databases: Vec<(ClusterName, MemberName, [Option<i64>; 3])>,
     /// When the last heartbeat alert was received, for each cluster that has had one.
     pub heartbeats: Vec<(ClusterName, Time)>,
@@ -108,10 +103,8 @@ pub struct Scrape {
     /// Clusters that this process owns.
     pub store_owned_clusters: u64,
     /// Set if the store is shared with other replicas.
-    #[doc(hidden)]
     pub replica: Option<super::ReplicaScrape>,
     /// The open runs, queue and disruption budget of each cluster.
-    #[doc(hidden)]
     pub concurrency: Vec<super::ConcurrencyScrape>,
 }
 

@@ -21,8 +21,11 @@ fn quorum_lost_response() -> ResponseName {
 fn metrics() -> Metrics {
     let metrics = Metrics::new("1.2.3", "abc");
     metrics.set_scrape(Box::new(Scrape::default));
-    metrics
-        .declare(&[prod_cluster()], &[(quorum_lost_response(), vec!["etcd-rebuild-hosts".into()])]);
+    metrics.declare(
+        &[prod_cluster()],
+        &[(quorum_lost_response(), vec!["etcd-rebuild-hosts".into()])],
+        &WithoutEtcd::default(),
+    );
     metrics
 }
 
@@ -87,7 +90,7 @@ fn many_clusters_omit_zero_series() {
         let page = metrics.render();
         page.lines().filter(|line| line.contains("cluster=\"c")).map(str::to_owned).collect()
     };
-    metrics.declare(&clusters, &responses);
+    metrics.declare(&clusters, &responses, &WithoutEtcd::default());
     assert!(lines(&metrics).is_empty());
     metrics.repair_skip(&clusters[7], &quorum_lost_response(), "grace");
     metrics.set_scrape(Box::new(|| Scrape {
@@ -100,7 +103,7 @@ fn many_clusters_omit_zero_series() {
         r#"quorate_data_loss_possible{cluster="c9"} 1.0"#.to_owned(),
     ];
     assert_eq!(lines(&metrics), told);
-    metrics.declare(&clusters[1..], &responses);
+    metrics.declare(&clusters[1..], &responses, &WithoutEtcd::default());
     assert!(lines(&metrics).len() > 50 * PREDECLARED_CLUSTERS_MAX, "few enough: all are there");
 }
 

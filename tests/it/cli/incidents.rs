@@ -6,7 +6,7 @@ use axum::{Json, Router, routing::post};
 use quorate::{
     domain::rules::action::ErrorKind,
     sim::{Fault, FaultBehavior, FaultedRequestKind, SimulatedMemberState},
-    targets::notify::Channel,
+    targets::monitoring::notify::Channel,
 };
 use serde_json::{Value, json};
 use tokio::{net::TcpListener, process::Command, sync::mpsc, time::timeout};

@@ -14,7 +14,7 @@ use quorate::{
         response,
         yaml::{Key, Node, YamlValue, documents, read::DiagnosticSink},
     },
-    targets::catalogue::catalogue,
+    targets::dispatch::catalogue::catalogue,
 };
 
 use crate::{

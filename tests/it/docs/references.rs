@@ -73,7 +73,7 @@ fn runbook_sections_match_alerts_and_responses() {
         take(name);
     }
     let sent_by_quorate = take("QuorateNotice");
-    for (kind, _) in quorate::targets::notify::KINDS {
+    for (kind, _) in quorate::targets::monitoring::notify::KINDS {
         assert!(sent_by_quorate.contains(&format!("`{kind}`")), "{kind}");
     }
     for response in parse_yaml_files("rules/responses") {

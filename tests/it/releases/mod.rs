@@ -2,10 +2,6 @@
 //! fixtures.
 
 mod database;
-mod rust_35097a75;
-mod rust_d1308e97;
-mod rust_ee616119;
-mod rust_f74fbeb2;
 mod stores;
 mod surface;
 

@@ -268,7 +268,6 @@ impl Cell {
     }
 
     /// The use of the disruption budget.
-    #[doc(hidden)]
     pub fn disruption_status(&self, now: Time) -> DisruptionStatus {
         let disruptions = &self.state.disruptions;
         DisruptionStatus {
@@ -296,7 +295,6 @@ impl Cell {
     }
 
     /// What an approver should know about the budget as it is now, which may differ from when the run asked.
-    #[doc(hidden)]
     pub fn disruption_warning(&self, run: &Run, now: Time) -> Option<String> {
         let is_open =
             self.state.disruptions.breaker.is_some() && !run.plan.scope.disrupts.is_empty();

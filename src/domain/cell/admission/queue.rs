@@ -124,13 +124,11 @@ struct Allocation<'c> {
 
 impl Cell {
     /// The repairs that wait for a lock or a budget, in the order in which they are served.
-    #[doc(hidden)]
     pub fn queue(&self) -> &[QueueEntry] {
         &self.queue.waiting
     }
 
     /// The place in the queue of an incident or a run.
-    #[doc(hidden)]
     pub fn queue_entry(&self, waiter: Waiter) -> Option<&QueueEntry> {
         self.queue.waiting.iter().find(|entry| entry.waiter == waiter)
     }

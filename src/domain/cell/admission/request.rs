@@ -129,7 +129,6 @@ impl OpenRun<'_> {
 
 impl Cell {
     /// Whether an open run holds its locks. A rebuild holds them even while it only waits for approval.
-    #[doc(hidden)]
     pub fn holds_locks(&self, run: &Run) -> bool {
         run.finished.is_none()
             && (self.queue.is_admitted(run.id)

@@ -118,7 +118,6 @@ impl Cell {
     }
 
     /// `None` unless quorate will return this node to service. Holds the time for that once the node is healthy.
-    #[doc(hidden)]
     pub fn planned_return(&self, node: &str, now: Time) -> Option<Option<Time>> {
         let mut runs = self.runs_awaiting_return();
         let run =

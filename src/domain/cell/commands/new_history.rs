@@ -22,7 +22,6 @@ impl Cell {
 
     /// Describes a cluster that serves with a history that nobody has accepted, and what that means. `None` while a
     /// repair is changing the cluster.
-    #[doc(hidden)]
     pub fn describe_new_history(&self) -> Option<String> {
         let is_repairing =
             self.state.control_plane_run().is_some_and(|run| run.past_return.is_some());

@@ -70,7 +70,6 @@ impl Cell {
     }
 
     /// Describes what a pause does to the open runs.
-    #[doc(hidden)]
     pub fn describe_pause_effect(&self) -> Option<String> {
         let runs = self.state.open_runs().filter(|run| run.is_active() && run.unwind.is_none());
         let more = runs.clone().count().saturating_sub(DESCRIBED_RUNS_MAX);

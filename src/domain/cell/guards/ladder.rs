@@ -176,7 +176,6 @@ impl Cell {
     ///
     /// For a rung with `retry`, only the failures of the present outage cause a backoff, and none counts towards the
     /// limit. If it repairs the quorum, nor does a success hold it back once the fault has been confirmed again.
-    #[doc(hidden)]
     pub fn attempts_for(
         &self,
         (response, subject): (&Response, &Subject),

@@ -55,7 +55,6 @@ impl Cell {
     }
 
     /// Whether a silence covers the alerts for a lost quorum, whether or not they fire.
-    #[doc(hidden)]
     pub fn is_quorum_loss_silenced(&self, now: Time) -> bool {
         self.setup.rules.responses.values().filter(|it| self.repairs_quorum(it)).any(|response| {
             let subject = self.build_subject(response.name.as_str(), Vec::new());

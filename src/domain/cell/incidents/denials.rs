@@ -12,7 +12,6 @@ const DENIAL_RELEVANCE_PERIOD: Duration = Duration::from_hours(24);
 
 impl Cell {
     /// The denied runs for the same subject since the run's playbook last succeeded there, newest first.
-    #[doc(hidden)]
     pub fn earlier_denials<'c>(&'c self, run: &'c Run) -> impl Iterator<Item = &'c Run> {
         let aim = self.subject_of_run(run);
         // All runs of playbooks that no response uses share one subject. For those, only runs of the same playbook are

@@ -25,7 +25,6 @@ use crate::{
 
 impl Cell {
     /// Whether the API server lists the cluster's nodes, and this one is not among them.
-    #[doc(hidden)]
     pub fn is_node_deleted(&self, name: &str) -> bool {
         let seen = self.last_nodes_observation().and_then(|seen| seen.nodes.as_ref());
         seen.is_some_and(|seen| seen.unread.is_none() && !seen.nodes.contains_key(name))

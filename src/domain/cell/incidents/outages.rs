@@ -22,7 +22,6 @@ const GROUP_NODES_MIN: usize = 3;
 const GROUP_GAP_MAX: Duration = Duration::from_mins(5);
 
 /// The open incidents of nodes that alerted together in one zone.
-#[doc(hidden)]
 #[derive(Clone, Debug)]
 pub struct NodeGroup<'c> {
     /// The zone. `None` for nodes without a zone label.
@@ -33,19 +32,16 @@ pub struct NodeGroup<'c> {
 
 impl Cell {
     /// The open incident that explains this one, if there is one.
-    #[doc(hidden)]
     pub fn open_cause_of(&self, incident: &Incident) -> Option<&Incident> {
         self.state.incidents.get(&incident.cause?).filter(|cause| cause.closed.is_none())
     }
 
     /// The incidents that this one explains, open or closed, oldest first.
-    #[doc(hidden)]
     pub fn symptoms_of(&self, cause: IncidentId) -> impl Iterator<Item = &Incident> {
         self.state.incidents.values().filter(move |one| one.cause == Some(cause))
     }
 
     /// The groups of node incidents that opened together in one zone, and that no other incident explains.
-    #[doc(hidden)]
     pub fn node_groups(&self) -> Vec<NodeGroup<'_>> {
         let mut by_zone: BTreeMap<_, Vec<&Incident>> = BTreeMap::new();
         for incident in self.state.open_incidents().filter(|one| self.open_cause_of(one).is_none())

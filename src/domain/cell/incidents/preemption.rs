@@ -32,7 +32,6 @@ impl Cell {
     }
 
     /// Whether an incident is open for a quorum that is lost now.
-    #[doc(hidden)]
     pub fn is_quorum_outage(&self, incident: &Incident) -> bool {
         let response = self.response(incident.subject.response.as_str());
         incident.closed.is_none()

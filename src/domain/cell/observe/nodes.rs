@@ -280,7 +280,7 @@ impl Observer<'_> {
             hosts: &hosts,
             now,
         };
-        let mut nodes = verdict::judge_with_own_cordons(
+        let mut nodes = verdict::judge(
             &look,
             before.as_ref().and_then(|seen| seen.nodes.as_ref()),
             &own_cordons,

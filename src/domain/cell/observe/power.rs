@@ -57,7 +57,6 @@ impl PowerProbeState {
 
 impl Cell {
     /// The recent reading of a host's power controller, and when it was taken.
-    #[doc(hidden)]
     pub fn power_reading(&self, host: &HostName, now: Time) -> Option<&(Time, PowerReading)> {
         self.sight.power.readings.get(host).filter(|(at, _)| now.since(*at) < READING_AGE_MAX)
     }

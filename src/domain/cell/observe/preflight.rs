@@ -77,13 +77,11 @@ impl Cell {
     }
 
     /// Whether the preflight checks have not run since the start or the last change of the inventory.
-    #[doc(hidden)]
     pub fn preflight_findings_are_pending(&self) -> bool {
         self.sight.examination.last.is_none()
     }
 
     /// The gaps in monitoring that the last preflight checks found.
-    #[doc(hidden)]
     pub fn monitoring_gaps(&self) -> &[CoverageGap] {
         self.sight.examination.gaps.as_deref().unwrap_or_default()
     }

@@ -55,7 +55,6 @@ impl Cell {
     }
 
     /// A response's queries with the subject's values filled in, and those for which a value is missing.
-    #[doc(hidden)]
     pub fn fill_queries(
         &self,
         subject: &Subject,

@@ -23,7 +23,6 @@ const QUORUM_START: &str = "etcd-start-members";
 
 /// A policy entry that has no effect, or a surprising one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PolicyWarning {
     /// The entry's index.
     pub entry: usize,
@@ -168,7 +167,6 @@ fn quorum_start_warning(
 
 /// What one override with `mode: auto` does.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct OverrideNote {
     /// Whether it removes the approval of a playbook that it does not name, and that would ask in every mode.
     pub is_implicit: bool,

@@ -31,7 +31,6 @@ const SCHEDULE: &str = "schedule";
 
 /// How one playbook starts, on some or all nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct PolicyRow {
     /// The playbook.
     pub playbook: PlaybookName,

@@ -67,7 +67,6 @@ impl Cell {
     }
 
     /// The summary of the most urgent problem that keeps etcd from serving writes, or from being trusted.
-    #[doc(hidden)]
     pub fn describe_etcd_failure(&self) -> Option<String> {
         let mut all = Vec::new();
         self.add_etcd_problems(self.last_observation()?.evidence.at, &mut all);

@@ -16,13 +16,11 @@ pub struct CertificateValidity {
     /// The expiry time.
     pub until: Time,
     /// Who presents the certificate. Known only for the certificates of a cluster probe.
-    #[doc(hidden)]
     #[serde(skip)]
     pub holder: CertificateHolder,
 }
 
 /// The party that presents a certificate in a connection to etcd.
-#[doc(hidden)]
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum CertificateHolder {
     /// A member, on its client or peer port.
@@ -43,7 +41,6 @@ impl CertificateValidity {
 
     /// Whether renewal is due: the certificate expires within 30 days, or within a tenth of its lifetime if that is
     /// shorter.
-    #[doc(hidden)]
     pub fn is_renewal_due(&self, now: Time) -> bool {
         self.expires_within(RENEWAL_PERIOD, now)
     }
@@ -55,7 +52,6 @@ impl CertificateValidity {
 }
 
 /// For each member whose certificates were read, whether one of them is due for renewal.
-#[doc(hidden)]
 pub fn renewal_due_by_member(
     certificates: &[CertificateValidity],
     now: Time,

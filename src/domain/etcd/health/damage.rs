@@ -33,7 +33,6 @@ pub(crate) fn shows_damage(error: &str) -> bool {
 }
 
 /// The error with which etcd exited, from the lines of its last start.
-#[doc(hidden)]
 pub fn exit_error<'l>(lines: impl IntoIterator<Item = &'l str>) -> Option<String> {
     let error = lines.into_iter().find_map(|line| {
         let Ok(entry) = serde_json::from_str::<serde_json::Value>(line) else {

@@ -69,7 +69,6 @@ pub struct Tool {
 const OLDEST_SUPPORTED_MINOR: (u32, u32) = (3, 5);
 
 /// Fails for a version of etcd that has no `etcdutl`.
-#[doc(hidden)]
 pub fn check_rebuildable((major, minor): (u32, u32)) -> Result<(), String> {
     if (major, minor) >= OLDEST_SUPPORTED_MINOR {
         return Ok(());

@@ -54,11 +54,9 @@ pub struct MemberStatus {
     /// Database size in bytes.
     pub db_size: i64,
     /// The bytes of the database that are in use.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub db_used: Option<i64>,
     /// The quota in bytes, which etcd reports here since 3.6.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub db_quota: Option<i64>,
     /// The errors that the member reports, such as `etcdserver: no leader` or an alarm.
@@ -111,15 +109,12 @@ pub struct MetricsView {
     #[serde(default)]
     pub elections: Option<i64>,
     /// `etcd_server_quota_backend_bytes`.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quota: Option<i64>,
     /// `etcd_disk_wal_fsync_duration_seconds`.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub fsyncs: Option<LatencyTotals>,
     /// `etcd_disk_backend_commit_duration_seconds`.
-    #[doc(hidden)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub commits: Option<LatencyTotals>,
 }
@@ -345,19 +340,16 @@ pub struct EtcdEvidence {
     #[serde(default)]
     pub rivals: Vec<QuorumRead>,
     /// With `etcd.endpoints`, the members that this probe found and read, if they differ from the known ones.
-    #[doc(hidden)]
     #[serde(skip)]
     pub discovered: Option<Arc<DiscoveredMembers>>,
     /// The claims with which runs have reserved this cluster for a repair, from this quorate server or any other.
     #[serde(default)]
     pub claims: Vec<Claim>,
     /// The member lists of voters without a leader, read at the client port if the peer port gave none.
-    #[doc(hidden)]
     #[serde(skip)]
     pub local_lists: SmallMap<MemberName, Vec<ListedMember>>,
     /// The metrics of members whose metrics listener gave none, from another port or from Prometheus. The verdict does
     /// not use them.
-    #[doc(hidden)]
     #[serde(skip)]
     pub client_metrics: SmallMap<MemberName, MetricsView>,
 }

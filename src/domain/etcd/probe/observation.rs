@@ -54,7 +54,6 @@ pub struct VerdictContext<'a> {
 
 impl Observation {
     /// The voters that answer under their own IDs and report no leader. Empty if any voter reports one.
-    #[doc(hidden)]
     pub fn leaderless_voters(&self) -> Vec<&MemberName> {
         let reports = self.judgement.voters.iter().filter_map(|name| {
             let status = self.evidence.members.get(name)?.client.value()?;

@@ -359,7 +359,6 @@ impl LossRecord {
     }
 
     /// Whether the record comes from a rebuild or a restore.
-    #[doc(hidden)]
     pub fn is_from_rebuild(&self) -> bool {
         !matches!(
             self.loss.upper,

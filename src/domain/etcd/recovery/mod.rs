@@ -5,7 +5,6 @@ pub mod cutoff_detection;
 pub mod digest;
 pub mod election;
 pub mod loss;
-#[doc(hidden)]
 pub mod manual;
 pub(crate) mod new_history;
 pub(crate) mod total_loss;

@@ -164,7 +164,6 @@ pub struct MemberState {
     /// The store revision that the member reports.
     pub revision: Option<i64>,
     /// Its database and disk, if it answered. The cell sets this after the verdict.
-    #[doc(hidden)]
     #[serde(skip)]
     pub storage: Option<super::health::storage::MemberStorage>,
     /// The state of its data directory.

@@ -58,7 +58,7 @@ impl MachinesFixture {
             hosts: &[(name.into(), name.into())].into(),
             now: Time(0),
         };
-        self.nodes = Some(judge(&inputs, None));
+        self.nodes = Some(judge(&inputs, None, &std::collections::BTreeSet::new()));
     }
 
     fn store_check(&mut self, plug: &str, check: MappingCheck) {

@@ -164,9 +164,15 @@ fn limit_is_reported_with_hysteresis() {
     let (response, max) = (&subject.response, INCIDENTS_MAX);
     assert!(limit.record_refusal(response));
     assert!(!limit.record_refusal(response));
-    assert!(!limit.clear_if_below_limit(response, max - 1, max) && limit.is_any_reached());
+    assert!(
+        !limit.clear_if_below_limit(response, max - 1, max)
+            && limit.responses_at_limit().count() == 1
+    );
     assert!(!limit.record_refusal(response));
-    assert!(limit.clear_if_below_limit(response, max - max / 10, max) && !limit.is_any_reached());
+    assert!(
+        limit.clear_if_below_limit(response, max - max / 10, max)
+            && limit.responses_at_limit().count() == 0
+    );
     assert!(!limit.clear_if_below_limit(response, 0, max));
     assert!(limit.record_refusal(response));
 }

@@ -36,7 +36,7 @@ fn assess_with_leases(
     let hosts = BTreeMap::new();
     let look =
         NodeVerdictInputs { nodes, unread, beats: &beats, is_settled, hosts: &hosts, now: NOW };
-    judge(&look, None)
+    judge(&look, None, &BTreeSet::new())
 }
 
 #[track_caller]
@@ -190,7 +190,7 @@ fn verdict_history_follows_node_uid() {
             hosts: &hosts,
             now,
         };
-        judge(&look, before)
+        judge(&look, before, &BTreeSet::new())
     };
     let young = |holds| Node { created: NOW, ..node_with_ready_status(holds) };
     let first = judged(young(Some(true)), at(0), None);
@@ -224,7 +224,7 @@ fn is_flapping_after(probes: &[(u64, Option<bool>, u128)]) -> bool {
             hosts: &hosts,
             now,
         };
-        let mut judgement = judge(&look, last.as_ref());
+        let mut judgement = judge(&look, last.as_ref(), &BTreeSet::new());
         judgement.find_problems(&ConditionTable::default(), now);
         last = Some(judgement);
     }
@@ -284,7 +284,7 @@ fn graceful_shutdown_excludes_node_for_a_while() {
             hosts: &hosts,
             now,
         };
-        let judgement = judge(&look, before.as_ref());
+        let judgement = judge(&look, before.as_ref(), &BTreeSet::new());
         assert_eq!(judgement.nodes["n1"].verdict, expected, "at minute {minute}");
         before = Some(judgement);
     }

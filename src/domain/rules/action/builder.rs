@@ -62,35 +62,30 @@ impl ActionSpec {
     }
 
     /// Names an argument that must be a literal, so that no parameter or label can choose it.
-    #[doc(hidden)]
     #[must_use]
     pub fn needs_literal(self, argument: &'static str, check: LiteralCheck) -> Self {
         Self { literal_arg: Some((argument, check)), ..self }
     }
 
     /// Declares that the action's change outlasts a rollback unless its step has `undo` or `finally`.
-    #[doc(hidden)]
     #[must_use]
     pub fn change_lasts_without_undo(self) -> Self {
         Self { lasts_without_undo: true, ..self }
     }
 
     /// Declares that the `before` state describes the action's change to Kubernetes objects.
-    #[doc(hidden)]
     #[must_use]
     pub fn describes_its_change(self) -> Self {
         Self { describes_change: true, ..self }
     }
 
     /// Sets the title of a step that has none.
-    #[doc(hidden)]
     #[must_use]
     pub fn titled(self, title: &'static str) -> Self {
         Self { title: Some(title), ..self }
     }
 
     /// Sets the Kubernetes permissions with which the action gives better results.
-    #[doc(hidden)]
     #[must_use]
     pub fn may_use_permissions(self, optional_verbs: &'static [RequiredRbacRule]) -> Self {
         Self { optional_verbs, ..self }

@@ -15,7 +15,6 @@ mod eval;
 mod functions;
 mod named;
 mod near;
-#[doc(hidden)]
 pub mod reply;
 pub mod stored;
 mod substitute;
@@ -34,7 +33,6 @@ use std::{fmt, ops::Range, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-#[doc(hidden)]
 pub use self::escape::Syntax;
 use self::functions::{numbers, ops, quantity, strings};
 pub(crate) use self::substitute::Substitutions;
@@ -121,7 +119,6 @@ pub enum EvalError {
         span: Range<usize>,
     },
     /// A step's JSON reply is unusable, or lacks what the expression needs. Evaluating it again would not help.
-    #[doc(hidden)]
     #[error("{message}")]
     Reply {
         /// A description of the error and its remedy, without a final full stop.

@@ -69,7 +69,6 @@ impl Value {
 
     /// Converts from JSON in which `null` is a value, as in a reply. Integers above `i64::MAX` become strings, because
     /// they are usually IDs, and a `Double` would round them.
-    #[doc(hidden)]
     pub fn from_json_with_nulls(json: &serde_json::Value) -> Self {
         if let Some(items) = json.as_array() {
             Self::list(items.iter().map(Self::from_json_with_nulls).collect())

@@ -6,10 +6,8 @@ pub mod model;
 pub(crate) mod needs;
 pub mod params;
 pub mod parse;
-#[doc(hidden)]
 pub mod phases;
 pub(crate) mod reads;
 mod reply_values;
 pub mod traits;
-#[doc(hidden)]
 pub mod value_lint;

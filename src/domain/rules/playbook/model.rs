@@ -99,7 +99,6 @@ impl Playbook {
 
     /// Whether the playbook only maintains etcd's database, and needs no parameters. It can run on a schedule too, but
     /// under the guards and the approval of a repair.
-    #[doc(hidden)]
     pub fn is_upkeep(&self) -> bool {
         changes_only_store(&self.steps)
             && self.destroys == DestructionLevel::Nothing
@@ -211,7 +210,6 @@ pub struct Step {
     pub retry: Retry,
     /// The condition that an action's output must satisfy. Until it does, the action is repeated as `retry` allows.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[doc(hidden)]
     pub until: Option<Box<Until>>,
     /// An additional variable name for the step's output.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -239,7 +237,6 @@ pub struct Step {
 
 /// The condition that ends the repetition of a read-only action. It reads no probe results.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-#[doc(hidden)]
 pub struct Until {
     /// The condition. An unknown result counts as *not yet*.
     pub that: Expr,
@@ -298,7 +295,6 @@ pub enum Arg {
     /// A string that may contain `${…}`.
     Template(Template),
     /// A string whose `${…}` values are escaped.
-    #[doc(hidden)]
     Escaped(Syntax, Template),
     /// Any other literal value.
     Literal(#[serde(with = "exact")] Value),

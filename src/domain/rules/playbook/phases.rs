@@ -91,10 +91,6 @@ pub(crate) fn phase_included_by(step: &Node) -> Option<&'static Phase> {
     find(step.get("use")?.as_str()?)
 }
 
-// Its name in quorate 0.2.0.
-#[doc(hidden)]
-pub use self::inline_phases as inline;
-
 /// Replaces each `use` line of a shipped playbook with the steps of its phase.
 pub fn inline_phases(playbook: &str) -> String {
     let lines = playbook.split_inclusive('\n').map(|line| {

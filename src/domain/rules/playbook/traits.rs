@@ -145,7 +145,6 @@ pub enum StoredArgType {
     /// An absolute path, usually from an earlier step's output.
     Path,
     /// A file on the server. A relative path starts at the configuration file's directory.
-    #[doc(hidden)]
     ServerFile,
     /// An integer.
     Int,

@@ -25,9 +25,7 @@ pub mod state;
 mod tests;
 mod timeline;
 
-#[doc(hidden)]
 pub use self::query::ScriptedSeries;
-#[doc(hidden)]
 pub use self::{
     object::ScriptedObject,
     replies::{ReplySource, ScriptedReplies, ScriptedReply},
@@ -62,7 +60,6 @@ pub struct ScenarioCluster {
     pub name: ClusterName,
     /// Whether the scenario sets the cluster's name explicitly. Only then does it take the settings of a cluster with
     /// that name in the configuration.
-    #[doc(hidden)]
     pub is_named: bool,
     /// User-defined labels.
     pub labels: BTreeMap<String, String>,
@@ -85,19 +82,14 @@ pub struct ScenarioCluster {
     /// Additional hosts, each with its address.
     pub hosts: BTreeMap<String, String>,
     /// The zone of each node that has one.
-    #[doc(hidden)]
     pub zones: BTreeMap<String, String>,
     /// The labels of each node that has any.
-    #[doc(hidden)]
     pub node_labels: BTreeMap<String, BTreeMap<String, String>>,
     /// The exceptions to `mode`.
-    #[doc(hidden)]
     pub policy: Vec<crate::inventory::PolicyEntry>,
     /// The limits on disrupted nodes.
-    #[doc(hidden)]
     pub disruption_budget: DisruptionBudget,
     /// The members and nodes whose hosts have a power controller.
-    #[doc(hidden)]
     pub power: Vec<String>,
 }
 
@@ -147,16 +139,13 @@ pub struct Event {
 pub enum ScenarioEventKind {
     /// The state of the cluster changes.
     State(Vec<SimulatedChange>),
-    /// Alerts are delivered in one webhook request.
-    Alerts(Vec<Labels>, ScenarioAlertStatus),
-    /// Like `Alerts`, and each alert has these annotations.
-    AnnotatedAlerts(Vec<Labels>, ScenarioAlertStatus, Labels),
+    /// Alerts are delivered in one webhook request, each with these annotations.
+    Alerts(Vec<Labels>, ScenarioAlertStatus, Option<Labels>),
     /// An operator runs a command.
     Order(ScenarioCommand),
     /// An operator attests that this member is permanently lost.
     Attest(String),
     /// An operator attests that this node's machine is off.
-    #[doc(hidden)]
     AttestOff(String),
     /// Clients write this many revisions.
     Write(i64),
@@ -178,13 +167,10 @@ pub enum ScenarioEventKind {
     /// An operator resets the circuit breaker.
     ResetBreaker,
     /// The replies to requests, commands, reads of logs or Jobs change.
-    #[doc(hidden)]
     Replies(ScriptedReplies),
     /// A Kubernetes object is created or changed.
-    #[doc(hidden)]
     Object(ScriptedObject),
     /// The result of a query becomes these series.
-    #[doc(hidden)]
     Series(ScriptedQuery, ScriptedSeries),
 }
 
@@ -285,10 +271,8 @@ pub enum ExpectedFact {
     /// The number of selected incidents.
     Incidents(usize),
     /// The step with this name or path started with at least these arguments.
-    #[doc(hidden)]
     Args(String, serde_json::Value),
     /// The step with this name or path has at least this output.
-    #[doc(hidden)]
     Output(String, serde_json::Value),
 }
 

@@ -30,12 +30,10 @@ pub struct ScriptedQuery {
 
 impl ScriptedQuery {
     /// The reason of an empty result, which is not an error for a playbook.
-    #[doc(hidden)]
     pub const EMPTY: &'static str = "the result is empty";
 }
 
 /// The labels and the value of each series of a result.
-#[doc(hidden)]
 pub type ScriptedSeries = Vec<(BTreeMap<String, String>, f64)>;
 
 pub(super) fn read(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<ScenarioEventKind> {

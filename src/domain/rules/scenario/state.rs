@@ -85,7 +85,6 @@ pub enum ControlPlaneState {
 
 /// The simulated state of the machine under a member or node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum SimulatedMachineState {
     /// The machine is running.
     #[default]
@@ -100,7 +99,6 @@ pub enum SimulatedMachineState {
 
 /// The simulated state of a power controller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum SimulatedControllerState {
     /// The controller answers, and reports its machine's system UUID.
     Up,
@@ -112,7 +110,6 @@ pub enum SimulatedControllerState {
 
 /// The simulated state of kubeadm's certificates on a member's host.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
 pub enum SimulatedCertificateState {
     /// They were just issued.
     Valid,
@@ -144,34 +141,24 @@ pub enum SimulatedChange {
     /// Sets whether quorate itself is network-isolated.
     Blind(bool),
     /// Sets the state of a member's or node's machine.
-    #[doc(hidden)]
     Machine(String, SimulatedMachineState),
     /// Sets the state of the power controller of a member's or node's host.
-    #[doc(hidden)]
     Controller(String, SimulatedControllerState),
     /// Sets whether a node has a condition.
-    #[doc(hidden)]
     Condition(String, String, bool),
     /// Raises the `CORRUPT` alarm, and sets whether a member's data is corrupt.
-    #[doc(hidden)]
     Corrupt(String, bool),
     /// Sets what takes up 85% of the storage quota, without an alarm.
-    #[doc(hidden)]
     NearlyFull(QuotaFullCause),
     /// Sets whether a member's disk is slow.
-    #[doc(hidden)]
     SlowDisk(String, bool),
     /// Damages a member's WAL, so that etcd exits at every start.
-    #[doc(hidden)]
     DamagedWal(String, bool),
     /// Sets whether a node has a pod that cannot end while the node is unreachable or broken.
-    #[doc(hidden)]
     StatefulPod(String, bool),
     /// Sets the state of the certificates on a member's host.
-    #[doc(hidden)]
     Certificates(String, SimulatedCertificateState),
     /// Sets whether quorate's own client certificate has expired.
-    #[doc(hidden)]
     OwnCertificateExpired(bool),
 }
 

@@ -269,10 +269,7 @@ fn parse_alert_event(
     };
     let all = copies.map_or_else(|| vec![Labels::new(&given)], |all| (1..=all).map(copy).collect());
     let status = status.unwrap_or(ScenarioAlertStatus::Firing);
-    Some(match annotations {
-        Some(annotations) => ScenarioEventKind::AnnotatedAlerts(all, status, annotations),
-        None => ScenarioEventKind::Alerts(all, status),
-    })
+    Some(ScenarioEventKind::Alerts(all, status, annotations))
 }
 
 fn parse_fail_event(

@@ -12,7 +12,6 @@ mod place;
 pub mod read;
 mod scalar;
 
-#[doc(hidden)]
 pub use build::documents_with_scaled_limits;
 pub use build::{YamlProblem, documents};
 pub use place::locate;

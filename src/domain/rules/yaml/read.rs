@@ -109,7 +109,6 @@ impl<'t> DiagnosticSink<'t> {
 
     /// Turns the errors with these codes into warnings, among the problems after the first `count`. Returns whether
     /// there were any.
-    #[doc(hidden)]
     pub fn downgrade_since(&mut self, count: usize, codes: &[&Code]) -> bool {
         let recent = self.found.iter_mut().skip(count);
         let matching = recent.filter(|found| codes.iter().any(|code| code.id == found.id));

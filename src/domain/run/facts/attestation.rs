@@ -17,7 +17,6 @@ fn requires_attestation(step: &Step) -> bool {
 
 impl Playbook {
     /// Whether a step requires the check `attested-off`.
-    #[doc(hidden)]
     pub fn needs_attestation(&self) -> bool {
         self.steps.iter().any(requires_attestation)
     }
@@ -32,7 +31,6 @@ impl Plan {
 
 impl Run {
     /// The node that an approver must attest as off in order to approve the run.
-    #[doc(hidden)]
     pub fn attested_node(&self) -> Option<&NodeName> {
         let is_meant = self.plan.nodes.len() == 1 && self.plan.needs_attestation();
         self.plan.nodes.keys().next().filter(|_| is_meant)

@@ -264,8 +264,14 @@ async fn stalled_main_loop_is_detected() {
     bed.advance_secs(600).await;
     assert!(bed.handle.state().is_loop_responsive());
     let (store, clock) = (memory(), Clock::at(bed.now()));
-    let started =
-        Engine::start(bed.settings.clone(), Vec::new(), store, bed.metrics.clone(), clock);
+    let started = Engine::start(
+        bed.settings.clone(),
+        Vec::new(),
+        Vec::new(),
+        store,
+        bed.metrics.clone(),
+        clock,
+    );
     let (_never_run, handle) = started.await.unwrap();
     assert!(handle.state().is_loop_responsive());
     bed.advance_secs(40).await;

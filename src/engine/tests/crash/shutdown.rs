@@ -107,7 +107,9 @@ async fn uncertain_commit_blocks_only_its_cell() {
         bed.advance_secs(60).await;
         let reload =
             EngineReload { settings: bed.settings.clone(), clusters: bed.clusters.clone() };
-        let told = tokio::time::timeout(Duration::from_mins(1), bed.handle.reload(reload)).await;
+        let told =
+            tokio::time::timeout(Duration::from_mins(1), bed.handle.reload(reload, Vec::new()))
+                .await;
         told.expect("the loop goes on").unwrap();
         if stops {
             let mut bed = bed;

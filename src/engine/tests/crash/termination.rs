@@ -17,7 +17,7 @@ use quorate_domain::{
         state::{Run, StepStatus},
     },
 };
-use quorate_engine::{commands::OperatorCommand, fold_journal};
+use quorate_engine::{commands::OperatorCommand, replay_all_streams};
 use quorate_sim::{FakeTarget, SimulatedMemberState};
 use quorate_store::{
     Append, Batch, Entry, Fence, MemoryStore, NewEntry, Store, StreamName, memory,
@@ -386,7 +386,7 @@ async fn replay_without_snapshot_summarises_old_runs() {
         bed.attest("m3", 60).await.unwrap();
     }
     let entries_alone: Arc<dyn Store> = with_an_unreadable_playbook(&bed.store).await;
-    let folded = fold_journal(&entries_alone).await.unwrap();
+    let folded = replay_all_streams(&entries_alone).await.unwrap();
     let runs = folded["c1"].state.runs.values();
     assert_eq!(runs.map(Run::is_summary).collect::<Vec<_>>(), [true]);
 }

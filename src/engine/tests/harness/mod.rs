@@ -246,7 +246,7 @@ impl EngineHarness {
         let clusters: Vec<(Arc<Cluster>, Arc<dyn Target>)> = clusters.collect();
         let (kept, named) = (settings.clone(), clusters.clone());
         let clock = Clock::at(epoch);
-        let started = Engine::start(settings, named, journal, metrics.clone(), clock);
+        let started = Engine::start(settings, named, Vec::new(), journal, metrics.clone(), clock);
         let (engine, handle) = started.await.unwrap_or_else(|error| panic!("{error}"));
         let cancel = CancellationToken::new();
         let task = tokio::spawn(engine.run(cancel.clone()));
@@ -302,7 +302,7 @@ impl EngineHarness {
     }
 
     async fn reload(&self, settings: Settings, clusters: Vec<(Arc<Cluster>, Arc<dyn Target>)>) {
-        self.handle.reload(EngineReload { settings, clusters }).await.unwrap();
+        self.handle.reload(EngineReload { settings, clusters }, Vec::new()).await.unwrap();
         let_cells_process_alerts().await;
     }
 

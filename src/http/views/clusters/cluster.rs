@@ -313,13 +313,11 @@ impl ClusterView {
     }
 
     /// The repair in `repairing`, unless it changes only a node, a host or a custom subject.
-    #[doc(hidden)]
     pub fn cluster_wide_repair(&self) -> Option<RunId> {
         self.repairing.filter(|id| !self.is_local_run(*id))
     }
 
     /// Whether an open run needs neither the control plane nor the whole cluster.
-    #[doc(hidden)]
     pub fn is_local_run(&self, id: RunId) -> bool {
         self.run_details.iter().any(|run| run.id == id && !run.cluster_wide)
     }
@@ -457,7 +455,6 @@ impl ClusterView {
 
 impl MemberView {
     /// Describes the database, as in `1.5 GiB, 700 MiB in use, quota 2 GiB`.
-    #[doc(hidden)]
     pub fn describe_database(&self) -> Option<String> {
         let format = |bytes: i64| quorate_domain::base::text::bytes(bytes.unsigned_abs());
         let [used, quota] = [self.used_bytes, self.quota_bytes]

@@ -53,7 +53,6 @@ pub struct PreflightCheckView {
 
 /// The results of the preflight checks, and the warnings.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct DoctorReport {
     /// The checks.
     #[serde(flatten)]
@@ -65,7 +64,6 @@ pub struct DoctorReport {
 
 /// A current problem, or a gap that leaves some faults unrepaired. No check fails because of it.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct DoctorWarningView {
     /// `problem`, or the kind of gap, such as `triggers`, `prometheus` or `metrics`.
     pub what: String,
@@ -77,7 +75,6 @@ pub struct DoctorWarningView {
 
 impl DoctorWarningView {
     /// Creates a warning of the kind `what` about `of`.
-    #[doc(hidden)]
     pub fn new(what: &str, of: &(impl ToString + ?Sized), text: impl Into<String>) -> Self {
         Self { what: what.into(), of: of.to_string(), text: text.into() }
     }
@@ -120,7 +117,6 @@ impl DoctorWarningView {
     }
 
     /// Whether this is one of the cluster's current problems, and not a gap in its repairs.
-    #[doc(hidden)]
     pub fn is_problem(&self) -> bool {
         self.what == PROBLEM
     }
@@ -128,7 +124,6 @@ impl DoctorWarningView {
 
 impl DoctorReport {
     /// The report on checks that ran without a server.
-    #[doc(hidden)]
     pub fn without_server(
         checks: DoctorView,
         cluster: &Cluster,
@@ -169,7 +164,6 @@ impl DoctorView {
     }
 
     /// The findings, and a row that says which etcd repairs the cluster's platform allows.
-    #[doc(hidden)]
     pub fn new(
         cluster: &Cluster,
         rules: &Rules,

@@ -143,19 +143,16 @@ impl NodeView {
     }
 
     /// Whether any condition calls for a remedy.
-    #[doc(hidden)]
     pub fn has_problems(&self) -> bool {
         !self.problems.is_empty()
     }
 
     /// The condition behind a problem. Flapping has none.
-    #[doc(hidden)]
     pub fn condition_of(&self, problem: &NodeProblemView) -> Option<&NodeConditionView> {
         self.conditions.iter().find(|condition| condition.name == problem.condition)
     }
 
     /// The power state to display. A ready node is on, even if a reading from before its return says otherwise.
-    #[doc(hidden)]
     pub fn relevant_power(&self) -> Option<&PowerView> {
         self.power.as_ref().filter(|_| self.verdict != "ready")
     }

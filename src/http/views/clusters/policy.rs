@@ -14,7 +14,6 @@ use quorate_domain::{
 
 /// How each repair of a cluster starts.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct PolicyView {
     /// The cluster.
     pub cluster: String,
@@ -26,7 +25,6 @@ pub struct PolicyView {
 
 /// How one playbook starts, on some or all nodes.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct RepairPolicyView {
     /// The playbook.
     pub playbook: String,
@@ -51,12 +49,10 @@ pub(crate) fn count_matching(all: &Judgement, selector: &LabelSelector) -> usize
 
 impl PolicyView {
     /// The cases in which any automatic repair asks.
-    #[doc(hidden)]
     pub const NOTE: &str = "An automatic repair also asks after a denial, and when a safety check or a silence leaves \
                             doubt. The label `quorate.dev/repair=false` turns off all repairs of a node.";
 
     /// The table for a cluster's entry. With `nodes`, it counts those that each selector matches.
-    #[doc(hidden)]
     pub fn new(
         cluster: &Arc<Cluster>,
         rules: &Rules,
@@ -95,7 +91,6 @@ impl PolicyView {
     }
 
     /// Says what a row is for, if its playbook has several: some nodes, or some responses.
-    #[doc(hidden)]
     pub fn scope_of(&self, row: &RepairPolicyView) -> String {
         let rows = self.repairs.iter().filter(|other| other.playbook == row.playbook);
         let nodes = match (&row.nodes, row.matching_nodes) {

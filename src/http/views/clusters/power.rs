@@ -32,7 +32,6 @@ impl PowerView {
     }
 
     /// The state, or why it is unknown.
-    #[doc(hidden)]
     pub fn describe(&self) -> String {
         match (&self.state, &self.error) {
             (Some(state), _) => state.clone(),

@@ -30,7 +30,6 @@ pub(crate) const JOURNAL_FAILING_ADVICE: &str = "Check the disk of quorate's sto
 
 /// Something that is wrong with a cluster now.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct ProblemView {
     /// What is wrong, such as `no_leader`, `member_down` or `node_down`.
     pub kind: String,
@@ -61,7 +60,6 @@ pub struct ProblemView {
 
 /// One thing for an operator to know or do.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct NextStepView {
     /// What to do. It leads up to `command`, if there is one.
     pub text: String,
@@ -97,7 +95,6 @@ impl NextStepView {
     }
 
     /// The step as lines for a terminal. A command ends its line, so that it can be pasted.
-    #[doc(hidden)]
     pub fn lines(&self) -> Vec<String> {
         match (&self.command, self.action.as_deref()) {
             (None, _) => vec![self.text.clone()],
@@ -180,25 +177,21 @@ impl ProblemView {
     }
 
     /// Whether the problem is of this kind.
-    #[doc(hidden)]
     pub fn is(&self, kind: ProblemKind) -> bool {
         self.kind == kind.label()
     }
 
     /// Whether the problem has this impact.
-    #[doc(hidden)]
     pub fn has_impact(&self, impact: Impact) -> bool {
         self.impact == impact.label()
     }
 
     /// Whether the problem is about this node.
-    #[doc(hidden)]
     pub fn is_about_node(&self, node: &str) -> bool {
         self.subject.get("node").is_some_and(|name| name == node)
     }
 
     /// The next steps for a page that does not state the problem elsewhere: the first one begins with the summary.
-    #[doc(hidden)]
     pub fn introduced_steps(&self) -> Vec<NextStepView> {
         let mut steps = self.next.clone();
         match steps.first_mut() {

@@ -47,7 +47,6 @@ impl IncidentDiagnosticView {
     }
 
     /// The display name of the outcome, or `running`.
-    #[doc(hidden)]
     pub fn status_label(&self) -> &str {
         self.outcome.as_deref().map_or("running", Outcome::display_name)
     }

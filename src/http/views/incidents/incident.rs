@@ -209,14 +209,12 @@ impl IncidentView {
     }
 
     /// Whether the incident is in its grace period although the last probe did not show the failure.
-    #[doc(hidden)]
     pub fn awaits_evidence(&self) -> bool {
         let reason = self.decision.as_ref().and_then(|decision| decision.reason.as_deref());
         self.phase == "pending" && reason == Some("grace") && self.grace_until.is_none()
     }
 
     /// The last run, if it succeeded and no further repair is needed.
-    #[doc(hidden)]
     pub fn finished_repair(&self) -> Option<&RunLink> {
         let reason = self.decision.as_ref().and_then(|decision| decision.reason.as_deref());
         let is_settled = self.outcome.is_some() || reason == Some("not_confirmed");

@@ -83,7 +83,6 @@ impl OutageView {
     }
 
     /// Whether the incident is this outage's cause, or is listed beneath it.
-    #[doc(hidden)]
     pub fn includes(&self, id: IncidentId) -> bool {
         self.cause == Some(id) || self.incidents.iter().any(|one| one.id == id)
     }
@@ -116,7 +115,6 @@ impl OutageIncidentView {
     }
 
     /// Whether the incident or its run waits for an operator.
-    #[doc(hidden)]
     pub fn needs_operator(&self) -> bool {
         matches!(self.state.as_str(), "awaiting_approval" | "parked" | OPERATOR_NEEDED_STATE)
     }

@@ -63,7 +63,6 @@ impl DenialView {
     }
 
     /// Says who denied what, when and why.
-    #[doc(hidden)]
     pub fn describe(&self) -> String {
         let Self { by, playbook, .. } = self;
         let (run, at, reason) =
@@ -178,13 +177,11 @@ impl ApprovalRequestView {
     }
 
     /// The beginning of the digest, as commands show it.
-    #[doc(hidden)]
     pub fn short_digest(&self) -> &str {
         short_digest(&self.digest)
     }
 
     /// The command that grants the request: an approval, or an attestation.
-    #[doc(hidden)]
     pub fn granting_command(
         &self,
         run: &crate::views::RunView,
@@ -197,7 +194,6 @@ impl ApprovalRequestView {
     }
 
     /// A sentence that says what happens without an answer.
-    #[doc(hidden)]
     pub fn describe_expiry(&self) -> String {
         if self.renews {
             return "The request stays open while this is the best repair.".to_owned();

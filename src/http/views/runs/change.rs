@@ -10,7 +10,6 @@ use quorate_domain::{
 
 /// What a step will do, or has done, to Kubernetes objects.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct ChangeView {
     /// The step's path.
     pub step: String,
@@ -30,7 +29,6 @@ pub struct ChangeView {
 
 /// The old and the new value of a field.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct FieldChangeView {
     /// Its path, such as `spec.maxReplicas`.
     pub name: String,
@@ -65,7 +63,6 @@ impl ChangeView {
     }
 
     /// One line for each field or deleted object, if `text` does not quote them all.
-    #[doc(hidden)]
     pub fn unquoted_details(&self) -> Vec<String> {
         let fields = self.fields.iter().map(|it| format!("{}: {} → {}", it.name, it.old, it.new));
         let lines: Vec<_> = fields.chain(self.deletes.iter().cloned()).collect();
@@ -73,7 +70,6 @@ impl ChangeView {
     }
 
     /// The sentences of the first few changes, for a message.
-    #[doc(hidden)]
     pub fn sentences(changes: &[Self]) -> impl Iterator<Item = String> {
         let more = changes.len().saturating_sub(QUOTED_MAX);
         let more =

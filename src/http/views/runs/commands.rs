@@ -44,12 +44,10 @@ pub struct CommandView {
 
 impl CommandPhaseView {
     /// The limits of a list of commands, to be shown with it.
-    #[doc(hidden)]
     pub const NOTE: &str = "Members and hosts are those of the last probe, and the run probes them again. \
                             Waits, checks and rollback are not listed.";
 
     /// Groups the lines of a listing. Without the plan, they form one group.
-    #[doc(hidden)]
     pub fn group(plan: Option<&Plan>, lines: &[String]) -> Vec<Self> {
         let mut groups: Vec<Self> = Vec::new();
         let mut conditional_steps = BTreeSet::new();
@@ -99,7 +97,6 @@ impl CommandPhaseView {
     }
 
     /// The commands as lines of text. Conditions and details are shell comments.
-    #[doc(hidden)]
     pub fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         for command in &self.commands {

@@ -106,7 +106,7 @@ impl PlanExplanation {
     /// Explains the steps and guards of a preview.
     pub fn new(state: &EngineState, preview: &PlaybookPreview) -> Self {
         Self {
-            steps: dry_run::predict_steps(&preview.plan, &preview.cell, state.now()),
+            steps: dry_run::predict(&preview.plan, &preview.cell, state.now()).0,
             guards: preview.guards.iter().map(GuardView::from).collect(),
             beside: preview.beside.iter().map(GuardView::from).collect(),
         }

@@ -76,7 +76,6 @@ impl QueueEntryView {
     }
 
     /// Sentences that give the position and the reason.
-    #[doc(hidden)]
     pub fn describe(&self) -> String {
         format!("Waiting at position {} of {}. {}", self.position, self.length, self.text)
     }
@@ -118,7 +117,6 @@ impl OpenRunView {
     }
 
     /// Whether the run is parked or waits for approval.
-    #[doc(hidden)]
     pub fn waits_for_operator(&self) -> bool {
         matches!(self.state.as_str(), "awaiting_approval" | "parked")
     }
@@ -163,7 +161,6 @@ impl DisruptionView {
     }
 
     /// The use of the budget in one line. `None` if it is unused.
-    #[doc(hidden)]
     pub fn describe_use(&self) -> Option<String> {
         /// The most nodes that are named.
         const NAMED_MAX: usize = 5;
@@ -181,7 +178,6 @@ impl DisruptionView {
 }
 
 /// Lists locks for people. A lock on the whole cluster includes the others. `None` without locks.
-#[doc(hidden)]
 pub fn describe_locks(locks: &[String]) -> Option<String> {
     let whole = Lock::Cluster.to_string();
     (!locks.is_empty()).then(|| if locks.contains(&whole) { whole } else { text::list(locks) })

@@ -24,7 +24,6 @@ const GROUP_REQUESTS_MAX: usize = 50;
 
 /// Open approval requests for the same playbook.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct RequestGroupView {
     /// The playbook.
     #[schema(value_type = String)]
@@ -39,7 +38,6 @@ pub struct RequestGroupView {
 
 /// One request of a group.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
-#[non_exhaustive]
 pub struct GroupedRequestView {
     /// Its run.
     #[schema(value_type = String)]
@@ -80,7 +78,6 @@ impl RequestGroupView {
     }
 
     /// Groups those of the runs that await approval.
-    #[doc(hidden)]
     pub fn of_runs<'r>(cell: &Cell, runs: impl Iterator<Item = &'r Run>, now: Time) -> Vec<Self> {
         let mut by_playbook: BTreeMap<&PlaybookName, Vec<&Run>> = BTreeMap::new();
         for run in runs.filter(|run| run.is_awaiting_approval()) {
@@ -100,7 +97,6 @@ impl RequestGroupView {
     }
 
     /// The command that approves exactly the listed requests.
-    #[doc(hidden)]
     pub fn approve_command(&self) -> String {
         let each = self.requests.iter().map(|it| {
             format!("{}@{}", it.run.short(), crate::views::ask::short_digest(&it.digest))
@@ -109,7 +105,6 @@ impl RequestGroupView {
     }
 
     /// The command that denies them.
-    #[doc(hidden)]
     pub fn deny_command(&self) -> String {
         let each = self.requests.iter().map(|request| request.run.short());
         format!("quorate deny {} --reason '…'", each.collect::<Vec<_>>().join(" "))
@@ -118,7 +113,6 @@ impl RequestGroupView {
 
 /// Whether a run's request is too grave for a chat button: it needs an attestation, can lose data, or replaces a member
 /// or a machine.
-#[doc(hidden)]
 pub fn needs_full_review(cell: &Cell, run: &Run) -> bool {
     let replaces = collect_action_calls(&run.plan.steps).iter().any(|call| {
         let role = cell.setup.catalogue.get(call.action.as_str()).and_then(|spec| spec.role);
@@ -129,7 +123,6 @@ pub fn needs_full_review(cell: &Cell, run: &Run) -> bool {
 
 /// Identifies a run's open request. It survives renewals, and differs for the run's next request even if that has the
 /// same digest.
-#[doc(hidden)]
 pub fn request_token(run: &Run) -> Option<String> {
     let (step, ask) = run.ask.as_ref().filter(|_| run.is_awaiting_approval())?;
     let hash = Sha256::digest(format!("{} {step} {}", ask.digest, run.first_request_expiry()?.0));

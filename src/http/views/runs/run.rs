@@ -193,7 +193,6 @@ impl RunView {
     }
 
     /// The summary view with the run's locks and its place in the queue, for lists.
-    #[doc(hidden)]
     pub fn with_locks_and_queue(cell: &Cell, run: &Run) -> Self {
         Self {
             locks: queue::held_locks(cell, run),

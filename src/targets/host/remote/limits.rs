@@ -23,7 +23,6 @@ pub struct HostAllowlists {
     /// The allowed programs: etcd's tools, a member's custom commands and user scripts.
     pub programs: Vec<PathBuf>,
     /// Whether the host may be rebooted.
-    #[doc(hidden)]
     pub may_reboot: bool,
 }
 

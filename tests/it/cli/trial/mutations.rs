@@ -11,7 +11,7 @@ use quorate::{
         playbook::model::{Step, StepKind},
         scenario::{ExpectedFact, Scenario},
     },
-    targets::catalogue::catalogue,
+    targets::dispatch::catalogue::catalogue,
     trial::{Coverage, RuleElementKind, run_scenario},
 };
 

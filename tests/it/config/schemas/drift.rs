@@ -16,7 +16,7 @@ use quorate::{
             playbook, response, scenario,
         },
     },
-    targets::catalogue::catalogue,
+    targets::dispatch::catalogue::catalogue,
 };
 use serde_json::{Value, json};
 

@@ -33,11 +33,9 @@ use crate::{
 };
 
 /// Precedes the condition in a step's line.
-#[doc(hidden)]
 pub const CONDITION_MARK: &str = " (when ";
 
 /// Precedes the action in the line of a `finally` entry.
-#[doc(hidden)]
 pub const CLEANUP_MARK: &str = "finally ";
 
 /// The commands that a plan would run, in order, based on the last probe. Values that depend on a step's output appear
@@ -114,7 +112,6 @@ pub fn point_of_no_return_index(plan: &Plan, commands: &[String]) -> Option<usiz
 }
 
 /// Splits a line that names a step into the step's path and the rest. A loop item may itself contain `: `.
-#[doc(hidden)]
 pub fn parse_step_line(line: &str) -> Option<(Path, &str)> {
     let text = line.strip_prefix("# ").filter(|text| !text.starts_with(' '))?;
     text.match_indices(": ").find_map(|(at, _)| Some((text[..at].parse().ok()?, &text[at + 2..])))
@@ -122,7 +119,6 @@ pub fn parse_step_line(line: &str) -> Option<(Path, &str)> {
 
 /// Whether the line of a step is cleanup that runs only if a learner was not promoted. Other conditional cleanup can also
 /// follow a success.
-#[doc(hidden)]
 pub fn is_failed_join_cleanup(plan: &Plan, path: &Path, what: &str) -> bool {
     const NOT_JOINED: [&str; 2] =
         ["etcd.members[params.member].learner)", "!(params.member in etcd.voters))"];

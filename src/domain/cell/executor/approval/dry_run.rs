@@ -77,13 +77,7 @@ pub struct EvaluatedCondition {
     pub readings: Vec<String>,
 }
 
-/// Predicts every step in order, followed by `verify`.
-pub fn predict_steps(plan: &Plan, cell: &Cell, now: Time) -> Vec<StepPrediction> {
-    predict(plan, cell, now).0
-}
-
-/// Like [`predict_steps`], and says why the run would fail, if that is already certain.
-#[doc(hidden)]
+/// Predicts every step in order, followed by `verify`. Also says why the run would fail, if that is already certain.
 pub fn predict(plan: &Plan, cell: &Cell, now: Time) -> (Vec<StepPrediction>, Option<String>) {
     let mut bindings = predicted_bindings(plan, cell, now);
     bindings.values.insert("steps".into(), Value::map([] as [(&str, Value); 0]));

@@ -80,7 +80,6 @@ impl RunExecutor<'_> {
 
 impl crate::cell::Cell {
     /// Whether a run's open request is renewed for as long as its repair is the best one.
-    #[doc(hidden)]
     pub fn is_request_renewable(&self, run: &Run, now: Time) -> bool {
         let response = self.run_response_and_subject(run).filter(|_| run.incident.is_some());
         response.is_some_and(|(response, _)| response.approval.is_renewed)

@@ -1,3 +1,0 @@
-//! See [`quorate_store`].
-
-pub use quorate_store::*;
