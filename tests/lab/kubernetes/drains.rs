@@ -14,7 +14,7 @@ use quorate::{
     targets::{
         Deadline, Target,
         cluster::create_target,
-        notice::{Notice, NoticeSubject},
+        monitoring::notice::{Notice, NoticeSubject},
     },
 };
 use serde_json::{Value as Json, json};

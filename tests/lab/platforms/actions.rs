@@ -13,7 +13,7 @@ use quorate::{
         },
     },
     targets::{
-        Deadline, Depth, Target, catalogue::catalogue, cluster::create_target,
+        Deadline, Depth, Target, cluster::create_target, dispatch::catalogue::catalogue,
         set_supervisor_program,
     },
 };
