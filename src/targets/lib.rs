@@ -295,4 +295,6 @@ pub struct AlertState {
     pub starts_at: Time,
     /// Whether the alert is silenced, inhibited or muted.
     pub silenced: bool,
+    /// The alert's annotations and links, if it has any.
+    pub annotations: Option<Labels>,
 }

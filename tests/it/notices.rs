@@ -287,7 +287,12 @@ async fn lost_quorum_notifies_despite_silenced_incident() {
                 .any(|one| one["outcome"].is_null() && one["decision"]["reason"] == reason)
         }
     };
-    let listed = AlertState { labels: Labels::new(labels), starts_at: Time(0), silenced: true };
+    let listed = AlertState {
+        labels: Labels::new(labels),
+        starts_at: Time(0),
+        silenced: true,
+        annotations: None,
+    };
     app.eventually("/api/v1/incidents", has("paused")).await;
     app.patient.set_alerts(Some(vec![listed]));
     app.replace_in_file(
@@ -351,6 +356,7 @@ async fn lost_quorum_notifies_without_alert() {
         labels: Labels::new([("alertname", name), ("cluster", "c1"), ("node", "n1")]),
         starts_at: Time(0),
         silenced: true,
+        annotations: None,
     });
     app.patient.set_alerts(Some(listed.into()));
     app.replace_in_file("quorate.yaml", "watch:", "notify: {webhook: {url_file: chat}}\nwatch:");

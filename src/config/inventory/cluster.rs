@@ -59,6 +59,12 @@ fn read_entry(
     let schedule = schedule::read(fields.get("schedule"), sink);
     let prometheus =
         fields.get("prometheus").and_then(|node| endpoint::read_prometheus(node, shared, sink));
+    let matches = match prometheus.as_ref().and_then(|endpoint| endpoint.selector.as_ref()) {
+        Some(selector) if matches.as_ref().is_some_and(Matchers::is_empty) => {
+            Some(selector.unless_contradicted())
+        }
+        _ => matches,
+    };
     let (manager, polls_alerts) = fields
         .get("alertmanager")
         .and_then(|node| endpoint::read_alertmanager(node, shared, sink))

@@ -14,7 +14,7 @@ use std::{
 };
 
 use super::{
-    delivery::AlertBatch,
+    delivery::{AlertBatch, ListRequest},
     fingerprint_index::FingerprintIndex,
     incoming::{AlertArrival, Incoming},
     known::Alert,
@@ -78,28 +78,24 @@ impl Alerts {
     pub fn observe(
         &mut self,
         delivery: &mut AlertBatch,
-        mut incoming: Incoming,
+        incoming: Incoming,
         owner: impl FnOnce(&Labels) -> OwnerId,
     ) -> Result<AlertUpdate, AlertTableFull> {
-        if !self.bounds.has_capacity_for_annotations(self.shares[0].held + self.shares[1].held) {
-            incoming.annotations = None;
-        }
-        self.upsert(delivery, incoming, owner, |alert, incoming, delivery| {
+        self.upsert(delivery, (incoming, true), owner, |alert, incoming, delivery| {
             alert.apply_webhook(incoming, &mut delivery.held_back, delivery.at)
         })
     }
 
-    /// Applies one alert that Alertmanager's API lists as firing. `asked` is the local time at which the list was
-    /// requested. A resolve received since then is newer than the list and takes precedence.
+    /// Applies one alert that Alertmanager's API lists as firing.
     pub fn observe_listed(
         &mut self,
         delivery: &mut AlertBatch,
         incoming: Incoming,
         owner: impl FnOnce(&Labels) -> OwnerId,
-        asked: Time,
+        request: ListRequest,
     ) -> Result<AlertUpdate, AlertTableFull> {
-        self.upsert(delivery, incoming, owner, |alert, incoming, delivery| {
-            alert.apply_listed(incoming, asked, delivery.at)
+        self.upsert(delivery, (incoming, request.delivers), owner, |alert, incoming, delivery| {
+            alert.apply_listed(incoming, request, delivery.at)
         })
     }
 
@@ -118,10 +114,14 @@ impl Alerts {
     fn upsert(
         &mut self,
         delivery: &mut AlertBatch,
-        incoming: Incoming,
+        (mut incoming, is_delivery): (Incoming, bool),
         owner: impl FnOnce(&Labels) -> OwnerId,
         fold: impl Fn(&mut Alert, &Incoming, &mut AlertBatch) -> AlertArrival,
     ) -> Result<AlertUpdate, AlertTableFull> {
+        let held = self.shares[0].held + self.shares[1].held;
+        if !is_delivery || !self.bounds.has_capacity_for_annotations(held) {
+            incoming.annotations = None;
+        }
         let next = delivery.last.take().and_then(|last| last.checked_add(1));
         let is_it = |alert: &Alert| alert.labels == incoming.labels;
         let mut fold = |alert: &mut Alert| {
@@ -135,7 +135,7 @@ impl Alerts {
         let id = self.by_fingerprint(print).find(|alert| is_it(alert)).map(|alert| alert.id);
         match id.and_then(|id| self.update_if(id, is_it, fold)) {
             Some(folded) => Ok(folded),
-            None => self.insert_new(print, delivery, incoming, owner),
+            None => self.insert_new(print, delivery, (incoming, is_delivery), owner),
         }
     }
 
@@ -143,14 +143,15 @@ impl Alerts {
         &mut self,
         print: u64,
         delivery: &mut AlertBatch,
-        incoming: Incoming,
+        (incoming, is_delivery): (Incoming, bool),
         owner: impl FnOnce(&Labels) -> OwnerId,
     ) -> Result<AlertUpdate, AlertTableFull> {
         let owner = owner(&incoming.labels);
         self.evict_to_fit(&incoming.labels, owner, delivery)?;
         self.last_id += 1;
-        let alert =
-            Arc::new(Alert::from_incoming(self.last_id, print, incoming, owner, delivery.at));
+        let mut alert = Alert::from_incoming(self.last_id, print, incoming, owner, delivery.at);
+        alert.delivered |= is_delivery && alert.firing;
+        let alert = Arc::new(alert);
         self.replace_row(alert.id, Some(&alert));
         Ok(AlertUpdate { seen: AlertArrival::New(alert.id), alert, before: None })
     }

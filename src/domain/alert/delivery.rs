@@ -22,6 +22,16 @@ pub struct AlertBatch {
     pub(super) last: Option<i64>,
 }
 
+/// A request for Alertmanager's list of alerts.
+#[derive(Clone, Copy, Debug)]
+pub struct ListRequest {
+    /// When the list was requested, by the local clock. A resolve received since then takes precedence over the list.
+    pub asked: Time,
+    /// Whether the list delivers its alerts, because the cluster has no route to the webhook. Otherwise it only
+    /// updates their state.
+    pub delivers: bool,
+}
+
 impl AlertBatch {
     /// Starts a batch that arrived at `now`.
     pub fn at(now: Time) -> Self {

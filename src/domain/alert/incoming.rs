@@ -6,6 +6,10 @@ use crate::base::time::Time;
 /// `0001-01-01T00:00:00Z`, the `endsAt` that senders use for an alert without an end.
 pub(super) const NO_TIME: Time = Time(-62_135_596_800_000);
 
+/// The maximum total size of the annotation names and values that are kept of one alert. A summary, a description and
+/// a runbook URL need a few hundred bytes.
+pub const ANNOTATIONS_BYTES_MAX: usize = 4 << 10;
+
 /// One alert from a webhook request or an Alertmanager list.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Incoming {

@@ -17,16 +17,17 @@
 //! has confirmed the flag for a `group_interval`, because quorate may no longer query the Alertmanager that held the
 //! silence. An earlier delivery may just be late, and must not override an operator's silence.
 //!
-//! Alertmanager lists all alerts, including those that are routed elsewhere or muted (which it does not mark before
-//! 0.28). An alert that no webhook has delivered since its last resolve is therefore only context and cannot open an
-//! incident, like a suppressed one. No alert is missed, because Alertmanager retries a failed delivery every
-//! `group_interval`.
+//! Alertmanager lists all alerts, including those that are routed elsewhere or muted, and marks neither. An alert that
+//! no webhook has delivered since its last resolve is therefore only context and cannot open an incident, like a
+//! suppressed one. No alert is missed, because Alertmanager retries a failed delivery every `group_interval`. For a
+//! cluster with `poll_only`, the list is the delivery.
 //!
 //! Absence from a list resolves an alert only if it was listed before. Other alerts may come from another sender.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use super::{
+    delivery::ListRequest,
     incoming::{AlertArrival, Incoming},
     labels::Labels,
     links,
@@ -65,8 +66,8 @@ pub struct Alert {
     pub silenced: bool,
     /// When Alertmanager's list of active alerts last reported `silenced`, by the local clock. Not persisted.
     pub(super) silenced_at: Time,
-    /// Whether a webhook has delivered the alert as firing since its last resolve. An alert known only from polling
-    /// Alertmanager's API cannot open an incident, because it may be muted or routed to another receiver.
+    /// Whether the alert was delivered as firing since its last resolve: by a webhook, or by Alertmanager's list for a
+    /// cluster with `poll_only`. Otherwise it cannot open an incident, because it may be muted or routed elsewhere.
     pub delivered: bool,
     /// Whether the cluster's Alertmanager has listed the alert since it started firing.
     pub(super) listed: bool,
@@ -153,21 +154,22 @@ impl Alert {
         self.merge_incoming(incoming, first || ends, now)
     }
 
-    /// Applies a firing alert from the Alertmanager list requested at `asked`. The list overrides a resolve, unless the
-    /// resolve arrived after that request.
+    /// Applies a firing alert from an Alertmanager list. The list overrides a resolve, unless the resolve arrived after
+    /// the request.
     pub(super) fn apply_listed(
         &mut self,
         incoming: &Incoming,
-        asked: Time,
+        ListRequest { asked, delivers }: ListRequest,
         now: Time,
     ) -> AlertArrival {
         let began_before = self.ends_at.is_some_and(|end| incoming.starts_at <= end);
         if !self.firing && began_before && self.changed_at >= asked {
             return AlertArrival::OldNews(self.id);
         }
+        let first = !self.listed || (delivers && !self.delivered);
+        self.listed = true;
         // A firing that was ignored as stale still counts as delivered.
-        self.delivered |= self.doubted;
-        let first = !std::mem::replace(&mut self.listed, true);
+        self.delivered |= delivers || self.doubted;
         self.merge_incoming(incoming, first, now)
     }
 

@@ -198,6 +198,10 @@ impl Matcher {
         };
         hit != self.negated
     }
+
+    fn is_contradicted_by(&self, value: &str) -> bool {
+        !value.is_empty() && !self.accepts_value(value)
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -212,6 +216,8 @@ enum MatcherValue {
 #[derive(Clone, Debug)]
 pub struct Matchers {
     all: Vec<Matcher>,
+    /// Further matchers, which a missing label satisfies. Only [`Self::matches`] and [`Self::allows`] test them.
+    if_present: Vec<Matcher>,
     text: String,
 }
 
@@ -238,7 +244,18 @@ impl Matchers {
         if at.at != text.len() {
             return Err(at.error_here("unexpected text after `}`"));
         }
-        Ok(Self { all, text: text.to_owned() })
+        Ok(Self { all, if_present: Vec::new(), text: text.to_owned() })
+    }
+
+    /// Whether the list requires no label, like `{}`.
+    pub fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    /// Matchers that every label set satisfies, unless one of its labels contradicts this list.
+    #[must_use]
+    pub fn unless_contradicted(&self) -> Self {
+        Self { all: Vec::new(), if_present: self.all.clone(), text: "{}".into() }
     }
 
     /// Whether [`Self::equalities`] covers every matcher.
@@ -287,11 +304,18 @@ impl Matchers {
     /// Whether every matcher matches.
     pub fn matches(&self, labels: &Labels) -> bool {
         self.all.iter().all(|matcher| matcher.accepts_value(labels.get(&matcher.name)))
+            && !self.if_present.iter().any(|it| it.is_contradicted_by(labels.get(&it.name)))
     }
 
     /// Whether the matchers on the label `name` accept `value`. Other labels are ignored.
     pub fn allows(&self, name: &str, value: &str) -> bool {
         self.all.iter().all(|matcher| matcher.name != name || matcher.accepts_value(value))
+            && !self.if_present.iter().any(|it| it.name == name && it.is_contradicted_by(value))
+    }
+
+    /// Whether a label is present with a value that the list does not accept.
+    pub fn is_contradicted_by(&self, name: &str, value: &str) -> bool {
+        self.all.iter().any(|matcher| matcher.name == name && matcher.is_contradicted_by(value))
     }
 }
 
@@ -451,6 +475,23 @@ mod tests {
         let allows = |text: &str| Matchers::parse(text).unwrap().allows("alertname", "A");
         assert!(allows(r#"{alertname=~"A|B", node!=""}"#) && allows(r#"{job="etcd"}"#));
         assert!(!allows(r#"{alertname="B"}"#) && !allows(r#"{alertname=~".+", alertname!="A"}"#));
+    }
+
+    #[test]
+    fn only_present_labels_contradict() {
+        let selector = Matchers::parse(r#"{cluster=~"prod.*", env!="test"}"#).unwrap();
+        let lenient = selector.unless_contradicted();
+        for (name, value, contradicts) in [
+            ("cluster", "prod-1", false),
+            ("cluster", "", false),
+            ("job", "staging", false),
+            ("cluster", "staging", true),
+            ("env", "test", true),
+        ] {
+            assert_eq!(selector.is_contradicted_by(name, value), contradicts, "{name}={value}");
+            assert_eq!(lenient.allows(name, value), !contradicts, "{name}={value}");
+            assert_eq!(lenient.matches(&Labels::new([(name, value)])), !contradicts);
+        }
     }
 
     #[test]

@@ -22,8 +22,8 @@ mod tests;
 
 pub use self::{
     alerts::{AlertUpdate, Alerts},
-    delivery::AlertBatch,
-    incoming::{AlertArrival, Incoming},
+    delivery::{AlertBatch, ListRequest},
+    incoming::{ANNOTATIONS_BYTES_MAX, AlertArrival, Incoming},
     known::Alert,
     owner::OwnerId,
     room::{ALERT_OVERHEAD_BYTES, AlertCounts, AlertLimits, AlertTableFull},

@@ -48,7 +48,9 @@ fn apply_alertmanager_list<const N: usize>(
     let mut delivery = AlertBatch::at(now);
     let mut folds = Vec::new();
     for incoming in listed {
-        folds.push(alerts.observe_listed(&mut delivery, incoming, |_| TEST_OWNER, asked).unwrap());
+        let request = super::ListRequest { asked, delivers: false };
+        folds
+            .push(alerts.observe_listed(&mut delivery, incoming, |_| TEST_OWNER, request).unwrap());
     }
     let present: Vec<i64> = folds.iter().map(|fold| fold.alert.id).collect();
     let missing: Vec<i64> = alerts.owned_by(TEST_OWNER, None).map(|alert| alert.id).collect();

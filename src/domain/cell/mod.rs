@@ -23,6 +23,7 @@
 //! abstracts over etcd, API servers, nodes and the network.
 
 pub mod admission;
+mod alert_origin;
 mod cleanup;
 pub mod commands;
 pub mod coverage;
@@ -121,6 +122,7 @@ pub struct Cell {
     subjects_limit: CardinalityLimit,
     incidents_limit: CardinalityLimit,
     polls: QueryPolls,
+    alert_origins: alert_origin::AlertOrigins,
     queue: RunQueue,
     ids: IdGenerator,
 }
@@ -313,6 +315,7 @@ impl Cell {
             subjects_limit: CardinalityLimit::default(),
             incidents_limit: CardinalityLimit::default(),
             polls: QueryPolls::new_sync(),
+            alert_origins: alert_origin::AlertOrigins::default(),
             queue: RunQueue::default(),
             ids: IdGenerator::new(seed),
         };

@@ -15,8 +15,8 @@ use super::{
     work::{IntakeDependencies, IntakeTask},
 };
 use quorate_domain::{
-    alert::Incoming,
-    base::{id::ClusterName, time::Time},
+    alert::{Incoming, ListRequest},
+    base::id::ClusterName,
     incident::owners::ClusterMatcherIndex,
 };
 use quorate_store::{AlertRow, StoreError};
@@ -57,9 +57,11 @@ impl IntakeHandle {
     }
 
     /// Updates which of a cluster's alerts are firing or silenced, from the list that its Alertmanager returned.
-    /// `asked` is when the list was requested.
-    pub fn reconcile(&self, cluster: ClusterName, asked: Time, listed: Vec<AlertState>) {
-        self.orders.submit(|orders| orders.lists.insert(cluster, (asked, listed)));
+    pub fn reconcile(&self, cluster: ClusterName, request: ListRequest, listed: Vec<AlertState>) {
+        if request.delivers {
+            self.table.record_arrival(request.asked);
+        }
+        self.orders.submit(|orders| orders.lists.insert(cluster, (request, listed)));
     }
 
     /// Replaces the matchers that assign alerts to clusters. All alerts are then resent to the cells.

@@ -17,7 +17,7 @@ use super::{
     table::AlertTable,
 };
 use quorate_domain::{
-    alert::{Incoming, OwnerId},
+    alert::{Incoming, ListRequest, OwnerId},
     base::{id::ClusterName, time::Time},
 };
 use quorate_store::AlertRow;
@@ -31,8 +31,8 @@ const BATCHES_PER_MESSAGE: usize = 4;
 pub(super) struct IntakeJobs {
     /// The scan that reassigns every alert to its cluster after the matchers changed.
     refile: Option<AlertScanCursor>,
-    /// Alertmanager alert lists that wait to be reconciled, each with the time at which it was requested.
-    lists: BTreeMap<ClusterName, (Time, Vec<AlertState>)>,
+    /// Alertmanager alert lists that wait to be reconciled, each with its request.
+    lists: BTreeMap<ClusterName, (ListRequest, Vec<AlertState>)>,
     /// The list that is being reconciled.
     listing: Option<ReconcileProgress>,
     /// The clusters whose alerts wait to be resent to their cells.
@@ -53,8 +53,7 @@ struct AlertScanCursor {
 #[derive(Debug)]
 struct ReconcileProgress {
     owner: OwnerId,
-    /// When the list was requested.
-    asked: Time,
+    request: ListRequest,
     listed: vec::IntoIter<AlertState>,
     present: BTreeSet<i64>,
     /// The scan for known alerts that the list lacks.
@@ -150,12 +149,12 @@ impl IntakeJobs {
     }
 
     fn start_next_reconcile(&mut self, table: &AlertTable) -> Option<ReconcileProgress> {
-        let (cluster, (asked, listed)) = self.lists.pop_first()?;
+        let (cluster, (request, listed)) = self.lists.pop_first()?;
         let owner = table.current_cluster_index().owner_id_for_cluster(&cluster)?;
         let (listed, present) = (listed.into_iter(), BTreeSet::new());
         Some(ReconcileProgress {
             owner,
-            asked,
+            request,
             listed,
             present,
             missing: AlertScanCursor::default(),
@@ -175,13 +174,13 @@ impl IntakeJobs {
             let ours =
                 piece.filter(|state| roll.owner_id_for_labels(&state.labels) == listing.owner);
             let firing = ours.map(listed_alert_to_incoming).collect();
-            listing.present.extend(merge.merge_listed(firing, listing.asked));
+            listing.present.extend(merge.merge_listed(firing, listing.request));
             self.listing = Some(listing);
         } else {
             let piece = table.next_batch(Some(listing.owner), listing.missing.after);
             let ids = piece.iter().map(|alert| alert.id);
             let missing: Vec<i64> = ids.filter(|id| !listing.present.contains(id)).collect();
-            merge.resolve_unlisted(&missing, listing.asked);
+            merge.resolve_unlisted(&missing, listing.request.asked);
             if let Some(last) = piece.last() {
                 listing.missing.after = Some(last.id);
                 self.listing = Some(listing);
@@ -240,6 +239,6 @@ fn listed_alert_to_incoming(state: AlertState) -> Incoming {
         starts_at: state.starts_at,
         ends_at: None,
         silenced: Some(state.silenced),
-        annotations: None,
+        annotations: state.annotations,
     }
 }

@@ -12,8 +12,8 @@ use super::{
 };
 use quorate_domain::{
     alert::{
-        Alert, AlertArrival, AlertBatch, AlertTableFull, AlertUpdate, Incoming, OwnerId,
-        labels::Labels,
+        Alert, AlertArrival, AlertBatch, AlertTableFull, AlertUpdate, Incoming, ListRequest,
+        OwnerId, labels::Labels,
     },
     base::time::Time,
 };
@@ -87,12 +87,16 @@ impl<'t> AlertMerge<'t> {
     }
 
     /// Merges alerts that an Alertmanager lists as firing, and returns the IDs of those that were accepted.
-    pub(super) fn merge_listed(&mut self, incoming: Vec<Incoming>, asked: Time) -> BTreeSet<i64> {
+    pub(super) fn merge_listed(
+        &mut self,
+        incoming: Vec<Incoming>,
+        request: ListRequest,
+    ) -> BTreeSet<i64> {
         let (mut steps, roll) = (Vec::new(), Arc::clone(&self.roll));
         let mut alerts = self.table.write();
         for incoming in incoming {
             let owner = |labels: &Labels| roll.owner_id_for_labels(labels);
-            let fold = alerts.observe_listed(&mut self.delivery, incoming, owner, asked);
+            let fold = alerts.observe_listed(&mut self.delivery, incoming, owner, request);
             push_merge_results(&mut steps, &mut self.delivery, fold);
         }
         drop(alerts);

@@ -13,8 +13,7 @@ use std::{
 use tokio::sync::Notify;
 
 use quorate_domain::{
-    base::{id::ClusterName, time::Time},
-    incident::owners::ClusterMatcherIndex,
+    alert::ListRequest, base::id::ClusterName, incident::owners::ClusterMatcherIndex,
 };
 use quorate_targets::AlertState;
 
@@ -28,8 +27,8 @@ pub(super) struct IntakeMailbox {
 /// The pending commands in [`IntakeMailbox`], with one field for each kind.
 #[derive(Debug, Default)]
 pub(super) struct PendingIntakeCommands {
-    /// Each cluster's Alertmanager alert list, and when it was requested.
-    pub(super) lists: BTreeMap<ClusterName, (Time, Vec<AlertState>)>,
+    /// Each cluster's Alertmanager alert list, with its request.
+    pub(super) lists: BTreeMap<ClusterName, (ListRequest, Vec<AlertState>)>,
     pub(super) owners: Option<Arc<ClusterMatcherIndex>>,
     /// The clusters whose alerts are to be resent to their cells.
     pub(super) hand_out: BTreeSet<ClusterName>,

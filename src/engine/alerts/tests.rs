@@ -144,3 +144,8 @@ pub(super) fn resolved_alert(cluster: &str, name: &str) -> Incoming {
 fn receipt_accepting(accepted: usize) -> Receipt {
     Receipt { accepted, ..Receipt::default() }
 }
+
+/// The request for a list that only updates the state of delivered alerts.
+fn asked_at(asked: Time) -> quorate_domain::alert::ListRequest {
+    quorate_domain::alert::ListRequest { asked, delivers: false }
+}

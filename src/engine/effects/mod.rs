@@ -29,6 +29,7 @@ use super::{
     shell::event::EngineEvent,
 };
 use quorate_domain::{
+    alert::ListRequest,
     base::{
         id::{ClusterName, MemberName, RunId},
         time::format_duration,
@@ -421,10 +422,8 @@ impl EffectRunner {
                         &mut alerts,
                     )
                     .await;
-                    intake.reconcile(cluster, asked, alerts);
-                    if inventory.polls_alerts {
-                        intake.table().record_arrival(asked);
-                    }
+                    let request = ListRequest { asked, delivers: inventory.polls_alerts };
+                    intake.reconcile(cluster, request, alerts);
                     if needs_silences {
                         return silences::read_silences(&inventory, target.as_ref()).await;
                     }

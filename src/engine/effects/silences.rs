@@ -42,6 +42,7 @@ pub(super) async fn add_unlisted_silenced_alerts(
         labels: alert.labels.clone(),
         starts_at: alert.starts_at,
         silenced: true,
+        annotations: None,
     }));
 }
 

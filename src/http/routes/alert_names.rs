@@ -83,7 +83,7 @@ impl AlertNameTracker {
             tracing::warn!(
                 alertname,
                 missing_labels,
-                "alert ignored: it matches a response but no cluster; compare its labels with `match`"
+                "alert ignored: it matches a response but no cluster; compare its labels with `match` and `prometheus.selector`"
             );
         }
     }

@@ -11,7 +11,9 @@ use crate::{
 };
 use quorate_domain::{
     alert::{
+        ANNOTATIONS_BYTES_MAX,
         labels::{LARGE_PATTERNS_MAX, Labels, Matchers},
+        links::AlertLinks,
         silence::Silence,
     },
     base::time::Time,
@@ -23,10 +25,27 @@ use quorate_domain::{
 #[serde(rename_all = "camelCase")]
 struct AlertmanagerAlert {
     labels: BTreeMap<String, String>,
+    annotations: Option<BTreeMap<String, String>>,
+    #[serde(rename = "generatorURL")]
+    generator_url: Option<String>,
     starts_at: Time,
     #[serde(default)]
     fingerprint: String,
     status: AlertmanagerStatus,
+}
+
+impl AlertmanagerAlert {
+    /// The annotations and links that a webhook delivery would have stored.
+    fn stored_annotations(&self) -> Option<Labels> {
+        let mut left = ANNOTATIONS_BYTES_MAX;
+        let fitting = self.annotations.iter().flatten().filter(|(name, text)| {
+            left.checked_sub(name.len() + text.len()).map(|rest| left = rest).is_some()
+        });
+        let mut stored = Some(Labels::new(fitting)).filter(|all| !all.is_empty());
+        let generator_url = self.generator_url.as_deref().unwrap_or_default();
+        AlertLinks { generator_url, ..AlertLinks::default() }.add_to(&mut stored);
+        stored
+    }
 }
 
 #[derive(Deserialize)]
@@ -38,7 +57,7 @@ struct AlertmanagerStatus {
     silenced_by: Vec<String>,
     #[serde(default)]
     inhibited_by: Vec<String>,
-    /// The time intervals of its route that mute the alert. Reported since Alertmanager 0.28.
+    /// The time intervals of its route that mute the alert. Alertmanager leaves this empty in its list of alerts.
     #[serde(default)]
     muted_by: Vec<String>,
 }
@@ -194,6 +213,7 @@ fn parse_alerts(body: &[u8]) -> Result<Vec<AlertState>, serde_json::Error> {
         !(is_noise && status.silenced_by.is_empty())
     });
     let state = |alert: AlertmanagerAlert| AlertState {
+        annotations: alert.stored_annotations(),
         labels: Labels::new(alert.labels),
         starts_at: alert.starts_at,
         silenced: alert.status.is_suppressed(),
@@ -236,6 +256,19 @@ mod tests {
         assert_eq!(alerts[0].labels.get("cluster"), "c1");
         assert_eq!(alerts[0].starts_at, "2026-11-21T03:33:52.240Z".parse().unwrap());
         assert_eq!((alerts[0].silenced, alerts[1].silenced), (false, true));
+    }
+
+    #[test]
+    fn keeps_annotations_that_fit() {
+        let body = serde_json::json!([{
+            "startsAt": "2026-11-21T03:33:52Z", "labels": {"alertname": "a"}, "status": {},
+            "annotations": {"description": "x".repeat(ANNOTATIONS_BYTES_MAX), "summary": "Full"},
+            "generatorURL": "http://prometheus/graph",
+        }]);
+        let stored =
+            parse_alerts(body.to_string().as_bytes()).unwrap().remove(0).annotations.unwrap();
+        assert_eq!((stored.get("summary"), stored.get("description")), ("Full", ""));
+        assert_eq!(AlertLinks::from_annotations(&stored).generator_url, "http://prometheus/graph");
     }
 
     #[test]

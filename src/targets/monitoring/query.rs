@@ -26,6 +26,11 @@ pub(crate) enum QueryError {
     Empty,
     #[error("the result has {0} series; select one, or aggregate with min() or max()")]
     SeveralSeries(usize),
+    #[error(
+        "the result has the label {0}={1:?}, which contradicts `prometheus.selector`; add the selector's matchers to \
+         the query"
+    )]
+    OtherCluster(String, String),
     #[error("the result is not a scalar or an instant vector")]
     WrongType,
     #[error("the result is not a finite number")]
@@ -60,7 +65,7 @@ pub(crate) async fn evaluate(cluster: &Cluster, promql: &str) -> Result<f64, Que
     }
 }
 
-/// Runs an instant query whose result is smaller than `body_max`.
+/// Runs an instant query whose result is smaller than `body_max`. Fails if it has a series of another cluster.
 pub(crate) async fn fetch_samples(
     cluster: &Cluster,
     promql: &str,
@@ -70,7 +75,16 @@ pub(crate) async fn fetch_samples(
     let endpoint = cluster.prometheus.as_ref().ok_or(QueryError::NotConfigured)?;
     let client = http::client_for(endpoint, timeout).await?;
     let params = [("query", promql)];
-    parse_samples(&query_api::instant_query(&client, endpoint, &params, body_max).await?)
+    let samples =
+        parse_samples(&query_api::instant_query(&client, endpoint, &params, body_max).await?)?;
+    let labels = samples.iter().filter_map(|sample| sample.labels.as_object()).flatten();
+    for (name, value) in labels {
+        let value = value.as_str().unwrap_or_default();
+        if endpoint.selector.as_ref().is_some_and(|it| it.is_contradicted_by(name, value)) {
+            return Err(QueryError::OtherCluster(name.clone(), value.to_owned()));
+        }
+    }
+    Ok(samples)
 }
 
 fn parse_samples(data: &Json) -> Result<Vec<Sample>, QueryError> {

@@ -6,6 +6,6 @@ pub(crate) mod history;
 mod inhibition;
 mod notices;
 mod notifications;
-mod own_alerts;
+pub(crate) mod own_alerts;
 mod pipeline;
 mod probe_triggers;

@@ -28,14 +28,14 @@ use crate::{
 };
 
 /// An application that exports fixed metrics and records the calls to its API.
-struct FakeMonitoredApp {
-    url: String,
-    calls: mpsc::Receiver<(String, Value)>,
+pub(crate) struct FakeMonitoredApp {
+    pub(crate) url: String,
+    pub(crate) calls: mpsc::Receiver<(String, Value)>,
     task: JoinHandle<std::io::Result<()>>,
 }
 
 impl FakeMonitoredApp {
-    fn start(metrics: String) -> Self {
+    pub(crate) fn start(metrics: String) -> Self {
         let (sender, calls) = mpsc::channel();
         let record = move |uri: Uri, Json(body): Json<Value>| async move {
             sender.send((uri.to_string(), body)).unwrap();
@@ -70,7 +70,7 @@ fn start_prometheus_scraping(url: &str) -> LabPrometheus {
 const SHORT_GRACE: &str = "for: 4s, samples: 2, max_gap: 4s";
 
 /// An example from `own-alerts` with a short grace period and these replacements.
-fn edited_example_rules(name: &str, edits: &[(&str, &str)]) -> String {
+pub(crate) fn edited_example_rules(name: &str, edits: &[(&str, &str)]) -> String {
     let mut edits = edits.to_vec();
     edits.push(("for: 2m, samples: 4, max_gap: 40s", SHORT_GRACE));
     edited_example(&format!("own-alerts/{name}"), &edits)
@@ -172,6 +172,79 @@ fn http_call_escapes_hostile_label() {
     let path = "/queues/..%2Fa%22%7D%20or%20%27%5C%0A%23%3F%26%C3%A9.%2A/workers";
     let body = json!({"count": 1, "reason": format!("Backlog in {queue}")});
     assert_eq!(app.calls.try_iter().collect::<Vec<_>>(), [(path.to_owned(), body)]);
+}
+
+/// One cluster without `match` in `auto` mode, on a Prometheus that has only staging's backlog in the queue `a`.
+fn start_beside_staging(
+    edit: impl FnOnce(QuorateSetup) -> QuorateSetup,
+) -> (LabQuorate, FakeMonitoredApp, (LabEtcd, LabPrometheus)) {
+    let app = FakeMonitoredApp::start(format!(
+        "queue_depth{{cluster=\"staging\",queue=\"a\"}} 5000\n\
+         queue_depth{{cluster=\"{CLUSTER}\",queue=\"b\"}} 5000\nqueue_depth{{queue=\"c\"}} 5000\n"
+    ));
+    let (etcd, prometheus) =
+        (LabEtcdBuilder::with_members(1).start(), start_prometheus_scraping(&app.url));
+    let rules = edited_example_rules("http-call", &[("https://jobs.example.com", &app.url)]);
+    let setup = setup_without_etcd(&etcd, &prometheus, &rules)
+        .unset("/clusters/0/match")
+        .set("/clusters/0/mode", json!("auto"));
+    (edit(setup).start(), app, (etcd, prometheus))
+}
+
+fn fire_backlog(quorate: &LabQuorate, cluster: &str, queue: &str) {
+    let alert = LabWebhookBody::firing("QueueBacklog", "2026-11-21T03:33:52Z");
+    let alert = alert.label("cluster", cluster).label("queue", queue);
+    assert_eq!(quorate.post_webhook(&alert).code, 200);
+}
+
+#[test]
+#[ignore = "tier: ci"]
+fn selector_excludes_alerts_and_series_of_staging() {
+    let selector = json!(format!("{{cluster={CLUSTER:?}}}"));
+    let (quorate, app, _servers) =
+        start_beside_staging(|setup| setup.set("/clusters/0/prometheus/selector", selector));
+    fire_backlog(&quorate, "staging", "a");
+    // A missing label contradicts nothing, in an alert or in a result.
+    fire_backlog(&quorate, "", "c");
+    await_run(&quorate, &["succeeded"]);
+    assert_eq!(incidents(&quorate, "queue-backlog").len(), 1);
+
+    fire_backlog(&quorate, CLUSTER, "a");
+    eventually(GENEROUS_TIMEOUT, "staging's series confirms nothing", || {
+        let all = json!(incidents(&quorate, "queue-backlog")).to_string();
+        all.contains("contradicts `prometheus.selector`") && all.contains("staging")
+    });
+    let paths: Vec<_> = app.calls.try_iter().map(|(path, _)| path).collect();
+    assert_eq!(paths, ["/queues/c/workers"]);
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn match_takes_precedence_over_selector() {
+    let (quorate, _app, _servers) = start_beside_staging(|setup| {
+        setup
+            .set("/clusters/0/prometheus/selector", json!(format!("{{cluster={CLUSTER:?}}}")))
+            .set("/clusters/0/match", json!("{cluster=\"eu-1\"}"))
+    });
+    fire_backlog(&quorate, "eu-1", "b");
+    await_run(&quorate, &["succeeded"]);
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn alerts_of_several_clusters_need_approval() {
+    let (quorate, app, _servers) = start_beside_staging(|setup| setup);
+    fire_backlog(&quorate, CLUSTER, "b");
+    await_run(&quorate, &["succeeded"]);
+    fire_backlog(&quorate, "staging", "a");
+    let run = eventually_some(GENEROUS_TIMEOUT, "the second run asks or ends", || {
+        let run = runs(&quorate).into_iter().nth(1)?;
+        (run["state"] == "awaiting_approval" || run["outcome"].is_string()).then_some(run)
+    });
+    assert_eq!(run["state"], "awaiting_approval");
+    let page = cli_stdout(&quorate, &["why", run["id"].as_str().unwrap()]);
+    assert!(page.contains("cluster=\"staging\"") && page.contains("several"), "{page}");
+    assert_eq!(app.calls.try_iter().count(), 1);
 }
 
 #[test]

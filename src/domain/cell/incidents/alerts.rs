@@ -34,6 +34,7 @@ impl IncidentHandler<'_> {
         arrived: Time,
     ) {
         self.draft.cell.signals.remove(forgotten);
+        self.draft.cell.record_alert_origins(alerts);
         let mut touched = Vec::new();
         let rules = self.draft.cell.setup.rules.clone();
         for alert in rules.alerts_matching_by_name(alerts) {

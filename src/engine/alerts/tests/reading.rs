@@ -100,8 +100,13 @@ async fn sparse_silenced_alerts_fill_page() {
         labels: labels("c1", name),
         starts_at: EPOCH,
         silenced: name.ends_with("50"),
+        annotations: None,
     };
-    bed.intake.reconcile("c1".into(), bed.clock.now(), names.iter().map(listed).collect());
+    bed.intake.reconcile(
+        "c1".into(),
+        asked_at(bed.clock.now()),
+        names.iter().map(listed).collect(),
+    );
     yield_to_other_tasks().await;
     let silenced = Filter { silenced: true, ..Filter::default() };
     let page = bed.intake.table().page(None, 2, &silenced).await;

@@ -3,13 +3,13 @@
 use super::*;
 
 fn listed_alert(cluster: &str, name: &str, silenced: bool) -> AlertState {
-    AlertState { labels: labels(cluster, name), starts_at: EPOCH, silenced }
+    AlertState { labels: labels(cluster, name), starts_at: EPOCH, silenced, annotations: None }
 }
 
 /// Reconciles `c1` with an Alertmanager that lists these alerts.
 async fn reconcile_with_list<'n>(bed: &IntakeHarness, names: impl IntoIterator<Item = &'n str>) {
     let all = names.into_iter().map(|name| listed_alert("c1", name, false));
-    bed.intake.reconcile("c1".into(), bed.clock.now(), all.collect());
+    bed.intake.reconcile("c1".into(), asked_at(bed.clock.now()), all.collect());
     yield_to_other_tasks().await;
 }
 
@@ -34,7 +34,7 @@ async fn reconcile_affects_only_its_cluster() {
         listed_alert("c1", "lacking", false),
         listed_alert("c2", "not c1's to say", false),
     ];
-    bed.intake.reconcile("c1".into(), asked, list);
+    bed.intake.reconcile("c1".into(), asked_at(asked), list);
     assert_eq!(bed.describe_next_batch().await, "c1 +stays +lacking");
     assert_eq!(bed.describe_next_batch().await, "c1 -gone");
     assert!(bed.has_no_queued_batch().await);
@@ -43,7 +43,11 @@ async fn reconcile_affects_only_its_cluster() {
     assert!(find("stays").is_informational() && find("lacking").is_informational());
     assert!(find("fresh").firing && !find("fresh").is_informational());
     assert_eq!(bed.stored_alerts().await.len(), 6);
-    bed.intake.reconcile("nobody".into(), asked, vec![listed_alert("c1", "stays", false)]);
+    bed.intake.reconcile(
+        "nobody".into(),
+        asked_at(asked),
+        vec![listed_alert("c1", "stays", false)],
+    );
     assert!(bed.has_no_queued_batch().await);
     bed.stop().await;
 }
@@ -61,7 +65,7 @@ async fn long_list_is_reconciled_in_batches() {
     tokio::time::advance(Duration::from_mins(1)).await;
     let asked = bed.clock.now();
     let still = names.iter().take(200).map(|name| listed_alert("c1", name, false));
-    bed.intake.reconcile("c1".into(), asked, still.collect());
+    bed.intake.reconcile("c1".into(), asked_at(asked), still.collect());
     yield_to_other_tasks().await;
     let counts = bed.intake.table().counts();
     assert_eq!((counts.firing, counts.resolved), (200, 300));
@@ -78,10 +82,10 @@ async fn failed_reconcile_changes_nothing() {
     while bed.handed.try_recv().is_ok() {}
     tokio::time::advance(Duration::from_mins(1)).await;
     bed.store.fail_next(1);
-    bed.intake.reconcile("c1".into(), bed.clock.now(), Vec::new());
+    bed.intake.reconcile("c1".into(), asked_at(bed.clock.now()), Vec::new());
     assert!(bed.has_no_queued_batch().await);
     assert!(bed.intake.table().find(&labels("c1", "a")).unwrap().firing);
-    bed.intake.reconcile("c1".into(), bed.clock.now(), Vec::new());
+    bed.intake.reconcile("c1".into(), asked_at(bed.clock.now()), Vec::new());
     assert_eq!(bed.describe_next_batch().await, "c1 -a");
     bed.stop().await;
 }

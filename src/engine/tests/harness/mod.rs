@@ -370,7 +370,7 @@ impl EngineHarness {
     /// The alert as an Alertmanager lists it.
     pub(super) fn listed_alert(&self, name: &str, silenced: bool) -> AlertState {
         let labels = Labels::new([("alertname", name), ("cluster", "c1")]);
-        AlertState { labels, starts_at: self.now(), silenced }
+        AlertState { labels, starts_at: self.now(), silenced, annotations: None }
     }
 
     /// All incidents, oldest first.

@@ -10,7 +10,7 @@ use serde::{
 use crate::error::truncate_value;
 use quorate_domain::{
     alert::{
-        Incoming,
+        ANNOTATIONS_BYTES_MAX, Incoming,
         labels::{Builder, Labels},
     },
     base::text,
@@ -29,10 +29,6 @@ pub(super) const LABELS_MAX: usize = 128;
 /// Real alerts have a few hundred bytes. Hosted Prometheus services allow 30 labels of 3 KiB, and this limit fits 128
 /// labels of 512 bytes.
 const LABELS_BYTES_MAX: usize = 64 << 10;
-
-/// The maximum total size of the annotation names and values that are kept of one alert. A summary, a
-/// description and a runbook URL need a few hundred bytes.
-const ANNOTATIONS_BYTES_MAX: usize = 4 << 10;
 
 #[derive(Default)]
 pub(super) struct RawWebhookBody<'a> {

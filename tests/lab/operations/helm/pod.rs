@@ -1,5 +1,7 @@
 //! Stands in for the kubelet: writes the volumes of the chart's pod to a folder and starts its command.
 
+mod polling;
+
 use std::{
     fs,
     os::unix::fs::{PermissionsExt as _, symlink},
@@ -9,7 +11,7 @@ use std::{
 use serde_json::Value;
 
 use super::{HelmTestShell, RenderedManifests};
-use crate::harness::{Daemon, LabKubernetes, QUORATE_BINARY};
+use crate::harness::{Daemon, LabKubernetes, program_under_test};
 
 /// Moves the pod's paths into the terminal's folder.
 fn relocate_pod_paths(terminal: &HelmTestShell, text: &str) -> String {
@@ -97,7 +99,7 @@ pub(super) fn start_server_as_pod(
     let args = args.iter().map(|arg| relocate_pod_paths(terminal, arg.as_str().unwrap()));
     let mut server = Daemon::new(args.collect(), terminal.dir.path(), &terminal.path("log"));
     let mount = r#"mount -n --bind run /var/run && exec "$@""#;
-    server.set_wrapper(&["unshare", "--mount", "sh", "-c", mount, "sh", QUORATE_BINARY]);
+    server.set_wrapper(&["unshare", "--mount", "sh", "-c", mount, "sh", &program_under_test()]);
     let url = terminal.run("kubectl config view --output 'jsonpath={.clusters[0].cluster.server}'");
     server.set_env("KUBERNETES_SERVICE_HOST", "127.0.0.1");
     server.set_env("KUBERNETES_SERVICE_PORT", url.rsplit(':').next().unwrap());

@@ -58,6 +58,7 @@ impl RunExecutor<'_> {
             of_etcd = evidence_lines(&look.judgement);
         }
         let aim = cell.subject_of_run(run);
+        warnings.extend(cell.alert_origin_warning(&aim.subject));
         let (subject, queries) = (aim.evidence_line(cell), cell.query_lines(&aim.subject));
         let alerts = if aim.about.uses_custom_evidence() {
             cell.alert_lines(&aim.subject)
