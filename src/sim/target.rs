@@ -328,7 +328,11 @@ impl Target for FakeTarget {
     fn silences(
         &self,
     ) -> BoxFuture<'_, Result<Vec<quorate_domain::alert::silence::Silence>, Failure>> {
-        Box::pin(async move { Ok(self.lock_model().silences.clone()) })
+        Box::pin(async move {
+            let model = self.lock_model();
+            let silences = model.alerts.is_some().then(|| model.silences.clone());
+            silences.ok_or_else(|| Failure::new(ErrorKind::Unavailable, "Alertmanager is down"))
+        })
     }
 
     fn alerts(&self) -> BoxFuture<'_, Option<Result<Vec<AlertState>, Failure>>> {

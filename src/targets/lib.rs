@@ -275,7 +275,7 @@ pub trait Target: Send + Sync + Debug {
         })
     }
 
-    /// The active and pending silences in the cluster's Alertmanager.
+    /// The active and pending silences in the cluster's Alertmanager. The error is `Unavailable` only if it is down.
     fn silences(&self) -> BoxFuture<'_, Result<Vec<Silence>, Failure>> {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }

@@ -1,8 +1,12 @@
-//! Tests Alertmanager's silences against an alert that has not fired, and whose labels are only partly known.
+//! Tests Alertmanager's silences against firing alerts, and against an alert that has not fired, whose labels are only
+//! partly known.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
-use super::labels::{Labels, Matchers};
+use super::{
+    known::{Alert, GROUP_INTERVAL},
+    labels::{Labels, Matchers},
+};
 use crate::base::{id::MemberName, time::Time};
 
 const ALERT_NAME: &str = "alertname";
@@ -25,6 +29,40 @@ pub struct KnownSilences {
     pub silences: Vec<Silence>,
     /// The labels of each member's Prometheus target. Empty if they were not read.
     pub targets: BTreeMap<MemberName, Labels>,
+    /// When the silences were requested.
+    pub asked: Time,
+}
+
+impl KnownSilences {
+    /// Whether a silence covers a firing alert. An alert that was received long after the silences were read shows
+    /// that they are outdated.
+    pub(crate) fn cover(&self, alert: &Alert, now: Time) -> bool {
+        alert.seen_at.since(self.asked) <= GROUP_INTERVAL
+            && self
+                .silences
+                .iter()
+                .any(|it| it.is_active_at(now) && it.matchers.matches(&alert.labels))
+    }
+}
+
+/// The outcome of a request for a cluster's silences.
+#[derive(Clone, Debug)]
+pub enum SilenceReading {
+    /// Alertmanager listed them.
+    Listed(Arc<KnownSilences>),
+    /// Alertmanager is up, so operators can add silences, but it did not list them.
+    Unreadable(UnreadableSilences),
+    /// Alertmanager is down or out of reach.
+    Unanswered,
+}
+
+/// A failure to read the silences of an Alertmanager that is up.
+#[derive(Clone, Debug)]
+pub struct UnreadableSilences {
+    /// When they were requested.
+    pub asked: Time,
+    /// The error.
+    pub why: String,
 }
 
 /// Whether a silence covers an alert.

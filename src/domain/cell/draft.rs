@@ -110,10 +110,7 @@ impl CellDraft {
                 self.observer().keep_hash_comparison(&answer.key);
             }
             Input::Reconciled => self.cell.sight.reconciling = false,
-            Input::SilencesRead(known) => {
-                self.cell.sight.reconciling = false;
-                self.cell.adopt_silences(known);
-            }
+            Input::SilencesRead(reading) => self.cell.adopt_silences(reading),
             Input::Examined(found) => self.observer().apply_preflight_results(found),
             Input::MonitoringSurveyed(survey) => self.observer().apply_monitoring_survey(survey),
             Input::Unmarked(follow_up, is_done) => {

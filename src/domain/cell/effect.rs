@@ -40,7 +40,8 @@ pub enum Effect {
     Call(Box<ActionCallRequest>),
     /// Interrupts a call in flight, which then returns at once.
     CutOff(CallKey),
-    /// Fetches the current alerts from the cluster's Alertmanager. Yields `Reconciled`.
+    /// Fetches the alerts from the cluster's Alertmanager, and separately its silences if they matter. Yields
+    /// `Reconciled`, and `SilencesRead` for the silences.
     Reconcile,
     /// Runs the preflight checks, and removes whatever earlier runs left on the listed members. These are healthy
     /// voters that no run is working on. Yields `Examined`.

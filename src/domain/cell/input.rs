@@ -60,10 +60,10 @@ pub enum Input {
     RunLooked(Box<RunProbeResult>),
     /// The result of an action call.
     Called(Box<ActionCallResult>),
-    /// The request to the cluster's Alertmanager has finished, successfully or not.
+    /// The request for the alerts in the cluster's Alertmanager has finished, successfully or not.
     Reconciled,
-    /// Like `Reconciled`, with the silences that the Alertmanager gave.
-    SilencesRead(Arc<crate::alert::silence::KnownSilences>),
+    /// The request for its silences has finished.
+    SilencesRead(crate::alert::silence::SilenceReading),
     /// The results of the preflight checks. Empty if they timed out.
     Examined(Vec<Finding>),
     /// What the preflight checks found out about the cluster's monitoring. It precedes their results.

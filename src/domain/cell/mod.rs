@@ -73,7 +73,7 @@ pub use self::{
 };
 pub use self::{instance::alerted_host, simulation::QueryLookup};
 use crate::{
-    alert::silence::KnownSilences,
+    alert::silence::UnreadableSilences,
     base::{
         id::{ClusterName, EtcdId, IncidentId, MemberName, RunId},
         ids::IdGenerator,
@@ -214,8 +214,8 @@ pub struct ProbeState {
     /// Whether a query of the Alertmanager is in flight.
     reconciling: bool,
     reconcile_due: Time,
-    /// The last known silences. `None` until the Alertmanager has answered.
-    silences: Option<Arc<KnownSilences>>,
+    /// The last failure to read the silences, unless they have been read since.
+    unreadable_silences: Option<UnreadableSilences>,
     /// Whether a comparison of the members' data after a rebuild is in flight.
     proving: bool,
     /// Whether a run's files are being removed.
@@ -287,7 +287,7 @@ impl Cell {
             full_due: now,
             reconciling: false,
             reconcile_due: now,
-            silences: None,
+            unreadable_silences: None,
             divergent: Box::default(),
             proving: false,
             cleaning: false,

@@ -167,6 +167,9 @@ impl CellDraft {
         let before = std::mem::take(&mut self.cell.signals);
         let setup = self.cell.setup.clone();
         let mut signals = Correlation::default();
+        if setup.cluster.alertmanager.is_some() {
+            signals.silences.clone_from(&before.silences);
+        }
         let ours = before.alerts().filter(|alert| setup.cluster.matches.matches(&alert.labels));
         for alert in ours {
             signals.index_alert(&setup.cluster.name, &setup.rules.responses, alert, self.now);

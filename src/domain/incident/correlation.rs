@@ -14,7 +14,7 @@ use super::{
     bounds::{SUBJECTS_MAX, is_subject_to_limits},
 };
 use crate::{
-    alert::{Alert, labels::Labels, links::without_links},
+    alert::{Alert, labels::Labels, links::without_links, silence::KnownSilences},
     base::{
         id::{ClusterName, ResponseName},
         shared::{SharedMap, SharedSet},
@@ -32,6 +32,8 @@ pub struct Correlation {
     bounded: BTreeMap<ResponseName, usize>,
     /// When the index was last pruned.
     forgot_at: Option<Time>,
+    /// The last known silences. `None` until the Alertmanager has listed them.
+    pub(crate) silences: Option<Arc<KnownSilences>>,
 }
 
 /// The IDs of one subject's alerts, by signal.
@@ -117,9 +119,14 @@ impl Correlation {
             let ids = filed.and_then(|signals| signals.get(name.as_str()));
             let ids = ids.into_iter().flat_map(SharedSet::iter);
             let alerts = ids.filter_map(|id| self.alerts.get(id)).map(Arc::as_ref);
-            Signal::new(name, alerts, response.memory, response.stale_after, now)
+            Signal::new(name, alerts, response, self, now)
         };
         response.signals.keys().map(signal).collect()
+    }
+
+    /// Whether Alertmanager suppresses a firing alert. The silences show that even if the list of alerts is unavailable.
+    pub(crate) fn is_suppressed(&self, alert: &Alert, now: Time) -> bool {
+        alert.silenced || self.silences.as_ref().is_some_and(|known| known.cover(alert, now))
     }
 
     /// Removes alerts that were deleted from the store.
@@ -204,7 +211,7 @@ impl Correlation {
     ) -> bool {
         let alerts = self.alerts_of(subject).into_iter().map(|alert| &**alert);
         let same = alerts.filter(|alert| alert.labels == *labels);
-        Signal::new("", same, response.memory, response.stale_after, now).firing > 0
+        Signal::new("", same, response, self, now).firing > 0
     }
 
     /// When the most recent of a subject's firing alerts started firing, by quorate's clock.
@@ -255,8 +262,8 @@ impl Signal {
     fn new<'a>(
         name: &str,
         alerts: impl Iterator<Item = &'a Alert>,
-        memory: Duration,
-        stale_after: Duration,
+        response: &Response,
+        index: &Correlation,
         now: Time,
     ) -> Self {
         let mut signal = Self {
@@ -270,9 +277,9 @@ impl Signal {
         };
         for alert in alerts {
             if !alert.firing {
-                signal.resolved += usize::from(now.since(alert.changed_at) < memory);
-            } else if now.since(alert.seen_at) >= stale_after {
-            } else if alert.is_informational() {
+                signal.resolved += usize::from(now.since(alert.changed_at) < response.memory);
+            } else if now.since(alert.seen_at) >= response.stale_after {
+            } else if alert.is_informational() || index.is_suppressed(alert, now) {
                 signal.silenced += 1;
             } else {
                 signal.firing += 1;

@@ -1,6 +1,7 @@
 //! Performs the effects that cells request, such as probes and actions. Each is a task with a timeout, and sends
 //! exactly one input back to its cell, even if it panics.
 
+mod alertmanager;
 mod call_cancel;
 pub(super) mod calls;
 pub(crate) mod cell_cancel;
@@ -8,7 +9,6 @@ mod nodes;
 mod power;
 pub(crate) mod probe_limits;
 mod queries;
-mod silences;
 
 use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
@@ -24,12 +24,8 @@ use self::{
     cell_cancel::CellCancelTokens,
     probe_limits::{LastProbeOutcome, ProbeLimits},
 };
-use super::{
-    Settings, alerts::IntakeHandle, clock::Clock, report::transfers::Transfers,
-    shell::event::EngineEvent,
-};
+use super::{Settings, clock::Clock, report::transfers::Transfers, shell::event::EngineEvent};
 use quorate_domain::{
-    alert::ListRequest,
     base::{
         id::{ClusterName, MemberName, RunId},
         time::format_duration,
@@ -56,8 +52,6 @@ const PROBE_HANG_MARGIN: Duration = Duration::from_secs(30);
 const DATA_COMPARISON_TIMEOUT: Duration = Duration::from_mins(1);
 /// The timeout for removing the data that a run kept on one member, including the wait for that member's lock.
 const CLEAN_TIMEOUT: Duration = Duration::from_mins(5);
-/// The overall timeout for reading an Alertmanager's alerts, in addition to the client's own timeout.
-const RECONCILE_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Spawns the cells' effects as tasks, within the concurrency limits.
 #[derive(Debug)]
@@ -395,48 +389,6 @@ impl EffectRunner {
         };
         let failed = move |why| Input::Cleaned(run, member, Err(why));
         self.spawn_cell_task(name, cell_cancel.looks.clone(), Duration::MAX, work, failed);
-    }
-
-    /// Fetches the alert list from a cluster's Alertmanager and passes it to the intake.
-    pub(super) fn spawn_alert_reconcile(
-        &self,
-        cell: &Cell,
-        target: &Arc<dyn Target>,
-        intake: &IntakeHandle,
-        cell_cancel: &CellCancelTokens,
-    ) {
-        let (target, intake, asked) = (target.clone(), intake.clone(), self.clock.now());
-        let (name, inventory) = (cell.name(), cell.inventory().clone());
-        // The page for an outage needs no alert either, so it also depends on the silences.
-        let needs_silences =
-            cell.last_observation().is_some_and(|look| look.judgement.may_be_down())
-                || cell.setup.rules.responses.values().any(|it| it.is_watched_in(&inventory));
-        let cluster = name.clone();
-        let work = async move {
-            match target.alerts().await {
-                Some(Ok(mut alerts)) => {
-                    silences::add_unlisted_silenced_alerts(
-                        &cluster,
-                        target.as_ref(),
-                        intake.table(),
-                        &mut alerts,
-                    )
-                    .await;
-                    let request = ListRequest { asked, delivers: inventory.polls_alerts };
-                    intake.reconcile(cluster, request, alerts);
-                    if needs_silences {
-                        return silences::read_silences(&inventory, target.as_ref()).await;
-                    }
-                }
-                Some(Err(error)) => {
-                    tracing::warn!(cluster = %cluster, error = %error, "cannot read the alert list from Alertmanager");
-                }
-                None => {}
-            }
-            Input::Reconciled
-        };
-        let cancel = cell_cancel.looks.clone();
-        self.spawn_cell_task(name, cancel, RECONCILE_TIMEOUT, work, |_| Input::Reconciled);
     }
 
     /// Spawns housekeeping work, which runs one task at a time. It sends one event, unless a shutdown cancels it.

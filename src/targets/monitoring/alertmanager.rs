@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures::future::join_all;
+use reqwest::{Method, Url};
 use serde::Deserialize;
 
 use crate::{
@@ -17,6 +18,7 @@ use quorate_domain::{
         silence::Silence,
     },
     base::time::Time,
+    etcd::probe::reading::UnknownReadingCause,
     inventory::Endpoint,
     rules::action::{ErrorKind, Failure},
 };
@@ -108,15 +110,33 @@ pub(crate) async fn fetch_instance_alerts(
     get(endpoint, &format!("{url}/api/v2/alerts"), &query, timeout, parse_alerts).await
 }
 
-/// Each silence that is active or pending at any instance.
+/// Each silence that is active or pending at any instance. The error is `Unavailable` only if no instance is up.
 pub(crate) async fn fetch_silences(
     endpoint: &Endpoint,
     timeout: Duration,
 ) -> Result<Vec<Silence>, Failure> {
     let urls: Vec<_> = endpoint.urls().map(|url| format!("{url}/api/v2/silences")).collect();
-    merge_instance_results(
-        join_all(urls.iter().map(|url| get(endpoint, url, &[], timeout, parse_silences))).await,
-    )
+    let lists = join_all(urls.iter().map(|url| get(endpoint, url, &[], timeout, parse_silences)));
+    let failure = match merge_instance_results(lists.await) {
+        Ok(silences) => return Ok(silences),
+        Err(failure) => failure,
+    };
+    let are_up = join_all(endpoint.urls().map(|url| is_up(endpoint, url, timeout))).await;
+    let kind = if are_up.contains(&true) { ErrorKind::Other } else { ErrorKind::Unavailable };
+    Err(Failure::new(kind, failure.message))
+}
+
+/// Whether an instance may be serving operators. Any reply counts, except a proxy's report that it cannot reach it.
+async fn is_up(endpoint: &Endpoint, url: &str, timeout: Duration) -> bool {
+    let Ok(url) = Url::parse(&format!("{url}/-/healthy")) else { return false };
+    let status = async {
+        let client = http::client_for(endpoint, timeout).await?;
+        http::fetch_status_and_body(client.request(Method::GET, url), 0).await
+    };
+    match status.await {
+        Ok((status, _)) => !(502..=504).contains(&status),
+        Err(failure) => failure.cause == UnknownReadingCause::Tls,
+    }
 }
 
 /// Joins the lists of the instances that answered. Fails only if none did.

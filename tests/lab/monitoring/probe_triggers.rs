@@ -1,11 +1,16 @@
 //! Repairs that probes start, with the built-in rules and timers, while Prometheus and Alertmanager are down.
 
+use axum::{
+    Router,
+    http::{StatusCode, Uri},
+};
 use serde_json::{Value, json};
+use tokio::net::TcpListener;
 
 use crate::{
     harness::{
         GENEROUS_TIMEOUT, LabAlertmanager, LabEtcd, LabEtcdBuilder, LabPrometheus, LabQuorate,
-        QuorateSetup, eventually,
+        QuorateSetup, block_on_shared_runtime, eventually, traffic::http,
     },
     steps::{
         CLUSTER, assert_no_repair_starts, assert_rebuilt, await_decision_reason,
@@ -110,6 +115,59 @@ fn silence_holds_outage_after_monitoring_stops() {
         !incidents(quorate, "etcd-quorum-lost")[0]["confirmed_at"].is_null()
     });
     assert_no_repair_starts(&etcd, quorate);
+}
+
+/// Makes quorate read Alertmanager through a proxy that fails the requests for one path.
+fn break_alertmanager_path(monitored: &mut Monitored, path: &'static str) {
+    let upstream = monitored.alertmanager.url();
+    let forward = move |uri: Uri| async move {
+        if uri.path() == path {
+            return (StatusCode::SERVICE_UNAVAILABLE, String::new());
+        }
+        let reply = tokio::task::spawn_blocking(move || http::get(&format!("{upstream}{uri}")));
+        let reply = reply.await.unwrap();
+        (StatusCode::from_u16(reply.code).unwrap(), reply.text)
+    };
+    let address = block_on_shared_runtime(async {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        tokio::spawn(axum::serve(listener, Router::new().fallback(forward)).into_future());
+        address
+    });
+    monitored.quorate.edit_config(|config| {
+        config["clusters"][0]["alertmanager"]["url"] = json!(format!("http://{address}"));
+    });
+    monitored.quorate.sighup_and_await_log(&format!("querying Alertmanager at {address}"));
+    await_verdict(&monitored.quorate, "healthy");
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn silence_holds_outage_while_alert_list_fails() {
+    let etcd = LabEtcdBuilder::with_members(3).start();
+    let mut monitored = Monitored::start(&etcd, |setup| setup);
+    break_alertmanager_path(&mut monitored, "/api/v2/alerts");
+    monitored.alertmanager.silence(&[("cluster", CLUSTER)]);
+    etcd.kill9("m2");
+    etcd.kill9("m3");
+    eventually(GENEROUS_TIMEOUT, "the grace period ends", || {
+        let all = incidents(&monitored.quorate, "etcd-quorum-lost");
+        all.first().is_some_and(|incident| !incident["confirmed_at"].is_null())
+    });
+    assert_no_repair_starts(&etcd, &monitored.quorate);
+    await_decision_reason(&monitored.quorate, "silenced");
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn start_needs_approval_while_silences_fail() {
+    let etcd = LabEtcdBuilder::with_members(3).start();
+    let mut monitored = Monitored::start(&etcd, |setup| setup);
+    break_alertmanager_path(&mut monitored, "/api/v2/silences");
+    etcd.kill9("m2");
+    etcd.kill9("m3");
+    let run = await_run(&monitored.quorate, &["awaiting_approval"]);
+    assert!(run["ask"]["why"].to_string().contains("its silences cannot be read"), "{run:#}");
 }
 
 #[test]

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::{
     alert::{
         labels::{Labels, Matchers},
-        silence::{Coverage, KnownSilences, Silence},
+        silence::{Coverage, Silence, SilenceReading},
     },
     base::{id::MemberName, time::Time},
     cell::{
@@ -26,18 +26,36 @@ use crate::{
 const MANY_ALERTS: usize = 1000;
 
 impl Cell {
-    /// Adopts the result of reading the silences. The target labels are kept if Prometheus gave none.
-    pub(in crate::cell) fn adopt_silences(&mut self, read: &Arc<KnownSilences>) {
-        let mut known = read.clone();
-        if let Some(before) =
-            self.sight.silences.as_ref().filter(|before| !before.targets.is_empty())
-        {
-            let targets = &mut Arc::make_mut(&mut known).targets;
-            for (name, labels) in &before.targets {
-                targets.entry(name.clone()).or_insert_with(|| labels.clone());
+    /// Adopts the result of reading the silences. The last known ones hold until others are listed, and so do the
+    /// target labels.
+    pub(in crate::cell) fn adopt_silences(&mut self, reading: &SilenceReading) {
+        let before = self.signals.silences.as_ref();
+        let is_new = |asked: Time| before.is_none_or(|before| before.asked <= asked);
+        match reading {
+            SilenceReading::Listed(listed) if is_new(listed.asked) => {
+                let mut known = listed.clone();
+                for (name, labels) in before.iter().flat_map(|before| &before.targets) {
+                    let targets = &mut Arc::make_mut(&mut known).targets;
+                    targets.entry(name.clone()).or_insert_with(|| labels.clone());
+                }
+                self.sight.unreadable_silences.take_if(|failure| failure.asked <= known.asked);
+                self.signals.silences = Some(known);
             }
+            SilenceReading::Unreadable(failure) if is_new(failure.asked) => {
+                self.sight.unreadable_silences = Some(failure.clone());
+            }
+            SilenceReading::Listed(_)
+            | SilenceReading::Unreadable(_)
+            | SilenceReading::Unanswered => {}
         }
-        self.sight.silences = Some(known);
+    }
+
+    /// Whether the silences can affect a repair or a page now.
+    pub fn needs_silences(&self) -> bool {
+        self.setup.rules.responses.values().any(|it| it.is_watched_in(self.inventory()))
+            || self.last_observation().is_some_and(|look| look.judgement.may_be_down())
+            || self.signals.alerts().any(|alert| alert.firing)
+            || self.has_open_incident_or_run()
     }
 
     /// Whether a silence holds the subject's incident.
@@ -79,16 +97,41 @@ impl Cell {
         subject: &Subject,
         now: Time,
     ) -> Option<String> {
-        let response = self.response(subject.response.as_str());
-        let response = response.filter(|it| it.is_watched_in(self.inventory()))?;
+        self.inventory().alertmanager.as_ref()?;
+        let response = self.response(subject.response.as_str())?;
         let signals = subject_signals(self, subject, response, now);
-        (self.silence_coverage(response, subject, &signals, now) == Coverage::Unknown).then(|| {
-            let cause = if self.sight.silences.is_some() {
+        let cause = self.unreadable_silences_cause(response, subject, &signals, now).or_else(|| {
+            let is_in_doubt = response.is_watched_in(self.inventory())
+                && self.silence_coverage(response, subject, &signals, now) == Coverage::Unknown;
+            let cause = if self.signals.silences.is_some() {
                 "A silence in Alertmanager may cover this fault, but no alert has fired that would show it."
             } else {
                 "Alertmanager has not answered since quorate started, so its silences are unknown."
             };
-            format!("{cause} Check that nobody is working on the cluster.")
+            is_in_doubt.then(|| cause.to_owned())
+        })?;
+        Some(format!("{cause} Check that nobody is working on the cluster."))
+    }
+
+    /// Says that the silences cannot be read, unless one of the subject's alerts has arrived unsuppressed since.
+    fn unreadable_silences_cause(
+        &self,
+        response: &Response,
+        subject: &Subject,
+        signals: &[Signal],
+        now: Time,
+    ) -> Option<String> {
+        let failure = self.sight.unreadable_silences.as_ref()?;
+        let triggers = self.triggering_signals(response, subject, signals, now);
+        let is_trigger = |name: &str| triggers.iter().any(|signal| signal.name == name);
+        let is_settled = self.signals.alerts_of(subject).into_iter().any(|alert| {
+            alert.firing
+                && !alert.silenced
+                && alert.seen_at >= failure.asked
+                && response.matching_signals(&alert.labels).any(is_trigger)
+        });
+        (!is_settled).then(|| {
+            format!("Alertmanager answers, but its silences cannot be read ({}).", failure.why)
         })
     }
 
@@ -99,12 +142,13 @@ impl Cell {
         signals: &[Signal],
         now: Time,
     ) -> Coverage {
-        let known = self.sight.silences.iter().filter(|_| self.inventory().alertmanager.is_some());
+        let known =
+            self.signals.silences.iter().filter(|_| self.inventory().alertmanager.is_some());
         let silences = known.flat_map(|known| &known.silences);
         let active: Vec<_> = silences.filter(|one| one.is_active_at(now)).collect();
         // A user's `watch: true` has never needed an Alertmanager that answers.
         let is_unread = self.inventory().alertmanager.is_some()
-            && self.sight.silences.is_none()
+            && self.signals.silences.is_none()
             && response.follows_triggers;
         if !is_unread && active.is_empty() && signals.iter().all(|one| one.silenced == 0) {
             return Coverage::No;
@@ -117,7 +161,7 @@ impl Cell {
         let matchers: Vec<&Matchers> = matchers.flatten().collect();
         let is_suppressed = self.signals.alerts_of(subject).into_iter().any(|alert| {
             alert.firing
-                && alert.silenced
+                && self.signals.is_suppressed(alert, now)
                 && now.since(alert.seen_at) < response.stale_after
                 && matchers.iter().any(|one| one.matches(&alert.labels))
         });
@@ -176,7 +220,7 @@ impl Cell {
         };
         let members =
             if about == RepairComponent::Etcd { self.affected_members() } else { Vec::new() };
-        let target = |name: &MemberName| self.sight.silences.as_ref()?.targets.get(name);
+        let target = |name: &MemberName| self.signals.silences.as_ref()?.targets.get(name);
         let each = members.into_iter().map(|name| of_target(target(name)));
         let agreed = each.reduce(|one, other| if one == other { one } else { Coverage::Unknown });
         agreed.unwrap_or_else(|| of_target(None))

@@ -1,8 +1,11 @@
 //! Silences hold the incidents that probes open, although no alert has fired.
 
-use std::time::Duration;
+use std::{sync::atomic::Ordering, time::Duration};
 
-use crate::harness::{EngineHarness, HarnessConfig, QUORUM_ALERT, three_member_cluster};
+use crate::harness::{
+    EngineHarness, HarnessConfig, QUORUM_ALERT, crash_points::AlertmanagerFault,
+    three_member_cluster,
+};
 use quorate_domain::{
     alert::{labels::Matchers, silence::Silence},
     inventory::{Mode, Triggers},
@@ -72,4 +75,68 @@ async fn alert_without_route_is_no_silence() {
     let bed = start_outage_with_silence(Some(r#"{cluster="c2"}"#)).await;
     bed.target.set_alerts(Some(vec![bed.listed_alert(QUORUM_ALERT, false)]));
     assert_eq!(bed.wait_until_finished_or_parked(90).await.state(), "succeeded");
+}
+
+/// Starts an engine whose Alertmanager has listed no alerts and no silences.
+async fn start_with_alertmanager(triggers: Triggers) -> EngineHarness {
+    let target = three_member_cluster();
+    target.set_alerts(Some(Vec::new()));
+    let setup = HarnessConfig { alertmanager: true, triggers, ..HarnessConfig::new(Mode::Propose) };
+    EngineHarness::start_probed(target, setup).await
+}
+
+fn add_silence(bed: &EngineHarness, matchers: &str) {
+    let ends_at = bed.now().after(Duration::from_hours(24));
+    bed.target.set_silences(vec![Silence::new(Matchers::parse(matchers).unwrap(), None, ends_at)]);
+}
+
+fn stop_majority(bed: &EngineHarness) {
+    for name in ["m2", "m3"] {
+        bed.target.set_member_state(name, SimulatedMemberState::Stopped);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn new_silence_holds_while_alert_list_fails() {
+    for (triggers, has_alert) in
+        [(Triggers::Both, false), (Triggers::Both, true), (Triggers::Alerts, true)]
+    {
+        let bed = start_with_alertmanager(triggers).await;
+        bed.gate.fails_alerts.store(true, Ordering::SeqCst);
+        *bed.gate.next_question.lock().unwrap() = Some(AlertmanagerFault::Hangs);
+        stop_majority(&bed);
+        if has_alert {
+            bed.send_alert(QUORUM_ALERT, &[], true).await;
+        }
+        add_silence(&bed, r#"{cluster="c1"}"#);
+        bed.advance_secs(900).await;
+        assert!(bed.runs().await.is_empty(), "{triggers:?} {has_alert}");
+        assert_eq!(bed.decision_reason("etcd-quorum-lost").await, "silenced");
+        bed.target.set_silences(Vec::new());
+        assert_eq!(bed.wait_until_finished_or_parked(180).await.state(), "succeeded");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn unreadable_silences_ask() {
+    for triggers in [Triggers::Both, Triggers::Alerts] {
+        let bed = start_with_alertmanager(triggers).await;
+        bed.gate.fails_silences.store(true, Ordering::SeqCst);
+        stop_majority(&bed);
+        if triggers == Triggers::Alerts {
+            bed.send_alert(QUORUM_ALERT, &[], true).await;
+        }
+        let why = bed.wait_for_approval_request().await.ask.unwrap().1.why.unwrap();
+        assert!(why.contains("its silences cannot be read (HTTP 500)"), "{why}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn listed_alert_stands_in_for_unreadable_silences() {
+    let bed = start_with_alertmanager(Triggers::Alerts).await;
+    bed.gate.fails_silences.store(true, Ordering::SeqCst);
+    stop_majority(&bed);
+    bed.target.set_alerts(Some(vec![bed.listed_alert(QUORUM_ALERT, false)]));
+    bed.send_alert(QUORUM_ALERT, &[], true).await;
+    assert_eq!(bed.wait_until_finished_or_parked(180).await.state(), "succeeded");
 }

@@ -27,7 +27,7 @@ use quorate_domain::{
     journal::kept::RetainedMemberFiles,
     node::evidence::NodesEvidence,
     rules::{
-        action::{Call, CallSuccess, Failure, InterruptedCallStatus},
+        action::{Call, CallSuccess, ErrorKind, Failure, InterruptedCallStatus},
         expr::Value,
     },
 };
@@ -60,6 +60,10 @@ pub(crate) struct CrashGate {
     reconciled: AtomicUsize,
     /// The fault to inject into the next Alertmanager request.
     pub(crate) next_question: Mutex<Option<AlertmanagerFault>>,
+    /// Whether Alertmanager fails to list its alerts.
+    pub(crate) fails_alerts: AtomicBool,
+    /// Whether Alertmanager is up, but fails to list its silences.
+    pub(crate) fails_silences: AtomicBool,
     /// Whether a cell step panics when it lists commands.
     pub(crate) breaks_steps: AtomicBool,
     /// Whether the intake panics at its next commit.
@@ -396,6 +400,9 @@ impl Target for GatedTarget {
     fn silences(
         &self,
     ) -> BoxFuture<'_, Result<Vec<quorate_domain::alert::silence::Silence>, Failure>> {
+        if self.1.fails_silences.load(Ordering::SeqCst) {
+            return Box::pin(async { Err(Failure::new(ErrorKind::Other, "HTTP 500")) });
+        }
         self.0.silences()
     }
 
@@ -403,6 +410,9 @@ impl Target for GatedTarget {
         self.1.reconciled.fetch_add(1, Ordering::SeqCst);
         let breaks = self.1.next_question.lock().unwrap().take();
         match breaks {
+            None if self.1.fails_alerts.load(Ordering::SeqCst) => {
+                Box::pin(async { Some(Err(Failure::new(ErrorKind::Other, "HTTP 500"))) })
+            }
             None => self.0.alerts(),
             Some(AlertmanagerFault::Panics) => Box::pin(async { panic!("it panics for the test") }),
             Some(AlertmanagerFault::Hangs) => Box::pin(futures::future::pending()),
