@@ -10,6 +10,7 @@ pub mod evidence;
 pub mod machines;
 pub mod power;
 pub mod trouble;
+pub(crate) mod voters;
 
 /// The service name of the kubelet.
 pub const KUBELET: &str = "kubelet";

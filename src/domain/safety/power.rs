@@ -34,8 +34,8 @@ impl<'a> SafetyCheckInput<'a> {
         })
     }
 
-    fn has_member_on(&self, host: &str) -> bool {
-        self.cluster.etcd.members.iter().any(|member| member.host.as_str() == host)
+    fn has_member_on(&self, host: &'a str) -> bool {
+        self.machines.runs_etcd(self.machines.place_of(host))
     }
 
     /// Whether a host's controller reports it as off now. `None` if it has no controller, or that does not answer.
@@ -99,21 +99,22 @@ pub(super) fn check_host_expendable(facts: &SafetyCheckInput<'_>) -> SafetyCheck
     if let Some(why) = protection["reason"].as_str().or(is_own.then_some("quorate runs on it")) {
         return refuse(format!("{host} is never switched off or rebooted, because {why}"));
     }
-    if facts.has_member_on(host) {
+    let is_control_plane = node.is_some_and(|node| node.control_plane);
+    if facts.cluster.has_etcd() && (facts.has_member_on(host) || is_control_plane) {
         check_quorum_without_host(facts, host)?;
     }
-    let is_listed = facts.cluster.hosts.get(host).is_some_and(|host| host.control_plane);
-    if is_listed || node.is_some_and(|node| node.control_plane) {
+    if is_control_plane || facts.cluster.hosts.get(host).is_some_and(|host| host.control_plane) {
         check_other_api_server(facts, host)?;
     }
     Ok(())
 }
 
-fn check_quorum_without_host(facts: &SafetyCheckInput<'_>, host: &str) -> SafetyCheckResult {
+fn check_quorum_without_host<'a>(facts: &SafetyCheckInput<'a>, host: &'a str) -> SafetyCheckResult {
     let etcd = facts.etcd_judgement()?;
+    let local = facts.machines.voters_at(facts.machines.place_of(host), etcd);
     let voters = etcd.members.iter().filter(|(_, state)| state.voter);
-    let (here, others): (Vec<_>, Vec<_>) = voters.partition(|(_, it)| it.host.as_str() == host);
-    let names = text::list(here.iter().map(|(name, _)| name));
+    let (here, others): (Vec<_>, Vec<_>) = voters.partition(|(it, _)| local.names.contains(it));
+    let names = if local.is_assumed { "a possible voter".into() } else { text::list(&local.names) };
     if here.iter().all(|(_, state)| state.permanence.is_some() && state.alive != Some(true)) {
         return Ok(());
     }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::{
     base::{id::HostName, time::Time},
     cell::{Cell, incidents::subject::RunSubject, variables::add_node_variables},
+    host::voters::Place,
     rules::{
         action::{Call, ChangeScope},
         bindings::{self, Bindings},
@@ -143,7 +144,8 @@ impl Cell {
     fn lock_node(&self, name: &str, locks: &mut BTreeSet<Lock>) {
         locks.insert(Lock::Node(name.into()));
         let Some(state) = self.node(name) else { return };
-        locks.extend(state.node.control_plane.then_some(Lock::ControlPlane));
+        let runs_etcd = self.machines().runs_etcd(Place::of_node(state));
+        locks.extend((state.node.control_plane || runs_etcd).then_some(Lock::ControlPlane));
         if let Some(host) = &state.host {
             self.lock_host(host, locks);
         }
@@ -151,9 +153,9 @@ impl Cell {
 
     fn lock_host(&self, host: &HostName, locks: &mut BTreeSet<Lock>) {
         locks.insert(Lock::Host(host.clone()));
-        let inventory = self.inventory();
+        let (inventory, machines) = (self.inventory(), self.machines());
         let is_control_plane = inventory.hosts.get(host).is_some_and(|host| host.control_plane)
-            || inventory.etcd.members.iter().any(|member| member.host == *host)
+            || machines.runs_etcd(machines.place_of(host.as_str()))
             || self.node(host.as_str()).is_some_and(|state| state.node.control_plane);
         locks.extend(is_control_plane.then_some(Lock::ControlPlane));
     }

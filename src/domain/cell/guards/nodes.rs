@@ -3,6 +3,8 @@
 //! An unknown reading also holds back the repair. A manual or retried run shows the limits in its approval request, and
 //! the approver decides.
 
+use std::sync::Arc;
+
 use crate::{
     api_server::verdict::Judgement as Servers,
     base::{
@@ -10,6 +12,7 @@ use crate::{
         text,
     },
     cell::{Cell, NodesObservation},
+    host::voters::Place,
     incident::{Incident, guard::Guard, reason::Reason},
     journal::disruptions::Disruptions,
     node::verdict::{Judgement, NodeState, NodeVerdict},
@@ -215,48 +218,57 @@ fn check_other_server_ready(
     })
 }
 
-/// Checks that etcd keeps its quorum without the voters on the node's host.
+/// Checks that etcd keeps its quorum without the voters on the node's machine.
 fn check_quorum_without_node(
     cell: &Cell,
     node: &NodeState,
     going: &[&HostName],
 ) -> Result<(), String> {
-    let members = &cell.inventory().etcd.members;
-    let Some(host) = &node.host else {
-        if !node.node.control_plane || members.is_empty() {
-            return Ok(());
-        }
+    let (machines, place) = (cell.machines(), Place::of_node(node));
+    if node.host.is_none() && node.node.control_plane && !cell.inventory().etcd.members.is_empty() {
         return Err("This control plane node may run an etcd voter, but its host is unknown. Set that host's `address` \
             in the inventory."
             .into());
+    }
+    let judgement = cell.last_observation().map(|look| &look.judgement);
+    let Some(judgement) = judgement.filter(|it| !it.voters.is_empty()) else {
+        if !machines.runs_etcd(place) {
+            return Ok(());
+        }
+        return Err("The node runs etcd, and quorate has not read the list of voters. Run `quorate doctor` to see why, or \
+            add an `etcd` section to the cluster's entry."
+            .into());
     };
-    let is_here = |name: &MemberName| {
-        members.iter().any(|member| member.host == *host && member.name == *name)
-    };
-    let Some(look) = cell.last_observation() else {
-        return Err("etcd has not been probed yet.".into());
-    };
-    let judgement = &look.judgement;
+    let here = machines.voters_at(place, judgement);
     let lives = |name: &MemberName| judgement.members.get(name).and_then(|member| member.alive);
-    let (here, others): (Vec<_>, Vec<_>) = judgement.voters.iter().partition(|name| is_here(name));
-    let needed: Vec<&str> = here
-        .into_iter()
-        .filter(|name| lives(name) != Some(false))
-        .map(MemberName::as_str)
-        .collect();
-    let stays = |name: &MemberName| {
-        !members.iter().any(|one| one.name == *name && going.contains(&&one.host))
-    };
-    let live = others.iter().filter(|name| lives(name) == Some(true) && stays(name)).count();
-    let all = judgement.voters.len();
-    if needed.is_empty() || live > all / 2 {
+    let needed: Vec<_> = here.names.iter().filter(|name| lives(name) != Some(false)).collect();
+    if needed.is_empty() {
         return Ok(());
     }
+    let nodes = machines.nodes.into_iter().flat_map(|all| all.nodes.values());
+    let taken = nodes
+        .filter(|other| other.is_handled_externally() && !Arc::ptr_eq(&other.node, &node.node));
+    let going = going.iter().filter(|host| Some(**host) != node.host.as_ref());
+    let departing =
+        taken.map(Place::of_node).chain(going.map(|host| machines.place_of(host.as_str())));
+    let leaving: Vec<_> =
+        departing.flat_map(|it| machines.voters_at(it, judgement).names).collect();
+    // A departing node may be assumed to run the same voter as this one, and then runs another.
+    let is_counted_twice = here.is_assumed && here.names.iter().any(|it| leaving.contains(it));
+    let stays = |name: &MemberName| !here.names.contains(&name) && !leaving.contains(&name);
+    let live = judgement.voters.iter().filter(|it| lives(it) == Some(true) && stays(it)).count();
+    let (live, all) = (live.saturating_sub(is_counted_twice.into()), judgement.voters.len());
+    if live > all / 2 {
+        return Ok(());
+    }
+    let runs = match (&node.host, here.is_assumed) {
+        (_, true) => "The node may run a voter".to_owned(),
+        (Some(host), false) => format!("The node's host {host} runs {}", text::list(needed)),
+        (None, false) => format!("The node runs {}", text::list(needed)),
+    };
     Err(format!(
-        "The node's host {host} runs {}, which etcd needs for quorum. Only {live} of {all} voters would stay alive on \
-         other hosts (excluding nodes that are cordoned, under maintenance or deleted). Bring another voter back \
-         first.",
-        needed.join(", ")
+        "{runs}, which etcd needs for quorum. Only {live} of {all} voters would stay alive on other hosts (excluding \
+         nodes that are cordoned, under maintenance or deleted). Bring another voter back first."
     ))
 }
 

@@ -2,9 +2,13 @@
 
 use super::{
     approve_and_wait_for_end, assert_failed_with, assert_succeeded, cluster_with_nodes, lose_n4,
-    power_calls, start, start_with_rule, wait_for_end,
+    power_calls, start, start_with_rule, wait_for_end, wait_for_request,
 };
-use crate::playbooks::manual_runs::start_manual_run_with;
+use crate::{
+    harness::{EngineHarness, HarnessConfig},
+    playbooks::manual_runs::start_manual_run_with,
+};
+use quorate_domain::inventory::Mode;
 use quorate_sim::{SimulatedControllerState, SimulatedMachineState, SimulatedMemberState};
 
 /// A playbook that names no node and asks for no safety check.
@@ -56,6 +60,27 @@ async fn host_needed_for_quorum_is_refused() {
         assert_failed_with(&run, "etcd needs m3 on h-m3 for its quorum");
         assert_eq!(power_calls(&bed), [""; 0], "{playbook}");
     }
+}
+
+/// Only the endpoints of etcd are known, and the node has no control plane label, as on RKE2.
+#[tokio::test(start_paused = true)]
+async fn etcd_node_needed_for_quorum_is_not_rebooted() {
+    let target = cluster_with_nodes();
+    target.set_node_labels("n3", [("node-role.kubernetes.io/etcd", "true")]);
+    let config = HarnessConfig { endpoints_only: true, ..HarnessConfig::new(Mode::Auto) };
+    let bed = EngineHarness::start_probed(target, config).await;
+    bed.target.set_member_state("m2", SimulatedMemberState::Stopped);
+    bed.advance_secs(30).await;
+    bed.target.set_node_condition("n3", "KernelDeadlock", true);
+    bed.send_alert("KubeNodeProblem", &[("node", "n3")], true).await;
+    bed.advance_secs(900).await;
+    assert!(bed.runs().await.iter().all(|run| run.plan.playbook.as_str() != "node-reboot"));
+    start_manual_run_with(&bed, "node-reboot", &[("node", "n3")], &[]).await.unwrap();
+    assert_failed_with(&approve_and_wait_for_end(&bed, "node-reboot").await, "for its quorum");
+    assert_eq!(power_calls(&bed), [""; 0]);
+
+    bed.target.set_member_state("m2", SimulatedMemberState::Up);
+    wait_for_request(&bed, "node-reboot").await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -237,6 +237,28 @@ fn needed_voter_blocks_node_repair() {
     ward.check_blocking_guards("n1", &[("Voter", "Set that host's `address`")]);
 }
 
+/// The nodes have no control plane label, and match no host of the inventory.
+#[test]
+fn etcd_only_node_is_no_worker() {
+    let mut ward = NodeGuardFixture::new();
+    for (name, address) in [("n1", "m1"), ("n2", "m2"), ("n3", "elsewhere")] {
+        let node = ward.nodes.get_mut(name).unwrap();
+        (node.control_plane, node.addresses) = (false, vec![address.into()]);
+    }
+    let role = [("node-role.kubernetes.io/etcd", "true")];
+    ward.nodes.get_mut("n3").unwrap().labels = Some(role.into_iter().collect());
+    ward.check_blocking_guards("n1", &[]);
+    ward.check_blocking_guards("n3", &[]);
+    ward.nodes.get_mut("n2").unwrap().cordoned = true;
+    ward.check_blocking_guards("n1", &[("Voter", "The node runs m1")]);
+    ward.nodes.get_mut("n2").unwrap().cordoned = false;
+    ward.gone = vec!["m2"];
+    ward.check_blocking_guards("n1", &[("Voter", "The node runs m1")]);
+    ward.check_blocking_guards("n3", &[("Voter", "The node may run a voter")]);
+    ward.check_blocking_guards("n2", &[]);
+    ward.check_blocking_guards("w1", &[]);
+}
+
 /// A cordoned node may be about to be replaced. Its etcd member and API server still run, but must not count as
 /// redundancy for the repair of another node.
 /// Covers requirement E24 (tests/README.md).
