@@ -9,6 +9,7 @@ mod assumptions;
 mod benchmarks;
 mod campaign;
 mod crash;
+mod deployment;
 mod fencing;
 mod harness;
 mod init;
@@ -20,6 +21,7 @@ mod platforms;
 mod power;
 mod rebuild;
 mod replicas;
+mod setups;
 mod steps;
 #[path = "../support/seed.rs"]
 mod test_seed;

@@ -11,20 +11,18 @@ use std::{
     time::{Duration, Instant},
 };
 
-use serde_json::Value;
-
-use self::deployment::Deployment;
 use super::{report_duration, report_figure};
-use crate::harness::HostNamespaces;
+use crate::{
+    deployment::{Deployment, POLL_INTERVAL, text_of},
+    harness::HostNamespaces,
+};
 
-mod deployment;
 mod members;
 mod nodes;
 mod policy;
 mod rack;
 
 const TEST: &str = "benchmarks::incidents::of_one_case";
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Pages are counted this long after the end of a case, because notifications about several nodes are batched.
 const PAGE_DELAY: Duration = Duration::from_secs(35);
 
@@ -127,10 +125,6 @@ fn await_start_signal() {
         assert!(file.parent().is_some_and(Path::exists), "the benchmark has ended");
         thread::sleep(POLL_INTERVAL);
     }
-}
-
-fn text_of(value: &Value) -> &str {
-    value.as_str().unwrap_or_default()
 }
 
 /// Runs the row that `QUORATE_BENCH_ROW` names. `benches/incidents` lists the rows.

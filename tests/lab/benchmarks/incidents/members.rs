@@ -37,7 +37,7 @@ fn with_cluster(
         format!("--endpoints={}", etcd.member("m1").client),
         format!("--ssh-config={}", shell.config_path().display()),
     ];
-    let mut deployment = Deployment::start(&etcd, ("kube-etcd", &metrics), &flags, |_| ());
+    let mut deployment = Deployment::start(&etcd, &[("kube-etcd", &metrics)], &flags, |_| ());
     await_healthy_at_revision(&deployment.quorate, revision);
     body(&machines, &etcd, &mut deployment);
 }

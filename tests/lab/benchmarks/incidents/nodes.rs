@@ -176,7 +176,7 @@ pub(super) fn with_nodes(
     }
     let flags = [format!("--kubeconfig={}", kubernetes.kubeconfig().display())];
     let mut deployment =
-        Deployment::start(&etcd, ("kube-state-metrics", &metrics), &flags, |cluster| {
+        Deployment::start(&etcd, &[("kube-state-metrics", &metrics)], &flags, |cluster| {
             cluster["kubernetes"]["nodes"] = nodes;
         });
     let workload = Workload { etcd: &etcd, kubernetes: &kubernetes, workers, dir };

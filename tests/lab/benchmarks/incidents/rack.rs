@@ -6,8 +6,7 @@ use jiff::Timestamp;
 use serde_json::json;
 
 use super::{
-    POLL_INTERVAL,
-    deployment::Deployment,
+    Deployment, POLL_INTERVAL,
     nodes::{PowerControl, Workload, with_nodes},
     text_of,
 };

@@ -1,0 +1,144 @@
+//! Debian's etcd under systemd, as `init` describes it over SSH, with Prometheus and Alertmanager.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use super::{
+    Page, Site,
+    cases::{self, DATA, KEYS},
+    local_shell, open_pagerduty_pages,
+    operator::Operator,
+};
+use crate::{
+    deployment::{Deployment, text_of},
+    harness::{EtcdInstallKind, HostNamespaces, LabEtcd, LabEtcdBuilder, Machines},
+    steps::CLUSTER,
+};
+
+struct Hosts<'m> {
+    deployment: Deployment,
+    etcd: LabEtcd,
+    machines: &'m Machines<'m>,
+}
+
+impl Site for Hosts<'_> {
+    fn etcd(&self) -> &LabEtcd {
+        &self.etcd
+    }
+
+    fn cluster(&self) -> &str {
+        CLUSTER
+    }
+
+    fn shell(&self) -> Command {
+        local_shell(&self.deployment)
+    }
+
+    fn open_pages(&self) -> Vec<Page> {
+        open_pagerduty_pages(&self.deployment)
+    }
+
+    fn backup_dirs(&self) -> Vec<PathBuf> {
+        (1..=3).map(|n| self.machines.path_on_disk(n, Path::new("/var/lib/quorate"))).collect()
+    }
+}
+
+fn run_case(test: &str, case: impl FnOnce(&Operator<'_>, &Hosts<'_>)) {
+    HostNamespaces::run_test(3, &format!("setups::hosts::{test}"), |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let etcd =
+            LabEtcdBuilder::with_members(3).by_systemd(EtcdInstallKind::Debian, &machines).start();
+        for n in 1..=3 {
+            // systemd would restart a killed member by itself.
+            let drop_in = "/etc/systemd/system/etcd.service.d/lab.conf";
+            machines.shell().write_file(n, drop_in, "[Service]\nRestart=no\n");
+            machines.shell().run(n, "systemctl daemon-reload");
+        }
+        let metrics: Vec<_> = etcd.members().iter().map(|it| it.metrics.clone()).collect();
+        let flags = [
+            format!("--endpoints={}", etcd.member("m1").client),
+            format!("--ssh-config={}", machines.shell().config_path().display()),
+        ];
+        let deployment = Deployment::start(&etcd, &[("kube-etcd", &metrics)], &flags, |_| ());
+        deployment.await_monitoring();
+        let site = Hosts { deployment, etcd, machines: &machines };
+        let operator = Operator { site: &site };
+        cases::start_with_backed_up_data(&operator);
+        case(&operator, &site);
+    });
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn lost_member_is_replaced() {
+    run_case("lost_member_is_replaced", |operator, site| {
+        site.etcd.destroy("m3");
+        operator.await_page("warning");
+        operator.follow_advice("approve");
+        operator.await_run("etcd-replace-member", "succeeded");
+        operator.await_keys_on_all_members(DATA, KEYS);
+        operator.await_pages_resolved();
+        assert_eq!(operator.list("losses").len(), 0);
+    });
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn lost_majority_is_rebuilt_and_relapse_is_repaired() {
+    run_case("lost_majority_is_rebuilt_and_relapse_is_repaired", |operator, site| {
+        ["m2", "m3"].into_iter().for_each(|name| site.etcd.destroy(name));
+        operator.await_page("critical");
+        operator.follow_advice("approve");
+        operator.await_run("etcd-rebuild-hosts", "succeeded");
+        operator.await_keys_on_all_members(DATA, KEYS);
+        operator.follow_advice("ack");
+        operator.await_pages_resolved();
+
+        operator.await_healthy_at(site.etcd.put_many("m1", "later-", 30));
+        ["m2", "m3"].into_iter().for_each(|name| site.etcd.kill9(name));
+        let start = operator.await_run("etcd-start-members", "succeeded");
+        assert!(start["approval"].is_null(), "{start:#}");
+        operator.await_keys_on_all_members("later-", 30);
+        operator.await_pages_resolved();
+    });
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn empty_restart_keeps_real_backup() {
+    run_case("empty_restart_keeps_real_backup", |operator, site| {
+        cases::restart_with_empty_data(operator, || site.etcd.start_all());
+    });
+}
+
+/// The restore takes longer than the grace period, and nobody has paused quorate.
+#[test]
+#[ignore = "tier: full"]
+fn stopped_members_wait_for_manual_restore() {
+    run_case("stopped_members_wait_for_manual_restore", |operator, site| {
+        let (etcd, shell) = (&site.etcd, site.machines.shell());
+        let snapshot = fs::read(operator.snapshots_with(DATA, KEYS).remove(0)).unwrap();
+        operator.await_healthy_at(etcd.put_many("m1", "mistake-", 50));
+        etcd.member_names().for_each(|name| etcd.stop(name));
+        let request = operator.await_run("etcd-start-members", "awaiting_approval");
+        operator.await_page("critical");
+        operator.paste(&format!("quorate deny {} --reason restoring", text_of(&request["id"])));
+
+        for (n, member) in (1..).zip(etcd.members()) {
+            assert_eq!(etcd.pid(&member.name), None);
+            let file = Path::new("/root/snapshot.db");
+            shell.write_file(n, file.to_str().unwrap(), &snapshot);
+            let restore = cases::restore_arguments(etcd, &member.name, file);
+            let data = member.data.display();
+            shell.run(n, &format!("rm -r {data} && etcdutl {restore} && chown -R etcd: {data}"));
+        }
+        etcd.start_all();
+        cases::accept_manual_restore(operator);
+        etcd.member_names().for_each(|name| etcd.stop(name));
+        etcd.start_all();
+        operator.await_keys_on_all_members("later-", 100);
+    });
+}
