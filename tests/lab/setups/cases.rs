@@ -3,7 +3,10 @@
 use std::{fs, path::Path, process::Command};
 
 use super::operator::Operator;
-use crate::harness::{LabEtcd, LabTools};
+use crate::{
+    harness::{LabEtcd, LabTools, repo_path},
+    monitoring::own_alerts::FakeMonitoredApp,
+};
 
 /// The prefix and the number of the keys that every case starts with.
 pub(super) const DATA: &str = "order-";
@@ -35,6 +38,10 @@ pub(super) fn members_lost_twice_without_host_access(operator: &Operator<'_>) {
         }
         let page = operator.await_page("critical");
         assert!(page.summary.contains(operator.site.cluster()), "{page:?}");
+        if prefix == "second-" {
+            // The first outage has started a cooldown, so quorate only advises the snapshot.
+            operator.follow_advice("run");
+        }
         operator.await_that("the survivor's data is saved", || {
             !operator.snapshots_with(prefix, 20).is_empty()
         });
@@ -46,13 +53,13 @@ pub(super) fn members_lost_twice_without_host_access(operator: &Operator<'_>) {
     assert_eq!(operator.list("losses").len(), 0);
 }
 
-/// Every member comes back empty, and clients write past the old revision. `restart` stands for whatever starts them.
-pub(super) fn restart_with_empty_data(operator: &Operator<'_>, restart: impl FnOnce()) {
+/// Every member comes back empty, and clients write past the old revision.
+pub(super) fn restart_with_empty_data(operator: &Operator<'_>) {
     let etcd = operator.site.etcd();
     let revision = etcd.status("m1").unwrap().revision;
     etcd.member_names().for_each(|name| etcd.kill9(name));
     etcd.member_names().for_each(|name| etcd.wipe(name));
-    restart();
+    etcd.start_all();
     etcd.wait_leader();
     let revision = etcd.put_many("m1", "empty-", u32::try_from(revision).unwrap() + 100);
     operator.await_some("a page is open", || operator.site.open_pages().pop());
@@ -125,12 +132,31 @@ pub(super) fn backup_volume_fills_up(operator: &Operator<'_>) {
         assert_eq!(operator.back_up(), "failed");
     }
     assert!(!operator.snapshots_with(DATA, KEYS).is_empty(), "the newest backup is gone");
-    assert!(operator.why().contains("backup"), "{}", operator.why());
+    operator.await_page("warning");
 
     run(Command::new("mount").args(["-o", "remount,size=4g"]).arg(&dir));
     assert_eq!(operator.back_up(), "succeeded");
     assert!(!operator.snapshots_with("later-", 20).is_empty());
     operator.await_pages_resolved();
+}
+
+/// An application with a long queue, and the shipped example that responds to its alert.
+pub(super) fn backlogged_app() -> (FakeMonitoredApp, String) {
+    let app = FakeMonitoredApp::start("queue_depth{queue=\"orders\"} 5000\n".to_owned());
+    let rules = fs::read_to_string(repo_path("deploy/examples/own-alerts/http-call.yaml")).unwrap();
+    let rules = rules.replace("https://jobs.example.com", &app.url);
+    (app, rules)
+}
+
+/// The alert of `backlogged_app` pages, and its playbook runs once, after approval.
+pub(super) fn own_alert_runs_playbook(operator: &Operator<'_>, app: &FakeMonitoredApp) {
+    operator.await_run("add-worker", "awaiting_approval");
+    operator.await_page("warning");
+    assert_eq!(app.calls.try_iter().count(), 0);
+    operator.follow_advice("approve");
+    operator.await_that("the application is called", || {
+        app.calls.try_iter().any(|(path, _)| path == "/queues/orders/workers")
+    });
 }
 
 /// A volume of 48 MiB that takes over the content of a folder.

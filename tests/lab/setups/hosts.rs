@@ -4,7 +4,10 @@ use std::{
     fs,
     path::{Path, PathBuf},
     process::Command,
+    slice,
 };
+
+use serde_json::json;
 
 use super::{
     Page, Site,
@@ -15,6 +18,7 @@ use super::{
 use crate::{
     deployment::{Deployment, text_of},
     harness::{EtcdInstallKind, HostNamespaces, LabEtcd, LabEtcdBuilder, Machines},
+    monitoring::own_alerts::FakeMonitoredApp,
     steps::CLUSTER,
 };
 
@@ -22,6 +26,9 @@ struct Hosts<'m> {
     deployment: Deployment,
     etcd: LabEtcd,
     machines: &'m Machines<'m>,
+    /// Its alert fires in every case, but only one adds the rules that respond to it.
+    app: FakeMonitoredApp,
+    own_rules: String,
 }
 
 impl Site for Hosts<'_> {
@@ -29,7 +36,7 @@ impl Site for Hosts<'_> {
         &self.etcd
     }
 
-    fn cluster(&self) -> &str {
+    fn cluster(&self) -> &'static str {
         CLUSTER
     }
 
@@ -42,12 +49,13 @@ impl Site for Hosts<'_> {
     }
 
     fn backup_dirs(&self) -> Vec<PathBuf> {
-        (1..=3).map(|n| self.machines.path_on_disk(n, Path::new("/var/lib/quorate"))).collect()
+        (1..=3).map(|n| self.machines.path_on_disk(n, Path::new("/var/backups/etcd"))).collect()
     }
 }
 
 fn run_case(test: &str, case: impl FnOnce(&Operator<'_>, &Hosts<'_>)) {
     HostNamespaces::run_test(3, &format!("setups::hosts::{test}"), |hosts| {
+        let (app, own_rules) = cases::backlogged_app();
         let machines = Machines::boot_all(hosts);
         let etcd =
             LabEtcdBuilder::with_members(3).by_systemd(EtcdInstallKind::Debian, &machines).start();
@@ -62,9 +70,10 @@ fn run_case(test: &str, case: impl FnOnce(&Operator<'_>, &Hosts<'_>)) {
             format!("--endpoints={}", etcd.member("m1").client),
             format!("--ssh-config={}", machines.shell().config_path().display()),
         ];
-        let deployment = Deployment::start(&etcd, &[("kube-etcd", &metrics)], &flags, |_| ());
+        let jobs = [("kube-etcd", &metrics[..]), ("app", slice::from_ref(&app.url))];
+        let deployment = Deployment::start(&etcd, &jobs, &flags, |_| ());
         deployment.await_monitoring();
-        let site = Hosts { deployment, etcd, machines: &machines };
+        let site = Hosts { deployment, etcd, machines: &machines, app, own_rules };
         let operator = Operator { site: &site };
         cases::start_with_backed_up_data(&operator);
         case(&operator, &site);
@@ -109,8 +118,8 @@ fn lost_majority_is_rebuilt_and_relapse_is_repaired() {
 #[test]
 #[ignore = "tier: full"]
 fn empty_restart_keeps_real_backup() {
-    run_case("empty_restart_keeps_real_backup", |operator, site| {
-        cases::restart_with_empty_data(operator, || site.etcd.start_all());
+    run_case("empty_restart_keeps_real_backup", |operator, _| {
+        cases::restart_with_empty_data(operator);
     });
 }
 
@@ -140,5 +149,16 @@ fn stopped_members_wait_for_manual_restore() {
         etcd.member_names().for_each(|name| etcd.stop(name));
         etcd.start_all();
         operator.await_keys_on_all_members("later-", 100);
+    });
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn own_alert_runs_playbook() {
+    run_case("own_alert_runs_playbook", |operator, site| {
+        let quorate = &site.deployment.quorate;
+        fs::write(quorate.path("own.yaml"), &site.own_rules).unwrap();
+        quorate.edit_config(|config| config["rules"] = json!(["builtin", "own.yaml"]));
+        cases::own_alert_runs_playbook(operator, &site.app);
     });
 }

@@ -4,6 +4,7 @@
 //! commands that `quorate why` advises, which they paste into a shell.
 
 mod cases;
+mod chart;
 mod hosts;
 mod operator;
 mod quick_start;
@@ -26,7 +27,7 @@ struct Page {
 trait Site {
     fn etcd(&self) -> &LabEtcd;
     /// The name of the cluster in quorate.
-    fn cluster(&self) -> &str;
+    fn cluster(&self) -> &'static str;
     /// The operator's bash, in which `quorate` reaches the server.
     fn shell(&self) -> Command;
     fn open_pages(&self) -> Vec<Page>;

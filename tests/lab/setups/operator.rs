@@ -17,8 +17,8 @@ use crate::{
     harness::{LabTools, eventually_some},
 };
 
-/// Longer than any shipped grace period or cooldown, together with the repair that follows it.
-const PATIENCE: Duration = Duration::from_mins(10);
+/// Longer than any shipped grace period for etcd, together with the repair that follows it.
+const PATIENCE: Duration = Duration::from_mins(8);
 /// Commands that change nothing, so that each one that is advised can be tried.
 const READ_ONLY_COMMANDS: [&str; 6] = ["why", "runs", "incidents", "losses", "clusters", "plan"];
 

@@ -19,7 +19,7 @@ impl Site for QuickStart {
         &self.etcd
     }
 
-    fn cluster(&self) -> &str {
+    fn cluster(&self) -> &'static str {
         CLUSTER
     }
 
@@ -32,7 +32,7 @@ impl Site for QuickStart {
     }
 
     fn backup_dirs(&self) -> Vec<PathBuf> {
-        vec![self.deployment.quorate.path("data/backups")]
+        vec![self.deployment.quorate.path("backups")]
     }
 }
 
@@ -63,9 +63,7 @@ fn lost_members_page_each_time() {
 #[test]
 #[ignore = "tier: full"]
 fn empty_restart_keeps_real_backup() {
-    run_case("empty_restart_keeps_real_backup", |operator| {
-        cases::restart_with_empty_data(operator, || operator.site.etcd().start_all());
-    });
+    run_case("empty_restart_keeps_real_backup", cases::restart_with_empty_data);
 }
 
 #[test]

@@ -4,7 +4,7 @@ mod agent;
 mod install;
 mod kubeadm;
 mod network;
-mod pod;
+pub(crate) mod pod;
 pub(crate) mod presets;
 mod render;
 
@@ -49,17 +49,20 @@ impl HelmTestShell {
         self.dir.join(name)
     }
 
-    fn try_run(&self, script: &str) -> Output {
+    fn bash(&self) -> Command {
         let path = format!("{}:{}", self.path("bin").display(), env::var("PATH").unwrap());
-        Command::new("bash")
-            .args(["-eo", "pipefail", "-c", script])
+        let mut bash = Command::new("bash");
+        bash.args(["-eo", "pipefail"])
             .current_dir(self.dir.path())
             .env_clear()
             .env("PATH", path)
             .env("HOME", self.dir.path())
-            .env("KUBECONFIG", self.path("kubeconfig"))
-            .output()
-            .unwrap()
+            .env("KUBECONFIG", self.path("kubeconfig"));
+        bash
+    }
+
+    fn try_run(&self, script: &str) -> Output {
+        self.bash().args(["-c", script]).output().unwrap()
     }
 
     /// Runs a script that must succeed without a warning from the API server.

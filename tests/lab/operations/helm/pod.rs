@@ -1,6 +1,7 @@
 //! Stands in for the kubelet: writes the volumes of the chart's pod to a folder and starts its command.
 
 mod polling;
+pub(crate) mod release;
 
 use std::{
     fs,
@@ -99,7 +100,16 @@ pub(super) fn start_server_as_pod(
     let args = args.iter().map(|arg| relocate_pod_paths(terminal, arg.as_str().unwrap()));
     let mut server = Daemon::new(args.collect(), terminal.dir.path(), &terminal.path("log"));
     let mount = r#"mount -n --bind run /var/run && exec "$@""#;
-    server.set_wrapper(&["unshare", "--mount", "sh", "-c", mount, "sh", &program_under_test()]);
+    server.set_wrapper(&[
+        "unshare",
+        "--mount",
+        "--propagation=slave",
+        "sh",
+        "-c",
+        mount,
+        "sh",
+        &program_under_test(),
+    ]);
     let url = terminal.run("kubectl config view --output 'jsonpath={.clusters[0].cluster.server}'");
     server.set_env("KUBERNETES_SERVICE_HOST", "127.0.0.1");
     server.set_env("KUBERNETES_SERVICE_PORT", url.rsplit(':').next().unwrap());

@@ -1,14 +1,12 @@
 //! The chart's own way of receiving alerts: `monitoring.release` polls the stack's Alertmanager.
 
-use std::fs;
-
 use serde_json::{Value, json};
 
-use super::{HelmTestShell, RenderedManifests, mount_volumes, start_server_as_pod};
+use super::release::ChartRelease;
 use crate::{
     harness::{
         GENEROUS_TIMEOUT, LabAlertmanager, LabEtcdBuilder, LabKubernetes, LabPrometheus,
-        eventually, eventually_some, free_port,
+        eventually, eventually_some,
     },
     monitoring::own_alerts::{FakeMonitoredApp, edited_example_rules},
 };
@@ -26,24 +24,6 @@ fn start_stack_alertmanager() -> LabAlertmanager {
         &json!([{"labels": {"alertname": "Migration"}, "endsAt": "2100-01-01T00:00:00Z"}]),
     );
     alertmanager
-}
-
-/// Stands in for the cluster's DNS.
-fn resolve_service(chart: &mut RenderedManifests, service: &str, url: &str) {
-    let text = chart.0.iter_mut().find_map(|object| object.pointer_mut("/data/quorate.yaml"));
-    let text = text.unwrap();
-    let config = text.as_str().unwrap();
-    assert!(config.contains(service), "{config}");
-    *text = json!(config.replace(service, url));
-}
-
-/// Creates the pod's service account with its permissions.
-fn apply_account(terminal: &HelmTestShell, chart: &RenderedManifests) {
-    let kinds = ["ServiceAccount", "Role", "RoleBinding", "ClusterRole", "ClusterRoleBinding"];
-    let items: Vec<_> = kinds.into_iter().flat_map(|kind| chart.all_of_kind(kind)).collect();
-    let list = json!({"apiVersion": "v1", "kind": "List", "items": items});
-    fs::write(terminal.path("account.json"), list.to_string()).unwrap();
-    terminal.run("kubectl create namespace quorate; kubectl create --filename account.json");
 }
 
 #[test]
@@ -64,35 +44,25 @@ fn polled_alert_runs_playbook() {
     let etcd = LabEtcdBuilder::with_members(1).start();
     let kubernetes = LabKubernetes::start_api_server_only(&etcd);
 
-    let (terminal, port) = (HelmTestShell::new(), free_port());
-    fs::copy(kubernetes.kubeconfig(), terminal.path("kubeconfig")).unwrap();
     let edits = [
         ("https://jobs.example.com", app.url.as_str()),
         ("Backlog in ${params.queue}", "${alert.annotations.summary}"),
     ];
-    fs::write(terminal.path("queue.yaml"), edited_example_rules("http-call", &edits)).unwrap();
-    let mut chart = terminal.render_chart(
-        "--set monitoring.release=stack --set cluster.mode=propose --set-file rules.queue=queue.yaml",
+    let chart = ChartRelease::render(
+        &kubernetes,
+        "--set cluster.mode=propose",
+        Some(&edited_example_rules("http-call", &edits)),
+        (&prometheus, &alertmanager),
     );
-    resolve_service(
-        &mut chart,
-        "http://prometheus-operated.monitoring.svc:9090",
-        &prometheus.url(),
-    );
-    let service = "http://alertmanager-operated.monitoring.svc:9093";
-    resolve_service(&mut chart, service, &alertmanager.url());
-    apply_account(&terminal, &chart);
-    mount_volumes(&terminal, &chart, port);
     eventually(GENEROUS_TIMEOUT, "Alertmanager has the alerts", || {
         alertmanager.alerts().as_array().unwrap().len() == 4
     });
-    let mut server = start_server_as_pod(&terminal, &chart, &kubernetes);
+    let mut server = chart.start_server(&kubernetes);
 
-    let cli = format!(
-        "quorate --server http://127.0.0.1:{port} --token-file etc/quorate/tokens/oncall-token"
-    );
+    let cli =
+        |words: &str| chart.shell().args(["-c", &format!("quorate {words}")]).output().unwrap();
     let list = |what: &str| {
-        let output = terminal.try_run(&format!("{cli} {what} --output json"));
+        let output = cli(&format!("{what} --output json"));
         let page: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
         page["items"].as_array().cloned().unwrap_or_default()
     };
@@ -101,9 +71,9 @@ fn polled_alert_runs_playbook() {
         list("runs").into_iter().find(|run| run["state"] == "awaiting_approval")
     });
     let id = run["id"].as_str().unwrap();
-    let request = terminal.run(&format!("{cli} why {id}"));
+    let request = String::from_utf8(cli(&format!("why {id}")).stdout).unwrap();
     assert!(request.contains("Too many jobs wait in orders"), "{request}");
-    terminal.run(&format!("{cli} approve {id} --reason test"));
+    assert!(cli(&format!("approve {id} --reason test")).status.success());
     eventually(GENEROUS_TIMEOUT, "the run succeeds", || {
         list("runs").iter().any(|run| run["id"] == id && run["outcome"] == "succeeded")
     });
