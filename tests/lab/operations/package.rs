@@ -109,6 +109,38 @@ fn fresh_install_passes_doctor() {
     });
 }
 
+#[test]
+#[ignore = "tier: full"]
+fn upgrade_with_rejected_configuration_keeps_server() {
+    let test = "operations::package::upgrade_with_rejected_configuration_keeps_server";
+    HostNamespaces::run_test(1, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let shell = machines.shell();
+        build_and_install_package(shell, 1, &["--program", QUORATE_BINARY]);
+        let (file, valid) =
+            ("/etc/quorate/quorate.yaml", "store: {embedded: {path: /var/lib/quorate}}\n");
+        let serving_process = || {
+            eventually(GENEROUS_TIMEOUT, "the server answers", || {
+                shell.try_run(1, "quorate clusters").is_ok()
+            });
+            shell.run(1, "systemctl show -P MainPID quorate")
+        };
+        shell.write_file(1, file, valid);
+        shell.run(1, "systemctl start quorate");
+        let before = serving_process();
+
+        shell.write_file(1, file, format!("{valid}removed_key: true\n"));
+        let output = shell.run(1, "! dpkg --install /srv/quorate.deb 2>&1");
+        assert!(output.contains("unknown key `removed_key`"), "{output}");
+        assert!(output.contains("dpkg --configure quorate"), "{output}");
+        assert_eq!(serving_process(), before);
+
+        shell.write_file(1, file, valid);
+        shell.run(1, "dpkg --configure quorate");
+        assert_ne!(serving_process(), before);
+    });
+}
+
 /// Rebuilds from a member on the server's own machine, using the `local-members.conf` drop-in. The survivor is
 /// unresponsive, so quorate must stop, copy and read it from inside its hardened unit.
 fn check_rebuild_from_local_member(shell: &LabSshClient, etcd: &LabEtcd) {
