@@ -451,8 +451,9 @@ fn print_preflight_checks(
     shown: &OutputArgs,
     out: &mut CliOutput,
 ) -> Result<(), CliError> {
-    // Ignore a failure or no findings: older servers lack this route, and the embedded store has no replica checks.
-    let fleet = asker.get(&["replicas"], &[]).ok().filter(|fleet| fleet["findings"][0].is_object());
+    // The embedded store has no replica checks.
+    let fleet =
+        Some(asker.get(&["replicas"], &[])?).filter(|fleet| fleet["findings"][0].is_object());
     let is_fleet_healthy = fleet.map_or(Ok(true), |fleet| print_replicas(fleet, shown, out))?;
     let mut all =
         cluster.map_or_else(|| all_cluster_names(asker), |one| Ok(vec![one]))?.into_iter();

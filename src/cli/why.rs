@@ -99,10 +99,7 @@ fn find_target(asker: &BlockingApiClient, name: &str) -> Result<Target, CliError
             return Ok(Target::Record(print.into()));
         }
     }
-    // Servers before 0.4.0 refuse the filter.
-    let Ok(page) = asker.get(&["clusters"], &[("node", name), ("limit", CANDIDATES_MAX)]) else {
-        return Err(CliError::No(no_cluster));
-    };
+    let page = asker.get(&["clusters"], &[("node", name), ("limit", CANDIDATES_MAX)])?;
     let items = page["items"].as_array().into_iter().flatten();
     match items.filter_map(|one| one["name"].as_str()).collect::<Vec<_>>()[..] {
         [] => {

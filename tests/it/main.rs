@@ -13,3 +13,5 @@ mod period;
 mod releases;
 mod serve;
 mod ui;
+#[path = "../support/upgrade_rules.rs"]
+mod upgrade_rules;

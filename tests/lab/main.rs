@@ -25,6 +25,8 @@ mod setups;
 mod steps;
 #[path = "../support/seed.rs"]
 mod test_seed;
+#[path = "../support/upgrade_rules.rs"]
+mod upgrade_rules;
 mod upkeep;
 mod verdicts;
 mod web;

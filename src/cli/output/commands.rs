@@ -11,24 +11,21 @@ const DIFF_MAX: usize = 20;
 const POINT_OF_NO_RETURN_BANNER: &str =
     "======== point of no return: the following steps are not rolled back ========";
 
-/// With `full`, lists every command by phase under `title`. `listing` is used if an older server sent no `phases`.
+/// With `full`, lists every command by phase under `title`.
 pub(super) fn write_commands(
     title: &str,
     phases: &[CommandPhaseView],
-    listing: &[String],
     full: bool,
     page: &mut TextPage,
 ) {
-    let phases =
-        if phases.is_empty() { CommandPhaseView::group(None, listing) } else { phases.to_vec() };
     if phases.is_empty() {
         return;
     }
     if !full {
-        return write_commands_if_few(&phases, page);
+        return write_commands_if_few(phases, page);
     }
     page.heading(title);
-    for phase in &phases {
+    for phase in phases {
         if phase.point_of_no_return {
             page.line(POINT_OF_NO_RETURN_BANNER);
         }

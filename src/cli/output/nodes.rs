@@ -100,11 +100,11 @@ mod tests {
 
     const SINCE: &str = "2026-11-21T03:33:52Z";
 
-    /// The fields of a node that has `more` beside the JSON fields that older servers send.
+    /// The fields of a node that has `more` beside the required JSON fields.
     fn node_fields(verdict: &str, more: &Value) -> String {
         let mut node = json!({
             "verdict": verdict, "why": "", "since": SINCE,
-            "cordoned": false, "deleting": false, "control_plane": false,
+            "cordoned": false, "deleting": false, "control_plane": false, "conditions": [], "problems": [],
         });
         node.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
         let mut page = TextPage::new();
@@ -113,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn older_server_adds_no_fields() {
+    fn node_without_problems_adds_no_fields() {
         assert_eq!(node_fields("unreachable", &json!({})), "");
     }
 

@@ -34,7 +34,7 @@ pub(in crate::cli) fn render_plan(view: &PlanView, full: bool) -> String {
     if let Some(explanation) = &view.explanation {
         write_explanation(explanation, &mut page);
     } else {
-        write_commands("Commands", &view.command_phases, &view.commands, full, &mut page);
+        write_commands("Commands", &view.command_phases, full, &mut page);
     }
     page.text
 }

@@ -85,7 +85,7 @@ pub(super) fn write_progress(view: &RunView, full: bool, page: &mut TextPage) {
     page.heading(&format!("Progress of {}{}", view.playbook, left.unwrap_or_default()));
     phases::write_phases(&view.phases, Some(view), page);
     if let Some(ask) = open_approval_request(view) {
-        write_commands("Commands after approval", &ask.command_phases, &ask.commands, full, page);
+        write_commands("Commands after approval", &ask.command_phases, full, page);
     }
     if let Some(parked) = view.parked.as_ref().filter(|parked| !parked.armed.is_empty()) {
         page.heading("Rollback and cleanup that have not run");

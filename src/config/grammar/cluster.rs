@@ -216,7 +216,6 @@ fn etcd_keys() -> Vec<KeySchema> {
         optional_key("backups", ValueSchema::Keys(backups), "Snapshots and data copies, which are stored on each member's own host, or on the server with `endpoints`."),
         optional_key("write_rate_max", ValueSchema::Int(etcd::WRITE_RATE_RANGE), "The maximum number of revisions per second that clients can write. Used to calculate an upper bound on lost revisions."),
         optional_key("allow", ValueSchema::list(ValueSchema::one_of_strings(etcd::ALLOWABLE_RISKS)), "Risks that you accept. `restore_without_bump` allows a restore with an `etcdutl` that cannot bump the revision. `force_new_cluster_below_fix` allows `--force-new-cluster` with an etcd version in which it has known bugs."),
-        optional_key("scratch_ports", ValueSchema::Anything, "Has no effect. Remove this key."),
     ]
 }
 

@@ -86,10 +86,6 @@ pub(in crate::config) fn read(
     let common = MemberSettingNodes::read(&mut fields);
     let (tools_at, backups_at) = (fields.get("tools"), fields.get("backups"));
     let rate = fields.get("write_rate_max").and_then(|node| int(node, &WRITE_RATE_RANGE, sink));
-    if let Some(node) = fields.get("scratch_ports") {
-        let message = "`scratch_ports` has no effect";
-        sink.add_help(&codes::NO_EFFECT_YET, &node.span, message, "remove the key");
-    }
     let allow = fields.get("allow").and_then(|node| list(node, sink)).unwrap_or_default();
     fields.finish(sink);
     let allow = allow

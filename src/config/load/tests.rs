@@ -142,7 +142,7 @@ fn values_have_their_types_and_bounds() {
     check_with_replacement("http://127.0.0.1:12379", "127.0.0.1:12379", &[("Q403", 9, 30)]);
     check_with_replacement("http://127.0.0.1:12379", "http://127.0.0.1", &[("Q403", 9, 30)]);
     check_with_replacement("http://127.0.0.1:9090/", "http://u:p@127.0.0.1", &[("Q403", 23, 23)]);
-    check_with_replacement("allow: []", "scratch_ports: 23790-23799", &[("Q411", 19, 22)]);
+    check_with_replacement("allow: []", "scratch_ports: 23790-23799", &[("Q101", 19, 7)]);
     check_with_replacement("min_free: 3x", "min_free: 3", &[("Q103", 18, 46)]);
     check_with_replacement("min_free: 3x", "min_free: 3x, keep: 3", &[]);
     check_with_replacement("{window: 30s}", "{revisions: 200}", &[("Q415", 25, 18)]);

@@ -46,7 +46,6 @@ codes! {
     UNKNOWN_KIND "Q109" Error "A document has an unknown `kind` or `apiVersion`.";
     BAD_MATCHER "Q110" Error "An alert matcher cannot be parsed.";
     BAD_EXPRESSION "Q111" Error "An expression or template has a syntax or type error.";
-    DEPRECATED "Q112" Warning "The syntax is deprecated but still works. The message names its replacement.";
     BAD_SELECTOR "Q113" Error "A label selector cannot be parsed.";
     // Problems within one playbook.
     DUPLICATE_STEP "Q201" Error "A step name is used twice.";

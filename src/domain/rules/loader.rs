@@ -197,7 +197,9 @@ impl<'d> Loader<'d> {
             let sink = &mut sinks[file];
             let before = sink.error_count();
             let (callees, hooks) = (&self.callees, &mut self.hooks);
-            let read = parse::parse_with_hooks(&head, source, catalogue, callees, hooks, sink);
+            let variables = super::vocabulary::playbook_schema;
+            let read =
+                parse::parse_with_hooks(&head, source, catalogue, callees, hooks, variables, sink);
             if !is_sound || sink.error_count() > before {
                 continue;
             }

@@ -358,7 +358,7 @@ pub(crate) async fn runs(
 pub(crate) async fn list_runs(api: &ApiState, asked: ListQueryResult) -> ListResponse<RunView> {
     let paging = ListQuery::from_query_with_states(
         asked,
-        &[RUN_STATES, &["undone", "abandoned", "given up", QUEUED_STATE]],
+        &[RUN_STATES, &["undone", "abandoned", QUEUED_STATE]],
     )?;
     let after = paging.parse_cursor(RunId::parse)?;
     let since = paging.since(api)?;
@@ -367,12 +367,9 @@ pub(crate) async fn list_runs(api: &ApiState, asked: ListQueryResult) -> ListRes
             if since.is_some_and(|since| one.started_at < since) {
                 return None;
             }
-            // Earlier versions printed "given up" for an abandoned run.
-            let alias =
-                if one.display_status() == "abandoned" { "given up" } else { one.display_status() };
             let is_queued = one.is_active() && cell.queue_entry(Waiter::Run(one.id)).is_some();
             let shown = if is_queued { QUEUED_STATE } else { one.display_status() };
-            let states = [one.state(), shown, alias];
+            let states = [one.state(), shown, one.display_status()];
             let wanted = paging.matches_filters(one.plan.cluster.as_str(), &states)
                 && paging.playbook.as_deref().is_none_or(|it| it == one.plan.playbook.as_str())
                 && paging.matches_id(one.id, RunId::short);

@@ -152,7 +152,7 @@ const NO_ACTION: &str = "No action is needed.";
 
 /// What to say when no problem of a cluster has a step to show.
 pub fn idle_cluster_message(cluster: &ClusterView) -> String {
-    // Servers before 0.4.0 list no problems, and a cluster has none until its first probe.
+    // A cluster has no problems until its first probe.
     let is_verdict_good =
         ["healthy", "single", "not_configured"].contains(&cluster.verdict.as_str());
     if cluster.problems.is_empty() && is_verdict_good {

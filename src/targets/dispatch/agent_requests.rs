@@ -213,13 +213,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn agent_keeps_baseline_features() {
-        let (old, now) = (features::baseline_features(), supported_features());
-        assert!(old.contains("etcd.restore:by=force"), "{now:?}");
-        assert_eq!(old.difference(&now).collect::<Vec<_>>(), [] as [&String; 0]);
-    }
-
-    #[test]
     fn older_agent_may_lack_reboot_requests() {
         let (supported, needed) = (supported_features(), needed_features());
         for name in ["identity", "system_logs", "reboot"] {

@@ -116,15 +116,6 @@ impl YamlKeySite<'_> {
             }
             "Q102" | "Q103" | "Q107" | "Q202" | "Q204" | "Q502" => is_at_head,
             "Q101" => self.key.name == "metric" && is_at_head,
-            // If a response's `about` is deleted, its value is inferred. The warning must name the inferred value.
-            "Q112" => {
-                // The inferred value normally equals the deleted one. The exception is `node-join-failed`, which
-                // declares `about: etcd` on purpose although its expressions read a node.
-                let is_join = text.contains("name: node-join-failed");
-                let inferred = if is_join { Some("node") } else { self.value.as_str() };
-                self.key.name == "about"
-                    && found.message.contains(&format!("`{}`", inferred.unwrap()))
-            }
             // The playbook's own `let`, which precedes its steps, reads an output of a deleted one.
             "Q111" if is_in_playbook_let => {
                 ["use", "steps"].contains(&self.key.name.as_str())

@@ -28,7 +28,14 @@ struct ReleaseFixture {
 }
 
 impl ReleaseFixture {
+    /// Unpacks a state, and applies the documented upgrade steps to its rules.
     fn unpack(release: &str, state: &'static str) -> Self {
+        let fixture = Self::unpack_as_released(release, state);
+        crate::upgrade_rules::upgrade_rules(release, fixture.dir.path());
+        fixture
+    }
+
+    fn unpack_as_released(release: &str, state: &'static str) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let archive = repo_path(&format!("tests/fixtures/releases/{release}.tar.gz"));
         let tar = Command::new("tar")

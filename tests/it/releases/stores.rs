@@ -139,7 +139,7 @@ async fn store_check_accepts_old_stores() {
 #[tokio::test]
 async fn old_rules_load_with_warnings() {
     for release in RELEASES {
-        let expected = if release == "35097a75" { &["Q112", "Q227"][..] } else { &[] };
+        let expected = if release == "35097a75" { &["Q227"][..] } else { &[] };
         let fixture = ReleaseFixture::unpack(release, "at-rest");
         let file = fixture.dir.path().join("quorate.yaml");
         let checked =
@@ -148,5 +148,16 @@ async fn old_rules_load_with_warnings() {
         for code in expected {
             assert!(checked.stdout.contains(code), "{release}: {}", checked.stdout);
         }
+    }
+}
+
+#[tokio::test]
+async fn removed_syntax_is_refused() {
+    let fixture = ReleaseFixture::unpack_as_released("35097a75", "at-rest");
+    let file = fixture.dir.path().join("quorate.yaml");
+    let checked = run_quorate(&["check", file.to_str().unwrap()], &[]).await;
+    assert_eq!(checked.code, 1, "{checked:?}");
+    for error in ["`about` is missing", r#""host_off" is not a possible value"#] {
+        assert!(checked.stdout.contains(error), "{}", checked.stdout);
     }
 }

@@ -19,6 +19,7 @@ use crate::{
         await_verdict, await_wrapper_blocked, cli_stdout, lose_quorum, runs, send_route_test_alert,
         with_blocked_service_command,
     },
+    upgrade_rules::upgrade_rules,
 };
 
 const FIRST_RELEASE: &str = "35097a75";
@@ -45,6 +46,10 @@ fn setup_for_release(etcd: &LabEtcd, release: &str, program: &Path) -> QuorateSe
         .current_dir(setup.dir())
         .status();
     assert!(tar.unwrap().success());
+    // An earlier release runs with its rules as shipped.
+    if program == Path::new(QUORATE_BINARY) {
+        upgrade_rules(release, setup.dir());
+    }
     with_replaceable_server(setup, program).with_grace_period(SHORT_GRACE)
 }
 
@@ -133,6 +138,8 @@ fn rebuild_awaiting_approval_survives_upgrade() {
             .start();
         lose_quorum(&etcd, &quorate, etcd.put_many("m1", "k", 100));
         await_run(&quorate, &["awaiting_approval"]);
+        quorate.kill9();
+        upgrade_rules(release, &quorate.path(""));
         upgrade(&mut quorate);
         if release == FIRST_RELEASE {
             eventually(GENEROUS_TIMEOUT, "the old run is rolled back", || {
@@ -226,6 +233,7 @@ fn upgrade_after_restore_completes_rebuild() {
         await_wrapper_blocked(&hold);
         quorate.kill9();
         fs::remove_file(hold).unwrap();
+        upgrade_rules(release, &quorate.path(""));
         upgrade(&mut quorate);
         if release == FIRST_RELEASE {
             let run = await_run(&quorate, &["parked"]);
@@ -247,7 +255,7 @@ fn rebuild_works_with_mixed_agent_versions() {
     for host in ["h1", "h2"] {
         setup = setup.set(
             &format!("/clusters/0/hosts/{host}/transport/command/2"),
-            json!(build_release_binary(SECOND_RELEASE)),
+            json!(build_release_binary(THIRD_RELEASE)),
         );
     }
     let quorate = setup.start();

@@ -6,7 +6,7 @@
 
 mod actions;
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use serde::Deserialize;
 use serde_json::{Map, Value as Json, json};
@@ -19,7 +19,9 @@ use crate::{
     },
     rules::{
         codes, document,
+        expr::{Schema, Type},
         playbook::{model::Playbook, parse},
+        vocabulary,
         yaml::{documents, read::DiagnosticSink},
     },
 };
@@ -104,6 +106,23 @@ fn upgrade_plan(plan: &mut Map<String, Json>) -> Option<()> {
     Some(())
 }
 
+/// The variables of a stored playbook, which may compare `permanence` with values that it no longer has.
+fn variables(params: Type) -> Schema {
+    let mut schema = vocabulary::playbook_schema(params);
+    schema.bindings.values_mut().for_each(allow_any_permanence);
+    schema
+}
+
+fn allow_any_permanence(ty: &mut Type) {
+    if *ty == Type::Word(vocabulary::PERMANENCE_KINDS) {
+        *ty = Type::Str;
+    } else if let Type::Map(values) = ty {
+        allow_any_permanence(Arc::make_mut(values));
+    } else if let Type::Record(fields) = ty {
+        Arc::make_mut(fields).values_mut().for_each(allow_any_permanence);
+    }
+}
+
 /// Compiles a stored playbook. Violations of safety rules that were added after it ran are ignored, so that its run
 /// stays readable.
 fn compile_stored_playbook(text: &str) -> Option<Playbook> {
@@ -111,7 +130,9 @@ fn compile_stored_playbook(text: &str) -> Option<Playbook> {
     let (documents, _) = documents(text);
     let head = document::read_header(&documents.first()?.root, &mut sink)?;
     let callees = parse::call::Callees::default();
-    let playbook = parse::playbook(&head, text, &actions::catalogue(), &callees, &mut sink)?;
+    let catalogue = actions::catalogue();
+    let playbook =
+        parse::parse_with_hooks(&head, text, &catalogue, &callees, &mut [], variables, &mut sink)?;
     let drops_step = |id| [codes::BAD_EXPRESSION.id, codes::BAD_ARGUMENT.id].contains(&id);
     (!sink.finish().iter().any(|found| drops_step(found.id))).then_some(playbook)
 }

@@ -323,7 +323,6 @@ impl<'a> Checker<'a> {
         }
         if let ExprNodeKind::Literal(Value::Str(text)) = &node.kind
             && !words.contains(&&**text)
-            && !(words.contains(&"attested") && super::types::RETIRED_PERMANENCE.contains(&&**text))
         {
             let help = suggestion(text, words.iter().copied());
             let message = format!("{text:?} is not a possible value here");

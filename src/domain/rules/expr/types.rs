@@ -5,10 +5,6 @@
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
-/// Former values of a member's `permanence` field, which says why the member is permanently lost. Older rules that
-/// compare the field with one of these still compile, but the two are never equal.
-pub(crate) const RETIRED_PERMANENCE: &[&str] = &["host_off", "fenced"];
-
 /// The type of an expression.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Type {

@@ -18,7 +18,7 @@ use crate::{
         action::Catalogue,
         codes,
         document::DocumentHeader,
-        expr::{Expr, Schema, Type, types::RETIRED_PERMANENCE},
+        expr::{Expr, Schema, Type},
         hook::Hook,
         vocabulary,
         yaml::{
@@ -68,16 +68,18 @@ pub fn playbook(
     callees: &Callees,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Playbook> {
-    parse_with_hooks(head, document, catalogue, callees, &mut [], sink)
+    parse_with_hooks(head, document, catalogue, callees, &mut [], vocabulary::playbook_schema, sink)
 }
 
-/// Like [`playbook`], and adds the steps of the hooks that apply to it.
+/// Like [`playbook`], and adds the steps of the hooks that apply to it. `variables` gives the variables of its
+/// expressions, from the type of its parameters.
 pub(crate) fn parse_with_hooks(
     head: &DocumentHeader<'_>,
     document: &str,
     catalogue: &Catalogue,
     callees: &Callees,
     hooks: &mut [Hook<'_>],
+    variables: fn(Type) -> Schema,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<Playbook> {
     let mut fields = MapReader::of(head.spec, sink)?;
@@ -93,7 +95,7 @@ pub(crate) fn parse_with_hooks(
     let kind = destroys.as_ref().map_or(DestructionLevel::Nothing, |(kind, _)| *kind);
     let params = declared.map(|node| params::parse_params(node, sink)).unwrap_or_default();
     let params_type = params::params_record_type(declared, &params);
-    let outer = VariableScope::new(vocabulary::playbook_schema(params_type));
+    let outer = VariableScope::new(variables(params_type));
     let mut scope = outer.clone();
     if let Some(node) = named {
         scope.read_definitions(node, &all_step_nodes(steps), sink);
@@ -216,17 +218,7 @@ fn compile_node(
         }
         YamlValue::Scalar(..) | YamlValue::Seq(_) | YamlValue::Map(_) => text(node, sink)?,
     };
-    let compiled =
-        compile(source).map_err(|problems| sink.add_expression_errors(node, problems)).ok()?;
-    let is_quoted = |word: &&&str| source.split(['"', '\'']).any(|part| part == **word);
-    if source.contains("permanence")
-        && let Some(word) = RETIRED_PERMANENCE.iter().find(is_quoted)
-    {
-        let message = format!("`permanence` is never {word:?}");
-        let help = format!("compare it with one of {}", vocabulary::PERMANENCE_KINDS.join(", "));
-        sink.add_help(&codes::DEPRECATED, &node.span, message, help);
-    }
-    Some(compiled)
+    compile(source).map_err(|problems| sink.add_expression_errors(node, problems)).ok()
 }
 
 /// The state for parsing the steps of one playbook.

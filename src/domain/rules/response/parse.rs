@@ -136,11 +136,12 @@ fn read_response_spec(
     places: &mut ResponseSpans,
 ) -> Option<Response> {
     let mut fields = MapReader::of(head.spec, sink)?;
-    let about = match fields.get("about") {
-        Some(node) => read_keyword(node, &RepairComponent::ALL.map(RepairComponent::label), sink)
-            .and_then(RepairComponent::parse),
-        None => Some(infer_component(head, sink)),
-    };
+    let about = fields
+        .require("about", sink)
+        .and_then(|node| {
+            read_keyword(node, &RepairComponent::ALL.map(RepairComponent::label), sink)
+        })
+        .and_then(RepairComponent::parse);
     let subject = read_subject(&mut fields, about, sink);
     let signals =
         fields.require("signals", sink).map(|node| parse_signals(node, sink)).unwrap_or_default();
@@ -166,11 +167,12 @@ fn read_response_spec(
     let labels = || subject.iter().map(String::as_str);
     let trigger = vocabulary::trigger_schema(names(), labels());
     let mut schema = vocabulary::response_schema(names(), labels());
-    if about == Some(RepairComponent::Host) {
+    // Without a valid `about`, allow what any component allows, so that the mistake is reported only once.
+    if about.is_none_or(|about| about == RepairComponent::Host) {
         schema = schema.with("host", Type::Str);
     }
     let queries = queries.map(|node| queries::read(node, &mut schema, sink)).unwrap_or_default();
-    let is_own = about.is_some_and(RepairComponent::uses_custom_evidence);
+    let is_own = about.is_none_or(RepairComponent::uses_custom_evidence);
     let when = when.and_then(|node| compile_condition(node, &trigger, sink));
     let shared = SharedDefinitions::read(definitions, schema, sink);
     let confirm = confirm.and_then(|node| shared.read_confirm(node, sink));
@@ -229,24 +231,6 @@ pub(in crate::rules) fn parse_return(
         return None;
     }
     duration(node, &DURATION_RANGE, sink)
-}
-
-/// Infers a missing `about` from what `confirm` reads, and warns.
-fn infer_component(head: &DocumentHeader<'_>, sink: &mut DiagnosticSink<'_>) -> RepairComponent {
-    let confirm = head.spec.get("confirm").and_then(Node::as_str).unwrap_or_default();
-    let about = if confirm.contains("nodes[subject.") {
-        RepairComponent::Node
-    } else if confirm.contains("api.") && !confirm.contains("etcd.") {
-        RepairComponent::Api
-    } else if confirm.contains("nodes") && !confirm.contains("etcd.") {
-        RepairComponent::Network
-    } else {
-        RepairComponent::Etcd
-    };
-    let message = format!("`about` is missing; assuming `{}`", about.label());
-    let help = format!("add `about: {}` to the spec", about.label());
-    sink.add_help(&codes::DEPRECATED, &head.name_span, message, help);
-    about
 }
 
 fn parse_subject_labels(

@@ -75,7 +75,7 @@ fn response_fields_are_validated() {
     );
     assert_replacement_problems("max_gap: 15s", "max_gap: 90s", &[("Q107", 9, 42)]);
     assert_replacement_problems("samples: 6", "samples: 1", &[("Q107", 9, 30)]);
-    assert_replacement_problems("  about: node\n", "", &[("Q112", 3, 18)]);
+    assert_replacement_problems("  about: node\n", "", &[("Q102", 5, 3)]);
     let unnamed =
         VALID_RESPONSE.replace("  subject: [cluster, node]\n", "").replace(".node", ".cluster");
     assert_load_problems(&unnamed, &[("Q102", 5, 3)]);

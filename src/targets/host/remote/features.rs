@@ -4,14 +4,7 @@
 //! or a keyword value (`etcd.restore:by=force`). A change that an older agent would misread needs a new name. A change
 //! to the wire messages or to `AgentClusterConfig` needs a new protocol version.
 
-use std::collections::BTreeSet;
-
 use quorate_domain::rules::action::{ActionSpec, ArgType, Call};
-
-/// The features of version 0.1.0, whose agent does not advertise any.
-pub(crate) fn baseline_features() -> BTreeSet<String> {
-    include_str!("features-0.1.0.txt").split_whitespace().map(str::to_owned).collect()
-}
 
 /// All features of an action.
 pub(crate) fn action_features(spec: &ActionSpec) -> Vec<String> {

@@ -89,17 +89,12 @@ pub struct Hello {
     pub addresses: Vec<std::net::IpAddr>,
     /// The host's clock.
     pub now: Time,
-    /// The agent's protocol version.
-    #[serde(default = "default_protocol_version")]
+    /// The agent's protocol version, or 0 if it states none.
+    #[serde(default)]
     pub protocol: u32,
     /// The requests, actions and arguments that the agent supports.
-    #[serde(default = "super::features::baseline_features")]
+    #[serde(default)]
     pub features: BTreeSet<String>,
-}
-
-/// The protocol of version 0.1.0, whose agent does not state one.
-fn default_protocol_version() -> u32 {
-    2
 }
 
 /// Writes one message.

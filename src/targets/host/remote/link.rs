@@ -300,9 +300,10 @@ mod tests {
     async fn agent_gets_only_supported_requests() {
         for (advertised, refusal) in [
             (r#","protocol":3"#, Some("uses protocol 3")),
-            (r#","features":["data"]"#, Some("does not support `free`")),
-            (r#","features":["free"]"#, None),
-            ("", None),
+            (r#","protocol":2,"features":["data"]"#, Some("does not support `free`")),
+            (r#","protocol":2,"features":["free"]"#, None),
+            (r#","protocol":2"#, Some("does not support `free`")),
+            ("", Some("Install quorate")),
         ] {
             let hello = format!(
                 r#"{{"Hello":{{"version":"0.1.0","machine":"","boot":"","now":"2026-01-01T00:00:00Z"{advertised}}}}}"#

@@ -24,7 +24,7 @@ pub fn grammar() -> FileSchema {
     let label = ValueSchema::Text("a label name", Some("^[a-zA-Z_][a-zA-Z0-9_]*$"));
     let signal = ValueSchema::Either(vec![ValueSchema::MATCHERS, ValueSchema::list(ValueSchema::MATCHERS)]);
     let spec = vec![
-        optional_key("about", ValueSchema::one_of_strings(&RepairComponent::ALL.map(RepairComponent::label)), "The component that the response repairs. \
+        required_key("about", ValueSchema::one_of_strings(&RepairComponent::ALL.map(RepairComponent::label)), "The component that the response repairs. \
             It determines which verdict is used, what cancels a run, and which guards apply. Use `host` or `custom` \
             for your own alerts."),
         optional_key("subject", ValueSchema::non_empty_list(label), "The labels whose values identify an incident. Must include `cluster`, the \
