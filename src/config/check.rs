@@ -105,6 +105,16 @@ impl CheckResult {
         all.flat_map(|rules| notes(None, rules)).map(|note| note.text).collect()
     }
 
+    /// Lists as skipped the files in these folders that are not read because of their names.
+    fn note_unrecognised_files(&mut self, folders: &[PathBuf]) {
+        let listed: BTreeSet<_> =
+            self.skipped.iter().map(|(name, _)| canonicalize_existing(Path::new(name))).collect();
+        let others = files::unrecognised_files(folders).into_iter();
+        let others = others.filter(|path| !listed.contains(&canonicalize_existing(path)));
+        let why = "the file name does not end in .yaml or .yml";
+        self.skipped.extend(others.map(|path| (path.display().to_string(), why)));
+    }
+
     /// The text of a file.
     pub fn text(&self, file: &str) -> &str {
         self.files.get(file).map_or("", String::as_str)
@@ -139,11 +149,7 @@ fn check_paths_with_resolver(
         paths.extend(usual.into_iter().filter(|path| path.exists()));
     }
     let mut checked = check_files(rules_files(&paths), catalogue, asked);
-    let others =
-        files::unrecognised_files(&paths).into_iter().map(|path| path.display().to_string());
-    checked
-        .skipped
-        .extend(others.map(|name| (name, "the file name does not end in .yaml or .yml")));
+    checked.note_unrecognised_files(&paths);
     checked
 }
 
@@ -211,6 +217,7 @@ fn check_files(
     }
     let (more, problems) = rules_files(&named);
     found.extend(problems);
+    checked.note_unrecognised_files(&named);
     let is_new =
         |(name, _): &(String, String)| !known.contains(&canonicalize_existing(Path::new(name)));
     rules.extend(more.into_iter().filter(is_new));

@@ -112,7 +112,8 @@ impl<'t> ClusterDefaults<'t> {
         }
     }
 
-    /// Adds the keys of `shared` that `own` lacks. `null` in `own` drops an inherited key.
+    /// Adds the keys of `shared` that `own` lacks. `null` in `own` drops an inherited key. A key without a value
+    /// is more likely a mistake, so it is left for its reader to report.
     fn merge(&self, own: &mut Node, shared: &Node, form: &ValueSchema) {
         let (YamlValue::Map(own), YamlValue::Map(shared)) = (&mut own.kind, &shared.kind) else {
             return;
@@ -128,7 +129,9 @@ impl<'t> ClusterDefaults<'t> {
         let has_chosen = own.iter().any(|(key, _)| is_alternative(&key.name));
         for (key, value) in shared {
             match own.iter().position(|(own, _)| own.name == key.name) {
-                Some(at) if own[at].1.is_null() => drop(own.remove(at)),
+                Some(at) if own[at].1.is_null() && !own[at].1.span.is_empty() => {
+                    drop(own.remove(at))
+                }
                 Some(at) => {
                     let form = spec(&key.name).map_or(&ValueSchema::Anything, |key| &key.form);
                     self.merge(&mut own[at].1, value, form);

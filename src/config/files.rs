@@ -100,20 +100,22 @@ pub(super) fn parse_single_document(sink: &mut DiagnosticSink<'_>, what: &str) -
     for (code, span, message, help) in found {
         sink.push(code, &span, message, help);
     }
-    if let Some(second) = documents.get(1).filter(|document| !document.root.is_null()) {
+    if let Some(second) = documents.get(1) {
         sink.add(
             &codes::WRONG_TYPE,
             &second.root.span,
             format!("{what} must be a single YAML document"),
         );
     }
-    let root = documents.into_iter().next().map(|first| first.root).filter(|root| !root.is_null());
+    let root = documents.into_iter().next().map(|first| first.root);
     root.inspect(|root| super::lints::shell_syntax::check(root, sink))
 }
 
-/// Whether a file's name says that it is YAML.
+/// Whether a file's name says that it is YAML, in upper or lower case.
 pub(super) fn is_yaml(path: &Path) -> bool {
-    path.extension().is_some_and(|ending| ending == "yaml" || ending == "yml")
+    path.extension().is_some_and(|ending| {
+        ending.eq_ignore_ascii_case("yaml") || ending.eq_ignore_ascii_case("yml")
+    })
 }
 
 /// Whether a file's name starts with a dot, as do editors' temporary files and the `..data` entry of a mounted

@@ -115,7 +115,7 @@ struct Loader<'d> {
 impl<'d> Loader<'d> {
     fn add_file(&mut self, index: usize, documents: &'d [Document], sink: &mut DiagnosticSink<'d>) {
         let text = sink.text();
-        for document in documents.iter().filter(|document| !document.root.is_null()) {
+        for document in documents {
             let before = sink.error_count();
             // The `---` separator is not part of the document.
             let source = text[document.span.clone()].trim();

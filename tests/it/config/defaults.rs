@@ -153,3 +153,21 @@ async fn schema_requires_defaults_for_partial_entries() {
     assert!(accepts(CLUSTER_DEFAULTS_YAML));
     assert!(!accepts("") && !accepts(&CLUSTER_DEFAULTS_YAML.replace("data_dir", "datadir")));
 }
+
+#[test]
+fn key_without_value_does_not_remove_default() {
+    let mode_of = |line: &str| {
+        let text = format!(
+            "cluster_defaults:\n  mode: observe\nclusters:\n  - name: prod\n    {line}\n    \
+             etcd: {{endpoints: ['http://127.0.0.1:2379']}}\n"
+        );
+        let Loaded { config, found, .. } = config::load("quorate.yaml", &text, Path::new("."));
+        let places: Vec<_> = found.iter().map(|one| (one.id, one.line)).collect();
+        config.map(|config| config.clusters[0].mode).ok_or(places)
+    };
+    assert_eq!(mode_of(""), Ok(Mode::Observe));
+    assert_eq!(mode_of("mode: null"), Ok(Mode::Propose));
+    for line in ["mode:", "mode: # auto"] {
+        assert_eq!(mode_of(line), Err(vec![("Q103", 5)]), "{line}");
+    }
+}

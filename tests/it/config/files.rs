@@ -188,3 +188,29 @@ async fn check_reads_kubernetes_wrapped_alerting_rules() {
         assert!(!output.contains("etcd.json") && !output.contains("EtcdQuorumGone"), "{output}");
     }
 }
+
+#[test]
+fn empty_documents_hide_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    assert_eq!(
+        diagnostic_codes(dir.path(), "---\n# A header.\n---\nlisten: ':http'\n---\n"),
+        ["Q403"]
+    );
+    assert_eq!(diagnostic_codes(dir.path(), "rules: []\n---\n---\nlisten: ':9912'\n"), ["Q103"]);
+}
+
+#[tokio::test]
+async fn rule_files_are_read_or_named_as_skipped() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::create_dir(dir.path().join("mine")).unwrap();
+    for name in ["P.YAML", "q.yaml.txt"] {
+        fs::write(dir.path().join("mine").join(name), "kind: Playbok\n").unwrap();
+    }
+    let file = dir.path().join("quorate.yaml");
+    fs::write(&file, "rules: [mine]\n").unwrap();
+    for path in [&file, dir.path()] {
+        let checked = crate::harness::run_quorate(&["check", path.to_str().unwrap()], &[]).await;
+        assert!(checked.code == 1 && checked.stdout.contains("P.YAML"), "{checked:?}");
+        assert_eq!(checked.stderr.matches("q.yaml.txt is not checked").count(), 1, "{checked:?}");
+    }
+}

@@ -23,7 +23,7 @@ pub type YamlProblem = (&'static Code, Range<usize>, String, Option<String>);
 /// The maximum number of likely causes that are reported for a syntax error.
 const MISTAKES_MAX: usize = 100;
 
-/// Parses all documents in `text`. Returns those that could be read, and the problems found.
+/// Parses all documents in `text`. Returns those that could be read and are not empty, and the problems found.
 pub fn documents(text: &str) -> (Vec<Document>, Vec<YamlProblem>) {
     documents_with_scaled_limits(text, 1)
 }
@@ -154,8 +154,9 @@ impl YamlTreeBuilder<'_> {
             Event::SequenceEnd | Event::MappingEnd => self.close_collection(range.end),
             Event::DocumentEnd => {
                 let end = range.end.max(self.document_start);
-                let root = self.root.take().unwrap_or_else(|| null_node(end..end));
-                self.documents.push(Document { span: self.document_start..end, root });
+                if let Some(root) = self.root.take().filter(|root| !root.is_null()) {
+                    self.documents.push(Document { span: self.document_start..end, root });
+                }
                 self.document_start = end;
                 self.anchors.clear();
             }

@@ -31,7 +31,7 @@ pub const DEPTH_MAX: usize = 32;
 pub struct Document {
     /// Byte range in the file, leading comments included.
     pub span: Range<usize>,
-    /// The root value, which is `Null` for an empty document.
+    /// The root value.
     pub root: Node,
 }
 
