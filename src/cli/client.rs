@@ -6,7 +6,7 @@ use reqwest::{Certificate, Client, Method, RequestBuilder, StatusCode, Url, head
 use serde_json::Value as Json;
 
 use super::{CliError, contexts::ServerContext};
-use quorate_domain::base::{id::RunId, tls::TlsErrorContext};
+use quorate_domain::base::{id::RunId, secret::SecretFormat, tls::TlsErrorContext};
 use quorate_http::{FRESH_PROBE_TIMEOUT, auth::local_token, views::ErrorBody};
 
 /// The request timeout. A server responds within 9 s or not at all.
@@ -39,16 +39,10 @@ impl BlockingApiClient {
         let token = match &server.token_file {
             None => None,
             Some(path) => {
-                let text = fs::read_to_string(path);
-                let text = text.map_err(|error| usage(format!("{}: {error}", path.display())))?;
-                // During rotation, the file holds two tokens. Use the last one.
-                Some(
-                    text.lines()
-                        .rfind(|line| quorate_http::auth::secret::is_secret_line(line))
-                        .unwrap_or_default()
-                        .trim()
-                        .to_owned(),
-                )
+                let unusable = |why: String| usage(format!("{}: {why}", path.display()));
+                let contents = fs::read(path).map_err(|error| unusable(error.to_string()))?;
+                let token = SecretFormat::Tokens.parse(&contents);
+                Some(token.map_err(|error| unusable(error.to_string()))?.to_owned())
             }
         };
         let mut client = Client::builder().timeout(TIMEOUT);

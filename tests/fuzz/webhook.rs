@@ -7,14 +7,14 @@ use quorate_fuzz::{read_files, write_seeds};
 use quorate_http::parse_recorded_body;
 use serde_json::Value as Json;
 
-/// A body that is readable only after its surrogate and its number are repaired.
-const REPAIR_SEED: &str = r#"[{"labels": {"a": "\ud83d", "b": 1e999, "c": "\ud83e\udd80"}}]"#;
+/// A body with surrogates and a number that overflows.
+const UNDECODABLE_SEED: &str = r#"[{"labels": {"a": "\ud83d", "b": 1e999, "c": "\ud83e\udd80"}}]"#;
 
 fn seeds() -> Vec<String> {
     let webhooks = read_files("tests/fixtures/alertmanager", "json");
     let bodies = webhooks.iter().filter_map(|body| serde_json::from_str::<Json>(body).ok());
     let lists: Vec<String> = bodies.map(|body| body["alerts"].to_string()).collect();
-    [webhooks, lists, vec![REPAIR_SEED.to_owned()]].concat()
+    [webhooks, lists, vec![UNDECODABLE_SEED.to_owned()]].concat()
 }
 
 fuzz_target!(init: write_seeds(seeds), |data: &[u8]| {

@@ -14,16 +14,19 @@ use crate::config::{
     lints::local_checks::{self, CertificateCache},
     values::field::normalize_path,
 };
-use quorate_domain::rules::{
-    codes,
-    yaml::{Node, read::DiagnosticSink},
+use quorate_domain::{
+    base::secret::{InvalidSecret, SecretFormat},
+    rules::{
+        codes,
+        yaml::{Node, read::DiagnosticSink},
+    },
 };
 use quorate_engine::format_error_chain;
 use quorate_http::{
-    auth::secret::{Secret, is_world_readable, read_regular},
+    auth::secret::{Secret, is_world_readable, read_regular_bytes},
     server::tls::{Files, Tls},
 };
-use quorate_targets::net::{http::last_secret, tls_files};
+use quorate_targets::net::tls_files;
 
 /// The read limit for a secret file, larger than any URL or key.
 const BYTES_MAX: u64 = 64 << 10;
@@ -52,18 +55,23 @@ pub(super) fn check(root: &Node, folder: &Path, sink: &mut DiagnosticSink<'_>) {
         ("slack", "app_token_file"),
         ("slack", "bot_token_file"),
     ] {
-        if let Some(node) = at(&["notify", channel, key])
-            && let Some(path) = check_secret_file(node, folder, sink)
-            && let Some(why) = secret_file_problem(&path, channel == "webhook")
-        {
-            report_unusable_file(&path, &why, node, sink);
+        let Some(node) = at(&["notify", channel, key]) else { continue };
+        let Some((path, secret)) = check_secret(node, SecretFormat::Tokens, folder, sink) else {
+            continue;
+        };
+        let is_http = |url: reqwest::Url| matches!(url.scheme(), "http" | "https");
+        if channel == "webhook" && !secret.parse().is_ok_and(is_http) {
+            report_unusable_file(&path, "the last line is not an http or https URL", node, sink);
+        }
+        // A custom `url` may be a compatible service with other keys.
+        if channel == "pagerduty" && at(&["notify", channel]).is_some_and(is_pager_duty) {
+            check_routing_key(&secret, node, sink);
         }
     }
-    // A custom `url` may be a compatible service with other keys.
-    if let Some(pager) = at(&["notify", "pagerduty"]).filter(|pager| is_pager_duty(pager))
-        && let Some(node) = pager.get("routing_key_file")
+    if let Some(node) = at(&["store", "postgres", "password_file"])
+        && let Some(path) = check_readable_file(node, folder, sink)
     {
-        check_routing_key(node, folder, sink);
+        read_secret(&path, SecretFormat::Password, node, sink);
     }
     if let Some(node) = at(&["store", "embedded", "path"])
         && let Some(path) = node.as_str().map(|path| folder.join(path))
@@ -82,21 +90,18 @@ pub(super) fn check(root: &Node, folder: &Path, sink: &mut DiagnosticSink<'_>) {
 /// Checks the TLS files and the password of a cluster's `etcd`, `prometheus` or `alertmanager` section.
 pub(super) fn check_tls_and_password(etcd: &Node, folder: &Path, sink: &mut DiagnosticSink<'_>) {
     check_bucket(etcd, folder, sink);
-    let mut read = |section: &str, key: &str| {
-        let node = etcd.get(section)?.get(key)?;
-        let is_secret = matches!(key, "key_file" | "password_file");
-        let path = if is_secret {
+    let read = |key: &str| {
+        let node = etcd.get("tls")?.get(key)?;
+        let path = if key == "key_file" {
             check_secret_file(node, folder, sink)
         } else {
             check_readable_file(node, folder, sink)
         }?;
         Some((fs::read(&path).ok()?, path, node))
     };
-    let [ca, cert, key] = ["ca_file", "cert_file", "key_file"].map(|key| read("tls", key));
-    if let Some((text, path, node)) = read("auth", "password_file")
-        && text.trim_ascii().is_empty()
-    {
-        report_unusable_file(&path, "the file is empty", node, sink);
+    let [ca, cert, key] = ["ca_file", "cert_file", "key_file"].map(read);
+    if let Some(node) = etcd.get("auth").and_then(|auth| auth.get("password_file")) {
+        check_secret(node, SecretFormat::Password, folder, sink);
     }
     if let Some((pem, path, node)) = ca
         && CertificateDer::from_pem_slice(&pem).is_err()
@@ -115,12 +120,11 @@ pub(super) fn check_endpoints(cluster: &Node, folder: &Path, sink: &mut Diagnost
     for endpoint in ["prometheus", "alertmanager"].into_iter().filter_map(|key| cluster.get(key)) {
         check_tls_and_password(endpoint, folder, sink);
         let Some(auth) = endpoint.get("auth") else { continue };
-        if let Some(node) =
-            auth.get("bearer_file").or_else(|| auth.get("basic")?.get("password_file"))
-            && let Some(path) = check_secret_file(node, folder, sink)
-            && fs::read(&path).is_ok_and(|text| text.trim_ascii().is_empty())
-        {
-            report_unusable_file(&path, "the file is empty", node, sink);
+        if let Some(node) = auth.get("bearer_file") {
+            check_secret(node, SecretFormat::Tokens, folder, sink);
+        }
+        if let Some(node) = auth.get("basic").and_then(|basic| basic.get("password_file")) {
+            check_secret(node, SecretFormat::Password, folder, sink);
         }
     }
 }
@@ -134,11 +138,7 @@ pub(super) fn check_power(cluster: &Node, folder: &Path, sink: &mut DiagnosticSi
         let at = |driver: &str, key: &str| power.get(driver)?.get(key);
         let secrets = map_pairs(at("fence_agent", "secret_files")).iter().map(|(_, file)| file);
         for node in secrets.chain(at("redfish", "password_file")) {
-            if let Some(path) = check_secret_file(node, folder, sink)
-                && let Some(why) = secret_file_problem(&path, false)
-            {
-                report_unusable_file(&path, &why, node, sink);
-            }
+            check_secret(node, SecretFormat::Password, folder, sink);
         }
         if let Some(node) = at("redfish", "ca_file")
             && let Some(path) = check_readable_file(node, folder, sink)
@@ -151,11 +151,8 @@ pub(super) fn check_power(cluster: &Node, folder: &Path, sink: &mut DiagnosticSi
 
 fn check_bucket(etcd: &Node, folder: &Path, sink: &mut DiagnosticSink<'_>) {
     let keys = ["backups", "s3", "credentials", "secret_access_key_file"];
-    if let Some(node) = keys.iter().try_fold(etcd, |node, key| node.get(key))
-        && let Some(path) = check_secret_file(node, folder, sink)
-        && let Some(why) = secret_file_problem(&path, false)
-    {
-        report_unusable_file(&path, &why.clone(), node, sink);
+    if let Some(node) = keys.iter().try_fold(etcd, |node, key| node.get(key)) {
+        check_secret(node, SecretFormat::Tokens, folder, sink);
     }
 }
 
@@ -163,11 +160,9 @@ fn is_pager_duty(section: &Node) -> bool {
     section.get("url").and_then(Node::as_str).is_none_or(|url| url.contains(".pagerduty.com"))
 }
 
-fn check_routing_key(node: &Node, folder: &Path, sink: &mut DiagnosticSink<'_>) {
-    let text = node.as_str().and_then(|path| read_regular(&folder.join(path), BYTES_MAX).ok());
-    let key = last_secret(text.as_deref().unwrap_or_default());
+fn check_routing_key(key: &str, node: &Node, sink: &mut DiagnosticSink<'_>) {
     let is_valid = key.len() == 32 && key.bytes().all(|byte| byte.is_ascii_alphanumeric());
-    if !key.is_empty() && !is_valid {
+    if !is_valid {
         let message = "PagerDuty will reject this routing key: it is not 32 letters and digits";
         let help = "use the integration key of an Events API v2 integration, not a REST API key";
         sink.add_help(&codes::BAD_ROUTING_KEY, &node.span, message, help);
@@ -210,19 +205,33 @@ fn check_readable_file(
     None
 }
 
-fn secret_file_problem(path: &Path, is_url: bool) -> Option<String> {
-    let text = match read_regular(path, BYTES_MAX) {
-        Ok(text) => text,
-        Err(error) => return Some(error.to_string()),
+/// Like [`check_secret_file`], and returns the secret too if it is usable.
+fn check_secret(
+    node: &Node,
+    format: SecretFormat,
+    folder: &Path,
+    sink: &mut DiagnosticSink<'_>,
+) -> Option<(PathBuf, String)> {
+    let path = check_secret_file(node, folder, sink)?;
+    read_secret(&path, format, node, sink).map(|secret| (path, secret))
+}
+
+/// Reads the secret in the file that `node` names. Reports one that is unusable or blank.
+fn read_secret(
+    path: &Path,
+    format: SecretFormat,
+    node: &Node,
+    sink: &mut DiagnosticSink<'_>,
+) -> Option<String> {
+    let why = match read_regular_bytes(path, BYTES_MAX).as_deref().map(|bytes| format.parse(bytes))
+    {
+        Ok(Ok(secret)) if !secret.trim().is_empty() => return Some(secret.to_owned()),
+        Ok(Ok(_)) => InvalidSecret::Empty.to_string(),
+        Ok(Err(error)) => error.to_string(),
+        Err(error) => error.to_string(),
     };
-    let is_http = |url: reqwest::Url| matches!(url.scheme(), "http" | "https");
-    match last_secret(&text) {
-        "" => Some("the file is empty".into()),
-        url if is_url && !url.parse().is_ok_and(is_http) => {
-            Some("the last line is not an http or https URL".into())
-        }
-        _ => None,
-    }
+    report_unusable_file(path, &why, node, sink);
+    None
 }
 
 fn check_tls_files(nodes: [Option<&Node>; 3], folder: &Path, sink: &mut DiagnosticSink<'_>) {

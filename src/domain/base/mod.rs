@@ -3,6 +3,7 @@
 pub mod id;
 pub mod ids;
 mod kinds;
+pub mod secret;
 pub mod shared;
 pub mod small;
 pub mod text;

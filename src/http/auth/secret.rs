@@ -5,7 +5,7 @@
 
 use std::{
     fmt,
-    fs::{self, File, OpenOptions},
+    fs::{self, OpenOptions},
     io::{self, Read},
     os::unix::fs::{FileTypeExt, MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
@@ -17,7 +17,7 @@ use rustix::fs::OFlags;
 use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 
-use quorate_domain::base::text;
+use quorate_domain::base::{secret, text};
 
 /// The maximum size of a secret file. Tokens have a few dozen bytes, and JWTs a few thousand.
 const SECRET_BYTES_MAX: u64 = 64 << 10;
@@ -158,10 +158,10 @@ pub(crate) fn file_version(path: &Path) -> Option<SecretFileVersion> {
 }
 
 fn read_secrets(path: &Path) -> Result<Vec<HashedSecret>, SecretError> {
-    let text = read_regular(path, SECRET_BYTES_MAX);
-    let text = text.map_err(|source| SecretError::Unreadable { path: path.into(), source })?;
-    let secrets =
-        text.lines().map(str::trim).filter(|line| is_secret_line(line)).map(str::as_bytes);
+    let unreadable = |source| SecretError::Unreadable { path: path.into(), source };
+    let contents = read_regular_bytes(path, SECRET_BYTES_MAX).map_err(unreadable)?;
+    let secrets = secret::tokens(&contents).map_err(|error| unreadable(io::Error::other(error)))?;
+    let secrets = secrets.into_iter().map(str::as_bytes);
     let line = |secret| HashedSecret {
         digest: digest(secret),
         key: hmac::Key::new(hmac::HMAC_SHA256, secret),
@@ -174,19 +174,19 @@ fn read_secrets(path: &Path) -> Result<Vec<HashedSecret>, SecretError> {
     }
 }
 
-/// Whether a line is neither blank nor a comment. A comment needs whitespace after its `#`, because a password may
-/// begin with `#`.
-pub fn is_secret_line(line: &str) -> bool {
-    !matches!(line.split_whitespace().next(), None | Some("#"))
-}
-
 fn digest(secret: &[u8]) -> [u8; 32] {
     Sha256::digest(secret).into()
 }
 
-/// Reads a regular file of at most `bytes_max` as text. Other file types are refused without blocking: opening a FIFO
-/// would hang, and reading a device may have side effects.
+/// Like [`read_regular_bytes`], for UTF-8 text.
 pub fn read_regular(path: &Path, bytes_max: u64) -> io::Result<String> {
+    String::from_utf8(read_regular_bytes(path, bytes_max)?)
+        .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "the file is not UTF-8"))
+}
+
+/// Reads a regular file of at most `bytes_max`. Other file types are refused without blocking: opening a FIFO would
+/// hang, and reading a device may have side effects.
+pub fn read_regular_bytes(path: &Path, bytes_max: u64) -> io::Result<Vec<u8>> {
     let refuse = |what: String| io::Error::new(io::ErrorKind::InvalidInput, what);
     let check = |meta: &fs::Metadata| match special_file_type(meta) {
         Some(what) => Err(refuse(format!("the path is {what}, not a regular file"))),
@@ -202,10 +202,6 @@ pub fn read_regular(path: &Path, bytes_max: u64) -> io::Result<String> {
     let nonblock = i32::try_from(OFlags::NONBLOCK.bits()).unwrap_or_default();
     let file = options.read(true).custom_flags(nonblock).open(path)?;
     check(&file.metadata()?)?;
-    read_limited_text(file, bytes_max)
-}
-
-fn read_limited_text(file: File, bytes_max: u64) -> io::Result<String> {
     let mut bytes = Vec::new();
     // The file may have grown since its size was checked.
     file.take(bytes_max + 1).read_to_end(&mut bytes)?;
@@ -213,8 +209,7 @@ fn read_limited_text(file: File, bytes_max: u64) -> io::Result<String> {
         let what = format!("the file is too large (limit {})", text::bytes(bytes_max));
         return Err(io::Error::new(io::ErrorKind::InvalidInput, what));
     }
-    String::from_utf8(bytes)
-        .map_err(|_| io::Error::new(io::ErrorKind::InvalidData, "the file is not UTF-8"))
+    Ok(bytes)
 }
 
 /// Names the file's type, or returns `None` for a regular file.

@@ -1,10 +1,9 @@
 //! Parses a webhook body into valid alerts and errors, in one pass.
 //!
 //! Unknown fields are ignored. A value of the wrong type invalidates only its own alert, and only invalid JSON refuses
-//! the whole body. A second pass handles valid JSON whose values do not fit Rust's types.
+//! the whole body.
 
 mod raw;
-mod readable;
 #[cfg(test)]
 mod tests;
 
@@ -111,13 +110,15 @@ pub fn parse_recorded_body(body: &[u8], now: Time) -> Result<Vec<Incoming>, Refu
 fn parse_json_body(
     body: &[u8],
     what: &str,
-    read: impl Fn(&str) -> serde_json::Result<WebhookDelivery>,
+    read: impl FnOnce(&str) -> serde_json::Result<WebhookDelivery>,
 ) -> Result<WebhookDelivery, Refusal> {
     // Validate UTF-8 once for the whole body, so that serde need not check each string.
-    let text = str::from_utf8(body).map_or_else(|_| String::from_utf8_lossy(body), Into::into);
-    let read = read(&text)
-        .or_else(|error| readable::repair_json(&text).map_or(Err(error), |it| read(&it)));
-    read.map_err(|error| Refusal::Unusable {
+    let text = str::from_utf8(body).map_err(|error| Refusal::Unusable {
+        message: format!("the body is not UTF-8: {error}"),
+        field: None,
+        position: Some(format!("byte {}", error.valid_up_to())),
+    })?;
+    read(text).map_err(|error| Refusal::Unusable {
         message: format!("the body is not a JSON {what}: {error}"),
         field: None,
         position: Some(format!("line {} column {}", error.line(), error.column())),

@@ -22,6 +22,7 @@ use tokio_postgres::{AsyncMessage, Client, Config, error::Severity, types::Type}
 use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::{Error, Options, error::describe_with_causes, options::host_and_port, verifier};
+use quorate_domain::base::secret::SecretFormat;
 
 /// The head start of each host over the next.
 const CONNECT_STAGGER: Duration = Duration::from_millis(100);
@@ -78,7 +79,8 @@ impl PostgresEndpoint {
 
     fn read_password(&self) -> Result<Option<String>, Error> {
         let Some(path) = &self.options.password_file else { return Ok(None) };
-        match read_file(path)?.trim_end_matches(['\r', '\n']) {
+        let contents = read_file(path)?;
+        match SecretFormat::Password.parse(&contents).map_err(|error| Error::file(path, &error))? {
             "" => Err(Error::file(path, &"the password file is empty")),
             password => Ok(Some(password.to_owned())),
         }
@@ -89,8 +91,7 @@ impl PostgresEndpoint {
         let config = match ca_file {
             Some(path) => {
                 let pem = read_file(path)?;
-                let trusted: Result<Vec<_>, _> =
-                    CertificateDer::pem_slice_iter(pem.as_bytes()).collect();
+                let trusted: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
                 let trusted = trusted.map_err(|error| Error::file(path, &error))?;
                 if trusted.is_empty() {
                     return Err(Error::file(path, &"the file contains no PEM certificate"));
@@ -110,12 +111,12 @@ impl PostgresEndpoint {
     }
 }
 
-fn read_file(path: &Path) -> Result<String, Error> {
+fn read_file(path: &Path) -> Result<Vec<u8>, Error> {
     let metadata = fs::metadata(path).map_err(|error| Error::file(path, &error))?;
     if !metadata.is_file() || metadata.len() > FILE_BYTES_MAX {
         return Err(Error::file(path, &"expected a regular file of at most 1 MiB"));
     }
-    fs::read_to_string(path).map_err(|error| Error::file(path, &error))
+    fs::read(path).map_err(|error| Error::file(path, &error))
 }
 
 /// An open connection. Dropping it closes the socket.

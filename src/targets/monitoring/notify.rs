@@ -9,11 +9,11 @@ use reqwest::{Method, Url};
 use serde_json::{Value as Json, json};
 
 use crate::net::{
-    http::{self, HttpReply, read_secret},
-    tls_files::CredentialError,
+    http::{self, HttpReply},
+    tls_files::{CredentialError, read_secret},
 };
 use quorate_domain::{
-    base::{id::ClusterName, time::Time},
+    base::{id::ClusterName, secret::SecretFormat, time::Time},
     inventory::Endpoint,
 };
 
@@ -172,12 +172,12 @@ impl Channel {
             Self::Webhook(_) | Self::PagerDuty { .. } if told.is_event() && !stands => Ok(()),
             Self::PagerDuty { .. } if details.is_upkeep && !stands => Ok(()),
             Self::Webhook(file) => {
-                let url = read_secret(file).await?;
+                let url = read_secret(file, SecretFormat::Tokens).await?;
                 let path = Url::parse(&url).map(|url| url.path().to_owned()).unwrap_or_default();
                 post_to_external_service(&url, &told.webhook_message(stands, page), &path).await
             }
             Self::PagerDuty { url, key_file } => {
-                let key = read_secret(key_file).await?;
+                let key = read_secret(key_file, SecretFormat::Tokens).await?;
                 if told.kind == FINISHED || details.is_upkeep {
                     // A change event appears on the service without paging anyone.
                     let url = url.replace("/v2/enqueue", "/v2/change/enqueue");
@@ -475,6 +475,7 @@ mod tests {
     async fn call_and_ask() {
         drop(rustls::crypto::ring::default_provider().install_default());
         let key = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&key, "routing-key").unwrap();
         let told = Notification {
             key: "k".into(),
             kind: "ask",

@@ -6,7 +6,6 @@
 use std::{
     error::Error,
     io,
-    path::Path,
     sync::{Mutex, OnceLock, PoisonError},
     time::{Duration, Instant},
 };
@@ -19,10 +18,10 @@ use reqwest::{
 
 use super::{
     error_chain::append_causes,
-    tls_files::{self, CredentialError, TlsFiles},
+    tls_files::{self, CredentialError, TlsFiles, read_secret},
 };
 use quorate_domain::{
-    base::{text, time::format_duration, tls::TlsErrorContext},
+    base::{secret::SecretFormat, text, time::format_duration, tls::TlsErrorContext},
     etcd::probe::reading::UnknownReadingCause,
     inventory::{Credentials, Endpoint, Tls},
     rules::action::{ErrorKind, Failure},
@@ -307,18 +306,6 @@ pub(crate) async fn member_tls_config(
     config.map_err(|why| RequestFailure::of_credentials(UnknownReadingCause::Tls, &why))
 }
 
-/// The last line of a secrets file that is not empty or a comment. During a rotation, that is the new secret.
-pub fn last_secret(text: &str) -> &str {
-    let last = text.lines().map(str::trim).rfind(|line| !line.is_empty() && !line.starts_with('#'));
-    last.unwrap_or_default()
-}
-
-/// Reads the current secret from a file.
-pub(crate) async fn read_secret(file: &Path) -> Result<String, CredentialError> {
-    Ok(last_secret(&String::from_utf8_lossy(&tls_files::read_credential_file(file).await?))
-        .to_owned())
-}
-
 /// Adds the endpoint's tenant header and credentials to a request.
 pub(crate) async fn with_credentials(
     mut request: RequestBuilder,
@@ -329,11 +316,13 @@ pub(crate) async fn with_credentials(
     }
     Ok(match &endpoint.auth {
         None => request,
-        Some(Credentials::Bearer(file)) => request.bearer_auth(read_secret(file).await?),
-        // Do not skip comment lines, because a password may begin with `#`.
+        Some(Credentials::Bearer(file)) => {
+            request.bearer_auth(read_secret(file, SecretFormat::Tokens).await?)
+        }
         Some(Credentials::Basic(user, file)) => {
-            let text = tls_files::read_credential_file(file).await?;
-            request.basic_auth(user, String::from_utf8_lossy(&text).trim().lines().next_back())
+            // During a rotation, the new password is on the last line.
+            let passwords = read_secret(file, SecretFormat::Password).await?;
+            request.basic_auth(user, passwords.trim().lines().next_back())
         }
     })
 }

@@ -23,7 +23,11 @@ use rustls::{
 
 use super::certificate::{Validity, is_v1};
 use crate::host::storage::files::{blocking_read_with_timeout, io_failure};
-use quorate_domain::{base::time::Time, inventory::Tls, rules::action::Failure};
+use quorate_domain::{
+    base::{secret::SecretFormat, time::Time},
+    inventory::Tls,
+    rules::action::{ErrorKind, Failure},
+};
 
 /// How long cached files are used without rereading them. One probe needs them many times.
 const CACHE_TTL: Duration = Duration::from_secs(1);
@@ -148,7 +152,19 @@ fn read_blocking(path: &Path) -> Result<Vec<u8>, Failure> {
     fs::read(path).map_err(|error| io_failure("reading", path, &error))
 }
 
-/// Reads another credential file, such as a password or token, with a timeout.
+/// Reads the current token or password from a file.
+pub(crate) async fn read_secret(
+    path: &Path,
+    format: SecretFormat,
+) -> Result<String, CredentialError> {
+    let contents = read_credential_file(path).await?;
+    format.parse(&contents).map(str::to_owned).map_err(|error| {
+        let message = format!("cannot use {}: {error}", path.display());
+        CredentialError::Read(Failure::new(ErrorKind::Invalid, message))
+    })
+}
+
+/// Reads the bytes of another credential file, with a timeout.
 pub(crate) async fn read_credential_file(path: &Path) -> Result<Vec<u8>, CredentialError> {
     let at = path.to_owned();
     blocking_read_with_timeout(path, READ_TIMEOUT, move |_| read_blocking(&at))

@@ -14,9 +14,9 @@ mod tests;
 use std::path::Path;
 
 use self::controller::{Controller, STATUS_TIMEOUT};
-use crate::{host::identity::read_identity, net::tls_files::read_credential_file};
+use crate::{host::identity::read_identity, net::tls_files};
 use quorate_domain::{
-    base::id::HostName,
+    base::{id::HostName, secret::SecretFormat},
     host::power::{PowerReading, PowerState},
     inventory::Cluster,
     rules::action::{ErrorKind, Failure},
@@ -57,11 +57,11 @@ pub(crate) async fn probe(cluster: &Cluster, host: &HostName, identify: bool) ->
     PowerReading { controller: controller.map_err(|failure| failure.message), host: found }
 }
 
-/// Reads a file that holds one secret. Comments are not skipped, because a password may begin with `#`.
+/// Reads a controller's password. It must be a single line, because a wrong guess could lock the account.
 async fn read_secret(file: &Path) -> Result<String, Failure> {
-    let bytes = read_credential_file(file).await;
-    let bytes = bytes.map_err(|error| Failure::new(ErrorKind::Denied, error.to_string()))?;
-    let secret = String::from_utf8_lossy(&bytes).trim().to_owned();
+    let secret = tls_files::read_secret(file, SecretFormat::Password).await;
+    let secret = secret.map_err(|error| Failure::new(ErrorKind::Denied, error.to_string()))?;
+    let secret = secret.trim().to_owned();
     if secret.is_empty() || has_line_break(&secret) {
         let message = format!("{} must hold the secret on exactly one line", file.display());
         return Err(Failure::new(ErrorKind::Invalid, message));

@@ -214,3 +214,24 @@ async fn rule_files_are_read_or_named_as_skipped() {
         assert_eq!(checked.stderr.matches("q.yaml.txt is not checked").count(), 1, "{checked:?}");
     }
 }
+
+#[test]
+fn secret_files_must_be_utf8() {
+    use std::os::unix::fs::PermissionsExt as _;
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("secret");
+    let prometheus = "prometheus: {url: 'https://prometheus'";
+    for setting in [
+        format!("{prometheus}, auth: {{bearer_file: secret}}}}"),
+        format!("{prometheus}, auth: {{basic: {{username: a, password_file: secret}}}}}}"),
+        "hosts: {h1: {transport: local, power: {redfish: {url: 'https://bmc', username: a, password_file: secret}}}}".into(),
+    ] {
+        let hosts = if setting.starts_with("hosts") { "" } else { ", hosts: {h1: {transport: local}}" };
+        let text = format!("clusters: [{{name: c1, {setting}{hosts}}}]");
+        for (contents, expected) in [(&b"Z\xfcrich\n"[..], "Q421"), ("#Zürich\r\n".as_bytes(), "")] {
+            fs::write(&file, contents).unwrap();
+            fs::set_permissions(&file, fs::Permissions::from_mode(0o600)).unwrap();
+            assert_eq!(diagnostic_codes(dir.path(), &text).join(" "), expected, "{setting}");
+        }
+    }
+}

@@ -25,6 +25,28 @@ pub(crate) async fn metric_value(app: &TestApp, series: &str) -> f64 {
 }
 
 #[tokio::test]
+async fn body_in_another_encoding_is_refused() {
+    let app = TestApp::start().await;
+    let alerts = json!([firing_alert(&json!({"alertname": "Down", "site": "Zürich"}))]);
+    let text = webhook_payload(&alerts).to_string();
+    let latin1: Vec<u8> = text.chars().map(|one| u8::try_from(one).unwrap()).collect();
+    let post = |body: Vec<u8>| {
+        send(
+            app.request(Method::POST, WEBHOOK_PATH)
+                .header("content-type", "application/json")
+                .body(body),
+        )
+    };
+    let refused = post(latin1).await;
+    assert!(refused.code == 400 && refused.text.contains("not UTF-8"), "{}", refused.text);
+    assert_eq!(post(text.into_bytes()).await.code, 200);
+    let stored = app.get("/api/v1/alerts").await.json;
+    assert_eq!(stored["items"].as_array().unwrap().len(), 1, "{stored:#}");
+    assert_eq!(stored["items"][0]["labels"]["site"], "Zürich");
+    app.stop().await;
+}
+
+#[tokio::test]
 async fn recorded_bodies_are_accepted_and_deduplicated() {
     let app = TestApp::start().await;
     let mut bodies = 0;

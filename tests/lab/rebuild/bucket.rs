@@ -152,7 +152,9 @@ fn local_backups_cover_bucket_failures() {
     let revision = etcd.put_many("m1", "k", 30);
     let secret = s3.settings()["credentials"]["secret_access_key_file"].take();
     let set_secret = |text: &str| fs::write(secret.as_str().unwrap(), text).unwrap();
-    for (text, cause) in [("", "must contain one key"), ("wrong", "HTTP 403")] {
+    for (text, cause) in
+        [("", "the file is empty"), ("a b", "must contain one key"), ("wrong", "HTTP 403")]
+    {
         set_secret(text);
         assert_contains(&quorate.cli(&["doctor", CLUSTER]).stdout, cause);
     }

@@ -80,21 +80,19 @@ fn tolerates_forwarder_labels_and_end_times() {
 }
 
 #[test]
-fn unrepresentable_label_values_are_repaired() {
-    for (written, read) in [
-        (&b"-1e999"[..], "-1e999"),
-        (br#""a\ud83d""#, "a\u{fffd}"),
-        (br#""\ude00\ud83d\ude00\\ud83d\" 1e999""#, "\u{fffd}\u{1f600}\\ud83d\" 1e999"),
-        (b"\"a\xff\"", "a\u{fffd}"),
+fn undecodable_label_values_are_refused() {
+    for (written, cause) in [
+        (&b"-1e999"[..], "out of range"),
+        (br#""a\ud83d""#, "hex escape"),
+        (b"\"Z\xfcrich\"", "not UTF-8"),
     ] {
         let head = br#"[{"status": "firing", "startsAt": "2026-11-21T03:37:48Z", "labels": {"a": "#;
         let list = [head, written, br#", "port": 2379}}]"#].concat();
         let body = [br#"{"version": "4", "alerts": "#, &list[..], b"}"].concat();
         for delivery in [parse(&body, NOW), parse_prometheus_alerts(&list, NOW)] {
-            let labels = delivery.unwrap().alerts.remove(0).labels;
-            assert_eq!((labels.get("a"), labels.get("port")), (read, "2379"));
+            let refusal = delivery.unwrap_err();
+            assert!(refusal.message().contains(cause), "{refusal:?}");
         }
-        assert!(parse(&body[..body.len() - 1], NOW).is_err());
     }
 }
 

@@ -12,11 +12,11 @@ use reqwest::{Method, Url};
 
 use super::errors;
 use crate::net::{
-    http::{self, TrustedCas, last_secret},
+    http::{self, TrustedCas},
     tls_files,
 };
 use quorate_domain::{
-    base::{id::RunId, text},
+    base::{id::RunId, secret::SecretFormat, text},
     inventory::{
         Cluster, Tls,
         s3::{Credentials, Encryption, S3},
@@ -186,17 +186,16 @@ async fn credentials(settings: &S3) -> Result<AwsCredentialProvider, Failure> {
 }
 
 async fn read_key(path: &Path) -> Result<String, Failure> {
-    let content = tls_files::read_credential_file(path)
+    let key = tls_files::read_secret(path, SecretFormat::Tokens)
         .await
         .map_err(|error| invalid_config_failure(error.to_string()))?;
-    let key = last_secret(str::from_utf8(&content).unwrap_or_default());
-    if key.is_empty() || !key.bytes().all(|byte| byte.is_ascii_graphic()) {
+    if !key.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(invalid_config_failure(format!(
             "{} must contain one key and nothing else",
             path.display()
         )));
     }
-    Ok(key.to_owned())
+    Ok(key)
 }
 
 fn invalid_config_failure(message: String) -> Failure {

@@ -23,7 +23,10 @@ use tonic::body::Body;
 use tower::{BoxError, ServiceExt as _, util::BoxCloneSyncService};
 
 use crate::net::tls_files;
-use quorate_domain::inventory::{Auth, Cluster, Etcd};
+use quorate_domain::{
+    base::secret::SecretFormat,
+    inventory::{Auth, Cluster, Etcd},
+};
 
 /// The header that etcd reads a token from.
 const TOKEN_HEADER: &str = "token";
@@ -165,8 +168,7 @@ impl EtcdUser {
 
     /// Reads the password from its file.
     pub(crate) async fn password(&self) -> Result<String, tls_files::CredentialError> {
-        let text = tls_files::read_credential_file(&self.auth.password_file).await?;
-        Ok(String::from_utf8_lossy(&text).trim_end_matches(['\r', '\n']).to_owned())
+        tls_files::read_secret(&self.auth.password_file, SecretFormat::Password).await
     }
 
     /// Wraps a channel so that it renews the token before it expires, because a step may outlast a token.

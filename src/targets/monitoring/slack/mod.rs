@@ -15,8 +15,8 @@ use serde_json::{Value as Json, json};
 
 pub use self::socket::{SlackSocket, SocketEvent};
 use super::notify::{DeliveryError, check_delivery_reply};
-use crate::net::http::{self, read_secret};
-use quorate_domain::rules::response::Role;
+use crate::net::{http, tls_files::read_secret};
+use quorate_domain::{base::secret::SecretFormat, rules::response::Role};
 
 /// The base URL of the Web API.
 pub const SLACK_API_URL: &str = "https://slack.com/api";
@@ -78,7 +78,7 @@ impl SlackSettings {
         method: &str,
         body: &Json,
     ) -> Result<Json, DeliveryError> {
-        let token = read_secret(file).await?;
+        let token = read_secret(file, SecretFormat::Tokens).await?;
         let url =
             Url::parse(&format!("{}/{method}", self.url)).map_err(|error| error.to_string())?;
         let client =
