@@ -118,6 +118,77 @@ fn rollout_undo_restores_the_whole_template() {
     assert_eq!(kubernetes.get(WEB)["spec"]["template"], good);
 }
 
+/// Sets the pod template's image and node, and waits until the workload's controller has seen them.
+fn roll_out(kubernetes: &LabKubernetes, path: &str, image: &str, node: Option<&str>) {
+    let spec = json!({"nodeName": node, "containers": [{"name": "c", "image": image}]});
+    kubernetes.patch(path, &json!({"spec": {"template": {"spec": spec}}}));
+    eventually(GENEROUS_TIMEOUT, "the controller has seen the template", || {
+        let workload = kubernetes.get(path);
+        workload["status"]["observedGeneration"] == workload["metadata"]["generation"]
+    });
+}
+
+/// Creates the workload `web` with the image `v1`, and returns its path. Like an object that was converted from a
+/// Deployment, it has a Deployment's revision annotation.
+fn create_converted_workload(kubernetes: &LabKubernetes, resource: &str) -> String {
+    let (all, labels) =
+        (format!("/apis/apps/v1/namespaces/default/{resource}"), json!({"app": "web"}));
+    let pod = json!({"nodeName": "n1", "containers": [{"name": "c", "image": "v1"}]});
+    let workload = json!({
+        "metadata": {"name": "web", "annotations": {"deployment.kubernetes.io/revision": "7"}},
+        "spec": {"selector": {"matchLabels": labels}, "template": {"metadata": {"labels": labels}, "spec": pod}},
+    });
+    kubernetes.create_object(&all, &workload);
+    let path = format!("{all}/web");
+    roll_out(kubernetes, &path, "v1", Some("n1"));
+    path
+}
+
+#[test]
+#[ignore = "tier: full, kubernetes"]
+fn daemon_set_undo_ignores_copied_revision() {
+    let (etcd, kubernetes) = start_cluster();
+    let path = create_converted_workload(&kubernetes, "daemonsets");
+    for image in ["v2", "v3", "v4", "v5"] {
+        roll_out(&kubernetes, &path, image, Some("n1"));
+    }
+    let step = UNDO_STEP.replace("deployment", "daemonset");
+    let quorate = start_with_own_role(&etcd, &kubernetes, &playbooks(&[("undo", &step)]));
+    start_run(&quorate, "undo", "none");
+    let run = await_run(&quorate, &["succeeded"]);
+    assert_eq!(step_output(&run, "undo")["to_revision"], 4);
+    assert_eq!(kubernetes.get(&path)["spec"]["template"]["spec"]["containers"][0]["image"], "v4");
+}
+
+#[test]
+#[ignore = "tier: full, kubernetes"]
+fn stateful_set_undo_fails_while_a_pod_blocks_it() {
+    let (etcd, kubernetes) = start_cluster();
+    let path = create_converted_workload(&kubernetes, "statefulsets");
+    let await_pod = |image: &str, phase: &str| {
+        eventually(GENEROUS_TIMEOUT, &format!("the pod of {image} is {phase}"), || {
+            let pod = &kubernetes.get(&format!("{CORE}/pods"))["items"][0];
+            pod["spec"]["containers"][0]["image"] == image && pod["status"]["phase"] == phase
+        });
+    };
+    let step = UNDO_STEP.replace("deployment", "statefulset") + "      timeout: 20s\n";
+    let quorate = start_with_own_role(&etcd, &kubernetes, &playbooks(&[("undo", &step)]));
+    roll_out(&kubernetes, &path, "v2", Some("n1"));
+    await_pod("v2", "Running");
+    // No scheduler runs, so a pod without a node never becomes ready.
+    roll_out(&kubernetes, &path, "broken", None);
+    await_pod("broken", "Pending");
+    assert_run_fails(&quorate, "undo", "none", "kubectl -n default delete pod web-0");
+    kubernetes.delete(&format!("{CORE}/pods/web-0"));
+    await_pod("v2", "Running");
+
+    roll_out(&kubernetes, &path, "v3", Some("n1"));
+    await_pod("v3", "Running");
+    start_run(&quorate, "undo", "none");
+    await_run(&quorate, &["succeeded"]);
+    await_pod("v2", "Running");
+}
+
 const RAISE_STEPS: &str = r#"
     - name: read
       kubernetes.get: {kind: horizontalpodautoscaler, namespace: default, name: web}

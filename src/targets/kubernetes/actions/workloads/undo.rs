@@ -3,11 +3,17 @@
 //! The whole template is replaced, so what the later revision added is removed. After a rollback, the previous revision
 //! is the one that failed. The workload is therefore marked, and a second rollback needs an explicit revision.
 
+use std::time::Duration;
+
 use serde_json::{Value as Json, json};
+use tokio::time::{Instant, sleep};
 
 use super::workload;
 use crate::{
-    dispatch::action::{Action, ActionContext, ActionFuture, optional_arg},
+    dispatch::{
+        action::{Action, ActionContext, ActionFuture, optional_arg},
+        deadline::effect_time_remaining,
+    },
     kubernetes::{
         actions::{
             nodes::subject::{annotation, arg_or_placeholder, format_kubectl_command},
@@ -38,17 +44,21 @@ const ROLLED_BACK_ANNOTATION: &str = "quorate.dev/rolled-back-to";
 const REVISION_ANNOTATION: &str = "deployment.kubernetes.io/revision";
 /// The size limit of a template as JSON, because it is journalled.
 const TEMPLATE_BYTES_MAX: u64 = 128 << 10;
+/// How long a `StatefulSet`'s controller gets to replace the unready pods of another revision.
+const UNBLOCK_TIMEOUT: Duration = Duration::from_secs(30);
+const UNBLOCK_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 const fn apps(resource: &'static str, verbs: &'static [&'static str]) -> RequiredRbacRule {
     RequiredRbacRule { group: "apps", resource, name: None, verbs }
 }
 
-const PERMISSIONS: [RequiredRbacRule; 6] = [
+const PERMISSIONS: [RequiredRbacRule; 7] = [
     apps("daemonsets", &["get", "patch"]),
     apps("deployments", &["get", "patch"]),
     apps("statefulsets", &["get", "patch"]),
     apps("replicasets", &["list"]),
     apps("controllerrevisions", &["list"]),
+    RequiredRbacRule { group: "", resource: "pods", name: None, verbs: &["list"] },
     READ_ETCD_SET,
 ];
 
@@ -69,7 +79,8 @@ impl RolloutUndo {
                 ChangeScope::Nodes,
                 OnResume::Rerun,
                 "Returns the pod template of a Deployment, DaemonSet or StatefulSet to an earlier revision, without waiting \
-                 for its pods. It does not undo its own rollback. A managed etcd is refused.",
+                 for its pods. It fails if an unready pod keeps a StatefulSet from rolling back. It does not undo its own \
+                 rollback. A managed etcd is refused.",
             )
             .titled("Roll back the {kind} {name}")
             .with_args(workload::workload_args().into_iter().chain([revision]).collect())
@@ -101,6 +112,9 @@ impl Action for RolloutUndo {
         Box::pin(async move {
             let (server, path, object) = fetch(on).await.map_err(Failure::before_any_change)?;
             server.patch_with_retry(&path, object, |object| rollback_patch(object, before)).await?;
+            if on.call.text("kind") == Some("statefulset") {
+                ensure_rollout_unblocked(on.call, &server, &path).await?;
+            }
             Ok(rollback_result(before))
         })
     }
@@ -141,14 +155,14 @@ async fn read_revisions(
         "/apis/apps/v1/namespaces/{}/{resource}",
         call.text("namespace").unwrap_or_default()
     );
-    let labels = workload["spec"]["selector"]["matchLabels"].as_object().into_iter().flatten();
-    let labels = labels.filter_map(|(key, value)| Some(format!("{key}={}", value.as_str()?)));
-    let (selector, mut revisions) = (labels.collect::<Vec<_>>().join(","), Vec::new());
+    let mut revisions = Vec::new();
     let keep = |mut one: Json| {
-        let is_own = array_items(&one["metadata"]["ownerReferences"])
-            .any(|it| it["uid"] == workload["metadata"]["uid"]);
-        let number = annotation(&one, REVISION_ANNOTATION).and_then(|text| text.parse().ok());
-        let number = number.or(one["revision"].as_i64()).filter(|_| is_own);
+        // A ControllerRevision has a copy of its workload's annotations, which may include a Deployment's revision.
+        let number = if is_deployment {
+            annotation(&one, REVISION_ANNOTATION).and_then(|text| text.parse().ok())
+        } else {
+            one["revision"].as_i64()
+        };
         let template =
             one.pointer_mut(if is_deployment { "/spec/template" } else { "/data/spec/template" });
         if let Some((number, template)) = number.zip(template) {
@@ -161,10 +175,89 @@ async fn read_revisions(
             }
             revisions.push((number, template.take()));
         }
+    };
+    for_each_owned(server, &path, workload, keep).await?;
+    Ok(revisions)
+}
+
+/// Passes the objects under `path` that the workload owns to `take`.
+async fn for_each_owned(
+    server: &KubeObjectClient,
+    path: &str,
+    workload: &Json,
+    mut take: impl FnMut(Json),
+) -> Result<(), Failure> {
+    let labels = workload["spec"]["selector"]["matchLabels"].as_object().into_iter().flatten();
+    let labels = labels.filter_map(|(key, value)| Some(format!("{key}={}", value.as_str()?)));
+    let selector = labels.collect::<Vec<_>>().join(",");
+    let take_own = |one: Json| {
+        let is_own = array_items(&one["metadata"]["ownerReferences"])
+            .any(|it| it["uid"] == workload["metadata"]["uid"]);
+        if is_own {
+            take(one);
+        }
         Ok(())
     };
-    server.list_in_pages(&path, &[("labelSelector", &selector)], keep).await?;
-    Ok(revisions)
+    server.list_in_pages(path, &[("labelSelector", &selector)], take_own).await
+}
+
+/// Fails if a `StatefulSet` keeps an unready pod of another revision. Its controller waits for such a pod to become
+/// ready instead of replacing it, unless it manages pods in parallel and by rolling updates.
+async fn ensure_rollout_unblocked(
+    call: &Call,
+    server: &KubeObjectClient,
+    path: &str,
+) -> Result<(), Failure> {
+    let namespace = call.text("namespace").unwrap_or_default();
+    let pods_path = format!("/api/v1/namespaces/{namespace}/pods");
+    // Finish before the step's timeout, so that the failure names the pods.
+    let limit =
+        effect_time_remaining().map_or(UNBLOCK_TIMEOUT, |left| UNBLOCK_TIMEOUT.min(left / 2));
+    let until = Instant::now() + limit;
+    loop {
+        let set = server.get(path).await?;
+        let (spec, status) = (&set["spec"], &set["status"]);
+        if spec["podManagementPolicy"] == "Parallel" && spec["updateStrategy"]["type"] != "OnDelete"
+        {
+            return Ok(());
+        }
+        let is_observed = status["observedGeneration"] == set["metadata"]["generation"];
+        let mut blocking = Vec::new();
+        let note_blocking = |pod: Json| {
+            if is_outdated_and_unready(&pod, &status["updateRevision"]) {
+                blocking.extend(pod["metadata"]["name"].as_str().map(str::to_owned));
+            }
+        };
+        for_each_owned(server, &pods_path, &set, note_blocking).await?;
+        if is_observed && blocking.is_empty() {
+            return Ok(());
+        }
+        if Instant::now() >= until {
+            let cause = if is_observed {
+                let mut words = vec!["-n", namespace, "delete", "pod"];
+                words.extend(blocking.iter().map(String::as_str));
+                format!(
+                    "its controller does not replace pods that are not ready. Delete them: {}",
+                    format_kubectl_command(&words)
+                )
+            } else {
+                "its controller has not seen the change. Check that kube-controller-manager is running".to_owned()
+            };
+            let name = ObjectChange::between("statefulset", &set, &set).subject();
+            let message = format!("the pod template of the {name} was rolled back, but {cause}");
+            return Err(Failure::new(ErrorKind::Other, message));
+        }
+        sleep(UNBLOCK_POLL_INTERVAL).await;
+    }
+}
+
+/// Whether a pod is of another revision, is not ready, and is not being deleted.
+fn is_outdated_and_unready(pod: &Json, revision: &Json) -> bool {
+    let is_ready = array_items(&pod["status"]["conditions"])
+        .any(|one| one["type"] == "Ready" && one["status"] == "True");
+    !is_ready
+        && pod["metadata"]["labels"]["controller-revision-hash"] != *revision
+        && pod["metadata"]["deletionTimestamp"].is_null()
 }
 
 fn digest_of(template: &Json) -> String {
