@@ -5,10 +5,13 @@ use std::{collections::BTreeSet, fs::File, io, os::unix::fs::OpenOptionsExt as _
 use include_dir::{Dir, include_dir};
 
 use super::{Config, files};
-use quorate_domain::rules::{
-    Rules, codes,
-    diagnostic::Diagnostic,
-    yaml::{Node, documents, read::DiagnosticSink},
+use quorate_domain::{
+    cell::coverage::uncovered_components,
+    rules::{
+        Rules, codes,
+        diagnostic::Diagnostic,
+        yaml::{Node, documents, read::DiagnosticSink},
+    },
 };
 
 static RULES: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/rules");
@@ -95,23 +98,33 @@ pub(crate) fn mark_new_store(store: &Path) -> io::Result<()> {
     File::open(store)?.sync_all()
 }
 
-/// Warns about a configuration that has clusters but loads no response.
+/// Warns about a configuration that has clusters but loads no response, or none for a cluster's etcd or nodes.
 pub(super) fn warn_if_no_responses(
     file: &str,
     text: &str,
     config: &Config,
     rules: &Rules,
 ) -> Vec<Diagnostic> {
-    let has_own = !config.rules.is_empty() && !rules.responses.is_empty();
-    if config.clusters.is_empty() || config.builtin_rules || has_own {
+    if config.clusters.is_empty() || config.builtin_rules {
         return Vec::new();
     }
+    let uncovered = config
+        .clusters
+        .iter()
+        .find_map(|cluster| Some((uncovered_components(cluster, rules)?, &cluster.name)));
+    let effect = match uncovered {
+        _ if config.rules.is_empty() || rules.responses.is_empty() => {
+            "no alert will lead to a repair".to_owned()
+        }
+        Some((components, cluster)) => format!("no response covers {components} of {cluster}"),
+        None => return Vec::new(),
+    };
     let (documents, _) = documents(text);
     let written = documents.first().and_then(|document| document.root.get("rules"));
     let cause = if written.is_some() {
-        "`rules` names no response"
+        "`rules` does not include `builtin`"
     } else if Path::new(file).with_file_name("rules").symlink_metadata().is_ok() {
-        "the `rules` folder replaces the built-in rules, and `rules/responses` has no response"
+        "the `rules` folder replaces the built-in rules"
     } else {
         "the built-in rules are off because an earlier version created the store"
     };
@@ -119,7 +132,7 @@ pub(super) fn warn_if_no_responses(
     sink.add_help(
         &codes::NO_RESPONSES,
         &written.map_or(0..0, |node| node.span.clone()),
-        format!("no alert will lead to a repair: {cause}"),
+        format!("{effect}: {cause}"),
         "add `builtin` to `rules`, or list your own responses and playbooks there",
     );
     sink.finish()

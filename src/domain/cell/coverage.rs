@@ -54,6 +54,18 @@ pub struct MonitoringSurvey {
     pub role_gap: Option<String>,
 }
 
+/// Names the parts of a cluster that no response is about: `etcd`, `the nodes` or both. `None` if there are none.
+pub fn uncovered_components(cluster: &Cluster, rules: &Rules) -> Option<&'static str> {
+    let lacks = |component| rules.responses.values().all(|response| response.about != component);
+    let etcd = cluster.has_etcd() && lacks(RepairComponent::Etcd);
+    match (etcd, cluster.kubernetes.is_some() && lacks(RepairComponent::Node)) {
+        (true, true) => Some("etcd or the nodes"),
+        (true, false) => Some("etcd"),
+        (false, true) => Some("the nodes"),
+        (false, false) => None,
+    }
+}
+
 /// The gaps that follow from the inventory entry and the rules alone.
 pub fn configuration_gaps(cluster: &Cluster, rules: &Rules) -> Vec<CoverageGap> {
     let waits_for_alerts = !cluster.has_probe_trigger()
@@ -67,7 +79,16 @@ pub fn configuration_gaps(cluster: &Cluster, rules: &Rules) -> Vec<CoverageGap> 
     });
     let second_source = second_source_warning(cluster)
         .map(|text| CoverageGap { what: "prometheus", text: text.into() });
-    triggers.into_iter().chain(second_source).collect()
+    // Without any response, a preflight check fails instead.
+    let uncovered = uncovered_components(cluster, rules).filter(|_| !rules.responses.is_empty());
+    let uncovered = uncovered.map(|components| CoverageGap {
+        what: "rules",
+        text: format!(
+            "No response covers {components}, so quorate does not repair such faults. Add `builtin` to `rules` in the \
+             configuration, and check that no override disables those responses."
+        ),
+    });
+    uncovered.into_iter().chain(triggers).chain(second_source).collect()
 }
 
 impl MonitoringSurvey {

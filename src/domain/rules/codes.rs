@@ -129,7 +129,7 @@ codes! {
     BACKUPS_WITH_DATA "Q423" Warning "Backups are stored in a member's data directory and would be lost with it.";
     TWICE "Q424" Warning "Two clusters have the same member or `match`, or two members on one machine have the same \
         service commands.";
-    NO_RESPONSES "Q425" Warning "Clusters are configured but no response is loaded, so no alert leads to a repair.";
+    NO_RESPONSES "Q425" Warning "No response is loaded, or none covers a cluster's etcd or its nodes, so their faults are not repaired.";
     MISPLACED_STORE "Q426" Warning "An earlier version ignored the leading `..` of the store's path, and its store is still in use.";
     BAD_ROUTING_KEY "Q427" Warning "The routing key does not have the format that `PagerDuty` requires.";
     NOT_EXPANDED "Q428" Warning "A value looks like a shell variable, command substitution or `~`, but is used literally.";

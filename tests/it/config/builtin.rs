@@ -71,3 +71,31 @@ async fn export_sets_runbook_url() {
     assert!(alerts.contains("https://wiki.example/run%20books?v=%7B%7Bx%7D%7D#etcdnoleader"));
     assert!(!alerts.contains("file://"));
 }
+
+#[tokio::test]
+async fn omitting_builtin_rules_is_reported() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("quorate.yaml");
+    let own = repo_path("deploy/examples/own-alerts/rollback.yaml");
+    // Nothing listens on port 1, so the other checks of `doctor` fail at once.
+    let server = "{name: c, cluster: {server: 'http://127.0.0.1:1'}}";
+    let kubeconfig = format!(
+        "{{current-context: c, contexts: [{{name: c, context: {{cluster: c}}}}], clusters: [{server}]}}"
+    );
+    fs::write(dir.path().join("kubeconfig"), kubeconfig).unwrap();
+    let cluster = "{name: prod, etcd: {endpoints: ['http://127.0.0.1:1']}, kubernetes: {kubeconfig: kubeconfig}}";
+    for (builtin, is_reported) in [("", true), ("builtin, ", false)] {
+        let text = format!("rules: [{builtin}{}]\nclusters: [{cluster}]\n", own.display());
+        fs::write(&file, text).unwrap();
+        let path = file.to_str().unwrap();
+        for command in [&["check", path][..], &["doctor", "--config", path]] {
+            let output = run_quorate(command, &[]).await;
+            let words = output.stdout.split_whitespace().collect::<Vec<_>>().join(" ");
+            assert_eq!(
+                words.contains("response covers etcd or the nodes"),
+                is_reported,
+                "{output:?}"
+            );
+        }
+    }
+}
