@@ -38,7 +38,7 @@ async fn body_in_another_encoding_is_refused() {
         )
     };
     let refused = post(latin1).await;
-    assert!(refused.code == 400 && refused.text.contains("not UTF-8"), "{}", refused.text);
+    assert!(refused.code == 422 && refused.text.contains("not UTF-8"), "{}", refused.text);
     assert_eq!(post(text.into_bytes()).await.code, 200);
     let stored = app.get("/api/v1/alerts").await.json;
     assert_eq!(stored["items"].as_array().unwrap().len(), 1, "{stored:#}");
