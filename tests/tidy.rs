@@ -112,18 +112,21 @@ fn only_etcd_module_matches_verdicts() {
     assert!(offences.is_empty(), "\n{}", offences.join("\n"));
 }
 
-/// The shipped RBAC role grants what the shipped playbooks need, and no more.
+/// The shipped RBAC role grants what the shipped playbooks need without a network manifest, and no more.
 #[test]
 fn shipped_role_has_least_privilege() {
     let command = Command::new(env!("CARGO_BIN_EXE_quorate"))
-        .args(["rbac", "rules"])
+        .args(["rbac", "rules", "--without", "network-apply"])
         .current_dir(repo_root())
         .output();
     let printed = command.unwrap();
     assert!(printed.status.success(), "{}", String::from_utf8_lossy(&printed.stderr));
     let role = "deploy/kubernetes/patient/role.yaml";
     let kept = fs::read_to_string(repo_root().join(role)).unwrap();
-    assert!(kept.as_bytes() == printed.stdout, "run: target/debug/quorate rbac rules >{role}");
+    assert!(
+        kept.as_bytes() == printed.stdout,
+        "run: target/debug/quorate rbac rules --without network-apply >{role}"
+    );
 }
 
 /// A query for a nonexistent metric is always empty, which looks as if nothing is wrong.

@@ -83,6 +83,8 @@ pub(crate) enum CliSubcommand {
     #[command(subcommand)]
     Rules(RulesSubcommand),
     /// Print the minimal Kubernetes role that the rules need.
+    ///
+    /// With a configuration file, the role follows the modes and settings of its clusters.
     Rbac(RbacArgs),
     /// List clusters, or show one with every probe.
     Clusters(ListOrShowArgs),
@@ -409,6 +411,9 @@ pub(crate) enum FileKind {
 pub(crate) struct RbacArgs {
     /// Rule files and directories. Defaults to ./rules and ./quorate.yaml.
     pub(crate) paths: Vec<PathBuf>,
+    /// Leave out the permissions that only this playbook needs. Can be repeated.
+    #[arg(long, value_name = "PLAYBOOK")]
+    pub(crate) without: Vec<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -50,6 +50,7 @@ serviceAccount:
   annotations: {}
 
 rbac:
+  # The ClusterRole follows the cluster's mode: in `observe` it only reads, and writes events.
   create: true
   # ClusterRole rules for your own playbooks. `quorate rbac PATH` prints them.
   extraRules: []
@@ -80,7 +81,7 @@ agent:
 resourceQuota:
   create: true
 
-# The journal's volume. Kubernetes does not allow an upgrade to change these values.
+# The journal's volume. `size` and `storageClass` apply at installation. See docs/reference/helm-chart.md to change them later.
 persistence:
   size: 2Gi
   # Defaults to the cluster's default StorageClass.

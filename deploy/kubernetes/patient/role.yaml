@@ -4,15 +4,11 @@ kind: ClusterRole
 metadata:
   name: quorate
 rules:
-  # network-apply
-  - apiGroups: ['']
-    resources: [configmaps]
-    verbs: [create, get, patch]
   # always
   - apiGroups: ['']
     resources: [namespaces]
     verbs: [get]
-  # always, network-apply, network-restart, node-drain, node-fence, node-join, node-join-revert, node-reboot, node-release, node-replace, node-restart-kubelet
+  # always, network-restart, node-drain, node-fence, node-join, node-join-revert, node-reboot, node-release, node-replace, node-restart-kubelet
   - apiGroups: ['']
     resources: [nodes]
     verbs: [delete, get, list, patch, watch]
@@ -24,28 +20,28 @@ rules:
   - apiGroups: ['']
     resources: [pods/eviction]
     verbs: [create]
-  # network-apply, network-restart, node-drain, node-fence, node-reboot, node-release, node-replace, node-restart-kubelet
+  # network-restart, node-drain, node-fence, node-reboot, node-release, node-replace, node-restart-kubelet
   - apiGroups: [apps]
     resources: [daemonsets]
-    verbs: [create, get, list, patch]
+    verbs: [get, list, patch]
   # node-drain, node-fence, node-reboot, node-release, node-replace, node-restart-kubelet
   - apiGroups: [apps]
     resources: [daemonsets]
     resourceNames: [kured]
     verbs: [get, patch]
-  # etcd-rebuild-statefulset, etcd-rejoin-pod, etcd-replace-pod, etcd-restore-statefulset, network-apply, network-restart
+  # etcd-rebuild-statefulset, etcd-rejoin-pod, etcd-replace-pod, etcd-restore-statefulset, network-restart
   - apiGroups: [apps]
     resources: [statefulsets]
     verbs: [get]
-  # etcd-rebuild-statefulset, etcd-rejoin-pod, etcd-replace-pod, etcd-restore-statefulset, network-apply, network-restart
+  # etcd-rebuild-statefulset, etcd-rejoin-pod, etcd-replace-pod, etcd-restore-statefulset, network-restart
   - apiGroups: [argoproj.io]
     resources: [applications]
     verbs: [get, list, patch]
-  # network-apply, network-restart, node-drain, node-fence, node-reboot, node-release, node-replace, node-restart-kubelet
+  # network-restart, node-drain, node-fence, node-reboot, node-release, node-replace, node-restart-kubelet
   - apiGroups: [cluster.x-k8s.io]
     resources: [machinehealthchecks]
     verbs: [get, list, patch]
-  # network-apply, network-restart, node-drain, node-fence, node-reboot, node-release, node-replace, node-restart-kubelet
+  # network-restart, node-drain, node-fence, node-reboot, node-release, node-replace, node-restart-kubelet
   - apiGroups: [cluster.x-k8s.io]
     resources: [machines]
     verbs: [delete, get]
@@ -57,15 +53,15 @@ rules:
   - apiGroups: [events.k8s.io]
     resources: [events]
     verbs: [create, get, patch]
-  # etcd-rebuild-statefulset, etcd-rejoin-pod, etcd-replace-pod, etcd-restore-statefulset, network-apply, network-restart
+  # etcd-rebuild-statefulset, etcd-rejoin-pod, etcd-replace-pod, etcd-restore-statefulset, network-restart
   - apiGroups: [helm.toolkit.fluxcd.io]
     resources: [helmreleases]
     verbs: [get, list, patch]
-  # etcd-rebuild-statefulset, etcd-rejoin-pod, etcd-replace-pod, etcd-restore-statefulset, network-apply, network-restart
+  # etcd-rebuild-statefulset, etcd-rejoin-pod, etcd-replace-pod, etcd-restore-statefulset, network-restart
   - apiGroups: [kustomize.toolkit.fluxcd.io]
     resources: [kustomizations]
     verbs: [get, list, patch]
-  # network-apply, network-restart, node-drain, node-fence, node-reboot, node-release, node-replace, node-restart-kubelet
+  # network-restart, node-drain, node-fence, node-reboot, node-release, node-replace, node-restart-kubelet
   - apiGroups: [remediation.medik8s.io]
     resources: [nodehealthchecks]
     verbs: [get, list, patch]

@@ -1,22 +1,27 @@
 //! `quorate rbac`: prints the minimal Kubernetes role for the loaded rules.
 //!
 //! Each rule of the role lists the playbooks that need it, so that an administrator can omit the rule along with those
-//! playbooks.
+//! playbooks. With an inventory, the role covers only what its clusters' modes and settings allow to run.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Write as _,
     path::Path,
+    sync::Arc,
 };
 
 use crate::{
     cli::{CliError, args::RbacArgs, out::CliOutput},
     config,
 };
-use quorate_domain::rules::{
-    Rules,
-    action::{Catalogue, RequiredRbacRule},
-    has_errors, load,
+use quorate_domain::{
+    inventory::{Cluster, Mode},
+    rules::{
+        Rules,
+        action::{Catalogue, RequiredRbacRule},
+        has_errors, load,
+        playbook::model::Playbook,
+    },
 };
 use quorate_targets::{KUBERNETES_ALWAYS, dispatch::catalogue::catalogue, permissions};
 
@@ -36,27 +41,79 @@ pub(crate) fn print_rbac_role(rbac: &RbacArgs, out: &mut CliOutput) -> Result<()
             "No playbooks found. Specify the files or folders that contain them.".into(),
         ));
     }
-    out.text(render_role(&checked.rules, &catalogue()));
+    let is_loaded = |name: &&String| checked.rules.playbooks.contains_key(name.as_str());
+    if let Some(unknown) = rbac.without.iter().find(|name| !is_loaded(name)) {
+        return Err(CliError::Usage(format!(
+            "--without {unknown:?}: these rules have no such playbook. Run `quorate rbac` without it to see their names."
+        )));
+    }
+    out.text(render_role(&checked.rules, &checked.clusters, &rbac.without, &catalogue()));
     Ok(())
+}
+
+/// The verbs that change nothing. Probes and previews use them in any mode.
+const READ_VERBS: [&str; 3] = ["get", "list", "watch"];
+
+/// How much of a playbook's permissions a role needs.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum PlaybookAccess {
+    None,
+    Read,
+    Full,
+}
+
+impl PlaybookAccess {
+    /// The most that any of the clusters needs. Without an inventory, every playbook may run.
+    fn of(playbook: &Playbook, rules: &Rules, clusters: &[Arc<Cluster>]) -> Self {
+        let each = clusters.iter().map(|cluster| {
+            if permissions::is_ruled_out(playbook, rules.for_cluster_ref(&cluster.name), cluster) {
+                Self::None
+            } else if cluster.mode == Mode::Observe && !playbook.only_reads() {
+                Self::Read
+            } else {
+                Self::Full
+            }
+        });
+        each.max().unwrap_or(Self::Full)
+    }
+
+    fn allows(self, verb: &str) -> bool {
+        match self {
+            Self::None => false,
+            Self::Read => READ_VERBS.contains(&verb),
+            Self::Full => true,
+        }
+    }
 }
 
 /// An API group, a resource, and optionally the name of a single object.
 type RbacResource = (&'static str, &'static str, Option<&'static str>);
 
-fn render_role(rules: &Rules, catalogue: &Catalogue) -> String {
+fn render_role(
+    rules: &Rules,
+    clusters: &[Arc<Cluster>],
+    without: &[String],
+    catalogue: &Catalogue,
+) -> String {
     let mut needs: BTreeMap<RbacResource, (BTreeSet<&str>, BTreeSet<&str>)> = BTreeMap::new();
-    let mut need = |RequiredRbacRule { group, resource, name, verbs }: RequiredRbacRule, who| {
-        let (known, whose) = needs.entry((group, resource, name)).or_default();
-        known.extend(verbs);
-        whose.insert(who);
+    let mut need = |rule: RequiredRbacRule, access: PlaybookAccess, who| {
+        for verb in rule.verbs.iter().filter(|verb| access.allows(verb)) {
+            let (known, whose) = needs.entry((rule.group, rule.resource, rule.name)).or_default();
+            known.insert(*verb);
+            whose.insert(who);
+        }
     };
-    for verbs in KUBERNETES_ALWAYS {
-        need(*verbs, "always");
+    for rule in KUBERNETES_ALWAYS {
+        need(*rule, PlaybookAccess::Full, "always");
     }
     for playbook in rules.playbooks.values() {
+        if without.iter().any(|name| name == playbook.name.as_str()) {
+            continue;
+        }
+        let access = PlaybookAccess::of(playbook, rules, clusters);
         for call in playbook.action_calls() {
             permissions::used_by_call(call, catalogue)
-                .for_each(|verbs| need(verbs, playbook.name.as_str()));
+                .for_each(|rule| need(rule, access, playbook.name.as_str()));
         }
     }
     let list = |words: BTreeSet<&str>| words.into_iter().collect::<Vec<_>>().join(", ");
@@ -99,7 +156,7 @@ spec:
 ";
         let (rules, found) = load(&[("p.yaml".to_owned(), playbook.to_owned())], &catalogue());
         assert!(!has_errors(&found), "{found:#?}");
-        let role = render_role(&rules, &catalogue());
+        let role = render_role(&rules, &[], &[], &catalogue());
         for (group, resource, verbs) in [
             ("cert-manager.io", "certificates", "get"),
             ("apps", "deployments/scale", "get, patch"),

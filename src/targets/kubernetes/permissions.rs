@@ -25,7 +25,7 @@ use quorate_domain::{
         action::{ActionSpec, ArgType, Catalogue, RequiredRbacRule},
         bindings,
         expr::Value,
-        playbook::model::{ActionCall, Arg},
+        playbook::model::{ActionCall, Arg, Playbook},
         response::Rung,
     },
 };
@@ -98,6 +98,13 @@ pub fn needed_for_cluster(
     needed_by_rungs(rules, catalogue, |rung| {
         is_possible(rung, cluster) && !is_unsolicited(rung, rules, cluster)
     })
+}
+
+/// Whether responses use the playbook, but only under conditions that the cluster's settings make false.
+pub fn is_ruled_out(playbook: &Playbook, rules: &Rules, cluster: &Cluster) -> bool {
+    let rungs = rules.responses.values().flat_map(|response| &response.ladder);
+    let mut own = rungs.filter(|rung| rung.playbook == playbook.name).peekable();
+    own.peek().is_some() && !own.any(|rung| is_possible(rung, cluster))
 }
 
 fn is_possible(rung: &Rung, cluster: &Cluster) -> bool {

@@ -73,3 +73,22 @@ directory on one of the etcd nodes. Takes (list ROOT ETCD_NODES).
   {{- fail (printf "The journal's volume %s is tied to a node without etcd, where the preset finds no credentials. Move the journal (see docs/reference/helm-chart.md), or set cluster.etcd=false." (index . 0)) -}}
 {{- end -}}
 {{- end }}
+
+{{/*
+The spec of the journal's claim template. Kubernetes refuses any change to it, so an installed one wins over the values.
+Argo CD cannot read the installed one, so the defaults in values.yaml must never change either.
+*/}}
+{{- define "quorate.claimSpec" -}}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "quorate.fullname" .) -}}
+{{- with ($installed.spec).volumeClaimTemplates -}}
+{{ toYaml (first .).spec }}
+{{- else -}}
+volumeMode: Filesystem
+accessModes: [ReadWriteOnce]
+{{- with .Values.persistence.storageClass }}
+storageClassName: {{ quote . }}
+{{- end }}
+resources:
+  requests: {storage: {{ .Values.persistence.size }}}
+{{- end -}}
+{{- end }}

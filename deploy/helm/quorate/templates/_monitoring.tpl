@@ -27,10 +27,8 @@
   {{- include "quorate.setDefault" (list .Values.cluster "prometheus" (dict "url" (printf "http://prometheus-operated.%s.svc:9090" $namespace))) -}}
   {{- include "quorate.setDefault" (list .Values.cluster "alertmanager" (dict "url" (printf "http://alertmanager-operated.%s.svc:9093" $namespace))) -}}
   {{- include "quorate.setDefault" (list .Values.cluster.alertmanager "poll_only" (not $monitoring.alertmanagerConfig.enabled)) -}}
-  {{- if not (include "quorate.hasChannel" .) -}}
-    {{- $_ := merge .Values.config (dict "notify" dict) -}}
-    {{- include "quorate.setDefault" (list .Values.config.notify "alertmanager" true) -}}
-  {{- end -}}
+  {{- include "quorate.setDefault" (list .Values.config "notify" dict) -}}
+  {{- include "quorate.setDefault" (list .Values.config.notify "alertmanager" true) -}}
 {{- end -}}
 {{- end }}
 
@@ -67,8 +65,9 @@
 {{- $omitted := list -}}
 {{- if .Values.monitoring.release -}}
   {{- if (.Values.cluster.alertmanager).poll_only }}{{ $omitted = list "QuorateHeartbeat" "QuorateClusterDeaf" "KubeNodeHeartbeatLost" }}{{ end -}}
-  {{- /* The outage's own page says the same. */ -}}
-  {{- if and (include "quorate.hasChannel" .) (eq .Values.config.notify.group_by "outage") -}}
+  {{- /* The outage's own page says the same. A chat message pages nobody, so it replaces no alert. */ -}}
+  {{- $notify := .Values.config.notify -}}
+  {{- if and (or $notify.alertmanager $notify.pagerduty) (eq $notify.group_by "outage") -}}
     {{- $omitted = concat $omitted (list "QuorateApprovalWaiting" "QuorateAsks" "QuorateCannotRepair" "QuorateCircuitBreakerOpen" "QuorateDataLossOpen" "QuorateEscalated" "QuorateNotCapable" "QuorateRunParked" "QuorateSplit") -}}
   {{- end -}}
 {{- end -}}

@@ -1,12 +1,11 @@
 {{- include "quorate.resolve" . -}}
 {{- if and .Values.rbac.create (include "quorate.inCluster" .) }}
-{{- $role := .Files.Get "files/kubernetes/patient/role.yaml" | fromYaml }}
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: {{ include "quorate.globalName" . }}
   labels: {{- include "quorate.labels" . | nindent 4 }}
-rules: {{- concat $role.rules .Values.rbac.extraRules | toYaml | nindent 2 }}
+rules: {{- include "quorate.roleRules" . | nindent 2 }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

@@ -128,12 +128,5 @@ spec:
     - apiVersion: v1
       kind: PersistentVolumeClaim
       metadata: {name: journal}
-      spec:
-        volumeMode: Filesystem
-        accessModes: [ReadWriteOnce]
-        {{- with .Values.persistence.storageClass }}
-        storageClassName: {{ quote . }}
-        {{- end }}
-        resources:
-          requests: {storage: {{ .Values.persistence.size }}}
+      spec: {{- include "quorate.claimSpec" . | nindent 8 }}
   {{- end }}

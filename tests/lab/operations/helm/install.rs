@@ -70,6 +70,36 @@ fn upgraded_chart_repairs_a_node() {
     terminal.run("kubectl --namespace quorate get persistentvolumeclaim journal-quorate-0");
 }
 
+#[test]
+#[ignore = "tier: full, kubernetes"]
+fn upgrade_keeps_the_claim_template() {
+    let etcd = LabEtcdBuilder::with_members(1).start();
+    let kubernetes = LabKubernetes::start_with_nodes(&etcd, &["n1"]);
+    let terminal = HelmTestShell::new();
+    fs::copy(kubernetes.kubeconfig(), terminal.path("kubeconfig")).unwrap();
+    terminal.install_chart("--set persistence.size=5Gi,persistence.storageClass=fast");
+    let claim = eventually_some(GENEROUS_TIMEOUT, "the claim is created", || {
+        let path = "/api/v1/namespaces/quorate/persistentvolumeclaims/journal-quorate-0";
+        Some(kubernetes.get(path)["spec"].take()).filter(Value::is_object)
+    });
+    assert_eq!(
+        [&claim["resources"]["requests"]["storage"], &claim["storageClassName"]],
+        ["5Gi", "fast"]
+    );
+
+    let template = || {
+        let mut set = kubernetes.get("/apis/apps/v1/namespaces/quorate/statefulsets/quorate");
+        set["spec"]["volumeClaimTemplates"].take()
+    };
+    let installed = template();
+    for flags in ["--reset-values", "--set persistence.size=20Gi,persistence.storageClass=slow"] {
+        terminal.install_chart(flags);
+        assert_eq!(template(), installed, "{flags}");
+    }
+    let notes = fs::read_to_string(terminal.path("notes")).unwrap();
+    assert!(notes.contains(r#""storage":"20Gi""#) && notes.contains("To use slow"), "{notes}");
+}
+
 fn installed_objects(terminal: &HelmTestShell) -> RenderedManifests {
     terminal.run_for_objects("helm get manifest quorate --namespace quorate")
 }

@@ -7,6 +7,7 @@ mod network;
 pub(crate) mod pod;
 pub(crate) mod presets;
 mod render;
+mod roles;
 
 use std::{
     env, fs,
@@ -85,6 +86,16 @@ impl HelmTestShell {
     #[track_caller]
     fn render_chart(&self, flags: &str) -> RenderedManifests {
         self.run_for_objects(&format!("{HELM_TEMPLATE_COMMAND} {flags}"))
+    }
+
+    /// Installs or upgrades the chart, and returns its objects. What Helm prints is in the file `notes`.
+    #[track_caller]
+    fn install_chart(&self, flags: &str) -> RenderedManifests {
+        let install = HELM_TEMPLATE_COMMAND.replace("template", "upgrade --install");
+        self.run_for_objects(&format!(
+            "{install} --create-namespace {flags} >notes
+             helm get manifest quorate --namespace quorate"
+        ))
     }
 }
 

@@ -121,3 +121,35 @@ fn stack_gets_only_the_alerts_that_it_lacks() {
     all.sort_unstable();
     assert_eq!(names, all);
 }
+
+#[test]
+#[ignore = "tier: ci"]
+fn added_channel_removes_no_page() {
+    let stack = "--set monitoring.release=stack";
+    let chat = "--set config.notify.webhook.url_file=chat";
+    for channel in [chat, "--set config.notify.pagerduty.routing_key_file=key"] {
+        let (config, _) = render_settings(&format!("{stack} {channel}"));
+        assert_eq!(config["notify"]["alertmanager"], true, "{channel}");
+    }
+
+    // Without a channel that pages, the alert rules do it.
+    let (config, groups) =
+        render_settings(&format!("{stack} {chat},config.notify.alertmanager=false"));
+    assert_eq!(config["notify"]["alertmanager"], false);
+    assert!(alert_names(&groups).contains(&"QuorateApprovalWaiting"));
+}
+
+/// Argo CD renders without the cluster, so it applies whatever the defaults are.
+#[test]
+#[ignore = "tier: ci"]
+fn default_claim_template_is_that_of_earlier_releases() {
+    let terminal = HelmTestShell::new();
+    let claims = |chart: RenderedManifests| {
+        chart.only_of_kind("StatefulSet")["spec"]["volumeClaimTemplates"].clone()
+    };
+    let released = HELM_TEMPLATE_COMMAND.replace("deploy/helm/quorate", RELEASED_CHART);
+    let released = claims(terminal.run_for_objects(&released));
+    for preset in ["", "kubeadm", "k3s", "rke2", "talos", "managed"] {
+        assert_eq!(claims(terminal.render_chart(&format!("--set preset={preset}"))), released);
+    }
+}

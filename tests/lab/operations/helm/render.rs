@@ -129,7 +129,7 @@ fn rbac_equals_kustomize() {
     let mut expected = BTreeSet::new();
     let mut flags = Vec::new();
     for (folder, flag) in [
-        ("patient", ""),
+        ("patient", "--set cluster.mode=propose"),
         ("agent", "--set agent.enabled=true"),
         (
             "statefulset",
