@@ -7,7 +7,7 @@ pub(crate) mod actions;
 mod connections;
 pub(crate) mod detect;
 pub(crate) mod identity;
-mod kubeadm_pki;
+pub(crate) mod kubeadm_pki;
 pub(crate) mod node;
 pub(crate) mod process;
 pub(crate) mod questions;

@@ -191,6 +191,14 @@ fn renewal_stops_for_failed_member() {
         assert_ne!(checksum(shell, 1, "scheduler.conf"), kubeconfig);
         assert!(control_plane_pids(shell).iter().all(|pid| !pid.is_empty() && !pods.contains(pid)));
         assert_eq!([etcd.pid("m1"), etcd.pid("m2")], [members["m1"], members["m2"]]);
+
+        let copies = |n| shell.run(n, "find /etc/kubernetes/.quorate -name 'certificates-*'");
+        shell.run(2, "touch -d '8 days ago' /etc/kubernetes/.quorate/certificates-*");
+        eventually(GENEROUS_TIMEOUT, "the old keys are removed", || {
+            quorate.cli(&["doctor", CLUSTER]);
+            copies(2).trim().is_empty()
+        });
+        assert!(copies(1).contains("certificates-"), "a recent copy stays");
     });
 }
 

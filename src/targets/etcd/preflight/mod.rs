@@ -22,6 +22,7 @@ use super::{
 use crate::{
     Toolset,
     host::{
+        kubeadm_pki,
         process::{member_flags, netns},
         remote::{HostRequest, check_can_connect, machine_identity, request_on_host},
         service,
@@ -146,7 +147,19 @@ async fn clean_up_leftovers(cluster: &Cluster, member: &Member) -> Option<String
     if claim.is_some_and(|claim| claim.is_in_force()) {
         return None;
     }
+    remove_expired_key_copies().await;
     service::remove_run_leftovers(member).await.unwrap_or_else(|failure| Some(failure.message))
+}
+
+/// Removes the old keys that certificate renewals have kept on this host for long enough. A failure is only logged,
+/// because it hinders no repair, and the next check tries again.
+async fn remove_expired_key_copies() {
+    let dir = Path::new(kubeadm_pki::KUBERNETES_DIR);
+    match run_blocking(move |_| kubeadm_pki::remove_expired_copies(dir, SystemTime::now())).await {
+        Ok(copies) if copies.is_empty() => {}
+        Ok(copies) => tracing::info!(?copies, "removed expired copies of renewed keys"),
+        Err(failure) => tracing::warn!(%failure, "cannot remove expired copies of renewed keys"),
+    }
 }
 
 async fn check_member_service(

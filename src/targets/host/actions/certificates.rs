@@ -10,7 +10,7 @@ use std::{
 use crate::{
     dispatch::action::{Action, ActionContext, ActionFuture, member_arg},
     host::{
-        kubeadm_pki,
+        kubeadm_pki::{self, KUBERNETES_DIR},
         node::pod,
         process::{self, command::format_shell_command},
         storage::files::run_blocking,
@@ -26,8 +26,6 @@ use quorate_domain::{
     },
 };
 
-/// kubeadm's directory, which it does not let users change.
-const KUBERNETES_DIR: &str = "/etc/kubernetes";
 /// Where kubeadm is looked for. It is not an argument, because a run's parameters must not select a program.
 const KUBEADM_PATHS: [&str; 3] = ["/usr/bin/kubeadm", "/usr/local/bin/kubeadm", "/opt/bin/kubeadm"];
 /// The static pods that must restart to use renewed certificates, in that order. etcd rereads its files for each

@@ -9,7 +9,7 @@ mod tests;
 use std::{
     fs,
     path::{Path, PathBuf},
-    time::Duration,
+    time::{Duration, SystemTime},
 };
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -24,6 +24,15 @@ use quorate_domain::{
     base::{id::RunId, text, time::Time, x509::Certificate},
     rules::action::{ErrorKind, Failure},
 };
+
+/// kubeadm's directory, which it does not let users change.
+pub(crate) const KUBERNETES_DIR: &str = "/etc/kubernetes";
+/// Where in that directory the files from before a renewal are kept.
+const COPIES_DIR: &str = ".quorate";
+/// How the name of each such copy begins.
+const COPY_PREFIX: &str = "certificates-";
+/// How long a copy is kept. Its private keys stay usable until their certificates expire.
+const COPY_LIFETIME: Duration = Duration::from_hours(7 * 24);
 
 /// The certificates that `kubeadm certs renew all` rewrites, each with its CA. The paths are relative to
 /// `/etc/kubernetes`.
@@ -154,7 +163,30 @@ fn ensure_authority_can_sign(
 
 /// The directory in which a run keeps the files from before its renewal.
 pub(super) fn old_files_dir(dir: &Path, run: RunId) -> PathBuf {
-    dir.join(".quorate").join(format!("certificates-{run}"))
+    dir.join(COPIES_DIR).join(format!("{COPY_PREFIX}{run}"))
+}
+
+/// Removes the copies that have outlived [`COPY_LIFETIME`] at `now`, and returns their paths. They stay while a current
+/// certificate is unreadable, because a copy may then be needed to put it back.
+pub(crate) fn remove_expired_copies(dir: &Path, now: SystemTime) -> Result<Vec<PathBuf>, Failure> {
+    let copies = dir.join(COPIES_DIR);
+    if !copies.is_dir() {
+        return Ok(Vec::new());
+    }
+    let is_expired = |path: &PathBuf| {
+        let written = fs::symlink_metadata(path).and_then(|meta| meta.modified());
+        path.file_name().is_some_and(|name| name.to_string_lossy().starts_with(COPY_PREFIX))
+            && written.is_ok_and(|at| at + COPY_LIFETIME <= now)
+    };
+    let expired: Vec<_> =
+        files::sorted_dir_entries(&copies)?.into_iter().filter(is_expired).collect();
+    for copy in &expired {
+        for (leaf, _) in present_leaves(copy)? {
+            CertificateFile::read(dir.join(leaf))?;
+        }
+        files::remove_created_path(copy)?;
+    }
+    Ok(expired)
 }
 
 /// Copies the certificates of `from` and their keys to `to`. Existing files are overwritten in place, so that they keep

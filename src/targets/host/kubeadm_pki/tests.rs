@@ -78,6 +78,26 @@ async fn repeated_renewal_keeps_first_copy() {
 }
 
 #[tokio::test]
+async fn copy_expires_unless_it_may_be_needed() {
+    let (dir, new) = (write_pki("ca", FUTURE, FUTURE), write_pki("ca", FUTURE, FUTURE));
+    let kubeadm = fake_kubeadm(&dir, &new, &[ETCD_SERVER_FILE, PEER_FILE, "admin.conf"], 0);
+    let kept = renew(dir.path(), &kubeadm, RUN).await.unwrap();
+    let other = dir.path().join(".quorate/etcd.yaml");
+    write(&other, "kind: Pod");
+    let remove_after = |days: u64| {
+        remove_expired_copies(dir.path(), SystemTime::now() + Duration::from_hours(24 * days))
+    };
+    assert!(remove_after(6).unwrap().is_empty());
+
+    write(&dir.path().join(PEER_FILE), "damaged");
+    assert!(remove_after(8).is_err() && kept.exists());
+
+    write(&dir.path().join(PEER_FILE), &read(new.path(), PEER_FILE));
+    assert_eq!(remove_after(8).unwrap().len(), 1);
+    assert!(!kept.exists() && other.exists());
+}
+
+#[tokio::test]
 async fn failed_renewal_restores_only_valid_files() {
     // With code 0, the failure is that the other certificates were skipped.
     for (leaf_year, code) in [(FUTURE, 0), (FUTURE, 1), (PAST, 0), (PAST, 1)] {
