@@ -20,7 +20,10 @@ if_verbose() { [ "${verbose-}" = no ] || "$@"; }
 service() { "$root/deploy/demo/etcd-service" "$work/etcd" "$@"; }
 cli() { "$quorate" --server "$quorate_url" ${token_file:+--token-file "$token_file"} "$@"; }
 short_id() { printf '%s_%s' "${1%%_*}" "${1: -8}"; }
-api() { curl --silent --fail --max-time 5 ${token_file:+--header "Authorization: Bearer $(<"$token_file")"} "$quorate_url$1"; }
+api() {
+    local file=${token_file:-$work/journal/local.token}
+    [ -s "$file" ] && curl --silent --fail --max-time 5 --header "Authorization: Bearer $(<"$file")" "$quorate_url$1"
+}
 
 # The demo's rules: the shipped files through sed, which changes `for` of the etcd alerts and the response's `grace`.
 make_copies() {

@@ -163,7 +163,7 @@ pub(super) fn log_access(config: &Config, access: &AccessPolicy) {
     }
     match access {
         AccessPolicy::Local(token) => tracing::info!(file = %token.path().display(),
-            "no api.tokens configured: every local user can read, and changes require the token in this file"),
+            "no api.tokens configured: every local user can read the status; changes and step output require the token in this file"),
         AccessPolicy::Tokens(tokens) if tokens.is_empty() && config.proxy.is_none() => {
             tracing::warn!(
                 "no api.tokens configured: nobody can use the API, because a non-loopback address requires tokens"

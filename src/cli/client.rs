@@ -97,25 +97,55 @@ impl BlockingApiClient {
         if let Some(body) = body {
             request = request.json(body);
         }
-        let (base, token) = (&self.base, self.token.as_deref());
-        let is_order = body.is_some() && !only_looks;
-        let mut found = Ok(None);
-        if let Some(nonce) = self.nonce.as_deref().filter(|_| is_order && token.is_none()) {
-            let question = self.client.post(url).header(CONTENT_TYPE, "application/json");
-            let (_, answer) =
-                self.execute_request(question.header(local_token::NONCE, nonce), None)?;
-            found = read_local_token(base, &answer, nonce);
-        }
-        // Send the request even without a token, so that the server's audit log records the attempt.
-        let answer =
-            self.execute_request(request, token.or(found.as_ref().ok().and_then(Option::as_deref)));
-        let (status, text) = found.and(answer)?;
+        let (status, text) = match self.nonce.as_deref().filter(|_| self.token.is_none()) {
+            Some(nonce) if body.is_some() && !only_looks => {
+                self.send_local_command(request, url, nonce)?
+            }
+            Some(nonce) => self.send_local_read(request, nonce)?,
+            None => self.execute_request(request, self.token.as_deref())?,
+        };
+        let base = &self.base;
         if status.is_success() {
             let read = serde_json::from_str(&text);
             return read
                 .map_err(|_| CliError::Unreachable(format!("{base} is not a quorate server")));
         }
         Err(error_from_response(base, status, &text))
+    }
+
+    /// Sends a command with the local token, after asking for that token's path at `url`.
+    fn send_local_command(
+        &self,
+        request: RequestBuilder,
+        url: Url,
+        nonce: &str,
+    ) -> Result<(StatusCode, String), CliError> {
+        let question = self.client.post(url).header(CONTENT_TYPE, "application/json");
+        let (_, answer) = self.execute_request(question.header(local_token::NONCE, nonce), None)?;
+        let found = read_local_token(&self.base, &answer, nonce);
+        // Send the request even without a token, so that the server's audit log records the attempt.
+        let answer = self.execute_request(request, found.as_ref().ok().and_then(Option::as_deref));
+        found.and(answer)
+    }
+
+    /// Reads with the local token if this user can use it. Otherwise the server withholds the output of steps, and
+    /// says so in its place.
+    fn send_local_read(
+        &self,
+        request: RequestBuilder,
+        nonce: &str,
+    ) -> Result<(StatusCode, String), CliError> {
+        let Some(question) = request.try_clone() else {
+            return self.execute_request(request, None);
+        };
+        let answer = self.execute_request(question.header(local_token::NONCE, nonce), None)?;
+        if answer.0 != StatusCode::UNAUTHORIZED {
+            return Ok(answer);
+        }
+        match read_local_token(&self.base, &answer.1, nonce) {
+            Ok(None) => Ok(answer),
+            found => self.execute_request(request, found.ok().flatten().as_deref()),
+        }
     }
 
     fn execute_request(

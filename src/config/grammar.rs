@@ -42,7 +42,7 @@ pub fn grammar() -> FileSchema {
         optional_key("store", ValueSchema::Keys(vec![store, postgres_key()]), "Where the journal is kept. A change needs a restart."),
         optional_key("retention", ValueSchema::Keys(vec![finished.with_default_duration(usual.retention_finished)]), "Retention periods for the journal."),
         optional_key("webhook", ValueSchema::Keys(webhook_keys(&usual)), "Settings for the webhook that receives alerts."),
-        optional_key("api", ValueSchema::Keys(vec![tokens, proxy]), "API authentication. If omitted on a loopback address, every local user can read, and changes require the `local.token` file in the store's folder."),
+        optional_key("api", ValueSchema::Keys(vec![tokens, proxy]), "API authentication. If omitted on a loopback address, every local user can read the status. Changes, and the output of steps and diagnostics, require the `local.token` file in the store's folder."),
         optional_key("external_url", URL, "The address at which people open the web UI, without a path. Notifications link to it, and browsers can send commands from it."),
         optional_key("notify", ValueSchema::Keys(notify_keys()), "Notification channels. If omitted, no notifications are sent."),
         optional_key("runbook_url", ValueSchema::Text("a URL", Some("^(https?|file)://")), "Where you publish `docs/runbooks.md`. `QuorateNotice` alerts link to it. The default is `/ui/runbooks` at `external_url`, or otherwise the copy that the Debian package installs."),

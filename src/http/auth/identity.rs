@@ -17,7 +17,7 @@ use super::{
     Caller, bearer_token, proxy::Proxy, require_loopback_host, require_same_origin,
     session::Sessions,
 };
-use crate::{ApiState, error::Refusal};
+use crate::{ApiState, error::Refusal, views::OutputAccess};
 
 pub(crate) const COMMAND_SECRET_HEADER: &str = "quorate-command-secret";
 
@@ -53,6 +53,13 @@ impl CallerIdentity {
         let method =
             if bearer_token(headers).is_ok() { AuthMethod::Token } else { AuthMethod::Anonymous };
         Self { caller, method }
+    }
+
+    pub(crate) fn output_access(&self) -> OutputAccess {
+        match self.method {
+            AuthMethod::Anonymous => OutputAccess::Withheld,
+            AuthMethod::Token | AuthMethod::Session | AuthMethod::Proxy => OutputAccess::Granted,
+        }
     }
 
     pub(crate) fn is_browser(&self) -> bool {

@@ -1,7 +1,7 @@
-//! The local token, which commands need when no tokens are configured.
+//! The local token, which commands and step output need when no tokens are configured.
 //!
-//! On loopback, every local user can read. Commands can destroy data, so they need a token that only the server's user
-//! and root can read. The server creates it beside its journal at the first start.
+//! On loopback, every local user can read the status. Commands can destroy data and steps can read any file, so both need
+//! a token that only the server's user and root can read. The server creates it beside its journal at the first start.
 //!
 //! A refusal tells the CLI the token's path. Any user can listen on the port while quorate is down, so the CLI first
 //! demands proof that the server knows the token. The proof covers the CLI's nonce and the server's port, so it cannot

@@ -91,6 +91,8 @@ pub(crate) async fn guard_request(
             middleware::audit_refused_command(&api, request, &refusal).await;
             refusal.into_response()
         }
+        // Likewise before a read, which is refused in this way only at the CLI's request.
+        Err(refusal @ Refusal::Locked { .. }) => refusal.into_response(),
         Err(refusal) => {
             let (path, client) = (
                 truncate_value(request.uri().path()),

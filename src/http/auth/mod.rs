@@ -1,7 +1,7 @@
 //! Authentication and authorisation: tokens from files, browser sessions, a trusted proxy, and three roles.
 //!
-//! On loopback without configured tokens, anyone can read, and the holder of the [`LocalToken`] is an approver named
-//! `local`.
+//! On loopback without configured tokens, anyone can read all but the output of steps, and the holder of the
+//! [`LocalToken`] is an approver named `local`.
 //!
 //! Local browsers are a risk too. A request that changes something must be JSON, which another origin cannot send
 //! without a preflight, and must not name another origin. A request admitted only because it is local must name a
@@ -39,7 +39,7 @@ pub struct Token {
 /// The API's access policy.
 #[derive(Debug)]
 pub enum AccessPolicy {
-    /// Anyone may read, and commands need the local token. Used only when the server listens on loopback.
+    /// Anyone may read, but commands and step output need the local token. Used only on loopback.
     Local(LocalToken),
     /// Every request needs one of these tokens. An empty list admits no token.
     Tokens(Vec<Token>),
@@ -79,9 +79,15 @@ impl AccessPolicy {
         }
     }
 
-    /// Authenticates a request by its bearer token. In local mode, a request without one is a viewer.
+    /// Authenticates a request by its bearer token. In local mode, a request without one is a viewer, unless it asks
+    /// for the token file's path by sending a nonce.
     pub fn authenticate(&self, headers: &HeaderMap) -> Result<Caller, Refusal> {
-        if matches!(self, Self::Local(_)) && !headers.contains_key(header::AUTHORIZATION) {
+        if let Self::Local(token) = self
+            && !headers.contains_key(header::AUTHORIZATION)
+        {
+            if headers.contains_key(local_token::NONCE) {
+                return Err(token.missing_token_refusal(headers));
+            }
             return Ok(Caller { name: "local".into(), role: Role::Viewer });
         }
         let given = bearer_token(headers)?;

@@ -13,9 +13,12 @@ use serde::Deserialize;
 use super::ids;
 use crate::{
     ApiState,
-    auth::Caller,
+    auth::identity::CallerIdentity,
     error::{Refusal, truncate_value},
-    views::incident_report::{IncidentReportView, journal_positions},
+    views::{
+        OutputAccess,
+        incident_report::{IncidentReportView, journal_positions},
+    },
 };
 use quorate_engine::state::EngineState;
 
@@ -36,7 +39,7 @@ pub(crate) struct IncidentReportQuery {
 )]
 pub(crate) async fn incident_report(
     State(api): State<Arc<ApiState>>,
-    _: Caller,
+    identity: CallerIdentity,
     Path(id): Path<String>,
     query: Result<Query<IncidentReportQuery>, QueryRejection>,
 ) -> Result<Response, Refusal> {
@@ -51,7 +54,8 @@ pub(crate) async fn incident_report(
             )));
         }
     };
-    let report = load_report(&api, &id).await?.ok_or_else(|| explain_not_found(&id))?;
+    let report = load_report(&api, &id, identity.output_access()).await?;
+    let report = report.ok_or_else(|| explain_not_found(&id))?;
     Ok(if is_markdown {
         ([(CONTENT_TYPE, "text/markdown; charset=utf-8")], report.to_markdown()).into_response()
     } else {
@@ -75,6 +79,7 @@ fn explain_not_found(id: &str) -> Refusal {
 pub(crate) async fn load_report(
     api: &ApiState,
     id: &str,
+    access: OutputAccess,
 ) -> Result<Option<IncidentReportView>, Refusal> {
     let Some(id) = ids::incident(api, id).await? else { return Ok(None) };
     let find = move |state: &EngineState| {
@@ -88,7 +93,7 @@ pub(crate) async fn load_report(
     let build = move |state: &EngineState| {
         // The incident is still a summary if retention has deleted its records in the meantime.
         let incident = cell.state.incidents.get(&id).filter(|one| !one.is_summary())?;
-        Some(IncidentReportView::new(&cell, incident, &records, state.now()))
+        Some(IncidentReportView::new(&cell, incident, &records, state.now(), access))
     };
     api.read_state_blocking(build).await
 }

@@ -14,7 +14,7 @@ use serde::Deserialize;
 use super::{ids, period::parse_since};
 use crate::{
     ApiState,
-    auth::Caller,
+    auth::{Caller, identity::CallerIdentity},
     error::Refusal,
     views::{AlertView, ClusterView, IncidentView, LossView, Page, RunView, queue::QUEUED_STATE},
 };
@@ -326,7 +326,7 @@ pub(crate) async fn list_incidents(
 )]
 pub(crate) async fn incident(
     State(api): State<Arc<ApiState>>,
-    _: Caller,
+    identity: CallerIdentity,
     Path(id): Path<String>,
 ) -> Result<Json<IncidentView>, Refusal> {
     let missing = Refusal::NotFound(format!("there is no incident {id}"));
@@ -338,7 +338,9 @@ pub(crate) async fn incident(
     let view = move |state: &EngineState| {
         Some(IncidentView::detailed(state.now(), &cell, cell.state.incidents.get(&id)?))
     };
-    api.read_state(view).await?.map(Json).ok_or(missing)
+    let mut view = api.read_state(view).await?.ok_or(missing)?;
+    identity.output_access().restrict_incident(&mut view);
+    Ok(Json(view))
 }
 
 /// List runs.
@@ -348,10 +350,12 @@ pub(crate) async fn incident(
 )]
 pub(crate) async fn runs(
     State(api): State<Arc<ApiState>>,
-    _: Caller,
+    identity: CallerIdentity,
     asked: ListQueryResult,
 ) -> ListResponse<RunView> {
-    list_runs(&api, asked).await
+    let mut page = list_runs(&api, asked).await?;
+    identity.output_access().restrict_runs(&mut page.items);
+    Ok(page)
 }
 
 /// One page of this shard's runs, for the API and the web UI.
@@ -389,7 +393,7 @@ pub(crate) async fn list_runs(api: &ApiState, asked: ListQueryResult) -> ListRes
 )]
 pub(crate) async fn run(
     State(api): State<Arc<ApiState>>,
-    _: Caller,
+    identity: CallerIdentity,
     Path(id): Path<String>,
 ) -> Result<Json<RunView>, Refusal> {
     let missing = Refusal::NotFound(format!("there is no run {id}"));
@@ -401,7 +405,9 @@ pub(crate) async fn run(
     let view = move |state: &EngineState| {
         Some(RunView::detailed_with_transfers(state, &cell, cell.state.runs.get(&id)?))
     };
-    api.read_state(view).await?.map(Json).ok_or(missing)
+    let mut view = api.read_state(view).await?.ok_or(missing)?;
+    identity.output_access().restrict_run(&mut view);
+    Ok(Json(view))
 }
 
 /// List loss records.

@@ -9,7 +9,7 @@ use axum::{
 
 use crate::{
     ApiState,
-    auth::Caller,
+    auth::identity::CallerIdentity,
     error::Refusal,
     views::{WhySubject, WhyView},
 };
@@ -21,7 +21,7 @@ use crate::{
 )]
 pub(crate) async fn why(
     State(api): State<Arc<ApiState>>,
-    _: Caller,
+    identity: CallerIdentity,
     Path(id): Path<String>,
 ) -> Result<Json<WhyView>, Refusal> {
     let question = WhySubject::parse(&id).ok_or_else(|| {
@@ -35,6 +35,7 @@ pub(crate) async fn why(
     if let Some(cell) = about.cell.take() {
         about.cell = Some(api.load_cell_history(cell, about.incident, about.run).await?);
     }
+    about.access = identity.output_access();
     let view = api.read_state(move |state| WhyView::new(state, &id, &question, &about)).await?;
     view.map(Json).ok_or(Refusal::NotFound(missing))
 }

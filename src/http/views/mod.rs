@@ -9,6 +9,7 @@ pub mod draft;
 pub mod incident_report;
 mod incidents;
 pub mod markdown;
+mod output_access;
 pub mod period;
 pub mod problem;
 mod replicas;
@@ -42,6 +43,7 @@ pub use self::{
     loss::{Acknowledgement, LossBounds, LossView},
     nodes::{ApiEndpointView, ApiServersView, NodeConditionView, NodeProblemView, NodeView},
     outage::{OutageIncidentView, OutageView},
+    output_access::OutputAccess,
     phases::PhaseView,
     plan::{GuardView, PlanExplanation, PlanView},
     policy::{PolicyView, RepairPolicyView},

@@ -7,7 +7,7 @@ use utoipa::ToSchema;
 
 use super::{
     AlertView, ClusterView, IncidentView, LossBounds, LossView, NextStepView, NodeView, OutageView,
-    RunView,
+    OutputAccess, RunView,
 };
 use quorate_domain::{
     alert::Alert,
@@ -174,7 +174,7 @@ impl WhySubject {
                     .as_ref()
                     .zip(alerts.first())
                     .and_then(|(c, a)| newest_incident_for_alert(c, a));
-                return WhyContext { cell, incident, run: None };
+                return WhyContext { cell, incident, run: None, access: OutputAccess::Granted };
             }
         };
         let run = match (self, &cell) {
@@ -187,7 +187,7 @@ impl WhySubject {
             Self::Incident(incident) => Some(*incident),
             Self::Run(_) | Self::Loss(_) | Self::Alert(_) => known.and_then(|run| run.incident),
         };
-        WhyContext { cell, incident, run }
+        WhyContext { cell, incident, run, access: OutputAccess::Granted }
     }
 }
 
@@ -209,6 +209,8 @@ pub struct WhyContext {
     pub incident: Option<IncidentId>,
     /// The run to explain.
     pub run: Option<RunId>,
+    /// Whether the explanation may include the output of steps.
+    pub access: OutputAccess,
 }
 
 #[cfg(test)]

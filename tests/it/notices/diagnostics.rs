@@ -65,11 +65,11 @@ async fn diagnostic_informs_without_paging() {
     let (app, run) = start_until_request(&chat, &pager).await;
     let (id, incident) = (run["id"].as_str().unwrap(), run["incident"].as_str().unwrap());
 
-    let of_incident = app.get(&format!("/api/v1/incidents/{incident}")).await.json;
+    let of_incident = app.get_as_operator(&format!("/api/v1/incidents/{incident}")).await.json;
     let diagnostic = &of_incident["diagnostics"][0];
     assert_eq!(diagnostic["outcome"], "failed", "{of_incident}");
     assert!(diagnostic["output"].as_str().unwrap().contains("<b>97% full</b>"), "{diagnostic}");
-    let of_run = app.get(&format!("/api/v1/runs/{id}")).await.json;
+    let of_run = app.get_as_operator(&format!("/api/v1/runs/{id}")).await.json;
     assert_eq!(of_run["ask"]["diagnostics"][0], *diagnostic);
     for args in [["runs", id], ["why", id], ["incidents", incident]] {
         let shown = app.cli(&args).await.stdout;
@@ -92,6 +92,47 @@ async fn diagnostic_informs_without_paging() {
             break;
         }
     }
+    app.stop().await;
+}
+
+#[tokio::test]
+async fn output_needs_the_local_token() {
+    let (receiver, _messages) = start_flaky_receiver().await;
+    let (app, run) = start_until_request(&receiver, &receiver).await;
+    let (id, incident) = (run["id"].as_str().unwrap(), run["incident"].as_str().unwrap());
+    let of_incident = app.get(&format!("/api/v1/incidents/{incident}")).await.json;
+    let own_run = of_incident["diagnostics"][0]["run"].as_str().unwrap();
+    let has_output = |text: &str| text.contains("97% full") || text.contains("For the chat");
+    for path in [
+        format!("/api/v1/runs/{id}"),
+        format!("/api/v1/runs/{own_run}"),
+        format!("/api/v1/why/{id}"),
+        format!("/api/v1/why/{own_run}"),
+        format!("/api/v1/why/{incident}"),
+        format!("/api/v1/incidents/{incident}"),
+        format!("/api/v1/incidents/{incident}/report"),
+        format!("/api/v1/incidents/{incident}/report?format=markdown"),
+        format!("/ui/runs/{id}"),
+        format!("/ui/runs/{own_run}"),
+        format!("/ui/incidents/{incident}"),
+    ] {
+        let anonymous = app.get(&path).await.text;
+        assert!(anonymous.contains("Withheld") && !has_output(&anonymous), "{path}: {anonymous}");
+        assert!(has_output(&app.get_as_operator(&path).await.text), "{path}");
+    }
+    for path in
+        ["/api/v1/runs", "/api/v1/incidents", "/api/v1/clusters/c1", "/ui", "/ui/clusters/c1"]
+    {
+        let anonymous = app.get(path).await;
+        assert!(anonymous.code == 200 && !has_output(&anonymous.text), "{path}: {anonymous:?}");
+    }
+
+    assert!(has_output(&app.cli(&["runs", own_run]).await.stdout));
+    // Overwrite the token instead of making it unreadable, because root can read any file.
+    fs::write(app.path("local.token"), "of no use").unwrap();
+    let shown = app.cli(&["incidents", incident]).await;
+    assert!(shown.code == 0 && shown.stdout.contains("Withheld"), "{shown:?}");
+    assert!(!has_output(&shown.stdout), "{shown:?}");
     app.stop().await;
 }
 

@@ -142,7 +142,7 @@ async fn map_is_sent_as_json_and_failed_message_shows() {
         let runs = app.eventually("/api/v1/runs", is_done).await;
         let id = runs["items"][0]["id"].as_str().unwrap();
         results.push((
-            app.get(&format!("/api/v1/runs/{id}")).await.json,
+            app.get_as_operator(&format!("/api/v1/runs/{id}")).await.json,
             app.cli(&["runs", id]).await.stdout,
         ));
     }

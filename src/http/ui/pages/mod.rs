@@ -33,7 +33,7 @@ use self::runs::{approval, command_list, progress, queue, requests, run, run_pre
 use crate::{
     ApiState,
     error::{Refusal, truncate_value},
-    views::{WhySubject, WhyView},
+    views::{OutputAccess, WhySubject, WhyView},
 };
 use quorate_domain::cell::Cell;
 
@@ -127,11 +127,12 @@ fn not_found(kind: &str, id: &str) -> Refusal {
 async fn load_explanation(
     api: &ApiState,
     question: WhySubject,
+    access: OutputAccess,
 ) -> Result<Option<(WhyView, Arc<Cell>)>, Refusal> {
     let mut about = question.resolve(api.handle.state());
     let Some(cell) = about.cell.take() else { return Ok(None) };
     let cell = api.load_cell_history(cell, about.incident, about.run).await?;
-    about.cell = Some(Arc::clone(&cell));
+    (about.cell, about.access) = (Some(Arc::clone(&cell)), access);
     api.read_state_blocking(move |state| Some((WhyView::new(state, "", &question, &about)?, cell)))
         .await
 }

@@ -15,7 +15,8 @@ use utoipa::ToSchema;
 pub(crate) use self::sources::journal_positions;
 use self::{impact::ImpactView, summary::IncidentSummaryView, timeline::OperatorDecisionView};
 use super::{
-    ChangeView, IncidentDiagnosticView, LossView, RunView, TimelineEntryView, advice, labels_to_map,
+    ChangeView, IncidentDiagnosticView, LossView, OutputAccess, RunView, TimelineEntryView, advice,
+    labels_to_map,
 };
 use quorate_domain::{
     base::{
@@ -114,10 +115,17 @@ impl IncidentReportView {
         incident: &Incident,
         records: &[(Time, Record)],
         now: Time,
+        access: OutputAccess,
     ) -> Self {
         let related = sources::related_runs(cell, incident);
-        let runs: Vec<RunView> =
+        let mut runs: Vec<RunView> =
             related.iter().map(|run| RunView::detailed(cell, run, now)).collect();
+        let mut summaries: Vec<_> = related.iter().copied().map(RunView::summary).collect();
+        let mut diagnostics: Vec<_> =
+            incident.diagnostics.iter().map(IncidentDiagnosticView::detailed).collect();
+        access.restrict_runs(&mut runs);
+        access.restrict_runs(&mut summaries);
+        access.restrict_diagnostics(&mut diagnostics);
         let losses = sources::related_losses(cell, incident, &related);
         let impact = ImpactView::new(incident, records, now);
         let (timeline, decisions) = timeline::build(incident, &impact, records, &runs, &losses);
@@ -145,15 +153,11 @@ impl IncidentReportView {
             stages: stages.collect(),
             changes,
             decisions,
-            runs: related.iter().copied().map(RunView::summary).collect(),
+            runs: summaries,
             linked,
             timeline,
             evidence,
-            diagnostics: incident
-                .diagnostics
-                .iter()
-                .map(IncidentDiagnosticView::detailed)
-                .collect(),
+            diagnostics,
             next,
             gaps: sources::gaps(&cell.state, incident, records.len()),
             impact,

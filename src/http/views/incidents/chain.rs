@@ -49,6 +49,11 @@ impl WhyView {
                 }
             }
         };
+        // The advice quotes the notes of steps, so restrict them first.
+        about.access.restrict_runs(&mut view.runs);
+        if let Some(incident) = &mut view.incident {
+            about.access.restrict_incident(incident);
+        }
         view.steps = advice::steps(&view);
         view.next = view.steps.iter().flat_map(NextStepView::lines).collect();
         view.summary = advice::summary(&view);

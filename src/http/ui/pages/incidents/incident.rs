@@ -34,10 +34,11 @@ pub(crate) async fn page(
 ) -> PageResult {
     let missing = || not_found("incident", &id);
     let question = WhySubject::Incident(ids::incident(&api, &id).await?.ok_or_else(missing)?);
-    let (why, cell) = load_explanation(&api, question).await?.ok_or_else(missing)?;
+    let access = identity.output_access();
+    let (why, cell) = load_explanation(&api, question, access).await?.ok_or_else(missing)?;
     let (incident, cluster) =
         why.incident.as_ref().zip(why.evidence.as_ref()).ok_or_else(missing)?;
-    let report = load_report(&api, &incident.id.to_string()).await?;
+    let report = load_report(&api, &incident.id.to_string(), access).await?;
     let is_own_alert = why.is_own_alert();
     let state = api.handle.state();
     let (now, is_open) = (state.now(), incident.outcome.is_none());

@@ -36,7 +36,9 @@ pub(crate) async fn page(
 ) -> PageResult {
     let missing = || not_found("run", &id);
     let id = ids::run(&api, &id).await?.ok_or_else(missing)?;
-    let (why, cell) = load_explanation(&api, WhySubject::Run(id)).await?.ok_or_else(missing)?;
+    let (why, cell) = load_explanation(&api, WhySubject::Run(id), identity.output_access())
+        .await?
+        .ok_or_else(missing)?;
     let (run, stored) = why.runs.first().zip(cell.state.runs.get(&id)).ok_or_else(missing)?;
     let state = api.handle.state();
     let destroys_data = stored.plan.destroys == DestructionLevel::Data;
