@@ -20,7 +20,10 @@ use tokio_util::sync::CancellationToken;
 use super::{
     notify,
     replica::process::ReplicaRole,
-    settings::{TargetFactory, api_settings, browser_settings, declare_metrics, engine_settings},
+    settings::{
+        TargetFactory, api_settings, browser_settings, declare_metrics, engine_settings,
+        renew_own_certificate,
+    },
 };
 use crate::{
     config::{
@@ -133,7 +136,7 @@ impl Reloader {
     ) {
         let mut looks = tokio::time::interval(FILE_POLL_INTERVAL);
         looks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
-        let mut warned = None;
+        let (mut warned, mut renewal_error) = (None, None);
         let work = async {
             loop {
                 tokio::select! {
@@ -143,12 +146,27 @@ impl Reloader {
                     }
                     _ = looks.tick() => {
                         self.poll_files().await;
+                        self.renew_certificate(&mut renewal_error).await;
                         self.warn_if_certificate_expiring(&mut warned).await;
                     }
                 }
             }
         };
         cancel.run_until_cancelled(work).await;
+    }
+
+    /// Renews a self-signed certificate when that is due. `last_error` keeps a lasting failure from being logged again.
+    async fn renew_certificate(&self, last_error: &mut Option<String>) {
+        if self.in_force.config.self_signed.is_none() {
+            return;
+        }
+        let in_force = self.in_force.clone();
+        let renewed = spawn_blocking(move || renew_own_certificate(&in_force.config)).await;
+        let error = renewed.ok().and_then(Result::err).map(|error| error.to_string());
+        if error.is_some() && error != *last_error {
+            tracing::error!(error, "cannot renew the listener's certificate; retrying");
+        }
+        *last_error = error;
     }
 
     /// Warns daily while the listener's certificate is expired or about to expire. It is checked on a timer, because it
@@ -398,6 +416,7 @@ fn pin_restart_only_settings(
     }
     config.listen = in_force.listen;
     config.tls.clone_from(&in_force.tls);
+    config.self_signed.clone_from(&in_force.self_signed);
     config.webhook.auth.clone_from(&in_force.webhook.auth);
     // The old `tls` settings stay in effect until the restart, and their client CA may be the one that signs the
     // certificates of alert senders. If `api.proxy` switched to mTLS now, those senders could authenticate as the

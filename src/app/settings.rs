@@ -6,7 +6,10 @@ use rustix::process::{Resource, getrlimit};
 
 use crate::config::{self, Config, Token as TokenFile, WebhookAuth};
 use quorate_domain::{
-    base::{id::ClusterName, time::parse_duration},
+    base::{
+        id::ClusterName,
+        time::{Time, parse_duration},
+    },
     inventory::{Cluster, Member},
     rules::{Rules, action::Catalogue, response::RepairComponent},
 };
@@ -16,7 +19,7 @@ use quorate_http::{
         AccessPolicy, Token, identity::BrowserSettings, local_token::LocalToken, proxy::Proxy,
         secret::Secret, webhook::WebhookCredentials,
     },
-    server::tls::Tls,
+    server::tls::{Tls, TlsError},
 };
 use quorate_targets::Target;
 use quorate_telemetry::metrics::{Metrics, WithoutEtcd};
@@ -107,7 +110,7 @@ pub(super) fn api_settings(config: &Config, port: u16) -> anyhow::Result<quorate
     let access = access_policy(config, port)?;
     warn_of_shared_secrets(&sender, &access);
     Ok(quorate_http::Settings {
-        tls: config.tls.clone().map(Tls::open).transpose()?.map(Arc::new),
+        tls: open_tls(config)?.map(Arc::new),
         sender,
         audit: config.store.join(quorate_http::audit::FILE),
         webhook_is_local: config.listen.ip().is_loopback(),
@@ -115,6 +118,26 @@ pub(super) fn api_settings(config: &Config, port: u16) -> anyhow::Result<quorate
         webhook_bodies_max: config.webhook.bodies_max,
         access,
     })
+}
+
+/// Adds a name to `tls.self_signed.names`, so that a pod can list its node's address.
+const TLS_NAME_ENV_VAR: &str = "QUORATE_TLS_NAME";
+
+/// Issues or renews the listener's certificate, if it is self-signed and that is due.
+pub(super) fn renew_own_certificate(config: &Config) -> Result<(), TlsError> {
+    let Some(mut own) = config.self_signed.clone() else { return Ok(()) };
+    own.names.extend(env::var(TLS_NAME_ENV_VAR).ok().filter(|name| !name.is_empty()));
+    own.issue_if_due(Time(jiff::Timestamp::now().as_millisecond()))
+}
+
+fn open_tls(config: &Config) -> Result<Option<Tls>, TlsError> {
+    let Some(files) = config.tls.clone() else { return Ok(None) };
+    if config.self_signed.is_none() {
+        return Tls::open(files).map(Some);
+    }
+    // A failed renewal, as on a full disk, must not keep the server from starting with its present certificate.
+    let renewed = renew_own_certificate(config);
+    Tls::open(files).map(|tls| Some(tls.optional())).map_err(|error| renewed.err().unwrap_or(error))
 }
 
 pub(super) fn browser_settings(config: &Config) -> anyhow::Result<BrowserSettings> {

@@ -52,6 +52,9 @@ pub(crate) struct ServerArgs {
     /// A CA certificate (PEM) to verify the server with, instead of the system's trust store.
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) ca_file: Option<PathBuf>,
+    /// Send the token to an http:// URL beyond loopback, where others on the network can read it.
+    #[arg(long, global = true)]
+    pub(crate) allow_plain_http: bool,
 }
 
 #[derive(Debug, Subcommand)]

@@ -36,6 +36,13 @@ impl BlockingApiClient {
         if !matches!(base.scheme(), "http" | "https") || base.cannot_be_a_base() {
             return Err(usage(format!("--server {:?} is not an http or https URL", server.server)));
         }
+        let is_exposed = base.scheme() == "http" && !is_loopback(&base);
+        if is_exposed && server.token_file.is_some() && !server.allow_plain_http {
+            return Err(usage(format!(
+                "The token was not sent, because {base} is not encrypted. Use https:// or a port forward to \
+                 localhost. If you trust the network, pass --allow-plain-http."
+            )));
+        }
         let token = match &server.token_file {
             None => None,
             Some(path) => {

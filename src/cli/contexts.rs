@@ -19,6 +19,8 @@ pub(super) struct ServerContext {
     pub(super) server: String,
     pub(super) token_file: Option<PathBuf>,
     pub(super) ca_file: Option<PathBuf>,
+    #[serde(default)]
+    pub(super) allow_plain_http: bool,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -31,7 +33,12 @@ struct ContextsFile {
 impl ServerContext {
     /// Resolves the server and credentials from the arguments. A context's token is sent only to that context's server.
     pub(super) fn from_args(given: &ServerArgs) -> Result<Self, CliError> {
-        let plain = |server: &str| Self { server: server.into(), token_file: None, ca_file: None };
+        let plain = |server: &str| Self {
+            server: server.into(),
+            token_file: None,
+            ca_file: None,
+            allow_plain_http: false,
+        };
         let (base, is_named) = match (&given.url, given.context.as_deref()) {
             (Some(_), Some(_)) => {
                 return Err(CliError::Usage(
@@ -49,6 +56,7 @@ impl ServerContext {
             server: base.server,
             token_file,
             ca_file: given.ca_file.clone().or(base.ca_file),
+            allow_plain_http: given.allow_plain_http || base.allow_plain_http,
         })
     }
 
@@ -68,6 +76,7 @@ impl ServerContext {
             server: found.server,
             token_file: within(found.token_file),
             ca_file: within(found.ca_file),
+            allow_plain_http: found.allow_plain_http,
         }))
     }
 }

@@ -37,7 +37,7 @@ pub fn grammar() -> FileSchema {
     let proxy = optional_key("proxy", ValueSchema::Keys(proxy_keys()), "Single sign-on through an authenticating proxy, such as oauth2-proxy.");
     let root = vec![
         optional_key("listen", ValueSchema::Text("ip:port", Some(":[0-9]+$")), "The address on which the server listens. `localhost:PORT` means 127.0.0.1, and `:PORT` means 0.0.0.0. On a non-loopback address, the webhook requires `auth` and the API requires tokens. A change needs a restart.").with_default(usual.listen.to_string()),
-        optional_key("tls", ValueSchema::Keys(tls_keys()), "TLS settings for the listener. The files are reloaded when they change."),
+        optional_key("tls", ValueSchema::Either(vec![ValueSchema::Keys(tls_keys()), ValueSchema::Keys(vec![self_signed_key()])]), "TLS settings for the listener: your own files, or `self_signed`. The files are reloaded when they change."),
         optional_key("rules", ValueSchema::Either(vec![ValueSchema::one_of_strings(&[builtin::BUILTIN_KEYWORD]), ValueSchema::list(PATH)]), "Files and folders of rules, `builtin`, or `[]` for none. In a list, `builtin` loads the built-in rules below your own. The default is `rules/responses` and `rules/playbooks` if there is a `rules` folder beside this file, and otherwise `builtin`, except with a store that predates the built-in rules."),
         optional_key("store", ValueSchema::Keys(vec![store, postgres_key()]), "Where the journal is kept. A change needs a restart."),
         optional_key("retention", ValueSchema::Keys(vec![finished.with_default_duration(usual.retention_finished)]), "Retention periods for the journal."),
@@ -76,6 +76,15 @@ fn tls_keys() -> Vec<KeySchema> {
         required_key("key_file", FILE, "The private key of the server's certificate."),
         optional_key("client_ca_file", FILE, "The CA certificates that verify client certificates for `webhook.auth: mtls` or `api.proxy.auth: mtls`."),
     ]
+}
+
+#[rustfmt::skip]
+fn self_signed_key() -> KeySchema {
+    let keys = vec![
+        required_key("dir", PATH, "The folder for the certificate and its CA. Clients trust `ca.crt` in it."),
+        optional_key("names", ValueSchema::list(ValueSchema::TEXT), "The server's DNS names and IP addresses, besides those of loopback. `QUORATE_TLS_NAME` adds one."),
+    ];
+    alternative_key("self_signed", ValueSchema::Keys(keys), "The server issues and renews its own certificate. The port also serves plain HTTP, in which operators are admitted only from loopback or through the proxy at `external_url`.")
 }
 
 #[rustfmt::skip]

@@ -245,7 +245,9 @@ fn read_root<'t>(
         .get(defaults::DEFAULTS_KEY)
         .and_then(|node| ClusterDefaults::read(node, folder.0, sink));
     let clusters = fields.get("clusters").and_then(|node| list(node, sink));
-    config.tls = fields.get("tls").and_then(|node| listener::read_tls(node, folder, sink));
+    if let Some(node) = fields.get("tls") {
+        listener::read_tls(node, folder, config, sink);
+    }
     listener::check_mtls(root, sink);
     if let Some(node) = fields.get("notify") {
         notify::read(node, folder, config, sink);

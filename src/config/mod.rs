@@ -12,7 +12,10 @@ use std::{
 };
 
 use quorate_domain::{inventory::Cluster, rules::response::Role};
-use quorate_http::{auth::proxy::ProxyConfig, server::tls};
+use quorate_http::{
+    auth::proxy::ProxyConfig,
+    server::{self_signed::SelfSigned, tls},
+};
 use quorate_targets::monitoring::notify::{Channel, DEFAULT_RUNBOOK_URL};
 
 mod agent;
@@ -66,6 +69,8 @@ pub struct Config {
     pub retention_finished: Duration,
     /// The listener's TLS files; none by default.
     pub tls: Option<tls::Files>,
+    /// Set if the server issues those files itself.
+    pub self_signed: Option<SelfSigned>,
     /// The settings of the alert webhook.
     pub webhook: Webhook,
     /// The API tokens; none by default.
@@ -171,6 +176,7 @@ impl Config {
             postgres: None,
             retention_finished: Duration::from_hours(90 * 24),
             tls: None,
+            self_signed: None,
             webhook: Webhook {
                 auth: WebhookAuth::None,
                 max_body: 10 << 20,

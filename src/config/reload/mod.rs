@@ -278,6 +278,7 @@ fn server_settings(config: &Config) -> Vec<(&'static str, String)> {
         postgres,
         retention_finished,
         tls,
+        self_signed,
         webhook: Webhook { auth, max_body, bodies_max },
         tokens,
         proxy,
@@ -313,6 +314,13 @@ fn server_settings(config: &Config) -> Vec<(&'static str, String)> {
         ("runbook_url", runbook_url.clone()),
         ("retention.finished", format_duration(*retention_finished)),
         ("tls", paths(&tls.cloned().collect::<Vec<_>>())),
+        (
+            "tls.self_signed.names",
+            format!(
+                "[{}]",
+                self_signed.as_ref().map(|own| own.names.join(", ")).unwrap_or_default()
+            ),
+        ),
         ("webhook.auth", auth),
         ("webhook.max_body", format_size(*max_body)),
         ("webhook.bodies_max", format_size(*bodies_max)),

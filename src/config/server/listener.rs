@@ -2,20 +2,58 @@
 
 use std::path::PathBuf;
 
+use rustls::pki_types::ServerName;
+
 use crate::config::{
-    WebhookAuth,
+    Config, WebhookAuth,
     values::field::{BaseDir, read_sole_key},
 };
 use quorate_domain::rules::{
     codes,
     yaml::{
         Node,
-        read::{DiagnosticSink, MapReader, first_line_span, read_keyword, text},
+        read::{DiagnosticSink, MapReader, first_line_span, list, read_keyword, text},
     },
 };
-use quorate_http::server::tls::Files;
+use quorate_http::server::{self_signed::SelfSigned, tls::Files};
 
 pub(in crate::config) fn read_tls(
+    node: &Node,
+    folder: &BaseDir<'_>,
+    config: &mut Config,
+    sink: &mut DiagnosticSink<'_>,
+) {
+    if node.get("self_signed").is_some() {
+        let section = read_sole_key(node, "self_signed", sink);
+        config.self_signed = section.and_then(|node| read_self_signed(node, folder, sink));
+        config.tls = config.self_signed.as_ref().map(SelfSigned::files);
+    } else {
+        config.tls = read_tls_files(node, folder, sink);
+    }
+}
+
+fn read_self_signed(
+    node: &Node,
+    folder: &BaseDir<'_>,
+    sink: &mut DiagnosticSink<'_>,
+) -> Option<SelfSigned> {
+    let mut fields = MapReader::of(node, sink)?;
+    let dir = fields.require("dir", sink).and_then(|node| folder.read_path(node, sink));
+    let items = fields.get("names").and_then(|node| list(node, sink)).unwrap_or_default();
+    fields.finish(sink);
+    let mut names = Vec::new();
+    for item in items {
+        let Some(name) = text(item, sink) else { continue };
+        if ServerName::try_from(name).is_err() {
+            let message = format!("{name:?} is neither a DNS name nor an IP address");
+            sink.add_help(&codes::BAD_NAME, &item.span, message, "omit the scheme and the port");
+        }
+        names.push(name.to_owned());
+    }
+    Some(SelfSigned { dir: dir?, names })
+}
+
+fn read_tls_files(
     node: &Node,
     folder: &BaseDir<'_>,
     sink: &mut DiagnosticSink<'_>,

@@ -14,8 +14,8 @@ use serde::Serialize;
 use subtle::ConstantTimeEq as _;
 
 use super::{
-    Caller, bearer_token, proxy::Proxy, require_loopback_host, require_same_origin,
-    session::Sessions,
+    Caller, bearer_token, encryption::plain_address_refusal, proxy::Proxy, require_loopback_host,
+    require_same_origin, session::Sessions,
 };
 use crate::{ApiState, error::Refusal, views::OutputAccess};
 
@@ -147,14 +147,11 @@ pub(crate) fn check_origin<'h>(
                 .into(),
         ));
     }
+    let serves_plain_http = api.settings().tls.as_ref().is_none_or(|tls| tls.is_optional());
     if origin.starts_with("https://")
-        || (api.settings().tls.is_none() && require_loopback_host(headers).is_ok())
+        || (serves_plain_http && require_loopback_host(headers).is_ok())
     {
         return Ok(origin);
     }
-    Err(Refusal::Forbidden(
-        "This address is not encrypted. Use HTTPS or a port forward to localhost. To allow plain HTTP, set \
-         `external_url` to this address."
-            .into(),
-    ))
+    Err(plain_address_refusal())
 }

@@ -78,8 +78,13 @@ impl LocalToken {
     }
 }
 
-/// Creates a token file. It is written under another name and renamed, so that a crash cannot leave a partial token.
 fn create_token_file(path: &Path) -> io::Result<()> {
+    write_private_file(path, &format!("{TOKEN_PREFIX}{}\n", random_hex::<32>()?))
+}
+
+/// Writes a file that only its owner can read. It is written under another name and renamed, so that a crash cannot
+/// leave a partial file.
+pub(crate) fn write_private_file(path: &Path, text: &str) -> io::Result<()> {
     let new = path.with_extension("new");
     match fs::remove_file(&new) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -87,7 +92,7 @@ fn create_token_file(path: &Path) -> io::Result<()> {
     }
     let mut options = OpenOptions::new();
     let mut file = options.write(true).create_new(true).mode(0o600).open(&new)?;
-    file.write_all(format!("{TOKEN_PREFIX}{}\n", random_hex::<32>()?).as_bytes())?;
+    file.write_all(text.as_bytes())?;
     file.sync_all()?;
     fs::rename(&new, path)
 }

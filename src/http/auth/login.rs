@@ -13,6 +13,7 @@ use tokio::time::Instant;
 
 use super::{
     Caller,
+    encryption::require_encryption,
     identity::{AuthMethod, check_origin},
     session::{LIFETIME, Sessions},
 };
@@ -73,6 +74,7 @@ pub(crate) async fn log_in(api: &ApiState, request: &Parts, token: &str) -> Resu
 }
 
 fn start_session(api: &ApiState, request: &Parts, token: &str) -> Result<Login, Refusal> {
+    require_encryption(api, &request.extensions, &request.headers)?;
     let is_secure = has_https_origin(api, request)?;
     api.login_limit.admit_attempt(client_address(request))?;
     let caller = api.settings().access.token_holder(|secret| secret.matches(token));

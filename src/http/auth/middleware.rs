@@ -19,6 +19,7 @@ use axum::{
 
 use super::{
     AccessPolicy,
+    encryption::require_encryption,
     identity::{BrowserUser, COMMAND_SECRET_HEADER, CallerIdentity},
     local_token,
     webhook::WebhookCredentials,
@@ -154,9 +155,12 @@ fn authenticate_user(
     is_certified: bool,
 ) -> Result<CallerIdentity, Refusal> {
     let (settings, headers) = (api.settings(), request.headers());
-    let user = BrowserUser::authenticate(api, headers, is_certified)?;
     let log_in =
         || Refusal::Unauthorized("You are not logged in, or your session has ended.".into());
+    // The login page tells a browser which address to use.
+    require_encryption(api, request.extensions(), headers)
+        .map_err(|refusal| if class == RequestClass::Page { log_in() } else { refusal })?;
+    let user = BrowserUser::authenticate(api, headers, is_certified)?;
     if user.is_none() && headers.contains_key(COMMAND_SECRET_HEADER) {
         return Err(log_in());
     }

@@ -7,6 +7,7 @@
 //! without a preflight, and must not name another origin. A request admitted only because it is local must name a
 //! loopback host, which defeats DNS rebinding.
 
+pub(crate) mod encryption;
 pub mod identity;
 pub mod local_token;
 pub(crate) mod login;

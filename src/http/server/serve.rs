@@ -62,6 +62,19 @@ const TIMEOUT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay after a failed `accept`, for example when no file descriptor is left.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
+/// The first byte of a TLS connection. No HTTP request begins with it.
+const TLS_HANDSHAKE_RECORD: u8 = 0x16;
+
+/// A request extension that says how the request reached this server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Transport {
+    Tls,
+    /// Plain HTTP from this machine.
+    Loopback,
+    /// Plain HTTP from any other address.
+    Network,
+}
+
 /// A request extension with the client's IP address. It is never used for authentication.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ClientIp(pub(crate) IpAddr);
@@ -138,8 +151,21 @@ async fn handle_connection(
     // A dual-stack listener reports IPv4 clients as IPv4-mapped IPv6 addresses.
     let client = stream.peer_addr().ok().map(|from| ClientIp(from.ip().to_canonical()));
     let connection = Arc::clone(&guard.0);
+    let tls = match entrance.tls() {
+        Some(tls) if tls.is_optional() => tokio::select! {
+            is_tls = begins_with_handshake(&stream) => is_tls.then_some(tls),
+            () = connection.wait_closed() => return,
+            () = cancel.cancelled() => return,
+        },
+        tls => tls,
+    };
+    let transport = match (&tls, client) {
+        (Some(_), _) => Transport::Tls,
+        (None, Some(ClientIp(address))) if address.is_loopback() => Transport::Loopback,
+        (None, _) => Transport::Network,
+    };
     let stream = TrackedStream { stream, connection: Arc::clone(&connection) };
-    let (stream, certified_by) = match entrance.tls() {
+    let (stream, certified_by) = match tls {
         None => (Either::Left(stream), None),
         Some(tls) => tokio::select! {
             shaken = tls.accept(stream) => match shaken {
@@ -154,6 +180,7 @@ async fn handle_connection(
         let working = Arc::new(connection.mark_busy());
         // A streaming response keeps this guard, so that its connection does not count as idle.
         request.extensions_mut().insert(Arc::clone(&working));
+        request.extensions_mut().insert(transport);
         if let Some(client) = client {
             request.extensions_mut().insert(client);
         }
@@ -184,6 +211,12 @@ async fn handle_connection(
         result = serving => log_connection_error(result),
         () = guard.0.wait_closed() => {}
     }
+}
+
+/// Waits for the client's first byte, and leaves it in the stream.
+async fn begins_with_handshake(stream: &TcpStream) -> bool {
+    let mut first = [0];
+    stream.peek(&mut first).await.is_ok() && first == [TLS_HANDSHAKE_RECORD]
 }
 
 /// The response for a connection that predates a change of the client CA. It is a 503 because the certificate may still

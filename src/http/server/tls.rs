@@ -49,6 +49,7 @@ pub struct TlsError {
 pub struct Tls {
     files: Files,
     kept: Mutex<CachedTlsConfig>,
+    is_optional: bool,
 }
 
 #[derive(Debug)]
@@ -71,7 +72,19 @@ impl Tls {
                 tried: stamps,
             }),
             files,
+            is_optional: false,
         })
+    }
+
+    /// Also serves plain HTTP on the same port, for senders of alerts and for scrapers that cannot verify the certificate.
+    #[must_use]
+    pub fn optional(self) -> Self {
+        Self { is_optional: true, ..self }
+    }
+
+    /// Whether the port also serves plain HTTP.
+    pub(crate) fn is_optional(&self) -> bool {
+        self.is_optional
     }
 
     /// The current version of the client CA file.
@@ -121,12 +134,16 @@ impl Tls {
     }
 }
 
-fn tls_error_for<E: ToString>(path: &Path) -> impl Fn(E) -> TlsError {
+pub(super) fn tls_error_for<E: ToString>(path: &Path) -> impl Fn(E) -> TlsError {
     |why| TlsError { path: path.into(), why: why.to_string() }
 }
 
+pub(super) fn read_pem(path: &Path) -> Result<String, TlsError> {
+    read_regular(path, PEM_BYTES_MAX).map_err(tls_error_for(path))
+}
+
 pub(crate) fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let text = read_regular(path, PEM_BYTES_MAX).map_err(tls_error_for(path))?;
+    let text = read_pem(path)?;
     let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
     let all = all.map_err(tls_error_for(path))?;
     if all.is_empty() { Err(tls_error_for(path)("no certificate found")) } else { Ok(all) }
@@ -142,7 +159,7 @@ impl Files {
     }
 
     fn load_server_config(&self) -> Result<Arc<ServerConfig>, TlsError> {
-        let key = read_regular(&self.key, PEM_BYTES_MAX).map_err(tls_error_for(&self.key))?;
+        let key = read_pem(&self.key)?;
         let key = PrivateKeyDer::from_pem_slice(key.as_bytes());
         let key = key.map_err(|_| tls_error_for(&self.key)("no private key found"))?;
         let own = CertifiedKey::from_der(read_certificates(&self.cert)?, key, &default_provider());

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use axum::{
     Form, Router,
     extract::{DefaultBodyLimit, FromRequest as _, Query, Request, State},
-    http::{StatusCode, Uri, header::SET_COOKIE, request::Parts},
+    http::{StatusCode, header::SET_COOKIE, request::Parts},
     response::{IntoResponse as _, Redirect, Response},
     routing::{get, post},
 };
@@ -15,7 +15,7 @@ use serde::Deserialize;
 use super::layout::{self, NavSection};
 use crate::{
     API_BODY_MAX, ApiState,
-    auth::{AccessPolicy, local_token, login},
+    auth::{AccessPolicy, encryption::require_login_address, local_token, login},
     error::Refusal,
     server::request_limits::RequestClass,
 };
@@ -47,9 +47,9 @@ pub(crate) fn router(api: &Arc<ApiState>) -> Router<Arc<ApiState>> {
     crate::with_auth_and_limit(api, RequestClass::Login, routes)
 }
 
-async fn show_login_form(State(api): State<Arc<ApiState>>, uri: Uri) -> Response {
-    let Query(fields) = Query::<LoginFields>::try_from_uri(&uri).unwrap_or_default();
-    render_login_form(&api, fields.redirect_target(), None)
+async fn show_login_form(State(api): State<Arc<ApiState>>, parts: Parts) -> Response {
+    let Query(fields) = Query::<LoginFields>::try_from_uri(&parts.uri).unwrap_or_default();
+    render_login_form(&api, &parts, fields.redirect_target(), None)
 }
 
 async fn submit_login(
@@ -59,11 +59,13 @@ async fn submit_login(
 ) -> Response {
     let fields = match read_form(request).await {
         Ok(fields) => fields,
-        Err(refusal) => return render_login_form(&api, "/ui", Some(&refusal)),
+        Err(refusal) => return render_login_form(&api, &parts, "/ui", Some(&refusal)),
     };
     let login = match login::log_in(&api, &parts, &fields.token).await {
         Ok(login) => login,
-        Err(refusal) => return render_login_form(&api, fields.redirect_target(), Some(&refusal)),
+        Err(refusal) => {
+            return render_login_form(&api, &parts, fields.redirect_target(), Some(&refusal));
+        }
     };
     // This page hands the browser the secret that it must send with every command. No other response contains it, so
     // the session cookie alone is not enough to send commands.
@@ -99,7 +101,19 @@ async fn log_out(State(api): State<Arc<ApiState>>, parts: Parts) -> Response {
     }
 }
 
-fn render_login_form(api: &ApiState, next: &str, refusal: Option<&Refusal>) -> Response {
+fn render_login_form(
+    api: &ApiState,
+    request: &Parts,
+    next: &str,
+    refusal: Option<&Refusal>,
+) -> Response {
+    if let Err(obstacle) = require_login_address(api, request) {
+        let body = html! {
+            section.card.narrow { h1 { "Log in" } p.notice.bad role="alert" { (obstacle.message()) } }
+        };
+        let page = layout::render_page(None, NavSection::None, "Log in", body);
+        return (obstacle.status().0, page).into_response();
+    }
     let body = html! {
         section.card.narrow {
             h1 { "Log in" }

@@ -9,6 +9,7 @@ mod login;
 mod openapi;
 mod proxies;
 mod roles;
+mod self_signed;
 mod stream;
 
 use std::time::{Duration, Instant};

@@ -74,9 +74,10 @@
 {{- toYaml $omitted -}}
 {{- end }}
 
-{{/* Non-empty if `helm test` can run: its pod has only the chart's own token, and no CA. */}}
+{{/* Non-empty if `helm test` can run: its pod has only the chart's own token, and no CA. On a node's network it uses loopback. */}}
 {{- define "quorate.hasTest" -}}
-{{- if and (or .Values.preset .Values.monitoring.release) (not (.Values.config.api).tokens) (not .Values.config.tls) }}true{{ end -}}
+{{- $isReachable := or (not .Values.config.tls) (and .Values.config.tls.self_signed .Values.resolved.etcd) -}}
+{{- if and (or .Values.preset .Values.monitoring.release) (not (.Values.config.api).tokens) $isReachable }}true{{ end -}}
 {{- end }}
 
 {{- define "quorate.testLabels" -}}

@@ -28,7 +28,7 @@
 {{- end }}
 
 {{- define "quorate.scheme" -}}
-{{ if .Values.config.tls }}https{{ else }}http{{ end }}
+{{ if (.Values.config.tls).cert_file }}https{{ else }}http{{ end }}
 {{- end }}
 
 {{- define "quorate.webhookUrl" -}}

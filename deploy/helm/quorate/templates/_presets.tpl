@@ -120,6 +120,14 @@ Completes .Values in place from `preset` and `monitoring.release`. Every templat
 {{- with $etcd.distribution }}{{ $_ := set $section "distribution" . }}{{ end -}}
 {{- $_ := merge .Values.cluster (dict "etcd" $section "schedule" (dict "etcd-backup" "24h")) -}}
 
+{{- /* The port is open on the node's address. The server issues the certificate, because each render would make a new one. */ -}}
+{{- if not (.Values.config.tls).cert_file -}}
+  {{- $service := printf "%s.%s.svc" (include "quorate.fullname" .) .Release.Namespace -}}
+  {{- $_ := merge .Values.config (dict "tls" (dict "self_signed" (dict "dir" "/var/lib/quorate/tls" "names" (list $service)))) -}}
+  {{- $address := fromYaml "{name: QUORATE_TLS_NAME, valueFrom: {fieldRef: {fieldPath: status.hostIP}}}" -}}
+  {{- $_ := set .Values "extraEnv" (prepend (.Values.extraEnv | default list) $address) -}}
+{{- end -}}
+
 {{- /* The key is readable only by its owner. An upgraded journal belongs to the image's user. */ -}}
 {{- $_ := set .Values.podSecurityContext "runAsUser" 0 -}}
 {{- $_ := set .Values.podSecurityContext "runAsNonRoot" false -}}

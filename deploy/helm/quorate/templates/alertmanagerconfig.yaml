@@ -28,7 +28,7 @@ spec:
           httpConfig:
             authorization:
               credentials: {name: {{ include "quorate.tokenSecret" . | quote }}, key: webhook-token}
-            {{- if .Values.config.tls }}
+            {{- if (.Values.config.tls).cert_file }}
             tlsConfig: {{- toYaml .Values.monitoring.tlsConfig | nindent 14 }}
             {{- end }}
 {{- end }}

@@ -3,7 +3,11 @@
 apiVersion: networking.k8s.io/v1
 kind: Ingress
 metadata: {{- include "quorate.metadata" . | nindent 2 }}
-  {{- with .Values.ingress.annotations }}
+  {{- $annotations := deepCopy (.Values.ingress.annotations | default dict) }}
+  {{- if and .Values.config.tls (eq (.Values.ingress.port | default "http") "http") }}
+    {{- $_ := merge $annotations (dict "nginx.ingress.kubernetes.io/backend-protocol" "HTTPS") }}
+  {{- end }}
+  {{- with $annotations }}
   annotations: {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:

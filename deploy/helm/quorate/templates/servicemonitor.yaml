@@ -11,7 +11,7 @@ spec:
       interval: {{ .Values.monitoring.serviceMonitor.interval }}
       # The `cluster` label names the target cluster, which may not be the one that quorate runs in.
       honorLabels: true
-      {{- if .Values.config.tls }}
+      {{- if (.Values.config.tls).cert_file }}
       scheme: https
       tlsConfig: {{- toYaml .Values.monitoring.tlsConfig | nindent 8 }}
       {{- end }}

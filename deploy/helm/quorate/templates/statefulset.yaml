@@ -1,4 +1,6 @@
 {{- include "quorate.resolve" . -}}
+{{- /* Beside etcd, replicas have no journal but still need a directory for backups and their certificate. */ -}}
+{{- $usesNodeDisk := or .Values.resolved.journalNode (and .Values.postgres .Values.resolved.etcd) -}}
 # The embedded store has a single writer. A StatefulSet never starts a second pod while the first may still be running.
 apiVersion: apps/v1
 kind: StatefulSet
@@ -63,15 +65,15 @@ spec:
             - {name: http, containerPort: 9912}
           securityContext: {{- toYaml .Values.securityContext | nindent 12 }}
           livenessProbe:
-            httpGet: {path: /-/healthy, port: http{{ if .Values.config.tls }}, scheme: HTTPS{{ end }}}
+            httpGet: {path: /-/healthy, port: http{{ if (.Values.config.tls).cert_file }}, scheme: HTTPS{{ end }}}
             periodSeconds: 10
             failureThreshold: 6
           readinessProbe:
-            httpGet: {path: /-/ready, port: http{{ if .Values.config.tls }}, scheme: HTTPS{{ end }}}
+            httpGet: {path: /-/ready, port: http{{ if (.Values.config.tls).cert_file }}, scheme: HTTPS{{ end }}}
             periodSeconds: 5
           resources: {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
-            {{- if not .Values.postgres }}
+            {{- if or $usesNodeDisk (not .Values.postgres) }}
             - {name: journal, mountPath: /var/lib/quorate}
             {{- end }}
             - {name: config, mountPath: /etc/quorate/config, readOnly: true}
@@ -101,7 +103,7 @@ spec:
               {{- end }}
         - name: tokens
           secret: {secretName: {{ include "quorate.tokenSecret" . | quote }}, defaultMode: 0400}
-        {{- if .Values.resolved.journalNode }}
+        {{- if $usesNodeDisk }}
         - name: journal
           hostPath: {path: /var/lib/quorate-{{ .Release.Namespace }}/{{ include "quorate.fullname" . }}, type: DirectoryOrCreate}
         {{- end }}

@@ -18,15 +18,29 @@ spec:
   {{- dict $key $value | toYaml | nindent 2 }}
   {{- end }}
   {{- end }}
-  {{- /* With the server's tolerations alone, the pod could land on a dead node. */}}
-  {{- with (.Values.affinity).nodeAffinity }}
-  affinity: {nodeAffinity: {{ toJson . }}}
+  {{- if .Values.resolved.etcd }}
+  # Beside the server, the token never leaves the node.
+  hostNetwork: true
+  affinity:
+    podAffinity:
+      requiredDuringSchedulingIgnoredDuringExecution:
+        - topologyKey: kubernetes.io/hostname
+          labelSelector:
+            matchLabels: {{- include "quorate.selector" . | nindent 14 }}
+  {{- else if (.Values.affinity).nodeAffinity }}
+  affinity: {nodeAffinity: {{ toJson .Values.affinity.nodeAffinity }}}
   {{- end }}
   containers:
     - name: doctor
       image: {{ include "quorate.image" . | quote }}
       imagePullPolicy: {{ .Values.image.pullPolicy }}
-      args: [doctor, --server, "http://{{ include "quorate.fullname" . }}.{{ .Release.Namespace }}.svc:9912", --token-file, /etc/quorate/tokens/oncall-token]
+      args:
+        - doctor
+        - --token-file=/etc/quorate/tokens/oncall-token
+        {{- if not .Values.resolved.etcd }}
+        - --server=http://{{ include "quorate.fullname" . }}.{{ .Release.Namespace }}.svc:9912
+        - --allow-plain-http
+        {{- end }}
       securityContext: {allowPrivilegeEscalation: false, readOnlyRootFilesystem: true, capabilities: {drop: [ALL]}}
       resources:
         requests: {cpu: 10m, memory: 32Mi}

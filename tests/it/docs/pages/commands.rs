@@ -99,6 +99,16 @@ const TESTED_ELSEWHERE: &[(&str, &str, &str)] = &[
         "tests/lab/operations/helm/kubeadm.rs",
         r#"blocks("helm upgrade quorate")"#,
     ),
+    (
+        "kubectl --namespace quorate exec quorate-0 -- cat ",
+        "tests/lab/operations/helm/kubeadm.rs",
+        "tls/ca.crt",
+    ),
+    (
+        "quorate why local --server https:",
+        "tests/lab/operations/helm/host_network.rs",
+        "--ca-file quorate/tls/ca.crt",
+    ),
     ("helm upgrade --install ", HELM_TEST, HELM_BLOCK),
     ("kubectl label namespace quorate ", HELM_TEST, HELM_BLOCK),
     ("kubectl --namespace quorate get secret quorate-tokens ", HELM_TEST, HELM_BLOCK),

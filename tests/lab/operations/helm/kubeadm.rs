@@ -63,7 +63,6 @@ impl<'m> KubeadmCluster<'m> {
                 kubernetes.node_ready_status(&name) == "True"
             });
         }
-        shell.run(1, &format!("echo '{} quorate.quorate.svc' >>/etc/hosts", hosts.address(1)));
         let terminal = HelmTestShell::new();
         fs::copy(kubernetes.kubeconfig(), terminal.path("kubeconfig")).unwrap();
         terminal.run("kubectl create -f tests/fixtures/kubernetes/host-network.yaml");
@@ -95,6 +94,12 @@ impl<'m> KubeadmCluster<'m> {
             pod["metadata"]["labels"]["controller-revision-hash"] == status["updateRevision"]
                 && pod["status"]["containerStatuses"][0]["ready"] == true
         });
+        // The image of this test has no `cat`, so read the CA from the journal's directory on the node.
+        let authority = self.machines.shell().run(
+            1,
+            "cat /var/lib/quorate-quorate/quorate/tls/ca.crt /var/lib/volume/tls/ca.crt 2>/dev/null || true",
+        );
+        fs::write(self.terminal.path("ca.crt"), authority).unwrap();
         self.terminal.run(
             "kubectl --namespace quorate get secret quorate-tokens --output 'jsonpath={.data.oncall-token}' |
              base64 --decode | tee oncall-token",
@@ -103,7 +108,14 @@ impl<'m> KubeadmCluster<'m> {
 
     fn cli_line(&self, args: &str) -> String {
         let address = self.machines.hosts().address(1);
-        format!("quorate --server http://{address}:9912 --token-file oncall-token {args}")
+        // Only a preset has a certificate.
+        let server = if fs::metadata(self.terminal.path("ca.crt")).is_ok_and(|file| file.len() > 0)
+        {
+            format!("https://{address}:9912 --ca-file ca.crt")
+        } else {
+            format!("http://{address}:9912 --allow-plain-http")
+        };
+        format!("quorate --server {server} --token-file oncall-token {args}")
     }
 
     #[track_caller]

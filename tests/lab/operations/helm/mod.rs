@@ -1,6 +1,7 @@
 //! The Helm chart, tested with real `helm`.
 
 mod agent;
+mod host_network;
 mod install;
 mod kubeadm;
 mod network;
