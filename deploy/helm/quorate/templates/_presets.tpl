@@ -53,6 +53,10 @@ Completes .Values in place from `preset` and `monitoring.release`. Every templat
 */}}
 {{- define "quorate.resolve" -}}
 {{- if not .Values.resolved -}}
+  {{- /* `null` removes a value together with its default. */ -}}
+  {{- range list "config" "podLabels" "podSecurityContext" "securityContext" }}{{ include "quorate.setDefault" (list $.Values . dict) }}{{ end -}}
+  {{- include "quorate.setDefault" (list .Values.monitoring.dashboards "labels" dict) -}}
+  {{- include "quorate.setDefault" (list .Values.monitoring.alertmanagerConfig "extraAlerts" list) -}}
   {{- /* `helm template` and Argo CD cannot read the cluster. */ -}}
   {{- $isUsed := or .Values.preset .Values.monitoring.release -}}
   {{- $_ := set .Values "resolved" (dict "isOnline" (and $isUsed (not (empty (lookup "v1" "Namespace" "" "kube-system"))))) -}}
@@ -129,9 +133,13 @@ Completes .Values in place from `preset` and `monitoring.release`. Every templat
 {{- end -}}
 
 {{- /* The key is readable only by its owner. An upgraded journal belongs to the image's user. */ -}}
-{{- $_ := set .Values.podSecurityContext "runAsUser" 0 -}}
-{{- $_ := set .Values.podSecurityContext "runAsNonRoot" false -}}
-{{- $_ := merge .Values.securityContext (dict "capabilities" (dict "add" (list "DAC_OVERRIDE"))) -}}
+{{- if has (int .Values.podSecurityContext.runAsUser) (list 0 65532) -}}
+  {{- $_ := set .Values.podSecurityContext "runAsUser" 0 -}}
+  {{- $_ := set .Values.podSecurityContext "runAsNonRoot" false -}}
+{{- end -}}
+{{- $capabilities := .Values.securityContext.capabilities | default dict -}}
+{{- $_ := set $capabilities "add" (append ($capabilities.add | default list) "DAC_OVERRIDE" | uniq) -}}
+{{- $_ := set .Values.securityContext "capabilities" $capabilities -}}
 {{- include "quorate.requireNode" (list . (dict "key" $etcd.nodeLabel "operator" "Exists")) -}}
 {{- include "quorate.tolerate" (list . "node-role.kubernetes.io/control-plane" "node-role.kubernetes.io/master" "node-role.kubernetes.io/etcd" "CriticalAddonsOnly") -}}
 

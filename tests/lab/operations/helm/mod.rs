@@ -9,6 +9,7 @@ pub(crate) mod pod;
 pub(crate) mod presets;
 mod render;
 mod roles;
+mod values;
 
 use std::{
     env, fs,
