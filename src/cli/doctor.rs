@@ -171,8 +171,13 @@ async fn inventory_problems(cluster: &Cluster, target: &dyn Target, clock: &Cloc
     }
     let evidence = target.assess(Depth::Full, &|| clock.now()).await;
     let attested = &BTreeMap::new();
-    let known =
-        VerdictContext { observed: None, writes: WriteHints::default(), attested, built: None };
+    let known = VerdictContext {
+        observed: None,
+        writes: WriteHints::default(),
+        attested,
+        doubts: &[],
+        built: None,
+    };
     let probe =
         Observation::from_evidence(evidence, &QuiescedMembers::default(), known, clock.now());
     let membership = warnings(&cluster.etcd, &probe, None, clock.now()).into_iter();

@@ -62,6 +62,7 @@ pub(super) fn probe_cluster(world: &SimClusterModel, at: Time) -> EtcdEvidence {
         claims: world.claim_at(at).into_iter().collect(),
         local_lists: SmallMap::default(),
         client_metrics: SmallMap::default(),
+        hashes: None,
     };
     world.certificates.apply_to(evidence)
 }

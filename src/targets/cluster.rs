@@ -46,7 +46,7 @@ use quorate_domain::{
     cell::{coverage::MonitoringSurvey, effect::NamedPrometheusQuery},
     etcd::{
         health::preflight::{Capability, Finding},
-        probe::evidence::EtcdEvidence,
+        probe::{checkpoint::HistoryHashes, evidence::EtcdEvidence},
     },
     host::{evidence::HostReadings, power::PowerReading},
     inventory::{
@@ -370,6 +370,21 @@ impl Target for InventoryTarget {
             Some(discovery) => Box::pin(self.discover_and_probe(discovery, depth, now)),
             None => Box::pin(self.probe_members(&self.cluster, depth, now)),
         }
+    }
+
+    fn hash_history<'a>(
+        &'a self,
+        evidence: &'a EtcdEvidence,
+        checkpoint: Option<i64>,
+    ) -> BoxFuture<'a, Option<HistoryHashes>> {
+        Box::pin(async move {
+            let entry = match &evidence.discovered {
+                Some(found) => Arc::new(self.cluster.with_discovered_members(found)),
+                None => self.entry(),
+            };
+            let hashes = Box::pin(etcd::probe::history::hash_history(&entry, evidence, checkpoint));
+            self.with_member_access(hashes).await
+        })
     }
 
     fn set_discovered_members(&self, known: &Arc<DiscoveredMembers>) {

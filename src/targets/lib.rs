@@ -170,6 +170,16 @@ pub trait Target: Send + Sync + Debug {
     /// The equivalent shell commands of a call, for the approver. Values that are not known yet appear as `<…>`.
     fn commands(&self, call: &Call) -> Vec<String>;
 
+    /// Hashes the keys of the cluster that a probe has just read, also at the revision `checkpoint`. `None` unless a
+    /// majority of the voters agrees.
+    fn hash_history<'a>(
+        &'a self,
+        _evidence: &'a EtcdEvidence,
+        _checkpoint: Option<i64>,
+    ) -> BoxFuture<'a, Option<quorate_domain::etcd::probe::checkpoint::HistoryHashes>> {
+        Box::pin(std::future::ready(None))
+    }
+
     /// The highest revision any member showed in Prometheus in `[from, until]`; `None` where there
     /// is no Prometheus or no sample.
     fn revision_max(&self, from: Time, until: Time) -> BoxFuture<'_, Option<i64>>;

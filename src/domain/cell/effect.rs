@@ -90,6 +90,15 @@ pub struct EtcdProbeRequest {
     pub outage: Option<(Time, Time)>,
     /// Whether to check the etcd tools on the hosts.
     pub tools: bool,
+    /// If set, the keys are hashed after a successful read.
+    pub hashes: Option<HashRequest>,
+}
+
+/// A request to hash a cluster's keys at their latest revision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HashRequest {
+    /// The revision of the stored checkpoint, at which they are hashed too.
+    pub checkpoint: Option<i64>,
 }
 
 /// The options of a probe of the API servers and nodes.

@@ -180,6 +180,8 @@ pub struct ProbeState {
     away: BTreeMap<MemberName, VoterAbsence>,
     /// When a probe last found a voter stopped that the previous probe had not found stopped.
     voter_stopped_at: Option<Time>,
+    /// When a probe was last asked to hash the keys, and the last known revision at that time.
+    hashed: Option<(Time, i64)>,
     /// The voters whose hashes differed from the majority at the last comparison.
     divergent: Box<[EtcdId]>,
     /// The warnings from the last full probe.
@@ -288,6 +290,7 @@ impl Cell {
             reconciling: false,
             reconcile_due: now,
             unreadable_silences: None,
+            hashed: None,
             divergent: Box::default(),
             proving: false,
             cleaning: false,
@@ -371,6 +374,7 @@ impl Cell {
                 per_s_max: self.inventory().etcd.write_rate_max,
             },
             attested: &self.state.attested,
+            doubts: &self.state.doubts.open,
             built: self
                 .state
                 .control_plane_run()

@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
     disruptions::Disruptions,
+    doubts::HistoryDoubts,
     health::{ClusterComponent, ComponentHealthChange, UnhealthyState},
     health_history::{HealthHistory, UnhealthyPeriod},
     health_index::HealthRecordIndex,
@@ -48,6 +49,8 @@ pub struct ClusterState {
     pub ledgers: SharedMap<Subject, Ledger>,
     /// The data loss records. They are never removed.
     pub losses: SharedMap<LossId, LossRecord>,
+    /// The doubts about the cluster's history.
+    pub doubts: Arc<HistoryDoubts>,
     /// Operators' attestations that members are permanently lost.
     pub attested: BTreeMap<MemberName, Attestation>,
     /// The pause in force, if any.
@@ -110,7 +113,11 @@ impl ClusterState {
                 if !self.losses.contains_key(&loss.id) {
                     self.losses.insert_mut(loss.id, loss.clone());
                 }
+                if loss.is_from_rebuild() {
+                    Arc::make_mut(&mut self.doubts).give_up_former_history(loss.id);
+                }
             }
+            Record::DoubtChanged(event) => Arc::make_mut(&mut self.doubts).apply(event),
             Record::LossAcknowledged(ack) => {
                 if let Some(loss) = self.losses.get_mut(&ack.loss) {
                     let (by, reason) = (ack.said.by.clone(), ack.said.reason.clone());

@@ -4,6 +4,7 @@ pub mod cluster;
 pub mod decoder;
 pub(crate) mod departures;
 pub mod disruptions;
+pub mod doubts;
 pub mod health;
 pub mod health_history;
 mod health_index;

@@ -7,7 +7,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::{
-    disruptions::DisruptionEvent, health::HealthChanged, kept::RetainedFilesChanged, schema1,
+    disruptions::DisruptionEvent, doubts::DoubtEvent, health::HealthChanged,
+    kept::RetainedFilesChanged, schema1,
 };
 use crate::{
     base::{
@@ -30,8 +31,8 @@ use crate::{
 /// locks, disruptions, power mappings, boot risks, discovered members, diagnostics, links between incidents, and
 /// the observations of an incident's subject. Version 4 adds renewed approval requests, two open runs in an incident,
 /// the follow-up `return_to_service`, a plan's `returns_node`, the lock `serial`, the check `attested-off`, and
-/// snoozes and retries of incidents.
-pub const VERSION: u16 = 4;
+/// snoozes and retries of incidents. Version 5 adds doubts about the history, and the losses that accepting one records.
+pub const VERSION: u16 = 5;
 
 /// The author of an operator command, and their reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -119,6 +120,8 @@ pub enum Record {
     BootRiskChanged(BootRiskChange),
     /// The members of a cluster with only `etcd.endpoints` were found, or have changed.
     MembersDiscovered(DiscoveredMembers),
+    /// A doubt about the cluster's history arose or ended.
+    DoubtChanged(DoubtEvent),
 }
 
 /// See [`Record::AttemptEnded`].
@@ -255,6 +258,7 @@ kinds! { Record {
     Self::PowerMappingChecked(_) => "power_mapping_checked",
     Self::BootRiskChanged(_) => "boot_risk_changed",
     Self::MembersDiscovered(_) => "members_discovered",
+    Self::DoubtChanged(_) => "doubt_changed",
 } else {
     Self::Incident(record) => record.event.kind(),
     Self::Run(record) => record.event.kind(),
@@ -288,6 +292,7 @@ impl Record {
             Self::PowerMappingChecked(record) => serde_json::to_string(record),
             Self::BootRiskChanged(record) => serde_json::to_string(record),
             Self::MembersDiscovered(record) => serde_json::to_string(record),
+            Self::DoubtChanged(record) => serde_json::to_string(record),
         };
         body.expect("our own records hold only text keys")
     }
@@ -324,6 +329,7 @@ impl Record {
             "power_mapping_checked" => serde_json::from_str(body).map(Self::PowerMappingChecked),
             "boot_risk_changed" => serde_json::from_str(body).map(Self::BootRiskChanged),
             "members_discovered" => serde_json::from_str(body).map(Self::MembersDiscovered),
+            "doubt_changed" => serde_json::from_str(body).map(Self::DoubtChanged),
             kind if IncidentEvent::KINDS.contains(&kind) => {
                 serde_json::from_str(body).map(Self::Incident)
             }

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     cluster::ClusterState,
     disruptions::Disruptions,
+    doubts::HistoryDoubts,
     health::{ClusterComponent, UnhealthyState},
     health_history::HealthHistory,
     health_index::HealthRecordIndex,
@@ -35,8 +36,8 @@ use crate::{
 /// The snapshot format version that is written. Version 2 adds estimated loss bounds, version 3 loss records for causes
 /// other than a rebuild, and version 4 the incident outcome `deleted`, disruptions, power mappings, boot risks,
 /// discovered members, the health history and index, and the playbooks that `observe` mode held back. Version 5 adds
-/// each incident's first failed probe. Earlier versions are still read.
-pub const SNAPSHOT_VERSION: u16 = 5;
+/// each incident's first failed probe, and version 6 the doubts about the history. Earlier versions are still read.
+pub const SNAPSHOT_VERSION: u16 = 6;
 
 /// The first snapshot version that has the health history and index.
 const HEALTH_HISTORY_VERSION: u16 = 4;
@@ -76,6 +77,8 @@ pub struct Snapshot {
     health_history: HealthHistory,
     #[serde(default, skip_serializing_if = "HealthRecordIndex::is_empty")]
     health_index: HealthRecordIndex,
+    #[serde(default, skip_serializing_if = "HistoryDoubts::is_empty")]
+    doubts: HistoryDoubts,
 }
 
 /// Why a snapshot cannot be used.
@@ -135,6 +138,7 @@ impl Snapshot {
             discovered: Some((*state.discovered).clone()).filter(|it| !it.members.is_empty()),
             health_history: (*state.health_history).clone(),
             health_index: (*state.health_index).clone(),
+            doubts: (*state.doubts).clone(),
         }
     }
 
@@ -200,6 +204,7 @@ impl Snapshot {
         } else {
             self.health_index.into()
         };
+        open.doubts = self.doubts.into();
         open.routines = self.routines;
         open.kept = self.kept.into_iter().collect();
         open.disruptions = self.disruptions.into();

@@ -432,7 +432,11 @@ async fn probe_cluster(
     let tools = async { if wanted.tools { Some(target.tools().await) } else { None } };
     // Run the probe, the Prometheus query and the tool check concurrently. Each may wait for a timeout, and in sequence
     // they could space the probes too far apart to confirm a failure.
-    let (evidence, prometheus_max, tools) = join3(target.assess(depth, &now), scraped, tools).await;
+    let (mut evidence, prometheus_max, tools) =
+        join3(target.assess(depth, &now), scraped, tools).await;
+    if let Some(request) = wanted.hashes {
+        evidence.hashes = target.hash_history(&evidence, request.checkpoint).await.map(Box::new);
+    }
     super::report::logs::count_readings(&metrics, &evidence);
     let is_shallow = wanted.is_shallow;
     EtcdProbeResult { began, evidence, is_shallow, prometheus_max, tools }

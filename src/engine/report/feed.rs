@@ -286,6 +286,7 @@ fn event_for_record(cluster: &ClusterName, record: &Record, at: Time, seq: u64) 
         | Record::PowerMappingChecked(_)
         | Record::BootRiskChanged(_)
         | Record::MembersDiscovered(_)
+        | Record::DoubtChanged(_)
         | Record::HealthChanged(_) => (Topic::Cluster, Vec::new(), None),
     };
     let cluster = Some(cluster.clone());

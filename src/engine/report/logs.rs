@@ -36,6 +36,7 @@ use quorate_domain::{
     inventory::discovery::DiscoveredMembers,
     journal::{
         disruptions::DisruptionEvent,
+        doubts::DoubtEvent,
         kept::{RetainedFilesChanged, RetainedFilesEvent},
         record::Record,
     },
@@ -403,6 +404,7 @@ fn log_cluster_record(cluster: &ClusterName, record: &Record) {
         Record::DisruptionChanged(event) => log_disruption_event(cluster, event),
         Record::PowerMappingChecked(mapping) => log_power_mapping(cluster, mapping),
         Record::BootRiskChanged(change) => log_boot_risk(cluster, change),
+        Record::DoubtChanged(event) => log_doubt_event(cluster, event),
         Record::MembersDiscovered(found) => log_discovered_members(cluster, found),
         Record::FollowUpReported(report) if !report.is_well => {
             tracing::error!(cluster = %cluster, run.id = %report.run, "{}", report.text);
@@ -429,6 +431,18 @@ fn log_disruption_event(cluster: &ClusterName, event: &DisruptionEvent) {
         }
         DisruptionEvent::BreakerReset(said) => {
             tracing::info!(%cluster, by = said.by, reason = said.reason, "the circuit breaker was reset");
+        }
+    }
+}
+
+fn log_doubt_event(cluster: &ClusterName, event: &DoubtEvent) {
+    match event {
+        DoubtEvent::Raised(doubt) => {
+            tracing::warn!(%cluster, "etcd has a different history: {}", doubt.sign.describe());
+        }
+        DoubtEvent::Cleared => tracing::info!(%cluster, "etcd has its known history again"),
+        DoubtEvent::Accepted { loss, said } => {
+            tracing::info!(%cluster, loss.id = %loss, by = said.by, reason = said.reason, "the new history was accepted");
         }
     }
 }

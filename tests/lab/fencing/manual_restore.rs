@@ -29,7 +29,7 @@ fn run_checked(command: &mut Command) {
 
 /// Restores every member from `backup`, as etcd's disaster recovery guide describes.
 #[track_caller]
-fn restore_all_members(etcd: &LabEtcd, backup: &Path, token: &str) {
+pub(super) fn restore_all_members(etcd: &LabEtcd, backup: &Path, token: &str) {
     restore_members(etcd, etcd.members(), backup, token);
     etcd.wait_leader();
 }
@@ -56,7 +56,7 @@ fn restore_members(etcd: &LabEtcd, members: &[LabEtcdMember], backup: &Path, tok
 
 /// Writes 50 keys, saves a snapshot, and writes 200 more. Returns the snapshot and the last revision.
 #[track_caller]
-fn write_past_snapshot(etcd: &LabEtcd) -> (PathBuf, i64) {
+pub(super) fn write_past_snapshot(etcd: &LabEtcd) -> (PathBuf, i64) {
     etcd.put_many("m1", "k", 50);
     let backup = etcd.dir().join("backup.db");
     let mut save = Command::new(&LabTools::find().etcdctl);
@@ -102,7 +102,7 @@ fn restore_with_new_ids_needs_attestation() {
     check_manual_restore("restored");
 }
 
-const ACCEPT: [&str; 4] = ["accept-history", CLUSTER, "--reason", "restored on purpose"];
+pub(super) const ACCEPT: [&str; 4] = ["accept-history", CLUSTER, "--reason", "restored on purpose"];
 
 /// A restore is reported and accepted with one command, and the last backup of the previous history stays.
 #[track_caller]
@@ -257,8 +257,7 @@ fn check_unobserved_new_cluster(etcd: &LabEtcd, begin: impl FnOnce()) {
     assert_no_repair_starts(etcd, &quorate);
     let seen = cluster_view(&quorate);
     assert_eq!(seen["last_seen"]["revision"], revision, "{seen:#}");
-    let remedies = ["`quorate accept-history", "`quorate attest --despite-data"];
-    assert!(remedies.iter().any(|it| seen["reason"].to_string().contains(it)), "{seen:#}");
+    assert!(seen["reason"].to_string().contains("`quorate accept-history"), "{seen:#}");
     attest(&quorate, &["m1", "m2", "m3"]);
     eventually(GENEROUS_TIMEOUT, "it is believed", || {
         cluster_view(&quorate)["last_seen"]["revision"] == 61

@@ -5,6 +5,7 @@ mod concurrent_changes;
 mod custom_playbooks;
 mod forks;
 mod manual_restore;
+mod new_history;
 mod old_members;
 mod other_operators;
 mod unresponsive_hosts;

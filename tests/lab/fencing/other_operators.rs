@@ -4,6 +4,7 @@ use std::{fs, path::PathBuf, process::Command};
 
 use serde_json::{Value, json};
 
+use super::manual_restore::ACCEPT;
 use crate::{
     harness::{
         GENEROUS_TIMEOUT, LabEtcd, LabEtcdBuilder, LabQuorate, QuorateSetup, eventually, free_port,
@@ -86,6 +87,12 @@ fn irreversible_run_count(quorate: &LabQuorate) -> usize {
     runs(quorate).iter().filter(|run| !run["past_return"].is_null()).count()
 }
 
+/// Accepts the cluster that the other server has rebuilt, which this one cannot tell from a manual restore.
+#[track_caller]
+fn accept_foreign_rebuild(quorate: &LabQuorate) {
+    eventually(GENEROUS_TIMEOUT, "the history is accepted", || quorate.cli(&ACCEPT).code == 0);
+}
+
 /// The first server is blocked just before it starts the restored member. To the second server, the cluster looks as if
 /// it only needed a start, but the first server's claim file must keep it from acting.
 /// Covers requirement E21 (tests/README.md).
@@ -123,6 +130,7 @@ fn second_server_defers_to_claim_holder() {
     await_run(&first, &["succeeded"]);
     assert_rebuilt(&etcd, &first, 100);
     assert_new_cluster(&etcd, &before);
+    accept_foreign_rebuild(&second);
     assert_eq!(await_incident_closed(&second, "etcd-quorum-lost"), "recovered_by_itself");
     assert_eq!((runs(&second).len(), runs(&first).len()), (0, 1));
     assert!(!left.exists(), "the cluster is claimed by nobody any more");
@@ -148,9 +156,15 @@ fn concurrent_servers_rebuild_once() {
     etcd.destroy("m2");
     etcd.destroy("m3");
     both.iter().for_each(send_quorum_alert);
+    eventually(crate::steps::REPAIR_TIMEOUT, "one rebuilds", || {
+        both.iter().any(|it| irreversible_run_count(it) > 0)
+    });
+    let winner = usize::from(irreversible_run_count(&both[1]) == 1);
+    await_run(&both[winner], &["succeeded"]);
+    assert_eq!(both[1 - winner].get("losses").json()["items"], json!([]));
+    accept_foreign_rebuild(&both[1 - winner]);
     let ends = both.each_ref().map(|quorate| await_incident_closed(quorate, "etcd-quorum-lost"));
     assert_eq!(both.iter().map(irreversible_run_count).sum::<usize>(), 1, "{ends:?}");
-    let winner = usize::from(irreversible_run_count(&both[1]) == 1);
     assert_eq!(ends[winner], "recovered");
     // The server that did not repair may close its incident as `not_confirmed`, because the other's repair can begin
     // before its own grace period ends.
@@ -160,7 +174,6 @@ fn concurrent_servers_rebuild_once() {
     );
     assert_rebuilt(&etcd, &both[winner], 100);
     assert_new_cluster(&etcd, &before);
-    assert_eq!(both[1 - winner].get("losses").json()["items"], json!([]));
 }
 
 /// An operator ignores the approval request and restarts the survivor with `--force-new-cluster`. The pending run must

@@ -1,6 +1,7 @@
 //! Accepts a cluster that an operator has restored or recreated.
 //!
-//! The command attests every previous voter at once, which makes the next probe trust the cluster that answers.
+//! The command ends the doubt about the history and records the loss. It also attests every previous voter, which makes
+//! the next probe trust the cluster that answers.
 
 use std::time::Duration;
 
@@ -8,7 +9,10 @@ use super::{CommandHandler, types::OperatorCommandError};
 use crate::{
     base::{id::MemberName, text},
     cell::Cell,
-    etcd::{probe::evidence::Attestation, recovery::new_history::NewHistory},
+    etcd::{
+        probe::{doubt::DoubtSign, evidence::Attestation},
+        recovery::new_history::NewHistory,
+    },
     journal::record::{AttestedRecord, Attribution, Record},
 };
 
@@ -91,13 +95,16 @@ impl CommandHandler<'_> {
     ) -> Result<String, OperatorCommandError> {
         let (cell, now) = (&self.draft.cell, self.draft.now);
         let NewHistory { read, previous, .. } = cell.acceptable_history(are_others_off)?;
+        let doubt = cell.state.doubts.open.first();
+        let (last_revision, last_seen) = doubt
+            .map_or((previous.voters.revision, previous.at), |it| (it.last_revision, it.last_seen));
         let reply = format!(
             "The new history of {} is accepted at revision {}. The previous one had reached revision {} by {}. Backups \
              and repairs resume. Restart the clients that cache etcd data, such as Kubernetes API servers.",
             cell.name(),
             read.revision,
-            previous.voters.revision,
-            text::time(previous.at)
+            last_revision,
+            text::time(last_seen)
         );
         let records = previous.voters.voters().map(|(member, listed)| {
             let attestation = Attestation {
@@ -116,6 +123,19 @@ impl CommandHandler<'_> {
         for record in records.collect::<Vec<_>>() {
             self.draft.apply_record(record);
         }
-        Ok(reply)
+        let loss = self.draft.cell.sight.look.clone().and_then(|look| {
+            if self.draft.cell.state.doubts.open.is_empty() {
+                self.draft.observer().raise_doubt(DoubtSign::Unconfirmed, &look);
+            }
+            self.draft.observer().give_up_former_history(&look, said.clone())
+        });
+        let review = loss.map(|loss| {
+            format!(
+                " Review the loss with `quorate why {}`. The last backup of the previous history is kept until 30 \
+                 days after you acknowledge it.",
+                loss.short()
+            )
+        });
+        Ok(reply + &review.unwrap_or_default())
     }
 }

@@ -100,6 +100,7 @@ impl RunExecutor<'_> {
                 row.update_overtaken_read(read);
             }
             let mut look = self.draft.observer().assess_evidence(evidence);
+            self.draft.observer().adopt_copied_wals(&run, &look);
             let has_changed_members = run.has_changed(|changes| changes == ChangeScope::Membership);
             if has_changed_members {
                 self.draft.observer().persist_changed_voters(&look);

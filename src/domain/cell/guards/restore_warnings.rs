@@ -1,6 +1,7 @@
 //! Warnings in the approval request of a restore from a backup.
 
 use crate::{
+    base::text,
     cell::Cell,
     rules::playbook::model::{StepKind, needs_no_survivor},
     safety::ActionHistory,
@@ -32,6 +33,14 @@ impl Cell {
             format!("{member} may still have newer data than the backup. That data is moved aside and not used.")
         });
         let no_record = self.sight.observed.is_none().then(|| NO_RECORD_WARNING.to_owned());
-        no_record.into_iter().chain(notes).chain(with_data).collect()
+        let doubt = self.state.doubts.open.first().map(|doubt| {
+            format!(
+                "The cluster's known history was last seen at {}, and nobody has accepted the one that served \
+                 afterwards. A later backup may hold that other data. To select an earlier one, deny this request \
+                 and start the restore with `--set backup=RUN`.",
+                text::time(doubt.last_seen)
+            )
+        });
+        no_record.into_iter().chain(doubt).chain(notes).chain(with_data).collect()
     }
 }

@@ -151,7 +151,13 @@ impl Observer<'_> {
         });
         let tools = (has_open || is_asked) && self.draft.cell.setup.cluster.has_etcd();
         sight.looking = Some(now);
-        self.draft.effects.push(Effect::Look(EtcdProbeRequest { is_shallow, outage, tools }));
+        let hashes = self.request_due_hashes();
+        self.draft.effects.push(Effect::Look(EtcdProbeRequest {
+            is_shallow,
+            outage,
+            tools,
+            hashes,
+        }));
     }
 
     /// Schedules a full probe now.
@@ -223,6 +229,7 @@ impl Observer<'_> {
         self.draft.notes.push(TelemetryEvent::LookFailed(why.into()));
         let began = self.draft.cell.sight.looking.take().unwrap_or(self.draft.now);
         self.draft.cell.sight.failed = Some(why.to_owned());
+        self.draft.cell.sight.hashed = None;
         self.draft.cell.sight.away.clear(); // A member may recover unseen, so its downtime restarts.
         self.fail_probe_waiters(&format!("{} could not be probed: {why}", self.draft.cell.name()));
         self.draft.cell.sight.look_due = self.draft.now.after(self.draft.cell.setup.look_every);
@@ -251,7 +258,8 @@ impl Observer<'_> {
         sight.tools = looked.tools.clone().or(sight.tools.take());
         let read_before = sight.observed.as_ref().map(|row| row.voters.revision);
         if !self.draft.cell.inventory().etcd.members.is_empty() {
-            self.check_for_lost_writes(&look, &looked.evidence);
+            self.check_for_lost_writes(&look);
+            self.update_doubts(&look);
             self.update_last_known_state(&mut look);
             self.check_old_majority(&look);
         }
@@ -414,6 +422,7 @@ impl Observer<'_> {
                 Some(old) => self.with_rebuild_history(old, row),
                 None => row,
             };
+            let row = row.with_checkpoint(look.evidence.hashes.as_deref());
             let spelled = row.peer_url_mismatches(&self.draft.cell.inventory().etcd.members);
             LastKnownState { ways: self.draft.cell.sight.ways.clone(), spelled, ..row }
         } else {

@@ -1,5 +1,5 @@
 //! Records data loss that a rebuild's own loss record does not cover: writes that the old cluster accepted although it
-//! was replaced, and writes lost when members without their data elect a leader.
+//! was replaced, writes lost when members without their data elect a leader, and a history that an operator gave up.
 
 use std::collections::BTreeSet;
 
@@ -10,14 +10,17 @@ use crate::{
     base::id::{EtcdId, LossId, RunId},
     etcd::{
         probe::{
-            evidence::{DataState, EtcdEvidence, LastKnownState, QuorumRead},
+            evidence::{DataState, LastKnownState, QuorumRead},
             observation::Observation,
         },
         recovery::loss::{
             Loss, LossRecord, LossState, LossUpperBound, LossWindow, SurvivingData, UnboundedReason,
         },
     },
-    journal::record::Record,
+    journal::{
+        doubts::DoubtEvent,
+        record::{Attribution, Record},
+    },
 };
 
 impl Observer<'_> {
@@ -85,11 +88,9 @@ impl Observer<'_> {
 
     /// Records a loss if the cluster has a leader that may lack writes of the last quorum read. Raft prevents that
     /// only while a majority keeps its data. Must run before the probe updates the stored observation.
-    ///
-    /// The quorum read comes from `raw`, the probe's own evidence, because `look` omits a read that is not trusted.
-    pub(super) fn check_for_lost_writes(&mut self, look: &Observation, raw: &EtcdEvidence) {
+    pub(super) fn check_for_lost_writes(&mut self, look: &Observation) {
         let cell = &self.draft.cell;
-        let read = look.evidence.voters.as_ref().or(raw.voters.as_ref());
+        let read = look.evidence.voters.as_ref();
         let (Some(row), Some(now)) = (cell.sight.observed.as_deref(), read) else { return };
         // A rebuild with `--force-new-cluster` keeps the cluster ID but records its own loss, so do not record it
         // twice.
@@ -98,40 +99,71 @@ impl Observer<'_> {
         if now.cluster_id != row.voters.cluster_id
             || is_rebuilt
             || is_recorded
-            || !may_lack_writes(look, row, now)
+            || !is_survivor_outvoted(look, row, now)
         {
             return;
         }
-        let status =
-            look.evidence.members.get(&now.from).and_then(|readings| readings.client.value());
+        let revisions = (row.voters.revision, now.revision);
+        self.record_history_loss(look, now, UnboundedReason::LostHistory, revisions);
+    }
+
+    /// Ends the open doubts in favour of the cluster that `look` has read, and returns the record of that loss.
+    pub(in crate::cell) fn give_up_former_history(
+        &mut self,
+        look: &Observation,
+        said: Attribution,
+    ) -> Option<LossId> {
+        let state = &self.draft.cell.state;
+        let (read, doubt) = (look.evidence.voters.as_ref()?, state.doubts.open.last()?);
+        let recorded = state.losses.values().rev().find(|loss| {
+            loss.at > doubt.last_seen
+                && loss.loss.upper == LossUpperBound::Unknown(UnboundedReason::LostHistory)
+        });
+        let revisions = (doubt.last_revision, doubt.revision);
+        let loss = match recorded.map(|loss| loss.id) {
+            Some(id) => id,
+            None => self.record_history_loss(look, read, UnboundedReason::NewHistory, revisions),
+        };
+        self.draft.apply_record(Record::DoubtChanged(DoubtEvent::Accepted { loss, said }));
+        self.draft.cell.sight.hashed = None;
+        Some(loss)
+    }
+
+    /// Records that the cluster of `read` has replaced a history that had reached the revision `last`. It was first
+    /// seen at the revision `first`.
+    fn record_history_loss(
+        &mut self,
+        look: &Observation,
+        read: &QuorumRead,
+        cause: UnboundedReason,
+        (last, first): (i64, i64),
+    ) -> LossId {
+        let id = LossId(self.draft.cell.ids.next_id(self.draft.now));
+        let cell = &self.draft.cell;
+        let clients = cell.sight.observed.iter().flat_map(|row| row.clients.values().flatten());
         let loss = Loss {
-            lower: u64::try_from(row.voters.revision.saturating_sub(now.revision)).unwrap_or(0),
-            upper: LossUpperBound::Unknown(UnboundedReason::LostHistory),
+            lower: u64::try_from(last.saturating_sub(first)).unwrap_or(0),
+            upper: LossUpperBound::Unknown(cause),
             window: LossWindow { from: None, until: Some(self.draft.now) },
-            clients: row
-                .clients
-                .values()
-                .flatten()
-                .cloned()
-                .collect::<BTreeSet<_>>()
-                .into_iter()
-                .collect(),
+            clients: clients.cloned().collect::<BTreeSet<_>>().into_iter().collect(),
             ..Loss::with_unknown_bounds(&SurvivingData {
-                revision: row.voters.revision,
+                revision: last,
                 ..SurvivingData::default()
             })
         };
-        let survivor = look.judgement.leader.as_ref().unwrap_or(&now.from);
+        let status = look.evidence.members.get(&read.from).and_then(|it| it.client.value());
+        let survivor = look.judgement.leader.as_ref().unwrap_or(&read.from);
         let record = LossRecord {
+            id,
             cluster: cell.name().clone(),
             run: RunId(uuid::Uuid::nil()),
             survivor: survivor.clone(),
-            survivor_id: now.members.get(survivor).map(|listed| listed.id).unwrap_or_default(),
-            retained_revision: now.revision,
-            restored_revision: (now.revision < row.voters.revision).then_some(now.revision),
+            survivor_id: read.members.get(survivor).map(|listed| listed.id).unwrap_or_default(),
+            retained_revision: first,
+            restored_revision: (read.revision < last).then_some(read.revision),
             retained_term: None,
-            raft_term: now.term,
-            raft_index: now.index,
+            raft_term: read.term,
+            raft_index: read.index,
             loss: Box::new(loss),
             excluded: [].into(),
             discarded_entries: None,
@@ -139,17 +171,17 @@ impl Observer<'_> {
             at: self.draft.now,
             version: status.map(|status| status.version.clone()).unwrap_or_default(),
             state: LossState::Possible,
-            id: LossId(self.draft.cell.ids.next_id(self.draft.now)),
         };
         self.draft.apply_record(Record::LossRecorded(record));
+        id
     }
 }
 
-/// Whether the current quorum may lack acknowledged writes, because most voters lost their data and came back under
-/// their old member IDs.
-fn may_lack_writes(look: &Observation, before: &LastKnownState, now: &QuorumRead) -> bool {
-    let (mut emptied, mut is_emptied_voting, mut is_survivor_voting, mut is_survivor_outside) =
-        (0, false, false, false);
+/// Whether most voters lost their data and came back under their old member IDs, and now share a leader with a voter
+/// that still has its data. Their votes may have elected a leader that lacks acknowledged writes. Unlike a mere doubt
+/// about the history, this cannot be undone by stopping them.
+fn is_survivor_outvoted(look: &Observation, before: &LastKnownState, now: &QuorumRead) -> bool {
+    let (mut emptied, mut is_emptied_voting, mut is_survivor_voting) = (0, false, false);
     for (name, voter) in before.voters.voters() {
         let readings = look.evidence.members.get(name);
         let Some((data, mark)) =
@@ -162,17 +194,10 @@ fn may_lack_writes(look: &Observation, before: &LastKnownState, now: &QuorumRead
             status.is_some_and(|status| status.member_id == voter.id && status.leader.is_some());
         if data.state == DataState::Present && data.mark.as_ref().is_none_or(|own| own == mark) {
             is_survivor_voting |= is_voting;
-            is_survivor_outside |= !is_voting;
         } else if now.members.get(name).is_some_and(|listed| listed.id == voter.id) {
             emptied += 1;
             is_emptied_voting |= is_voting && data.state == DataState::Present;
         }
     }
-    // If no voter in the quorum has the data directory that it had before, the data may just have been copied to new
-    // disks, or be intact on a stopped member. In that case, report a loss only if the revision has gone down and no
-    // member outside the quorum still has its data.
-    let is_behind = now.revision < before.voters.revision && !is_survivor_outside;
-    emptied > before.voters.voters().count() / 2
-        && is_emptied_voting
-        && (is_survivor_voting || is_behind)
+    emptied > before.voters.voters().count() / 2 && is_emptied_voting && is_survivor_voting
 }

@@ -3,6 +3,7 @@
 mod divergence;
 mod etcd;
 mod health;
+mod history;
 mod hosts;
 mod losses;
 pub(super) mod nodes;

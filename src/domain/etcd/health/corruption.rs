@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use serde::{Deserialize, Serialize};
+
 use crate::{
     base::{id::MemberName, text},
     rules::{
@@ -14,7 +16,7 @@ use crate::{
 };
 
 /// The hash of a voter's keys at its latest revision.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoreHash {
     /// The voter's revision after it applied every committed entry.
     pub revision: i64,

@@ -1,8 +1,6 @@
-//! Detects a cluster that answers at the known addresses but has a different history.
+//! Recognises a cluster with a different history when it answers again, by its voters' IDs.
 //!
-//! The sign of such a cluster is a revision that went backwards. That sign disappears as clients write, so the cluster
-//! is remembered by its voters' IDs. The cluster ID is not enough: a member started alone on an empty directory can get
-//! the old cluster ID.
+//! The cluster ID is not enough: a member started alone on an empty directory can get the old cluster ID.
 
 use std::collections::BTreeSet;
 

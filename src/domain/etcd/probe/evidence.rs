@@ -10,6 +10,7 @@ use uuid::Uuid;
 
 pub use super::permanence::Permanence;
 use super::{
+    checkpoint::{HistoryCheckpoint, HistoryHashes},
     continuity::ClusterIdentity,
     reading::Reading,
     source_history::{MemberSourceTrust, QuarantinedWal, Volume},
@@ -352,6 +353,9 @@ pub struct EtcdEvidence {
     /// not use them.
     #[serde(skip)]
     pub client_metrics: SmallMap<MemberName, MetricsView>,
+    /// The hashes of the keys, if this probe took them.
+    #[serde(skip)]
+    pub hashes: Option<Box<HistoryHashes>>,
 }
 
 impl EtcdEvidence {
@@ -429,6 +433,9 @@ pub struct LastKnownState {
     /// A cluster with a different history that was seen to accept writes in this epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub other: Option<Arc<ClusterIdentity>>,
+    /// The last hash of the keys in this epoch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub checkpoint: Option<Box<HistoryCheckpoint>>,
     /// The voters that were not known to follow the leader at the last linearizable read. They may not have reached
     /// that read's revision.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

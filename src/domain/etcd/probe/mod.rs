@@ -1,7 +1,9 @@
 //! The results of probing an etcd cluster, and the stored state from when it last had a quorum.
 
 mod added_voters;
+pub mod checkpoint;
 pub mod continuity;
+pub mod doubt;
 pub mod evidence;
 pub mod host_report;
 pub(crate) mod isolation;

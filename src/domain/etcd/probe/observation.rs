@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::{
+    doubt::HistoryDoubt,
     evidence::{Attestation, EtcdEvidence, LastKnownState, QuiescedMembers, RetainedReadings},
     source_trust,
 };
@@ -47,6 +48,8 @@ pub struct VerdictContext<'a> {
     pub writes: WriteHints,
     /// The attestations, by member.
     pub attested: &'a BTreeMap<MemberName, Attestation>,
+    /// The open doubts about the cluster's history.
+    pub doubts: &'a [HistoryDoubt],
     /// The ID of a cluster that quorate itself created, which is trusted at any revision. It comes from the run in
     /// progress, or else from the last rebuild if no probe has read that cluster yet.
     pub built: Option<EtcdId>,
@@ -78,7 +81,7 @@ impl Observation {
         let ours = built.or_else(|| observed.map(|row| row.voters.cluster_id));
         let evidence = evidence.select_cluster(ours);
         let heard = source_trust::discard_untrusted_readings(evidence.clone(), observed, attested);
-        let mut judgement = verdict::judge(&heard, observed, attested, quiesced, built, now);
+        let mut judgement = verdict::judge(&heard, known, quiesced, now);
         total_loss::refine_forming_verdict(&mut judgement, &heard, known);
         for wrong in observed.into_iter().flat_map(LastKnownState::source_contradictions) {
             let text = format!(
@@ -169,8 +172,13 @@ mod tests {
             let case =
                 empty_case().with_member("m1", running_member(100)).with_member("m2", readings);
             let (observed, attested) = (Some(&row), &case.attested);
-            let known =
-                VerdictContext { observed, writes: WriteHints::default(), attested, built: None };
+            let known = VerdictContext {
+                observed,
+                writes: WriteHints::default(),
+                attested,
+                doubts: &[],
+                built: None,
+            };
             let look =
                 Observation::from_evidence(case.evidence.clone(), &case.quiesced, known, NOW);
             assert!(look.evidence.members["m2"].data.is_other_members_data());

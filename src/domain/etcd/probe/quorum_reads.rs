@@ -10,6 +10,7 @@ use std::{
 };
 
 use super::{
+    checkpoint::HistoryHashes,
     evidence::{
         Epoch, LastKnownState, ListedMember, PeakWriteRate, ProbeConfigHashes, QuorumRead,
         RetainedReadings,
@@ -95,6 +96,7 @@ impl LastKnownState {
             given_up: Vec::new(),
             spelled: Vec::new(),
             other: None,
+            checkpoint: None,
             rolled_back: Vec::new(),
             absent: known.absent,
             ways: Arc::default(),
@@ -121,6 +123,19 @@ impl LastKnownState {
         });
         row.record_read(began, revision);
         row
+    }
+
+    /// Takes the new checkpoint from a trusted probe's hashes, or else notes that the stored one is still the latest.
+    #[must_use]
+    pub(crate) fn with_checkpoint(mut self, hashes: Option<&HistoryHashes>) -> Self {
+        let latest = hashes.map(|it| Box::new(it.latest.clone()));
+        let is_current = |revision| revision == self.voters.revision;
+        self.checkpoint = latest.filter(|it| is_current(it.hash.revision)).or(self.checkpoint);
+        if let Some(checkpoint) = self.checkpoint.as_mut().filter(|it| is_current(it.hash.revision))
+        {
+            checkpoint.at = self.at;
+        }
+        self
     }
 
     /// The ID of the previous cluster, if a run of this server replaced it.
@@ -172,6 +187,7 @@ impl LastKnownState {
             is_rebuilt: _,
             given_up: _,
             other,
+            checkpoint,
             rolled_back,
             absent,
             spelled,
@@ -188,6 +204,8 @@ impl LastKnownState {
             || *spelled != earlier.spelled
             || *rolled_back != earlier.rolled_back
             || *other != earlier.other
+            || checkpoint.as_ref().map(|it| it.hash)
+                != earlier.checkpoint.as_ref().map(|it| it.hash)
             || voters.members != earlier.voters.members
             || end(ended) != end(&earlier.ended)
             || *marks != earlier.marks
@@ -283,6 +301,7 @@ impl LastKnownState {
             is_rebuilt: _,
             given_up: _,
             other: _,
+            checkpoint: _,
             rolled_back: _,
             absent: _,
             spelled: _,
@@ -336,6 +355,7 @@ impl LastKnownState {
             self.busiest = self.busiest.with_sample(u64::try_from(written).unwrap_or(0), span);
         }
         self.highest = self.highest.max(before.highest);
+        self.checkpoint = before.checkpoint;
         (self.reads, self.other, self.timing) = (before.reads, other, before.timing);
     }
 

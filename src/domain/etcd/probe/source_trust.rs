@@ -16,10 +16,13 @@ use super::{
     reading::{Reading, ReadingValue, SourceKind, UnknownReadingCause},
     source_history::{FileSystemId, MemberSourceTrust, SourceTrust, Volume},
 };
-use crate::base::{
-    id::{EtcdId, HostName, MemberName},
-    text,
-    time::Time,
+use crate::{
+    base::{
+        id::{EtcdId, HostName, MemberName},
+        text,
+        time::Time,
+    },
+    etcd::verdict::Lineage,
 };
 
 /// How long Prometheus must report a serving member as down before it counts as wrong. Its data lags by a scrape, so it
@@ -142,7 +145,7 @@ fn name_argument(process: &Process) -> Option<&str> {
 /// Changes untrusted readings to unknown: negative reports from sources that did not see the member serving, and
 /// readings of another member.
 ///
-/// Also sets `DataDirReading::proves`, and discards a linearizable read from a majority that lost its data. `words`
+/// Also sets `DataDirReading::proves`, and discards a linearizable read from pods whose volumes are unknown. `words`
 /// holds the operators' attestations, which can make a replacement machine trusted.
 #[must_use]
 pub fn discard_untrusted_readings(
@@ -150,7 +153,7 @@ pub fn discard_untrusted_readings(
     observed: Option<&LastKnownState>,
     words: &BTreeMap<MemberName, Attestation>,
 ) -> EtcdEvidence {
-    let forgetful = observed.and_then(|row| amnesiac_majority_reason(&evidence, row, words));
+    let unconfirmed = observed.and_then(|row| unconfirmed_volumes_reason(&evidence, row, words));
     let then = observed.map(|row| &row.voters.members);
     let now = evidence.voters.as_ref().map(|set| &set.members);
     let listed = |name: &MemberName| [now, then].map(|set| set.and_then(|set| set.get(name)));
@@ -210,64 +213,45 @@ pub fn discard_untrusted_readings(
         }
         apply_data_trust(&mut readings.data, known.data.as_ref(), &host);
     }
-    if let Some(said) = forgetful {
+    if let Some(said) = unconfirmed {
         (evidence.voters, evidence.unread) = (None, Some(said));
     }
     evidence
 }
 
-/// Explains why the linearizable read is not trusted, if most voters have their old IDs but not their old data. They
-/// can elect a leader among themselves and reach any revision.
+/// Explains why the linearizable read is not trusted yet, if it is unknown whether most pods still have their volumes.
 ///
-/// For a pod, a different volume shows that the old data is gone. On a host, the directory must have been recreated or
-/// rolled back, and the revision must have been seen to go backwards. Attested voters are not counted.
-fn amnesiac_majority_reason(
+/// Pods without their data can elect a leader among themselves and reach any revision, so a single probe that missed
+/// the volumes could store the wrong history as the known one. Attested voters are not counted.
+fn unconfirmed_volumes_reason(
     evidence: &EtcdEvidence,
     row: &LastKnownState,
     words: &BTreeMap<MemberName, Attestation>,
 ) -> Option<String> {
-    // A read below the last known revision is left to the verdict, which rejects it with a clearer reason.
-    let set = evidence.voters.as_ref().filter(|set| set.revision >= row.voters.revision)?;
-    let ours = row.voters.cluster_identity();
-    let was_behind = row.other.as_deref() == Some(&ours) && set.cluster_id == row.voters.cluster_id;
+    let set = evidence.voters.as_ref()?;
     let is_pod = |name: &MemberName| {
         let data = row.vantages.get(name).and_then(|known| known.data.as_ref());
         matches!(data, Some(SourceTrust::Earned { saw, .. }) if saw.iter().any(Volume::is_claim))
     };
     let is_unread =
-        |name: &str| evidence.members.get(name).is_some_and(|one| one.data.value().is_none());
-    let has_moved = |name: &MemberName| {
-        let known = row.marks.get(name)?;
-        // For a pod, or after the revision went backwards, data that could not be read counts as changed. Otherwise a
-        // single probe that missed the data would be trusted, and would store the wrong history as the known one.
-        let Some(data) = evidence.members.get(name)?.data.value() else {
-            return Some(was_behind || is_pod(name));
-        };
-        Some(data.mark.as_ref()? != known && (data.unopened || was_behind))
-    };
-    let moved = set.voters().filter(|(name, now)| {
+        |name: &MemberName| evidence.members.get(name).is_some_and(|it| it.data.value().is_none());
+    let unconfirmed = set.voters().filter(|(name, now)| {
         row.voters.members.get(*name).is_some_and(|then| then.id == now.id)
-            && (has_moved(name) == Some(true) || row.has_revision_regressed(name))
+            && is_pod(name)
+            && row.marks.contains_key(*name)
+            && (is_unread(name) || row.has_same_wal(evidence, name) == Some(false))
             && !words.get(*name).is_some_and(|word| word.is_valid_at(evidence.at))
     });
-    let moved: Vec<&str> = moved.map(|(name, _)| name.as_str()).collect();
-    // The voters that lost their data must be a majority of the old or the current voter list, whichever is longer. The
-    // current list is not enough: an operator may have deliberately reduced the cluster to one member, and that member
-    // alone must not count as a majority.
-    (moved.len() > set.voters().count().max(row.voters.voters().count()) / 2).then(|| {
-        if !was_behind && moved.iter().any(|name| is_unread(name)) {
-            return format!(
-                "no read is trusted until the API server confirms that {} still have their volumes; check the API \
-                 server and quorate's RBAC role",
-                text::list(&moved)
-            );
-        }
+    let unconfirmed: Vec<&MemberName> = unconfirmed.map(|(name, _)| name).collect();
+    // A read that is known to be of another history is left to the verdict, which gives a clearer reason.
+    let is_undecided = unconfirmed.len()
+        > set.voters().count().max(row.voters.voters().count()) / 2
+        && !matches!(Lineage::classify(evidence, row, &[]), Lineage::Broken(_));
+    is_undecided.then(|| {
         format!(
-            "{} vote under their old IDs with different data and are not trusted: writes that they acknowledge are \
-             lost if a member with the old data becomes leader; stop the clients, save these members' data, then \
-             stop them and rebuild or restore, or if the data is intended, use `quorate attest --despite-data` on \
-             every voter",
-            text::list(&moved)
+            "no read is trusted until the API server confirms that {} still have their volumes; check the API server \
+             and quorate's RBAC role",
+            text::list(&unconfirmed)
         )
     })
 }

@@ -21,11 +21,11 @@ use crate::{
         probe::{
             evidence::{
                 Attestation, DataState, EtcdEvidence, LastKnownState, MemberEvidence, Permanence,
-                QuiescedMembers, QuorumRead,
+                QuiescedMembers,
             },
             reading::Reading,
         },
-        verdict::{Judgement, Lineage, MemberState, is_same_history},
+        verdict::{Judgement, Lineage, MemberState},
     },
 };
 
@@ -59,11 +59,8 @@ impl LastKnownState {
         let other = look.evidence.voters.as_ref().filter(|set| set.began > self.at);
         // If the readings that would confirm the cluster's history are merely missing, as when a host misses one probe,
         // do not record the cluster as having a different history.
-        let is_open = |set: &QuorumRead| {
-            is_same_history(set, Some(&self))
-                && Lineage::classify(look.evidence, &self) == Lineage::Unread
-        };
-        if let Some(other) = other.filter(|set| !is_open(set)) {
+        let is_open = || Lineage::classify(look.evidence, &self, &[]) == Lineage::Unread;
+        if let Some(other) = other.filter(|_| !is_open()) {
             self.other = Some(other.cluster_identity().into());
         }
         if other.is_some_and(|set| set.revision < self.voters.revision) {

@@ -92,6 +92,8 @@ pub enum UnboundedReason {
     OldMajority,
     /// The voters elected a leader that may lack acknowledged writes.
     LostHistory,
+    /// An operator accepted a cluster that was restored or recreated outside quorate.
+    NewHistory,
 }
 
 /// The period whose writes may be lost. Either end can be unknown.
@@ -218,6 +220,15 @@ impl Loss {
 }
 
 impl LossUpperBound {
+    /// The cause of a loss that no rebuild or restore of quorate's has caused.
+    fn outside_cause(&self) -> Option<UnboundedReason> {
+        use UnboundedReason::{LostHistory, NewHistory, OldMajority};
+        let Self::Unknown(cause @ (OldMajority | LostHistory | NewHistory)) = self else {
+            return None;
+        };
+        Some(*cause)
+    }
+
     /// The bound in revisions. `None` means unknown, which exceeds every budget in revisions.
     pub fn max_revisions(&self) -> Option<u64> {
         match self {
@@ -360,10 +371,7 @@ impl LossRecord {
 
     /// Whether the record comes from a rebuild or a restore.
     pub fn is_from_rebuild(&self) -> bool {
-        !matches!(
-            self.loss.upper,
-            LossUpperBound::Unknown(UnboundedReason::OldMajority | UnboundedReason::LostHistory)
-        )
+        self.loss.upper.outside_cause().is_none()
     }
 
     /// Whether the loss still needs acknowledgement.

@@ -3,9 +3,12 @@
 
 use crate::{
     base::id::MemberName,
-    etcd::probe::{
-        evidence::{EtcdEvidence, LastKnownState, MemberEvidence, QuorumRead},
-        observation::Observation,
+    etcd::{
+        probe::{
+            evidence::{EtcdEvidence, LastKnownState, MemberEvidence, QuorumRead},
+            observation::Observation,
+        },
+        verdict::is_in_sync_with_leader,
     },
 };
 
@@ -49,18 +52,16 @@ impl<'a> NewHistory<'a> {
         // A restore with the previous cluster token keeps all IDs, so only the data tells the two apart.
         let last = self.previous.voters.revision;
         let has_old_revision = self.read.revision < last && status.revision >= last;
-        let has_old_wal = self.has_same_wal(name) == Some(true)
+        // An old member that leads the new cluster, or is in sync with its leader, has no other writes.
+        let leader = self.read.voters().find(|(_, it)| Some(it.id) == status.leader);
+        let has_same_wal = |name: &MemberName| self.previous.has_same_wal(self.evidence, name);
+        let has_old_wal = has_same_wal(name) == Some(true)
+            && !is_in_sync_with_leader(self.evidence, name, leader.map(|(name, _)| name))
             && self.read.voters().any(|(other, listed)| {
                 let then = self.previous.voters.members.get(other);
-                then.is_some_and(|it| it.id == listed.id) && self.has_same_wal(other) == Some(false)
+                then.is_some_and(|it| it.id == listed.id) && has_same_wal(other) == Some(false)
             });
         status.cluster_id != self.read.cluster_id || !is_listed || has_old_revision || has_old_wal
-    }
-
-    /// Whether a member has the WAL directory that it last served with. `None` if unknown.
-    fn has_same_wal(self, name: &MemberName) -> Option<bool> {
-        let now = self.evidence.members.get(name)?.data.value()?.mark.as_ref()?;
-        Some(self.previous.marks.get(name)? == now)
     }
 }
 
@@ -81,6 +82,7 @@ mod tests {
             ("not listed", restored(50), 2, 50, true),
             ("other cluster", restored(50).with_cluster_id(EtcdId(9)), 3, 50, true),
             ("old revision", running_member(100).without_host_readings(), 3, 50, true),
+            ("old WAL in sync", restored(120).with_wal_mark("wal-m3"), 3, 120, false),
             ("old WAL", running_member(120).with_wal_mark("wal-m3"), 3, 120, true),
         ] {
             let case =

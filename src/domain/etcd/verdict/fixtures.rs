@@ -19,6 +19,7 @@ use crate::{
             LastKnownState, ListedMember, MemberEvidence, MemberStatus, MetricsView, PeakWriteRate,
             Permanence, Process, QuiescedMembers, QuorumRead,
         },
+        observation::VerdictContext,
         reading::{Reading, UnknownReadingCause},
         source_history::{FileSystemId, Volume},
     },
@@ -156,6 +157,10 @@ impl MemberReadingsBuilder {
     /// Reports an alarm. Every member reports all alarms of its cluster.
     pub fn with_alarm(self, kind: &str) -> Self {
         self.edit_status(|status| status.errors.push(format!("memberID:7 alarm:{kind} ")))
+    }
+
+    pub fn with_term(self, term: u64) -> Self {
+        self.edit_status(|status| status.raft_term = term)
     }
 
     pub fn with_learner_role(self) -> Self {
@@ -300,6 +305,7 @@ pub fn last_known_state(names: &[&str], revision: i64) -> LastKnownState {
         spelled: Vec::new(),
         replaced: None,
         other: None,
+        checkpoint: None,
         rolled_back: Vec::new(),
         absent: Vec::new(),
         timing: crate::etcd::recovery::write_cutoff::ObservationGaps::default(),
@@ -336,6 +342,7 @@ pub fn empty_case() -> VerdictCase {
             claims: Vec::new(),
             local_lists: SmallMap::default(),
             client_metrics: SmallMap::default(),
+            hashes: None,
         },
         observed: Some(last_known_state(&["m1", "m2", "m3"], 100)),
         attested: BTreeMap::new(),
@@ -429,13 +436,9 @@ impl VerdictCase {
     pub fn assess(&self) -> Judgement {
         let observed = self.observed.as_ref();
         let ours = self.built.or_else(|| observed.map(|row| row.voters.cluster_id));
-        judge(
-            &self.evidence.clone().select_cluster(ours),
-            observed,
-            &self.attested,
-            &self.quiesced,
-            self.built,
-            NOW,
-        )
+        let (attested, built) = (&self.attested, self.built);
+        let writes = crate::etcd::recovery::loss::WriteHints::default();
+        let known = VerdictContext { observed, writes, attested, doubts: &[], built };
+        judge(&self.evidence.clone().select_cluster(ours), known, &self.quiesced, NOW)
     }
 }

@@ -1,20 +1,18 @@
-//! Checks whether a cluster at or above the last known revision continues the known history.
+//! Checks whether the cluster that a probe has read continues the known history.
 //!
-//! A cluster recreated on empty directories has a lower revision only briefly, and the probes may miss that. IDs do not
-//! help, because kubeadm's first member gets its old ones again. So if no voter serves on its old data, the cluster is
-//! checked against raft invariants.
-//!
-//! A cluster restored from a snapshot is trusted as an operator's intended work, with two exceptions. It is not trusted
-//! if it excludes a voter that still has its data: that data may be newer, because a bumped revision hides the
-//! snapshot's age. Nor is it trusted if it excludes at least half of the voters and their data cannot be checked: they
-//! may still be serving, and only be cut off from quorate.
+//! IDs do not show that, because members that start empty or from a snapshot can get their old ones again. A lower
+//! revision does, but only until clients have written past it, and the probes may miss that. So the cluster is also
+//! checked against raft's invariants, the voters' WAL directories and the last hash of its keys. Members that are
+//! replaced one at a time change none of these for a majority.
 
+use super::is_same_history;
 use crate::{
     base::id::MemberName,
-    etcd::probe::evidence::{DataState, EtcdEvidence, LastKnownState, MemberStatus, QuorumRead},
+    etcd::probe::{
+        doubt::{DoubtSign, HistoryDoubt},
+        evidence::{DataState, EtcdEvidence, LastKnownState, MemberStatus, QuorumRead},
+    },
 };
-
-const DIFFERENT_LOG_REASON: &str = "its raft log does not continue the old log";
 
 /// How the probed cluster relates to the stored one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,23 +21,35 @@ pub(crate) enum Lineage {
     Unbroken,
     /// The cluster may have been recreated, and the readings that could rule that out are missing.
     Unread,
-    /// The cluster was recreated. The text gives the evidence.
-    Broken(&'static str),
-    /// The only old voters left in the cluster did not follow the leader at the last linearizable read, so they may
-    /// lack writes. This happens after `--force-new-cluster` on a lagging member.
-    Lagging,
+    /// The cluster has another history, by this evidence.
+    Broken(DoubtSign),
 }
 
 impl Lineage {
-    /// Compares the cluster that this probe read with the stored `row`.
-    pub(crate) fn classify(evidence: &EtcdEvidence, row: &LastKnownState) -> Self {
+    /// Compares the cluster that this probe read with the stored `row`. One of the open `doubts` may decide.
+    pub(crate) fn classify(
+        evidence: &EtcdEvidence,
+        row: &LastKnownState,
+        doubts: &[HistoryDoubt],
+    ) -> Self {
         let Some(set) = &evidence.voters else { return Self::Unbroken };
-        let serving = || {
-            set.voters().filter_map(|(name, listed)| {
-                let status = evidence.members.get(name)?.client.value()?;
-                (status.member_id == listed.id).then_some((name, status))
-            })
-        };
+        if let Some(doubt) = doubts.iter().find(|it| it.applies_to(set, evidence, row)) {
+            return Self::Broken(doubt.sign);
+        }
+        if set.revision < row.voters.revision {
+            return Self::Broken(DoubtSign::LowerRevision);
+        }
+        match Self::of_voters(evidence, row, set) {
+            broken @ Self::Broken(_) => broken,
+            open @ (Self::Unbroken | Self::Unread) => {
+                sign_of_other_data(evidence, row, set).map_or(open, Self::Broken)
+            }
+        }
+    }
+
+    /// Judges a cluster by which of the old voters it has, and whether they serve on their old data.
+    fn of_voters(evidence: &EtcdEvidence, row: &LastKnownState, set: &QuorumRead) -> Self {
+        let serving = || serving_voters(evidence, set);
         // If a majority serves on new data with a different raft log, the cluster was recreated, even if a member with
         // the old data follows that majority.
         let on_new_data = serving().filter(|(name, status)| {
@@ -48,15 +58,18 @@ impl Lineage {
                 && has_old_data(evidence, row, name, status) == Some(false)
         });
         if on_new_data.count() > set.voters().count() / 2 {
-            return Self::Broken(DIFFERENT_LOG_REASON);
+            return Self::Broken(DoubtSign::OtherLog);
         }
         let furthest = serving().map(|(_, status)| status).max_by_key(|status| status.raft_index);
         // The cluster came up between the status requests and the read.
         if furthest.is_none() && set.cluster_id != row.voters.cluster_id {
             return Self::Unread;
         }
-        let goes_on =
-            if only_absent_voters_remain(row, set) { Self::Lagging } else { Self::Unbroken };
+        let goes_on = if only_absent_voters_remain(row, set) {
+            Self::Broken(DoubtSign::Lagging)
+        } else {
+            Self::Unbroken
+        };
         let Some(sign) =
             furthest.and_then(|status| recreation_evidence(evidence, row, set, status))
         else {
@@ -71,6 +84,65 @@ impl Lineage {
             Self::Broken(sign)
         }
     }
+}
+
+/// The voters of `set` that answered under their own IDs.
+fn serving_voters<'a>(
+    evidence: &'a EtcdEvidence,
+    set: &'a QuorumRead,
+) -> impl Iterator<Item = (&'a MemberName, &'a MemberStatus)> {
+    set.voters().filter_map(move |(name, listed)| {
+        let status = evidence.members.get(name)?.client.value()?;
+        (status.member_id == listed.id).then_some((name, status))
+    })
+}
+
+/// Evidence that a cluster at or above the last known revision has other data, whichever voters it has.
+fn sign_of_other_data(
+    evidence: &EtcdEvidence,
+    row: &LastKnownState,
+    set: &QuorumRead,
+) -> Option<DoubtSign> {
+    let then = &row.voters;
+    // Count against the longer voter list: an operator may have reduced the cluster to one member on purpose.
+    let is_old_majority = |counts: &dyn Fn(&MemberName) -> bool| {
+        let old = set.voters().filter(|(name, now)| {
+            then.members.get(*name).is_some_and(|it| it.id == now.id) && counts(name)
+        });
+        old.count() > set.voters().count().max(then.voters().count()) / 2
+    };
+    let has_new_wal = |name: &MemberName| {
+        let mark = evidence.members.get(name).and_then(|it| it.data.value()?.mark.as_ref());
+        row.marks.get(name).zip(mark).is_some_and(|(known, mark)| known != mark)
+    };
+    // A later revision takes a later log entry, unless the log began again on a snapshot.
+    let has_shorter_log =
+        |status: &MemberStatus| status.revision > then.revision && status.raft_index < then.index;
+    // The member that was read reports the term of the last entry that it applied, which can lag after a snapshot.
+    let led = serving_voters(evidence, set).filter(|(_, status)| status.leader.is_some());
+    let term = led.map(|(_, status)| status.raft_term).fold(set.term, u64::max);
+    let hashes = row.checkpoint.as_deref().zip(evidence.hashes.as_deref());
+    if is_old_majority(&|name| row.has_revision_regressed(name)) {
+        Some(DoubtSign::LowerRevision)
+    } else if is_old_majority(&has_new_wal) {
+        Some(DoubtSign::NewWals)
+    } else if term < then.term && set.began >= row.at {
+        Some(DoubtSign::LowerTerm)
+    } else if serving_voters(evidence, set).filter(|(_, it)| has_shorter_log(it)).count()
+        > set.voters().count() / 2
+    {
+        Some(DoubtSign::OtherLog)
+    } else if hashes.is_some_and(|(known, now)| known.is_contradicted_by(now)) {
+        Some(DoubtSign::OtherHash)
+    } else {
+        (!is_same_history(set, Some(row))).then_some(DoubtSign::Unconfirmed)
+    }
+}
+
+/// Whether the log of the cluster began on a restored snapshot.
+pub(super) fn is_restored(evidence: &EtcdEvidence, set: &QuorumRead) -> bool {
+    let reader = evidence.members.get(&set.from).and_then(|it| it.client.value());
+    reader.is_some_and(|status| non_writing_entries(status.raft_index, status.revision) < 0)
 }
 
 /// Whether the only old voters left are ones that did not follow the leader at the last read.
@@ -119,7 +191,7 @@ fn recreation_evidence(
     row: &LastKnownState,
     now: &QuorumRead,
     status: &MemberStatus,
-) -> Option<&'static str> {
+) -> Option<DoubtSign> {
     let then = &row.voters;
     let has = |set: &QuorumRead, id| set.members.values().any(|listed| listed.id == id);
     // If all members were replaced one by one, no old ID remains, so compare them by name.
@@ -135,18 +207,17 @@ fn recreation_evidence(
         let mark = |name: &MemberName| evidence.members.get(name)?.data.value()?.mark.as_ref();
         let left_out: Vec<&MemberName> = left_out.map(|(name, _)| name).collect();
         if left_out.iter().any(|name| mark(name).is_some() && mark(name) == row.marks.get(*name)) {
-            return Some("it excludes a voter that still has that data");
+            return Some(DoubtSign::ExcludesVoterWithData);
         }
         let readings = left_out.iter().filter_map(|name| evidence.members.get(*name));
         let unseen = readings.filter(|one| one.data.value().is_none());
-        (unseen.count() * 2 >= then.voters().count())
-            .then_some("the voters that it excludes cannot be checked and may still be serving")
+        (unseen.count() * 2 >= then.voters().count()).then_some(DoubtSign::ExcludesUncheckedVoters)
     } else if now.cluster_id != then.cluster_id {
-        Some("it has a different cluster ID")
+        Some(DoubtSign::OtherClusterId)
     } else if left_out.count() * 2 >= then.voters().count() {
-        Some("it excludes at least half of the previous voters")
+        Some(DoubtSign::ExcludesHalf)
     } else {
-        has_different_raft_log(status, then).then_some(DIFFERENT_LOG_REASON)
+        has_different_raft_log(status, then).then_some(DoubtSign::OtherLog)
     }
 }
 
@@ -234,6 +305,9 @@ mod tests {
                 alone,
             )
         };
+        let all_moved = case_on_new_wal(100, &ALL_MEMBERS).with_member("m2", behind(100, "new"));
+        let mut bumped = restored().with_member("m2", member_without_data(DataState::Empty));
+        bumped.observed.as_mut().unwrap().voters.index = 501;
         let unread = || running_member(100).without_host_readings();
         for (what, case, said) in [
             ("forced on one that lagged", lagged(100), Some("that lagged")),
@@ -242,6 +316,8 @@ mod tests {
             ("grown again", regrown, Some("excludes at least half")),
             ("shrunk", case_with_leader(running_member(100).with_wal_mark("wal-m1"), alone), None),
             ("moved", case_on_new_wal(100, &ALL_MEMBERS), None),
+            ("all moved at once", all_moved, Some("under their old IDs")),
+            ("restored with a bump", bumped, Some("raft log")),
             ("restored", restored().with_member("m2", member_without_data(DataState::Empty)), None),
             (
                 "beside unseen ones",
@@ -254,11 +330,11 @@ mod tests {
                 restored().with_member("m1", stopped_member()),
                 Some("have been recreated"),
             ),
-            ("restored beside one", restored(), Some("still has that data")),
+            ("restored beside one", restored(), Some("still has the old data")),
             (
                 "beside two",
                 restored().with_member("m3", stopped_member().with_wal_mark("wal-m3")),
-                Some("still has that data"),
+                Some("still has the old data"),
             ),
             ("alone", case_on_new_wal(100, alone), Some("excludes at least half")),
             (
@@ -304,8 +380,13 @@ mod tests {
                 .with_members(&ALL_MEMBERS[1..], &running_member(120).with_leader("m2"))
                 .with_quorum_read(quorum_read_of(&ALL_MEMBERS, 120));
             let (observed, attested) = (case.observed.as_ref(), &case.attested);
-            let known =
-                VerdictContext { observed, attested, writes: WriteHints::default(), built: None };
+            let known = VerdictContext {
+                observed,
+                attested,
+                writes: WriteHints::default(),
+                doubts: &[],
+                built: None,
+            };
             let look = Observation::from_evidence(case.evidence, &case.quiesced, known, NOW);
             assert_eq!(look.remembered.marks.contains_key("m1"), is_kept);
         }

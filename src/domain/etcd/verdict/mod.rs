@@ -18,6 +18,7 @@
 //! 4. So many voters are down that the rest, alive or unknown, are not a majority.
 //! 5. The cluster is probed through at least two kinds of source: the network, the hosts or Prometheus.
 //! 6. The members do not form two clusters with a leader each after a rebuild.
+//! 7. No cluster that was restored from a snapshot serves in their place.
 //!
 //! A voter is down in any of these cases:
 //!
@@ -68,7 +69,7 @@ mod quorum;
 mod tests;
 mod words;
 
-pub(super) use lineage::{Lineage, is_in_sync_with_leader};
+pub(crate) use lineage::{Lineage, is_in_sync_with_leader};
 pub(super) use quorum::is_same_history;
 pub use quorum::judge;
 pub(super) use words::describe_never_started;

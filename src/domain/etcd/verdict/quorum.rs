@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::{
     Judgement, Lineage, MemberState, Quorum,
+    lineage::is_restored,
     member::{self, MemberContext, MemberObservation},
 };
 use crate::{
@@ -23,6 +24,7 @@ use crate::{
                 Attestation, DataState, EtcdEvidence, LastKnownState, QuiescedMembers, QuorumRead,
             },
             isolation::isolation_reason,
+            observation::VerdictContext,
         },
     },
 };
@@ -32,27 +34,24 @@ const SPLIT_BRAIN_REASON: &str = "the members form two clusters, each with its o
 
 /// Computes the verdict from one probe of a cluster.
 ///
-/// `observed` is the stored state from the last quorum. `quiesced` holds the earlier readings of members that a run
-/// stopped, masked or moved. `built` is the ID of the cluster that a run restored, which is trusted at any revision.
+/// `quiesced` holds the earlier readings of members that a run stopped, masked or moved.
 ///
 /// A member's report of a leader gives `unknown` unless a linearizable read in the same probe confirms it.
 pub fn judge(
     evidence: &EtcdEvidence,
-    observed: Option<&LastKnownState>,
-    attested: &BTreeMap<MemberName, Attestation>,
+    known: VerdictContext<'_>,
     quiesced: &QuiescedMembers,
-    built: Option<EtcdId>,
     now: Time,
 ) -> Judgement {
+    let VerdictContext { observed, attested, doubts, built, .. } = known;
     // Ignore the stored state if the inventory no longer has any etcd member.
     let observed = observed.filter(|_| !evidence.members.is_empty());
     let are_all_attested =
         observed.is_some_and(|last_known| last_known.are_all_voters_attested(attested, now));
-    let lineage =
-        observed.map_or(Lineage::Unbroken, |last_known| Lineage::classify(evidence, last_known));
+    let lineage = observed
+        .map_or(Lineage::Unbroken, |last_known| Lineage::classify(evidence, last_known, doubts));
     let is_trusted = |set: &&QuorumRead| {
-        let continues_history = is_same_history(set, observed) && lineage == Lineage::Unbroken;
-        built == Some(set.cluster_id) || continues_history || are_all_attested
+        built == Some(set.cluster_id) || lineage == Lineage::Unbroken || are_all_attested
     };
     let current = evidence.voters.as_ref().filter(is_trusted);
     // Once operators have attested all old voters, the stored state does not apply to the new cluster.
@@ -84,9 +83,13 @@ pub fn judge(
     let (quorum, mut reason) = table.verdict(leader, isolation.as_deref());
     let alarms = alarm::active_alarm_kinds(evidence);
     let voter_count = table.voters.as_ref().map_or(0, Vec::len);
-    let quorum = apply_alarms(quorum, &mut reason, alarms.iter().flatten(), voter_count);
+    let mut quorum = apply_alarms(quorum, &mut reason, alarms.iter().flatten(), voter_count);
     if let (Some(other), None, Some(last_known)) = (&evidence.voters, current, observed) {
         let distrust = untrusted_cluster_reason(other, last_known, lineage);
+        // A restore with the old IDs looks like a loss of data, but somebody meant it, and it must not be rebuilt over.
+        if matches!(quorum, Quorum::Lost { .. }) && is_restored(evidence, other) {
+            quorum = Quorum::Unknown;
+        }
         // The cluster has a leader, but its read was rejected because its history is not trusted. `VerdictTable` sees
         // only a leader without a read and would blame stalled disks, so replace its reason with the real one.
         let replaces_reason = quorum == Quorum::Unknown && isolation.is_none();
@@ -180,22 +183,16 @@ fn untrusted_cluster_reason(
     last_known: &LastKnownState,
     lineage: Lineage,
 ) -> String {
-    let difference = match lineage {
-        Lineage::Unread if is_same_history(other, Some(last_known)) => {
-            return "the responding cluster may have been recreated, and is not trusted until a host confirms that a \
-                    voter has the old data; see `quorate doctor`"
-                .into();
-        }
-        Lineage::Broken(sign) => {
-            format!("a different history (it does not run on the old data, and {sign})")
-        }
-        Lineage::Lagging => "a different history (it continues from members that lagged)".into(),
-        Lineage::Unbroken | Lineage::Unread => "a different history".into(),
+    let Lineage::Broken(sign) = lineage else {
+        return "the responding cluster may have been recreated, and is not trusted until a host confirms that a voter \
+                has the old data; see `quorate doctor`"
+            .into();
     };
+    let sign = sign.describe();
     format!(
-        "the responding cluster accepts writes at revision {} (last seen: {}), but has {difference}, so it is not trusted \
-         and may lack acknowledged writes; find out who started it before stopping it, and to keep it, use \
-         `quorate accept-history`",
+        "the responding cluster accepts writes at revision {} (last seen: {}), but has a different history ({sign}), so \
+         it is not trusted and may lack acknowledged writes; find out who started it before stopping it, and to keep \
+         it, use `quorate accept-history`",
         other.revision, last_known.voters.revision
     )
 }

@@ -9,10 +9,11 @@ const SAMPLE_V2: &str = include_str!("../../../../tests/fixtures/journal/snapsho
 const SAMPLE_V3: &str = include_str!("../../../../tests/fixtures/journal/snapshot-v3.json");
 const SAMPLE_V4: &str = include_str!("../../../../tests/fixtures/journal/snapshot-v4.json");
 const SAMPLE_V5: &str = include_str!("../../../../tests/fixtures/journal/snapshot-v5.json");
+const SAMPLE_V6: &str = include_str!("../../../../tests/fixtures/journal/snapshot-v6.json");
 
 #[test]
 fn snapshot_fixtures_round_trip() {
-    for sample in [SAMPLE_V1, SAMPLE_V2, SAMPLE_V3, SAMPLE_V4, SAMPLE_V5] {
+    for sample in [SAMPLE_V1, SAMPLE_V2, SAMPLE_V3, SAMPLE_V4, SAMPLE_V5, SAMPLE_V6] {
         let snapshot = Snapshot::decode(sample.trim_end().as_bytes()).unwrap();
         assert!(!snapshot.incidents.is_empty() && !snapshot.runs.is_empty());
         assert!(!snapshot.ledgers.is_empty() && !snapshot.losses.is_empty());
@@ -108,9 +109,9 @@ fn invalid_or_newer_snapshot_is_rejected() {
         let refused = Snapshot::decode(text.as_bytes());
         assert!(matches!(refused, Err(SnapshotError::Body(_))), "{text:?}");
     }
-    let later = SAMPLE_V1.replacen("\"ver\":1", "\"ver\":6", 1);
-    for text in [later.as_str(), r#"{"ver":6,"all":"else"}"#] {
+    let later = SAMPLE_V1.replacen("\"ver\":1", "\"ver\":7", 1);
+    for text in [later.as_str(), r#"{"ver":7,"all":"else"}"#] {
         let refused = Snapshot::decode(text.as_bytes());
-        assert!(matches!(refused, Err(SnapshotError::Version(6))), "{text:?}");
+        assert!(matches!(refused, Err(SnapshotError::Version(7))), "{text:?}");
     }
 }

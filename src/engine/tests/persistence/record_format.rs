@@ -29,6 +29,9 @@ const VERSION_3_KINDS: [&str; 11] = [
 const VERSION_4_KINDS: [&str; 5] =
     ["approval_asked", "run_started", "watch_set", "incident_snoozed", "incident_retried"];
 
+/// The kinds that version 5 added or changed.
+const VERSION_5_KINDS: [&str; 2] = ["doubt_changed", "loss_recorded"];
+
 fn read_fixture(version: u16, kind: &str) -> Option<String> {
     let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../tests/fixtures/journal");
     let text = std::fs::read_to_string(root.join(format!("v{version}/{kind}.json")));
@@ -43,7 +46,9 @@ fn read_record_fixture(kind: &str) -> String {
 fn every_record_kind_round_trips() {
     for kind in kinds() {
         let Some(body) = read_fixture(1, kind) else {
-            let is_later = VERSION_3_KINDS.contains(&kind) || VERSION_4_KINDS.contains(&kind);
+            let is_later = VERSION_3_KINDS.contains(&kind)
+                || VERSION_4_KINDS.contains(&kind)
+                || VERSION_5_KINDS.contains(&kind);
             assert!(is_later, "there is no sample of {kind}");
             continue;
         };
@@ -72,9 +77,12 @@ fn version_2_reads_back_unchanged() {
 }
 
 #[test]
-fn versions_3_and_4_read_back_unchanged() {
-    let of_version_4 = VERSION_4_KINDS.map(|kind| (4, kind));
-    for (version, kind) in VERSION_3_KINDS.map(|kind| (3, kind)).into_iter().chain(of_version_4) {
+fn versions_3_to_5_read_back_unchanged() {
+    let later = VERSION_4_KINDS
+        .map(|kind| (4, kind))
+        .into_iter()
+        .chain(VERSION_5_KINDS.map(|kind| (5, kind)));
+    for (version, kind) in VERSION_3_KINDS.map(|kind| (3, kind)).into_iter().chain(later) {
         for body in read_fixture(version, kind).unwrap().lines() {
             assert_eq!(Record::decode(kind, version, body).unwrap().encode().unwrap(), body);
         }

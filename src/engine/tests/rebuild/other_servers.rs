@@ -19,6 +19,19 @@ async fn only_one_server_rebuilds() {
     one.target.set_member_state("m3", SimulatedMemberState::Gone);
     one.send_alert(QUORUM_ALERT, &[], true).await;
     other.send_alert(QUORUM_ALERT, &[], true).await;
+    one.wait_until(1800, "one server has rebuilt", async |one| {
+        one.first_incident_outcome().await.or(other.first_incident_outcome().await).is_some()
+    })
+    .await;
+    one.advance_secs(60).await;
+    // The other server cannot tell the rebuild from a manual restore.
+    let mut accepted = 0;
+    for bed in [&one, &other] {
+        let (cluster, said) = ("c1".into(), sample_attribution());
+        let accept = OperatorCommand::AcceptHistory { cluster, said, are_others_off: false };
+        accepted += usize::from(bed.command(accept).await.is_ok());
+    }
+    assert_eq!(accepted, 1);
     for bed in [&one, &other] {
         bed.wait_until(1800, "its incident closes", async |bed| {
             bed.first_incident_outcome().await.is_some()

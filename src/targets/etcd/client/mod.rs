@@ -408,9 +408,14 @@ impl EtcdConnection {
 
     /// Performs a linearizable read and returns its revision.
     pub(crate) async fn linearizable_read(&mut self) -> Result<i64, EtcdCallError> {
+        Ok(self.linearizable_position().await?.0)
+    }
+
+    /// Performs a linearizable read and returns its revision and raft term.
+    pub(crate) async fn linearizable_position(&mut self) -> Result<(i64, u64), EtcdCallError> {
         let options = GetOptions::new().with_count_only();
         let answer = call_with_timeout(self.limit, self.client.get("\0", Some(options))).await?;
-        Ok(answer.header().map_or(0, etcd_client::ResponseHeader::revision))
+        Ok(answer.header().map_or((0, 0), |header| (header.revision(), header.raft_term())))
     }
 
     /// The committed member list, obtained by a linearizable read followed by `members`.

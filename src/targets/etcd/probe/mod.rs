@@ -6,6 +6,7 @@
 
 pub(crate) mod connections;
 mod control_targets;
+pub(crate) mod history;
 pub(crate) mod http_endpoints;
 pub(crate) mod metrics;
 pub(crate) mod peer_connectivity;
@@ -140,6 +141,7 @@ pub(crate) async fn probe_cluster(
         claims,
         local_lists,
         client_metrics,
+        hashes: None,
     }
 }
 

@@ -179,7 +179,7 @@ async fn read_voters_linearizably(
 ) -> Result<QuorumRead, EtcdCallError> {
     let mut api = connections.connect(&member.client, true, cluster.probe_timeout).await?;
     let began = now();
-    let revision = api.linearizable_read().await?;
+    let (revision, term) = api.linearizable_position().await?;
     let listed = api.members().await?;
     // A member that restarted empty under its old ID follows the others' leader, but that leader is missing from its
     // own member list. Check again with a fresh status before reporting this, because the leader in the earlier status
@@ -206,7 +206,7 @@ async fn read_voters_linearizably(
         began,
         revision,
         index: status.raft_index,
-        term: status.raft_term,
+        term: term.max(status.raft_term),
         from: member.name.clone(),
     })
 }

@@ -82,10 +82,8 @@ fn recommended_template_waits_for_rebuild() {
             cluster_view(&quorate)["reason"].to_string().contains("vote under their old IDs")
         });
         let loss = crate::rebuild::losses::await_unbounded_loss(&quorate, 1);
-        cli_stdout(
-            &quorate,
-            &["attest", CLUSTER, "etcd-1", "--gone", "--despite-data", "--reason", "it is kept"],
-        );
+        let accept = ["accept-history", CLUSTER, "--reason", "it is kept"];
+        eventually(GENEROUS_TIMEOUT, "it is accepted", || quorate.cli(&accept).code == 0);
         await_verdict(&quorate, "healthy");
         // With an open loss, the rebuild would wait for approval.
         cli_stdout(&quorate, &["ack", loss["id"].as_str().unwrap(), "--reason", "no client wrote"]);

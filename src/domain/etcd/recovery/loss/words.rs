@@ -12,10 +12,7 @@ impl Loss {
             return "no acknowledged write is lost".into();
         }
         let revisions = |count: u64| text::count(count, "revision");
-        if let LossUpperBound::Unknown(
-            cause @ (UnboundedReason::OldMajority | UnboundedReason::LostHistory),
-        ) = self.upper
-        {
+        if let Some(cause) = self.upper.outside_cause() {
             let least = (self.lower > 0).then(|| format!(" (at least {})", revisions(self.lower)));
             return format!(
                 "writes may be lost{}, because {}",
@@ -81,10 +78,7 @@ impl Loss {
         if self.is_proven_zero() {
             return vec![self.explain_upper_bound()];
         }
-        if matches!(
-            self.upper,
-            LossUpperBound::Unknown(UnboundedReason::OldMajority | UnboundedReason::LostHistory)
-        ) {
+        if self.upper.outside_cause().is_some() {
             return [self.explain_upper_bound()]
                 .into_iter()
                 .chain(self.unread_data_lines())
@@ -184,6 +178,7 @@ impl UnboundedReason {
                 "the replaced members formed a cluster again after the rebuild, and could accept writes"
             }
             Self::LostHistory => "most voters lost their data and then elected a leader",
+            Self::NewHistory => "the cluster was restored or recreated outside quorate",
             Self::RateRefuted => {
                 "clients wrote faster than `etcd.write_rate_max`, which needs to be raised"
             }
