@@ -22,6 +22,10 @@ spec:
   # `api-server-degraded` handles a single failed server. If every server is ready when queried directly, the load
   # balancer is at fault, and no attempt is made.
   confirm: 'api.verdict == "down" || (api.verdict == "degraded" && signals.outage.firing > 0 && size(api.not_ready) > 0)'
+  silenced_by:
+    KubeAPIDown: 'true'
+    KubernetesApiserverDown: 'true'
+    ApiServerNotReachable: 'true'
 
   # Node status is not updated while the API is down, and stays stale for a while afterwards.
   inhibits: [node-not-ready, network-down]

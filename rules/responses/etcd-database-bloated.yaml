@@ -24,6 +24,11 @@ spec:
     # Unknown while a quota is, so that a missing reading does not refute the alert.
     quota_is_unknown: 'signals.quota.firing > 0 && !etcd.voters.all(m, etcd.members[m].quota_bytes > 0)'
   confirm: '(is_bloated || quota_is_unknown) && size(etcd.not_following) == 0 && size(etcd.alarms) == 0'
+  silenced_by:
+    etcdDatabaseHighFragmentationRatio: 'size(etcd.near_quota) == 0'
+    etcdDatabaseNearQuota: 'size(etcd.near_quota) > 0'
+    etcdDatabaseQuotaLowSpace: 'etcd.near_quota.exists(m, etcd.members[m].size_bytes > etcd.members[m].quota_bytes / 100 * 95)'
+    etcdExcessiveDatabaseGrowth: 'false'
 
   # Locks only the control plane, so worker nodes can be repaired meanwhile.
   concurrency: 1

@@ -30,6 +30,11 @@ spec:
     survivor_needs_help: '!has(etcd.verdict) && size(etcd.leaderless) > 0 && can_start_or_save'
   confirm: >-
     signals.changes.firing > 0 || etcd.verdict == "leaderless_alive" || majority_has_no_leader || survivor_needs_help
+  silenced_by:
+    etcdNoLeader: 'true'
+    EtcdNoLeader: 'true'
+    KubeEtcd3MainNoLeader: 'true'
+    etcdHighNumberOfLeaderChanges: 'false'
 
   guards:
     cooldown: 10m                             # do not repeat the diagnosis sooner

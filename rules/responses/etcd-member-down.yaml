@@ -23,7 +23,13 @@ spec:
     voter_is_down: 'etcd.verdict == "degraded" && size(etcd.not_following) > 0'
     # Includes `single`, because a rebuild leaves a cluster of one while the other hosts are off.
     member_is_missing: 'etcd.verdict in ["healthy", "single"] && size(etcd.non_voters) > 0'
+    is_cut_off: 'etcd.not_following.exists(m, m in etcd.alive)'
   confirm: 'voter_is_down || member_is_missing'
+  silenced_by:
+    etcdMembersDown: 'true'
+    etcdNoLeader: 'is_cut_off'
+    EtcdNoLeader: 'is_cut_off'
+    KubeEtcd3MainNoLeader: 'is_cut_off'
 
   # Locks only the control plane, so worker nodes can be repaired meanwhile.
   concurrency: 1

@@ -18,6 +18,9 @@ spec:
 
   grace: {for: 30s, samples: 3, max_gap: 15s}
   confirm: '"NOSPACE" in etcd.alarms'
+  silenced_by:
+    etcdDatabaseQuotaLowSpace: 'true'
+    etcdExcessiveDatabaseGrowth: 'false'
 
   concurrency: 1                    # locks only the control plane, so worker nodes can be repaired meanwhile
   guards:

@@ -29,6 +29,14 @@ spec:
   grace: {for: 60s, samples: 6, max_gap: 15s}
   # A cluster of one has the verdict `single` even when its member is down. That member is started, never rebuilt.
   confirm: 'etcd.verdict == "lost" || (etcd.verdict == "single" && size(etcd.down) > 0)'
+  silenced_by:                      # a silence of etcdMembersDown may be meant for one member
+    etcdInsufficientMembers: 'true'
+    InsufficientMembers: 'true'
+    KubeEtcdMainDown: 'true'
+    etcdNoLeader: 'true'
+    EtcdNoLeader: 'true'
+    KubeEtcd3MainNoLeader: 'true'
+    NoLeader: 'true'
 
   # Until etcd recovers, hold back node and API server repairs, and any etcd repair that could block this one.
   inhibits: [api-server-down, api-server-degraded, node-not-ready, network-down, etcd-member-down, etcd-no-space, etcd-corrupt, node-join-failed]

@@ -20,6 +20,11 @@ spec:
     is_dead: 'nodes[subject.node].verdict == "unreachable" && !machine.reachable'
   # While the API server is down, node status is stale, so the verdict is unknown and the fault is not confirmed.
   confirm: 'nodes[subject.node].verdict in ["not_ready", "unreachable"]'
+  silenced_by:
+    KubeNodeNotReady: 'true'
+    KubernetesNodeNotReady: 'true'
+    KubeNodeUnreachable: 'nodes[subject.node].verdict == "unreachable"'
+    KubeNodeHeartbeatLost: 'nodes[subject.node].verdict == "unreachable"'
 
   guards:
     tolerance: 2m

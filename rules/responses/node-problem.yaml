@@ -17,6 +17,11 @@ spec:
 
   grace: {for: 1m, samples: 4, max_gap: 30s}
   confirm: 'size(nodes[subject.node].problems) > 0'
+  silenced_by:                      # the most serious problem decides
+    KubeNodeDiskPressure: 'nodes[subject.node].problems[0] == "DiskPressure"'
+    KubeNodePressure: 'nodes[subject.node].problems[0] in ["DiskPressure", "MemoryPressure", "PIDPressure"]'
+    KubeNodeReadinessFlapping: 'nodes[subject.node].problems[0] == "ReadinessFlapping"'
+    KubeNodeProblem: '!(nodes[subject.node].problems[0] in ["DiskPressure", "ReadinessFlapping"])'
 
   guards:
     cooldown: 15m

@@ -272,7 +272,7 @@ fn args_form() -> ValueSchema {
 fn prometheus_keys() -> Vec<KeySchema> {
     let own = [
         required_key("url", URL, "The base URL of its API."),
-        optional_key("selector", ValueSchema::MATCHERS, "Label matchers that select this cluster's series when several clusters share a Prometheus."),
+        optional_key("selector", ValueSchema::MATCHERS, "Label matchers that select this cluster's series when several clusters share a Prometheus. A query result with another value for one of these labels is unknown. Without `match`, such an alert is ignored."),
     ];
     own.into_iter().chain(endpoint_keys()).collect()
 }

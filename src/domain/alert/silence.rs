@@ -1,7 +1,7 @@
 //! Tests Alertmanager's silences against firing alerts, and against an alert that has not fired, whose labels are only
 //! partly known.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use super::{
     known::{Alert, GROUP_INTERVAL},
@@ -11,9 +11,14 @@ use crate::base::{id::MemberName, time::Time};
 
 const ALERT_NAME: &str = "alertname";
 
+/// The most characters of a silence's ID and matchers that a sentence quotes.
+const QUOTED_CHARS_MAX: usize = 200;
+
 /// A silence that has not expired.
 #[derive(Clone, Debug)]
 pub struct Silence {
+    /// Its ID in Alertmanager.
+    pub id: String,
     /// The alerts that it covers.
     pub matchers: Matchers,
     /// When it begins. `None` if it has begun.
@@ -65,6 +70,43 @@ pub struct UnreadableSilences {
     pub why: String,
 }
 
+/// The alerts that would report a fault which probes show.
+#[derive(Debug)]
+pub(crate) struct FaultAlerts<'r> {
+    /// The matchers of the signals that open the fault's incident.
+    pub(crate) signals: Vec<&'r Matchers>,
+    /// Whether the alert of each name describes this fault. For a missing name, that is unknown.
+    pub(crate) describes: BTreeMap<&'r str, bool>,
+}
+
+impl FaultAlerts<'_> {
+    /// Whether the alert is one of the signals', and is not known to describe another fault.
+    pub(crate) fn includes(&self, labels: &Labels) -> bool {
+        self.describes.get(labels.get(ALERT_NAME)) != Some(&false)
+            && self.signals.iter().any(|signal| signal.matches(labels))
+    }
+
+    fn names(&self) -> impl Iterator<Item = &str> {
+        let spelled = self.signals.iter().flat_map(|signal| spelled_names(signal));
+        spelled.chain(self.describes.keys().copied())
+    }
+
+    /// Whether a silence that allows the alert `name` is meant for this fault. It is if it leaves no other alert that
+    /// could report the fault.
+    fn coverage_of_name(&self, name: &str, silence: &Matchers) -> Coverage {
+        let is_complete = self.signals.iter().all(|signal| spells_all_names(signal));
+        let mut unsilenced = self.names().filter(|other| !silence.allows(ALERT_NAME, other));
+        let is_unrelated = |other: &str| self.describes.get(other) == Some(&false);
+        match self.describes.get(name) {
+            Some(true) => Coverage::Yes,
+            Some(false) if is_complete && unsilenced.next().is_none() => Coverage::Yes,
+            Some(false) => Coverage::No,
+            None if is_complete && unsilenced.all(is_unrelated) => Coverage::Yes,
+            None => Coverage::Unknown,
+        }
+    }
+}
+
 /// Whether a silence covers an alert.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Coverage {
@@ -75,9 +117,9 @@ pub(crate) enum Coverage {
 }
 
 impl Silence {
-    /// A silence with these matchers and times.
+    /// A silence with these matchers and times, and without an ID.
     pub fn new(matchers: Matchers, starts_at: Option<Time>, ends_at: Time) -> Self {
-        Self { matchers, starts_at, ends_at }
+        Self { id: String::new(), matchers, starts_at, ends_at }
     }
 
     /// Whether the silence is in force at `now`.
@@ -91,45 +133,71 @@ impl Silence {
             && other.equalities().all(|(name, value)| self.matchers.allows(name, value))
     }
 
-    /// Whether the silence covers an alert that matches `signal`. `label` gives the labels that are known.
+    /// Whether the silence covers the fault's alerts. `label` gives the labels that are known.
     pub(crate) fn covers<'l>(
         &self,
-        signal: &'l Matchers,
+        fault: &FaultAlerts<'l>,
         label: impl Fn(&str) -> Option<&'l str>,
     ) -> Coverage {
-        if !self.may_overlap(signal) {
-            return Coverage::No;
-        }
-        let of_label = |name: &str| match signal.required_value(name).or_else(|| label(name)) {
-            Some(value) if self.matchers.allows(name, value) => Coverage::Yes,
-            Some(_) => Coverage::No,
-            None if name == ALERT_NAME => self.covers_name(signal),
-            None => Coverage::Unknown,
+        let of_signal = |signal: &'l Matchers| {
+            let of_label = |name: &str| {
+                if name == ALERT_NAME {
+                    return self.covers_name(fault, signal);
+                }
+                match signal.required_value(name).or_else(|| label(name)) {
+                    Some(value) if self.matchers.allows(name, value) => Coverage::Yes,
+                    Some(_) => Coverage::No,
+                    None => Coverage::Unknown,
+                }
+            };
+            self.matchers.names().map(of_label).min().unwrap_or(Coverage::Yes)
         };
-        self.matchers.names().map(of_label).min().unwrap_or(Coverage::Yes)
+        let signals = fault.signals.iter().copied().filter(|signal| self.may_overlap(signal));
+        signals.map(of_signal).max().unwrap_or(Coverage::No)
     }
 
-    /// Whether the silence covers one of the signal's alert names. Two patterns cannot be compared, so this tries the
-    /// names that either spells out.
-    fn covers_name(&self, signal: &Matchers) -> Coverage {
-        let mut names = spelled_names(signal).chain(spelled_names(&self.matchers));
-        if names
-            .any(|name| signal.allows(ALERT_NAME, name) && self.matchers.allows(ALERT_NAME, name))
-        {
-            return Coverage::Yes;
-        }
-        let is_spelled = spelled_names(signal).next().is_some();
-        if is_spelled { Coverage::No } else { Coverage::Unknown }
+    /// Whether the silence names an alert of `signal` that describes the fault. Two patterns cannot be compared, so this
+    /// tries the names that are spelled out.
+    fn covers_name(&self, fault: &FaultAlerts<'_>, signal: &Matchers) -> Coverage {
+        let names = fault.names().chain(spelled_names(&self.matchers));
+        let shared = names.filter(|name| {
+            signal.allows(ALERT_NAME, name) && self.matchers.allows(ALERT_NAME, name)
+        });
+        let found = shared.map(|name| fault.coverage_of_name(name, &self.matchers)).max();
+        let is_spelled = spelled_names(signal).next().is_some() || spells_all_names(&self.matchers);
+        found.unwrap_or(if is_spelled { Coverage::No } else { Coverage::Unknown })
     }
+}
+
+impl fmt::Display for Silence {
+    /// The ID and the matchers, as plain text on one line.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let all = format!("{} {}", self.id, self.matchers);
+        // In quorate's own sentences, backticks mark commands.
+        let plain = all.trim_start().chars().filter(|c| !c.is_control() && *c != '`');
+        f.write_str(&plain.take(QUOTED_CHARS_MAX).collect::<String>())
+    }
+}
+
+/// The alternatives of each matcher that requires an alert name.
+fn name_alternatives(matchers: &Matchers) -> impl Iterator<Item = impl Iterator<Item = &str>> {
+    let own =
+        matchers.as_tuples().filter(|(name, _, _, is_negated)| *name == ALERT_NAME && !is_negated);
+    own.map(|(_, value, ..)| value.split('|').map(|name| name.trim_matches(['(', ')'])))
+}
+
+fn is_literal(name: &str) -> bool {
+    !name.is_empty() && name.chars().all(|c| c.is_alphanumeric() || c == '_')
 }
 
 /// The alert names that a matcher list gives literally.
 fn spelled_names(matchers: &Matchers) -> impl Iterator<Item = &str> {
-    let own =
-        matchers.as_tuples().filter(|(name, _, _, is_negated)| *name == ALERT_NAME && !is_negated);
-    own.flat_map(|(_, value, ..)| value.split('|'))
-        .map(|name| name.trim_matches(['(', ')']))
-        .filter(|name| !name.is_empty() && name.chars().all(|c| c.is_alphanumeric() || c == '_'))
+    name_alternatives(matchers).flatten().filter(|name| is_literal(name))
+}
+
+/// Whether a matcher list allows no alert names but those that it gives literally.
+fn spells_all_names(matchers: &Matchers) -> bool {
+    name_alternatives(matchers).any(|mut names| names.all(is_literal))
 }
 
 #[cfg(test)]
@@ -140,6 +208,8 @@ mod tests {
     fn coverage_depends_on_known_labels() {
         let signal = r#"{alertname=~"etcdMembersDown|[eE]tcdNoLeader", pod=""}"#;
         let signal = Matchers::parse(signal).unwrap();
+        let describes = [("etcdMembersDown", true), ("EtcdNoLeader", true)].into();
+        let fault = FaultAlerts { signals: vec![&signal], describes };
         for (matchers, expected) in [
             (r#"{alertname="etcdMembersDown"}"#, Coverage::Yes),
             (r#"{alertname=~"(Watchdog|EtcdNoLeader)"}"#, Coverage::Yes),
@@ -153,7 +223,31 @@ mod tests {
         ] {
             let silence = Silence::new(Matchers::parse(matchers).unwrap(), None, Time::MAX);
             let label = |name: &str| (name == "job").then_some("etcd");
-            assert_eq!(silence.covers(&signal, label), expected, "{matchers}");
+            assert_eq!(silence.covers(&fault, label), expected, "{matchers}");
+        }
+    }
+
+    #[test]
+    fn name_covers_only_the_fault_that_it_describes() {
+        let (none, a, not_a) = (&[][..], &[("A", true)][..], &[("A", false)][..]);
+        for (names, describes, silenced, expected) in [
+            ("A", none, "A", Coverage::Yes),
+            ("A|B", none, "A", Coverage::Unknown),
+            ("A|B", none, "A|B", Coverage::Yes),
+            ("A|B", a, "A", Coverage::Yes),
+            ("A|B", a, "B", Coverage::Unknown),
+            ("A|B", not_a, "A", Coverage::No),
+            ("A|B", not_a, "B", Coverage::Yes),
+            ("A|B", &[("A", false), ("B", false)][..], ".+", Coverage::Yes),
+            ("A.*", none, "A", Coverage::Unknown),
+            ("A.*", none, "B", Coverage::No),
+        ] {
+            let parse = |names| Matchers::parse(&format!("{{alertname=~{names:?}}}")).unwrap();
+            let signal = parse(names);
+            let describes = describes.iter().copied().collect();
+            let fault = FaultAlerts { signals: vec![&signal], describes };
+            let coverage = Silence::new(parse(silenced), None, Time::MAX).covers(&fault, |_| None);
+            assert_eq!(coverage, expected, "{fault:?} {silenced}");
         }
     }
 

@@ -103,6 +103,9 @@ pub struct Response {
     pub queries: BTreeMap<String, Template>,
     /// The condition that must hold in every probe of the grace period.
     pub confirm: Expr,
+    /// By alert name, the condition under which that alert describes the fault that probes show. A silence of that name
+    /// then holds the incident.
+    pub silenced_by: BTreeMap<String, Expr>,
     /// The responses that must wait while this one has an open incident and its component's health is in doubt.
     pub inhibits: Vec<ResponseName>,
     /// How long the inhibited responses continue to wait after a recovery.

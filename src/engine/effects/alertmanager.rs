@@ -127,8 +127,7 @@ async fn read_silences(cluster: &Cluster, target: &dyn Target, asked: Time) -> S
     match target.silences().await {
         Ok(mut silences) => {
             silences.retain(|silence| silence.may_overlap(&cluster.matches));
-            let mut known = KnownSilences::default();
-            (known.silences, known.asked) = (silences, asked);
+            let known = KnownSilences { silences, asked, ..KnownSilences::default() };
             SilenceReading::Listed(Arc::new(known))
         }
         Err(error) => {

@@ -168,6 +168,8 @@ async fn get<T>(
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct AlertmanagerSilence {
+    #[serde(default)]
+    id: String,
     starts_at: Option<Time>,
     ends_at: Option<Time>,
     matchers: Vec<SilenceMatcher>,
@@ -192,7 +194,9 @@ impl SilenceMatcher {
             (false, true) => "!~",
         };
         let escape = |text: &str| text.replace('\\', r"\\").replace('"', "\\\"");
-        format!(r#""{}"{operator}"{}""#, escape(&self.name), escape(&self.value))
+        let is_plain = self.name.chars().all(|c| c.is_ascii_alphabetic() || c == '_');
+        let name = if is_plain { self.name.clone() } else { format!("\"{}\"", escape(&self.name)) };
+        format!(r#"{name}{operator}"{}""#, escape(&self.value))
     }
 }
 
@@ -215,7 +219,8 @@ fn parse_silences(body: &[u8]) -> Result<Vec<Silence>, serde_json::Error> {
             "pending" => Some(one.starts_at?),
             _ => return None,
         };
-        Some(Silence::new(matchers(one)?, starts_at, one.ends_at.unwrap_or(Time::MAX)))
+        let ends_at = one.ends_at.unwrap_or(Time::MAX);
+        Some(Silence { id: one.id.clone(), matchers: matchers(one)?, starts_at, ends_at })
     });
     Ok(current.collect())
 }

@@ -295,8 +295,8 @@ async fn backtest_reports_only_changed_decisions() {
         ),
         ("quorum.firing > 0", "quorum.firing > 1", Some("`when` is false")),
         (
-            r#"="etcdInsufficientMembers", pod"#,
-            r#"="Other", pod"#,
+            r#"="etcdInsufficientMembers", pod="""#,
+            r#"="etcdInsufficientMembers", pod="other""#,
             Some("not opened: no signal matches"),
         ),
         // The matcher of `quorum` moves to another signal.

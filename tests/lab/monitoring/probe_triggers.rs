@@ -117,6 +117,20 @@ fn silence_holds_outage_after_monitoring_stops() {
     assert_no_repair_starts(&etcd, quorate);
 }
 
+#[test]
+#[ignore = "tier: full"]
+fn silenced_growth_warning_holds_no_full_database() {
+    let etcd = LabEtcdBuilder::with_members(3).arg("--quota-backend-bytes=20000000").start();
+    let monitored = Monitored::start(&etcd, |setup| setup);
+    monitored.alertmanager.silence(&[("alertname", "etcdExcessiveDatabaseGrowth")]);
+    let doubtful = monitored.alertmanager.silence(&[("team", "db")]);
+    etcd.fill_to_quota("m1", 5);
+    let run = await_run(&monitored.quorate, &["awaiting_approval"]);
+    assert_eq!(run["playbook"], "etcd-free-space");
+    let why = run["ask"]["why"].as_str().unwrap();
+    assert!(why.contains(&format!("The silence {doubtful} {{team=\"db\"}} in")), "{why}");
+}
+
 /// Makes quorate read Alertmanager through a proxy that fails the requests for one path.
 fn break_alertmanager_path(monitored: &mut Monitored, path: &'static str) {
     let upstream = monitored.alertmanager.url();

@@ -1,16 +1,17 @@
 //! Decides whether a silence holds an incident.
 //!
 //! An alert that Alertmanager has delivered settles the question. Otherwise, if probes open the response's incidents,
-//! the last known silences are tested against the alerts that would fire.
+//! the last known silences are tested against the alerts that would fire. The response's `silenced_by` says which of
+//! its alerts describe the fault that probes show.
 
 use std::sync::Arc;
 
 use crate::{
     alert::{
-        labels::{Labels, Matchers},
-        silence::{Coverage, Silence, SilenceReading},
+        labels::Labels,
+        silence::{Coverage, FaultAlerts, Silence, SilenceReading},
     },
-    base::{id::MemberName, time::Time},
+    base::{id::MemberName, text, time::Time},
     cell::{
         Cell,
         variables::{response_bindings, subject_signals},
@@ -24,6 +25,9 @@ use crate::{
 
 /// The number of alerts that are assumed to fire when testing whether a signal can open an incident.
 const MANY_ALERTS: usize = 1000;
+
+/// The most silences that a request names.
+const NAMED_SILENCES_MAX: usize = 3;
 
 impl Cell {
     /// Adopts the result of reading the silences. The last known ones hold until others are listed, and so do the
@@ -100,17 +104,59 @@ impl Cell {
         self.inventory().alertmanager.as_ref()?;
         let response = self.response(subject.response.as_str())?;
         let signals = subject_signals(self, subject, response, now);
-        let cause = self.unreadable_silences_cause(response, subject, &signals, now).or_else(|| {
-            let is_in_doubt = response.is_watched_in(self.inventory())
-                && self.silence_coverage(response, subject, &signals, now) == Coverage::Unknown;
-            let cause = if self.signals.silences.is_some() {
-                "A silence in Alertmanager may cover this fault, but no alert has fired that would show it."
-            } else {
-                "Alertmanager has not answered since quorate started, so its silences are unknown."
-            };
-            is_in_doubt.then(|| cause.to_owned())
-        })?;
+        let cause =
+            self.unreadable_silences_cause(response, subject, &signals, now).or_else(|| {
+                let is_in_doubt = response.is_watched_in(self.inventory())
+                    && self.silence_coverage(response, subject, &signals, now) == Coverage::Unknown;
+                is_in_doubt.then(|| self.doubt_cause(response, subject, &signals, now))
+            })?;
         Some(format!("{cause} Check that nobody is working on the cluster."))
+    }
+
+    /// Names the silences that may cover the fault.
+    fn doubt_cause(
+        &self,
+        response: &Response,
+        subject: &Subject,
+        signals: &[Signal],
+        now: Time,
+    ) -> String {
+        if self.signals.silences.is_none() {
+            return "Alertmanager has not answered since quorate started, so its silences are unknown."
+                .into();
+        }
+        let triggers = self.triggering_signals(response, subject, signals, now);
+        let fault = self.fault_alerts(response, subject, (signals, triggers.as_slice()), now);
+        let doubtful = self.active_silences(now).filter(|silence| {
+            self.coverage_by(&[*silence], &fault, subject, response.about) != Coverage::No
+        });
+        let doubtful: Vec<_> = doubtful.take(NAMED_SILENCES_MAX).collect();
+        let noun = if doubtful.len() == 1 { "silence" } else { "silences" };
+        format!(
+            "The {noun} {} in Alertmanager may cover this fault, but no alert has fired that would show it.",
+            text::list(doubtful)
+        )
+    }
+
+    fn active_silences(&self, now: Time) -> impl Iterator<Item = &Silence> {
+        let known =
+            self.signals.silences.iter().filter(|_| self.inventory().alertmanager.is_some());
+        known.flat_map(|known| &known.silences).filter(move |silence| silence.is_active_at(now))
+    }
+
+    fn fault_alerts<'r>(
+        &self,
+        response: &'r Response,
+        subject: &Subject,
+        (signals, triggers): (&[Signal], &[&Signal]),
+        now: Time,
+    ) -> FaultAlerts<'r> {
+        let bindings = response_bindings(self, subject, signals, now);
+        let describes = response.silenced_by.iter().filter_map(|(name, condition)| {
+            Some((name.as_str(), condition.eval_bool(&bindings).ok()?))
+        });
+        let matchers = triggers.iter().filter_map(|signal| response.signals.get(&signal.name));
+        FaultAlerts { signals: matchers.flatten().collect(), describes: describes.collect() }
     }
 
     /// Says that the silences cannot be read, unless one of the subject's alerts has arrived unsuppressed since.
@@ -142,10 +188,7 @@ impl Cell {
         signals: &[Signal],
         now: Time,
     ) -> Coverage {
-        let known =
-            self.signals.silences.iter().filter(|_| self.inventory().alertmanager.is_some());
-        let silences = known.flat_map(|known| &known.silences);
-        let active: Vec<_> = silences.filter(|one| one.is_active_at(now)).collect();
+        let active: Vec<_> = self.active_silences(now).collect();
         // A user's `watch: true` has never needed an Alertmanager that answers.
         let is_unread = self.inventory().alertmanager.is_some()
             && self.signals.silences.is_none()
@@ -157,18 +200,17 @@ impl Cell {
         if triggers.iter().any(|signal| signal.firing > 0) {
             return Coverage::No;
         }
-        let matchers = triggers.iter().filter_map(|signal| response.signals.get(&signal.name));
-        let matchers: Vec<&Matchers> = matchers.flatten().collect();
+        let fault = self.fault_alerts(response, subject, (signals, triggers.as_slice()), now);
         let is_suppressed = self.signals.alerts_of(subject).into_iter().any(|alert| {
             alert.firing
                 && self.signals.is_suppressed(alert, now)
                 && now.since(alert.seen_at) < response.stale_after
-                && matchers.iter().any(|one| one.matches(&alert.labels))
+                && fault.includes(&alert.labels)
         });
         match (is_suppressed, is_unread) {
             (true, _) => Coverage::Yes,
             (false, true) => Coverage::Unknown,
-            (false, false) => self.coverage_by(&active, &matchers, subject, response.about),
+            (false, false) => self.coverage_by(&active, &fault, subject, response.about),
         }
     }
 
@@ -197,14 +239,14 @@ impl Cell {
     fn coverage_by(
         &self,
         silences: &[&Silence],
-        signals: &[&Matchers],
+        fault: &FaultAlerts<'_>,
         subject: &Subject,
         about: RepairComponent,
     ) -> Coverage {
         let cluster = &self.inventory().matches;
         let of_target = |target: Option<&Labels>| {
-            let of_pair = |silence: &Silence, signal: &Matchers| {
-                silence.covers(signal, |name| {
+            let of_silence = |silence: &Silence| {
+                silence.covers(fault, |name| {
                     let own = subject.labels.iter().find(|(label, _)| label == name);
                     let scraped = target.map(|labels| labels.get(name)).filter(|it| !it.is_empty());
                     // The inventory's name need not be the label's value, so only a match counts.
@@ -215,8 +257,7 @@ impl Cell {
                 })
             };
             let silences = silences.iter().filter(|silence| silence.may_overlap(cluster));
-            let pairs = silences.flat_map(|silence| signals.iter().map(|it| of_pair(silence, it)));
-            pairs.max().unwrap_or(Coverage::No)
+            silences.copied().map(of_silence).max().unwrap_or(Coverage::No)
         };
         let members =
             if about == RepairComponent::Etcd { self.affected_members() } else { Vec::new() };

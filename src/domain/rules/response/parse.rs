@@ -152,6 +152,7 @@ fn read_response_spec(
     let grace = fields.require("grace", sink).and_then(|node| parse_grace(node, None, sink));
     let queries = fields.get("queries");
     let (definitions, confirm) = (fields.get("let"), fields.require("confirm", sink));
+    let silenced_by = fields.get("silenced_by");
     let inhibits = fields.get("inhibits").map(|node| parse_inhibits(node, sink, places));
     let quarantine = fields.entry("quarantine");
     let guards = fields.get("guards").and_then(|node| guards::read(node, &Guards::default(), sink));
@@ -175,7 +176,8 @@ fn read_response_spec(
     let is_own = about.is_none_or(RepairComponent::uses_custom_evidence);
     let when = when.and_then(|node| compile_condition(node, &trigger, sink));
     let shared = SharedDefinitions::read(definitions, schema, sink);
-    let confirm = confirm.and_then(|node| shared.read_confirm(node, sink));
+    let confirm = confirm.and_then(|node| shared.read_condition(node, sink));
+    let silenced_by = silenced_by.map(|node| shared.read_silenced_by(node, &signals, sink));
     places.quarantine = quarantine.map(|(key, _)| key.span.clone());
     let quarantine = quarantine.and_then(|(_, node)| shared.read_quarantine(node, sink));
     let ladder = ladder.map(|node| shared.read_ladder(node, is_own, sink, places));
@@ -193,6 +195,7 @@ fn read_response_spec(
         grace: grace?,
         queries,
         confirm: confirm?,
+        silenced_by: silenced_by.unwrap_or_default(),
         inhibits: inhibits.unwrap_or_default(),
         quarantine,
         guards: guards.unwrap_or_default(),
@@ -366,10 +369,28 @@ impl SharedDefinitions {
         Self { schema: names.added_to(schema), names }
     }
 
-    fn read_confirm(&self, node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Expr> {
+    fn read_condition(&self, node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Expr> {
         let mut expr = compile_condition(node, &self.schema, sink)?;
         self.names.substitute([ExpressionMut::Expr(&mut expr)], &self.schema, &node.span, sink);
         Some(expr)
+    }
+
+    fn read_silenced_by(
+        &self,
+        node: &Node,
+        signals: &BTreeMap<String, Vec<Matchers>>,
+        sink: &mut DiagnosticSink<'_>,
+    ) -> BTreeMap<String, Expr> {
+        let pairs = MapReader::of(node, sink).map(|mut fields| fields.take_remaining());
+        let conditions = pairs.unwrap_or_default().into_iter().filter_map(|(key, value)| {
+            if !signals.values().flatten().any(|signal| signal.allows("alertname", &key.name)) {
+                let message = format!("no signal matches the alert `{}`", key.name);
+                let help = "use the name of an alert in `signals`";
+                sink.add_help(&codes::BAD_NAME, &key.span, message, help);
+            }
+            Some((key.name.clone(), self.read_condition(value, sink)?))
+        });
+        conditions.collect()
     }
 
     fn read_quarantine(

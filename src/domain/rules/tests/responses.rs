@@ -105,6 +105,8 @@ fn response_references_are_validated() {
     assert_replacement_problems(m, "m: m1, k: 1", &[("Q304", 12, 81)]);
     assert_replacement_problems(m, "m: m1, n: x", &[("Q304", 12, 81)]);
     assert_replacement_problems(m, "m: '${signals.quorum.firing}'", &[("Q304", 12, 74)]);
+    assert_added_line_problems("silenced_by: {A: 'true', B: 'size(etcd.alarms) > 0'}", &[]);
+    assert_added_line_problems("silenced_by: {C: 'true'}", &[("Q105", 10, 17)]);
     assert_added_line_problems("inhibits: [rr]", &[("Q302", 10, 14)]);
     assert_added_line_problems("quarantine: {until: 'true', at_most: 1m}", &[("Q305", 10, 3)]);
 }

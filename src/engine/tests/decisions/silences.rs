@@ -9,8 +9,9 @@ use crate::harness::{
 use quorate_domain::{
     alert::{labels::Matchers, silence::Silence},
     inventory::{Mode, Triggers},
+    rules::scenario::state::SimulatedChange,
 };
-use quorate_sim::SimulatedMemberState;
+use quorate_sim::{QuotaFullCause, SimulatedMemberState};
 
 /// Stops two members, after Alertmanager has listed a silence that lasts ten minutes.
 async fn start_outage_with_silence(matchers: Option<&str>) -> EngineHarness {
@@ -139,4 +140,46 @@ async fn listed_alert_stands_in_for_unreadable_silences() {
     bed.target.set_alerts(Some(vec![bed.listed_alert(QUORUM_ALERT, false)]));
     bed.send_alert(QUORUM_ALERT, &[], true).await;
     assert_eq!(bed.wait_until_finished_or_parked(180).await.state(), "succeeded");
+}
+
+#[tokio::test(start_paused = true)]
+async fn silenced_name_holds_only_its_own_fault() {
+    let (growth, low_space) = ("etcdExcessiveDatabaseGrowth", "etcdDatabaseQuotaLowSpace");
+    for (name, fires, holds) in
+        [(growth, false, false), (growth, true, false), (low_space, false, true)]
+    {
+        let bed = start_with_alertmanager(Triggers::Both).await;
+        add_silence(&bed, &format!("{{alertname={name:?}}}"));
+        bed.target
+            .set_alerts(Some(fires.then(|| bed.listed_alert(name, true)).into_iter().collect()));
+        bed.target.change(&SimulatedChange::Full(QuotaFullCause::History));
+        bed.advance_secs(300).await;
+        let runs = bed.runs().await;
+        let run = runs.iter().find(|run| run.plan.playbook.as_str() == "etcd-free-space");
+        if holds {
+            assert!(run.is_none());
+            assert_eq!(bed.decision_reason("etcd-no-space").await, "silenced");
+        } else {
+            assert_eq!(run.unwrap().ask.as_ref().unwrap().1.why, None, "{fires}");
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn silenced_no_leader_alert_holds_no_stopped_member() {
+    for (name, holds) in [("etcdNoLeader", false), ("etcdMembersDown", true)] {
+        let bed = start_with_alertmanager(Triggers::Both).await;
+        add_silence(&bed, &format!("{{alertname={name:?}}}"));
+        bed.target.set_member_state("m3", SimulatedMemberState::Stopped);
+        bed.advance_secs(1200).await;
+        assert_eq!(bed.runs().await.is_empty(), holds, "{name}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn undecidable_name_asks_and_is_named() {
+    let silence = r#"{alertname="etcdMembersDown"}"#;
+    let run = start_outage_with_silence(Some(silence)).await.wait_for_approval_request().await;
+    let why = run.ask.unwrap().1.why.unwrap();
+    assert!(why.contains(&format!("The silence {silence} in Alertmanager may cover")), "{why}");
 }

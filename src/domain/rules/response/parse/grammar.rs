@@ -42,9 +42,12 @@ pub fn grammar() -> FileSchema {
         required_key("grace", ValueSchema::Keys(grace_keys()), "How long `confirm` must hold before a repair starts."),
         optional_key("queries", ValueSchema::map_with_named_keys(NamingConvention::Snake, ValueSchema::TEXT), "PromQL queries, by name. Each must return one number, \
             or `confirm` is unknown. Quoted strings in a query may contain `${…}`."),
-        definitions::key_schema(definitions::KEY_PATTERN, "Up to 16 named expressions that `confirm`, `quarantine` and the rungs can use. Each can use \
+        definitions::key_schema(definitions::KEY_PATTERN, "Up to 16 named expressions that `confirm`, `silenced_by`, `quarantine` and the rungs can use. Each can use \
             those above it."),
         required_key("confirm", ValueSchema::Condition, "The condition that must hold in every probe of the grace period."),
+        optional_key("silenced_by", ValueSchema::map(ValueSchema::Condition), "By alert name, the condition under which that alert describes the \
+            fault that probes show. A silence of that name holds the incident while its condition is true, and holds nothing \
+            while it is false. If a silence names only some of the other alerts, the repair requests approval."),
         optional_key("inhibits", ValueSchema::list(ValueSchema::name(NamingConvention::Kebab)), "The responses that must wait while this response's \
             subject is unhealthy."),
         optional_key("quarantine", ValueSchema::Keys(quarantine_keys()), "How long the inhibited responses continue to wait after a \
