@@ -604,14 +604,7 @@ impl Target for InventoryTarget {
     fn alerts(&self) -> BoxFuture<'_, Option<Result<Vec<AlertState>, Failure>>> {
         Box::pin(async move {
             let endpoint = self.cluster.alertmanager.as_ref()?;
-            Some(
-                alertmanager::fetch_alerts(
-                    endpoint,
-                    &self.cluster.matches,
-                    self.cluster.probe_timeout,
-                )
-                .await,
-            )
+            Some(alertmanager::fetch_alerts(endpoint, &self.cluster).await)
         })
     }
 

@@ -26,6 +26,10 @@ use quorate_targets::AlertState;
 /// The number of batches in one message when alerts are resent: 256 alerts in all.
 const BATCHES_PER_MESSAGE: usize = 4;
 
+/// How long a polled alert without a cluster must be missing from the lists to count as resolved. Any cluster's
+/// Alertmanager may have listed it, so this spans several polls.
+const UNMATCHED_RESOLVE_DELAY: Duration = Duration::from_mins(3);
+
 /// The pending background jobs, in order of priority.
 #[derive(Debug, Default)]
 pub(super) struct IntakeJobs {
@@ -52,6 +56,7 @@ struct AlertScanCursor {
 /// The progress of reconciling one Alertmanager's alert list.
 #[derive(Debug)]
 struct ReconcileProgress {
+    /// The cluster. After its alerts, a list that delivers also resolves those without a cluster.
     owner: OwnerId,
     request: ListRequest,
     listed: vec::IntoIter<AlertState>,
@@ -171,8 +176,13 @@ impl IntakeJobs {
         let (mut merge, roll) = (AlertMerge::new(table, now), table.current_cluster_index());
         if listing.listed.len() > 0 {
             let piece = listing.listed.by_ref().take(ALERTS_PER_LOCK);
-            let ours =
-                piece.filter(|state| roll.owner_id_for_labels(&state.labels) == listing.owner);
+            let ours = piece.filter(|state| match roll.owner_id_for_labels(&state.labels) {
+                // Such an alert opens nothing, but `doctor` names it and the label.
+                OwnerId::NONE if listing.request.delivers => {
+                    !roll.owners.missing_labels(&state.labels).is_empty()
+                }
+                owner => owner == listing.owner,
+            });
             let firing = ours.map(listed_alert_to_incoming).collect();
             listing.present.extend(merge.merge_listed(firing, listing.request));
             self.listing = Some(listing);
@@ -183,6 +193,10 @@ impl IntakeJobs {
             merge.resolve_unlisted(&missing, listing.request.asked);
             if let Some(last) = piece.last() {
                 listing.missing.after = Some(last.id);
+                self.listing = Some(listing);
+            } else if listing.request.delivers && listing.owner != OwnerId::NONE {
+                (listing.owner, listing.missing) = (OwnerId::NONE, AlertScanCursor::default());
+                listing.request.asked = listing.request.asked.before(UNMATCHED_RESOLVE_DELAY);
                 self.listing = Some(listing);
             }
         }

@@ -15,7 +15,7 @@ use super::{limits::Limits, *};
 use crate::{clock::Clock, persistence::journal::Journal};
 use quorate_domain::{
     alert::{
-        Alert, Incoming,
+        Alert, Incoming, ListRequest,
         labels::{Labels, Matchers},
     },
     base::time::Time,
@@ -146,6 +146,6 @@ fn receipt_accepting(accepted: usize) -> Receipt {
 }
 
 /// The request for a list that only updates the state of delivered alerts.
-fn asked_at(asked: Time) -> quorate_domain::alert::ListRequest {
-    quorate_domain::alert::ListRequest { asked, delivers: false }
+fn asked_at(asked: Time) -> ListRequest {
+    ListRequest { asked, delivers: false }
 }

@@ -19,7 +19,7 @@ use quorate_domain::{
     },
     base::time::Time,
     etcd::probe::reading::UnknownReadingCause,
-    inventory::Endpoint,
+    inventory::{Cluster, Endpoint},
     rules::action::{ErrorKind, Failure},
 };
 
@@ -72,14 +72,17 @@ impl AlertmanagerStatus {
     }
 }
 
-/// The cluster's alerts, including suppressed ones, merged over all instances that answer.
+/// The cluster's alerts, including suppressed ones, merged over all instances that answer. With `poll_only`, they
+/// include those that lack a label of `match`, since no webhook would show that mistake.
 pub(crate) async fn fetch_alerts(
     endpoint: &Endpoint,
-    matches: &Matchers,
-    timeout: Duration,
+    cluster: &Cluster,
 ) -> Result<Vec<AlertState>, Failure> {
-    let lists =
-        join_all(endpoint.urls().map(|url| fetch_instance_alerts(endpoint, url, matches, timeout)));
+    let query = alert_filters(&cluster.matches, cluster.polls_alerts);
+    let urls: Vec<_> = endpoint.urls().map(|url| format!("{url}/api/v2/alerts")).collect();
+    let lists = join_all(
+        urls.iter().map(|url| get(endpoint, url, &query, cluster.probe_timeout, parse_alerts)),
+    );
     let mut merged = BTreeMap::<Labels, AlertState>::new();
     for alert in merge_instance_results(lists.await)? {
         if let Some(known) = merged.get_mut(&alert.labels) {
@@ -92,22 +95,32 @@ pub(crate) async fn fetch_alerts(
     Ok(merged.into_values().collect())
 }
 
-/// The cluster's alerts at one Alertmanager instance. Only equality matchers without special characters are sent as
-/// filters, because every Alertmanager version parses those alike. The result may therefore include other alerts.
+/// The cluster's alerts at one Alertmanager instance.
 pub(crate) async fn fetch_instance_alerts(
     endpoint: &Endpoint,
     url: &str,
     matches: &Matchers,
     timeout: Duration,
 ) -> Result<Vec<AlertState>, Failure> {
-    let is_plain = |(name, value): &(&str, &str)| {
-        name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
-            && !value.contains(['"', '\\', '\n'])
-    };
-    let filters = matches.equalities().filter(is_plain);
-    let query: Vec<_> =
-        filters.map(|(name, value)| ("filter", format!("{name}=\"{value}\""))).collect();
+    let query = alert_filters(matches, false);
     get(endpoint, &format!("{url}/api/v2/alerts"), &query, timeout, parse_alerts).await
+}
+
+/// The query for the alerts that satisfy `matches`, and with `or_missing` also those that lack its labels. Only equality
+/// matchers without special characters are sent, because every Alertmanager version parses those alike. The result may
+/// therefore include other alerts.
+fn alert_filters(matches: &Matchers, or_missing: bool) -> Vec<(&'static str, String)> {
+    let is_word = |c: char| c.is_ascii_alphanumeric() || c == '_';
+    let filters = matches.equalities().filter_map(|(name, value)| {
+        let (is_plain, filter) = if or_missing {
+            let is_pattern = value.chars().all(|c| is_word(c) || "-./: ".contains(c));
+            (is_pattern, format!("{name}=~\"{value}|\""))
+        } else {
+            (!value.contains(['"', '\\', '\n']), format!("{name}=\"{value}\""))
+        };
+        (is_plain && name.chars().all(is_word)).then_some(("filter", filter))
+    });
+    filters.collect()
 }
 
 /// Each silence that is active or pending at any instance. The error is `Unavailable` only if no instance is up.

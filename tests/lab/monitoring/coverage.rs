@@ -6,8 +6,9 @@ use serde_json::{Value, json};
 
 use crate::{
     harness::{
-        GENEROUS_TIMEOUT, LabEtcd, LabEtcdBuilder, LabPrometheus, LabQuorate, LabWebhookBody,
-        QuorateSetup, eventually, free_port, traffic::http,
+        AlertmanagerVersion, GENEROUS_TIMEOUT, LabAlertmanager, LabEtcd, LabEtcdBuilder,
+        LabPrometheus, LabQuorate, LabWebhookBody, QuorateSetup, eventually, free_port,
+        traffic::http,
     },
     rebuild::server_backups::endpoints_setup,
     steps::{
@@ -168,4 +169,25 @@ fn probes_cause_no_failed_requests() {
         assert_eq!(quorate.get(&format!("doctor/{CLUSTER}")).code, 200);
     }
     assert_eq!(failed(), before);
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn doctor_names_polled_alert_without_cluster_label() {
+    let etcd = LabEtcdBuilder::with_members(1).start();
+    for version in [AlertmanagerVersion::Debian, AlertmanagerVersion::Newer] {
+        let config = json!({"route": {"receiver": "null"}, "receivers": [{"name": "null"}]});
+        let builder = LabAlertmanager::builder_posting_to("").with_version(version);
+        let alertmanager = builder.with_config(config).start();
+        alertmanager.fire(&json!({"alertname": "etcdNoLeader"}));
+        alertmanager.fire(&json!({"alertname": "etcdMembersDown", "cluster": CLUSTER}));
+        let setup = QuorateSetup::for_cluster(&etcd, CLUSTER).alertmanager(&alertmanager);
+        let quorate = setup.set("/clusters/0/alertmanager/poll_only", json!(true)).start();
+        eventually(GENEROUS_TIMEOUT, "only the labelled alert opens incidents", || {
+            let report = quorate.get(&format!("doctor/{CLUSTER}")).text;
+            report.contains("etcdNoLeader has no `cluster` label")
+                && incidents(&quorate, "etcd-member-down").len() == 1
+        });
+        assert!(incidents(&quorate, "etcd-leaderless").is_empty());
+    }
 }

@@ -53,6 +53,30 @@ async fn reconcile_affects_only_its_cluster() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn polling_delivers_alerts_and_keeps_those_without_the_label() {
+    let bed = IntakeHarness::start().await;
+    let poll = async |list: Vec<AlertState>| {
+        let request = ListRequest { asked: bed.clock.now(), delivers: true };
+        bed.intake.reconcile("c1".into(), request, list);
+        yield_to_other_tasks().await;
+        tokio::time::advance(Duration::from_mins(2)).await;
+    };
+    let find = |cluster, name| bed.intake.table().find(&labels(cluster, name));
+    reconcile_with_list(&bed, ["known"]).await;
+    assert!(find("c1", "known").unwrap().is_informational());
+    let list =
+        [("c1", "known", false), ("c1", "held", true), ("", "bare", false), ("c9", "other", false)];
+    poll(list.map(|(cluster, name, silenced)| listed_alert(cluster, name, silenced)).into()).await;
+    assert!(!find("c1", "known").unwrap().is_informational());
+    assert!(find("c1", "held").unwrap().is_informational() && find("c9", "other").is_none());
+    for is_firing in [true, false] {
+        poll(Vec::new()).await;
+        assert_eq!(find("", "bare").unwrap().firing, is_firing);
+    }
+    bed.stop().await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn long_list_is_reconciled_in_batches() {
     let mut bed = IntakeHarness::start().await;
     let names: Vec<String> = (0..500).map(|number| format!("a{number}")).collect();
