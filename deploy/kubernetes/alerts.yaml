@@ -480,7 +480,7 @@ spec:
             summary: No etcd backup has succeeded for two scheduled intervals.
             description: >-
               {{ $labels.cluster }}: run `quorate runs` to see the recent backups and why they failed. No backup is taken
-              while the cluster is paused, under repair or without quorum.
+              while the cluster is under repair or without quorum.
 
         - alert: QuorateDrillFailed
           expr: quorate_schedule_failed{playbook="etcd-drill"} > 0

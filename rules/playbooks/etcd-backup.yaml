@@ -14,5 +14,5 @@ spec:
     # Compare the voters' hashes, and leave out a voter that differs from the majority.
     # Snapshot each voter. Keep a snapshot only if a restored copy has the same data as the member.
     # The server has no etcdutl, so it checks the checksum and structure of its snapshot instead.
-    # With `etcd.backups.s3`, upload one of the backups.
+    # With `etcd.backups.s3`, upload one of the backups. If that fails, the schedule retries only the upload.
     - use: back-up-members

@@ -17,6 +17,13 @@ spec:
       title: Back up the survivor
       etcd.save_backup: {member: "${params.member}"}
       retry: {attempts: 3, delay: 5s, on: [timeout, unavailable]}
+    - name: pruned
+      title: Report the backups that made way
+      when: 'steps.save.output.removed_for_space > 0'
+      record:
+        note: >-
+          Warning: the server's backup disk was short of space. Older backups removed:
+          ${steps.save.output.removed_for_space}.
     - name: s3_upload
       title: Upload the backup
       when: 'has(cluster.etcd.bucket)'

@@ -428,12 +428,22 @@ pub struct Backups {
     /// The bucket that backups are uploaded to. Only the server uses it, so it is not sent to agents.
     #[serde(skip)]
     pub s3: Option<Box<s3::S3>>,
+    /// The directory of quorate's own store, if the backups are kept on the server, where they may share its disk.
+    #[serde(skip)]
+    pub journal_dir: Option<PathBuf>,
 }
 
 impl Backups {
     /// The defaults for `dir`: require space for one copy and one restored directory, and keep seven backups.
     pub fn defaults_for_dir(dir: impl Into<PathBuf>) -> Self {
-        Self { dir: dir.into(), min_free_factor: 2.0, keep: 7, max_age: None, s3: None }
+        Self {
+            dir: dir.into(),
+            min_free_factor: 2.0,
+            keep: 7,
+            max_age: None,
+            s3: None,
+            journal_dir: None,
+        }
     }
 }
 

@@ -196,7 +196,7 @@ fn etcd_keys() -> Vec<KeySchema> {
     let backups = vec![
         optional_key("dir", HOST_PATH, "The directory for snapshots and data copies. Defaults to `/var/backups/etcd`, or `.quorate/copies` under `data_dir` in a StatefulSet. With `endpoints` it is on the server, and defaults to `backups/CLUSTER` beside the store, or `/var/lib/quorate/backups/CLUSTER` if the store is `/var/lib/quorate` or PostgreSQL."),
         optional_key("min_free", ValueSchema::Text("a factor, 1x to 100x", Some("^[0-9.]+x$")), "The free disk space that a repair needs in `dir`, as a multiple of the data size.").with_default(format!("{}x", usual.min_free_factor)),
-        optional_key("keep", ValueSchema::unsigned_int(etcd::BACKUP_COUNT_RANGE), "The number of backups to keep per member, and the number of repairs whose old data is kept.").with_default(usual.keep),
+        optional_key("keep", ValueSchema::unsigned_int(etcd::BACKUP_COUNT_RANGE), "The number of recent backups to keep per member, besides those that cover as many scheduled intervals. Also the number of repairs whose old data is kept.").with_default(usual.keep),
         optional_key("max_age", ValueSchema::Duration(etcd::BACKUP_AGE_RANGE), "Backups older than this are deleted, except for the newest one."),
         optional_key("s3", super::s3::form(), "An S3-compatible bucket to which `etcd-backup` uploads each verified backup."),
     ];

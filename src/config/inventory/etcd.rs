@@ -95,8 +95,9 @@ pub(in crate::config) fn read(
         .collect();
     let write_rate_max = rate.and_then(|rate| u64::try_from(rate).ok());
     if discovery.is_some() {
-        let backups =
+        let mut backups =
             read_backups(backups_at, shared.backups_root.join(cluster), shared.folder, sink);
+        backups.journal_dir = Some(shared.store.to_owned());
         return Some(Etcd {
             discovery,
             tls,

@@ -8,13 +8,22 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    base::time::Time,
-    rules::playbook::model::StepKind,
-    run::{event::Outcome, state::Run},
+    base::{
+        id::{MemberName, RunId},
+        time::Time,
+    },
+    etcd::{backups::BackupRole, retention::run_start},
+    rules::{action::ErrorKind, playbook::model::StepKind},
+    run::{
+        event::Outcome,
+        state::{Run, StepStatus},
+    },
 };
 
 /// The longest delay before an unsuccessful scheduled playbook is retried.
 const RETRY_DELAY_MAX: Duration = Duration::from_mins(15);
+/// How often a failed upload is tried in one interval, however short that is.
+const UPLOAD_RETRIES_MIN: u32 = 4;
 
 /// A run's measurements, read from the outputs of actions that declare `measures`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,6 +34,17 @@ pub struct RunMeasurements {
     pub recovery_ms: Option<u64>,
     /// The number of revisions that the most lagging voter was behind.
     pub loss_revisions: Option<u64>,
+}
+
+/// A backup that was stored, but not uploaded to the bucket.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PendingUpload {
+    /// The run that took it.
+    pub backup: RunId,
+    /// The members whose copies can be uploaded.
+    pub members: Vec<MemberName>,
+    /// The measurements of that run.
+    pub figures: RunMeasurements,
 }
 
 /// The results of one playbook's latest runs.
@@ -38,6 +58,9 @@ pub struct PlaybookRunHistory {
     pub figures: RunMeasurements,
     /// The name of the step at which the last run failed.
     pub failed_at: Option<String>,
+    /// The newest backup, if its upload has yet to succeed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pending_upload: Option<PendingUpload>,
 }
 
 impl PlaybookRunHistory {
@@ -47,8 +70,11 @@ impl PlaybookRunHistory {
         self.ended_at = *at;
         match outcome {
             Outcome::Succeeded => {
-                (self.succeeded_at, self.figures) = (Some(run.started_at), run_measurements(run));
-                self.failed_at = None;
+                (self.succeeded_at, self.figures) = match retried_upload(run) {
+                    Some(upload) => (Some(run_start(upload.backup)), upload.figures),
+                    None => (Some(run.started_at), run_measurements(run)),
+                };
+                (self.failed_at, self.pending_upload) = (None, None);
             }
             Outcome::Cancelled => {} // A cancelled run is not a failure.
             Outcome::Failed | Outcome::Undone | Outcome::Parked => {
@@ -58,18 +84,63 @@ impl PlaybookRunHistory {
                 let last = broken.max_by_key(|(_, row)| (row.started, row.at, row.order));
                 let step = last.and_then(|(path, _)| run.plan.step(path));
                 self.failed_at = Some(step.map_or("verify", |step| &step.name).to_owned());
+                self.record_failed_uploads(run);
             }
         }
+    }
+
+    fn record_failed_uploads(&mut self, run: &Run) {
+        let failed = run.steps.iter().filter_map(|(path, row)| {
+            let StepKind::Action(call) = &run.plan.step(path)?.kind else { return None };
+            let StepStatus::Failed { failure, .. } = &row.stage else { return None };
+            let member = row.args["member"]
+                .as_str()
+                .filter(|_| call.traits.backup_role == Some(BackupRole::Upload))?;
+            Some((MemberName::from(member), failure.kind))
+        });
+        let failed: Vec<_> = failed.collect();
+        if failed.is_empty() {
+            return;
+        }
+        // A copy that is missing or corrupt is not tried again. If none is left, the next run takes a new backup.
+        let usable = failed.into_iter().filter(|(_, kind)| *kind != ErrorKind::Conflict);
+        let members: Vec<_> = usable.map(|(member, _)| member).collect();
+        let (backup, figures) = retried_upload(run)
+            .map_or_else(|| (run.id, run_measurements(run)), |it| (it.backup, it.figures));
+        self.pending_upload =
+            (!members.is_empty()).then_some(PendingUpload { backup, members, figures });
+    }
+
+    /// The upload that the next scheduled run should retry. `None` once a new backup is due anyway.
+    pub fn upload_to_retry(
+        &self,
+        every: Duration,
+        rebuilt: Option<Time>,
+        now: Time,
+    ) -> Option<&PendingUpload> {
+        self.pending_upload.as_ref().filter(|upload| {
+            let at = run_start(upload.backup);
+            now < at.after(every) && rebuilt.is_none_or(|rebuilt| rebuilt <= at)
+        })
     }
 
     /// When the next run is due. `rebuilt` is the time of the cluster's last rebuild. An earlier success does not
     /// count, because it backed up or tested the old cluster's data.
     pub fn next_due_time(&self, every: Duration, rebuilt: Option<Time>) -> Time {
+        if self.pending_upload.is_some() {
+            return self.ended_at.after((every / UPLOAD_RETRIES_MIN).min(RETRY_DELAY_MAX));
+        }
         let good = self.succeeded_at.filter(|at| rebuilt.is_none_or(|rebuilt| rebuilt <= *at));
         // Always leave a gap between runs, so that other waiting work can start.
         let again = self.ended_at.after(every.min(RETRY_DELAY_MAX));
         good.map_or(again, |at| at.after(every).max(again))
     }
+}
+
+/// The upload that a run was started to retry. `None` if its playbook took a new backup all the same.
+fn retried_upload(run: &Run) -> Option<&PendingUpload> {
+    let upload = run.plan.ordered.as_ref()?.pending_upload.as_ref();
+    upload.filter(|_| run_measurements(run).backup_bytes.is_none())
 }
 
 fn run_measurements(run: &Run) -> RunMeasurements {

@@ -215,6 +215,8 @@ pub struct ActionSpec {
     pub replaces_survivor: bool,
     /// Whether the output contains [`RunMeasurements`](crate::journal::routine::RunMeasurements).
     pub measures: bool,
+    /// What the action does with backups. If set, the executor tells it which ones must stay.
+    pub backup_role: Option<crate::etcd::backups::BackupRole>,
     /// The output field that holds the size of a member's data, in bytes.
     pub size_in: Option<&'static str>,
     /// The output field whose text expressions can read as JSON, in `output.json`.
@@ -293,6 +295,7 @@ impl ActionSpec {
             chooses: false,
             replaces_survivor: false,
             measures: false,
+            backup_role: None,
             size_in: None,
             json_in: None,
             proves: false,

@@ -172,6 +172,8 @@ const VARIABLES: &[(&str, &str)] = &[
     ("hosts[NAME].free_bytes", "The host's free disk space, in bytes."),
     ("hosts[NAME].service[NAME].running", "Whether the service is running. Unknown while it is starting or stopping."),
     ("run.id", "In playbooks: the ID of this run."),
+    ("run.pending_upload.backup", "In a scheduled run that only retries an upload: the ID of the run that took the backup."),
+    ("run.pending_upload.members", "In such a run: the members that have a copy of that backup."),
     ("alert.labels[NAME]", "In playbooks: a label of the incident's oldest firing alert when the run started. \
         Unknown in a manual or scheduled run."),
     ("alert.annotations[NAME]", "In playbooks: an annotation of that alert."),

@@ -97,7 +97,16 @@ pub fn response_schema<'a>(
 /// The variables of a playbook before its first step. `params` is the record type of its parameters.
 pub fn playbook_schema(params: Type) -> Schema {
     with_probe_variables(&Schema::default().with("cluster", cluster_type()))
-        .with("run", Type::record([("id", Type::Str)]))
+        .with(
+            "run",
+            Type::record([
+                ("id", Type::Str),
+                (
+                    "pending_upload",
+                    Type::record([("backup", Type::Str), ("members", Type::list(Type::Str))]),
+                ),
+            ]),
+        )
         .with(
             ALERT_VARIABLE,
             Type::record([("labels", Type::map(Type::Str)), ("annotations", Type::map(Type::Str))]),

@@ -49,6 +49,9 @@ pub struct RequestedRunSettings {
     /// a repair, and is cancelled when a repair needs the cluster.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_routine: bool,
+    /// The backup that the schedule started this run to upload, instead of taking another.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub pending_upload: Option<crate::journal::routine::PendingUpload>,
 }
 
 /// What a run is going to do, fixed at dispatch.

@@ -20,6 +20,12 @@ pub(crate) fn back_up(world: &mut SimClusterModel, member: &str) {
     }
 }
 
+/// The model's disks are never full.
+pub(super) fn prune(world: &mut SimClusterModel, call: &Call) -> Result<CallSuccess, Failure> {
+    call_machine_mut(world, call)?;
+    Ok(done_with_fields([("removed_runs", Value::list(Vec::new()))], false))
+}
+
 pub(super) fn keep_backup(
     world: &mut SimClusterModel,
     call: &Call,
@@ -49,6 +55,7 @@ pub(super) fn save_backup(
         ("revision", Value::Int(data.revision)),
         ("backup_bytes", Value::Int(20_480)),
         ("removed_runs", Value::list(Vec::new())),
+        ("removed_for_space", Value::Int(0)),
     ];
     machine.places.insert(BACKUP_PATH.to_owned(), data);
     Ok(done_with_fields(fields, true))

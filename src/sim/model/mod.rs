@@ -95,6 +95,7 @@ pub(super) const ACTION_MODELS: &[ActionModel] = &[
     rerunnable_action("etcd.prepare_restore", |_, _| {
         Ok(done_with_fields([("started", Value::Bool(false))], false))
     }),
+    rerunnable_action("etcd.prune_backups", backups::prune),
     rerunnable_action("etcd.restore", etcd::restore_snapshot),
     rerunnable_action("etcd.save_backup", backups::save_backup),
     probed_action("etcd.scratch_start", etcd::scratch_start, etcd::probe_scratch_start),

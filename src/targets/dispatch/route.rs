@@ -17,7 +17,10 @@ use super::{
     deadline::{self, Deadline, RunningWorkGuard},
 };
 use crate::{
-    etcd::client::auth::{EtcdTokenCache, ForwardedToken},
+    etcd::{
+        actions::PRUNE_BACKUPS,
+        client::auth::{EtcdTokenCache, ForwardedToken},
+    },
     host::{
         remote::{
             self, AgentRequestError, HostRequest, connect, remote_transport, request_on_host, send,
@@ -90,9 +93,11 @@ fn named_programs(call: &Call) -> Vec<PathBuf> {
 
 /// The agent features that the call uses.
 fn required_features(call: &Call) -> Vec<String> {
-    find_action(call)
-        .map(|action| remote::features::call_features(action.spec(), call))
-        .unwrap_or_default()
+    let declared =
+        find_action(call).map(|action| remote::features::call_features(action.spec(), call));
+    // An agent that predates pins would ignore them, and delete the pinned backups.
+    let pins = call.args.contains_key("pins").then(|| PRUNE_BACKUPS.to_owned());
+    declared.unwrap_or_default().into_iter().chain(pins).collect()
 }
 
 /// The agent request that runs `Action::read_before_state`.

@@ -1,14 +1,22 @@
 //! A cluster that comes back with other data stays in doubt until an operator accepts it, however far clients write.
 
+use std::path::Path;
+
 use serde_json::{Value, json};
 
 use super::manual_restore::{ACCEPT, restore_all_members, write_past_snapshot};
 use crate::{
-    harness::{GENEROUS_TIMEOUT, LabEtcd, LabEtcdBuilder, LabQuorate, QuorateSetup, eventually},
-    rebuild::{bucket::run_until, server_backups::endpoints_setup},
+    harness::{
+        GENEROUS_TIMEOUT, LabEtcd, LabEtcdBuilder, LabQuorate, LabS3Server, QUORATE_BINARY,
+        QuorateSetup, eventually,
+    },
+    rebuild::{
+        bucket::{S3_SETTINGS_POINTER, run_until},
+        server_backups::endpoints_setup,
+    },
     steps::{
         CLUSTER, auto_mode_setup, await_healthy_at_revision, await_revision, cli_stdout,
-        cluster_view,
+        cluster_view, write_script,
     },
 };
 
@@ -151,4 +159,63 @@ fn restore_with_usual_token_is_one_warning() {
 #[ignore = "tier: full"]
 fn unobserved_restore_is_found_with_only_endpoints() {
     check_restore_with_usual_token(endpoints_setup, false);
+}
+
+/// Restarts a backed-up cluster empty and writes past its revision, so that only the pin tells the backups apart.
+/// Returns the run of the last backup with the real data.
+#[track_caller]
+fn replace_backed_up_history(etcd: &LabEtcd, quorate: &LabQuorate) -> Value {
+    await_healthy_at_revision(quorate, etcd.put_many("m1", "real", 20));
+    let real = run_until(quorate, &["etcd-backup"], "succeeded");
+    restart_empty(etcd);
+    await_doubt(quorate, 1, "a different history");
+    let revision = etcd.put_many("m1", "other", 60);
+    await_doubt(quorate, revision, "a different history");
+    let loss = accept(quorate, revision);
+    cli_stdout(quorate, &["ack", loss["id"].as_str().unwrap(), "--reason", "noted"]);
+    real
+}
+
+/// The file of a run's first backup.
+fn backup_file(run: &Value) -> &Path {
+    let mut outputs = run["steps"].as_array().unwrap().iter().map(|step| &step["output"]);
+    let kept = outputs.find(|output| output["backup_bytes"].is_number()).unwrap();
+    Path::new(kept["path"].as_str().unwrap())
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn real_backup_outlasts_those_of_the_new_history() {
+    let (s3, etcd) = (LabS3Server::start(), LabEtcdBuilder::with_members(3).start());
+    let setup = endpoints_setup(&etcd).set("/clusters/0/etcd/backups/keep", json!(1));
+    let quorate = setup.set(S3_SETTINGS_POINTER, s3.settings()).start();
+    let real = replace_backed_up_history(&etcd, &quorate);
+    let later = [(); 3].map(|()| run_until(&quorate, &["etcd-backup"], "succeeded"));
+    assert_eq!(later.each_ref().map(|run| backup_file(run).exists()), [false, false, true]);
+    let data = std::fs::read(backup_file(&real)).unwrap();
+    assert!(data.windows(4).any(|bytes| bytes == b"real"));
+    let uploaded = s3.get(&format!("etcd/{CLUSTER}/{}.db", real["id"].as_str().unwrap()));
+    assert!(uploaded.eq(&data), "the bucket's copy differs");
+    assert_eq!(s3.keys().len(), 4);
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn agent_that_would_ignore_pins_deletes_nothing() {
+    let etcd = LabEtcdBuilder::with_members(3).start();
+    let setup = auto_mode_setup(&etcd).with_agents().set("/clusters/0/etcd/backups/keep", json!(1));
+    // Simulate an old agent on h1 by renaming a feature in its greeting. The message's length stays the same.
+    let filter = r"perl -e 'while (sysread STDIN, $_, 1 << 20) { s/etcd\.prune_/etcd.other_/g; syswrite STDOUT, $_ }'";
+    let agent =
+        write_script(setup.dir(), "old-agent", &format!("{QUORATE_BINARY} agent | {filter}"));
+    let quorate = setup.set("/clusters/0/hosts/h1/transport", json!({"command": [agent]})).start();
+    let real = replace_backed_up_history(&etcd, &quorate);
+    let later = [(); 2].map(|()| run_until(&quorate, &["etcd-backup"], "succeeded"));
+    let has = |member: &str, run: &Value| {
+        let dir = etcd.dir().join("backups/kept").join(CLUSTER).join(member);
+        dir.join(format!("{}.db", run["id"].as_str().unwrap())).exists()
+    };
+    let kept = |member| [&real, &later[0], &later[1]].map(|run| has(member, run));
+    assert_eq!((kept("m1"), kept("m2")), ([true, false, false], [true, false, true]));
+    assert!(later[1].to_string().contains("does not support `etcd.prune_backups`"));
 }

@@ -1,5 +1,6 @@
 //! Work that outlasts a run: retention, leftover changes and follow-up checks.
 
+mod backups;
 pub(super) mod follow_ups;
 pub(super) mod leftovers;
 mod marks;

@@ -103,6 +103,7 @@ impl CommandHandler<'_> {
             is_routine: playbook.may_be_scheduled()
                 && (playbook.action_calls().iter().any(|call| call.traits.measures)
                     || cell.inventory().schedule.iter().any(|(name, _)| *name == playbook.name)),
+            pending_upload: None,
         }
     }
 

@@ -101,22 +101,6 @@ impl RunExecutor<'_> {
         call.args.insert("observed".into(), Value::map(fields));
     }
 
-    /// Tells a backup action which rebuilds still have an unacknowledged loss or a follow-up, because operators may
-    /// still need their files to find lost writes.
-    pub(super) fn add_unsettled_rebuilds(&self, call: &mut Call) {
-        let state = &self.draft.cell.state;
-        let lost = state
-            .losses
-            .values()
-            .filter(|loss| loss.needs_acknowledgement())
-            .map(|loss| loss.run)
-            .filter(|run| !run.0.is_nil());
-        let watched = state.follow_ups.iter().filter(|one| one.kind.is_of_etcd());
-        let all = lost.chain(watched.map(|one| one.run)).map(|run| Value::str(run.to_string()));
-        let all: Vec<_> = all.collect();
-        call.args.extend((!all.is_empty()).then(|| ("rebuilds".to_owned(), Value::list(all))));
-    }
-
     /// Adds the argument `forces` if the member was last seen with `--force-new-cluster`. Actions that start a member,
     /// and the checks before them, need to know this: the flag would make it a cluster of its own.
     pub(super) fn add_force_new_cluster_arg(&self, call: &mut Call) {

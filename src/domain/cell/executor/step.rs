@@ -181,10 +181,9 @@ impl RunExecutor<'_> {
         };
         let row = run.steps.get(&at.path);
         let mut call = self.make_call(run, action, args, row);
+        self.draft.cell.add_retention_args(&mut call, self.draft.now);
         if action.traits.chooses {
             self.add_observed_state(&mut call);
-        } else if action.traits.measures {
-            self.add_unsettled_rebuilds(&mut call);
         } else if action.traits.is_final && action.traits.changes == ChangeScope::Membership {
             self.add_follower_ids(&mut call);
         }

@@ -1,7 +1,8 @@
 //! Starts scheduled playbooks, such as backups, drills and defragmentations.
 //!
 //! A scheduled run locks the control plane, and gives way to any repair that needs that lock. The repair guards and
-//! the cluster's mode apply only to upkeep, because the other playbooks do not change the cluster.
+//! the cluster's mode apply only to upkeep, because the other playbooks do not change the cluster. A pause stops
+//! everything but backups.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -13,16 +14,17 @@ use crate::{
     },
     cell::{
         Cell,
-        guards::{decision_with_conflict, manual_run_decision, pause_text},
+        guards::{decision_with_conflict, manual_run_decision},
         policy::Trigger,
         variables::response_bindings,
     },
+    etcd::backups::takes_backups,
     incident::{
         Incident,
         decision::{DecisionAction, Reason},
     },
     inventory::Mode,
-    journal::record::Record,
+    journal::{record::Record, routine::PendingUpload},
     maintenance::current_window_end,
     rules::{action::ChangeScope, expr::Value, playbook::model::Playbook},
     run::{
@@ -68,11 +70,24 @@ impl Cell {
         windows.is_none_or(|(_, windows)| current_window_end(windows, now).is_some())
     }
 
-    /// Plans a backup or drill. `None` while another run is in its way.
-    fn plan_routine(&self, playbook: &Playbook, now: Time) -> Option<(Plan, Mode)> {
+    /// Plans a backup or drill, or the retry of a backup's upload. `None` while another run is in its way.
+    fn plan_routine(
+        &self,
+        playbook: &Playbook,
+        upload: Option<&PendingUpload>,
+        now: Time,
+    ) -> Option<(Plan, Mode)> {
         let mut plan = self.plan(playbook, BTreeMap::new()).ok()?;
-        plan.ordered =
-            Some(RequestedRunSettings { is_routine: true, ..RequestedRunSettings::default() });
+        let cluster = self.inventory();
+        let is_possible = |upload: &&PendingUpload| {
+            cluster.etcd.backups.s3.is_some()
+                && upload.members.iter().all(|name| cluster.member(name.as_str()).is_some())
+        };
+        plan.ordered = Some(RequestedRunSettings {
+            is_routine: true,
+            pending_upload: upload.filter(is_possible).cloned(),
+            ..RequestedRunSettings::default()
+        });
         let aim = self.subject_from_plan_nodes(&plan);
         plan.scope = self.run_scope(&plan, &aim, now);
         let is_free = self.blocking_run(&self.plan_request(&aim, &plan, Mode::Auto)).is_none();
@@ -142,7 +157,6 @@ impl IncidentHandler<'_> {
         if cell.is_stopping
             || cell.is_control_plane_needed(self.draft.now)
             || cell.foreign_claim(look).is_some()
-            || pause_text(cell, self.draft.now).is_some()
         {
             return;
         }
@@ -153,9 +167,11 @@ impl IncidentHandler<'_> {
             let playbook = cell.setup.rules.playbooks.get(name).filter(|_| {
                 last.is_none_or(|last| last.next_due_time(*every, rebuilt) <= now)
                     && cell.is_in_schedule_window(name, now)
+                    && (cell.state.pause(now).is_none() || takes_backups(&cell.setup.rules, name))
             })?;
             let planned = if playbook.may_be_scheduled() {
-                cell.plan_routine(playbook, now)
+                let upload = last.and_then(|last| last.upload_to_retry(*every, rebuilt, now));
+                cell.plan_routine(playbook, upload, now)
             } else if playbook.is_upkeep() {
                 cell.plan_upkeep(playbook, *every, now)
             } else {

@@ -169,7 +169,7 @@ impl Cell {
                         Command::InspectRun(run.id),
                     ),
                     None => Instruction::with(
-                        "It runs only while etcd has a trusted quorum and repairs are not paused. See the cluster's state",
+                        "It runs only while etcd has a trusted quorum. A pause stops all but backups. See the cluster's state",
                         Command::InspectCluster(name()),
                     ),
                 }

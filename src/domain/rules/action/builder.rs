@@ -176,6 +176,12 @@ impl ActionSpec {
         Self { measures: true, ..self }
     }
 
+    /// Declares what the action does with backups.
+    #[must_use]
+    pub fn with_backup_role(self, role: crate::etcd::backups::BackupRole) -> Self {
+        Self { backup_role: Some(role), ..self }
+    }
+
     /// Declares that the output `equal` says whether all members hold the same data.
     #[must_use]
     pub fn verifies_equal_data(self) -> Self {

@@ -13,8 +13,10 @@ steps:
       record: {note: 'Warning: ${steps.voter_hashes.output.warning}'}
 
     # One full disk must not prevent the other backups. A voter whose data was replaced is skipped, unless all were.
+    # After a failed upload, the schedule starts a run that takes no snapshot and only uploads.
     - name: each
       let:
+        only_uploads: 'has(run.pending_upload)'
         can_read_data: '"read_data" in cluster.etcd.capabilities'
         has_host[m]: 'etcd.members[m].host != ""'
         agrees[m]: '!(m in steps.voter_hashes.output.excluded)'
@@ -23,7 +25,7 @@ steps:
       on_error: continue
       foreach:
         in: >-
-          !can_read_data ? []
+          only_uploads || !can_read_data ? []
           : etcd.following.filter(m, has_host[m] && agrees[m] && has_original_data[m] && is_reachable[m])
         as: m
         do:
@@ -33,6 +35,16 @@ steps:
             finally:
               - statefulset.close: {}
                 retry: {attempts: 10, delay: 2s, on: [timeout, unavailable]}
+          # If this fails, as on an outdated agent, the snapshot may fit all the same.
+          - name: prune_backups
+            on_error: continue
+            etcd.prune_backups: {member: "${m}"}
+          - name: pruned_backups
+            when: 'has(steps.prune_backups.output) && size(steps.prune_backups.output.removed_runs) > 0'
+            record:
+              note: >-
+                Warning: the backup disk of ${m} was short of space. Older backups removed:
+                ${size(steps.prune_backups.output.removed_runs)}.
           - name: snapshot
             etcd.snapshot: {member: "${m}"}
             timeout: 10m
@@ -59,7 +71,7 @@ steps:
         candidates: 'followers_first.filter(m, agrees[m]).filter(m, has_original_data[m])'
       on_error: continue
       foreach:
-        in: 'can_read_data ? [] : only_load_balancer ? etcd.members.filter(m, true) : candidates'
+        in: 'only_uploads || can_read_data ? [] : only_load_balancer ? etcd.members.filter(m, true) : candidates'
         as: m
         until: 'size(steps.to_server.output) > 0'
         do:
@@ -71,13 +83,19 @@ steps:
               note: >-
                 The backup of ${has(etcd.following) ? m : "one voter"} is ${steps.save.output.path} on the quorate server
                 (revision ${steps.save.output.revision}, ${format_bytes(steps.save.output.backup_bytes)}).
+          - name: pruned_on_server
+            when: 'steps.save.output.removed_for_space > 0'
+            record:
+              note: >-
+                Warning: the server's backup disk was short of space. Older backups removed:
+                ${steps.save.output.removed_for_space}.
     - name: any
       let:
         host_failures: 'steps.each.failed.map(m, m + ": " + steps.each.why[m])'
         server_failures: 'steps.to_server.failed.map(m, m + ": " + steps.to_server.why[m])'
         none_was_tried: 'size(steps.each.failed) + size(steps.to_server.failed) == 0'
       expect:
-        that: 'size(steps.each.output) + size(steps.to_server.output) > 0'
+        that: 'only_uploads || size(steps.each.output) + size(steps.to_server.output) > 0'
         message: >-
           No backup was made. ${none_was_tried ? "No voter follows a leader, has the majority's data and has a reachable
           host." : (host_failures + server_failures).join(" | ")}
@@ -94,7 +112,9 @@ steps:
         is_newest[m]: 'kept.all(v, kept[v].snapshot.revision <= kept[m].snapshot.revision)'
       on_error: continue
       foreach:
-        in: 'kept.filter(m, has_bucket && is_newest[m]) + steps.to_server.output.filter(m, has_bucket)'
+        in: >-
+          only_uploads ? run.pending_upload.members
+          : kept.filter(m, has_bucket && is_newest[m]) + steps.to_server.output.filter(m, has_bucket)
         as: m
         until: 'size(steps.to_bucket.output) > 0'
         do:
@@ -105,7 +125,7 @@ steps:
               - statefulset.close: {}
                 retry: {attempts: 10, delay: 2s, on: [timeout, unavailable]}
           - name: s3_upload
-            etcd.upload_backup: {member: "${m}"}
+            etcd.upload_backup: {member: "${m}", backup: "${only_uploads ? run.pending_upload.backup : run.id}"}
             retry: {attempts: 2, delay: 1s, on: [unavailable]}
           - name: uploaded_to
             record: {note: 'The backup of ${m} was uploaded to ${steps.s3_upload.output.url}.'}

@@ -61,6 +61,9 @@ pub struct ActionTraits {
     /// Whether the output contains measurements to record, such as a backup's size.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub measures: bool,
+    /// What the action does with backups.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backup_role: Option<crate::etcd::backups::BackupRole>,
     /// The output field that holds the size of a member's data, in bytes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub size_in: Option<String>,
@@ -99,6 +102,7 @@ impl From<&ActionSpec> for ActionTraits {
             chooses: spec.chooses,
             replaces_survivor: spec.replaces_survivor,
             measures: spec.measures,
+            backup_role: spec.backup_role,
             size_in: spec.size_in.map(str::to_owned),
             json_in: spec.json_in.map(str::to_owned),
             is_incidental: spec.is_incidental,

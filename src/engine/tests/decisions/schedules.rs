@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use crate::harness::{EngineHarness, HarnessConfig, sample_attribution, three_member_cluster};
 use quorate_domain::{
     inventory::{Cluster, Mode},
+    rules::action::ErrorKind,
     run::event::Outcome,
 };
 use quorate_engine::commands::OperatorCommand;
@@ -112,4 +113,36 @@ async fn removed_cluster_has_no_schedule_metrics() {
     bed.reload_clusters(Vec::new()).await;
     bed.advance_secs(5).await;
     assert_eq!(bed.handle.state().scrape(0).schedule.len(), 0);
+}
+
+/// Schedules a daily backup to a bucket whose uploads fail in this way. Returns how many runs took a snapshot within
+/// 55 minutes, and how many there were.
+async fn runs_with_failing_uploads(kind: ErrorKind) -> (usize, usize) {
+    let bed =
+        EngineHarness::start_probed(three_member_cluster(), HarnessConfig::new(Mode::Auto)).await;
+    let fails = FaultBehavior::Fails(kind);
+    bed.target.add_fault(
+        Fault::new(FaultedRequestKind::Act, "etcd.upload_backup", fails).from_nth_call(1),
+    );
+    let mut clusters = bed.clusters.clone();
+    let cluster = Arc::make_mut(&mut clusters[0].0);
+    cluster.schedule = vec![("etcd-backup".into(), Duration::from_hours(24))];
+    cluster.etcd.backups.s3 = Some(crate::rebuild::total_loss::modelled_bucket());
+    bed.reload_clusters(clusters).await;
+    bed.advance_secs(3300).await;
+    let runs = bed.runs().await;
+    let with_snapshot = runs
+        .iter()
+        .filter(|run| run.steps.keys().any(|path| run.plan.step(path).unwrap().name == "snapshot"));
+    (with_snapshot.count(), runs.len())
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_the_failed_upload_is_retried() {
+    assert_eq!(runs_with_failing_uploads(ErrorKind::Denied).await, (1, 4));
+}
+
+#[tokio::test(start_paused = true)]
+async fn corrupt_backup_is_taken_again() {
+    assert_eq!(runs_with_failing_uploads(ErrorKind::Conflict).await, (4, 4));
 }

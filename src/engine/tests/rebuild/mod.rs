@@ -9,6 +9,6 @@ mod in_doubt;
 mod other_servers;
 mod retention;
 mod rollback;
-mod total_loss;
+pub(crate) mod total_loss;
 pub(crate) mod uncertain_members;
 mod unreachable_hosts;

@@ -21,9 +21,8 @@ use quorate_store::memory;
 const RESTORE_PLAYBOOK: &str = "etcd-restore-backup";
 const MEMBERS: [&str; 3] = ["m1", "m2", "m3"];
 
-async fn add_bucket(bed: &EngineHarness) {
-    let mut clusters = bed.clusters.clone();
-    Arc::make_mut(&mut clusters[0].0).etcd.backups.s3 = Some(Box::new(S3 {
+pub(crate) fn modelled_bucket() -> Box<S3> {
+    Box::new(S3 {
         bucket: "modelled".into(),
         prefix: String::new(),
         region: String::new(),
@@ -36,7 +35,12 @@ async fn add_bucket(bed: &EngineHarness) {
         encryption: Encryption::Aes256,
         keep: 1,
         max_age: None,
-    }));
+    })
+}
+
+async fn add_bucket(bed: &EngineHarness) {
+    let mut clusters = bed.clusters.clone();
+    Arc::make_mut(&mut clusters[0].0).etcd.backups.s3 = Some(modelled_bucket());
     bed.reload_clusters(clusters).await;
     bed.advance_secs(30).await;
 }

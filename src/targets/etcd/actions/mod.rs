@@ -15,6 +15,7 @@ mod upkeep;
 mod write;
 
 pub(crate) use self::choose::HashSnapshot;
+pub(crate) use self::copies::backup::PRUNE_BACKUPS;
 use self::copies::{backup, bucket, rehearse, save, scratch, snapshot};
 use self::inspection::{assess, compare, corruption, diagnose, divergence, key_usage, space};
 use crate::dispatch::action::{Action, ActionContext, optional_arg};
@@ -37,6 +38,7 @@ pub(crate) fn all() -> Vec<Box<dyn Action>> {
         Box::new(snapshot::TakeSnapshot::new()),
         Box::new(scratch::ScratchStart::new()),
         Box::new(scratch::ScratchStop::new()),
+        Box::new(backup::PruneBackups::new()),
         Box::new(backup::KeepBackup::new()),
         Box::new(backup::TakeBackup::new()),
         Box::new(save::SaveBackup::new()),

@@ -12,7 +12,10 @@ use super::{
 };
 use quorate_domain::{
     base::{id::RunId, text},
-    etcd::health::preflight::{Capability, Finding},
+    etcd::{
+        health::preflight::{Capability, Finding},
+        retention::Retention,
+    },
     inventory::Cluster,
     rules::action::{ErrorKind, Failure},
 };
@@ -47,7 +50,7 @@ async fn check_bucket_access(cluster: &Cluster) -> Result<String, Failure> {
     };
     let warnings = [
         unreadable_warning(&entries),
-        retention_warning(&bucket, &entries).await,
+        retention_warning(&bucket, cluster, &entries).await,
         aborted.err().map(|failure| format!("Failed uploads stay in the bucket: {failure}.")),
         bucket.encryption_warning().await.map(str::to_owned),
     ];
@@ -90,10 +93,27 @@ async fn describe_newest(
 
 /// Warns if deletes fail. A delete is tested only if expired backups remain, because the test leaves a delete marker in
 /// a versioned bucket.
-async fn retention_warning(bucket: &Bucket<'_>, entries: &[BucketBackup]) -> Option<String> {
-    let newest = entries.first()?.manifest.as_ref().ok()?;
-    let limits = (bucket.settings.keep, bucket.settings.max_age);
-    if retention::expired_backups(entries, newest, &[], limits).is_empty() {
+async fn retention_warning(
+    bucket: &Bucket<'_>,
+    cluster: &Cluster,
+    entries: &[BucketBackup],
+) -> Option<String> {
+    let newest = &entries.first()?.manifest.as_ref().ok()?.note;
+    // Without the journal, pinned backups count as expired. That only causes a needless test.
+    let retention = Retention {
+        run: newest.run,
+        now: newest.at,
+        keep: bucket.settings.keep,
+        max_age: bucket.settings.max_age,
+        interval: cluster
+            .schedule
+            .iter()
+            .find(|(name, _)| name.as_str() == "etcd-backup")
+            .map(|it| it.1),
+        rebuilds: Vec::new(),
+        pins: Vec::new(),
+    };
+    if retention::expired_backups(entries, &retention).is_empty() {
         return None;
     }
     retention::delete(bucket, &[PERMISSION_TEST_RUN]).await.1

@@ -19,6 +19,7 @@ use crate::{
 };
 use quorate_domain::{
     base::id::RunId,
+    etcd::retention::Retention,
     inventory::s3::S3,
     rules::action::{ErrorKind, Failure},
 };
@@ -39,11 +40,11 @@ pub(crate) struct UploadOutcome {
     pub(crate) warnings: Vec<String>,
 }
 
-/// Uploads the backup that `run` kept on a host. The last backup before each of the `rebuilds` is retained.
+/// Uploads the backup that `run` kept on a host.
 pub(crate) async fn upload(
     host: HostBackups<'_>,
     run: RunId,
-    rebuilds: &[RunId],
+    retention: Retention,
 ) -> Result<UploadOutcome, Failure> {
     let bucket = Bucket::for_cluster(host.cluster).await?;
     let note =
@@ -74,12 +75,8 @@ pub(crate) async fn upload(
             return Err(Failure::new(ErrorKind::Unavailable, message));
         }
     }
-    let expired = retention::expired_backups(
-        &entries,
-        &manifest,
-        rebuilds,
-        (settings.keep, settings.max_age),
-    );
+    let retention = Retention { run, keep: settings.keep, max_age: settings.max_age, ..retention };
+    let expired = retention::expired_backups(&entries, &retention);
     let (removed, undeleted) = retention::delete(&bucket, &expired).await;
     let warnings = unreadable_warning(&entries).into_iter().chain(undeleted).collect();
     Ok(UploadOutcome { url, removed, warnings })
@@ -122,8 +119,9 @@ async fn read_part(
 }
 
 fn missing_or_corrupt_failure(host: HostBackups<'_>) -> Failure {
-    let message = format!("this run's backup of {} is missing or corrupt", host.member.name);
-    Failure::new(ErrorKind::NotFound, message)
+    let message = format!("the local backup of {} is missing or corrupt", host.member.name);
+    // Not `NotFound`, which a missing bucket causes too. The schedule stops retrying an upload only after a `Conflict`.
+    Failure::new(ErrorKind::Conflict, message)
 }
 
 /// Aborts a failed or cancelled upload, because S3 would keep its parts indefinitely.

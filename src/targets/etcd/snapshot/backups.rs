@@ -7,8 +7,10 @@
 //! All members share that folder, because each run backs up only one of them.
 
 use std::{
+    cmp::Reverse,
     fs::{self, File},
-    io::Read as _,
+    io::{self, Read as _},
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
     sync::atomic::{AtomicBool, Ordering},
     time::Duration,
@@ -18,13 +20,14 @@ use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 use serde_json::Value as Json;
 
+use crate::dispatch::action::ActionContext;
 use crate::host::{
     questions::find_member,
     remote::HostRequest,
     storage::{
         copy::hex,
         files::{
-            blocking_read_with_timeout, exists, free_bytes, remove_created_path, rename,
+            blocking_read_with_timeout, exists, io_failure, remove_created_path, rename,
             sorted_dir_entries, write_atomic,
         },
     },
@@ -34,8 +37,12 @@ use quorate_domain::{
         id::{EtcdId, MemberName, RunId},
         time::Time,
     },
-    inventory::{Backups, Cluster, Member, platform::PlatformCapability},
-    rules::action::{ErrorKind, Failure},
+    etcd::retention::{BackupState, Retention, StoredBackup},
+    inventory::{Cluster, Member, platform::PlatformCapability},
+    rules::{
+        action::{ErrorKind, Failure},
+        expr::Value,
+    },
 };
 
 /// The description stored beside a backup.
@@ -49,26 +56,58 @@ pub(crate) struct BackupMetadata {
     pub(crate) snapshot: Json,
 }
 
+impl BackupMetadata {
+    /// The state of a backup whose snapshot exists.
+    pub(crate) fn state(&self) -> BackupState {
+        let revision = self.snapshot["revision"].as_i64().unwrap_or(0);
+        BackupState::Intact { at: self.at, revision }
+    }
+}
+
 /// Whether a cluster's backups are on the server instead of its members' hosts or volumes.
 pub(crate) fn are_kept_on_server(cluster: &Cluster) -> bool {
     !cluster.etcd.capabilities().contains(&PlatformCapability::ReadData)
+}
+
+/// The cluster's retention for a call, with the limits of its local backups. The executor adds the arguments.
+pub(crate) fn retention_for(on: ActionContext<'_>) -> Retention {
+    let arg = |name: &str| on.call.args.get(name);
+    let list = |name: &str| arg(name).and_then(Value::as_list).unwrap_or_default().iter();
+    let time = |value: &Value| if let Value::Time(at) = value { Some(Time(*at)) } else { None };
+    let interval = if let Some(Value::Duration(millis)) = arg("interval") {
+        Some(Duration::from_millis(millis.unsigned_abs()))
+    } else {
+        None
+    };
+    Retention {
+        run: on.call.run,
+        now: arg("now").and_then(time).unwrap_or(on.call.started_at),
+        keep: on.cluster.etcd.backups.keep,
+        max_age: on.cluster.etcd.backups.max_age,
+        interval,
+        rebuilds: list("rebuilds").filter_map(|id| RunId::parse(id.as_str()?)).collect(),
+        pins: list("pins").filter_map(time).collect(),
+    }
 }
 
 /// The backups of one member, or all those of a cluster on the server.
 #[derive(Clone, Debug)]
 pub(crate) struct MemberBackupStore {
     pub(crate) dir: PathBuf,
-    limits: Backups,
 }
 
 impl MemberBackupStore {
     pub(crate) fn for_member(cluster: &Cluster, member: &Member) -> Self {
-        let limits = cluster.etcd.backups.clone();
-        let mut dir = limits.dir.join("kept").join(cluster.name.as_str());
+        let mut store = Self::on_server(cluster);
         if !are_kept_on_server(cluster) {
-            dir.push(member.name.as_str());
+            store.dir.push(member.name.as_str());
         }
-        Self { dir, limits }
+        store
+    }
+
+    /// The store of a cluster whose backups are kept on the server.
+    pub(crate) fn on_server(cluster: &Cluster) -> Self {
+        Self { dir: cluster.etcd.backups.dir.join("kept").join(cluster.name.as_str()) }
     }
 
     /// The path of the backup that a run stored.
@@ -112,77 +151,49 @@ impl MemberBackupStore {
         .collect()
     }
 
-    /// The runs whose backup has a lower revision than the one before it, as after the cluster restarted empty. The
-    /// retention can treat them as rebuilds, to spare what may be the last copy of the old data.
-    pub(crate) fn runs_after_revision_drops(&self) -> Result<Vec<RunId>, Failure> {
-        let mut notes = self.list_metadata()?;
-        notes.retain(|note| self.backup_path(note.run).exists());
-        let revision = |note: &BackupMetadata| note.snapshot["revision"].as_i64();
-        let drops = notes.windows(2).filter(|pair| revision(&pair[0]) < revision(&pair[1]));
-        Ok(drops.map(|pair| pair[0].run).collect())
+    /// Removes the expired backups, and returns their runs.
+    pub(crate) fn remove_expired(&self, retention: &Retention) -> Result<Vec<RunId>, Failure> {
+        self.remove(retention.expired(&self.list()?))
     }
 
-    /// Removes the backups beyond `keep` and `max_age`, and returns their runs. The backup of the current run, `own`,
-    /// stays. So does the last one before each of the `rebuilds`, which may be the only copy of what that rebuild lost.
-    pub(crate) fn apply_retention(
-        &self,
-        own: RunId,
-        rebuilds: &[RunId],
-        now: Time,
-    ) -> Result<Vec<RunId>, Failure> {
-        let (mut stay, mut gone) = (1, Vec::new());
-        for note in self.removable_backups(own, rebuilds)? {
-            let is_young = self.limits.max_age.is_none_or(|age| now.since(note.at) <= age);
-            if stay < self.limits.keep && is_young && exists(&self.backup_path(note.run))? {
-                stay += 1;
-            } else {
-                gone.extend(self.remove(note.run)?);
-            }
-        }
-        Ok(gone)
-    }
-
-    /// Removes the oldest backups until `bytes` are free for a repair, and returns their runs. Spares the same backups
-    /// as `apply_retention`, and removes nothing if removing all the others would still not free enough.
+    /// Removes just enough backups to free `lacking` more bytes, and returns their runs. Removes nothing, and returns
+    /// `None`, if the retention does not allow that many.
     pub(crate) fn free_disk_space(
         &self,
-        own: RunId,
-        rebuilds: &[RunId],
-        bytes: u64,
-    ) -> Result<Vec<RunId>, Failure> {
-        let (mut notes, mut gone) = (self.removable_backups(own, rebuilds)?, Vec::new());
-        let sizes = notes.iter().filter_map(|note| fs::metadata(self.backup_path(note.run)).ok());
-        if free_bytes(&self.dir)? + sizes.map(|file| file.len()).sum::<u64>() < bytes {
-            return Ok(gone);
-        }
-        while free_bytes(&self.dir)? < bytes
-            && let Some(note) = notes.pop()
-        {
-            gone.extend(self.remove(note.run)?);
-        }
-        Ok(gone)
+        retention: &Retention,
+        lacking: u64,
+    ) -> Result<Option<Vec<RunId>>, Failure> {
+        retention.to_free(&self.list()?, lacking).map(|runs| self.remove(runs)).transpose()
     }
 
-    /// The metadata of the backups that may be removed, newest first.
-    fn removable_backups(
-        &self,
-        own: RunId,
-        rebuilds: &[RunId],
-    ) -> Result<Vec<BackupMetadata>, Failure> {
-        let mut notes = self.list_metadata()?;
-        let there =
-            || notes.iter().map(|note| note.run).filter(|run| self.backup_path(*run).exists());
-        let before = rebuilds.iter().filter_map(|rebuild| there().find(|run| run < rebuild));
-        let spared: Vec<RunId> = before.chain([own]).collect();
-        notes.retain(|note| !spared.contains(&note.run));
-        Ok(notes)
+    /// The backups as the retention sees them, newest first.
+    pub(crate) fn list(&self) -> Result<Vec<StoredBackup>, Failure> {
+        let notes = self.list_metadata()?;
+        let state = BackupState::Unreadable { is_transient: false };
+        let unreadable = self.runs_with_unreadable_metadata(&notes).into_iter();
+        let mut all: Vec<_> = unreadable.map(|run| StoredBackup { run, bytes: 0, state }).collect();
+        for note in notes {
+            let path = self.backup_path(note.run);
+            let (bytes, state) = match fs::metadata(&path) {
+                // A restore links to the backup, which then frees nothing.
+                Ok(file) => (if file.nlink() > 1 { 0 } else { file.len() }, note.state()),
+                Err(error) if error.kind() == io::ErrorKind::NotFound => (0, BackupState::Damaged),
+                Err(error) => return Err(io_failure("stat of", &path, &error)),
+            };
+            all.push(StoredBackup { run: note.run, bytes, state });
+        }
+        all.sort_by_key(|backup| Reverse(backup.run));
+        Ok(all)
     }
 
-    /// Removes a run's backup. Returns the run if its snapshot existed.
-    fn remove(&self, run: RunId) -> Result<Option<RunId>, Failure> {
-        let was_there = remove_created_path(&self.backup_path(run))?;
-        remove_created_path(&self.backup_path(run).with_extension("json"))?;
-        Ok(was_there.then_some(run))
+    /// Removes the backups of these runs. Returns those whose snapshot existed.
+    fn remove(&self, runs: Vec<RunId>) -> Result<Vec<RunId>, Failure> {
+        let mut removed = Vec::new();
+        for run in runs {
+            removed.extend(remove_created_path(&self.backup_path(run))?.then_some(run));
+            remove_created_path(&self.backup_path(run).with_extension("json"))?;
+        }
+        Ok(removed)
     }
 
     /// Whether a backup still matches its checksum.
@@ -248,24 +259,23 @@ impl HostRequest for NewestBackup {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::{missing_tools, mk_cluster};
+    use crate::testing::{missing_tools, mk_call, mk_cluster};
 
-    #[test]
-    fn backup_before_reset_is_spared() {
-        let dir = tempfile::tempdir().unwrap();
-        let mut cluster = mk_cluster(dir.path(), &[1, 2, 3], missing_tools());
-        cluster.etcd.backups.keep = 1;
-        let store = MemberBackupStore::for_member(&cluster, &cluster.etcd.members[0]);
-        for (number, revision) in [(1, 800), (2, 900), (3, 1), (4, 5)] {
-            let (run, from) = (RunId(uuid::Uuid::from_u128(number)), dir.path().join("snapshot"));
-            fs::write(&from, "keys").unwrap();
-            let snapshot = serde_json::json!({"revision": revision});
-            store.put(&from, &BackupMetadata { run, at: Time(0), snapshot }).unwrap();
-            let drops = store.runs_after_revision_drops().unwrap();
-            store.apply_retention(run, &drops, Time(0)).unwrap();
-        }
-        let left = store.list_metadata().unwrap();
-        assert_eq!(left.iter().map(|note| note.run.0.as_u128()).collect::<Vec<_>>(), [4, 2]);
+    fn run(number: u128) -> RunId {
+        RunId(uuid::Uuid::from_u128(number))
+    }
+
+    /// Stores a backup of four bytes as the call's run, applies the retention, and returns the runs that are left.
+    fn keep(cluster: &Cluster, args: &[(&str, Value)], number: u128, hour: i64) -> Vec<u128> {
+        let store = MemberBackupStore::for_member(cluster, &cluster.etcd.members[0]);
+        let mut call = mk_call("etcd.keep_backup", args);
+        (call.run, call.started_at) = (run(number), Time(hour * 3_600_000));
+        let from = cluster.etcd.backups.dir.with_file_name("snapshot");
+        fs::write(&from, "keys").unwrap();
+        let note = BackupMetadata { run: call.run, at: call.started_at, snapshot: Json::Null };
+        store.put(&from, &note).unwrap();
+        store.remove_expired(&retention_for(ActionContext { cluster, call: &call })).unwrap();
+        store.list_metadata().unwrap().iter().map(|note| note.run.0.as_u128()).collect()
     }
 
     #[test]
@@ -274,42 +284,30 @@ mod tests {
         let mut cluster = mk_cluster(dir.path(), &[1, 2, 3], missing_tools());
         cluster.etcd.backups.keep = 3;
         cluster.etcd.backups.max_age = Some(Duration::from_hours(10));
-        let shelf = MemberBackupStore::for_member(&cluster, &cluster.etcd.members[0]);
-        let run = |number| RunId(uuid::Uuid::from_u128(number));
-        let keep = |number: u128, hour: i64| {
-            let (from, at) = (dir.path().join("snapshot"), Time(hour * 3_600_000));
-            fs::write(&from, "keys").unwrap();
-            shelf
-                .put(&from, &BackupMetadata { run: run(number), at, snapshot: Json::Null })
-                .unwrap();
-            let rebuilds = if (20..30).contains(&number) { vec![run(19)] } else { Vec::new() };
-            shelf.apply_retention(run(number), &rebuilds, at).unwrap();
-            shelf
-                .list_metadata()
-                .unwrap()
-                .iter()
-                .map(|note| note.run.0.as_u128())
-                .collect::<Vec<_>>()
-        };
-        keep(11, 1);
-        fs::write(shelf.dir.join("by-hand.db"), "somebody's").unwrap();
-        keep(12, 2);
-        keep(13, 3);
-        assert_eq!(keep(14, 4), [14, 13, 12]);
-        assert_eq!(keep(15, 14), [15, 14]);
-        assert_eq!(keep(16, 99), [16]);
-        assert_eq!(keep(1, 0), [16, 1], "the clock was put back");
-        assert_eq!(keep(20, 200), [20, 16], "a loss is open");
-        assert_eq!(keep(30, 201), [30, 20]);
-        assert_eq!(shelf.free_disk_space(run(30), &[], 1).unwrap(), []);
-        let more = free_bytes(&shelf.dir).unwrap() + (1 << 38);
-        assert_eq!(shelf.free_disk_space(run(30), &[], more).unwrap(), [], "it would not help");
-        File::create(shelf.backup_path(run(20))).unwrap().set_len(1 << 39).unwrap();
-        assert_eq!(shelf.free_disk_space(run(30), &[run(25)], more).unwrap(), []);
-        assert_eq!(shelf.free_disk_space(run(30), &[], more).unwrap(), [run(20)]);
-        assert!(shelf.dir.join("by-hand.db").exists());
-        assert_eq!(shelf.runs_with_unreadable_metadata(&shelf.list_metadata().unwrap()), []);
-        fs::write(shelf.backup_path(run(30)).with_extension("json"), "{").unwrap();
-        assert_eq!(shelf.runs_with_unreadable_metadata(&shelf.list_metadata().unwrap()), [run(30)]);
+        let (cluster, member) = (&cluster, &cluster.etcd.members[0]);
+        let store = MemberBackupStore::for_member(cluster, member);
+        keep(cluster, &[], 11, 1);
+        fs::write(store.dir.join("by-hand.db"), "somebody's").unwrap();
+        keep(cluster, &[], 12, 2);
+        keep(cluster, &[], 13, 3);
+        assert_eq!(keep(cluster, &[], 14, 4), [14, 13, 12]);
+        assert_eq!(keep(cluster, &[], 15, 14), [15, 14]);
+        assert_eq!(keep(cluster, &[], 16, 99), [16]);
+        assert_eq!(keep(cluster, &[], 1, 0), [16, 1], "the clock was put back");
+        let rebuilds = [("rebuilds", Value::list(vec![Value::str(run(19).to_string())]))];
+        assert_eq!(keep(cluster, &rebuilds, 20, 200), [20, 16], "a loss is open");
+        let pins = [("pins", Value::list(vec![Value::Time(200 * 3_600_000)]))];
+        assert_eq!(keep(cluster, &pins, 25, 300), [25, 20], "the history is in doubt");
+        assert_eq!(keep(cluster, &[], 30, 301), [30, 25]);
+
+        let call = mk_call("etcd.prune_backups", &[]);
+        let retention = retention_for(ActionContext { cluster, call: &call });
+        assert_eq!(store.free_disk_space(&retention, 0), Ok(Some(Vec::new())));
+        assert_eq!(store.free_disk_space(&retention, 5), Ok(None), "it would not help");
+        assert_eq!(store.free_disk_space(&retention, 4), Ok(Some(vec![run(25)])));
+        assert!(store.dir.join("by-hand.db").exists());
+        assert_eq!(store.runs_with_unreadable_metadata(&store.list_metadata().unwrap()), []);
+        fs::write(store.backup_path(run(30)).with_extension("json"), "{").unwrap();
+        assert_eq!(store.runs_with_unreadable_metadata(&store.list_metadata().unwrap()), [run(30)]);
     }
 }

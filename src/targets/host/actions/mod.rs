@@ -22,9 +22,13 @@ mod tests;
 
 use crate::dispatch::action::Action;
 
-/// The actions that an agent may lack without counting as outdated, because only kubeadm's hosts need them.
-pub(crate) const OPTIONAL_ACTIONS: [&str; 3] =
-    ["host.certificates.inspect", "host.certificates.renew", "host.service.await_ready"];
+/// The actions that an agent may lack without counting as outdated, because only kubeadm's hosts or backups need them.
+pub(crate) const OPTIONAL_ACTIONS: [&str; 4] = [
+    "host.certificates.inspect",
+    "host.certificates.renew",
+    "host.service.await_ready",
+    crate::etcd::actions::PRUNE_BACKUPS,
+];
 
 /// All host actions.
 pub(crate) fn all_actions() -> Vec<Box<dyn Action>> {

@@ -1,4 +1,5 @@
-//! `etcd.keep_backup` stores a run's snapshot as a backup. `etcd.take_backup` uses a backup as the run's snapshot.
+//! `etcd.prune_backups` frees the space for a backup, and `etcd.keep_backup` stores a run's snapshot as one.
+//! `etcd.take_backup` uses a backup as the run's snapshot.
 
 use std::fs;
 
@@ -7,14 +8,18 @@ use crate::{
         Action, ActionContext, ActionFuture, member_arg, optional_arg, required_arg,
     },
     etcd::actions::{rehearse::remove_run_files, snapshot},
-    etcd::snapshot::backups::{BackupMetadata, MemberBackupStore},
+    etcd::snapshot::backups::{BackupMetadata, MemberBackupStore, retention_for},
     host::{
         process::command::DATA_DIR_TIMEOUT,
-        storage::files::{self, run_blocking},
+        storage::{
+            files::{self, run_blocking},
+            paths::MemberRunPaths,
+        },
     },
 };
 use quorate_domain::{
     base::{id::RunId, text},
+    etcd::{backups::BackupRole, retention::Retention},
     inventory::platform::PlatformCapability,
     rules::{
         action::{
@@ -26,10 +31,12 @@ use quorate_domain::{
     safety::Role,
 };
 
-/// The rebuilds that have an open loss record or are still monitored. The executor adds them to the call.
-pub(crate) fn open_rebuild_runs(on: ActionContext<'_>) -> Vec<RunId> {
-    let listed = on.call.args.get("rebuilds").and_then(Value::as_list).unwrap_or_default();
-    listed.iter().filter_map(|id| RunId::parse(id.as_str()?)).collect()
+/// The name of [`PruneBackups`]. An agent that has this action also spares pinned backups.
+pub(crate) const PRUNE_BACKUPS: &str = "etcd.prune_backups";
+
+/// The output field `removed_runs`.
+pub(crate) fn removed_runs_field(removed: &[RunId]) -> (&'static str, Value) {
+    ("removed_runs", Value::list(removed.iter().map(|run| Value::str(run.to_string())).collect()))
 }
 
 /// Multiplies a size by a factor.
@@ -43,6 +50,72 @@ pub(crate) fn scale_bytes(bytes: u64, factor: f64) -> u64 {
     (bytes as f64 * factor) as u64
 }
 
+/// Removes backups until `factor` times the size of the member's data is free, if that is possible.
+fn free_space_on_host(
+    store: &MemberBackupStore,
+    retention: &Retention,
+    places: &MemberRunPaths,
+    factor: f64,
+) -> Result<Vec<RunId>, Failure> {
+    let wal = places.wal_dir.as_deref().map_or(Ok(0), files::directory_bytes)?;
+    let needed = scale_bytes(files::directory_bytes(&places.data_dir)? + wal, factor);
+    let lacking = needed.saturating_sub(files::free_bytes(&store.dir)?);
+    Ok(store.free_disk_space(retention, lacking)?.unwrap_or_default())
+}
+
+/// The `etcd.prune_backups` action.
+#[derive(Debug)]
+pub(crate) struct PruneBackups(ActionSpec);
+
+impl PruneBackups {
+    pub(crate) fn new() -> Self {
+        Self(
+            ActionSpec::new(
+                PRUNE_BACKUPS,
+                ChangeScope::OwnFiles,
+                OnResume::Rerun,
+                "Removes just enough of the member's backups for its backup disk to have `etcd.backups.min_free`. \
+                 Spares the newest backup and the last one of each earlier history, and removes nothing if that \
+                 would not free enough.",
+            )
+            .needs_capabilities(&[PlatformCapability::ReadData])
+            .with_args(vec![member_arg()])
+            .with_backup_role(BackupRole::Prune)
+            .with_output(Type::record([("removed_runs", Type::list(Type::Str))])),
+        )
+    }
+}
+
+impl Action for PruneBackups {
+    fn spec(&self) -> &ActionSpec {
+        &self.0
+    }
+
+    fn act<'a>(
+        &'a self,
+        on: ActionContext<'a>,
+        _before: &'a Value,
+    ) -> ActionFuture<'a, CallSuccess> {
+        Box::pin(async move {
+            let (store, places) =
+                (MemberBackupStore::for_member(on.cluster, on.member()?), on.data_paths()?);
+            let (retention, factor) = (retention_for(on), on.cluster.etcd.backups.min_free_factor);
+            run_blocking(move |_| {
+                let removed = free_space_on_host(&store, &retention, &places, factor)?;
+                let output = Value::map([removed_runs_field(&removed)]);
+                Ok(CallSuccess { output, changed: !removed.is_empty() })
+            })
+            .await
+        })
+    }
+
+    fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
+        let Ok(member) = on.member() else { return Vec::new() };
+        let dir = MemberBackupStore::for_member(on.cluster, member).dir;
+        vec![format!("rm {0}/<oldest>.db {0}/<oldest>.json", dir.display())]
+    }
+}
+
 /// The `etcd.keep_backup` action.
 #[derive(Debug)]
 pub(crate) struct KeepBackup(ActionSpec);
@@ -54,9 +127,8 @@ impl KeepBackup {
                 "etcd.keep_backup",
                 ChangeScope::OwnFiles,
                 OnResume::Rerun,
-                "Keeps this run's snapshot as a backup. Removes backups beyond `etcd.backups.keep` and `max_age`, then \
-                 the oldest ones until a repair has enough disk space (1.5 times `min_free`). The last backup before a \
-                 rebuild is kept while that rebuild's loss record is open or the rebuild is still being watched.",
+                "Keeps this run's snapshot as a backup. Removes expired backups, then others until a repair has enough \
+                 disk space (1.5 times `min_free`). Spares the last backup of each earlier history.",
             )
             .needs_capabilities(&[PlatformCapability::ReadData])
             .with_args(vec![member_arg(), required_arg("snapshot", ArgType::Any, "The output of etcd.snapshot.")])
@@ -66,6 +138,7 @@ impl KeepBackup {
                 ("removed", Type::Int),
                 ("removed_runs", Type::list(Type::Str)),
             ]))
+            .with_backup_role(BackupRole::Store)
             .reports_figures(),
         )
     }
@@ -91,25 +164,20 @@ impl Action for KeepBackup {
             })?;
             let (run, at) = (on.call.run, on.call.started_at);
             let note = BackupMetadata { run, at, snapshot: snapshot.to_json() };
-            // Remove old backups until 50% more space is free than a repair needs, because the data grows. This must
-            // happen before the disk fills: old backups are removed only here, and on a full disk a backup fails before
-            // it reaches this step.
+            // Leave 50% more free space than a repair needs, because the data grows and a repair prunes nothing.
             let factor = on.cluster.etcd.backups.min_free_factor * 1.5;
-            let mut rebuilds = open_rebuild_runs(on);
+            let retention = retention_for(on);
             run_blocking(move |_| {
                 backups.put(&places.snapshot(), &note)?;
-                rebuilds.extend(backups.runs_after_revision_drops()?);
                 remove_run_files(&places)?;
-                let mut gone = backups.apply_retention(run, &rebuilds, at)?;
-                let needed = scale_bytes(files::directory_bytes(&places.data_dir)?, factor);
-                gone.extend(backups.free_disk_space(run, &rebuilds, needed)?);
+                let mut gone = backups.remove_expired(&retention)?;
+                gone.extend(free_space_on_host(&backups, &retention, &places, factor)?);
                 let removed = i64::try_from(gone.len()).unwrap_or(i64::MAX);
-                let gone = gone.iter().map(|run| Value::str(run.to_string()));
                 let output = Value::map([
                     ("path", Value::str(backups.backup_path(run).to_string_lossy())),
                     ("backup_bytes", bytes),
                     ("removed", Value::Int(removed)),
-                    ("removed_runs", Value::list(gone.collect())),
+                    removed_runs_field(&gone),
                 ]);
                 Ok(CallSuccess { output, changed: true })
             })

@@ -4,14 +4,19 @@ use std::{path::PathBuf, time::Duration};
 
 use crate::{
     dispatch::action::{Action, ActionContext, ActionFuture, member_arg, optional_arg},
-    etcd::actions::backup::open_rebuild_runs,
+    etcd::actions::backup::removed_runs_field,
     etcd::{
         bucket::{download::download, folder_url, upload::upload},
-        snapshot::{backups::MemberBackupStore, transfer::HostBackups},
+        snapshot::{
+            backups::{MemberBackupStore, retention_for},
+            transfer::HostBackups,
+        },
     },
     kubernetes::statefulset::volume,
 };
 use quorate_domain::{
+    base::id::RunId,
+    etcd::backups::BackupRole,
     inventory::platform::PlatformCapability,
     rules::{
         action::{ActionSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume},
@@ -31,6 +36,15 @@ async fn host_backups(on: ActionContext<'_>) -> Result<HostBackups<'_>, Failure>
     Ok(HostBackups { cluster: on.cluster, member })
 }
 
+/// The run whose backup the call uploads.
+fn uploaded_run(on: ActionContext<'_>) -> Result<RunId, Failure> {
+    let Some(text) = on.call.text("backup") else { return Ok(on.call.run) };
+    RunId::parse(text).ok_or_else(|| {
+        let message = format!("`backup` must be the full ID of a run, not {text:?}");
+        Failure::new(ErrorKind::Invalid, message).before_any_change()
+    })
+}
+
 /// The `etcd.upload_backup` action.
 #[derive(Debug)]
 pub(crate) struct UploadBackup(ActionSpec);
@@ -42,18 +56,17 @@ impl UploadBackup {
                 "etcd.upload_backup",
                 ChangeScope::OwnFiles,
                 OnResume::Rerun,
-                "Uploads the backup that this run kept with `etcd.keep_backup` or `etcd.save_backup` to the bucket in \
+                "Uploads a backup that `etcd.keep_backup` or `etcd.save_backup` kept to the bucket in \
                  `etcd.backups.s3`, then deletes the bucket's expired backups. An older backup that cannot be read or \
                  deleted causes only a warning.",
             )
-            .with_args(vec![member_arg()])
+            .with_args(vec![member_arg(), optional_arg("backup", ArgType::Text, "The full ID of the run that took the backup. By default, this run.")])
             .with_output(Type::record([
                 ("url", Type::Str),
                 ("removed_runs", Type::list(Type::Str)),
                 ("warnings", Type::list(Type::Str)),
             ]))
-            // `reports_figures` also makes the executor add the `rebuilds` argument to the call. Retention needs that
-            // argument to keep the last backup before each rebuild.
+            .with_backup_role(BackupRole::Upload)
             .reports_figures()
             .with_timeout(TRANSFER_TIMEOUT),
         )
@@ -79,13 +92,13 @@ impl Action for UploadBackup {
         _before: &'a Value,
     ) -> ActionFuture<'a, CallSuccess> {
         Box::pin(async move {
+            let run = uploaded_run(on)?;
             let uploaded =
-                upload(host_backups(on).await?, on.call.run, &open_rebuild_runs(on)).await?;
-            let removed = uploaded.removed.iter().map(|run| Value::str(run.to_string())).collect();
+                Box::pin(upload(host_backups(on).await?, run, retention_for(on))).await?;
             let warnings = uploaded.warnings.into_iter().map(Value::str).collect();
             let fields = [
                 ("url", Value::str(uploaded.url)),
-                ("removed_runs", Value::list(removed)),
+                removed_runs_field(&uploaded.removed),
                 ("warnings", Value::list(warnings)),
             ];
             Ok(CallSuccess { output: Value::map(fields), changed: true })
@@ -95,9 +108,10 @@ impl Action for UploadBackup {
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
         let Ok(member) = on.member() else { return Vec::new() };
         let url = folder_url(on.cluster).unwrap_or_else(|| "<bucket>".into());
+        let run = uploaded_run(on).unwrap_or(on.call.run);
         vec![format!(
             "aws s3 cp {} {url}/",
-            MemberBackupStore::for_member(on.cluster, member).backup_path(on.call.run).display()
+            MemberBackupStore::for_member(on.cluster, member).backup_path(run).display()
         )]
     }
 }

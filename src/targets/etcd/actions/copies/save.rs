@@ -6,6 +6,7 @@
 
 use std::{
     path::{Path, PathBuf},
+    sync::Arc,
     time::Duration,
 };
 
@@ -14,7 +15,7 @@ use serde_json::{Value as Json, json};
 use crate::{
     dispatch::action::{Action, ActionContext, ActionFuture, member_arg, optional_arg},
     etcd::actions::{
-        backup::scale_bytes,
+        backup::{removed_runs_field, scale_bytes},
         snapshot::{
             hash_keys_at_revision, prepare_partial_file, stream_snapshot_to_file,
             unusable_data_reason,
@@ -23,7 +24,10 @@ use crate::{
     etcd::{
         client::{EtcdCallError, EtcdConnection, RAFT_CALL_TIMEOUT},
         probe::fetch_member_status,
-        snapshot::backups::{BackupMetadata, MemberBackupStore, are_kept_on_server},
+        snapshot::{
+            backups::{BackupMetadata, MemberBackupStore, are_kept_on_server, retention_for},
+            space::{DiskSpace, Reservation, reserve},
+        },
     },
     host::storage::{
         database::{SnapshotContents, read_snapshot},
@@ -31,7 +35,8 @@ use crate::{
     },
 };
 use quorate_domain::{
-    base::text,
+    base::{id::RunId, text},
+    etcd::backups::BackupRole,
     etcd::probe::{evidence::MemberStatus, reading::UnknownReadingCause},
     inventory::Cluster,
     rules::{
@@ -60,8 +65,9 @@ impl SaveBackup {
                 ChangeScope::OwnFiles,
                 OnResume::Rerun,
                 "Streams a snapshot of the member to `etcd.backups.dir` on the quorate server, without needing a \
-                 leader. Verifies its checksum and structure, keeps it as a backup, and removes expired backups. Only \
-                 for clusters that lack the capability `read_data`.",
+                 leader. If the disk lacks space, first removes just enough backups, as `etcd.prune_backups` does. \
+                 Verifies the snapshot's checksum and structure, keeps it as a backup, and removes expired backups. \
+                 Only for clusters that lack the capability `read_data`.",
             )
             .with_args(vec![member_arg(), optional_arg("from", ArgType::Word(&["member", "endpoints"]), "Where the snapshot comes from: the `member` (default), or any voter with a leader that answers at `etcd.endpoints`, such as behind a load balancer.")])
             .with_output(Type::record([
@@ -69,7 +75,9 @@ impl SaveBackup {
                 ("revision", Type::Int),
                 ("backup_bytes", Type::Int),
                 ("removed_runs", Type::list(Type::Str)),
+                ("removed_for_space", Type::Int),
             ]))
+            .with_backup_role(BackupRole::Store)
             .reports_figures()
             .with_timeout(SAVE_TIMEOUT),
         )
@@ -117,31 +125,35 @@ fn server_store(on: ActionContext<'_>) -> Result<MemberBackupStore, Failure> {
 }
 
 async fn save_backup(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
-    let (store, run, at) = (server_store(on)?, on.call.run, on.call.started_at);
+    let (store, retention) = (server_store(on)?, retention_for(on));
+    // The time is that of this attempt. The first may have been long ago, in another history of the cluster.
+    let (run, at) = (on.call.run, retention.now);
     let (partial, path) = (store.dir.join(PARTIAL_SNAPSHOT_FILE), store.backup_path(run));
     prepare_partial_file(&store.dir, &partial).await?;
     let (name, url) = snapshot_source(on).await?;
-    let received = Box::pin(receive_snapshot(on.cluster, (name, url), &partial)).await;
-    // Leave 50% more free space than the next backup needs, because the data grows.
-    let factor = on.cluster.etcd.backups.min_free_factor * 1.5;
+    let mut removed = Vec::new();
+    let received = Box::pin(receive_snapshot(on, (name, url), &partial, &mut removed)).await;
     run_blocking(move |_| {
-        let mut snapshot = received.inspect_err(|_| {
+        let mut snapshot = received.map_err(|mut failure| {
             files::remove_created_path(&partial).ok(); // The next attempt retries a failed removal.
+            if !removed.is_empty() {
+                let count = text::count(removed.len(), "older backup");
+                failure.message = format!("{failure}. quorate had removed {count} to free space");
+            }
+            failure
         })?;
         snapshot["path"] = json!(path.to_string_lossy());
         let note = BackupMetadata { run, at, snapshot };
         files::remove_created_path(&path)?; // An interrupted attempt may have stored it.
         store.put(&partial, &note)?;
-        let bytes = note.snapshot["bytes"].as_u64().unwrap_or(0);
-        let drops = store.runs_after_revision_drops()?;
-        let mut removed = store.apply_retention(run, &drops, at)?;
-        removed.extend(store.free_disk_space(run, &drops, scale_bytes(bytes, factor))?);
-        let removed = removed.iter().map(|old| Value::str(old.to_string()));
+        let for_space = i64::try_from(removed.len()).unwrap_or(i64::MAX);
+        removed.extend(store.remove_expired(&retention)?);
         let output = Value::map([
             ("path", Value::str(path.to_string_lossy())),
             ("revision", Value::Int(note.snapshot["revision"].as_i64().unwrap_or(0))),
-            ("backup_bytes", Value::Int(i64::try_from(bytes).unwrap_or(i64::MAX))),
-            ("removed_runs", Value::list(removed.collect())),
+            ("backup_bytes", Value::Int(note.snapshot["bytes"].as_i64().unwrap_or(0))),
+            removed_runs_field(&removed),
+            ("removed_for_space", Value::Int(for_space)),
         ]);
         Ok(CallSuccess { output, changed: true })
     })
@@ -165,12 +177,14 @@ async fn snapshot_source(on: ActionContext<'_>) -> Result<(&str, &str), Failure>
 }
 
 /// Streams a snapshot to a file and verifies it. Returns the fields of `etcd.snapshot`'s output, except for `path` and
-/// for `hash`, which only etcdutl computes.
+/// for `hash`, which only etcdutl computes. Adds the backups that had to make way to `removed`.
 async fn receive_snapshot(
-    cluster: &Cluster,
+    on: ActionContext<'_>,
     (name, url): (&str, &str),
     to: &Path,
+    removed: &mut Vec<RunId>,
 ) -> Result<Json, Failure> {
+    let cluster = on.cluster;
     let what = format!("taking a snapshot of {name}");
     let failed = |mut error: EtcdCallError| {
         if cluster.etcd.auth.is_some() && error.lacks_valid_token() {
@@ -184,8 +198,8 @@ async fn receive_snapshot(
     if let Some(why) = unusable_data_reason(&status, false) {
         return Err(Failure::new(ErrorKind::Conflict, format!("{what} was refused: {why}")));
     }
-    let factor = cluster.etcd.backups.min_free_factor;
-    ensure_free_space(to, scale_bytes(status.db_size.unsigned_abs(), factor)).await?;
+    let (_reservation, freed) = reserve_space(on, to, &status).await?;
+    removed.extend(freed);
     let (sha256, bytes) = stream_snapshot_to_file(&mut api, to, &what, failed).await?;
     let file = to.to_owned();
     let contents = run_blocking(move |stop| Ok(read_snapshot(&file, stop))).await?;
@@ -227,24 +241,42 @@ async fn connect_and_catch_up(
     Ok((api, status))
 }
 
-/// Fails unless the disk of `file` has this much free space. quorate's journal may be on the same disk.
-async fn ensure_free_space(file: &Path, needed: u64) -> Result<(), Failure> {
-    let dir = file.parent().unwrap_or(file).to_owned();
-    run_blocking(move |_| {
-        let free = files::free_bytes(&dir)?;
-        if free >= needed {
-            return Ok(());
-        }
-        let message = format!(
-            "{} on the quorate server has {} free, but `etcd.backups.min_free` requires {}. Free some space, or point \
-             `etcd.backups.dir` at another disk",
-            dir.display(),
-            text::bytes(free),
-            text::bytes(needed)
-        );
-        Err(Failure::new(ErrorKind::DiskFull, message))
-    })
-    .await
+/// Reserves the space for a member's snapshot, and returns the backups that were removed for it.
+///
+/// A backup needs `min_free`, which leaves space for a survivor's snapshot. A member without a leader may be that
+/// survivor, so its snapshot only has to fit.
+async fn reserve_space(
+    on: ActionContext<'_>,
+    file: &Path,
+    status: &MemberStatus,
+) -> Result<(Arc<Reservation>, Vec<RunId>), Failure> {
+    let (store, retention, file) = (server_store(on)?, retention_for(on), file.to_owned());
+    let (settings, bytes) = (on.cluster.etcd.backups.clone(), status.db_size.unsigned_abs());
+    let min_free = status.leader.map_or(0, |_| scale_bytes(bytes, settings.min_free_factor));
+    let admit = move |disk: DiskSpace| {
+        let needed = min_free.max(bytes + disk.for_journal).saturating_add(disk.promised);
+        let removed = store.free_disk_space(&retention, needed.saturating_sub(disk.free))?;
+        removed.ok_or_else(|| no_space_failure(&store.dir, disk, bytes, needed))
+    };
+    run_blocking(move |_| reserve(&file, bytes, settings.journal_dir.as_deref(), admit)).await
+}
+
+fn no_space_failure(dir: &Path, disk: DiskSpace, bytes: u64, needed: u64) -> Failure {
+    let others = [(disk.for_journal, "the journal"), (disk.promised, "other running backups")];
+    let others = others.into_iter().filter(|(bytes, _)| *bytes > 0);
+    let others: Vec<_> =
+        others.map(|(bytes, who)| format!("{} for {who}", text::bytes(bytes))).collect();
+    let included =
+        if others.is_empty() { String::new() } else { format!(", with {}", text::list(others)) };
+    let message = format!(
+        "{} on the quorate server has {} free, but a snapshot of {} needs {}{included}. Removing older backups would \
+         not free enough. Free some space, lower `etcd.backups.min_free`, or point `etcd.backups.dir` at another disk",
+        dir.display(),
+        text::bytes(disk.free),
+        text::bytes(bytes),
+        text::bytes(needed)
+    );
+    Failure::new(ErrorKind::DiskFull, message)
 }
 
 #[cfg(test)]
@@ -261,11 +293,17 @@ mod tests {
         assert!(!cluster.etcd.backups.dir.exists());
     }
 
-    #[tokio::test]
-    async fn full_disk_is_refused() {
+    #[test]
+    fn unwritten_space_is_promised_until_released() {
         let dir = tempfile::tempdir().unwrap();
-        let file = dir.path().join(PARTIAL_SNAPSHOT_FILE);
-        assert_eq!(ensure_free_space(&file, 1).await, Ok(()));
-        assert_eq!(ensure_free_space(&file, u64::MAX).await.unwrap_err().kind, ErrorKind::DiskFull);
+        let (file, other) = (dir.path().join(PARTIAL_SNAPSHOT_FILE), dir.path().join("other"));
+        let disk = |journal| reserve(&other, 0, journal, Ok).unwrap().1;
+        let (reservation, _) = reserve(&file, 100, None, Ok).unwrap();
+        assert_eq!((disk(None).promised, disk(None).for_journal), (100, 0));
+        std::fs::write(&file, [0; 30]).unwrap();
+        assert_eq!(disk(None).promised, 70);
+        drop(reservation);
+        assert_eq!(disk(None).promised, 0);
+        assert!(disk(Some(dir.path())).for_journal > 0);
     }
 }

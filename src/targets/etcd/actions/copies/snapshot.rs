@@ -268,7 +268,10 @@ pub(crate) async fn stream_snapshot_to_file(
     failed: impl Fn(EtcdCallError) -> Failure,
 ) -> Result<(String, u64), Failure> {
     let unwritten = |error: std::io::Error| files::io_failure("writing", to, &error);
-    let file = tokio::fs::File::create(to).await.map_err(unwritten)?;
+    // A snapshot has all of the cluster's secrets.
+    let mut options = tokio::fs::OpenOptions::new();
+    let file =
+        options.write(true).create_new(true).mode(0o600).open(to).await.map_err(unwritten)?;
     let mut file = tokio::io::BufWriter::with_capacity(1 << 20, file);
     let mut chunks =
         call_with_timeout(RAFT_CALL_TIMEOUT, api.client().snapshot()).await.map_err(&failed)?;

@@ -1,0 +1,69 @@
+//! What the cell knows about its cluster's backups: the newest one, and those that must not be deleted.
+
+use std::time::Duration;
+
+use crate::{
+    base::{text, time::Time},
+    cell::Cell,
+    etcd::{backups::backup_interval, retention::run_start},
+    journal::routine::PlaybookRunHistory,
+    rules::{action::Call, expr::Value},
+};
+
+impl Cell {
+    /// When the run of the newest backup started, whether or not its upload succeeded.
+    pub fn newest_backup_at(&self) -> Option<Time> {
+        let newest = |last: &PlaybookRunHistory| {
+            let pending = last.pending_upload.as_ref().map(|upload| run_start(upload.backup));
+            last.figures.backup_bytes.and(last.succeeded_at).max(pending)
+        };
+        self.state.routines.values().filter_map(newest).max()
+    }
+
+    /// The age of the newest backup, or else a warning that there is none. `None` for a cluster without etcd.
+    pub fn describe_newest_backup(&self, now: Time) -> Option<Result<String, String>> {
+        let age = |at| {
+            let age = Duration::from_secs(now.since(at).as_secs());
+            format!(
+                "The newest backup was taken {} ago, at {}.",
+                text::duration(age),
+                text::time(at)
+            )
+        };
+        let none = || {
+            format!(
+                "quorate has no record of a backup. Take one with `quorate run etcd-backup --cluster {} --reason '…'`.",
+                self.name()
+            )
+        };
+        self.inventory().has_etcd().then(|| self.newest_backup_at().map(age).ok_or_else(none))
+    }
+
+    /// Gives an action that deletes backups the inputs of [`Retention`](crate::etcd::retention::Retention) that only
+    /// the cell knows.
+    pub(in crate::cell) fn add_retention_args(&self, call: &mut Call, now: Time) {
+        // Ask the catalogue, because a plan that an earlier version stored declares no role.
+        let spec = self.setup.catalogue.get(call.action.as_str());
+        if spec.is_none_or(|spec| spec.backup_role.is_none()) {
+            return;
+        }
+        // Operators may still need the backup before a rebuild to find lost writes.
+        let losses = self.state.losses.values().filter(|loss| loss.needs_acknowledgement());
+        let lost = losses.map(|loss| loss.run).filter(|run| !run.0.is_nil());
+        let watched = self.state.follow_ups.iter().filter(|one| one.kind.is_of_etcd());
+        let rebuilds = lost.chain(watched.map(|one| one.run));
+        let rebuilds: Vec<_> = rebuilds.map(|run| Value::str(run.to_string())).collect();
+        let pins = self.state.backup_pins(now);
+        let pins: Vec<_> = pins.into_iter().map(|at| Value::Time(at.0)).collect();
+        let interval = backup_interval(self.inventory(), &self.setup.rules);
+        let interval = interval.and_then(|every| i64::try_from(every.as_millis()).ok());
+        let args = [
+            ("now", Some(Value::Time(now.0))),
+            ("interval", interval.map(Value::Duration)),
+            ("rebuilds", (!rebuilds.is_empty()).then(|| Value::list(rebuilds))),
+            ("pins", (!pins.is_empty()).then(|| Value::list(pins))),
+        ];
+        call.args
+            .extend(args.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?))));
+    }
+}

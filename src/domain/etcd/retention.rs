@@ -1,0 +1,195 @@
+//! Decides which backups may be deleted. One rule serves the members' hosts, the server's disk and the bucket.
+//!
+//! | Backups | Deleted |
+//! |---|---|
+//! | The newest, and the last of each history that may still be needed | Never |
+//! | The newest `keep`, and one for each interval of the period that `keep` scheduled backups cover | Beyond `max_age`, or for disk space |
+//! | All others | After the next backup |
+
+use std::{collections::BTreeSet, time::Duration};
+
+use crate::base::{id::RunId, time::Time};
+
+#[cfg(test)]
+mod tests;
+
+/// A backup in one place, such as a member's host or a bucket.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct StoredBackup {
+    /// The run that took it. Run IDs sort by time.
+    pub run: RunId,
+    /// The space that deleting it frees.
+    pub bytes: u64,
+    /// What is known of its contents.
+    pub state: BackupState,
+}
+
+/// What is known of a backup's contents.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BackupState {
+    /// It has its snapshot and its metadata.
+    Intact {
+        /// When it was taken.
+        at: Time,
+        /// The revision of its snapshot.
+        revision: i64,
+    },
+    /// It cannot be restored.
+    Damaged,
+    /// Its metadata could not be read, so it may be intact.
+    Unreadable {
+        /// Whether a later read is likely to work.
+        is_transient: bool,
+    },
+}
+
+impl StoredBackup {
+    fn intact(&self) -> Option<IntactBackup> {
+        let BackupState::Intact { at, revision } = self.state else { return None };
+        Some(IntactBackup { run: self.run, at, revision })
+    }
+}
+
+#[derive(Clone, Copy)]
+struct IntactBackup {
+    run: RunId,
+    at: Time,
+    revision: i64,
+}
+
+/// When a run started. Its ID is a version 7 UUID, whose first 48 bits are that time.
+pub fn run_start(run: RunId) -> Time {
+    Time(i64::try_from(run.0.as_u128() >> 80).unwrap_or(i64::MAX))
+}
+
+/// The settings and the cluster's state that decide which backups stay. Its methods take backups newest first.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Retention {
+    /// The run whose backup is being stored. The backups of later runs are left alone: they belong to another quorate
+    /// server, or the clock was put back.
+    pub run: RunId,
+    /// The time from which ages are counted.
+    pub now: Time,
+    /// The number of recent backups to keep.
+    pub keep: usize,
+    /// Older backups expire.
+    pub max_age: Option<Duration>,
+    /// The interval of the scheduled backups, if there are any.
+    pub interval: Option<Duration>,
+    /// The rebuilds whose lost writes an operator may still look for.
+    pub rebuilds: Vec<RunId>,
+    /// The times at which a history of the cluster may have ended. The newest backup at or before each stays.
+    pub pins: Vec<Time>,
+}
+
+impl Retention {
+    /// The backups that are no longer wanted, newest first.
+    pub fn expired(&self, backups: &[StoredBackup]) -> Vec<RunId> {
+        let (protected, covering) = (self.protected(backups), self.covering(backups));
+        let newest = self.newest(backups);
+        let (mut kept, mut expired) = (usize::from(newest.is_some()), Vec::new());
+        for backup in backups.iter().filter(|backup| !protected.contains(&backup.run)) {
+            let stays = match backup.intact() {
+                // The backups of a cluster that restarted empty must not displace those with its data.
+                Some(old) if newest.is_some_and(|newest| old.revision > newest.revision) => true,
+                Some(old) if self.max_age.is_some_and(|age| self.now.since(old.at) > age) => false,
+                Some(_) if kept < self.keep => {
+                    kept += 1;
+                    true
+                }
+                Some(old) => covering.contains(&old.run),
+                None => kept < self.keep,
+            };
+            expired.extend((!stays).then_some(backup.run));
+        }
+        expired
+    }
+
+    /// The backups to delete, in order, until `lacking` more bytes are free. `None` if deleting all that may be deleted
+    /// would not free that much.
+    pub fn to_free(&self, backups: &[StoredBackup], lacking: u64) -> Option<Vec<RunId>> {
+        let (protected, covering) = (self.protected(backups), self.covering(backups));
+        let expired = self.expired(backups);
+        let frees_space =
+            |backup: &&StoredBackup| backup.bytes > 0 && !protected.contains(&backup.run);
+        let mut candidates: Vec<_> = backups.iter().filter(frees_space).collect();
+        candidates.sort_by_key(|backup| {
+            let is_wanted = backup.intact().is_some() && !expired.contains(&backup.run);
+            (is_wanted, covering.contains(&backup.run), backup.run)
+        });
+        let (mut freed, mut chosen) = (0_u64, Vec::new());
+        for backup in candidates {
+            if freed >= lacking {
+                break;
+            }
+            freed = freed.saturating_add(backup.bytes);
+            chosen.push(backup.run);
+        }
+        (freed >= lacking).then_some(chosen)
+    }
+
+    fn intact(&self, backups: &[StoredBackup]) -> Vec<IntactBackup> {
+        let own = backups.iter().filter(|backup| backup.run <= self.run);
+        own.filter_map(StoredBackup::intact).collect()
+    }
+
+    fn newest(&self, backups: &[StoredBackup]) -> Option<IntactBackup> {
+        self.intact(backups).first().copied()
+    }
+
+    /// The backups that are never deleted.
+    fn protected(&self, backups: &[StoredBackup]) -> BTreeSet<RunId> {
+        let intact: Vec<_> = backups.iter().filter_map(StoredBackup::intact).collect();
+        let later = backups.iter().map(|backup| backup.run).filter(|run| *run > self.run);
+        let before_rebuilds =
+            self.rebuilds.iter().filter_map(|rebuild| intact.iter().find(|it| it.run < *rebuild));
+        let pinned = self.pins.iter().filter_map(|pin| intact.iter().find(|it| it.at <= *pin));
+        // A fall in revision suggests that the cluster restarted empty, even if the journal that would say so is lost.
+        // The newer backup stays too, so that the fall still shows once the cluster has passed the old revision.
+        let falls = intact.windows(2).filter(|pair| pair[0].revision < pair[1].revision).flatten();
+        (before_rebuilds.chain(pinned).chain(falls).map(|backup| backup.run))
+            .chain(self.newest(backups).map(|backup| backup.run))
+            .chain(later)
+            .chain(around_unreadable(backups))
+            .collect()
+    }
+
+    /// The backups that cover the period of `keep` scheduled ones, at least one interval apart. Because they stay, the
+    /// runs between them cannot shorten that period.
+    fn covering(&self, backups: &[StoredBackup]) -> BTreeSet<RunId> {
+        let (Some(interval), Some(newest)) = (self.interval, self.newest(backups)) else {
+            return BTreeSet::new();
+        };
+        let mut spaced: Vec<RunId> = Vec::new();
+        for IntactBackup { run, .. } in self.intact(backups).into_iter().rev() {
+            if spaced.last().is_none_or(|last| run_start(run).since(run_start(*last)) >= interval) {
+                spaced.push(run);
+            }
+        }
+        let intervals = u32::try_from(self.keep.saturating_sub(1)).unwrap_or(u32::MAX);
+        let (period, mut covered) = (interval.saturating_mul(intervals), Duration::ZERO);
+        let mut covering = BTreeSet::new();
+        while covered < period
+            && let Some(run) = spaced.pop()
+        {
+            covered = run_start(newest.run).since(run_start(run));
+            covering.insert(run);
+        }
+        covering
+    }
+}
+
+/// The unreadable backups and their neighbours. The cluster may have restarted empty at an unreadable backup, so the
+/// next older one may be the last copy of the data. The next newer one stays while the read failure looks temporary,
+/// because its revision is needed to detect such a restart later.
+fn around_unreadable(backups: &[StoredBackup]) -> Vec<RunId> {
+    use BackupState::{Damaged, Intact, Unreadable};
+    let undamaged: Vec<_> = backups.iter().filter(|backup| backup.state != Damaged).collect();
+    let neighbours = undamaged.windows(2).filter_map(|pair| match (pair[0].state, pair[1].state) {
+        (Unreadable { .. }, Intact { .. }) => Some(pair[1].run),
+        (Intact { .. }, Unreadable { is_transient: true }) => Some(pair[0].run),
+        _ => None,
+    });
+    let unreadable = backups.iter().filter(|backup| matches!(backup.state, Unreadable { .. }));
+    neighbours.chain(unreadable.map(|backup| backup.run)).collect()
+}
