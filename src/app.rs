@@ -55,7 +55,10 @@ use quorate_http::{
     routes::reload::{QUEUED_RELOADS_MAX, ReloadSender},
 };
 use quorate_store::{Store, embedded_exists, open_embedded};
-use quorate_targets::{Target, cluster::target_factory, dispatch::catalogue::catalogue};
+use quorate_targets::{
+    Target, cluster::target_factory, dispatch::catalogue::catalogue,
+    etcd::snapshot::moved::MovedBackups,
+};
 use quorate_telemetry::metrics::Metrics;
 
 /// This program's version.
@@ -117,6 +120,11 @@ impl AppParts {
     ) -> Self {
         let target = target_factory();
         let clusters = config.clusters.iter().filter(|cluster| is_own(cluster));
+        // Search before the first backup is taken. Copying can take long, so it does not hold up the start.
+        let moved: Vec<_> = clusters.clone().filter_map(|it| MovedBackups::find(it)).collect();
+        if !moved.is_empty() {
+            std::thread::spawn(move || moved.iter().for_each(MovedBackups::bring_back));
+        }
         let clusters = clusters.map(|cluster| (cluster.clone(), target(cluster.clone()))).collect();
         let (catalogue, clock) = (catalogue(), Clock::start());
         let targets = TargetFactory(Arc::new(target));
