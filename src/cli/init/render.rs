@@ -43,7 +43,10 @@ fn write_cluster(
 ) {
     file.line(2, format!("# {}.", entry.summary()));
     file.line(2, format!("- name: {}", yaml_scalar(&entry.name)));
-    write_mode(file, entry, args);
+    write_mode(file, args);
+    if !entry.members.is_empty() {
+        file.line(4, "schedule: {etcd-backup: 24h}");
+    }
     file.line(4, "triggers: [alerts, probes]  # probes open incidents even if monitoring is down");
     if let Some(matchers) = draft.alert_matchers(entry) {
         file.line_with_guess(
@@ -92,7 +95,7 @@ fn write_cluster(
     }
 }
 
-fn write_mode(file: &mut YamlWriter, entry: &DraftCluster, args: &InitArgs) {
+fn write_mode(file: &mut YamlWriter, args: &InitArgs) {
     if args.mode == Mode::Observe.label() {
         return file.line(4, "mode: observe  # only reports decisions; `propose` enables repairs");
     }
@@ -100,9 +103,6 @@ fn write_mode(file: &mut YamlWriter, entry: &DraftCluster, args: &InitArgs) {
         4,
         format!("mode: {}  # `quorate policy` shows which repairs ask for approval", args.mode),
     );
-    if !entry.members.is_empty() {
-        file.line(4, "schedule: {etcd-backup: 24h}");
-    }
 }
 
 fn ssh_transport(args: &InitArgs) -> &'static str {

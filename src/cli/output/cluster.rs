@@ -13,6 +13,8 @@ pub(in crate::cli) fn render_cluster(view: &ClusterView) -> String {
     page.status_line(Tone::Bad, breaker.map_or("", |breaker| &breaker.text));
     page.heading(&format!("Cluster {}", view.name));
     write_fields(view, &mut page);
+    let backups = if view.last_backup_at.is_some() { "Backups" } else { "Warning" };
+    page.optional_field(backups, view.backups.as_ref());
     problems::write_problems(view, &mut page);
     repairs::write_open_runs(view, "Open runs", |_| true, &mut page);
     repairs::write_queue(view, &mut page);

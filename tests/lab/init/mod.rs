@@ -60,6 +60,8 @@ impl InitCliOutput {
         let config: Value = serde_yaml::from_str(&self.stdout).unwrap();
         let clusters = config["clusters"].as_array().unwrap().clone();
         assert!(clusters.iter().all(|cluster| cluster["mode"] == mode));
+        let mut with_etcd = clusters.iter().filter(|cluster| cluster["etcd"].is_object());
+        assert!(with_etcd.all(|cluster| cluster["schedule"]["etcd-backup"] == "24h"));
         clusters
     }
 

@@ -68,6 +68,13 @@ pub struct ClusterView {
     pub voters: usize,
     /// The last observation with a leader. Without one, quorate does not repair etcd.
     pub last_seen: Option<LastLeaderObservation>,
+    /// When the run of the newest backup started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = DateTime)]
+    pub last_backup_at: Option<Time>,
+    /// The age of the newest backup, or a warning that there is none. Omitted in lists, and for a cluster without etcd.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backups: Option<String>,
     /// The pause in force.
     pub paused: Option<PauseView>,
     /// When the current maintenance window ends.
@@ -367,6 +374,8 @@ impl ClusterView {
                 busiest_most: row.busiest.at_once,
                 write_rate_max: cell.inventory().etcd.write_rate_max,
             }),
+            last_backup_at: cell.newest_backup_at(),
+            backups: None,
             paused: PauseView::of_cluster(cell, state.now()),
             maintenance_until: cell.maintenance_end(None, state.now()),
             incidents: cell.state.open_incidents().map(|incident| incident.id).collect(),
@@ -432,6 +441,8 @@ impl ClusterView {
         }
         (view.outages, view.request_groups) =
             (OutageView::all(cell), RequestGroupView::all(cell, now));
+        view.backups =
+            cell.describe_newest_backup(now).map(|text| text.unwrap_or_else(|none| none));
         view.run_details = OpenRunView::all(cell);
         view.health = HealthView::all(cell);
         let said = cell.state.attested.iter().filter(|(_, said)| said.is_valid_at(now));

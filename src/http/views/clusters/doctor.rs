@@ -12,7 +12,10 @@ use quorate_domain::{
         policy::lints::override_notes,
         suitability::describe_etcd_repairs,
     },
-    etcd::health::preflight::{Capability, Finding},
+    etcd::{
+        backups::unscheduled_warning,
+        health::preflight::{Capability, Finding},
+    },
     inventory::Cluster,
     rules::{Rules, action::Catalogue},
 };
@@ -108,10 +111,12 @@ impl DoctorWarningView {
         let configured = configuration_gaps(cluster, rules);
         let overrides = override_notes(Some(cluster), rules, catalogue).into_iter();
         let overrides = overrides.filter(|note| note.is_implicit);
+        let backups = unscheduled_warning(cluster, rules);
         configured
             .iter()
             .chain(found)
             .map(|gap| Self::new(gap.what, &cluster.name, gap.text.as_str()))
+            .chain(backups.map(|text| Self::new(Capability::Backups.label(), &cluster.name, text)))
             .chain(overrides.map(|note| Self::new("policy", &cluster.name, note.text)))
             .collect()
     }
@@ -138,13 +143,22 @@ impl DoctorReport {
         let cell = state.cell(cluster.as_str())?;
         let (at, found) = cell.preflight_findings()?;
         let setup = &cell.setup;
-        let checks = DoctorView::new(&setup.cluster, &setup.rules, &setup.catalogue, at, found);
+        let mut checks = DoctorView::new(&setup.cluster, &setup.rules, &setup.catalogue, at, found);
         let (problems, _) = ProblemView::list(state, &cell, PROBLEMS_MAX);
         let problems = problems.iter().map(|problem| {
             let text = format!("{} See `quorate why {cluster}`.", problem.summary);
             DoctorWarningView::new(PROBLEM, cluster, text)
         });
-        let warnings = problems.chain(DoctorWarningView::for_cell(&cell)).collect();
+        let mut warnings: Vec<_> = problems.chain(DoctorWarningView::for_cell(&cell)).collect();
+        let what = Capability::Backups.label();
+        match cell.describe_newest_backup(state.now()) {
+            Some(Ok(text)) => {
+                let (what, of) = (what.to_owned(), cluster.to_string());
+                checks.findings.push(PreflightCheckView { what, of, ok: true, text });
+            }
+            Some(Err(text)) => warnings.push(DoctorWarningView::new(what, cluster, text)),
+            None => {}
+        }
         Some(Self { checks, warnings })
     }
 }
