@@ -117,7 +117,13 @@ impl OutageItem {
                 (incident.id.to_string(), incident_severity(cell, problems, incident))
             }
             (_, Some(run), None) if run.plan.is_routine() => {
-                (format!("{SCHEDULE_FAULT}{}", run.plan.playbook), Severity::Info)
+                let fault = format!("{SCHEDULE_FAULT}{}", run.plan.playbook);
+                let overdue = problems.iter().find(|problem| is_shown_by(&fault, problem));
+                (fault, overdue.map_or(Severity::Info, Severity::of_problem))
+            }
+            ("backup", ..) => {
+                let playbook = told.key.rsplit('/').next().unwrap_or_default();
+                (format!("{SCHEDULE_FAULT}{playbook}"), Severity::Warning)
             }
             (_, Some(run), None) => (run.id.to_string(), run_severity(problems, run)),
             (_, None, None) => (told.key.clone(), Severity::Warning),

@@ -20,8 +20,8 @@ const PAUSE_MAX: Duration = Duration::from_mins(15);
 /// The notification kinds whose conditions may seem to come and go just after startup, because they depend on probes or
 /// timers. If the previous process left one open, its resolution stays delayed even after it is detected again. `blind`
 /// means that quorate is network-isolated, and `deaf` that the heartbeat alert is missing.
-const KINDS_UNRELIABLE_AT_STARTUP: [&str; 6] =
-    ["down", "split", "history", "capability", "blind", "deaf"];
+const KINDS_UNRELIABLE_AT_STARTUP: [&str; 7] =
+    ["down", "split", "history", "backup", "capability", "blind", "deaf"];
 
 /// A notification, as it is sent.
 #[derive(Clone, Debug)]

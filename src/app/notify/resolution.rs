@@ -55,6 +55,7 @@ pub(super) fn resolution_text(state: &EngineState, told: &Notification) -> Optio
             let check = told.key.rsplit('/').next().unwrap_or_default();
             format!("Resolved: the `{check}` check of {cluster} passes again.")
         }
+        ("backup", ..) => format!("Resolved: no scheduled backup of {cluster} is overdue."),
         ("blind", ..) => {
             format!("Resolved: quorate reaches the control targets of {cluster} again.")
         }

@@ -12,7 +12,10 @@ use quorate_domain::{
         text::{self, sentence},
         time::Time,
     },
-    cell::{Cell, problems::Command},
+    cell::{
+        Cell,
+        problems::{Command, Impact, ProblemSubject},
+    },
     etcd::health::preflight::Capability,
     incident::Incident,
     rules::{
@@ -100,6 +103,7 @@ pub(super) fn cluster_candidates(
             .map(|one| (one, Duration::ZERO))
             .chain(down_notification(cell, &id, memory, now))
             .chain(new_history_notification(cell, &id).map(|one| (one, NEW_HISTORY_NOTIFY_DELAY)))
+            .chain(backup_notifications(cell, &id, now).map(|one| (one, TRANSIENT_NOTIFY_DELAY)))
             .chain(checks.into_iter().map(|one| (one, TRANSIENT_NOTIFY_DELAY)))
             .collect();
         if !all.is_empty() || memory.saved.outages.has_any(cell.name()) {
@@ -143,7 +147,7 @@ pub(super) fn cluster_notification(
     Notification {
         key: notification_key(kind, id),
         kind,
-        is_critical: !["loss", "capability", "history"].contains(&kind),
+        is_critical: !["loss", "capability", "history", "backup"].contains(&kind),
         cluster: cell.name().clone(),
         alertmanager: cell.inventory().alertmanager.clone(),
         text,
@@ -268,6 +272,16 @@ fn new_history_notification(cell: &Cell, id: &str) -> Option<Notification> {
     let text = format!("Operator needed: {}", cell.describe_new_history()?);
     let command = Command::AcceptHistory(cell.name().clone()).line();
     Some(cluster_notification(cell, "history", id, text, command))
+}
+
+/// The notifications for scheduled backups that fail or are late. The key of each ends with its playbook.
+fn backup_notifications(cell: &Cell, id: &str, now: Time) -> impl Iterator<Item = Notification> {
+    let overdue = cell.overdue_problems(now).into_iter();
+    overdue.filter(|problem| problem.impact == Impact::AtRisk).filter_map(move |problem| {
+        let ProblemSubject::Playbook(playbook) = &problem.subject else { return None };
+        let (id, command) = (format!("{id}/{playbook}"), format!("quorate why {}", cell.name()));
+        Some(cluster_notification(cell, "backup", &id, problem.summary, command))
+    })
 }
 
 pub(super) fn is_about_etcd(cell: &Cell, incident: &Incident) -> bool {

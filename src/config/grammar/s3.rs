@@ -18,7 +18,7 @@ pub(super) fn form() -> ValueSchema {
         optional_key("endpoint", URL, "The URL of an S3-compatible server. Defaults to Amazon S3."),
         optional_key("ca_file", FILE, "The CA certificate of `endpoint`. Defaults to the system's CAs."),
         required_key("credentials", ValueSchema::Either(vec![ValueSchema::one_of_strings(s3::CREDENTIAL_KEYWORDS), files]), "An access key in two files, or `ambient` to use the `AWS_*` variables, a workload identity or the instance metadata service."),
-        optional_key("encryption", ValueSchema::Either(vec![ValueSchema::one_of_strings(s3::ENCRYPTIONS), kms]), "The server-side encryption to request. `bucket_default` requests none, so the bucket's default applies. `aes256` is SSE-S3, which overrides that default.").with_default("aes256"),
+        optional_key("encryption", ValueSchema::Either(vec![ValueSchema::one_of_strings(s3::ENCRYPTIONS), kms]), "The server-side encryption to request. `bucket_default` requests none, so the bucket's default applies. `aes256` requests SSE-S3, unless that default is a KMS key.").with_default("aes256"),
         optional_key("keep", ValueSchema::Either(vec![ValueSchema::unsigned_int(etcd::BACKUP_COUNT_RANGE), ValueSchema::one_of_strings(s3::KEEP_ALL_KEYWORD)]), "The number of backups to keep in the bucket, or `all` to delete none. Defaults to `backups.keep`."),
         optional_key("max_age", ValueSchema::Duration(etcd::BACKUP_AGE_RANGE), "Older backups are deleted from the bucket, except for the newest one. Defaults to `backups.max_age`."),
     ])

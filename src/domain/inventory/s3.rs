@@ -49,7 +49,7 @@ pub enum Credentials {
 pub enum Encryption {
     /// No request, so the bucket's default applies.
     BucketDefault,
-    /// SSE-S3.
+    /// SSE-S3, unless the bucket's default is SSE-KMS.
     Aes256,
     /// SSE-KMS with this key ID.
     Kms(String),

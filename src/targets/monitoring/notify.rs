@@ -43,7 +43,7 @@ pub const OUTAGE: &str = "outage";
 const UPDATE_ALERTS_MAX: u32 = 20;
 
 /// Each kind of notification, and what it is sent for.
-pub const KINDS: [(&str, &str); 16] = [
+pub const KINDS: [(&str, &str); 17] = [
     (
         OUTAGE,
         "An outage needs an operator. With `notify.group_by: outage`, it replaces most other kinds.",
@@ -56,6 +56,10 @@ pub const KINDS: [(&str, &str); 16] = [
     ("down", "etcd has served nobody for 90s: for 5m during a repair, or 30m during a rebuild."),
     ("split", "The members form two clusters, each with a leader. Clients may write to both."),
     ("history", "etcd was restored or recreated outside quorate, which has stopped its backups."),
+    (
+        "backup",
+        "A scheduled backup or its upload has failed, or has not succeeded for two intervals.",
+    ),
     ("capability", "A prerequisite for repairs is missing. `quorate doctor` names it."),
     ("blind", "quorate may be network-isolated. One notification covers all affected clusters."),
     (

@@ -2,7 +2,10 @@
 
 use quorate::{
     domain::rules::{action::ErrorKind, scenario::state::SimulatedChange},
-    sim::{QuotaFullCause, SimulatedMemberState, SimulatedNodeState},
+    sim::{
+        Fault, FaultBehavior, FaultedRequestKind, QuotaFullCause, SimulatedMemberState,
+        SimulatedNodeState,
+    },
 };
 use serde_json::{Value, json};
 
@@ -56,6 +59,22 @@ async fn late_rebuild_is_one_page() {
     await_resolution(&app, &mut pager).await;
     pager.settle().await;
     assert_eq!(page_history(&pager), ["critical trigger", "critical resolve"]);
+    assert_eq!(pager.page_count("outage"), 1, "{:#?}", pager.events);
+    app.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "tier: full"]
+async fn failing_backup_is_a_warning_page() {
+    let (app, mut pager) = start().await;
+    let full = FaultBehavior::Fails(ErrorKind::DiskFull);
+    app.patient
+        .add_fault(Fault::new(FaultedRequestKind::Act, "etcd.snapshot", full).from_nth_call(1));
+    app.replace_in_file("clusters.d/c1.yaml", "etcd:\n", "schedule: {etcd-backup: 24h}\netcd:\n");
+    assert_eq!(app.reload().await.code, 200);
+    pager.await_event("c1 is at risk").await;
+    pager.await_event("The scheduled etcd-backup of c1 failed").await;
+    assert_eq!(page_history(&pager), ["warning trigger"]);
     assert_eq!(pager.page_count("outage"), 1, "{:#?}", pager.events);
     app.stop().await;
 }

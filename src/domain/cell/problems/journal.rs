@@ -1,9 +1,10 @@
 //! The problems that the journal shows: open incidents and runs, what runs have left behind, and holds.
 
-use super::{Problem, ProblemKind, ProblemSubject, decision_reason};
+use super::{Impact, Problem, ProblemKind, ProblemSubject, decision_reason};
 use crate::{
     base::{text, time::Time},
     cell::Cell,
+    etcd::backups::takes_backups,
     incident::{Incident, reason::Reason},
     journal::record::FollowUpKind,
     rules::response::{RepairComponent, Response},
@@ -105,6 +106,12 @@ impl Cell {
             let subject = ProblemSubject::Run(finding.run);
             all.push(Problem::new(ProblemKind::RecoveryCheck, subject, now, summary));
         }
+        all.extend(self.overdue_problems(now));
+    }
+
+    /// The scheduled playbooks that have failed or are late. Only backups put the cluster at risk.
+    pub fn overdue_problems(&self, now: Time) -> Vec<Problem> {
+        let mut all = Vec::new();
         for (playbook, every) in &self.inventory().schedule {
             let Some(last) = self.state.routines.get(playbook) else { continue };
             let rules = self.setup.rules.playbooks.get(playbook);
@@ -119,10 +126,21 @@ impl Cell {
                 (Some(_), None) => (last.ended_at, "failed in its last run".to_owned()),
                 (None, None) => continue,
             };
-            let summary = format!("The scheduled {playbook} of {} {what}.", self.name());
+            let upload =
+                last.pending_upload.as_ref().map(|_| " Its newest backup is not in the bucket.");
+            let summary = format!(
+                "The scheduled {playbook} of {} {what}.{}",
+                self.name(),
+                upload.unwrap_or_default()
+            );
             let subject = ProblemSubject::Playbook(playbook.clone());
-            all.push(Problem::new(ProblemKind::Overdue, subject, since, summary));
+            let mut problem = Problem::new(ProblemKind::Overdue, subject, since, summary);
+            if takes_backups(&self.setup.rules, playbook) {
+                problem.impact = Impact::AtRisk;
+            }
+            all.push(problem);
         }
+        all
     }
 
     /// Reports the repeats of a quorum repair that its successes do not hold back.

@@ -39,6 +39,9 @@ pub(super) struct Bucket<'c> {
     pub(super) endpoint: String,
     /// The client behind `store`, for requests that `store` does not offer.
     pub(super) http: HttpClient,
+    /// What `store` was built from.
+    builder: AmazonS3Builder,
+    requests_sse_s3: bool,
 }
 
 fn cluster_folder_key(cluster: &Cluster, settings: &S3) -> Key {
@@ -71,15 +74,11 @@ impl<'c> Bucket<'c> {
             .with_checksum_algorithm(Checksum::SHA256)
             .with_disable_bulk_delete(true);
         let builder = match &settings.encryption {
-            Encryption::BucketDefault => builder,
-            Encryption::Aes256 => {
-                let key = "aws_server_side_encryption".parse().expect("a documented key");
-                builder.with_config(key, "AES256")
-            }
+            // Whether to request SSE-S3 depends on the bucket. See `choose_encryption`.
+            Encryption::BucketDefault | Encryption::Aes256 => builder,
             Encryption::Kms(id) => builder.with_sse_kms_encryption(id),
         };
-        let store =
-            builder.build().map_err(|error| invalid_config_failure(format!("{url}: {error}")))?;
+        let store = build_store(builder.clone(), &url)?;
         Ok(Self {
             store,
             settings,
@@ -87,7 +86,17 @@ impl<'c> Bucket<'c> {
             url,
             endpoint,
             http,
+            builder,
+            requests_sse_s3: false,
         })
+    }
+
+    /// Makes later uploads request SSE-S3.
+    pub(super) fn request_sse_s3(&mut self) -> Result<(), Failure> {
+        let key = "aws_server_side_encryption".parse().expect("a documented key");
+        self.store = build_store(self.builder.clone().with_config(key, "AES256"), &self.url)?;
+        self.requests_sse_s3 = true;
+        Ok(())
     }
 
     pub(super) fn snapshot_key(&self, run: RunId) -> Key {
@@ -111,10 +120,12 @@ impl<'c> Bucket<'c> {
         self.await_request("write to", self.store.put_multipart(&key)).await.map_err(|mut failure| {
             // A server without SSE-S3 answers 400 or 501, and a policy that requires SSE-KMS answers 403.
             let is_refusal = matches!(failure.kind, ErrorKind::Invalid | ErrorKind::Denied);
-            if is_refusal && self.settings.encryption == Encryption::Aes256 {
+            if is_refusal && self.requests_sse_s3 {
                 failure.message.push_str(
                     ". Uploads request SSE-S3. If the bucket refuses that, set `encryption: bucket_default`",
                 );
+            } else if failure.kind == ErrorKind::Denied {
+                failure.message.push_str(". A KMS key needs `kms:GenerateDataKey` and `kms:Decrypt`");
             }
             failure
         })
@@ -137,6 +148,10 @@ impl<'c> Bucket<'c> {
     ) -> Result<T, Failure> {
         with_request_timeout(format!("read s3://{}/{key}", self.settings.bucket), request).await
     }
+}
+
+fn build_store(builder: AmazonS3Builder, url: &str) -> Result<AmazonS3, Failure> {
+    builder.build().map_err(|error| invalid_config_failure(format!("{url}: {error}")))
 }
 
 async fn with_request_timeout<T>(

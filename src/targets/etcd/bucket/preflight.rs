@@ -39,8 +39,10 @@ pub(crate) async fn bucket_access_finding(cluster: &Cluster) -> Option<Finding> 
 
 /// Fails if a backup or a restore would fail. Lesser problems are appended as warnings.
 async fn check_bucket_access(cluster: &Cluster) -> Result<String, Failure> {
-    let bucket = Bucket::for_cluster(cluster).await?;
+    let mut bucket = Bucket::for_cluster(cluster).await?;
     let entries = bucket.list(RECENT_MANIFESTS_MAX).await?;
+    let default = bucket.default_encryption().await;
+    default.map_or(Ok(()), |default| bucket.encrypt_at_least_as(default))?;
     // An aborted upload tests the permission and the encryption settings, and leaves no object version behind.
     let mut upload = bucket.start_upload(PERMISSION_TEST_RUN).await?;
     let aborted = bucket.await_request("abort an upload to", upload.abort()).await;
@@ -52,7 +54,7 @@ async fn check_bucket_access(cluster: &Cluster) -> Result<String, Failure> {
         unreadable_warning(&entries),
         retention_warning(&bucket, cluster, &entries).await,
         aborted.err().map(|failure| format!("Failed uploads stay in the bucket: {failure}.")),
-        bucket.encryption_warning().await.map(str::to_owned),
+        bucket.encryption_warning(default),
     ];
     let append = |text: String, warning| format!("{} Warning: {warning}", text::sentence(&text));
     Ok(warnings.into_iter().flatten().fold(state, append))

@@ -46,7 +46,7 @@ pub(crate) async fn upload(
     run: RunId,
     retention: Retention,
 ) -> Result<UploadOutcome, Failure> {
-    let bucket = Bucket::for_cluster(host.cluster).await?;
+    let mut bucket = Bucket::for_cluster(host.cluster).await?;
     let note =
         host.verified_metadata(run).await?.ok_or_else(|| missing_or_corrupt_failure(host))?;
     let members = host.cluster.etcd.members.iter().map(|member| member.name.clone()).collect();
@@ -57,6 +57,7 @@ pub(crate) async fn upload(
             "the backup exceeds the upload limit of 78 GiB",
         ));
     }
+    bucket.choose_encryption().await?;
     send_snapshot(&bucket, host, &manifest).await?;
     let json = serde_json::to_vec_pretty(&manifest).expect("a manifest is plain data");
     bucket

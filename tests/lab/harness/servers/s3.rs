@@ -26,8 +26,9 @@ impl LabS3Server {
     pub(crate) fn start() -> Self {
         let (dir, port) = (TestDir::new("s3"), free_ports(9));
         let key = json!({"accessKey": Self::KEY_ID, "secretKey": Self::SECRET});
-        let users =
-            json!({"identities": [{"name": "lab", "credentials": [key], "actions": ["Admin"]}]});
+        let provider = json!({"type": "local", "enableOnDemandCreate": true});
+        let kms = json!({"default_provider": "lab", "providers": {"lab": provider}});
+        let users = json!({"identities": [{"name": "lab", "credentials": [key], "actions": ["Admin"]}], "kms": kms});
         for (name, text) in
             [("users.json", &*users.to_string()), ("id", Self::KEY_ID), ("secret", Self::SECRET)]
         {

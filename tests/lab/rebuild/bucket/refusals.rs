@@ -129,14 +129,26 @@ fn refused_encryption_names_bucket_default() {
 
 #[test]
 #[ignore = "tier: full"]
-fn overridden_kms_default_is_reported() {
-    let (s3, etcd) = (LabS3Server::start(), LabEtcdBuilder::with_members(1).start());
-    let quorate = with_bucket(&etcd, &s3).start();
-    assert!(!bucket_doctor_finding(&quorate, true).contains("bucket_default"));
+fn kms_default_is_never_overridden() {
+    let (s3, etcd) = (LabS3Server::start(), LabEtcdBuilder::with_members(3).start());
+    let direct = s3.settings()["endpoint"].as_str().unwrap().to_owned();
+    let hiding = filter::start_filtering_proxy(&direct, |uri, _| {
+        let refusal = (StatusCode::FORBIDDEN, "<Error><Code>AccessDenied</Code></Error>");
+        uri.query().is_some_and(|query| query.starts_with("encryption")).then_some(refusal)
+    });
+    let mut quorate = with_bucket(&etcd, &s3)
+        .set(&format!("{S3_SETTINGS_POINTER}/endpoint"), json!(hiding))
+        .start();
+    let assert_encrypted = |quorate: &LabQuorate, algorithm: &str| {
+        let run = back_up(&etcd, quorate, etcd.put_many("m1", "k", 5));
+        let headers = s3.headers(&backup_object_key(&run, "db"));
+        assert_contains(&headers, &format!("x-amz-server-side-encryption: {algorithm}"));
+        assert!(!bucket_doctor_finding(quorate, true).contains("Warning"));
+    };
+    assert_encrypted(&quorate, "aes256");
     s3.encrypt_with_kms();
-    assert_contains(
-        &bucket_doctor_finding(&quorate, true),
-        "Warning: The bucket's default is SSE-KMS",
-    );
-    assert_contains(&bucket_doctor_finding(&quorate, true), "`encryption: bucket_default`");
+    assert_encrypted(&quorate, "aws:kms");
+    restart_with_s3_setting(&mut quorate, "endpoint", &direct);
+    assert_encrypted(&quorate, "aws:kms");
+    assert_eq!(s3.keys().len(), 6, "a test object is left");
 }
