@@ -39,8 +39,8 @@ spec:
     attempts: {max: 3, per: 24h, then: escalate}
 
   ladder:
-    # The member has exited and still has its data. It may have been stopped on purpose, so this needs approval in
-    # propose mode.
+    # The member has exited and still has its data. This needs approval in propose mode, and in auto mode unless it
+    # crashed or its host rebooted.
     - playbook: etcd-start-members
       retry: true
       when: 'away.exists(m, m in etcd.exited)'

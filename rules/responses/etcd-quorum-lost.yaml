@@ -55,7 +55,7 @@ spec:
 
   ladder:
     # Start the members that have exited and still have their data. This destroys nothing, so `mode: auto` skips
-    # approval even in propose mode. Remove `mode` to require approval.
+    # approval even in propose mode. It still asks unless each of them crashed or its host rebooted.
     - playbook: etcd-start-members
       mode: auto
       retry: true

@@ -23,6 +23,7 @@ use quorate_domain::{
                 ListedMember, MemberEvidence, MemberStatus, MetricsView, PeerPortReading, Process,
                 QuorumRead,
             },
+            exit::MemberExit,
             reading::{Reading, UnknownReadingCause},
             source_history::{FileSystemId, Volume},
         },
@@ -271,7 +272,9 @@ fn data_reading(machine: &SimMachine) -> DataDirReading {
     let disk = FileSystemId::Lasting(disk.into());
     let volumes = vec![Volume { mount: "/".into(), file_system: disk }];
     let owner = machine.data.as_ref().map(|data| data.id);
-    DataDirReading { owner, ..DataDirReading::from_state(state, mark, volumes) }
+    let exit = if machine.is_stopped_cleanly { MemberExit::Stopped } else { MemberExit::Crashed };
+    let exit = (machine.process.is_none() && machine.data.is_some()).then_some(exit);
+    DataDirReading { owner, exit, ..DataDirReading::from_state(state, mark, volumes) }
 }
 
 /// The tools, which are the same on all machines.

@@ -98,7 +98,7 @@ pub(super) struct SimMachine {
     pub(super) masked_by: Option<RunId>,
     /// Whether its service starts it with `--force-new-cluster`.
     pub(super) flagged: bool,
-    /// Whether an operator stopped it, and it has not been started since.
+    /// Whether an operator or a run stopped it, and it has not been started since.
     pub(super) is_stopped_cleanly: bool,
 }
 
@@ -329,6 +329,7 @@ impl SimClusterModel {
         machine.reachable =
             !matches!(state, SimulatedMemberState::Unreachable | SimulatedMemberState::Unknown);
         machine.is_scraped = state != SimulatedMemberState::Unknown;
+        machine.is_stopped_cleanly &= machine.process.is_none();
         match state {
             SimulatedMemberState::Up => machine.process = Some(running),
             SimulatedMemberState::Stopped

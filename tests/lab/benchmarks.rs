@@ -151,6 +151,7 @@ fn of_three_machines_over_ssh() {
         let soon = |text: &str| text.replace("cooldown: 5m", "cooldown: 1s");
         let setup =
             auto_mode_setup(&etcd).on_machines(&etcd, &machines).edit_rules("responses", soon);
+        let setup = crate::membership::stopped::with_unattended_starts(setup);
         let mut quorate = setup.start();
         await_healthy_at_revision(&quorate, revision);
         let (config, control) =

@@ -301,6 +301,7 @@ pub(super) fn stop_member(
         ));
     }
     let process = machine.process.take();
+    machine.is_stopped_cleanly |= process.is_some();
     let ended_by = Value::str(if process.is_some() { "term" } else { "was_gone" });
     let changed = process.is_some();
     let pid = process.map(|process| ("pid", Value::Int(process.pid.into())));

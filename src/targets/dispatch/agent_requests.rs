@@ -29,7 +29,7 @@ use crate::{
         identity::ReadIdentity,
         node::look::HostProbeRequest,
         questions::{
-            IsMasked, ReadBackupFreeSpace, ReadDataState, ReadProcess, ReadRevisions,
+            IsMasked, ReadBackupFreeSpace, ReadDataState, ReadLastExit, ReadProcess, ReadRevisions,
             VerifyProcessRequest,
         },
         remote::{
@@ -50,6 +50,7 @@ macro_rules! with_requests {
         $then!(
             ReadDataState,
             ReadRevisions,
+            ReadLastExit,
             ReadProcess,
             VerifyProcessRequest,
             MemberDiagnosticsRequest,

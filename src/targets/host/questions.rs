@@ -15,7 +15,10 @@ use super::{
 use crate::net::http;
 use quorate_domain::{
     base::id::{MemberName, RunId},
-    etcd::probe::evidence::{DataDirReading, Process},
+    etcd::probe::{
+        evidence::{DataDirReading, Process},
+        exit::MemberExit,
+    },
     inventory::{Cluster, Member},
     rules::action::{ErrorKind, Failure},
 };
@@ -81,6 +84,28 @@ impl HostRequest for ReadRevisions {
         _: Duration,
     ) -> Result<Self::Answer, Failure> {
         Ok(data::read_revision_bounds(member_paths(cluster, find_member(cluster, &self.0)?)).await)
+    }
+}
+
+/// A request for how the last process of a member that is down has ended.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ReadLastExit(pub(crate) MemberName);
+
+impl HostRequest for ReadLastExit {
+    const NAME: &'static str = "exit";
+    type Answer = Option<MemberExit>;
+
+    fn affected_members(&self) -> Vec<MemberName> {
+        vec![self.0.clone()]
+    }
+
+    async fn execute_locally(
+        self,
+        cluster: &Cluster,
+        limit: Duration,
+    ) -> Result<Self::Answer, Failure> {
+        let member = find_member(cluster, &self.0)?;
+        service::exit::last_exit(member, member_paths(cluster, member).wal(), limit).await
     }
 }
 

@@ -9,4 +9,5 @@ mod moved;
 mod removed;
 pub(crate) mod replacement;
 mod stale_data;
+pub(crate) mod stopped;
 mod unstarted;

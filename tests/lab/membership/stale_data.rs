@@ -4,6 +4,7 @@ use std::{fs, path::Path, process::Command, thread};
 
 use serde_json::json;
 
+use super::stopped::with_unattended_starts;
 use crate::{
     harness::{
         EtcdInstallKind, GENEROUS_TIMEOUT, HostNamespaces, LabEtcd, LabEtcdBuilder, LabQuorate,
@@ -153,8 +154,8 @@ fn long_log_of_older_term_lags() {
 /// down, and `end_first` stops or pauses `m1`. Returns the stopped quorate.
 fn make_unobserved_write(etcd: &LabEtcd, grace: &str, end_first: impl FnOnce()) -> LabQuorate {
     let revision = etcd.put_many("m1", "k", 5);
-    let mut quorate =
-        auto_mode_setup(etcd).set("/watch/timeout", json!("1s")).with_grace_period(grace).start();
+    let setup = with_unattended_starts(auto_mode_setup(etcd));
+    let mut quorate = setup.set("/watch/timeout", json!("1s")).with_grace_period(grace).start();
     await_healthy_at_revision(&quorate, revision);
     await_member_at(etcd, "m2", revision);
     quorate.kill9();
@@ -374,7 +375,7 @@ fn restarting_empty_member_blocks_stale_start() {
             LabEtcdBuilder::with_members(3).by_systemd(EtcdInstallKind::Debian, &machines).start(),
             machines.shell(),
         );
-        let quorate = QuorateSetup::for_cluster(&etcd, CLUSTER)
+        let quorate = with_unattended_starts(QuorateSetup::for_cluster(&etcd, CLUSTER))
             .on_machines(&etcd, &machines)
             .with_grace_period(SLOW_PROBE_GRACE)
             .start();

@@ -295,10 +295,12 @@ fn stopped_members_start_after_power_loss() {
         quorate.cli(&["doctor", CLUSTER]);
         let before = member_and_cluster_ids(&etcd);
         for n in [2, 3] {
+            // The condition keeps etcd from starting at boot.
+            let drop_in = "/etc/systemd/system/etcd.service.d/late.conf";
+            machines.shell().write_file(n, drop_in, "[Unit]\nConditionPathExists=/srv/booted\n");
             machines.power_cut(n);
-            // Boot and then stop etcd, to simulate a machine on which etcd does not start at boot.
             machines.boot(n);
-            machines.shell().run(n, "systemctl stop etcd");
+            machines.shell().run(n, "systemctl is-system-running --wait; touch /srv/booted");
         }
         machines.shell().run(2, "systemctl disable etcd");
         // A start does not need a writable backup directory.

@@ -11,6 +11,7 @@ pub mod preview;
 mod removed_members;
 mod restore_warnings;
 pub(super) mod silences;
+mod stopped_members;
 mod unfenced_members;
 
 use std::{collections::BTreeMap, time::Duration};

@@ -137,20 +137,21 @@ impl<'c> RunSubject<'c> {
 
 impl Cell {
     /// Why a plan that would run unattended needs approval: the monitoring is down, a silence may hold its incident,
-    /// or its alert may be about another cluster.
+    /// its alert may be about another cluster, or it starts members that were stopped on purpose.
     pub(in crate::cell) fn reasons_to_ask(
         &self,
         incident: Option<IncidentId>,
         plan: &Plan,
         now: Time,
     ) -> Option<String> {
+        let stop = self.reason_to_ask_after_stop(incident, plan, now);
         let incident = incident.and_then(|id| self.state.incidents.get(&id));
         let incident = incident.filter(|_| !only_backs_up(&plan.steps));
         let silence = incident.and_then(|one| self.reason_to_ask_for_silence(&one.subject, now));
         let origin =
             incident.and_then(|one| self.reason_to_ask_for_origin(&one.subject, plan, now));
         let reasons = self.reason_to_ask_without_monitoring(plan).into_iter().chain(silence);
-        reasons.chain(origin).reduce(|all, one| format!("{all} {one}"))
+        reasons.chain(origin).chain(stop).reduce(|all, one| format!("{all} {one}"))
     }
 
     /// The subject of a manual plan. If several responses use its playbook, one whose fault is confirmed now is

@@ -161,7 +161,7 @@ fn quorum_start_warning(
         message:
             "with this entry, members that crash are not started unattended when the quorum is lost"
                 .into(),
-        help: "narrow the entry with `playbooks` or `nodes`, or put `{playbooks: [etcd-start-members], mode: auto}` before it",
+        help: "narrow the entry with `playbooks` or `nodes`",
     })
 }
 

@@ -189,6 +189,11 @@ impl ModeQuery<'_> {
                 "the machine is not identified, or etcd has no quorum"
             }
             DestructionLevel::Nothing if disrupts => "the circuit breaker is open",
+            DestructionLevel::Nothing
+                if self.has_role(Role::Start) && !self.has_role(Role::Stop) =>
+            {
+                "a member was stopped cleanly"
+            }
             DestructionLevel::Nothing => return None,
         })
     }

@@ -12,6 +12,7 @@ pub use super::permanence::Permanence;
 use super::{
     checkpoint::{HistoryCheckpoint, HistoryHashes},
     continuity::ClusterIdentity,
+    exit::MemberExit,
     reading::Reading,
     source_history::{MemberSourceTrust, QuarantinedWal, Volume},
 };
@@ -189,6 +190,9 @@ pub struct DataDirReading {
     /// The lower and upper bound of the revision in the files. Read only while no process uses them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub holds: Option<(i64, i64)>,
+    /// How the last process ended. Read only while none uses the files.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub exit: Option<MemberExit>,
     /// True if only the volume's existence was checked, as for a pod, and false if its files were read. A volume whose
     /// files were not read counts as empty if it has replaced the member's original volume.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -202,7 +206,18 @@ impl DataDirReading {
     /// A reading with only the state, the WAL mark and the volumes.
     pub fn from_state(state: DataState, mark: Option<String>, volumes: Vec<Volume>) -> Self {
         let (owner, attached, proves, holds, aside) = (None, None, None, None, Vec::new());
-        Self { state, mark, volumes, owner, attached, proves, holds, unopened: false, aside }
+        Self {
+            state,
+            mark,
+            volumes,
+            owner,
+            attached,
+            proves,
+            holds,
+            exit: None,
+            unopened: false,
+            aside,
+        }
     }
 }
 

@@ -5,6 +5,7 @@ pub mod checkpoint;
 pub mod continuity;
 pub mod doubt;
 pub mod evidence;
+pub mod exit;
 pub mod host_report;
 pub(crate) mod isolation;
 pub mod observation;

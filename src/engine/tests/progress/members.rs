@@ -9,7 +9,7 @@ use super::{
 use crate::harness::{EngineHarness, three_member_cluster};
 use quorate_domain::{
     cell::problems::ProblemKind,
-    inventory::{Cluster, Mode},
+    inventory::{Cluster, Mode, PolicyEntry},
     rules::{action::ErrorKind, scenario::state::SimulatedChange},
 };
 use quorate_sim::{QuotaFullCause, SimulatedMemberState};
@@ -79,8 +79,38 @@ async fn every_quorum_loss_is_repaired_at_once_and_repeats_are_reported() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn clean_stop_after_a_start_asks() {
+async fn one_clean_stop_holds_back_every_start() {
+    for mode in [Mode::Propose, Mode::Auto] {
+        let bed = start(three_member_cluster(), mode).await;
+        kill(&bed, &["m2"]);
+        bed.target.stop_member_cleanly("m3");
+        let run = wait_for_request(&bed, START).await;
+        let why = run.ask.clone().unwrap().1.why.unwrap();
+        assert!(why.contains("Someone has stopped m3 cleanly"), "{why}");
+        bed.advance_secs(3600).await;
+        assert_eq!(bed.target.effect_count("host.service.start"), 0);
+        let open = wait_for_request(&bed, START).await;
+        bed.approve(&open, None).await.unwrap();
+        wait_until_running(&bed, 60).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn clean_stop_of_a_minority_asks_in_auto_mode() {
     let bed = start(three_member_cluster(), Mode::Auto).await;
+    bed.target.stop_member_cleanly("m3");
+    wait_for_request(&bed, START).await;
+    assert!(!bed.target.is_member_running("m3"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn policy_starts_cleanly_stopped_members_once() {
+    let bed = start(three_member_cluster(), Mode::Auto).await;
+    let (cluster, target) = bed.clusters[0].clone();
+    let entry = PolicyEntry { playbooks: vec![START.into()], nodes: None, mode: Mode::Auto };
+    let cluster = Cluster { policy: [entry].into(), ..Cluster::clone(&cluster) };
+    bed.reload_clusters(vec![(Arc::new(cluster), target)]).await;
+    bed.advance_secs(120).await;
     let stop = || ["m2", "m3"].map(|member| bed.target.stop_member_cleanly(member));
     stop();
     wait_until_running(&bed, 90).await;

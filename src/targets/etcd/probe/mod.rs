@@ -35,8 +35,8 @@ use crate::{
     BRIEF_PROBE_TIMEOUT, Depth,
     host::{
         questions::{
-            IsMasked, ProcessVerification, ReadBackupFreeSpace, ReadDataState, ReadProcess,
-            ReadRevisions, VerifyProcessRequest,
+            IsMasked, ProcessVerification, ReadBackupFreeSpace, ReadDataState, ReadLastExit,
+            ReadProcess, ReadRevisions, VerifyProcessRequest,
         },
         remote::{HostRequest, machine_identity, remote_transport, request_on_host},
     },
@@ -362,7 +362,10 @@ async fn probe_member(
         && let ReadingValue::Known(found) = &mut data.answer
         && found.state == DataState::Present
     {
-        found.holds = host.query_agent(ReadRevisions(member.name.clone())).await.ok().flatten();
+        let holds = host.query_agent(ReadRevisions(member.name.clone()));
+        let exit = host.query_agent(ReadLastExit(member.name.clone()));
+        let (holds, exit) = Box::pin(join(holds, exit)).await;
+        (found.holds, found.exit) = (holds.ok().flatten(), exit.ok().flatten());
     }
     let denies = process.value().is_some_and(Option::is_none)
         || data.value().is_some_and(|data| data.state != DataState::Present);

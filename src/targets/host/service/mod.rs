@@ -4,6 +4,7 @@
 
 pub(super) mod blank;
 mod command;
+pub(super) mod exit;
 mod holder;
 pub(super) mod joiner;
 mod platform;

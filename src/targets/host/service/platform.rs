@@ -8,6 +8,7 @@ use super::{
 use crate::dispatch::action::ActionFuture;
 use quorate_domain::{
     base::id::{MemberName, RunId},
+    etcd::probe::exit::MemberExit,
     inventory::{Member, Service},
 };
 
@@ -89,6 +90,11 @@ pub(in crate::host) trait Platform: Sync {
     /// Whether the platform started the current process to replace one that exited.
     fn was_restarted(&self) -> ActionFuture<'_, bool> {
         ready(false)
+    }
+
+    /// How the last process ended, if the platform has a record of it.
+    fn recorded_exit(&self, _limit: Duration) -> ActionFuture<'_, Option<MemberExit>> {
+        ready(None)
     }
 
     fn read_start_settings<'a>(

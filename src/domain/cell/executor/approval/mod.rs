@@ -7,7 +7,6 @@ pub mod dry_run;
 mod expiry;
 mod findings;
 mod power;
-mod repeated_stop;
 mod request;
 mod summary;
 
@@ -201,8 +200,9 @@ impl RunExecutor<'_> {
             let why = join_reasons(join_reasons(why, risks), doubts);
             return Ok(Some(OperatorApprovalNeeded { why }));
         }
-        let risks =
-            join_reasons(risks, self.draft.cell.reason_to_ask_after_stop(run, self.draft.now));
+        let stop =
+            self.draft.cell.reason_to_ask_after_stop(run.incident, &run.plan, self.draft.now);
+        let risks = join_reasons(risks, stop);
         let of_engine = join_reasons(self.draft.reason_to_ask_for_disruption(run), risks);
         let decision = self.guard_decision(run, look, chosen, false);
         let Some(reason) = decision.reason else {

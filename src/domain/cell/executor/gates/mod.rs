@@ -139,7 +139,7 @@ impl StepGates<'_, '_> {
         let Self { run, at, action, .. } = *self;
         let draft = &self.executor.draft;
         let is_in_doubt = self.executor.denial_in_this_outage(run).is_some()
-            || draft.cell.reason_to_ask_after_stop(run, draft.now).is_some();
+            || draft.cell.reason_to_ask_after_stop(run.incident, &run.plan, draft.now).is_some();
         if !needs_approval_before(run, at, action, is_in_doubt)
             && !self.needs_approval_to_disrupt()?
         {

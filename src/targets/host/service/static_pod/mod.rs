@@ -41,7 +41,7 @@ use crate::host::{
 };
 use quorate_domain::{
     base::id::RunId,
-    etcd::probe::evidence::Process,
+    etcd::probe::{evidence::Process, exit::MemberExit},
     inventory::Member,
     rules::action::{ErrorKind, Failure},
 };
@@ -136,6 +136,19 @@ pub(super) async fn query_status(
             && !runtime::has_no_ready_sandbox(own.as_ref().map_or("", StaticPodManifest::name))
                 .await);
     Ok(if may_begin { ReportedServiceState::Changes } else { ReportedServiceState::Nothing })
+}
+
+/// A pod is stopped by moving its manifest away. While the manifest is in place, a running kubelet keeps starting the
+/// pod, so the member is down only because it fails.
+pub(super) async fn recorded_exit(
+    home: &Path,
+    limit: Duration,
+) -> Result<Option<MemberExit>, Failure> {
+    let active = read_manifest_folder(home, limit, ManifestPaths::active_manifest).await?;
+    if active == ActiveManifest::Nothing {
+        return Ok(Some(MemberExit::Stopped));
+    }
+    Ok(start_obstacle().await.is_none().then_some(MemberExit::Crashed))
 }
 
 /// Where the member's manifest sets `--force-new-cluster`, if it does.

@@ -9,7 +9,7 @@ use crate::{
         read_mask_settings,
     },
 };
-use quorate_domain::{base::id::RunId, inventory::Member};
+use quorate_domain::{base::id::RunId, etcd::probe::exit::MemberExit, inventory::Member};
 
 impl Platform for PathBuf {
     fn query_status<'a>(
@@ -18,6 +18,10 @@ impl Platform for PathBuf {
         limit: Duration,
     ) -> ActionFuture<'a, ReportedServiceState> {
         Box::pin(super::query_status(member, self, limit))
+    }
+
+    fn recorded_exit(&self, limit: Duration) -> ActionFuture<'_, Option<MemberExit>> {
+        Box::pin(super::recorded_exit(self, limit))
     }
 
     fn read_start_settings<'a>(

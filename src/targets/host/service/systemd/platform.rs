@@ -14,6 +14,7 @@ use crate::{
 };
 use quorate_domain::{
     base::id::{MemberName, RunId},
+    etcd::probe::exit::MemberExit,
     inventory::{Member, SystemdUnit},
     rules::action::Failure,
 };
@@ -57,6 +58,10 @@ impl Platform for SystemdUnit {
 
     fn was_restarted(&self) -> ActionFuture<'_, bool> {
         Box::pin(async move { Ok(super::was_restarted(self).await) })
+    }
+
+    fn recorded_exit(&self, limit: Duration) -> ActionFuture<'_, Option<MemberExit>> {
+        Box::pin(async move { Ok(super::read_unit_properties(self, limit).await?.recorded_exit()) })
     }
 
     fn read_start_settings<'a>(

@@ -14,7 +14,7 @@ use crate::host::{
     storage::files::{self, io_failure},
 };
 use quorate_domain::{
-    etcd::health::damage::exit_error,
+    etcd::{health::damage::exit_error, probe::exit::MemberExit},
     inventory::SystemdUnit,
     rules::action::{ErrorKind, Failure},
 };
@@ -31,7 +31,9 @@ const REQUESTED_PROPERTIES: &str = "Id,LoadState,ActiveState,SubState,MainPID,Co
     FragmentPath,DropInPaths,NeedDaemonReload,UnitFileState,Environment,EnvironmentFiles,\
     Result,AssertResult,ConditionResult,ExecMainStatus,BoundBy,TriggeredBy,NRestarts,ExecStart,\
     WorkingDirectory,UnsetEnvironment,User,DynamicUser,Requires,Wants,BindsTo,RequiredBy,ConsistsOf,\
-    RefuseManualStart,RefuseManualStop,RootDirectory,RootImage,BindPaths,StateDirectory,InvocationID";
+    RefuseManualStart,RefuseManualStop,RootDirectory,RootImage,BindPaths,StateDirectory,InvocationID,\
+    InactiveEnterTimestampMonotonic,ActiveExitTimestampMonotonic,ExecMainStartTimestampMonotonic,\
+    ExecMainExitTimestampMonotonic";
 
 /// The properties that list units or files. systemd quotes entries that contain a backslash, as instance names often
 /// do.
@@ -151,6 +153,29 @@ impl UnitProperties {
         format!(
             ". systemd reports result `{result}` with status {status}. See `journalctl -u {id}`"
         )
+    }
+
+    /// How the unit's last process ended. `None` if it has not run since the boot, or systemd has forgotten it.
+    pub(super) fn recorded_exit(&self) -> Option<MemberExit> {
+        let [started, deactivated, exited] = ["ExecMainStart", "ActiveExit", "ExecMainExit"]
+            .map(|event| self.get(&format!("{event}TimestampMonotonic")).parse().unwrap_or(0_u64));
+        // In a crash the process exits first. In a stop the unit is deactivated first, however the process then ends.
+        let was_deactivated =
+            started < deactivated && deactivated < exited && self.get("Result") != "watchdog";
+        // A unit that still waits for its first quorum was never active.
+        // A wrapper reports SIGTERM as 143. A stop that takes too long ends with SIGKILL.
+        let was_asked_to_stop = matches!(
+            (self.get("Result"), self.get("ExecMainStatus")),
+            ("exit-code", "143") | ("timeout", "9" | "137")
+        );
+        match self.get("ActiveState") {
+            "inactive" if matches!(self.get("InactiveEnterTimestampMonotonic"), "" | "0") => None,
+            // The result does not matter: a stop that cancels a pending restart keeps the result of the crash.
+            "inactive" => Some(MemberExit::Stopped),
+            "failed" if was_deactivated || was_asked_to_stop => Some(MemberExit::Stopped),
+            "failed" | "activating" => Some(MemberExit::Crashed),
+            _ => None,
+        }
     }
 
     /// The error that etcd logged in the unit's last start, if that has failed.
@@ -314,6 +339,26 @@ fn pids_under_cgroup_dir(group: &Path) -> Result<Vec<u32>, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn unit_state_shows_the_exit() {
+        use MemberExit::{Crashed, Stopped};
+        for (state, result, status, since, expected) in [
+            ("inactive", "success", 15, 7, Some(Stopped)),
+            ("inactive", "signal", 9, 7, Some(Stopped)),
+            ("inactive", "success", 0, 0, None),
+            ("failed", "exit-code", 143, 7, Some(Stopped)),
+            ("failed", "timeout", 9, 7, Some(Stopped)),
+            ("failed", "timeout", 15, 7, Some(Crashed)),
+            ("failed", "oom-kill", 9, 7, Some(Crashed)),
+            ("activating", "exit-code", 1, 7, Some(Crashed)),
+        ] {
+            let shown = format!(
+                "ActiveState={state}\nResult={result}\nExecMainStatus={status}\nInactiveEnterTimestampMonotonic={since}"
+            );
+            assert_eq!(UnitProperties::parse(&shown).recorded_exit(), expected, "{shown}");
+        }
+    }
 
     /// The drop-in paths of a unit with a backslash in its name must be parsed, although systemd quotes them. Otherwise
     /// every drop-in would be rejected as not loaded. `systemd-escape` produces such a name from one with a dash.
