@@ -34,6 +34,8 @@ start_tls_etcd() {
     } >"$work/etcd/members.env"
     for name in m1 m2 m3; do service start "$name" || die "$name did not start"; done
     wait_for 30 "etcd is healthy" curl --silent --fail --max-time 2 "http://$(metrics_of m1)/health"
+    restart_as_existing
+    wait_for 30 "etcd is healthy again" curl --silent --fail --max-time 2 "http://$(metrics_of m1)/health"
 }
 
 # write_probing_configs CLUSTERS: that many inventory entries and scrape groups, all for the same three members.

@@ -81,6 +81,15 @@ start_etcd() {
     } >"$work/etcd/members.env"
     for name in m1 m2 m3; do service start "$name" || die "$name did not start"; done
     wait_for 30 "etcd has a leader" put_once
+    restart_as_existing
+    wait_for 30 "etcd has a leader again" put_once
+}
+
+# From their second start on, the members have initial-cluster-state=existing, which `quorate doctor` requires.
+restart_as_existing() {
+    local name
+    for name in m1 m2 m3; do service stop "$name" || die "$name did not stop"; done
+    for name in m1 m2 m3; do service start "$name" || die "$name did not start again"; done
 }
 
 put_once() { curl --silent --fail --max-time 2 --data '{"key": "aGVsbG8="}' "$(client_of m1)/v3/kv/put" >"$work/logs/put" 2>&1; }

@@ -50,6 +50,8 @@ pub struct MonitoringSurvey {
     pub without_metrics: Vec<MemberName>,
     /// The entries of `etcd.endpoints` that no longer answer, each with its failure.
     pub dead_endpoints: Vec<String>,
+    /// The members whose static pods would start a new cluster without data.
+    pub bootstrapping: Vec<MemberName>,
     /// What the Kubernetes role lacks for the repairs that follow an attestation.
     pub role_gap: Option<String>,
 }
@@ -115,11 +117,23 @@ impl MonitoringSurvey {
             ("prometheus", self.missing_targets(&by_alert, &entry)),
             ("metrics", self.missing_metrics(&usable, cluster)),
             ("inventory", self.stale_endpoints()),
+            ("service", self.bootstrapping_pods()),
             ("role", self.role_gap.clone()),
         ];
         gaps.into_iter()
             .filter_map(|(what, text)| Some(CoverageGap { what, text: text? }))
             .collect()
+    }
+
+    fn bootstrapping_pods(&self) -> Option<String> {
+        (!self.bootstrapping.is_empty()).then(|| {
+            format!(
+                "The static pod of {} has initial-cluster-state=new, so a member that loses its data can start an \
+                 empty cluster that accepts writes. Add --initial-cluster-state=existing to the command in \
+                 /etc/kubernetes/manifests/etcd.yaml, on one node at a time. This restarts the member.",
+                text::list(&self.bootstrapping)
+            )
+        })
     }
 
     fn stale_endpoints(&self) -> Option<String> {

@@ -89,6 +89,15 @@ impl<'p> EtcdContainer<'p> {
         self.raw_setting(name).filter(|value| !value.contains(['$', '`']))
     }
 
+    /// The member's peer URLs, if its flags and variables show that it would start a new cluster without data.
+    pub(crate) fn bootstrapping_peer_urls(&self) -> Option<Vec<String>> {
+        let state = self.raw_setting("initial-cluster-state");
+        let is_new =
+            state.is_none_or(|it| it == "new") && self.raw_setting("config-file").is_none();
+        let urls = self.resolved_setting("initial-advertise-peer-urls").filter(|_| is_new)?;
+        Some(urls.split(',').map(str::to_owned).collect())
+    }
+
     /// Where a path of the container is on the host.
     fn host_path(&self, path: &Path) -> Option<PathBuf> {
         let mounts = array_items(&self.spec["volumeMounts"]).filter_map(|mount| {

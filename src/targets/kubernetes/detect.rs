@@ -20,7 +20,8 @@ use quorate_domain::{inventory::Kubernetes, rules::action::ErrorKind};
 
 const CONTROL_PLANE_NODES_PATH: &str =
     "/api/v1/nodes?labelSelector=node-role.kubernetes.io%2Fcontrol-plane";
-const ETCD_PODS_PATH: &str = "/api/v1/namespaces/kube-system/pods?labelSelector=component%3Detcd";
+pub(super) const ETCD_PODS_PATH: &str =
+    "/api/v1/namespaces/kube-system/pods?labelSelector=component%3Detcd";
 const STATEFUL_SETS_PATH: &str = "/apis/apps/v1/statefulsets?limit=1000";
 const STATEFUL_PODS_PATH: &str =
     "/api/v1/pods?limit=1000&labelSelector=statefulset.kubernetes.io%2Fpod-name";

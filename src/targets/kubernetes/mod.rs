@@ -22,6 +22,7 @@ mod follow;
 pub(crate) mod forward;
 mod kubeconfig_error;
 mod leases;
+pub(crate) mod mirror_pods;
 mod node;
 mod objects;
 pub mod permissions;

@@ -9,7 +9,7 @@ use crate::harness::{LabEtcd, LabEtcdBuilder, LabTools, free_port};
 
 #[test]
 fn local_members_reach_a_green_doctor() {
-    let etcd = LabEtcdBuilder::with_members(3).start();
+    let etcd = LabEtcdBuilder::with_members(3).start().forbid_bootstrap();
     let revision = etcd.put("m1", "key", "value").unwrap();
     let output =
         run_init(&["--endpoints", etcd.member("m2").client.trim_start_matches("http://")], &[]);

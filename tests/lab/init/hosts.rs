@@ -19,7 +19,8 @@ fn systemd_hosts_reach_a_green_doctor() {
         let etcd = LabEtcdBuilder::with_members(3)
             .with_tls()
             .by_systemd(EtcdInstallKind::Debian, &machines)
-            .start();
+            .start()
+            .forbid_bootstrap();
         let shell = machines.shell();
         let key = LabTools::host_root().join("home/quorate/.ssh/id_ed25519");
         let known = shell.config_path().with_file_name("known_hosts");

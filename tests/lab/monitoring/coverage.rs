@@ -52,7 +52,7 @@ fn send_quota_alert(quorate: &LabQuorate) {
 #[test]
 #[ignore = "tier: full"]
 fn doctor_names_repairs_without_rules() {
-    let etcd = LabEtcdBuilder::with_members(1).start();
+    let etcd = LabEtcdBuilder::with_members(1).start().forbid_bootstrap();
     let scraping = || LabPrometheus::builder().scrape_etcd(&etcd, CLUSTER);
     let (bare, complete) = (scraping().start(), scraping().unchanged_shipped_rules().start());
     let quorate = QuorateSetup::for_cluster(&etcd, CLUSTER).prometheus(&bare).start();

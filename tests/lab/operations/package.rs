@@ -53,8 +53,10 @@ fn fresh_install_passes_doctor() {
     let test = "operations::package::fresh_install_passes_doctor";
     HostNamespaces::run_test(3, test, |hosts| {
         let machines = Machines::boot_all(hosts);
-        let etcd =
-            LabEtcdBuilder::with_members(3).by_systemd(EtcdInstallKind::Debian, &machines).start();
+        let etcd = LabEtcdBuilder::with_members(3)
+            .by_systemd(EtcdInstallKind::Debian, &machines)
+            .start()
+            .forbid_bootstrap();
         let shell = machines.shell();
         build_and_install_package(shell, 1, &["--program", QUORATE_BINARY]);
         build_and_install_package(shell, 2, &["--agent", "--program", AGENT_BINARY]);

@@ -169,7 +169,7 @@ fn rebuild_awaiting_approval_survives_upgrade() {
 #[ignore = "tier: all"]
 fn documented_upgrade_keeps_open_run() {
     let old_program = build_release_binary(FIFTH_RELEASE);
-    let etcd = LabEtcdBuilder::with_members(3).start();
+    let etcd = LabEtcdBuilder::with_members(3).start().forbid_bootstrap();
     let setup = QuorateSetup::for_cluster(&etcd, CLUSTER).without_rule_files();
     let mut quorate = with_replaceable_server(setup, &old_program).start();
     lose_quorum(&etcd, &quorate, etcd.put_many("m1", "k", 100));

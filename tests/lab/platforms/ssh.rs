@@ -66,8 +66,10 @@ fn agent_enforces_host_allowlist() {
     let test = "platforms::ssh::agent_enforces_host_allowlist";
     HostNamespaces::run_test(3, test, |hosts| {
         let machines = Machines::boot_all(hosts);
-        let etcd =
-            LabEtcdBuilder::with_members(3).by_systemd(EtcdInstallKind::Debian, &machines).start();
+        let etcd = LabEtcdBuilder::with_members(3)
+            .by_systemd(EtcdInstallKind::Debian, &machines)
+            .start()
+            .forbid_bootstrap();
         let shell = machines.shell();
         let data = etcd.member("m1").data.display().to_string();
         let all = format!("{data}, /var/backups/etcd");
@@ -187,7 +189,7 @@ fn assert_rebuild_over_ssh(test: &str, unit: EtcdInstallKind, with_tls: bool) {
         } else {
             LabEtcdBuilder::with_members(3)
         };
-        let etcd = layout.by_systemd(unit, &machines).start();
+        let etcd = layout.by_systemd(unit, &machines).start().forbid_bootstrap();
         let revision = etcd.put_many("m1", "k", 200);
         let ssh = machines.shell().config_path();
         let jump = format!("Host h3 {}\n  ProxyJump h1\n", hosts.address(3));

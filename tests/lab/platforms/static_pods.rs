@@ -96,7 +96,12 @@ fn kubeadm_rebuild_restores_original_manifests() {
             1,
             &format!("mv {MANIFEST}.bak /etc/kubernetes/manifests/.etcd.bak"),
         );
-        eventually(GENEROUS_TIMEOUT, "all is well", || quorate.cli(&["doctor", CLUSTER]).code == 0);
+        // The manifests keep etcd's default state, so that the wiped members below form an empty cluster.
+        eventually(GENEROUS_TIMEOUT, "only the cluster state fails", || {
+            let told = quorate.cli(&["doctor", CLUSTER]).stdout;
+            let failed: Vec<_> = told.lines().filter(|line| line.contains("FAIL")).collect();
+            !failed.is_empty() && failed.iter().all(|it| it.contains("initial-cluster-state=new"))
+        });
         let (before, manifests) = (member_and_cluster_ids(&etcd), file_checksums(shell));
         restart_kubelet(shell, 2, WIPE_DATA_COMMAND);
         restart_kubelet_without_api(shell, 3, WIPE_DATA_COMMAND);

@@ -59,8 +59,7 @@ pub(super) fn restart_with_empty_data(operator: &Operator<'_>) {
     let revision = etcd.status("m1").unwrap().revision;
     etcd.member_names().for_each(|name| etcd.kill9(name));
     etcd.member_names().for_each(|name| etcd.wipe(name));
-    etcd.start_all();
-    etcd.wait_leader();
+    etcd.start_all_as_new_cluster();
     let revision = etcd.put_many("m1", "empty-", u32::try_from(revision).unwrap() + 100);
     operator.await_some("a page is open", || operator.site.open_pages().pop());
 

@@ -57,8 +57,10 @@ fn run_case(test: &str, case: impl FnOnce(&Operator<'_>, &Hosts<'_>)) {
     HostNamespaces::run_test(3, &format!("setups::hosts::{test}"), |hosts| {
         let (app, own_rules) = cases::backlogged_app();
         let machines = Machines::boot_all(hosts);
-        let etcd =
-            LabEtcdBuilder::with_members(3).by_systemd(EtcdInstallKind::Debian, &machines).start();
+        let etcd = LabEtcdBuilder::with_members(3)
+            .by_systemd(EtcdInstallKind::Debian, &machines)
+            .start()
+            .forbid_bootstrap();
         for n in 1..=3 {
             // systemd would restart a killed member by itself.
             let drop_in = "/etc/systemd/system/etcd.service.d/lab.conf";

@@ -19,7 +19,7 @@ use crate::{
 #[test]
 #[ignore = "tier: full"]
 fn reports_missing_prerequisites_until_fixed() {
-    let etcd = LabEtcdBuilder::with_members(3).start();
+    let etcd = LabEtcdBuilder::with_members(3).start().forbid_bootstrap();
     let nowhere = etcd.dir().join("no-tools/etcdutl");
     let quorate = auto_mode_setup(&etcd)
         .set("/clusters/0/etcd/tools/etcdutl", json!(nowhere))

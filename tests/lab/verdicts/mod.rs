@@ -1,5 +1,6 @@
 //! What quorate concludes from its probes, and when it refuses to act.
 
+mod bootstrap;
 pub(crate) mod doctor;
 pub(crate) mod leaderless;
 mod partition;

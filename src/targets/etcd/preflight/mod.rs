@@ -195,7 +195,7 @@ async fn member_findings(
     member: &Member,
     left: Option<String>,
     limit: Duration,
-) -> [Finding; 3] {
+) -> Vec<Finding> {
     let name = &member.name;
     let runs = check_member_service(member, left, limit).await;
     let places = MemberRunPaths::new(cluster, member, RunId(uuid::Uuid::nil()));
@@ -236,11 +236,15 @@ async fn member_findings(
             text::bytes(size)
         ))
     });
-    [
+    let mut found = vec![
         Finding::new(Capability::Service, name, runs),
         Finding::new(Capability::Data, name, data),
         Finding::new(Capability::Backups, name, room),
-    ]
+    ];
+    // A service that cannot be read has failed its first check already.
+    let bootstraps = service::bootstrap::bootstrap_problem(member, limit).await.ok().flatten();
+    found.extend(bootstraps.map(|why| Finding::new(Capability::Service, name, Err(why))));
+    found
 }
 
 /// Runs all preflight checks of etcd, its hosts, its monitoring and its bucket.

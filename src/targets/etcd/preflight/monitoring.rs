@@ -9,6 +9,7 @@ use crate::{
         http_endpoints::{ProbeHttpClients, fetch_metrics_view},
         storage_metrics::{ServingMembers, read_from_members, read_from_prometheus},
     },
+    kubernetes::mirror_pods,
     monitoring::{
         alert_rules::list_alert_rules,
         prometheus::{SCRAPE_FAILURE_ADVICE, ScrapeTargets, find_targets, matching::MemberIds},
@@ -75,6 +76,7 @@ pub(crate) async fn survey(cluster: &Cluster, ids: &MemberIds) -> MonitoringSurv
         let scraped = read_from_prometheus(cluster, &targets, &lacking).await;
         lacking.retain(|(member, _)| scraped.iter().all(|(name, _)| *name != member.name));
     }
+    survey.bootstrapping = Box::pin(mirror_pods::bootstrapping_members(cluster)).await;
     survey.without_metrics = lacking.iter().map(|(member, _)| member.name.clone()).collect();
     survey
 }

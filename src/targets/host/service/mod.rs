@@ -3,6 +3,7 @@
 //! This module hides the service manager behind the trait in `platform`, and knows nothing about the steps of a run.
 
 pub(super) mod blank;
+pub(crate) mod bootstrap;
 mod command;
 pub(super) mod exit;
 mod holder;

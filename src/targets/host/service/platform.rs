@@ -105,6 +105,11 @@ pub(in crate::host) trait Platform: Sync {
         Box::pin(read_mask_settings(member, run))
     }
 
+    /// Whether the next start has `initial-cluster-state=existing`. `None` if the settings do not show that.
+    fn joins_at_next_start(&self, _limit: Duration) -> ActionFuture<'_, Option<bool>> {
+        ready(None)
+    }
+
     fn force_new_cluster_source(&self) -> ActionFuture<'_, Option<String>> {
         ready(None)
     }
@@ -216,6 +221,11 @@ pub(in crate::host) trait Platform: Sync {
     // Messages. The default wording is for a pod.
 
     fn manual_command(&self, verb: ServiceOperation) -> Option<String>;
+
+    /// Where an operator changes etcd's settings, as in `in its unit`.
+    fn settings_location(&self) -> String {
+        "in its start command".into()
+    }
 
     fn not_running_suffix(&self) -> ActionFuture<'_, String> {
         ready(String::new())

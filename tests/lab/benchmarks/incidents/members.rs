@@ -20,7 +20,8 @@ fn with_cluster(
     let etcd = LabEtcdBuilder::with_members(3)
         .arg(QUOTA_FLAG)
         .by_systemd(EtcdInstallKind::Debian, &machines)
-        .start();
+        .start()
+        .forbid_bootstrap();
     let shell = machines.shell();
     for n in 1..=hosts.count() {
         // systemd would restart a killed member by itself.

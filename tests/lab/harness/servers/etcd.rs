@@ -27,6 +27,9 @@ mod client;
 mod layout;
 mod units;
 
+/// The line of `members.env` that lets members without data form a new cluster, as etcd does by default.
+const BOOTSTRAP_LINE: &str = "args+=(--initial-cluster-state=new)";
+
 /// One member, whether it runs or not.
 #[derive(Debug)]
 pub(crate) struct LabEtcdMember {
@@ -144,6 +147,34 @@ impl LabEtcd {
     #[track_caller]
     pub(crate) fn start_all(&self) {
         self.member_names().for_each(|name| self.start(name));
+    }
+
+    /// Sets `initial-cluster-state=existing`, as `doctor` advises. Members under the service script are restarted.
+    #[track_caller]
+    pub(crate) fn forbid_bootstrap(self) -> Self {
+        if let Some(units) = &self.units {
+            self.member_names().for_each(|name| units.forbid_bootstrap(name));
+            return self;
+        }
+        let file = self.dir.join("members.env");
+        fs::write(&file, fs::read_to_string(&file).unwrap().replace(BOOTSTRAP_LINE, "")).unwrap();
+        self.member_names().for_each(|name| self.stop(name));
+        self.start_all();
+        self.wait_leader();
+        self
+    }
+
+    /// Starts every member and waits for a leader. A unit's `initial-cluster-state=existing` is lifted meanwhile.
+    #[track_caller]
+    pub(crate) fn start_all_as_new_cluster(&self) {
+        let rename = |from: &str, to: &str| {
+            let Some(units) = &self.units else { return };
+            self.member_names().for_each(|name| units.rename_state_drop_in(name, from, to));
+        };
+        rename("conf", "off");
+        self.start_all();
+        self.wait_leader();
+        rename("off", "conf");
     }
 
     /// Starts a member.

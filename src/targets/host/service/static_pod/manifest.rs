@@ -51,15 +51,12 @@ impl StaticPodManifest {
         Some(format!("{place} from the next start on; see {}", home.display()))
     }
 
-    /// Whether a start without data would create a one-member cluster, regardless of the other members.
-    pub(super) fn bootstraps_single_member(&self) -> bool {
-        items(&self.0["spec"]["containers"]).filter(|one| is_etcd(one)).any(|etcd| {
-            let (argv, variables) = (argv(etcd), env_assignments(etcd));
-            let given = |name| member_flags::flag_or_env_value(&argv, &variables, name);
-            member_flags::config_file(&argv, &variables).is_none()
-                && given("initial-cluster-state") != Some("existing")
-                && !given("initial-cluster").is_some_and(|all| all.contains(','))
-        })
+    /// Whether etcd gets `initial-cluster-state=existing`. `None` if a script or a configuration file decides.
+    pub(super) fn joins_cluster(&self) -> Option<bool> {
+        let etcd = items(&self.0["spec"]["containers"]).find(|one| is_etcd(one))?;
+        let (argv, variables) = (argv(etcd), env_assignments(etcd));
+        let state = member_flags::flag_or_env_value(&argv, &variables, "initial-cluster-state");
+        member_flags::config_file(&argv, &variables).is_none().then(|| state == Some("existing"))
     }
 
     /// A copy of the manifest with these arguments appended. etcd uses the last value of a repeated flag.
@@ -159,15 +156,16 @@ mod tests {
 
     /// Covers requirements E4, E7 (tests/README.md).
     #[test]
-    fn first_kubeadm_member_is_detected() {
+    fn cluster_state_is_read() {
         for (flags, expected) in [
-            ("--initial-cluster=a=https://a:2380", true),
-            ("--initial-cluster=a=https://a:2380, --initial-cluster-state=existing", false),
-            ("'--initial-cluster=a=https://a:2380,b=https://b:2380'", false),
+            ("--initial-cluster=a=https://a:2380", Some(false)),
+            ("--initial-cluster=a=https://a:2380, --initial-cluster-state=existing", Some(true)),
+            ("'--initial-cluster=a=https://a:2380,b=https://b:2380'", Some(false)),
+            ("--config-file=/etc/etcd.yaml", None),
         ] {
             let text = format!("spec: {{containers: [{{command: [etcd, {flags}]}}]}}");
             assert_eq!(
-                StaticPodManifest::parse(&text, Path::new("")).unwrap().bootstraps_single_member(),
+                StaticPodManifest::parse(&text, Path::new("")).unwrap().joins_cluster(),
                 expected
             );
         }

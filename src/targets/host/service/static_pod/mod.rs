@@ -330,12 +330,6 @@ pub(super) async fn check_manageable(home: &Path, limit: Duration) -> Result<(),
     }
     let back = format!("mv -n {} {}", moved_out_path(home).display(), home.display());
     let message = match in_use {
-        ActiveManifest::Own if own.bootstraps_single_member() => format!(
-            "if this member loses its data, the kubelet will start it as a separate, empty cluster that accepts writes \
-             under the same ID. Its --initial-cluster lists no other member, which is kubeadm's default on the first \
-             node. Add --initial-cluster-state=existing to the command in {} (this restarts the member)",
-            home.display()
-        ),
         ActiveManifest::Own => return own.render_with_args(&BTreeMap::new(), home).map(drop),
         ActiveManifest::Copy => format!(
             "a run left argument overrides on this member. This is expected if `quorate runs` shows that the run is \

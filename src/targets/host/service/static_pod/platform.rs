@@ -38,6 +38,12 @@ impl Platform for PathBuf {
         })
     }
 
+    fn joins_at_next_start(&self, limit: Duration) -> ActionFuture<'_, Option<bool>> {
+        Box::pin(super::read_manifest_folder(self, limit, |folder| {
+            Ok(folder.read_original()?.joins_cluster())
+        }))
+    }
+
     fn force_new_cluster_source(&self) -> ActionFuture<'_, Option<String>> {
         Box::pin(super::force_new_cluster_source(self))
     }
@@ -102,6 +108,10 @@ impl Platform for PathBuf {
 
     fn manual_command(&self, verb: ServiceOperation) -> Option<String> {
         Some(super::manual_command(self, verb))
+    }
+
+    fn settings_location(&self) -> String {
+        format!("in the command in {} (this restarts the member)", self.display())
     }
 
     fn not_running_suffix(&self) -> ActionFuture<'_, String> {

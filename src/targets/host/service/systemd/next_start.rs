@@ -85,6 +85,20 @@ impl UnitStartConfig {
         named.filter(|name| self.uses_host_paths() && !matches!(name.as_str(), "" | "true"))
     }
 
+    /// Whether etcd gets `initial-cluster-state=existing`, if the unit starts it directly.
+    pub(super) fn joins_cluster(&self) -> Option<bool> {
+        let read = |file: &Path| self.read_file(file);
+        let is_readable = member_flags::config_file(&self.argv, &self.environment)
+            .is_none_or(|file| read(Path::new(file)).is_some());
+        let state = member_flags::setting_from_args(
+            &self.argv,
+            &self.environment,
+            "initial-cluster-state",
+            read,
+        );
+        (is_readable && self.uses_host_paths()).then(|| state.as_deref() == Some("existing"))
+    }
+
     /// The database quota in bytes, if the unit starts etcd directly.
     pub(super) fn backend_quota_bytes(&self) -> Option<i64> {
         member_flags::backend_quota_bytes(&self.argv, &self.environment, |file| {

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
+use super::next_start::UnitStartConfig;
 use crate::{
     dispatch::action::ActionFuture,
     host::{
@@ -70,6 +71,15 @@ impl Platform for SystemdUnit {
         run: RunId,
     ) -> ActionFuture<'a, ServiceStartSettings> {
         Box::pin(super::read_start_settings(self, member, run))
+    }
+
+    fn joins_at_next_start(&self, limit: Duration) -> ActionFuture<'_, Option<bool>> {
+        Box::pin(async move {
+            let shown = super::read_unit_properties(self, limit).await?;
+            let at = Path::new("/etc/systemd/system").join(shown.id());
+            let read = move |_: &_| Ok(UnitStartConfig::from_properties(shown, "").joins_cluster());
+            files::blocking_read_with_timeout(&at, limit, read).await
+        })
     }
 
     fn force_new_cluster_source(&self) -> ActionFuture<'_, Option<String>> {
@@ -172,6 +182,14 @@ impl Platform for SystemdUnit {
 
     fn manual_command(&self, verb: ServiceOperation) -> Option<String> {
         Some(super::manual_command(self, verb))
+    }
+
+    fn settings_location(&self) -> String {
+        format!(
+            "in the flags, environment or configuration file that `systemctl cat {}` shows, and run `systemctl \
+             daemon-reload`",
+            self.name
+        )
     }
 
     fn not_running_suffix(&self) -> ActionFuture<'_, String> {

@@ -10,7 +10,7 @@ use std::{
 
 use jiff::civil::Date;
 
-use super::{EtcdInstallKind, LabEtcd, LabEtcdMember, units::EtcdSystemdUnits};
+use super::{BOOTSTRAP_LINE, EtcdInstallKind, LabEtcd, LabEtcdMember, units::EtcdSystemdUnits};
 use crate::harness::{
     Certs, HostNamespaces, LabTools, Machines, TestDir, free_ports, report::table::SummaryTableRow,
     traffic::acknowledged::TestWriteLog,
@@ -179,6 +179,6 @@ fn members_env(program: &Path, members: &[LabEtcdMember], args: &[String]) -> St
         writeln!(text, "metrics[{name}]={metrics}\ndata[{name}]={data}").unwrap();
         writeln!(text, "prefix[{name}]='{prefix}'").unwrap();
     }
-    writeln!(text, "args=({})", args.join(" ")).unwrap();
+    writeln!(text, "args=({})\n{BOOTSTRAP_LINE}", args.join(" ")).unwrap();
     text
 }

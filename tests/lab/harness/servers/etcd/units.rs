@@ -8,6 +8,9 @@ use crate::harness::{LabSshClient, Machines, hosts::cgroup::Cgroup};
 /// The members' certificate directory, relative to `/`.
 const CERTS_DIR: &str = "etc/etcd/tls";
 
+/// The drop-in that sets `initial-cluster-state=existing`, without its extension.
+const STATE_DROP_IN: &str = "/etc/systemd/system/etcd.service.d/formed";
+
 /// The way etcd is installed on the machines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum EtcdInstallKind {
@@ -111,6 +114,27 @@ impl EtcdSystemdUnits {
         self.shell
             .try_run(machine_number(member), &format!("systemctl {verb}{wait} etcd"))
             .map(drop)
+    }
+
+    /// Gives the member's unit `initial-cluster-state=existing` from its next start on.
+    #[track_caller]
+    pub(super) fn forbid_bootstrap(&self, member: &str) {
+        let (n, file) = (machine_number(member), &format!("{STATE_DROP_IN}.conf"));
+        self.shell.write_file(
+            n,
+            file,
+            "[Service]\nEnvironment=ETCD_INITIAL_CLUSTER_STATE=existing\n",
+        );
+        self.shell.run(n, "systemctl daemon-reload");
+    }
+
+    /// Changes the extension of that drop-in, if the member has it.
+    #[track_caller]
+    pub(super) fn rename_state_drop_in(&self, member: &str, from: &str, to: &str) {
+        let (from, to) = (format!("{STATE_DROP_IN}.{from}"), format!("{STATE_DROP_IN}.{to}"));
+        let command =
+            format!("if [ -e {from} ]; then mv {from} {to} && systemctl daemon-reload; fi");
+        self.shell.run(machine_number(member), &command);
     }
 
     /// The member's pid as the test sees it, whether or not its machine can be reached.
