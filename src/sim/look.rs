@@ -177,6 +177,7 @@ fn probe_member(
             machine.is_scraped.then_some(machine.reachable && runs.is_some())
         }),
         masked: machine.reachable && machine.process.is_none() && machine.masked,
+        scraped_free_bytes: None,
     }
 }
 

@@ -256,6 +256,8 @@ fn member_value(state: &MemberState) -> Value {
         fields.push(("size_bytes", Value::Int(storage.size_bytes)));
         fields.extend(storage.used_bytes.map(|bytes| ("used_bytes", Value::Int(bytes))));
         fields.extend(storage.quota_bytes.map(|bytes| ("quota_bytes", Value::Int(bytes))));
+        let free = storage.disk_free_bytes.and_then(|bytes| i64::try_from(bytes).ok());
+        fields.extend(free.map(|bytes| ("disk_free_bytes", Value::Int(bytes))));
         fields.extend(storage.fsync.mean_ms.map(|ms| ("fsync_ms", Value::Int(ms))));
         fields.extend(storage.commit.mean_ms.map(|ms| ("commit_ms", Value::Int(ms))));
     }

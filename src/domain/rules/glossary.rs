@@ -119,6 +119,7 @@ const VARIABLES: &[(&str, &str)] = &[
     ("etcd.members[NAME].revision", "The revision that the member reports."),
     ("etcd.members[NAME].size_bytes", "The size of the member's database file, which is what the quota limits."),
     ("etcd.members[NAME].used_bytes", "The part of the database file that holds keys and their history."),
+    ("etcd.members[NAME].disk_free_bytes", "The free space of the member's data disk, from its host or else from Prometheus."),
     ("etcd.members[NAME].quota_bytes", "The member's quota. Before etcd 3.6, it comes from the member's metrics."),
     ("etcd.members[NAME].fsync_ms", "The mean time that the member took to sync its WAL between two recent probes, \
         in milliseconds."),

@@ -184,6 +184,7 @@ pub fn etcd_fields() -> Vec<(Arc<str>, Type)> {
         ("size_bytes", Type::Int),
         ("used_bytes", Type::Int),
         ("quota_bytes", Type::Int),
+        ("disk_free_bytes", Type::Int),
         ("fsync_ms", Type::Int),
         ("commit_ms", Type::Int),
         ("data", Type::Word(DATA_STATES)),

@@ -6,6 +6,7 @@
 //!
 //! Ages are computed with Prometheus's clock, which may differ from quorate's.
 
+pub(crate) mod disks;
 pub(crate) mod matching;
 
 use std::{

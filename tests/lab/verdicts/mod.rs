@@ -1,6 +1,7 @@
 //! What quorate concludes from its probes, and when it refuses to act.
 
 mod bootstrap;
+mod disk_space;
 pub(crate) mod doctor;
 pub(crate) mod leaderless;
 mod partition;

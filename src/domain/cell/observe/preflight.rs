@@ -115,6 +115,8 @@ impl Cell {
         let unfit =
             warnings.filter(|one| matches!(one.about, WarningKind::Members | WarningKind::Vantage));
         let unfit = unfit.map(move |one| bad(Capability::Inventory, &one.text));
+        let disks = self.sight.warnings.iter().filter(|one| one.about == WarningKind::DiskSpace);
+        let unfit = unfit.chain(disks.map(move |one| bad(Capability::Data, &one.text)));
         let deaf = "No response is loaded, so no alert can start a repair. Check `rules` in the configuration.";
         let deaf = self.setup.rules.responses.is_empty().then(|| bad(Capability::Rules, deaf));
         unfit.chain(self.unknown_query_findings()).chain(deaf)

@@ -37,6 +37,11 @@ impl Cell {
                     ProblemKind::Split,
                     format!("etcd in {name} has split into two clusters, each with a leader."),
                 )),
+                topic @ WarningKind::DiskSpace => {
+                    let (subject, summary) = (ProblemSubject::Topic(topic), warning.text.clone());
+                    let problem = Problem::new(ProblemKind::Warning, subject, now, summary);
+                    all.push(Problem { impact: Impact::AtRisk, ..problem });
+                }
                 // The missing member and the parked run are problems of their own.
                 WarningKind::Removed | WarningKind::Blocked => {}
                 topic @ (WarningKind::Diverged

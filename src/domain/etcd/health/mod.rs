@@ -5,6 +5,7 @@ pub mod certificate;
 pub mod corruption;
 pub mod damage;
 pub mod diagnosis;
+pub(crate) mod disk;
 pub mod divergence;
 pub mod preflight;
 pub mod storage;

@@ -44,6 +44,8 @@ pub struct MemberStorage {
     pub used_bytes: Option<i64>,
     /// The quota.
     pub quota_bytes: Option<i64>,
+    /// The free space of its data disk.
+    pub disk_free_bytes: Option<u64>,
     /// The latency of syncing the WAL.
     pub fsync: DiskLatency,
     /// The latency of committing to the database.
@@ -59,6 +61,7 @@ impl MemberStorage {
             size_bytes: status.db_size,
             used_bytes: status.db_used,
             quota_bytes: quota.filter(|bytes| *bytes > 0),
+            disk_free_bytes: previous.and_then(|old| old.disk_free_bytes),
             fsync: fsync.updated(metrics.and_then(|view| view.fsyncs)),
             commit: commit.updated(metrics.and_then(|view| view.commits)),
         }
@@ -77,6 +80,12 @@ pub(crate) fn add_storage(look: &mut Observation, previous: Option<&Observation>
         let old = previous.and_then(|old| old.judgement.members.get(name));
         let old = old.filter(|old| old.id == id).and_then(|old| old.storage);
         state.storage = status.map(|status| MemberStorage::new(status, metrics, old));
+        // Routine probes do not ask Prometheus, and keep its last figure.
+        if let Some(storage) = &mut state.storage
+            && (readings.up.was_attempted() || readings.free_bytes().is_some())
+        {
+            storage.disk_free_bytes = readings.free_bytes();
+        }
     }
 }
 

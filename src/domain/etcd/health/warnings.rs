@@ -44,11 +44,13 @@ pub enum WarningKind {
     Blocked,
     /// An inventory member is not in the cluster, and only a manual run adds it.
     Removed,
+    /// A member's data disk is full, or almost.
+    DiskSpace,
 }
 
 impl WarningKind {
     /// Every kind of warning.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Split,
         Self::Diverged,
         Self::Unread,
@@ -60,6 +62,7 @@ impl WarningKind {
         Self::Claimed,
         Self::Blocked,
         Self::Removed,
+        Self::DiskSpace,
     ];
 
     /// The name used in metric labels and JSON.
@@ -76,6 +79,7 @@ impl WarningKind {
             Self::Claimed => "claimed",
             Self::Blocked => "held",
             Self::Removed => "removed",
+            Self::DiskSpace => "disk_space",
         }
     }
 }
@@ -104,6 +108,7 @@ pub fn warnings(
         all.chain(moved_member_warnings(inventory, look, row)).chain(stalled_join_warnings(look));
     all.chain(untrusted_source_warnings(row))
         .chain(force_flag_warnings(evidence))
+        .chain(super::disk::disk_space_warnings(evidence))
         .chain(certificate_expiry_warnings(evidence, now))
         .collect()
 }

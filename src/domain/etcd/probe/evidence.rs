@@ -193,6 +193,9 @@ pub struct DataDirReading {
     /// How the last process ended. Read only while none uses the files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit: Option<MemberExit>,
+    /// The free space for the data and the WAL, whichever is less.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub free_bytes: Option<u64>,
     /// True if only the volume's existence was checked, as for a pod, and false if its files were read. A volume whose
     /// files were not read counts as empty if it has replaced the member's original volume.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -215,6 +218,7 @@ impl DataDirReading {
             proves,
             holds,
             exit: None,
+            free_bytes: None,
             unopened: false,
             aside,
         }
@@ -242,9 +246,17 @@ pub struct MemberEvidence {
     /// Whether its service is masked. Read only in full probes, and only if no process runs.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub masked: bool,
+    /// The free space of its data disk according to Prometheus. Read only in full probes without host access.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub scraped_free_bytes: Option<u64>,
 }
 
 impl MemberEvidence {
+    /// The free space of its data disk, from its host or else from Prometheus.
+    pub fn free_bytes(&self) -> Option<u64> {
+        self.data.value().and_then(|data| data.free_bytes).or(self.scraped_free_bytes)
+    }
+
     /// Whether a port answers, even with a rejection, or Prometheus can scrape the member.
     pub fn shows_sign_of_life(&self) -> bool {
         self.client.has_answered()

@@ -139,6 +139,7 @@ pub fn unknown_member() -> MemberReadingsBuilder {
         data: unknown_reading(UnknownReadingCause::Timeout),
         up: unknown_reading(UnknownReadingCause::Stale),
         masked: false,
+        scraped_free_bytes: None,
     })
 }
 

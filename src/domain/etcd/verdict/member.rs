@@ -18,6 +18,7 @@ use crate::{
         id::{EtcdId, HostName, MemberName},
         time::Time,
     },
+    etcd::health::disk::DiskShortage,
     etcd::probe::{
         evidence::{
             Attestation, DataDirReading, DataState, LastKnownState, ListedMember, MemberEvidence,
@@ -303,6 +304,9 @@ fn decide_liveness(
     };
     if !matches!(liveness, MemberLiveness::Alive) {
         why.extend(untrusted_reading_details(readings).map(|detail| format!("; {detail}")));
+        if DiskShortage::of(readings) == Some(DiskShortage::Full) {
+            why.push_str("; its data disk is full");
+        }
         why.push_str(if is_data_back { "; its data has reappeared" } else { "" });
     }
     let (liveness, why) = match (liveness, current_attestation(context)) {

@@ -3,20 +3,22 @@ after: [check-defragmentation, compact-history]
 switches: [skip_small]
 steps:
     # Defragmenting writes a new file beside the old one. Check every member before changing the first. Without
-    # hosts, the free space is unknown, and the engine has asked an operator to check it.
+    # hosts, only Prometheus may know the free space, and the engine has asked an operator to check it.
     - name: room
-      when: '"host_access" in cluster.etcd.capabilities'
       foreach:
-        in: 'etcd.following'
+        in: 'etcd.following.filter(m, "host_access" in cluster.etcd.capabilities || has(etcd.members[m].disk_free_bytes))'
         as: m
         do:
           - name: disk
+            when: '"host_access" in cluster.etcd.capabilities'
             host.file.free_space: {member: "${m}"}
           - name: disk_enough
+            let:
+              free_on_disk: 'has(steps.disk.output) ? steps.disk.output.data_free_bytes : etcd.members[m].disk_free_bytes'
             expect:
-              that: 'steps.disk.output.data_free_bytes > steps.live.output.used / 10 * 11'
+              that: 'free_on_disk > steps.live.output.used / 10 * 11'
               message: >-
-                The disk of ${m} is too full to defragment: ${steps.disk.output.data_free_bytes} bytes are free, and the
+                The disk of ${m} is too full to defragment: ${free_on_disk} bytes are free, and the
                 defragmented copy needs ${steps.live.output.used} bytes. No member was defragmented.
                 Free space on that disk without deleting anything in `member/`.
 

@@ -166,7 +166,7 @@ steps:
         exits: 'steps.exited.output'
         exit_errors: >-
           exits.map(m, m + ": " + (has(exits[m].exited_unit.exit_error) ? exits[m].exited_unit.exit_error
-          : "see its log"))
+          : has(exits[m].exited_unit.unwritable) ? exits[m].exited_unit.unwritable : "see its log"))
       expect:
         that: 'size(steps.exited.output) + size(steps.exited.failed) == 0'
         message: >-

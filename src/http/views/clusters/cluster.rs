@@ -527,8 +527,17 @@ fn member_reading_views(member: &MemberEvidence) -> Vec<ReadingView> {
     });
     let data =
         reading_view("data", SourceKind::Host, &member.data, |data| data.state.label().into());
+    let (source, at) = if member.scraped_free_bytes.is_some() {
+        (SourceKind::Prometheus, member.up.at)
+    } else {
+        (SourceKind::Host, member.data.at)
+    };
+    let disk = member.free_bytes().and_then(|free| {
+        let show = |free: &u64| format!("{} free", quorate_domain::base::text::bytes(*free));
+        reading_view("disk", source, &Reading::known(free, at, 0), show)
+    });
     let up = reading_view("up", SourceKind::Prometheus, &member.up, |up| u8::from(*up).to_string());
-    [client, peer, metrics, process, data, up].into_iter().flatten().collect()
+    [client, peer, metrics, process, data, up, disk].into_iter().flatten().collect()
 }
 
 fn reading_view<T>(

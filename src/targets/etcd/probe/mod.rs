@@ -105,7 +105,8 @@ pub(crate) async fn probe_cluster(
         .await;
         (members, read, lists, metrics)
     };
-    let up = probe_prometheus(cluster, depth, now);
+    let up =
+        join(probe_prometheus(cluster, depth, now), Box::pin(scraped_free_bytes(cluster, depth)));
     let claims = async {
         if depth == Depth::Shallow {
             Vec::new()
@@ -116,6 +117,12 @@ pub(crate) async fn probe_cluster(
     let control = probe_control_targets(cluster, &clients.plain);
     let all = join4(members, up, control, join(free_bytes_by_host(cluster, &limit), claims)).await;
     let ((mut members, read, local_lists, mut client_metrics), up, control, (free, claims)) = all;
+    let (up, disks) = up;
+    for (name, free) in disks {
+        if let Some(readings) = members.get_mut(&name) {
+            readings.scraped_free_bytes = Some(free);
+        }
+    }
     if let Some(up) = up {
         assign_up_readings(&mut members, &up);
         let mut lacking = lacking_metrics(cluster, depth, &members);
@@ -188,6 +195,14 @@ async fn probe_prometheus(
             .await
     };
     Some(timed_reading(now, up).await)
+}
+
+/// The free space of the members' disks according to Prometheus, if a full probe cannot read it on their hosts.
+async fn scraped_free_bytes(cluster: &Cluster, depth: Depth) -> Vec<(MemberName, u64)> {
+    if depth != Depth::Full || cluster.etcd.has_host_access() {
+        return Vec::new();
+    }
+    prometheus::disks::query_free_bytes(cluster).await
 }
 
 /// Summarises the readings for each host.
@@ -384,7 +399,17 @@ async fn probe_member(
     let masked = is_down
         && host.query_agent(IsMasked(member.name.clone())).await.is_ok_and(|is| is == Some(true));
     let host = member.host.clone();
-    let readings = MemberEvidence { host, client, peer, metrics, process, data, up, masked };
+    let readings = MemberEvidence {
+        host,
+        client,
+        peer,
+        metrics,
+        process,
+        data,
+        up,
+        masked,
+        scraped_free_bytes: None,
+    };
     (member.name.clone(), readings)
 }
 

@@ -27,6 +27,7 @@ use crate::{
         storage::{
             database,
             files::{self, run_blocking},
+            mounts,
             paths::MemberRunPaths,
             wal,
         },
@@ -142,7 +143,19 @@ impl Action for StartMember {
         on: ActionContext<'a>,
         _before: &'a Value,
     ) -> ActionFuture<'a, CallSuccess> {
-        if should_unmask(on) { Box::pin(unmask_and_start(on)) } else { Box::pin(start(on)) }
+        Box::pin(async move {
+            let started = if should_unmask(on) {
+                Box::pin(unmask_and_start(on)).await
+            } else {
+                Box::pin(start(on)).await
+            };
+            match started {
+                Err(failure) if failure.kind == ErrorKind::Tool => {
+                    Err(with_disk_cause(on, failure).await)
+                }
+                started => started,
+            }
+        })
     }
 
     fn probe_effect<'a>(
@@ -163,6 +176,17 @@ impl Action for StartMember {
             .chain(start.map(|typed| format!("{typed} [with any argument overrides]")))
             .collect()
     }
+}
+
+/// Puts a full or read-only disk first in the message of a failed start.
+async fn with_disk_cause(on: ActionContext<'_>, mut failure: Failure) -> Failure {
+    let Ok(places) = on.data_paths() else { return failure };
+    let at = places.data_dir.clone();
+    let read = move |_: &_| Ok(mounts::unwritable_reason(&places));
+    if let Ok(Some(why)) = files::blocking_read_with_timeout(&at, STATUS_TIMEOUT, read).await {
+        failure.message = format!("{why}. Fix that disk first. {}", failure.message);
+    }
+    failure
 }
 
 fn should_unmask(on: ActionContext<'_>) -> bool {

@@ -38,6 +38,10 @@ pub(crate) fn read_data_state(places: &MemberRunPaths) -> Result<DataDirReading,
         DataDirReading {
             owner: wal::member_id(&log),
             aside,
+            free_bytes: [&places.data_dir, &log]
+                .iter()
+                .filter_map(|it| files::free_bytes(it).ok())
+                .min(),
             ..DataDirReading::from_state(state, files::directory_identity(&log), volumes)
         }
     } else {

@@ -16,6 +16,9 @@ const UNKNOWN_SPACE_MESSAGE: &str = "The free space on the members' disks is unk
      copy of the database, and a member whose disk fills up may exit. Before you approve, check that each disk has more \
      free space than its member has in use.";
 
+const SCRAPED_SPACE_MESSAGE: &str = "Only Prometheus reports the free space on the members' disks. The run stops if that figure is too low for a \
+     copy of the database. Before you approve, check that it is about the disk that holds etcd's data.";
+
 const FEW_VOTERS_MESSAGE: &str = "The cluster has fewer than three voters, so clients may be blocked while a member is defragmented.";
 
 /// The risks of a defragmentation that the configuration has not accepted.
@@ -75,8 +78,11 @@ impl Cell {
         }
         let voters = Some(judgement.voters.len());
         let risks = DefragmentationRisks::find(self.inventory(), &decision, is_full, voters);
+        let mut disks = judgement.members.values().filter_map(|member| member.storage);
+        let is_scraped = disks.all(|it| it.disk_free_bytes.is_some());
+        let space = if is_scraped { SCRAPED_SPACE_MESSAGE } else { UNKNOWN_SPACE_MESSAGE };
         super::join_reasons(
-            risks.is_space_unknown.then(|| UNKNOWN_SPACE_MESSAGE.to_owned()),
+            risks.is_space_unknown.then(|| space.to_owned()),
             risks.has_few_voters.then(|| FEW_VOTERS_MESSAGE.to_owned()),
         )
     }
