@@ -371,6 +371,7 @@ impl Cell {
             observed: self.sight.observed.as_deref(),
             writes: WriteHints {
                 prometheus: self.sight.scraped.map(|(_, revision)| revision),
+                backup: None,
                 per_s_max: self.inventory().etcd.write_rate_max,
             },
             attested: &self.state.attested,

@@ -62,6 +62,12 @@ impl HistoryDoubts {
 }
 
 impl ClusterState {
+    /// When a rebuild, a restore or an accepted history began the history that was seen at `seen`.
+    pub(crate) fn history_began_at(&self, seen: Time) -> Option<Time> {
+        let accepted = self.doubts.given_up.iter().filter_map(|(_, loss)| self.losses.get(loss));
+        self.rebuild_losses().chain(accepted).map(|loss| loss.at).filter(|at| *at <= seen).max()
+    }
+
     /// The times at or before each of which the newest backup must be kept, in order.
     ///
     /// A doubt counts while it is open, and until 30 days after its loss is acknowledged. It gives the time at which

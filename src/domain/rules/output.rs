@@ -18,7 +18,7 @@ use crate::{
         id::{EtcdId, MemberName},
         time::Time,
     },
-    etcd::recovery::loss::SurvivingData,
+    etcd::recovery::loss::{NewerBackup, SurvivingData},
 };
 
 /// The output of an action that chooses the survivor.
@@ -39,6 +39,10 @@ pub struct SurvivorChoice {
     pub may_be_foreign: bool,
     /// Whether a backup holds more data than the survivor. The rebuild then needs approval.
     pub has_better_backup: bool,
+    /// That backup. `None` in the output of earlier releases.
+    pub newer_backup: Option<NewerBackup>,
+    /// Whether a member holds v2 keys.
+    pub has_v2_keys: bool,
     /// Members whose data could not be chosen, and why.
     pub excluded: BTreeMap<MemberName, String>,
     /// Notes for the approver, such as which members were passed over and what was not verified.
@@ -67,6 +71,11 @@ impl SurvivorChoice {
             kept: SurvivingData { revision: output.get("revision")?.as_int()?, read },
             may_be_foreign: output.get("behind").or(output.get("replaced")).is_some(),
             has_better_backup: output.get("better_backup").is_some(),
+            newer_backup: output.get("newer_backup").and_then(|it| {
+                let place = it.get("place")?.as_str()?.to_owned();
+                Some(NewerBackup { place, revision: it.get("revision")?.as_int()? })
+            }),
+            has_v2_keys: output.get("has_v2_keys").is_some(),
             excluded,
             notes: notes.filter_map(|note| note.as_str().map(str::to_owned)).collect(),
         })

@@ -140,8 +140,7 @@ pub(super) fn choose_survivor(
         checked = true;
     }
     let unread = choose::parse_unread_members(call.args.get("unread"), &all);
-    let found =
-        SurvivorComparison { candidates: &all, unread: &unread, checked, better_backup: None };
+    let found = SurvivorComparison { candidates: &all, unread: &unread, checked, backups: None };
     Ok(CallSuccess {
         output: choose::choose_survivor_output(&found, &world.order, &seen)?,
         changed: false,

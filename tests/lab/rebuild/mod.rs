@@ -13,6 +13,7 @@ pub(crate) mod failures;
 mod forced;
 pub(crate) mod losses;
 mod lost_majority;
+mod other_losses;
 mod prepared;
 mod report;
 pub(crate) mod server_backups;

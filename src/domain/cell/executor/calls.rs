@@ -98,6 +98,11 @@ impl RunExecutor<'_> {
             let unshown: Vec<_> = unshown.map(|(name, _)| Value::str(name.as_str())).collect();
             fields.extend((!unshown.is_empty()).then(|| ("unshown", Value::list(unshown))));
         }
+        let state = &self.draft.cell.state;
+        let began =
+            self.draft.cell.sight.observed.as_ref().and_then(|row| state.history_began_at(row.at));
+        fields.extend(began.map(|at| ("began_ms", Value::Int(at.0))));
+        fields.extend(state.doubts.open.first().map(|it| ("doubted_ms", Value::Int(it.since.0))));
         call.args.insert("observed".into(), Value::map(fields));
     }
 

@@ -45,6 +45,18 @@ pub struct Loss {
     /// Where unread data is kept that may hold the missing writes.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub locations: BTreeSet<String>,
+    /// A backup that has writes which the survivor lacks.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub newer_backup: Option<NewerBackup>,
+}
+
+/// A backup with a higher revision than the survivor.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NewerBackup {
+    /// Where it is, such as `on h1 (run_…)` or `at s3://…`.
+    pub place: String,
+    /// Its revision.
+    pub revision: i64,
 }
 
 /// The most that can be lost, in revisions.
@@ -88,6 +100,8 @@ pub enum UnboundedReason {
     ClockSet,
     /// Data that an earlier run moved aside was not read.
     UnreadData,
+    /// The cluster holds keys of the v2 API, which have no revision and are in no snapshot.
+    V2Keys,
     /// The majority that a rebuild replaced had a leader afterwards.
     OldMajority,
     /// The voters elected a leader that may lack acknowledged writes.
@@ -128,6 +142,8 @@ pub struct SurvivingData {
 pub struct WriteHints {
     /// The highest revision that Prometheus scraped before the cluster stopped accepting writes.
     pub prometheus: Option<i64>,
+    /// The revision of the newest backup.
+    pub backup: Option<i64>,
     /// `etcd.write_rate_max`.
     pub per_s_max: Option<u64>,
 }
@@ -141,7 +157,7 @@ impl Loss {
     pub fn estimate(row: &LastKnownState, writes: WriteHints, kept: &SurvivingData) -> Self {
         // A store that was never written to serves revision 1, but its snapshot reports 0.
         let kept = &SurvivingData { revision: kept.revision.max(1), read: kept.read.clone() };
-        let told = row.learners.values().copied().chain(writes.prometheus);
+        let told = row.learners.values().copied().chain(writes.prometheus).chain(writes.backup);
         let highest = told.fold(row.highest, i64::max);
         let held = row.reads.iter().rev().find(|(_, revision)| *revision <= kept.revision);
         let is_measured =
@@ -170,7 +186,18 @@ impl Loss {
         let ahead = row.learners.iter().filter(|(_, revision)| **revision > kept.revision);
         let ahead = ahead.map(|(name, revision)| (name.clone(), *revision)).collect();
         let locations = BTreeSet::new();
-        Self { lower, upper, window, closed, last_seen: highest, unread, ahead, clients, locations }
+        Self {
+            lower,
+            upper,
+            window,
+            closed,
+            last_seen: highest,
+            unread,
+            ahead,
+            clients,
+            locations,
+            newer_backup: None,
+        }
     }
 
     /// A loss with no known bounds, for a survivor that cannot be compared with a stored state.
@@ -185,6 +212,7 @@ impl Loss {
             ahead: BTreeMap::new(),
             clients: Vec::new(),
             locations: BTreeSet::new(),
+            newer_backup: None,
         }
     }
 
@@ -193,13 +221,17 @@ impl Loss {
         matches!(self.upper, LossUpperBound::Read { most: 0, .. })
     }
 
+    fn has_v2_keys(&self) -> bool {
+        self.upper == LossUpperBound::Unknown(UnboundedReason::V2Keys)
+    }
+
     /// Checks that the loss is acceptable without approval under `budget`. An `Err` explains why not.
     pub fn check_within_budget(&self, budget: Option<LossBudget>) -> Result<(), String> {
         if self.is_proven_zero() {
             return Ok(());
         }
         let may = self.describe();
-        if !self.ahead.is_empty() {
+        if !self.ahead.is_empty() || self.has_v2_keys() {
             return Err(may);
         }
         match budget {

@@ -91,6 +91,7 @@ fn approval_shows_only_listed_sections() {
         ahead,
         clients,
         locations: [].into(),
+        newer_backup: None,
     });
     let whole =
         ApprovalRequest { loss, evidence: vec!["e".into()], commands: vec!["c".into()], ..*ask };

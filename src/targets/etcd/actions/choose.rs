@@ -13,7 +13,7 @@ use std::{
 };
 
 use etcd_client::CompactionOptions;
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
@@ -24,10 +24,14 @@ use crate::{
         deadline,
     },
     etcd::{
+        bucket,
         client::{EtcdCallError, EtcdConnection, RAFT_CALL_TIMEOUT, call_with_timeout},
         snapshot::{
             backups::NewestBackup,
-            choose::{self, ComparisonPoint, SurvivorCandidate, SurvivorComparison},
+            choose::{
+                self, BackupComparison, ComparisonPoint, PreOutageState, SurvivorCandidate,
+                SurvivorComparison,
+            },
             etcdutl::{self, EtcdutlRestoreParams},
             scratch::{self, ScratchCopy},
         },
@@ -43,7 +47,10 @@ use crate::{
     },
 };
 use quorate_domain::{
-    base::id::{MemberName, RunId},
+    base::{
+        id::{MemberName, RunId},
+        text,
+    },
     inventory::{Cluster, Member},
     rules::{
         action::{
@@ -129,6 +136,8 @@ fn output_type() -> Type {
         ("checked", Type::Bool),
         ("behind", Type::Int),
         ("better_backup", Type::Str),
+        ("newer_backup", Type::record([("place", Type::Str), ("revision", Type::Int)])),
+        ("has_v2_keys", Type::Bool),
         ("replaced", Type::Bool),
         ("notes", Type::list(Type::Str)),
         // The executor adds these two.
@@ -142,7 +151,7 @@ async fn choose_survivor(on: ActionContext<'_>) -> Result<CallSuccess, Failure> 
     let order: Vec<MemberName> =
         cluster.etcd.members.iter().map(|member| member.name.clone()).collect();
     let among = call.args.get("among").unwrap_or(&Value::Null);
-    let seen = choose::PreOutageState::from_argument(call.args.get("observed"));
+    let seen = PreOutageState::from_argument(call.args.get("observed"));
     let mut all = choose::parse_candidates(among, &order)?;
     choose::exclude_ineligible(&mut all, &seen)?;
     let mut checked = false;
@@ -157,12 +166,12 @@ async fn choose_survivor(on: ActionContext<'_>) -> Result<CallSuccess, Failure> 
         }
     }
     let unread = choose::parse_unread_members(call.args.get("unread"), &all);
-    let better_backup = Box::pin(newer_backup_advice(cluster, &all)).await;
+    let backups = Box::pin(compare_backups(cluster, &all, &seen)).await;
     let found = SurvivorComparison {
         candidates: &all,
         unread: &unread,
         checked,
-        better_backup: better_backup.as_deref(),
+        backups: backups.as_ref(),
     };
     Ok(CallSuccess {
         output: choose::choose_survivor_output(&found, &order, &seen)?,
@@ -170,29 +179,53 @@ async fn choose_survivor(on: ActionContext<'_>) -> Result<CallSuccess, Failure> 
     })
 }
 
-/// Advice for the operator if a reachable host has a backup with a higher revision than the best survivor.
-async fn newer_backup_advice(cluster: &Cluster, all: &[SurvivorCandidate]) -> Option<String> {
-    let is_on_hosts = cluster.etcd.has_host_access();
-    let best =
-        choose::best_candidate(all).filter(|best| best.backup_of.is_none() && is_on_hosts)?;
-    let asked = cluster.etcd.members.iter().map(async |member| {
+/// Compares the best survivor with the backups on reachable hosts and in the bucket. `None` if none is newer.
+async fn compare_backups(
+    cluster: &Cluster,
+    all: &[SurvivorCandidate],
+    seen: &PreOutageState,
+) -> Option<BackupComparison> {
+    let best = choose::best_candidate(all).filter(|best| best.backup_of.is_none())?;
+    let (limit, is_on_hosts) = (cluster.probe_timeout, cluster.etcd.has_host_access());
+    let members = if is_on_hosts { &cluster.etcd.members[..] } else { &[] };
+    let asked = members.iter().map(async |member| {
         let question = NewestBackup { member: member.name.clone(), cluster_id: best.cluster_id };
-        let limit = cluster.probe_timeout;
         let note = timeout(limit, request_on_host(cluster, &member.host, question, limit))
             .await
             .ok()?
             .ok()??;
-        Some((note.snapshot["revision"].as_i64()?, note.run, &member.host))
+        Some((format!("on {} ({})", member.host, note.run), note))
     });
-    let found = join_all(asked).await.into_iter().flatten();
-    let (revision, run, host) = found.max().filter(|(revision, ..)| *revision > best.revision)?;
+    let listed = async {
+        if cluster.etcd.backups.s3.is_none() {
+            return Ok(Vec::new());
+        }
+        let listed = timeout(limit, Box::pin(bucket::recent_backups(cluster))).await;
+        let listed = listed.map_err(|_| format!("no answer within {}", text::duration(limit)))?;
+        listed.map_err(|failure| failure.message)
+    };
+    let (mut found, listed) = join(join_all(asked), listed).await;
+    let unread = listed.as_ref().err().cloned();
+    found.extend(listed.into_iter().flatten().map(|(url, note)| Some((format!("at {url}"), note))));
+    let cluster_id = best.cluster_id.to_string();
+    let newer = found.into_iter().flatten().filter_map(|(place, note)| {
+        let revision = note.snapshot["revision"].as_i64()?;
+        let is_ours =
+            note.snapshot["cluster_id"] == cluster_id && seen.is_of_known_history(note.at);
+        (is_ours && revision > best.revision).then_some((revision, place))
+    });
+    let Some((revision, place)) = newer.max() else {
+        return unread.map(BackupComparison::BucketUnread);
+    };
     let (name, own, cluster) = (&best.member, best.revision, &cluster.name);
-    Some(format!(
-        "A backup on {host} ({run}) has revision {revision}, but {name} has only {own}. To lose less data, run \
+    let playbook = if is_on_hosts { "etcd-restore-backup" } else { "etcd-restore-statefulset" };
+    let advice = format!(
+        "A backup {place} has revision {revision}, but {name} has only {own}. To lose less data, run \
          `quorate pause {cluster} --reason '…'`, deny the approval request, and wait for this run to end. Then stop \
          the running members, run `quorate attest {cluster} MEMBER --gone --despite-data --reason '…'` for each member \
-         that has data, and run `quorate run etcd-restore-backup --cluster {cluster} --override paused --reason '…'`."
-    ))
+         that has data, and run `quorate run {playbook} --cluster {cluster} --override paused --reason '…'`."
+    );
+    Some(BackupComparison::Newer { place, revision, advice })
 }
 
 /// The hash of each candidate survivor that has not been excluded, or the first member that cannot be hashed and the

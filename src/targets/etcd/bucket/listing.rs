@@ -13,6 +13,7 @@ use quorate_domain::{
         id::{MemberName, RunId},
         text,
     },
+    inventory::Cluster,
     rules::action::{ErrorKind, Failure},
 };
 
@@ -22,6 +23,8 @@ const MANIFEST_BYTES_MAX: u64 = 64 << 10;
 const PARALLEL_READS: usize = 8;
 /// The number of manifests that are read when the retention does not need all of them.
 pub(super) const RECENT_MANIFESTS_MAX: usize = 100;
+/// The number of manifests that are compared with a survivor. A later backup of one history has no lower revision.
+const COMPARED_MANIFESTS_MAX: usize = PARALLEL_READS;
 /// The most unreadable objects that a warning names.
 const WARNING_OBJECTS_MAX: usize = 3;
 
@@ -89,6 +92,17 @@ pub(super) fn unreadable_warning(entries: &[BucketBackup]) -> Option<String> {
             named.join("; ")
         )
     })
+}
+
+/// The URL and description of each recent backup in a cluster's bucket.
+pub(crate) async fn recent_backups(
+    cluster: &Cluster,
+) -> Result<Vec<(String, BackupMetadata)>, Failure> {
+    let bucket = Bucket::for_cluster(cluster).await?;
+    let entries = bucket.list(COMPARED_MANIFESTS_MAX).await?.into_iter();
+    Ok(entries
+        .filter_map(|it| Some((bucket.snapshot_url(it.run), it.manifest.ok()?.note)))
+        .collect())
 }
 
 /// The size of each object of a run. A missing object has size 0.

@@ -12,4 +12,4 @@ pub(crate) mod preflight;
 mod retention;
 pub(crate) mod upload;
 
-pub(crate) use self::client::folder_url;
+pub(crate) use self::{client::folder_url, listing::recent_backups};

@@ -16,6 +16,7 @@ use quorate_domain::{
     base::{
         id::{EtcdId, MemberName},
         text,
+        time::Time,
     },
     rules::{
         action::{ErrorKind, Failure},
@@ -54,6 +55,10 @@ pub struct SurvivorCandidate {
     pub(crate) compact_revision: i64,
     /// If the data is a backup, when it was taken.
     pub(crate) backup_of: Option<String>,
+    /// That time, unless an older agent read the backup.
+    pub(crate) backup_at: Option<Time>,
+    /// Whether the member holds v2 keys, which its snapshot lacks.
+    pub(crate) has_v2_keys: bool,
     /// Whether this is a backup that an operator selected. Such a backup may predate a rebuild.
     pub(crate) named: bool,
     /// Why the candidate is excluded, if it is.
@@ -75,6 +80,10 @@ pub struct PreOutageState {
     /// Members that were never seen serving from their currently configured location, so the data found there may be an
     /// old copy.
     unshown: Vec<MemberName>,
+    /// When the known history began, if it replaced another one. It may have kept that one's cluster ID.
+    began: Option<Time>,
+    /// Since when a history that nobody has accepted may have been backed up.
+    doubted: Option<Time>,
 }
 
 impl PreOutageState {
@@ -84,7 +93,10 @@ impl PreOutageState {
         let names =
             |list: &[Value]| list.iter().filter_map(Value::as_str).map(MemberName::from).collect();
         let listed = |field: &str| observed.get(field).and_then(Value::as_list).map(names);
+        let time = |field: &str| observed.get(field).and_then(Value::as_int).map(Time);
         Self {
+            began: time("began_ms"),
+            doubted: time("doubted_ms"),
             voters: listed("voters"),
             replaced: listed("replaced").unwrap_or_default(),
             unshown: listed("unshown").unwrap_or_default(),
@@ -92,6 +104,17 @@ impl PreOutageState {
             highest: observed.get("highest").and_then(Value::as_int).unwrap_or(0),
             peers: member_strings(observed.get("peers")).collect(),
         }
+    }
+
+    /// Whether a backup from this time holds the history that quorate last saw, if it has its cluster ID.
+    pub(crate) fn is_of_known_history(&self, taken: Time) -> bool {
+        self.began.is_none_or(|began| began <= taken)
+            && self.doubted.is_none_or(|doubted| taken < doubted)
+    }
+
+    /// Whether a candidate is a backup of another history than the known one, whatever its cluster ID.
+    fn is_foreign_backup(&self, candidate: &SurvivorCandidate) -> bool {
+        candidate.backup_at.is_some_and(|taken| !self.is_of_known_history(taken))
     }
 }
 
@@ -153,6 +176,8 @@ fn parse_candidate(
         hash_kv: int("hash_kv")?,
         compact_revision: int("compact_revision")?,
         backup_of: snapshot.get("backup_of").and_then(Value::as_str).map(Into::into),
+        backup_at: int("backup_ms").ok().map(Time),
+        has_v2_keys: snapshot.get("has_v2_keys").and_then(Value::as_bool) == Some(true),
         named: snapshot.get("named").and_then(Value::as_bool) == Some(true),
         why_not: snapshot.get("why_not").and_then(Value::as_str).map(Into::into),
     })
@@ -175,6 +200,12 @@ pub fn exclude_ineligible(
             });
             let (id, advice) = (one.cluster_id, advice.unwrap_or_default());
             one.why_not = Some(format!("the data belongs to another cluster, {id}{advice}"));
+        } else if seen.is_foreign_backup(one) && !one.named {
+            one.why_not = Some(format!(
+                "its backup of {} is from before the last rebuild or restore, or of a history that nobody has accepted. \
+                 Select a backup with `--set backup=RUN`",
+                one.backup_of.as_deref().unwrap_or_default()
+            ));
         }
     }
     let mut ids = remaining_candidates(candidates).map(|one| (one.cluster_id, &one.member));
@@ -293,6 +324,22 @@ pub(crate) fn best_candidate(candidates: &[SurvivorCandidate]) -> Option<&Surviv
     best
 }
 
+/// How the best survivor compares with the backups.
+#[derive(Clone, Debug)]
+pub enum BackupComparison {
+    /// A backup has more data than any candidate.
+    Newer {
+        /// Where it is, such as `on h1 (run_…)`.
+        place: String,
+        /// Its revision.
+        revision: i64,
+        /// A note for the approver.
+        advice: String,
+    },
+    /// No host has a newer backup, but the bucket could not be read, for this reason.
+    BucketUnread(String),
+}
+
 /// The results of reading and comparing the members' data.
 #[derive(Clone, Copy, Debug)]
 pub struct SurvivorComparison<'a> {
@@ -302,8 +349,8 @@ pub struct SurvivorComparison<'a> {
     pub unread: &'a [(MemberName, String)],
     /// Whether the remaining candidates were compared and matched.
     pub checked: bool,
-    /// A note for the operator if a backup has more data than any candidate.
-    pub better_backup: Option<&'a str>,
+    /// What the backups add, if anything.
+    pub backups: Option<&'a BackupComparison>,
 }
 
 impl SurvivorComparison<'_> {
@@ -384,7 +431,14 @@ impl SurvivorComparison<'_> {
                 best.member
             ));
         }
-        notes.extend(self.better_backup.map(str::to_owned));
+        notes.extend(self.backups.map(|backups| match backups {
+            BackupComparison::Newer { advice, .. } => advice.clone(),
+            BackupComparison::BucketUnread(why) => format!(
+                "The bucket may have a newer backup than {}, but could not be read: {}",
+                best.member,
+                text::sentence(why)
+            ),
+        }));
         let in_company = self.candidates.iter().filter(|one| one.in_company);
         notes.extend(in_company.map(|one| {
             format!(
@@ -426,11 +480,14 @@ pub fn choose_survivor_output(
         ("replaced", Value::Bool(true))
     });
     // For data from an earlier cluster, `behind` is how far its revision must be raised to reach the current cluster's.
-    let behind = seen.cluster_id.filter(|id| *id != best.cluster_id).map(|id| {
+    let origin = seen.cluster_id.filter(|id| *id != best.cluster_id);
+    let origin = origin.map(|id| format!("cluster {}, not {id}", best.cluster_id));
+    let origin = origin
+        .or_else(|| seen.is_foreign_backup(best).then(|| "another history of the cluster".into()));
+    let behind = origin.map(|origin| {
         notes.push(format!(
-            "The chosen data belongs to cluster {}, not {id}. Everything written to the current cluster beyond that \
-             data will be lost, and the loss cannot be counted.",
-            best.cluster_id
+            "The chosen data belongs to {origin}. Everything written to the current cluster beyond that data will be \
+             lost, and the loss cannot be counted."
         ));
         ("behind", Value::Int(seen.highest.saturating_sub(best.revision).max(0)))
     });
@@ -454,8 +511,18 @@ pub fn choose_survivor_output(
         ("checked", Value::Bool(found.checked)),
         ("notes", Value::list(notes.into_iter().map(Value::str).collect())),
     ];
-    let backup = found.better_backup.map(|text| ("better_backup", Value::str(text)));
-    Ok(Value::map(fields.into_iter().chain(behind).chain(replaced).chain(backup)))
+    let mut fields = Vec::from(fields);
+    if let Some(BackupComparison::Newer { place, revision, advice }) = found.backups {
+        let newer = [("place", Value::str(place.as_str())), ("revision", Value::Int(*revision))];
+        fields.extend([
+            ("better_backup", Value::str(advice.as_str())),
+            ("newer_backup", Value::map(newer)),
+        ]);
+    }
+    if found.candidates.iter().any(|one| one.has_v2_keys) {
+        fields.push(("has_v2_keys", Value::Bool(true)));
+    }
+    Ok(Value::map(fields.into_iter().chain(behind).chain(replaced)))
 }
 
 fn candidate_to_value(one: &SurvivorCandidate, seen: &PreOutageState) -> Value {

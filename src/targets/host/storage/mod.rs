@@ -9,6 +9,7 @@ pub(crate) mod files;
 pub(crate) mod lock;
 pub(crate) mod mounts;
 pub(crate) mod paths;
+pub(crate) mod v2_keys;
 mod volumes;
 pub(crate) mod wal;
 pub(crate) mod wal_tail;

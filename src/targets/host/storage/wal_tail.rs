@@ -81,8 +81,26 @@ fn scan_tail(dir: &Path, stop: &AtomicBool) -> Result<WalTailSummary, Failure> {
     Ok(found)
 }
 
-/// Reads one WAL file into `found`. The log ends where the preallocated zeros begin.
+/// Reads one WAL file into `found`.
 fn scan_wal_file(path: &Path, found: &mut WalTailSummary, stop: &AtomicBool) -> io::Result<()> {
+    read_records(path, stop, |record| match parse(record) {
+        Some(WalTailRecord::Entry(last)) => found.entry = Some(last),
+        Some(WalTailRecord::ThrownOut(last, id)) => {
+            found.entry = Some(last);
+            found.thrown_out.push(id);
+        }
+        Some(WalTailRecord::Commit(index)) => found.commit = found.commit.max(index),
+        Some(WalTailRecord::Snapshot(last)) => found.snapshots.push(last),
+        None => {}
+    })
+}
+
+/// Passes each record of a WAL file to `visit`. The log ends where the preallocated zeros begin.
+pub(super) fn read_records(
+    path: &Path,
+    stop: &AtomicBool,
+    mut visit: impl FnMut(Bytes),
+) -> io::Result<()> {
     let file = File::open(path)?;
     let mut left = file.metadata()?.len();
     let mut log = BufReader::with_capacity(1 << 16, file);
@@ -100,16 +118,7 @@ fn scan_wal_file(path: &Path, found: &mut WalTailSummary, stop: &AtomicBool) -> 
         }
         let mut bytes = vec![0; usize::try_from(record).map_err(io::Error::other)?];
         log.read_exact(&mut bytes)?;
-        match parse(bytes.into()) {
-            Some(WalTailRecord::Entry(last)) => found.entry = Some(last),
-            Some(WalTailRecord::ThrownOut(last, id)) => {
-                found.entry = Some(last);
-                found.thrown_out.push(id);
-            }
-            Some(WalTailRecord::Commit(index)) => found.commit = found.commit.max(index),
-            Some(WalTailRecord::Snapshot(last)) => found.snapshots.push(last),
-            None => {}
-        }
+        visit(bytes.into());
         log.seek_relative(padding.cast_signed())?;
         left -= record + padding;
     }

@@ -381,13 +381,16 @@ impl RunExecutor<'_> {
 
     /// The current loss estimate for a rebuild from the chosen survivor.
     pub(super) fn estimate_loss(&self, chosen: Option<&SurvivorChoice>) -> Option<Loss> {
-        let SurvivorChoice { kept, may_be_foreign, .. } = chosen?;
+        let SurvivorChoice { kept, may_be_foreign, newer_backup, has_v2_keys, .. } = chosen?;
         let cell = &self.draft.cell;
         let mut loss = if *may_be_foreign {
             Loss::with_unknown_bounds(kept)
         } else {
-            cell.verdict_context().expected_loss(kept)?
+            let mut known = cell.verdict_context();
+            known.writes.backup = newer_backup.as_ref().map(|it| it.revision);
+            known.expected_loss(kept)?
         };
+        loss.newer_backup.clone_from(newer_backup);
         // Data that an earlier run moved aside may hold any number of writes, so the loss has no upper bound. Once this
         // run has fenced the member, probes no longer show that data, so also use the locations recorded in the
         // approval request.
@@ -397,6 +400,9 @@ impl RunExecutor<'_> {
         loss.locations.extend(requested.into_iter().flat_map(|loss| loss.locations.clone()));
         if !loss.locations.is_empty() {
             loss.upper = LossUpperBound::Unknown(UnboundedReason::UnreadData);
+        }
+        if *has_v2_keys {
+            loss.upper = LossUpperBound::Unknown(UnboundedReason::V2Keys);
         }
         Some(loss)
     }

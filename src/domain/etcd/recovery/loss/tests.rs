@@ -371,7 +371,7 @@ proptest! {
         let held = writes.len() * life.holds / 1000;
         let row = with_write_cutoff(state_after_reads(&seen), at_ms(died));
         let per_s_max = Some(life.peak_writes_per_second());
-        let loss = Loss::estimate(&row, WriteHints { per_s_max, prometheus: None }, &survivor_at(1 + count_as_i64(held)));
+        let loss = Loss::estimate(&row, WriteHints { per_s_max, ..WriteHints::default() }, &survivor_at(1 + count_as_i64(held)));
 
         let lost = &writes[held..];
         let count = u64::try_from(lost.len()).unwrap();

@@ -30,18 +30,25 @@ impl Loss {
         let span = shown_span(self.window)
             .filter(|_| !matches!(self.upper, LossUpperBound::Estimated { .. }));
         let span = span.map(|span| format!("{}, ", text::duration(span))).unwrap_or_default();
-        format!("{} ({span}{amount}){}", self.describe_window(), self.describe_learners_ahead())
+        format!("{} ({span}{amount}){}", self.describe_window(), self.describe_other_data())
     }
 
-    /// Names the learners that still hold the writes.
-    fn describe_learners_ahead(&self) -> String {
+    /// Names the learners and the backup that still hold the writes, and keys that revisions do not count.
+    fn describe_other_data(&self) -> String {
         let all = self.ahead.iter().map(|(name, revision)| {
             format!(
                 "; learner {name} holds revision {revision}: to keep those writes, run `etcdctl snapshot save` \
                  against it first and restore the cluster from that snapshot manually"
             )
         });
-        all.collect()
+        let backup = self.newer_backup.iter();
+        let backup =
+            backup.map(|it| format!("; the backup {} has revision {}", it.place, it.revision));
+        let v2_keys = self.has_v2_keys().then(|| {
+            "; all v2 keys are lost too, unless etcd-force-new-cluster keeps the survivor's"
+                .to_owned()
+        });
+        all.chain(backup).chain(v2_keys).collect()
     }
 
     /// The time window whose writes may be missing.
@@ -174,6 +181,9 @@ impl UnboundedReason {
             Self::NoEnd => "the time of the last write is unknown",
             Self::ClockSet => "the clock was changed, so quorate's downtime is unknown",
             Self::UnreadData => "data that an earlier run moved aside was not read",
+            Self::V2Keys => {
+                "the cluster holds v2 keys, which have no revision and are in no snapshot"
+            }
             Self::OldMajority => {
                 "the replaced members formed a cluster again after the rebuild, and could accept writes"
             }

@@ -270,6 +270,7 @@ async fn take_backup(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
             };
             let mut told = note.snapshot;
             told["path"] = to.to_string_lossy().into();
+            told["backup_ms"] = note.at.0.into();
             told["named"] = (!wanted.is_empty()).into();
             told["backup_of"] = format!("{} ({}{newer})", text::time(note.at), note.run).into();
             return Ok(CallSuccess {

@@ -23,6 +23,8 @@ use crate::{
         storage::{
             copy::hex,
             files::{self, run_blocking},
+            paths::MemberRunPaths,
+            v2_keys::has_v2_keys,
         },
     },
 };
@@ -120,7 +122,9 @@ pub(crate) fn snapshot_output_type() -> Type {
         ("compact_revision", Type::Int),
         ("why_not", Type::Str),
         ("backup_of", Type::Str),
+        ("backup_ms", Type::Int),
         ("named", Type::Bool),
+        ("has_v2_keys", Type::Bool),
     ])
 }
 
@@ -153,6 +157,9 @@ async fn take_snapshot(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
         .await
         .map_err(failed)?;
     let status = api.status().await.map_err(failed)?;
+
+    let v2_keys =
+        find_v2_keys(&places, &status).await?.then_some(("has_v2_keys", Value::Bool(true)));
 
     let path = places.snapshot();
     let partial = path.with_extension("partial");
@@ -196,7 +203,19 @@ async fn take_snapshot(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
         ("hash_kv", Value::Int(hash_kv)),
         ("compact_revision", Value::Int(compact_revision)),
     ];
-    Ok(CallSuccess { output: Value::map(fields.into_iter().chain(why_not)), changed: true })
+    Ok(CallSuccess {
+        output: Value::map(fields.into_iter().chain(why_not).chain(v2_keys)),
+        changed: true,
+    })
+}
+
+/// Whether the member holds v2 keys, which its snapshot lacks.
+async fn find_v2_keys(places: &MemberRunPaths, status: &MemberStatus) -> Result<bool, Failure> {
+    if !["3.4.", "3.5."].iter().any(|minor| status.version.starts_with(minor)) {
+        return Ok(false);
+    }
+    let (snap, wal) = (places.data_dir.join("member/snap"), places.wal());
+    run_blocking(move |stop| Ok(has_v2_keys(&snap, &wal, stop))).await
 }
 
 /// Creates the backup directory, and removes the partial file of an earlier attempt.

@@ -21,6 +21,8 @@ fn mk_candidate(member: &str, revision: i64) -> SurvivorCandidate {
         hash_kv: 5,
         compact_revision: -1,
         backup_of: None,
+        backup_at: None,
+        has_v2_keys: false,
         named: false,
         why_not: None,
     }
@@ -31,7 +33,7 @@ fn inventory_order() -> Vec<MemberName> {
 }
 
 fn comparison_of(candidates: &[SurvivorCandidate]) -> SurvivorComparison<'_> {
-    SurvivorComparison { candidates, unread: &[], checked: true, better_backup: None }
+    SurvivorComparison { candidates, unread: &[], checked: true, backups: None }
 }
 
 fn chosen_member(candidates: &[SurvivorCandidate]) -> String {
@@ -140,7 +142,7 @@ fn notes_list_skipped_and_unchecked_members() {
         candidates: &candidates,
         unread: &unread,
         checked: false,
-        better_backup: None,
+        backups: None,
     };
     let output =
         choose_survivor_output(&found, &inventory_order(), &PreOutageState::default()).unwrap();
@@ -242,5 +244,17 @@ fn higher_commit_index_beats_serving_member() {
             SurvivorCandidate { scratch: true, index: 99, committed, ..mk_candidate("m2", 10) };
         assert_eq!(chosen_member(&[mk_candidate("m1", 10), copy.clone()]), best);
         assert_eq!(chosen_member(&[copy, mk_candidate("m1", 10)]), best);
+    }
+}
+
+#[test]
+fn backup_of_another_history_must_be_selected() {
+    let times = [("began_ms", Value::Int(10)), ("doubted_ms", Value::Int(20))];
+    let seen = PreOutageState::from_argument(Some(&Value::map(times)));
+    for (taken, is_known) in [(9, false), (10, true), (20, false)] {
+        let (backup_of, backup_at) = (Some("then".into()), Some(Time(taken)));
+        let mut all = [SurvivorCandidate { backup_of, backup_at, ..mk_candidate("m1", 10) }];
+        exclude_ineligible(&mut all, &seen).unwrap();
+        assert_eq!(all[0].why_not.is_none(), is_known, "{taken}");
     }
 }
