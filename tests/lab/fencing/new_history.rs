@@ -92,7 +92,7 @@ fn empty_restart_stays_in_doubt_until_accepted() {
 #[test]
 #[ignore = "tier: full, versions"]
 fn unobserved_empty_restart_is_found_by_its_hash() {
-    let (etcd, mut quorate, _) = backed_up_quick_start();
+    let (etcd, mut quorate, real) = backed_up_quick_start();
     quorate.sigterm();
     let old_term = term(&etcd);
     restart_empty(&etcd);
@@ -102,7 +102,15 @@ fn unobserved_empty_restart_is_found_by_its_hash() {
     let revision = etcd.put_many("m1", "other", 60);
     quorate.start();
     await_doubt(&quorate, revision, "its keys at an earlier revision");
-    accept(&quorate, revision);
+    let loss = accept(&quorate, revision);
+
+    // No backup has a lower revision than the real one, so only the doubt protects it.
+    cli_stdout(&quorate, &["ack", loss["id"].as_str().unwrap(), "--reason", "reviewed"]);
+    let later = [(); 3].map(|()| run_until(&quorate, &["etcd-backup"], "succeeded"));
+    let exists = |run: &Value| {
+        quorate.path(&format!("backups/kept/{CLUSTER}/{}.db", run["id"].as_str().unwrap())).exists()
+    };
+    assert_eq!((exists(&real), later.each_ref().map(exists)), (true, [false, false, true]));
 }
 
 #[test]
