@@ -74,6 +74,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
+    use quorate_http::views::DisruptionView;
 
     fn id(prefix: &str, number: u8) -> String {
         format!("{prefix}_00000000-0000-0000-0000-{number:012}")
@@ -85,13 +86,15 @@ mod tests {
         let run = |number: u8, state: &str, finished_at: Option<&str>| -> RunView {
             let run = json!({
                 "id": id("run", number), "cluster": "c", "playbook": "p", "state": state, "mode": "auto", "by": "",
-                "routine": finished_at.is_none(), "started_at": at, "updated_at": at, "finished_at": finished_at,
+                "locks": [], "routine": finished_at.is_none(),
+                "started_at": at, "updated_at": at, "finished_at": finished_at,
             });
             serde_json::from_value(run).unwrap()
         };
         let cluster = json!({
             "name": "c", "labels": {}, "mode": "auto", "verdict": "healthy", "reason": "", "alive": 3, "voters": 3,
-            "incidents": [],
+            "incidents": [], "problems": [], "problems_total": 0, "runs": [], "queue": [],
+            "disruption": DisruptionView::default(),
         });
         let cluster: ClusterView = serde_json::from_value(cluster).unwrap();
         for (state, expected) in [("awaiting_approval", 2), ("running", 1)] {
@@ -106,10 +109,12 @@ mod tests {
         let run = json!({
             "id": id("run", 1), "cluster": "c", "playbook": "p", "incident": id("inc", 1), "state": "succeeded",
             "mode": "auto", "by": "", "started_at": opened, "updated_at": ended, "finished_at": ended,
+            "locks": [], "routine": false,
         });
         let waiting = json!({
             "id": id("inc", 2), "cluster": "c", "response": "r", "subject": {}, "phase": "pending", "runs": [],
             "opened_at": opened, "decision": {"action": "wait", "reason": "grace", "text": ""},
+            "quorum_lost": false, "symptoms": [],
         });
         let incidents = [serde_json::from_value(waiting).unwrap()];
         let runs = [serde_json::from_value(run).unwrap()];
@@ -121,7 +126,8 @@ mod tests {
         ] {
             let cluster = json!({
                 "name": "c", "labels": {}, "mode": "auto", "verdict": "healthy", "reason": "", "alive": 3, "voters": 3,
-                "incidents": [id("inc", 2)], "problems": problems,
+                "incidents": [id("inc", 2)], "problems": problems, "problems_total": 0, "runs": [], "queue": [],
+                "disruption": DisruptionView::default(),
             });
             let cluster: ClusterView = serde_json::from_value(cluster).unwrap();
             assert_eq!(most_urgent_id(&cluster, &incidents, &runs), expected);

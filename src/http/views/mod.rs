@@ -120,7 +120,6 @@ pub struct DeliveryReceipt {
     /// Alerts that match no cluster, or several.
     pub unmatched: usize,
     /// Firing alerts whose name no response uses.
-    #[serde(default)]
     pub unheard: usize,
     /// Alerts that were skipped.
     pub invalid: usize,
@@ -144,7 +143,6 @@ pub struct AlertView {
     /// Whether it is suppressed: silenced, inhibited or muted.
     pub silenced: bool,
     /// Whether Alertmanager lists it as firing although no webhook has delivered it.
-    #[serde(default)]
     pub undelivered: bool,
     /// Its labels.
     pub labels: BTreeMap<String, String>,
@@ -180,7 +178,6 @@ pub struct AlertView {
     #[schema(value_type = Vec<String>)]
     pub ambiguous: Vec<ClusterName>,
     /// The responses that have a signal for it.
-    #[serde(default)]
     pub responses: Vec<String>,
 }
 

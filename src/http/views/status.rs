@@ -261,6 +261,7 @@ mod tests {
                 "irreversible": false, "entries": [entry]});
             let run = json!({"id": "run_01a1fd77-075c-7412-9c13-27e92551634a", "cluster": "c1", "playbook": "p",
                 "state": "failed", "mode": "auto", "by": "ann", "started_at": at, "updated_at": at,
+                "locks": [], "routine": false,
                 "outcome": "undone", "failure": {"kind": "other", "message": cause}, "steps": [step]});
             let status = run_status(&serde_json::from_value(run).unwrap());
             assert!(status.contains(expected), "{status}");

@@ -26,7 +26,6 @@ pub struct WhyView {
     /// The requested id.
     pub id: String,
     /// The current condition of the cluster or node, in one sentence. Empty if no cluster is involved.
-    #[serde(default)]
     pub problem: String,
     /// What quorate is doing or has done about it.
     pub summary: String,
@@ -55,7 +54,6 @@ pub struct WhyView {
     /// Suggested next steps.
     pub next: Vec<String>,
     /// The same steps, each with its command as a separate field.
-    #[serde(default)]
     pub steps: Vec<NextStepView>,
 }
 

@@ -46,10 +46,8 @@ pub struct ClusterView {
     /// The reason.
     pub reason: String,
     /// What is wrong now, the most urgent first. Lists show the first three.
-    #[serde(default)]
     pub problems: Vec<ProblemView>,
     /// How many problems there are.
-    #[serde(default)]
     pub problems_total: usize,
     /// Why quorate has stopped managing the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -91,17 +89,14 @@ pub struct ClusterView {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub request_groups: Vec<RequestGroupView>,
     /// All runs that have not ended, oldest first.
-    #[serde(default)]
     #[schema(value_type = Vec<String>)]
     pub runs: Vec<RunId>,
     /// Those runs with their states and locks. Omitted in lists.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub run_details: Vec<OpenRunView>,
     /// The repairs that wait for a lock or a budget, in the order in which they are served.
-    #[serde(default)]
     pub queue: Vec<QueueEntryView>,
     /// The use of the disruption budget, and the circuit breaker.
-    #[serde(default)]
     pub disruption: DisruptionView,
     /// The most important run that has not ended.
     #[schema(value_type = Option<String>)]

@@ -61,7 +61,6 @@ pub struct DoctorReport {
     #[serde(flatten)]
     pub checks: DoctorView,
     /// The first ten current problems, then the gaps that leave some faults unrepaired. They do not affect `ok`.
-    #[serde(default)]
     pub warnings: Vec<DoctorWarningView>,
 }
 

@@ -64,10 +64,8 @@ pub struct NodeView {
     #[schema(value_type = Option<String>)]
     pub host: Option<HostName>,
     /// Its conditions, as last read.
-    #[serde(default)]
     pub conditions: Vec<NodeConditionView>,
     /// The conditions that call for a remedy, the most serious first. A ready node may have some.
-    #[serde(default)]
     pub problems: Vec<NodeProblemView>,
     /// The power state of its host. Null unless the host's controller was asked recently.
     pub power: Option<PowerView>,

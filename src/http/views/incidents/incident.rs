@@ -37,7 +37,6 @@ pub struct IncidentView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run_state: Option<String>,
     /// Whether the incident is open for a current loss of quorum.
-    #[serde(default)]
     pub quorum_lost: bool,
     /// How it ended.
     pub outcome: Option<String>,
@@ -58,7 +57,6 @@ pub struct IncidentView {
     #[schema(value_type = Option<String>)]
     pub cause: Option<IncidentId>,
     /// The incidents that this one explains, open or closed.
-    #[serde(default)]
     #[schema(value_type = Vec<String>)]
     pub symptoms: Vec<IncidentId>,
     /// When the running grace period ends.

@@ -81,14 +81,11 @@ pub struct LossBounds {
     /// The basis of each bound.
     pub rests_on: Vec<String>,
     /// Same as `from`.
-    #[serde(default)]
     #[schema(value_type = Option<String>, format = DateTime)]
     pub last_seen_at: Option<Time>,
     /// The write rate that `upper` assumes, or 0 if it does not depend on one.
-    #[serde(default)]
     pub write_rate_per_s: u64,
     /// Where unread data is kept that may hold the missing writes.
-    #[serde(default)]
     pub locations: Vec<String>,
 }
 

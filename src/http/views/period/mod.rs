@@ -87,7 +87,6 @@ pub struct IncidentStats {
     /// Still open.
     pub open: u32,
     /// The part of `recovered_by_itself`, `escalated` and `abandoned` for which only diagnostics ran.
-    #[serde(default)]
     pub only_diagnosed: u32,
     /// `repaired` divided by the sum of `repaired`, `recovered_by_itself`, `escalated` and `abandoned`, less
     /// `only_diagnosed`. Null if that is 0.

@@ -117,7 +117,6 @@ fn repair_seconds(state: &ClusterState, incident: &Incident) -> Option<u64> {
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct IncidentTally {
     outcomes: [u32; 7],
-    #[serde(default)]
     only_diagnosed: u32,
     /// The number of repairs that took each number of seconds. Unlike percentiles, these counts can be merged.
     repair_seconds: BTreeMap<u64, u32>,

@@ -79,7 +79,6 @@ pub struct ApprovalRequestView {
     /// Whether the run is waiting for a decision.
     pub open: bool,
     /// Whether the request expired without a decision.
-    #[serde(default)]
     pub expired: bool,
     /// Why approval is needed even though the run could otherwise proceed automatically.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -90,16 +89,13 @@ pub struct ApprovalRequestView {
     #[schema(value_type = Option<String>)]
     pub survivor: Option<MemberName>,
     /// The sections to display: `evidence`, `loss` or `commands`.
-    #[serde(default)]
     #[schema(value_type = Vec<String>)]
     pub show: Vec<ApprovalSection>,
     /// The expected data loss, if `show` includes it.
     pub loss: Option<LossBounds>,
     /// Same as `loss.lower`, or 0.
-    #[serde(default)]
     pub loss_lower: u64,
     /// Same as `loss.upper`.
-    #[serde(default)]
     pub loss_upper: Option<u64>,
     /// Reasons why the loss may be larger.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -46,16 +46,12 @@ pub struct PlanView {
     /// Every command, in order, with comments that give each step and its condition.
     pub commands: Vec<String>,
     /// The commands by phase, without the comments.
-    #[serde(default)]
     pub command_phases: Vec<CommandPhaseView>,
     /// The phases that would run.
-    #[serde(default)]
     pub phases: Vec<PhaseView>,
     /// The current condition of etcd, in one sentence.
-    #[serde(default)]
     pub problem: String,
     /// The command that starts this run.
-    #[serde(default)]
     pub start: String,
     /// The decision of the guards.
     pub decision: DecisionView,

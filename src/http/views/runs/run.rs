@@ -44,7 +44,6 @@ pub struct RunView {
     /// Its state, such as `running`, `awaiting_approval` or `parked`.
     pub state: String,
     /// The locks that it holds now.
-    #[serde(default)]
     pub locks: Vec<String>,
     /// Its place in the queue, while it waits for a lock or a budget. It does no work then, whatever its `state`.
     pub queue: Option<QueueEntryView>,
@@ -56,7 +55,6 @@ pub struct RunView {
     /// Who or what dispatched it.
     pub by: String,
     /// Whether it is scheduled work, such as a backup, and not a repair.
-    #[serde(default)]
     pub routine: bool,
     /// When it began.
     #[schema(value_type = String, format = DateTime)]
@@ -167,7 +165,6 @@ pub struct ParkedView {
     /// The cause, with advice.
     pub why: String,
     /// The cause without the advice.
-    #[serde(default)]
     pub cause: String,
     /// Changes that are still in effect.
     pub armed: Vec<String>,
