@@ -4,6 +4,7 @@ mod bucket;
 mod builtin;
 mod customising;
 mod defaults;
+mod effects;
 mod files;
 mod missing_keys;
 mod phases;

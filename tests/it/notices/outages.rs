@@ -296,3 +296,18 @@ async fn full_budget_pages_and_shows_in_metrics() {
     pager.await_event("Then uncordon or delete those nodes").await;
     app.stop().await;
 }
+
+#[tokio::test]
+async fn zone_budget_queues_further_nodes_of_that_zone() {
+    let settings = "mode: auto\ndisruption_budget: {nodes: 5, per_zone: 1, per_hour: 10}\n";
+    let (app, _pager) = start_with_nodes(settings).await;
+    for number in 11..=30 {
+        app.patient.set_node_zone(&format!("n{number}"), "a");
+    }
+    let path = "/api/v1/clusters/c1";
+    app.eventually(path, |c1| c1["nodes"]["n30"]["zone"] == "a").await;
+    fail_nodes(&app, &["n11", "n12"]).await;
+    await_metric(&app, r#"quorate_disrupted_nodes{cluster="c1"}"#, "1").await;
+    app.eventually(path, |c1| c1["queue"].to_string().contains("allows 1 node in zone a")).await;
+    app.stop().await;
+}

@@ -3,6 +3,7 @@
 pub(crate) mod abandoned;
 mod alarms;
 mod approval;
+mod backup_age;
 mod backup_retention;
 mod backups;
 pub(crate) mod bucket;

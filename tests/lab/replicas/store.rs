@@ -2,6 +2,7 @@
 
 mod readiness;
 mod restarts;
+mod settings;
 mod tls;
 
 use serde_json::json;

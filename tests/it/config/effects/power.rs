@@ -1,0 +1,166 @@
+//! The settings of power controllers, for listed hosts and for discovered nodes.
+
+use std::{fs, sync::Arc};
+
+use axum::{
+    Json,
+    response::{IntoResponse as _, Response},
+};
+use rcgen::{CertificateParams, KeyPair};
+use rustls::{ServerConfig, pki_types::PrivateKeyDer};
+use serde_json::{Value, json};
+use tokio::{
+    io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
+    net::{TcpListener, TcpStream},
+};
+use tokio_rustls::TlsAcceptor;
+
+use super::{
+    doctor::{ANN_AUTHORIZATION, ConfigDir, Findings},
+    members::single_member_entry,
+    mock::{MockServer, api_server, empty_list},
+};
+
+const IS_ON: &str = "reports the machine as on";
+const IS_VERIFIED: &str = "declared as verified";
+
+fn powered_on(_: &str) -> Response {
+    Json(json!({"PowerState": "On"})).into_response()
+}
+
+/// Checks a host `h1` and the nodes `n1` and `n2`. `power` gives the settings for `h1`, and for `${node}`.
+async fn check_host_and_nodes(dir: &ConfigDir, power: impl Fn(&str) -> Value) -> Findings {
+    let server = MockServer::start(api_server).await;
+    dir.write_kubeconfig("kubeconfig", &server, &["lab"]);
+    let entry = json!({
+        "kubernetes": {"kubeconfig": "kubeconfig", "nodes": {"power": power("${node}")}},
+        "hosts": {"h1": {"provider_id": "lab:///other", "power": power("h1")}},
+    });
+    dir.doctor(&entry).await
+}
+
+fn redfish_power(url: &str, system: &str) -> Value {
+    json!({"redfish": {"url": url, "system": system, "username": "ann", "password_file": "secret"}})
+}
+
+#[tokio::test]
+async fn redfish_settings_select_the_system() {
+    let (shared, own) = (MockServer::start(powered_on).await, MockServer::start(powered_on).await);
+    let findings = check_host_and_nodes(&ConfigDir::new(), |name| {
+        if name == "h1" {
+            return redfish_power(&shared.url, name);
+        }
+        let mut power = redfish_power(&shared.url, "${provider_id.1}.${provider_id.last}");
+        power["nodes"] = json!({"n2": {"url": own.url, "system": 7}});
+        power
+    })
+    .await;
+    for (name, server, system) in
+        [("h1", &shared, "h1"), ("n1", &shared, "rack7.i-n1"), ("n2", &own, "7")]
+    {
+        findings.assert_has(("power", name), true, IS_ON);
+        let path = format!("/redfish/v1/Systems/{system}");
+        assert_eq!(server.header(&path, "authorization"), ANN_AUTHORIZATION);
+    }
+    assert!(!shared.has_request_to("n2"));
+}
+
+#[tokio::test]
+async fn verified_stands_in_for_an_identity() {
+    let server = MockServer::start(powered_on).await;
+    for (is_verified, of_host, of_node) in
+        [(false, "was not checked", "needs approval"), (true, IS_VERIFIED, IS_VERIFIED)]
+    {
+        let findings = check_host_and_nodes(&ConfigDir::new(), |name| {
+            let mut power = redfish_power(&server.url, name);
+            power["verified"] = json!(is_verified);
+            power
+        })
+        .await;
+        findings.assert_has(("power", "h1"), true, of_host);
+        findings.assert_has(("power", "n1"), true, of_node);
+    }
+}
+
+/// Starts a controller with a self-signed certificate, which it writes to `controller.crt`. Returns its URL.
+async fn start_https_controller(dir: &ConfigDir) -> String {
+    let (key, names) = (KeyPair::generate().unwrap(), vec!["127.0.0.1".to_owned()]);
+    let certificate = CertificateParams::new(names).unwrap().self_signed(&key).unwrap();
+    dir.write("controller.crt", &certificate.pem());
+    let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let builder = ServerConfig::builder_with_provider(provider);
+    let builder = builder.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
+    let config = builder.with_single_cert(vec![certificate.der().clone()], key).unwrap();
+    let acceptor = TlsAcceptor::from(Arc::new(config));
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("https://{}", listener.local_addr().unwrap());
+    tokio::spawn(async move {
+        while let Ok((socket, _)) = listener.accept().await {
+            tokio::spawn(reply_powered_on(acceptor.clone(), socket));
+        }
+    });
+    url
+}
+
+async fn reply_powered_on(acceptor: TlsAcceptor, socket: TcpStream) -> std::io::Result<()> {
+    let (mut stream, mut line) = (BufReader::new(acceptor.accept(socket).await?), String::new());
+    while stream.read_line(&mut line).await? > "\r\n".len() {
+        line.clear();
+    }
+    let body = r#"{"PowerState": "On"}"#;
+    let reply = format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+    stream.write_all(reply.as_bytes()).await?;
+    stream.shutdown().await
+}
+
+#[tokio::test]
+async fn self_signed_controller_needs_its_certificate_or_no_verification() {
+    let dir = ConfigDir::new();
+    let url = start_https_controller(&dir).await;
+    for (key, value, is_ok, text) in [
+        ("insecure_skip_verify", json!(false), false, "certificate"),
+        ("insecure_skip_verify", json!(true), true, IS_ON),
+        ("ca_file", json!("controller.crt"), true, IS_ON),
+    ] {
+        let findings = check_host_and_nodes(&dir, |name| {
+            let mut power = redfish_power(&url, name);
+            power["redfish"][key] = value.clone();
+            power
+        })
+        .await;
+        for name in ["h1", "n1"] {
+            findings.assert_has(("power", name), is_ok, text);
+        }
+    }
+}
+
+#[tokio::test]
+async fn fence_agent_gets_options_and_secrets() {
+    let dir = ConfigDir::new();
+    let program = dir.install_script("fence_test", r#"echo $(cat) >>"$0.calls"; echo Status: ON"#);
+    check_host_and_nodes(&dir, |name| {
+        let options = json!({"--plug": name, "ipport": 623, "lanplus": true, "verbose": false});
+        json!({"fence_agent": {"program": program, "options": options, "secret_files": {"password": "secret"}}})
+    })
+    .await;
+    let calls = fs::read_to_string(dir.path("fence_test.calls")).unwrap();
+    let mut calls: Vec<&str> = calls.lines().collect();
+    calls.sort_unstable();
+    let expected = ["h1", "n1", "n2"]
+        .map(|name| format!("ipport=623 lanplus=1 plug={name} password=s3cret action=status"));
+    assert_eq!(calls, expected);
+}
+
+#[tokio::test]
+async fn cloud_instance_with_a_member_needs_persistent_disks() {
+    let (dir, member) = (ConfigDir::new(), MockServer::start(empty_list).await);
+    let program = dir.install_script("fence_aws", "cat >/dev/null; echo Status: ON");
+    let mut entry = single_member_entry(&dir, &member);
+    for (is_persistent, text) in [(false, "erases its local disks"), (true, IS_ON)] {
+        entry["hosts"]["h1"]["power"] = json!({
+            "fence_agent": {"program": program, "options": {"plug": "i-1"}}, "persistent_disks": is_persistent,
+        });
+        dir.doctor(&entry).await.assert_has(("power", "h1"), is_persistent, text);
+    }
+}
