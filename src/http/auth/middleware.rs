@@ -184,7 +184,10 @@ fn authenticate_user(
         (None, RequestClass::Order | RequestClass::Reload) => {
             settings.access.authenticate_command(headers)?
         }
-        (None, _) => settings.access.authenticate(headers)?,
+        (None, RequestClass::Page) => {
+            auth::authenticate_reader(api, headers).map_err(|_| log_in())?
+        }
+        (None, _) => auth::authenticate_reader(api, headers)?,
     };
     Ok(CallerIdentity::from_direct_caller(caller, headers))
 }

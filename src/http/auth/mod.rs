@@ -1,7 +1,7 @@
 //! Authentication and authorisation: tokens from files, browser sessions, a trusted proxy, and three roles.
 //!
-//! On loopback without configured tokens, anyone can read all but the output of steps, and the holder of the
-//! [`LocalToken`] is an approver named `local`.
+//! On loopback without configured tokens, the holder of the [`LocalToken`] is an approver named `local`. Unless there is
+//! a proxy, anyone can then read all but the output of steps.
 //!
 //! Local browsers are a risk too. A request that changes something must be JSON, which another origin cannot send
 //! without a preflight, and must not name another origin. A request admitted only because it is local must name a
@@ -23,7 +23,7 @@ use axum::{
 };
 
 use self::{local_token::LocalToken, secret::Secret};
-use super::error::Refusal;
+use super::{ApiState, error::Refusal};
 use quorate_domain::rules::response::Role;
 
 /// An API token from the configuration.
@@ -109,6 +109,16 @@ impl AccessPolicy {
             }
         }
     }
+}
+
+/// Authenticates a reader who has no session and does not come through the proxy. If there is a proxy, only users with
+/// a role may read, so even a local reader needs a token.
+pub(crate) fn authenticate_reader(api: &ApiState, headers: &HeaderMap) -> Result<Caller, Refusal> {
+    let settings = api.settings();
+    if api.browser_settings().proxy.is_some() {
+        return settings.access.authenticate_command(headers);
+    }
+    settings.access.authenticate(headers)
 }
 
 /// The bearer token of a request.

@@ -88,7 +88,7 @@ pub(crate) async fn stream(
         ready(if identity.is_browser() {
             matches!(BrowserUser::authenticate(&api, &headers, certified.is_some()), Ok(Some(_)))
         } else {
-            api.settings().access.authenticate(&headers).is_ok()
+            crate::auth::authenticate_reader(&api, &headers).is_ok()
         })
     });
     let events = first.chain(rest).flat_map(stream::iter);

@@ -65,3 +65,18 @@ async fn proxy_grants_each_role_by_group_and_by_name() {
     }
     app.stop().await;
 }
+
+#[tokio::test]
+async fn proxy_leaves_no_anonymous_reader_on_loopback() {
+    let proxy = "api: {proxy: {auth: {secret_file: secret}, roles: {viewer: [staff]}}}";
+    let app = start_with(proxy).await;
+    for path in ["/api/v1/me", "/api/v1/clusters", "/api/v1/stream"] {
+        assert_eq!(app.get(path).await.code, 401, "{path}");
+    }
+    let page = app.request(Method::GET, "/ui").send().await.unwrap();
+    assert_eq!(page.url().path(), "/ui/login");
+    // The server's own user keeps access when the proxy is down.
+    let listed = app.cli(&["clusters"]).await;
+    assert!(listed.code == 0 && listed.stdout.contains("c1"), "{listed:?}");
+    app.stop().await;
+}
