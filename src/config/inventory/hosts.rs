@@ -80,13 +80,23 @@ impl<'n> SshSettings<'n> {
         let path = |path: &Option<PathBuf>| path.as_ref().map(|path| path.display().to_string());
         option(&["-F"], path(&self.config_file));
         option(&["-oIdentitiesOnly=yes", "-i"], path(&self.key_file));
-        let known = path(&self.known_hosts_file).map(|file| format!("UserKnownHostsFile={file}"));
+        let known = path(&self.known_hosts_file)
+            .map(|file| format!("UserKnownHostsFile={}", quote_option_value(&file)));
         option(&["-o"], known);
         option(&["-l"], self.user.map(str::to_owned));
         argv.extend(["--".to_owned(), address.to_owned()]);
         argv.extend(agent);
         argv
     }
+}
+
+/// Quotes the value of an `-o` option if SSH would split it. Other values stay as they are, because a host whose
+/// command changes must be seen working again before it is trusted.
+fn quote_option_value(value: &str) -> String {
+    if !value.contains(|c: char| c.is_whitespace() || c == '"' || c == '\'') {
+        return value.to_owned();
+    }
+    format!("\"{}\"", value.replace('\\', "\\\\").replace('"', "\\\""))
 }
 
 /// Reads a string that is safe to pass through a shell unquoted.

@@ -9,6 +9,7 @@ mod environments;
 mod k3s;
 mod scripts;
 mod ssh;
+mod ssh_settings;
 pub(crate) mod stateful_sets;
 pub(crate) mod static_pods;
 mod systemd;
