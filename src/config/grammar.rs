@@ -167,6 +167,6 @@ fn watch_keys(usual: &Config) -> Vec<KeySchema> {
     vec![
         optional_key("every", ValueSchema::Duration(load::PROBE_INTERVAL_RANGE), "The interval between probes. Data loss estimates are based on the most recent probe.").with_default_duration(usual.poll.every),
         optional_key("timeout", ValueSchema::Duration(load::PROBE_TIMEOUT_RANGE), "The timeout of one probe. Keep it below `grace.max_gap` of every response.").with_default_duration(usual.poll.timeout),
-        optional_key("concurrent", ValueSchema::unsigned_int(load::CONCURRENT_PROBES_RANGE), "The maximum number of concurrent cluster probes.").with_default(usual.poll.concurrent),
+        optional_key("concurrent", ValueSchema::unsigned_int(load::CONCURRENT_PROBES_RANGE), "The maximum number of concurrent routine probes. Clusters with an open incident or run get as many again. Probes that wait for unresponsive systems do not count.").with_default(usual.poll.concurrent),
     ]
 }

@@ -34,8 +34,8 @@ pub(super) fn named_forms() -> Vec<(&'static str, ValueSchema)> {
 fn cluster_keys() -> Vec<KeySchema> {
     let ssh = vec![
         optional_key("user", SHELL_SAFE_WORD, "The SSH user."),
-        optional_key("key_file", FILE, "The SSH private key. No other key is offered."),
-        optional_key("known_hosts_file", FILE, "The SSH known hosts file. quorate does not connect to hosts that are missing from it."),
+        optional_key("key_file", FILE, "The SSH private key. No other key is offered, unless the SSH configuration names one with `IdentityFile`."),
+        optional_key("known_hosts_file", FILE, "The SSH known hosts file. quorate connects only to hosts that are in it, or in the system's `ssh_known_hosts`."),
         optional_key("config_file", FILE, "An SSH configuration file to use instead of the user's own."),
     ];
     let mut kubernetes = kubernetes_access_keys();
@@ -165,7 +165,7 @@ fn host_keys() -> Vec<KeySchema> {
         optional_key("address", SHELL_SAFE_WORD, "The host's IP address or DNS name. Required for SSH and for control plane hosts."),
         optional_key("become", ValueSchema::list(SHELL_SAFE_WORD), "For SSH, a prefix for the agent's command, such as `[sudo, -n]`."),
         optional_key("path", SHELL_SAFE_WORD, "For SSH, the path of the quorate binary on the host.").with_default(hosts::DEFAULT_QUORATE_PATH),
-        optional_key("zone", ValueSchema::TEXT, "The host's zone."),
+        optional_key("zone", ValueSchema::TEXT, "The host's zone, available as `cluster.hosts[NAME].zone` in expressions. Disruption budgets use the zone labels of nodes instead."),
         optional_key("provider_id", ValueSchema::TEXT, "The `spec.providerID` of the host's node."),
         optional_key("control_plane", ValueSchema::Bool, "Whether the host runs an API server, which quorate probes at `address`.").with_default(false),
         optional_key("services", services_form(), "The host's systemd units and static pod manifests, by the names that playbooks use. Overrides `kubernetes.services`."),
