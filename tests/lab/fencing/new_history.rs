@@ -2,6 +2,8 @@
 
 use std::path::Path;
 
+use std::{fs, process::Command};
+
 use serde_json::{Value, json};
 
 use super::manual_restore::{ACCEPT, restore_all_members, write_past_snapshot};
@@ -10,13 +12,14 @@ use crate::{
         GENEROUS_TIMEOUT, LabEtcd, LabEtcdBuilder, LabQuorate, LabS3Server, QUORATE_BINARY,
         QuorateSetup, eventually,
     },
+    kubernetes::rbac::approve,
     rebuild::{
         bucket::{S3_SETTINGS_POINTER, run_until},
         server_backups::endpoints_setup,
     },
     steps::{
-        CLUSTER, auto_mode_setup, await_healthy_at_revision, await_revision, cli_stdout,
-        cluster_view, write_script,
+        CLUSTER, auto_mode_setup, await_healthy_at_revision, await_revision, await_run,
+        await_verdict, cli_stdout, cluster_view, write_script,
     },
 };
 
@@ -127,6 +130,31 @@ fn unobserved_restarts_and_compactions_raise_no_doubt() {
         quorate.start();
         await_revision(&quorate, revision);
     }
+    assert!(!quorate.log().contains("different history"), "{}", quorate.log());
+}
+
+/// All data directories are copied while the members are stopped. quorate's run verifies the copies, then starts them.
+#[test]
+#[ignore = "tier: full"]
+fn own_start_on_copied_data_raises_no_doubt() {
+    let etcd = LabEtcdBuilder::with_members(3).start();
+    let revision = etcd.put_many("m1", "k", 20);
+    let quorate = QuorateSetup::for_cluster(&etcd, CLUSTER).start();
+    await_healthy_at_revision(&quorate, revision);
+    for member in etcd.members() {
+        etcd.stop(&member.name);
+        let (data, before) = (member.data.join("member"), member.data.with_extension("before"));
+        fs::rename(&data, &before).unwrap();
+        assert!(Command::new("cp").arg("-a").args([&before, &data]).status().unwrap().success());
+    }
+    await_verdict(&quorate, "lost");
+    cli_stdout(&quorate, &["run", "etcd-start-members", "--cluster", CLUSTER, "--reason", "moved"]);
+    let run = await_run(&quorate, &["awaiting_approval", "succeeded"]);
+    if run["state"] == "awaiting_approval" {
+        approve(&quorate, &run);
+    }
+    await_run(&quorate, &["succeeded"]);
+    await_healthy_at_revision(&quorate, etcd.put_many("m1", "later", 1));
     assert!(!quorate.log().contains("different history"), "{}", quorate.log());
 }
 

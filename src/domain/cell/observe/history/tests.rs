@@ -96,7 +96,7 @@ fn doubt_outlasts_its_sign() {
         (known(), lower_term, DoubtSign::LowerTerm),
         (known(), with_hashes(serving(120, None), 2), DoubtSign::OtherHash),
         (with_read(known(), |read| read.index = 900), serving(120, None), DoubtSign::OtherLog),
-        (serving(100, OLD), serving(100, NEW), DoubtSign::NewWals),
+        (serving(100, OLD), serving(100, Some(["x", "y", "z"])), DoubtSign::NewWals),
     ] {
         let cell = after([before, changed, serving(100, None), serving(150, None)]);
         assert_eq!((signs(&cell), is_trusted(&cell)), (vec![sign], false));
