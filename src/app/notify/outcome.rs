@@ -50,12 +50,25 @@ pub(super) fn recent_outcome_notifications(
             })
         };
         now.since(run.at) >= ANNOUNCED_AT_LEAST
-            && incident.is_some_and(|one| one.closed.is_some() || is_repaired(one))
+            && incident.map_or_else(
+                || is_superseded(cell, run),
+                |one| one.closed.is_some() || is_repaired(one),
+            )
     };
     let recent = recent.filter_map(move |run| {
         outcome_notification(cell, run).filter(|one| one.is_event() || !is_settled(run))
     });
     recent.chain(older.filter(|one| !one.is_event()))
+}
+
+/// Whether a backup or drill has been followed by one that succeeded.
+fn is_superseded(cell: &Cell, run: &Run) -> bool {
+    let mut later = cell.state.runs.values().filter(|other| other.id > run.id);
+    run.plan.is_routine()
+        && later.any(|other| {
+            other.plan.playbook == run.plan.playbook
+                && matches!(other.finished, Some((Outcome::Succeeded, ..)))
+        })
 }
 
 fn outcome_notification(cell: &Cell, run: &Run) -> Option<Notification> {
