@@ -79,14 +79,23 @@ fn collect_fields(value: &Value, path: &str, found: &mut BTreeSet<String>) {
 async fn fields_of_a_live_incident() -> BTreeSet<String> {
     let app = TestApp::start().await;
     app.eventually("/api/v1/clusters/c1", |cluster| cluster["verdict"] == "healthy").await;
-    app.patient.set_member_state("m2", SimulatedMemberState::Gone);
+    let mut fields = BTreeSet::new();
     app.patient.set_member_state("m3", SimulatedMemberState::Gone);
+    app.eventually("/api/v1/clusters/c1", |it| it["problems"][0]["subject"]["member"] == "m3")
+        .await;
     app.post_alerts(&json!([quorum_alert()])).await;
+    let opened = app.eventually("/api/v1/incidents", |it| it["items"][0].is_object()).await;
+    let why = format!("why/{}", opened["items"][0]["id"].as_str().unwrap());
+    for (path, route) in
+        [("clusters", "clusters "), ("clusters/c1", "clusters/ID "), (why.as_str(), "why/ID ")]
+    {
+        collect_fields(&app.get(&format!("/api/v1/{path}")).await.json, route, &mut fields);
+    }
+    app.patient.set_member_state("m2", SimulatedMemberState::Gone);
     let runs = app
         .eventually("/api/v1/runs", |runs| runs["items"][0]["state"] == "awaiting_approval")
         .await;
     let incident = runs["items"][0]["incident"].as_str().unwrap();
-    let mut fields = BTreeSet::new();
     for (path, route) in
         [(format!("why/{incident}"), "why/ID "), ("clusters/c1".into(), "clusters/ID ")]
     {
