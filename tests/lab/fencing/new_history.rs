@@ -228,7 +228,7 @@ fn real_backup_outlasts_those_of_the_new_history() {
     let real = replace_backed_up_history(&etcd, &quorate);
     let later = [(); 3].map(|()| run_until(&quorate, &["etcd-backup"], "succeeded"));
     assert_eq!(later.each_ref().map(|run| backup_file(run).exists()), [false, false, true]);
-    let data = std::fs::read(backup_file(&real)).unwrap();
+    let data = fs::read(backup_file(&real)).unwrap();
     assert!(data.windows(4).any(|bytes| bytes == b"real"));
     let uploaded = s3.get(&format!("etcd/{CLUSTER}/{}.db", real["id"].as_str().unwrap()));
     assert!(uploaded.eq(&data), "the bucket's copy differs");
