@@ -187,7 +187,7 @@ pub(super) fn log_access(config: &Config, access: &AccessPolicy) {
     match access {
         AccessPolicy::Local(token) if config.proxy.is_some() => {
             tracing::info!(file = %token.path().display(),
-            "no api.tokens configured: requests that do not come through the proxy require the token in this file")
+            "no api.tokens configured: requests that do not come through the proxy require the token in this file");
         }
         AccessPolicy::Local(token) => tracing::info!(file = %token.path().display(),
             "no api.tokens configured: every local user can read the status; changes and step output require the token in this file"),

@@ -130,7 +130,7 @@ impl<'t> ClusterDefaults<'t> {
         for (key, value) in shared {
             match own.iter().position(|(own, _)| own.name == key.name) {
                 Some(at) if own[at].1.is_null() && !own[at].1.span.is_empty() => {
-                    drop(own.remove(at))
+                    own.remove(at);
                 }
                 Some(at) => {
                     let form = spec(&key.name).map_or(&ValueSchema::Anything, |key| &key.form);

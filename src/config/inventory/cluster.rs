@@ -41,6 +41,14 @@ pub(in crate::config) fn read(
     Some((cluster, span))
 }
 
+/// Without `match`, the cluster's alerts are those that do not contradict `prometheus.selector`.
+fn alert_matchers(given: Matchers, prometheus: Option<&Endpoint>) -> Matchers {
+    match prometheus.and_then(|endpoint| endpoint.selector.as_ref()) {
+        Some(selector) if given.is_empty() => selector.unless_contradicted(),
+        _ => given,
+    }
+}
+
 fn read_entry(
     node: &Node,
     shared: &ClusterReadContext<'_>,
@@ -59,12 +67,7 @@ fn read_entry(
     let schedule = schedule::read(fields.get("schedule"), sink);
     let prometheus =
         fields.get("prometheus").and_then(|node| endpoint::read_prometheus(node, shared, sink));
-    let matches = match prometheus.as_ref().and_then(|endpoint| endpoint.selector.as_ref()) {
-        Some(selector) if matches.as_ref().is_some_and(Matchers::is_empty) => {
-            Some(selector.unless_contradicted())
-        }
-        _ => matches,
-    };
+    let matches = matches.map(|given| alert_matchers(given, prometheus.as_ref()));
     let (manager, polls_alerts) = fields
         .get("alertmanager")
         .and_then(|node| endpoint::read_alertmanager(node, shared, sink))

@@ -66,7 +66,7 @@ fn systemd_record_comes_first() {
         let shell = machines.shell();
         for (n, setting) in [(2, "Restart=no"), (3, "KillSignal=SIGKILL")] {
             let drop_in = "/etc/systemd/system/etcd.service.d/own.conf";
-            shell.write_file(n, drop_in, &format!("[Service]\n{setting}\n"));
+            shell.write_file(n, drop_in, format!("[Service]\n{setting}\n"));
             shell.run(n, "systemctl daemon-reload");
         }
         let quorate = auto_mode_setup(&etcd).on_machines(&etcd, &machines).start();

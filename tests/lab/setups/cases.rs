@@ -45,7 +45,9 @@ pub(super) fn members_lost_twice_without_host_access(operator: &Operator<'_>) {
         operator.await_that("the survivor's data is saved", || {
             !operator.snapshots_with(prefix, 20).is_empty()
         });
-        ["m2", "m3"].into_iter().for_each(|name| etcd.start(name));
+        for name in ["m2", "m3"] {
+            etcd.start(name);
+        }
         operator.await_pages_resolved();
         operator.await_keys_on_all_members(prefix, 20);
     }

@@ -100,7 +100,9 @@ fn lost_member_is_replaced() {
 #[ignore = "tier: full"]
 fn lost_majority_is_rebuilt_and_relapse_is_repaired() {
     run_case("lost_majority_is_rebuilt_and_relapse_is_repaired", |operator, site| {
-        ["m2", "m3"].into_iter().for_each(|name| site.etcd.destroy(name));
+        for name in ["m2", "m3"] {
+            site.etcd.destroy(name);
+        }
         operator.await_page("critical");
         operator.follow_advice("approve");
         operator.await_run("etcd-rebuild-hosts", "succeeded");
@@ -109,7 +111,9 @@ fn lost_majority_is_rebuilt_and_relapse_is_repaired() {
         operator.await_pages_resolved();
 
         operator.await_healthy_at(site.etcd.put_many("m1", "later-", 30));
-        ["m2", "m3"].into_iter().for_each(|name| site.etcd.kill9(name));
+        for name in ["m2", "m3"] {
+            site.etcd.kill9(name);
+        }
         let start = operator.await_run("etcd-start-members", "succeeded");
         assert!(start["approval"].is_null(), "{start:#}");
         operator.await_keys_on_all_members("later-", 30);

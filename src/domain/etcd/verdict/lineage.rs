@@ -309,7 +309,7 @@ mod tests {
         let mut bumped = restored().with_member("m2", member_without_data(DataState::Empty));
         bumped.observed.as_mut().unwrap().voters.index = 501;
         let unread = || running_member(100).without_host_readings();
-        for (what, case, said) in [
+        let cases = vec![
             ("forced on one that lagged", lagged(100), Some("that lagged")),
             ("the same after an earlier rebuild", lagged(9000), Some("that lagged")),
             ("followed by an old one", followed, Some("raft log")),
@@ -345,7 +345,8 @@ mod tests {
             ("fewer entries", case_on_new_wal(101, &ALL_MEMBERS), Some("raft log")),
             ("earlier term", later, Some("raft log")),
             ("unread", case_with_leader(unread(), alone), Some("quorate doctor")),
-        ] {
+        ];
+        for (what, case, said) in cases {
             let found = case.assess();
             assert_eq!(found.voters_current, said.is_none(), "{what}: {}", found.reason);
             assert!(found.reason.contains(said.unwrap_or_default()), "{what}: {}", found.reason);

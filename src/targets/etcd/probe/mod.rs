@@ -76,14 +76,7 @@ pub(crate) async fn probe_cluster(
 ) -> EtcdEvidence {
     let brief = (depth == Depth::Brief).then(|| with_brief_timeout(cluster));
     let cluster = brief.as_ref().unwrap_or(cluster);
-    let is_hurried = |host: &HostName| depth == Depth::FailFast && silent.hosts.contains(host);
-    let limit = |host: &HostName| {
-        if is_hurried(host) {
-            cluster.probe_timeout.min(FAIL_FAST_TIMEOUT)
-        } else {
-            cluster.probe_timeout
-        }
-    };
+    let limit = |host: &HostName| host_timeout(cluster, depth, silent.hosts.contains(host));
     let clients = ProbeHttpClients::for_cluster(cluster).await;
     let members = async {
         let looks = cluster.etcd.members.iter().map(|member| {
@@ -118,11 +111,7 @@ pub(crate) async fn probe_cluster(
     let all = join4(members, up, control, join(free_bytes_by_host(cluster, &limit), claims)).await;
     let ((mut members, read, local_lists, mut client_metrics), up, control, (free, claims)) = all;
     let (up, disks) = up;
-    for (name, free) in disks {
-        if let Some(readings) = members.get_mut(&name) {
-            readings.scraped_free_bytes = Some(free);
-        }
-    }
+    assign_free_bytes(&mut members, disks);
     if let Some(up) = up {
         assign_up_readings(&mut members, &up);
         let mut lacking = lacking_metrics(cluster, depth, &members);
@@ -149,6 +138,25 @@ pub(crate) async fn probe_cluster(
         local_lists,
         client_metrics,
         hashes: None,
+    }
+}
+
+fn host_timeout(cluster: &Cluster, depth: Depth, was_unresponsive: bool) -> Duration {
+    if depth == Depth::FailFast && was_unresponsive {
+        cluster.probe_timeout.min(FAIL_FAST_TIMEOUT)
+    } else {
+        cluster.probe_timeout
+    }
+}
+
+fn assign_free_bytes(
+    members: &mut EvidenceByMember,
+    disks: impl IntoIterator<Item = (MemberName, u64)>,
+) {
+    for (name, free) in disks {
+        if let Some(readings) = members.get_mut(&name) {
+            readings.scraped_free_bytes = Some(free);
+        }
     }
 }
 
@@ -319,6 +327,19 @@ fn host_failure_to_unknown(failure: Failure) -> RequestFailure {
     RequestFailure::new(cause, failure.message)
 }
 
+async fn probe_metrics_listener(
+    host: MemberProbeContext<'_>,
+    clients: &ProbeHttpClients<'_>,
+    now: ProbeClock<'_>,
+) -> Reading<MetricsView> {
+    let Some(url) = &host.member.metrics else {
+        return not_configured_reading(now, "no metrics listener is configured");
+    };
+    let view = Box::pin(host.with_host_timeout(fetch_metrics_view(clients, url)));
+    let tls = host.cluster.etcd.tls.as_ref();
+    timed_reading(now, port_diagnosis::with_failure_diagnosis(tls, url, host.limit, view)).await
+}
+
 async fn probe_member(
     host: MemberProbeContext<'_>,
     depth: Depth,
@@ -333,47 +354,35 @@ async fn probe_member(
     let data = timed_reading(now, Box::pin(host.query_agent(ReadDataState(member.name.clone()))));
     // A discovered member's peer port is often firewalled, and would delay every full probe by the timeout.
     let has_only_client = cluster.etcd.discovery.is_some();
-    let (client, peer, metrics, mut process, mut data) = if depth == Depth::Shallow
-        || has_only_client
-    {
-        let (client, data) = join(client, data).await;
-        let skipped = "only the client port is probed";
-        (
-            client,
-            not_configured_reading(now, skipped),
-            not_configured_reading(now, skipped),
-            not_configured_reading(now, skipped),
-            data,
-        )
-    } else {
-        let peer = Box::pin(host.with_host_timeout(fetch_peer_view(clients, &member.peer)));
-        let peer = timed_reading(
-            now,
-            port_diagnosis::with_failure_diagnosis(tls, &member.peer, limit, peer),
-        );
-        let metrics = async {
-            match &member.metrics {
-                Some(url) => {
-                    let view = Box::pin(host.with_host_timeout(fetch_metrics_view(clients, url)));
-                    timed_reading(
-                        now,
-                        port_diagnosis::with_failure_diagnosis(tls, url, limit, view),
-                    )
-                    .await
-                }
-                None => not_configured_reading(now, "no metrics listener is configured"),
-            }
+    let (client, peer, metrics, mut process, mut data) =
+        if depth == Depth::Shallow || has_only_client {
+            let (client, data) = join(client, data).await;
+            let skipped = "only the client port is probed";
+            (
+                client,
+                not_configured_reading(now, skipped),
+                not_configured_reading(now, skipped),
+                not_configured_reading(now, skipped),
+                data,
+            )
+        } else {
+            let peer = Box::pin(host.with_host_timeout(fetch_peer_view(clients, &member.peer)));
+            let peer = timed_reading(
+                now,
+                port_diagnosis::with_failure_diagnosis(tls, &member.peer, limit, peer),
+            );
+            let metrics = probe_metrics_listener(host, clients, now);
+            let clients = depth == Depth::Full;
+            let process = ReadProcess { member: member.name.clone(), clients };
+            let process = timed_reading(now, Box::pin(host.query_agent(process)));
+            let others = join4(peer, metrics, process, data);
+            let (client, (peer, metrics, process, data)) =
+                Box::pin(join_member_readings(client, others, (host, depth), now)).await;
+            (client, peer, metrics, process, data)
         };
-        let clients = depth == Depth::Full;
-        let process = ReadProcess { member: member.name.clone(), clients };
-        let process = timed_reading(now, Box::pin(host.query_agent(process)));
-        let others = join4(peer, metrics, process, data);
-        let (client, (peer, metrics, process, data)) =
-            Box::pin(join_member_readings(client, others, (host, depth), now)).await;
-        (client, peer, metrics, process, data)
-    };
+    let has_exited = process.value().is_some_and(Option::is_none);
     if depth == Depth::Full
-        && process.value().is_some_and(Option::is_none)
+        && has_exited
         && let ReadingValue::Known(found) = &mut data.answer
         && found.state == DataState::Present
     {
@@ -382,8 +391,7 @@ async fn probe_member(
         let (holds, exit) = Box::pin(join(holds, exit)).await;
         (found.holds, found.exit) = (holds.ok().flatten(), exit.ok().flatten());
     }
-    let denies = process.value().is_some_and(Option::is_none)
-        || data.value().is_some_and(|data| data.state != DataState::Present);
+    let denies = has_exited || data.value().is_some_and(|data| data.state != DataState::Present);
     // The client port answered, but the host reports no process or no data. The member may have exited between those
     // two readings, so ask the port again. The readings conflict only if it still answers.
     let client = if denies && client.value().is_some() {

@@ -26,6 +26,7 @@ use quorate_domain::{
 
 /// One member's data, as a candidate for the rebuild.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts about the data")]
 pub struct SurvivorCandidate {
     pub member: MemberName,
     pub(crate) id: EtcdId,

@@ -67,7 +67,7 @@ impl MovedBackups {
             let (dir, backup) = (self.store.dir.display(), from.display());
             match self.link_or_copy(from, note) {
                 Ok(()) => {
-                    tracing::info!(%backup, %dir, "brought back a backup that was moved aside")
+                    tracing::info!(%backup, %dir, "brought back a backup that was moved aside");
                 }
                 Err(failure) => tracing::warn!(
                     %backup, %dir, %failure,

@@ -37,6 +37,24 @@ fn start_server(
     server
 }
 
+fn check_cli_withholds_token(terminal: &HelmTestShell, node: &str) {
+    let cli = "quorate clusters --token-file oncall-token";
+    terminal.run(&format!("{cli} --server https://{node} --ca-file quorate/tls/ca.crt"));
+    let contexts =
+        json!({"contexts": {"c": {"server": format!("http://{node}"), "allow_plain_http": true}}});
+    terminal.run(&format!(
+        "mkdir -p .config/quorate; echo '{contexts}' >.config/quorate/contexts.yaml"
+    ));
+    for (flags, expected) in [
+        (format!("--server http://{node}"), "The token was not sent"),
+        (format!("--server http://{node} --allow-plain-http"), "accepts no token here"),
+        ("--context c".to_owned(), "accepts no token here"),
+    ] {
+        let error = String::from_utf8(terminal.try_run(&format!("{cli} {flags}")).stderr).unwrap();
+        assert!(error.contains(expected), "{flags}: {error}");
+    }
+}
+
 #[test]
 #[ignore = "tier: ci"]
 fn tokens_need_tls_or_loopback() {
@@ -92,21 +110,7 @@ fn tokens_need_tls_or_loopback() {
             );
             assert!(page(format!("https://{node}/ui")).contains("<form"));
 
-            let cli = "quorate clusters --token-file oncall-token";
-            terminal.run(&format!("{cli} --server https://{node} --ca-file quorate/tls/ca.crt"));
-            let contexts = json!({"contexts": {"c": {"server": format!("http://{node}"), "allow_plain_http": true}}});
-            terminal.run(&format!(
-                "mkdir -p .config/quorate; echo '{contexts}' >.config/quorate/contexts.yaml"
-            ));
-            for (flags, expected) in [
-                (format!("--server http://{node}"), "The token was not sent"),
-                (format!("--server http://{node} --allow-plain-http"), "accepts no token here"),
-                ("--context c".to_owned(), "accepts no token here"),
-            ] {
-                let error =
-                    String::from_utf8(terminal.try_run(&format!("{cli} {flags}")).stderr).unwrap();
-                assert!(error.contains(expected), "{flags}: {error}");
-            }
+            check_cli_withholds_token(&terminal, &node);
 
             let test = &chart.only_of_kind("Pod")["spec"];
             assert_eq!(test["hostNetwork"], true);

@@ -142,15 +142,7 @@ async fn take_snapshot(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
     // Detect an outdated etcdutl before any member is stopped.
     etcdutl::can_bump_revision(cluster).await?;
     let what = format!("taking a snapshot of {}", member.name);
-    let failed = |mut trouble: EtcdCallError| {
-        if trouble.cause == UnknownReadingCause::Auth {
-            trouble.detail.push_str(&access_denied_advice(cluster, member, scratch));
-            if cluster.etcd.auth.is_none() {
-                trouble.kind = ErrorKind::Invalid; // Without a user, a copy would deny access too.
-            }
-        }
-        trouble.to_failure(&what)
-    };
+    let failed = |trouble| with_access_advice(trouble, cluster, member, scratch).to_failure(&what);
     // Log in only if this is a disposable copy of the member (`scratch`), which is its own leader. A real member
     // without quorum cannot process a login.
     let mut api = EtcdConnection::connect(&cluster.etcd, &url, scratch, RAFT_CALL_TIMEOUT)
@@ -207,6 +199,22 @@ async fn take_snapshot(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
         output: Value::map(fields.into_iter().chain(why_not).chain(v2_keys)),
         changed: true,
     })
+}
+
+/// Adds the remedy to an error that denies access.
+fn with_access_advice(
+    mut trouble: EtcdCallError,
+    cluster: &Cluster,
+    member: &Member,
+    scratch: bool,
+) -> EtcdCallError {
+    if trouble.cause == UnknownReadingCause::Auth {
+        trouble.detail.push_str(&access_denied_advice(cluster, member, scratch));
+        if cluster.etcd.auth.is_none() {
+            trouble.kind = ErrorKind::Invalid; // Without a user, a copy would deny access too.
+        }
+    }
+    trouble
 }
 
 /// Whether the member holds v2 keys, which its snapshot lacks.
