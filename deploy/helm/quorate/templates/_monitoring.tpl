@@ -24,8 +24,13 @@
 {{- $_ := set .Values.networkPolicy "allowedNamespaces" (append (.Values.networkPolicy.allowedNamespaces | default list) $namespace | uniq) -}}
 
 {{- if .Values.cluster.enabled -}}
-  {{- include "quorate.setDefault" (list .Values.cluster "prometheus" (dict "url" (printf "http://prometheus-operated.%s.svc:9090" $namespace))) -}}
-  {{- include "quorate.setDefault" (list .Values.cluster "alertmanager" (dict "url" (printf "http://alertmanager-operated.%s.svc:9093" $namespace))) -}}
+  {{- range $name, $port := dict "prometheus" 9090 "alertmanager" 9093 -}}
+    {{- include "quorate.setDefault" (list $.Values.cluster $name dict) -}}
+    {{- $endpoint := index $.Values.cluster $name -}}
+    {{- if not $endpoint.urls -}}
+      {{- include "quorate.setDefault" (list $endpoint "url" (printf "http://%s-operated.%s.svc:%d" $name $namespace $port)) -}}
+    {{- end -}}
+  {{- end -}}
   {{- include "quorate.setDefault" (list .Values.cluster.alertmanager "poll_only" (not $monitoring.alertmanagerConfig.enabled)) -}}
   {{- include "quorate.setDefault" (list .Values.config "notify" dict) -}}
   {{- include "quorate.setDefault" (list .Values.config.notify "alertmanager" true) -}}

@@ -139,6 +139,16 @@ fn added_channel_removes_no_page() {
     assert!(alert_names(&groups).contains(&"QuorateApprovalWaiting"));
 }
 
+#[test]
+#[ignore = "tier: ci"]
+fn added_selector_keeps_the_stack_url() {
+    let selector = r#"--set-json 'cluster.prometheus.selector="{cluster=\"prod\"}"'"#;
+    let (config, _) = render_settings(&format!("--set monitoring.release=stack {selector}"));
+    let prometheus = &config["clusters"][0]["prometheus"];
+    assert_eq!(prometheus["url"], "http://prometheus-operated.monitoring.svc:9090");
+    assert_eq!(prometheus["selector"], r#"{cluster="prod"}"#);
+}
+
 /// Argo CD renders without the cluster, so it applies whatever the defaults are.
 #[test]
 #[ignore = "tier: ci"]
