@@ -139,7 +139,7 @@ pub fn for_unstated_problems(cluster: &ClusterView, problems: &[&ProblemView]) -
     lines(&next)
 }
 
-/// What to say when [`next_steps`] has no step for the operator.
+/// What to say when the operator has no next step.
 pub fn idle_message(view: &WhyView) -> String {
     match (view.runs.last(), &view.evidence) {
         (Some(run), _) if run.finished_at.is_none() => idle_run_message(run),
