@@ -27,7 +27,7 @@ pub use self::{
         remote::{self, HostAllowlists},
     },
     kubernetes::{
-        BASE_PERMISSIONS as KUBERNETES_ALWAYS,
+        BASE_PERMISSIONS,
         pod::{AgentPodSelector, relay as relay_to_pod},
     },
 };
@@ -69,10 +69,7 @@ use futures::future::BoxFuture;
 
 pub use quorate_domain::etcd::health::versions::{Tool, Toolset, Toolsets};
 use quorate_domain::{
-    alert::{
-        labels::{Labels, Matchers},
-        silence::Silence,
-    },
+    alert::{labels::Labels, silence::Silence},
     api_server::evidence::ApiServerEvidence,
     base::{
         id::{HostName, MemberName, RunId},
@@ -276,14 +273,6 @@ pub trait Target: Send + Sync + Debug {
 
     /// The firing and suppressed alerts (`GET /api/v2/alerts`). `None` if the cluster has no Alertmanager.
     fn alerts(&self) -> BoxFuture<'_, Option<Result<Vec<AlertState>, Failure>>>;
-
-    /// The matchers of each active silence in the cluster's Alertmanager.
-    fn active_silences(&self) -> BoxFuture<'_, Result<Vec<Matchers>, Failure>> {
-        Box::pin(async move {
-            let active = self.silences().await?.into_iter().filter(|one| one.starts_at.is_none());
-            Ok(active.map(|one| one.matchers).collect())
-        })
-    }
 
     /// The active and pending silences in the cluster's Alertmanager. The error is `Unavailable` only if it is down.
     fn silences(&self) -> BoxFuture<'_, Result<Vec<Silence>, Failure>> {

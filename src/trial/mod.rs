@@ -23,6 +23,6 @@ pub use self::{
     stage::{IncidentTimelineLine, TrialError, inventory},
 };
 pub(crate) use self::{
-    play::{configured_cluster, run_scenario_until, run_scenario_with_config},
+    play::{configured_cluster, run_scenario_until},
     simulate::clusters_from_labels,
 };

@@ -55,15 +55,6 @@ pub struct ScenarioResult {
     pub story: Vec<(Duration, IncidentTimelineLine)>,
 }
 
-/// Runs a scenario against these rules, and adds its coverage to `reached`.
-pub fn run_scenario(
-    scenario: &Scenario,
-    rules: &Arc<Rules>,
-    reached: &mut Coverage,
-) -> Result<ScenarioResult, TrialError> {
-    run_scenario_with_config(scenario, None, rules, reached)
-}
-
 /// The configured cluster that a scenario names.
 pub(crate) fn configured_cluster<'c>(
     scenario: &Scenario,
@@ -73,8 +64,9 @@ pub(crate) fn configured_cluster<'c>(
     named.filter(|_| scenario.cluster.is_named).map(Arc::as_ref)
 }
 
-/// Like [`run_scenario`]. The settings of `entry` replace those of the scenario's cluster.
-pub(crate) fn run_scenario_with_config(
+/// Runs a scenario against these rules, and adds its coverage to `reached`. The settings of `entry` replace those of
+/// the scenario's cluster.
+pub fn run_scenario(
     scenario: &Scenario,
     entry: Option<&Cluster>,
     rules: &Arc<Rules>,

@@ -23,7 +23,7 @@ use quorate_domain::{
         playbook::model::Playbook,
     },
 };
-use quorate_targets::{KUBERNETES_ALWAYS, dispatch::catalogue::catalogue, permissions};
+use quorate_targets::{BASE_PERMISSIONS, dispatch::catalogue::catalogue, permissions};
 
 /// Prints the role.
 pub(crate) fn print_rbac_role(rbac: &RbacArgs, out: &mut CliOutput) -> Result<(), CliError> {
@@ -103,7 +103,7 @@ fn render_role(
             whose.insert(who);
         }
     };
-    for rule in KUBERNETES_ALWAYS {
+    for rule in BASE_PERMISSIONS {
         need(*rule, PlaybookAccess::Full, "always");
     }
     for playbook in rules.playbooks.values() {
@@ -176,7 +176,6 @@ spec:
             ["pods/eviction", "volumeattachments"]
                 .map(|resource| needed.iter().any(|rule| rule.resource == resource))
         };
-        assert_eq!(grants(permissions::needed_by_responses(&rules, &catalogue())), [true, true]);
         let needed =
             permissions::needed_for_cluster(&rules, &catalogue(), &sample::cluster(["m1"]));
         assert_eq!(grants(needed), [true, false]);

@@ -18,9 +18,7 @@ use crate::{
         out::{CliOutput, escape_control_chars},
     },
     config,
-    trial::{
-        Coverage, RuleElementKind, ScenarioResult, configured_cluster, run_scenario_with_config,
-    },
+    trial::{Coverage, RuleElementKind, ScenarioResult, configured_cluster, run_scenario},
 };
 use quorate_domain::rules::has_errors;
 use quorate_domain::{base::time::format_duration, rules::scenario::Scenario};
@@ -48,7 +46,7 @@ pub(in crate::cli) fn run_scenarios(args: &TestArgs, out: &mut CliOutput) -> Res
     for scenario in rules.scenarios.iter().map(AsRef::as_ref).filter(is_meant) {
         let began = Instant::now();
         let entry = configured_cluster(scenario, &clusters);
-        let played = run_scenario_with_config(scenario, entry, &rules, &mut coverage)
+        let played = run_scenario(scenario, entry, &rules, &mut coverage)
             .map_err(|error| super::to_cli_error(&error))?;
         let settings = entry.map_or_else(String::new, |entry| {
             format!(

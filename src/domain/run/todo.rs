@@ -101,11 +101,6 @@ impl WorkItem<'_> {
             | Self::Finish(..) => None,
         }
     }
-
-    /// Whether this work concerns the whole run. If so, it is the only work available.
-    pub fn concerns_whole_run(&self) -> bool {
-        matches!(self, Self::Unwind(..) | Self::Park(_) | Self::Verify(_) | Self::Finish(..))
-    }
 }
 
 /// The explanation for parking a run.

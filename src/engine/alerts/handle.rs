@@ -69,11 +69,6 @@ impl IntakeHandle {
         self.orders.submit(|orders| orders.owners = Some(owners));
     }
 
-    /// Resends all of a cluster's alerts to its cell.
-    pub fn resend_alerts(&self, cluster: ClusterName) {
-        self.orders.submit(|orders| orders.hand_out.insert(cluster));
-    }
-
     /// Deletes alerts that have neither changed nor been repeated for `keep`.
     pub fn sweep(&self, keep: Duration) {
         self.orders.submit(|orders| orders.sweep = Some(keep));

@@ -90,9 +90,6 @@ impl IntakeJobs {
             self.refile = Some(AlertScanCursor::default());
         }
         self.lists.extend(given.lists);
-        let roll = table.current_cluster_index();
-        self.hand_out
-            .extend(given.hand_out.iter().filter_map(|cluster| roll.owner_id_for_cluster(cluster)));
         if let Some(keep) = given.sweep {
             self.sweep = Some((keep, AlertScanCursor::default()));
         }

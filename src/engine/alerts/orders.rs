@@ -4,7 +4,7 @@
 //! the inventory, and submitting a command never blocks.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     mem,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
@@ -30,8 +30,6 @@ pub(super) struct PendingIntakeCommands {
     /// Each cluster's Alertmanager alert list, with its request.
     pub(super) lists: BTreeMap<ClusterName, (ListRequest, Vec<AlertState>)>,
     pub(super) owners: Option<Arc<ClusterMatcherIndex>>,
-    /// The clusters whose alerts are to be resent to their cells.
-    pub(super) hand_out: BTreeSet<ClusterName>,
     /// A request to delete the alerts that are older than this retention time.
     pub(super) sweep: Option<Duration>,
 }

@@ -106,9 +106,10 @@ async fn add_unlisted_silenced_alerts(
     if missing.is_empty() {
         return;
     }
-    match target.active_silences().await {
-        Ok(silences) => {
-            missing.retain(|alert| silences.iter().any(|silence| silence.matches(&alert.labels)));
+    match target.silences().await {
+        Ok(mut silences) => {
+            silences.retain(|silence| silence.starts_at.is_none());
+            missing.retain(|alert| silences.iter().any(|it| it.matchers.matches(&alert.labels)));
         }
         Err(error) => {
             tracing::warn!(%cluster, %error, "cannot read /api/v2/silences, so silenced alerts stay silenced");

@@ -83,13 +83,8 @@ fn is_for_other_kind(verbs: &RequiredRbacRule, spec: &ActionSpec, call: &ActionC
     })
 }
 
-/// The permissions needed by the `kubernetes.*` steps of every playbook that a response can start.
-pub fn needed_by_responses(rules: &Rules, catalogue: &Catalogue) -> BTreeSet<RequiredRbacRule> {
-    needed_by_rungs(rules, catalogue, |_| true)
-}
-
-/// The permissions that a cluster's role must have. Like [`needed_by_responses`], without the rungs that the cluster's
-/// configuration rules out, such as fencing in a cluster without power control, and those that no setting opts in to.
+/// The permissions that a cluster's role must have for the playbooks that its responses can start. That leaves out the
+/// rungs that its configuration rules out, such as fencing without power control, and those that no setting opts in to.
 pub fn needed_for_cluster(
     rules: &Rules,
     catalogue: &Catalogue,

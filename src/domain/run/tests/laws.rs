@@ -121,7 +121,15 @@ impl RunSimulation<'_> {
             )
         };
         assert_eq!(todos.is_empty(), !self.run.is_active(), "{}", shown());
-        let whole = todos.iter().any(WorkItem::concerns_whole_run);
+        let whole = todos.iter().any(|todo| {
+            matches!(
+                todo,
+                WorkItem::Unwind(..)
+                    | WorkItem::Park(_)
+                    | WorkItem::Verify(_)
+                    | WorkItem::Finish(..)
+            )
+        });
         assert!(todos.len() == 1 || !whole, "{}", shown());
         let rows = self.run.steps.values().chain(self.run.entries.values());
         let under_way = rows.filter(|row| row.stage == StepStatus::Started).count();

@@ -3,6 +3,11 @@
 
 use super::*;
 
+/// Loads the same matchers again, after which all alerts are resent.
+fn resend_by_reload(bed: &IntakeHarness) {
+    bed.intake.replace_owners(Arc::clone(&bed.intake.table().current_cluster_index().owners));
+}
+
 #[tokio::test(start_paused = true)]
 async fn alert_versions_keep_delivery_order() {
     let mut bed = IntakeHarness::start().await;
@@ -69,15 +74,14 @@ async fn backpressure_loses_and_reorders_nothing() {
 #[tokio::test(start_paused = true)]
 async fn resend_waits_for_pending_commits() {
     let mut bed = IntakeHarness::start().await;
-    bed.intake.submit_alerts(vec![firing_alert("c1", "a"), firing_alert("c2", "b")]).await.unwrap();
+    bed.intake.submit_alerts(vec![firing_alert("c1", "a")]).await.unwrap();
     while bed.handed.try_recv().is_ok() {}
     bed.store.hold();
     let intake = bed.intake.clone();
     let delivery =
         tokio::spawn(async move { intake.submit_alerts(vec![resolved_alert("c1", "a")]).await });
     yield_to_other_tasks().await;
-    bed.intake.resend_alerts("c1".into());
-    bed.intake.resend_alerts("nobody".into());
+    resend_by_reload(&bed);
     assert!(bed.has_no_queued_batch().await, "what is not durable is handed to nobody");
     bed.store.release();
     delivery.await.unwrap().unwrap();
@@ -99,7 +103,7 @@ async fn large_batches_are_split() {
         sizes.push(bed.next_batch().await.alerts.len());
     }
     assert_eq!(sizes, [limits::ALERTS_PER_MESSAGE_MAX, limits::ALERTS_PER_MESSAGE_MAX, 500]);
-    bed.intake.resend_alerts("c1".into());
+    resend_by_reload(&bed);
     let mut seen = std::collections::BTreeSet::new();
     while seen.len() < 2_500 {
         let handed = bed.next_batch().await;

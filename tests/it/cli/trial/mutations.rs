@@ -88,7 +88,7 @@ fn rules_without_step(rules: &Rules, id: &PlaybookStepName) -> (Arc<Rules>, Step
 }
 
 fn scenario_fails(scenario: &Scenario, rules: &Arc<Rules>) -> bool {
-    !run_scenario(scenario, rules, &mut Coverage::default()).unwrap().misses.is_empty()
+    !run_scenario(scenario, None, rules, &mut Coverage::default()).unwrap().misses.is_empty()
 }
 
 fn scenario_expects_step(scenario: &Scenario, step: &String) -> bool {
@@ -114,7 +114,7 @@ fn scenarios_notice_deleted_steps() {
     let rules = shipped_rules();
     let with_unreached = |scenario: &Arc<Scenario>| {
         let mut coverage = Coverage::of(&rules);
-        let played = run_scenario(scenario, &rules, &mut coverage).unwrap();
+        let played = run_scenario(scenario, None, &rules, &mut coverage).unwrap();
         assert_eq!(played.misses, [], "{}", scenario.name);
         (Arc::clone(scenario), uncovered_steps(&coverage))
     };
