@@ -67,7 +67,9 @@ spec:
         others_serve: 'etcd.members.exists(m, !(m in etcd.voters) && !etcd.members[m].learner && etcd.members[m].serving)'
       when: 'on_hosts && size(etcd.exited) > 0 && !emptied_serves && !(etcd.verdict == "single" && others_serve)'
     # Members on hosts that are off or hang still have their data, so bringing them back is better than a rebuild.
+    # Nothing shows why a host is off, and someone may have switched it off on purpose, so this asks.
     - playbook: etcd-power-on
+      mode: propose
       optional: true
       let:
         emptied_serves: 'etcd.voters.exists(m, etcd.members[m].serving && !etcd.members[m].alive)'

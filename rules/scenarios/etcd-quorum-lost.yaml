@@ -428,19 +428,21 @@ apiVersion: quorate/v1
 kind: Scenario
 metadata:
   name: etcd-quorum-lost-powers-on
-  description: Hosts that are off are switched on, and nothing is rebuilt.
+  description: Hosts that are off are switched on after approval, and nothing is rebuilt.
 spec:
   response: etcd-quorum-lost
   cluster: {mode: auto, power: [m1, m2, m3]}
   timeline:
     - {at: 0s, state: {machines: {m2: powered_off, m3: powered_off}}}
     - {at: 5s, alert: {labels: {alertname: etcdInsufficientMembers}}}
+    - {at: 3m, approve: true}
   expect:
-    - by: 3m
+    - {at: 2m, run: awaiting_approval, playbook: etcd-power-on}
+    - by: 5m
       playbook: etcd-power-on
       run: succeeded
       steps: [needed, power_on, any_on, booted, serving]
-    - {at: 5m, runs: 1, state: {etcd.verdict: healthy}}
+    - {at: 7m, runs: 1, state: {etcd.verdict: healthy}}
 ---
 apiVersion: quorate/v1
 kind: Scenario

@@ -104,6 +104,7 @@ fn hosts_that_are_off_are_powered_on() {
         }
         send_quorum_alert(quorate);
         await_nth_run(quorate, 1, "etcd-power-on");
+        approve(quorate, &await_run(quorate, &["awaiting_approval"]));
         await_run(quorate, &["succeeded"]);
     });
 }

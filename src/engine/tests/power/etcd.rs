@@ -4,8 +4,11 @@ use super::{
     approve_and_wait_for_end, assert_failed_with, assert_request_says, assert_succeeded,
     playbooks_of_runs, power_calls, start, wait_for_end, wait_for_request,
 };
-use crate::harness::{EngineHarness, QUORUM_ALERT, three_member_cluster};
-use quorate_domain::rules::action::ErrorKind;
+use crate::{
+    decisions::policy::parse_policy,
+    harness::{EngineHarness, HarnessConfig, QUORUM_ALERT, three_member_cluster},
+};
+use quorate_domain::{inventory::Mode, rules::action::ErrorKind};
 use quorate_sim::{FakeTarget, SimulatedMachineState, SimulatedMemberState};
 
 /// Puts the machines of `m2` and `m3` into this state, attests some members, and fires the quorum alert.
@@ -30,13 +33,28 @@ async fn lose_two_hosts(
 async fn power_on_avoids_rebuild() {
     let bed = lose_two_hosts(three_member_cluster(), SimulatedMachineState::Off, &[]).await;
     let data = bed.target.cluster_id_and_revision("m2");
-    assert_succeeded(&wait_for_end(&bed, "etcd-power-on").await);
+    wait_for_request(&bed, "etcd-power-on").await;
+    assert_eq!(power_calls(&bed), [""; 0]);
+    assert_succeeded(&approve_and_wait_for_end(&bed, "etcd-power-on").await);
     bed.advance_secs(180).await;
     assert_eq!(playbooks_of_runs(&bed).await, ["etcd-power-on"]);
     for member in ["m1", "m2", "m3"] {
         assert!(bed.target.is_member_running(member), "{member}");
         assert_eq!(bed.target.cluster_id_and_revision(member), data, "{member}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn policy_entry_powers_on_unattended() {
+    let policy = parse_policy("[{playbooks: [etcd-power-on], mode: auto}]");
+    let setup = HarnessConfig { policy, ..HarnessConfig::new(Mode::Propose) };
+    let target = three_member_cluster().with_power(["m1", "m2", "m3"]);
+    let bed = EngineHarness::start_probed(target, setup).await;
+    for member in ["m2", "m3"] {
+        bed.target.set_machine_state(member, SimulatedMachineState::Off);
+    }
+    bed.send_alert(QUORUM_ALERT, &[], true).await;
+    assert_succeeded(&wait_for_end(&bed, "etcd-power-on").await);
 }
 
 #[tokio::test(start_paused = true)]
@@ -55,6 +73,7 @@ async fn cycle_request_omits_hosts_that_are_off() {
     let target = three_member_cluster().fail_from_nth_call("power.on", 1, ErrorKind::Tool);
     let bed = lose_two_hosts(target, SimulatedMachineState::Hung, &[]).await;
     bed.target.set_machine_state("m3", SimulatedMachineState::Off);
+    approve_and_wait_for_end(&bed, "etcd-power-on").await;
     let run = wait_for_request(&bed, "etcd-power-cycle").await;
     let why = run.ask.unwrap().1.why.unwrap();
     assert!(why.contains("h-m2") && !why.contains("h-m3"), "{why}");
@@ -63,7 +82,7 @@ async fn cycle_request_omits_hosts_that_are_off() {
 #[tokio::test(start_paused = true)]
 async fn attested_member_stays_off() {
     let bed = lose_two_hosts(three_member_cluster(), SimulatedMachineState::Off, &["m3"]).await;
-    assert_succeeded(&wait_for_end(&bed, "etcd-power-on").await);
+    assert_succeeded(&approve_and_wait_for_end(&bed, "etcd-power-on").await);
     bed.advance_secs(180).await;
     assert_eq!(power_calls(&bed), ["power.on h-m2"]);
     assert_eq!(bed.target.machine_state("m3"), SimulatedMachineState::Off);
@@ -81,7 +100,7 @@ async fn forced_member_stays_off_after_restart() {
     let bed = bed.crash_and_restart().await;
     bed.advance_secs(11).await;
     bed.send_alert(QUORUM_ALERT, &[], true).await;
-    assert_succeeded(&wait_for_end(&bed, "etcd-power-on").await);
+    assert_succeeded(&approve_and_wait_for_end(&bed, "etcd-power-on").await);
     assert_eq!(power_calls(&bed), ["power.on h-m3"]);
 }
 
