@@ -115,22 +115,22 @@ impl PlaybookRunHistory {
     pub fn upload_to_retry(
         &self,
         every: Duration,
-        rebuilt: Option<Time>,
+        history_began: Option<Time>,
         now: Time,
     ) -> Option<&PendingUpload> {
         self.pending_upload.as_ref().filter(|upload| {
             let at = run_start(upload.backup);
-            now < at.after(every) && rebuilt.is_none_or(|rebuilt| rebuilt <= at)
+            now < at.after(every) && history_began.is_none_or(|began| began <= at)
         })
     }
 
-    /// When the next run is due. `rebuilt` is the time of the cluster's last rebuild. An earlier success does not
-    /// count, because it backed up or tested the old cluster's data.
-    pub fn next_due_time(&self, every: Duration, rebuilt: Option<Time>) -> Time {
+    /// When the next run is due. A success before `history_began` does not count, because it backed up or tested the
+    /// data of a former history.
+    pub fn next_due_time(&self, every: Duration, history_began: Option<Time>) -> Time {
         if self.pending_upload.is_some() {
             return self.ended_at.after((every / UPLOAD_RETRIES_MIN).min(RETRY_DELAY_MAX));
         }
-        let good = self.succeeded_at.filter(|at| rebuilt.is_none_or(|rebuilt| rebuilt <= *at));
+        let good = self.succeeded_at.filter(|at| history_began.is_none_or(|began| began <= *at));
         // Always leave a gap between runs, so that other waiting work can start.
         let again = self.ended_at.after(every.min(RETRY_DELAY_MAX));
         good.map_or(again, |at| at.after(every).max(again))

@@ -160,17 +160,17 @@ impl IncidentHandler<'_> {
         {
             return;
         }
-        let rebuilt = cell.state.rebuild_losses().map(|loss| loss.at).max();
         let now = self.draft.now;
+        let history_began = cell.state.history_began_at(now);
         let due = cell.inventory().schedule.iter().find_map(|(name, every)| {
             let last = cell.state.routines.get(name);
             let playbook = cell.setup.rules.playbooks.get(name).filter(|_| {
-                last.is_none_or(|last| last.next_due_time(*every, rebuilt) <= now)
+                last.is_none_or(|last| last.next_due_time(*every, history_began) <= now)
                     && cell.is_in_schedule_window(name, now)
                     && (cell.state.pause(now).is_none() || takes_backups(&cell.setup.rules, name))
             })?;
             let planned = if playbook.may_be_scheduled() {
-                let upload = last.and_then(|last| last.upload_to_retry(*every, rebuilt, now));
+                let upload = last.and_then(|last| last.upload_to_retry(*every, history_began, now));
                 cell.plan_routine(playbook, upload, now)
             } else if playbook.is_upkeep() {
                 cell.plan_upkeep(playbook, *every, now)

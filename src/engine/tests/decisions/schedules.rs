@@ -146,3 +146,24 @@ async fn only_the_failed_upload_is_retried() {
 async fn corrupt_backup_is_taken_again() {
     assert_eq!(runs_with_failing_uploads(ErrorKind::Conflict).await, (4, 4));
 }
+
+#[tokio::test(start_paused = true)]
+async fn accepted_history_is_backed_up_before_the_interval_ends() {
+    let target = three_member_cluster();
+    let bed = EngineHarness::start_probed(target.clone(), HarnessConfig::new(Mode::Observe)).await;
+    let mut clusters = bed.clusters.clone();
+    Arc::make_mut(&mut clusters[0].0).schedule =
+        vec![("etcd-backup".into(), Duration::from_hours(24))];
+    bed.reload_clusters(clusters).await;
+    bed.advance_secs(300).await;
+    let other_server = EngineHarness::start_probed(target, HarnessConfig::new(Mode::Auto)).await;
+    other_server.lose_majority().await;
+    assert_eq!(other_server.wait_until_finished_or_parked(900).await.state(), "succeeded");
+    bed.advance_secs(60).await;
+    let (cluster, said) = ("c1".into(), sample_attribution());
+    let accept = OperatorCommand::AcceptHistory { cluster, said, are_others_off: false };
+    bed.command(accept).await.unwrap();
+    bed.advance_secs(1200).await;
+    let backup = ("etcd-backup".to_owned(), Some(Outcome::Succeeded));
+    assert_eq!(playbooks_and_outcomes(&bed).await, [backup.clone(), backup]);
+}
