@@ -9,7 +9,7 @@ use super::{Cell, variables::response_bindings};
 use crate::{
     alert::Alert,
     base::{text, time::Time},
-    incident::{backoff::Subject, correlation::Correlation},
+    incident::{backoff::Subject, correlation::Correlation, owners::RENEWAL_ALERT},
     rules::response::Response,
     run::plan::Plan,
 };
@@ -27,7 +27,7 @@ pub(super) type AlertOrigins = BTreeSet<String>;
 fn is_from_quorate(alert: &Alert) -> bool {
     match alert.labels.get("alertname") {
         "QuorateHeartbeat" => false,
-        name => name.starts_with("Quorate") || name == "etcdCertificateRenewalDue",
+        name => name.starts_with("Quorate") || name == RENEWAL_ALERT,
     }
 }
 

@@ -10,6 +10,10 @@ use crate::{
     base::id::ClusterName,
 };
 
+/// The shipped alert that comes from quorate's own metrics and starts a repair. Its `cluster` label is a name in the
+/// inventory, and it lacks the labels of that cluster's targets.
+pub(crate) const RENEWAL_ALERT: &str = "etcdCertificateRenewalDue";
+
 /// The result of matching an alert to a cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Owner {
@@ -101,8 +105,10 @@ impl ClusterMatcherIndex {
         }
     }
 
-    /// Every cluster whose `match` the labels satisfy, in no order.
+    /// The cluster that quorate's own alert names, or else those whose `match` the labels satisfy, in no order.
     fn matching_positions<'a>(&'a self, labels: &'a Labels) -> impl Iterator<Item = usize> + 'a {
+        let position = || self.cluster_names().position(|it| it.as_str() == labels.get("cluster"));
+        let named = (labels.get("alertname") == RENEWAL_ALERT).then(position).flatten();
         let buckets = self.starts.len() - 1;
         let filed = labels.iter().flat_map(move |(name, value)| {
             let hash = hash_label(name, value);
@@ -112,7 +118,9 @@ impl ClusterMatcherIndex {
         });
         let places = filed.map(|(_, place)| *place).chain(self.rest.iter().copied());
         let places = places.map(|place| place as usize);
-        places.filter(|place| self.clusters[*place].1.matches(labels))
+        let matched =
+            places.filter(move |at| named.is_none() && self.clusters[*at].1.matches(labels));
+        named.into_iter().chain(matched)
     }
 }
 

@@ -32,6 +32,16 @@ fn check_owner(matches: &[&str], labels: &[(&str, &str)], expected: &Owner) {
 }
 
 #[test]
+fn own_alert_belongs_to_the_cluster_that_it_names() {
+    let all = [r#"{cluster="eu-prod"}"#, r#"{job="etcd", env="test"}"#];
+    for (label, name) in [("c0", "c0"), ("c1", "c1"), ("eu-prod", "c0")] {
+        let labels = [("alertname", RENEWAL_ALERT), ("cluster", label)];
+        check_owner(&all, &labels, &Owner::Cluster(name.into()));
+    }
+    check_owner(&all, &[("alertname", "etcdNoLeader"), ("cluster", "c1")], &Owner::Unmatched);
+}
+
+#[test]
 fn alert_belongs_to_single_matching_cluster() {
     let all =
         [r#"{env="prod", cluster="a"}"#, r#"{env="prod", cluster="b"}"#, r#"{cluster=~"x.*"}"#];
