@@ -158,6 +158,17 @@ fn discovered_kubelet_is_restarted_over_ssh() {
             set_address(3, 2);
             await_doctor(&quorate, "another machine answers at the address of node n3");
             set_address(3, 3);
+            let set_path = |path: &str| {
+                quorate.edit_config(|it| {
+                    it["clusters"][0]["kubernetes"]["nodes"]["path"] = json!(path);
+                });
+            };
+            set_path("/nowhere/quorate");
+            await_doctor(&quorate, "/nowhere/quorate");
+            set_path("/usr/bin/quorate");
+            eventually(GENEROUS_TIMEOUT, "the path is corrected", || {
+                !quorate.cli(&["doctor", CLUSTER]).stdout.contains("/nowhere/quorate")
+            });
 
             let kubelet = |n| shell.run(n, "systemctl show -P MainPID kubelet");
             let bystander = kubelet(2);

@@ -160,6 +160,26 @@ fn stopped_members_wait_for_manual_restore() {
 
 #[test]
 #[ignore = "tier: full"]
+fn filling_data_disk_pages_before_etcd_exits() {
+    run_case("filling_data_disk_pages_before_etcd_exits", |operator, site| {
+        let (shell, data) = (site.machines.shell(), site.etcd.member("m3").data.display());
+        let volume = format!("mkdir {data} && mount -t tmpfs -o size=700m tmpfs {data}");
+        let copy = format!("cp -a {data}.old/. {data}");
+        site.etcd.stop("m3");
+        shell.run(3, &format!("mv {data} {data}.old && {volume} && {copy}"));
+        site.etcd.start("m3");
+        shell.run(3, &format!("fallocate -l 400M {data}/filler"));
+        let page = operator.await_page("warning");
+        assert!(page.summary.contains("The data disk of m3 is almost full"), "{page:?}");
+        assert!(!operator.try_paste(&format!("quorate doctor {CLUSTER}")).status.success());
+        shell.run(3, &format!("rm {data}/filler"));
+        operator.await_pages_resolved();
+        operator.await_keys_on_all_members(DATA, KEYS);
+    });
+}
+
+#[test]
+#[ignore = "tier: full"]
 fn own_alert_runs_playbook() {
     run_case("own_alert_runs_playbook", |operator, site| {
         let quorate = &site.deployment.quorate;

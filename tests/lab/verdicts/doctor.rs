@@ -205,3 +205,34 @@ fn override_that_names_no_playbook_is_a_warning() {
         assert!(report.contains(part), "{part}: {report}");
     }
 }
+
+/// The unit's script passes no arguments on, so they can reach etcd only through a file.
+#[test]
+#[ignore = "tier: full"]
+fn args_setting_decides_how_arguments_are_passed() {
+    let test = "verdicts::doctor::args_setting_decides_how_arguments_are_passed";
+    HostNamespaces::run_test(1, test, |hosts| {
+        let machines = Machines::boot_all(hosts);
+        let etcd =
+            LabEtcdBuilder::with_members(1).by_systemd(EtcdInstallKind::Debian, &machines).start();
+        let (shell, etcd) = (machines.shell(), etcd.forbid_bootstrap());
+        let drop_in = "[Service]\nExecStart=\nExecStart=/usr/local/bin/run-etcd\n";
+        shell.write_file(1, "/etc/systemd/system/etcd.service.d/script.conf", drop_in);
+        shell.write_file(1, "/usr/local/bin/run-etcd", "#!/bin/sh\nexec /usr/bin/etcd\n");
+        shell.run(1, "chmod +x /usr/local/bin/run-etcd && systemctl daemon-reload");
+        shell.run(1, "systemctl restart etcd");
+        let quorate = auto_mode_setup(&etcd).on_machines(&etcd, &machines).start();
+        await_failing_check(&quorate, &["env_file"]);
+        quorate.edit_config(|config| {
+            config["clusters"][0]["etcd"]["args"] = json!({"env_file": "/etc/default/etcd"});
+        });
+        await_passing_check(&quorate, "service");
+        shell
+            .run(1, "rm /etc/systemd/system/etcd.service.d/script.conf && systemctl daemon-reload");
+        quorate.edit_config(|config| {
+            let member = &mut config["clusters"][0]["etcd"]["members"][0];
+            member["args"] = json!({"config_file": "/etc/missing.yaml"});
+        });
+        await_failing_check(&quorate, &["/etc/missing.yaml"]);
+    });
+}

@@ -33,6 +33,20 @@ async fn contexts_select_the_workload_and_management_clusters() {
 }
 
 #[tokio::test]
+async fn management_in_cluster_is_not_the_workload_cluster() {
+    for is_managed_elsewhere in [false, true] {
+        let (dir, server) = (ConfigDir::new(), MockServer::start(api_server).await);
+        dir.write_kubeconfig("own", &server, &["workload"]);
+        let mut section = json!({"kubeconfig": "own"});
+        if is_managed_elsewhere {
+            section["management"] = json!({"in_cluster": true});
+        }
+        dir.doctor(&json!({"kubernetes": section})).await;
+        assert_eq!(server.has_request_to("/apis/cluster.x-k8s.io"), !is_managed_elsewhere);
+    }
+}
+
+#[tokio::test]
 async fn agent_pods_are_sought_in_their_namespace() {
     let (dir, server) = (ConfigDir::new(), MockServer::start(api_server).await);
     dir.write_kubeconfig("kubeconfig", &server, &["lab"]);

@@ -6,6 +6,7 @@ use axum::{
     Json,
     response::{IntoResponse as _, Response},
 };
+use quorate::sim::{SimulatedControllerState, SimulatedNodeState};
 use rcgen::{CertificateParams, KeyPair};
 use rustls::{ServerConfig, pki_types::PrivateKeyDer};
 use serde_json::{Value, json};
@@ -20,6 +21,7 @@ use super::{
     members::single_member_entry,
     mock::{MockServer, api_server, empty_list},
 };
+use crate::harness::TestApp;
 
 const IS_ON: &str = "reports the machine as on";
 const IS_VERIFIED: &str = "declared as verified";
@@ -162,5 +164,38 @@ async fn cloud_instance_with_a_member_needs_persistent_disks() {
             "fence_agent": {"program": program, "options": {"plug": "i-1"}}, "persistent_disks": is_persistent,
         });
         dir.doctor(&entry).await.assert_has(("power", "h1"), is_persistent, text);
+    }
+}
+
+#[tokio::test]
+async fn discovered_etcd_node_needs_persistent_disks() {
+    for is_persistent in [false, true] {
+        let (dir, app) = (ConfigDir::new(), TestApp::start_from_files().await);
+        let program = dir.install_script("fence_aws", "");
+        let agent = json!({"program": program, "options": {"plug": "${node}"}});
+        let power =
+            json!({"fence_agent": agent, "verified": true, "persistent_disks": is_persistent});
+        let section = json!({"in_cluster": true, "nodes": {"power": power}});
+        app.replace_in_file(
+            "clusters.d/c1.yaml",
+            "etcd:\n",
+            &format!("kubernetes: {section}\netcd:\n"),
+        );
+        let playbook = "apiVersion: quorate/v1\nkind: Playbook\nmetadata: {name: check, description: For a test.}\n\
+                        spec: {steps: [{name: machine, require: {check: right-machine, host: n9}}]}\n";
+        fs::write(app.path("rules/playbooks/check.yaml"), playbook).unwrap();
+        app.patient.set_node("n9", SimulatedNodeState::Ready);
+        app.patient.set_node_labels("n9", [("node-role.kubernetes.io/etcd", "true")]);
+        app.patient.set_controller_state("n9", SimulatedControllerState::Up);
+        let reloaded = app.reload().await;
+        assert_eq!(reloaded.code, 200, "{reloaded:?}");
+        app.eventually("/api/v1/clusters/c1", |c1| c1["nodes"]["n9"].is_object()).await;
+        let started = app.cli(&["run", "check", "--cluster=c1", "--reason=x"]).await;
+        assert_eq!(started.code, 0, "{started:?}");
+        let runs =
+            app.eventually("/api/v1/runs", |it| it["items"][0]["finished_at"].is_string()).await;
+        assert_eq!(runs["items"][0]["state"] == "succeeded", is_persistent, "{runs}");
+        assert_eq!(runs.to_string().contains("erases its local disks"), !is_persistent, "{runs}");
+        app.stop().await;
     }
 }
