@@ -63,7 +63,7 @@ impl HistoryDoubts {
 
 impl ClusterState {
     /// When a rebuild, a restore or an accepted history began the history that was seen at `seen`.
-    pub(crate) fn history_began_at(&self, seen: Time) -> Option<Time> {
+    pub fn history_began_at(&self, seen: Time) -> Option<Time> {
         let accepted = self.doubts.given_up.iter().filter_map(|(_, loss)| self.losses.get(loss));
         self.rebuild_losses().chain(accepted).map(|loss| loss.at).filter(|at| *at <= seen).max()
     }

@@ -34,7 +34,8 @@ pub(super) fn keep_backup(
     let snapshot = places.remove(&format!("/snapshot/{}", call_member_name(call)));
     places.extend(snapshot.map(|data| (BACKUP_PATH.to_owned(), data)));
     let (bytes, removed) = (("backup_bytes", Value::Int(20_480)), ("removed", Value::Int(0)));
-    Ok(done_with_fields([("path", Value::str(BACKUP_PATH)), bytes, removed], true))
+    let for_space = ("removed_for_space", Value::Int(0));
+    Ok(done_with_fields([("path", Value::str(BACKUP_PATH)), bytes, removed, for_space], true))
 }
 
 /// The model has no server disk, so the backup is stored with the member, where `upload` finds it.

@@ -202,6 +202,10 @@ fn host_prunes_before_the_snapshot() {
         let mode = fs::metadata(dir.join(format!("{new}.db"))).unwrap().permissions().mode();
         assert_eq!(mode & 0o777, 0o600);
         assert_eq!(backups_in(&dir), [&old[1..], &[new]].concat());
+
+        leave_free(&disk, 3 * data + size_of_backup(&dir, &old[1]) / 2);
+        let run = one_line(&quorate, &["runs", &back_up(&quorate)]);
+        assert!(run.contains("for a repair. Older backups removed: 1."), "{run}");
         output_of("umount", &["--lazy"], &disk);
     });
 }

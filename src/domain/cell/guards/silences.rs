@@ -177,7 +177,7 @@ impl Cell {
                 && response.matching_signals(&alert.labels).any(is_trigger)
         });
         (!is_settled).then(|| {
-            format!("Alertmanager answers, but its silences cannot be read ({}).", failure.why)
+            format!("Alertmanager has answered, but its silences cannot be read ({}).", failure.why)
         })
     }
 

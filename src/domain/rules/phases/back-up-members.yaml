@@ -63,6 +63,12 @@ steps:
                 The backup of ${m} is ${steps.keep.output.path} on its
                 ${cluster.etcd.layout == "statefulset" ? "volume" : "host"}
                 (revision ${steps.snapshot.output.revision}, ${format_bytes(steps.keep.output.backup_bytes)}).
+          - name: pruned_for_repairs
+            when: 'has(steps.keep.output.removed_for_space) && steps.keep.output.removed_for_space > 0'
+            record:
+              note: >-
+                Warning: the backup disk of ${m} was short of space for a repair. Older backups removed:
+                ${steps.keep.output.removed_for_space}.
     # Without access to the data, one voter's snapshot is streamed to the server. Followers go first, to spare the leader.
     # If no member has ever answered at its own URL, a load balancer in `etcd.endpoints` may still lead to one.
     - name: to_server

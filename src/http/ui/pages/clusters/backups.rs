@@ -68,15 +68,15 @@ fn render_result(cell: &Cell, playbook: &str, measurement: Option<String>, now: 
     let is_overdue = succeeded_at
         .zip(every)
         .is_some_and(|(at, every)| now.since(at) > every * OVERDUE_INTERVALS);
-    let predates_rebuild =
-        succeeded_at.is_some_and(|at| cell.state.rebuild_losses().any(|loss| loss.at > at));
+    let is_of_former_history =
+        succeeded_at.is_some() && succeeded_at < cell.state.history_began_at(now);
     let cluster = percent_encode(cell.name().as_str());
     html! {
         div {
             @if let Some(at) = succeeded_at { (relative_time(at, now)) } @else { "None recorded" }
             @if let Some(measurement) = measurement { ", " (measurement) }
             @if is_overdue { " " span.badge.warn { "Overdue" } }
-            @if predates_rebuild { " " span.badge.warn { "Before the last rebuild" } }
+            @if is_of_former_history { " " span.badge.warn { "Before the last rebuild or restore" } }
             @if last.is_some_and(|last| last.failed_at.is_some()) { " " span.badge.bad { "Last attempt failed" } }
             small {
                 a href={ "/ui/runs?cluster=" (cluster) "&playbook=" (percent_encode(playbook)) } { (playbook) }

@@ -136,6 +136,7 @@ impl KeepBackup {
                 ("path", Type::Str),
                 ("backup_bytes", Type::Int),
                 ("removed", Type::Int),
+                ("removed_for_space", Type::Int),
                 ("removed_runs", Type::list(Type::Str)),
             ]))
             .with_backup_role(BackupRole::Store)
@@ -171,12 +172,15 @@ impl Action for KeepBackup {
                 backups.put(&places.snapshot(), &note)?;
                 remove_run_files(&places)?;
                 let mut gone = backups.remove_expired(&retention)?;
-                gone.extend(free_space_on_host(&backups, &retention, &places, factor)?);
-                let removed = i64::try_from(gone.len()).unwrap_or(i64::MAX);
+                let for_space = free_space_on_host(&backups, &retention, &places, factor)?;
+                gone.extend(&for_space);
+                let count =
+                    |runs: &[RunId]| Value::Int(i64::try_from(runs.len()).unwrap_or(i64::MAX));
                 let output = Value::map([
                     ("path", Value::str(backups.backup_path(run).to_string_lossy())),
                     ("backup_bytes", bytes),
-                    ("removed", Value::Int(removed)),
+                    ("removed", count(&gone)),
+                    ("removed_for_space", count(&for_space)),
                     removed_runs_field(&gone),
                 ]);
                 Ok(CallSuccess { output, changed: true })
