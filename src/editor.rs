@@ -21,11 +21,10 @@ use quorate_domain::{
     },
 };
 use quorate_engine::format_error_chain;
-use quorate_http::{
-    editor::{DRAFT_NAME, Draft, RuleTools},
-    error::Refusal,
-    views::draft::{BacktestView, ChangedDecision, DraftCheckView, ScenarioView},
+use quorate_explain::draft::{
+    BacktestView, ChangedDecision, DRAFT_NAME, Draft, DraftCheckView, ScenarioView,
 };
+use quorate_http::{editor::RuleTools, error::Refusal};
 use quorate_store::{Store, StreamName};
 
 /// Journal entries that a backtest reads at a time, so that it does not delay commits.

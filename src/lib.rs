@@ -16,7 +16,8 @@
 //! | [`targets`] | Probes and actions for etcd, Kubernetes and hosts; the host agent | domain |
 //! | [`sim`] | A model of the targets | domain, targets |
 //! | [`engine`] | Alert intake, commits and effects | domain, store, telemetry, targets |
-//! | [`http`] | The webhook, the API and authentication | domain, telemetry, engine |
+//! | [`explain`] | Views, advice and reports | domain, telemetry, engine |
+//! | [`http`] | The webhook, the API, the web UI and authentication | domain, telemetry, engine, explain |
 //!
 //! This package adds [`config`] (loading files), [`app`] (startup and shutdown), [`trial`] (scenarios and backtests)
 //! and [`cli`].
@@ -69,6 +70,7 @@ pub mod trial;
 
 pub use quorate_domain as domain;
 pub use quorate_engine as engine;
+pub use quorate_explain as explain;
 pub use quorate_http as http;
 pub use quorate_sim as sim;
 pub use quorate_store as store;

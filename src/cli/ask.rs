@@ -18,7 +18,7 @@ use super::{
     output,
     why::run_why,
 };
-use quorate_http::views::{AlertView, CommandResultView, DoctorReport, Page, PlanView, RunView};
+use quorate_explain::{AlertView, CommandResultView, DoctorReport, Page, PlanView, RunView};
 
 /// The polling interval of `--watch`.
 const WATCH_EVERY: Duration = Duration::from_secs(2);

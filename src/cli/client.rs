@@ -7,7 +7,8 @@ use serde_json::Value as Json;
 
 use super::{CliError, contexts::ServerContext};
 use quorate_domain::base::{id::RunId, secret::SecretFormat, tls::TlsErrorContext};
-use quorate_http::{FRESH_PROBE_TIMEOUT, auth::local_token, views::ErrorBody};
+use quorate_explain::ErrorBody;
+use quorate_http::{FRESH_PROBE_TIMEOUT, auth::local_token};
 
 /// The request timeout. A server responds within 9 s or not at all.
 const TIMEOUT: Duration = Duration::from_secs(15);

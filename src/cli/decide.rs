@@ -11,7 +11,7 @@ use super::{
     client::BlockingApiClient,
     out::{CliOutput, print_error},
 };
-use quorate_http::views::ApprovalRequestView;
+use quorate_explain::ApprovalRequestView;
 
 pub(super) fn approve(
     client: &BlockingApiClient,

@@ -35,7 +35,7 @@ use quorate_domain::{
     rules::{Rules, diagnostic::Severity, expr::nearest_name},
 };
 use quorate_engine::clock::Clock;
-use quorate_http::views::{DoctorReport, DoctorView, PreflightCheckView};
+use quorate_explain::{DoctorReport, DoctorView, PreflightCheckView};
 use quorate_store::postgres::Database;
 use quorate_targets::{Depth, Target, dispatch::catalogue::catalogue, permissions};
 

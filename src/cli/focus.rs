@@ -4,7 +4,7 @@ use quorate_domain::{
     base::id::RunId,
     cell::problems::{Impact, ProblemKind},
 };
-use quorate_http::views::{ClusterView, IncidentView, ProblemView, RunView};
+use quorate_explain::{ClusterView, IncidentView, ProblemView, RunView};
 
 /// The id of the incident, run or loss record behind the cluster's most urgent problem. If no problem is urgent, it is
 /// that of the latest repair. `None` if there is no such record, so that the cluster's own page must explain it.
@@ -74,7 +74,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use quorate_http::views::DisruptionView;
+    use quorate_explain::DisruptionView;
 
     fn id(prefix: &str, number: u8) -> String {
         format!("{prefix}_00000000-0000-0000-0000-{number:012}")

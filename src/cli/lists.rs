@@ -8,9 +8,8 @@ use quorate_domain::{
     },
     cell::problems::ProblemKind,
 };
-use quorate_http::{
-    HEARTBEAT_ALERT,
-    views::{AlertView, ClusterView, IncidentView, LossBounds, LossView, RunView},
+use quorate_explain::{
+    AlertView, ClusterView, IncidentView, LossBounds, LossView, RunView, status::HEARTBEAT_ALERT,
 };
 
 /// The placeholder for an empty table cell.

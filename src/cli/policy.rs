@@ -15,7 +15,7 @@ use super::{
     output::policy::render_policy,
 };
 use crate::config;
-use quorate_http::views::PolicyView;
+use quorate_explain::PolicyView;
 use quorate_targets::dispatch::catalogue::catalogue;
 
 pub(super) fn print_from_server(

@@ -13,7 +13,7 @@ use super::{
     output,
 };
 use quorate_domain::base::text;
-use quorate_http::views::{ClusterView, Page, RunView, WhySubject, WhyView};
+use quorate_explain::{ClusterView, Page, RunView, WhySubject, WhyView};
 
 /// The most clusters that are named if several have a node of the same name.
 const CANDIDATES_MAX: &str = "5";

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use super::{Config, builtin, lints, rules_files};
 use quorate_domain::rules::{self, Rules, action::Catalogue, diagnostic::Diagnostic};
-use quorate_http::editor::{DRAFT_NAME, Draft};
+use quorate_explain::draft::{DRAFT_NAME, Draft};
 
 /// The name and text of each rule file, as of the last start or reload.
 #[derive(Debug)]

@@ -20,10 +20,10 @@ use crate::{
     error::{Refusal, truncate_value},
     replicas::require_peer,
     routes::commands::required_approver_role,
-    views::{needs_full_review, request_token},
 };
 use quorate_domain::{base::id::RunId, journal::record::Attribution, rules::response::Role};
 use quorate_engine::commands::OperatorCommand;
+use quorate_explain::{needs_full_review, request_token};
 
 pub(crate) const REPLICA_DECISIONS_PATH: &str = "/-/replica/decisions";
 

@@ -2,25 +2,8 @@
 
 use std::{collections::BTreeMap, time::Instant};
 
-use serde::Deserialize;
-
-use crate::{
-    error::Refusal,
-    views::draft::{BacktestView, DraftCheckView, ScenarioView},
-};
-
-/// The file name of a draft in diagnostics.
-pub const DRAFT_NAME: &str = "<draft>";
-
-/// An edited rule file. The server never saves it.
-#[derive(Debug, Deserialize, utoipa::ToSchema)]
-#[serde(deny_unknown_fields)]
-pub struct Draft {
-    /// The name of the loaded file that the draft replaces. Omit it for a new file.
-    pub file: Option<String>,
-    /// The YAML text, at most 1 MiB.
-    pub text: String,
-}
+use crate::error::Refusal;
+use quorate_explain::draft::{BacktestView, Draft, DraftCheckView, ScenarioView};
 
 /// Checks and tests the editor's unsaved rule files (drafts) together with the loaded rules. The methods block. None of
 /// them may open a file or connection that a draft names.

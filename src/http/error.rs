@@ -11,13 +11,13 @@ use axum::{
     response::{IntoResponse, Response},
 };
 
-use super::views::{ErrorBody, ErrorView};
 use quorate_domain::base::id::RunId;
 use quorate_engine::{
     commands::{CommandError, OperatorCommandError},
     format_error_chain,
     handle::SubmitAlertsError,
 };
+use quorate_explain::{ErrorBody, ErrorView};
 
 /// The maximum length of a message in a response or log line, in characters. Only messages that quote client input come
 /// near it.

@@ -20,7 +20,6 @@ pub mod routes;
 pub mod server;
 mod state;
 mod ui;
-pub mod views;
 
 use std::sync::Arc;
 
@@ -34,7 +33,7 @@ use axum::{
 pub use self::routes::{openapi::document as openapi_document, payload::parse_recorded_body};
 use self::{error::Refusal, server::request_limits::RequestClass};
 pub use self::{
-    routes::{alert_names::HEARTBEAT_ALERT, payload::parse_recording, plans::FRESH_PROBE_TIMEOUT},
+    routes::{payload::parse_recording, plans::FRESH_PROBE_TIMEOUT},
     server::{
         limits::{API_BODY_MAX, RESPONSE_TIMEOUT},
         serve::{TlsProvider, serve},

@@ -31,7 +31,6 @@ use super::{
         serve::{ClientIp, TlsProvider},
         tls::Tls,
     },
-    views::PreflightCheckView,
 };
 use quorate_domain::{
     base::{
@@ -43,6 +42,7 @@ use quorate_domain::{
     journal::record::Record,
 };
 use quorate_engine::{Handle, clock::Clock, format_error_chain, state::EngineState};
+use quorate_explain::PreflightCheckView;
 use quorate_telemetry::metrics::{Metrics, Scrape};
 
 /// The result of a reload: one line for each change, or the error.

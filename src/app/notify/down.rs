@@ -20,7 +20,7 @@ use quorate_domain::{
     rules::playbook::model::{DestructionLevel, collect_action_calls},
     run::state::{Run, StepRun, StepStatus},
 };
-use quorate_http::views::{RunView, status};
+use quorate_explain::{RunView, status};
 use quorate_targets::monitoring::notify::Notification;
 
 /// How long a cluster must serve nobody before the page is sent. It exceeds the grace period, so a repair starts first.

@@ -13,7 +13,7 @@ use quorate_domain::{
         state::{Run, StepRun, StepStatus},
     },
 };
-use quorate_http::views::{RunView, problem, status};
+use quorate_explain::{RunView, problem, status};
 use quorate_targets::monitoring::notify::{FINISHED, Notification};
 
 /// How long the notification of a run's outcome stays active. A failure stays active for longer if its incident is

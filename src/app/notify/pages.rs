@@ -17,7 +17,7 @@ use quorate_domain::{
     incident::snooze::Snooze,
     run::state::Run,
 };
-use quorate_http::views::problem;
+use quorate_explain::problem;
 use quorate_targets::monitoring::notify::{Notification, OUTAGE};
 
 /// The most problems, and the most snoozes, that a page quotes.

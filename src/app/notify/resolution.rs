@@ -11,7 +11,7 @@ use quorate_domain::{
     run::state::Run,
 };
 use quorate_engine::state::EngineState;
-use quorate_http::views::{RunView, problem, status};
+use quorate_explain::{RunView, problem, status};
 use quorate_targets::monitoring::notify::{Notification, OUTAGE};
 
 /// Describes why a notification is no longer active. Returns `None` for a one-off event, which keeps its text.

@@ -28,9 +28,9 @@ use quorate_domain::{
     },
 };
 use quorate_engine::state::EngineState;
-use quorate_http::{
-    HEARTBEAT_ALERT,
-    views::{ApprovalRequestView, ChangeView, RunView, problem, status},
+use quorate_explain::{
+    ApprovalRequestView, ChangeView, RunView, problem,
+    status::{self, HEARTBEAT_ALERT},
 };
 use quorate_targets::monitoring::notify::{NOTE, Notification};
 

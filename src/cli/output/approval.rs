@@ -4,7 +4,7 @@
 
 use super::{TextPage, diagnostics::write_diagnostics, loss};
 use quorate_domain::run::event::ApprovalSummary;
-use quorate_http::views::{ApprovalRequestView, RunView, StepView};
+use quorate_explain::{ApprovalRequestView, RunView, StepView};
 
 /// Writes the facts and warnings that an approver needs in order to decide.
 pub(super) fn write_approval_request(

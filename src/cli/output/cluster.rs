@@ -3,9 +3,7 @@
 use super::{TextPage, Tone, health, nodes, problems, repairs};
 use crate::cli::lists::or_empty_cell;
 use quorate_domain::base::{id::LossId, text::time};
-use quorate_http::views::{
-    AttestationView, ClusterView, LastLeaderObservation, MemberView, PowerView,
-};
+use quorate_explain::{AttestationView, ClusterView, LastLeaderObservation, MemberView, PowerView};
 
 pub(in crate::cli) fn render_cluster(view: &ClusterView) -> String {
     let mut page = TextPage::new();

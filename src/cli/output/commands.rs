@@ -1,7 +1,7 @@
 //! The commands of a plan or an approval request.
 
 use super::{TextPage, Tone};
-use quorate_http::views::CommandPhaseView;
+use quorate_explain::CommandPhaseView;
 
 /// The most commands that a default page lists.
 const COMMANDS_MAX: usize = 10;

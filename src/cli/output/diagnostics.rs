@@ -2,7 +2,7 @@
 
 use super::TextPage;
 use quorate_domain::base::text;
-use quorate_http::views::IncidentDiagnosticView;
+use quorate_explain::IncidentDiagnosticView;
 
 /// The most lines of one diagnostic on a default page.
 const LINES_MAX: usize = 20;

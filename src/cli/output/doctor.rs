@@ -2,7 +2,7 @@
 
 use super::{TextPage, Tone};
 use quorate_domain::base::text::count;
-use quorate_http::views::{DoctorReport, DoctorWarningView, PreflightCheckView};
+use quorate_explain::{DoctorReport, DoctorWarningView, PreflightCheckView};
 
 pub(in crate::cli) fn render_doctor_report(report: &DoctorReport) -> String {
     let (mut page, view) = (TextPage::new(), &report.checks);

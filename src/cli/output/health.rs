@@ -2,7 +2,7 @@
 
 use super::{TextPage, Tone};
 use quorate_domain::base::text::time as at;
-use quorate_http::views::{ClusterView, HealthView};
+use quorate_explain::{ClusterView, HealthView};
 
 /// The most rows in the health table. Hundreds of nodes can fail together with their zone, and `-o json` shows them
 /// all.

@@ -5,7 +5,7 @@ use quorate_domain::{
     base::{id::IncidentId, text::time},
     run::event::Outcome,
 };
-use quorate_http::views::{IncidentView, status};
+use quorate_explain::{IncidentView, status};
 
 /// The most symptoms that are listed.
 const SYMPTOMS_MAX: usize = 10;

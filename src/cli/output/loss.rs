@@ -2,7 +2,7 @@
 
 use super::{TextPage, write_next_steps};
 use quorate_domain::base::text::time;
-use quorate_http::views::{LossBounds, LossView, advice};
+use quorate_explain::{LossBounds, LossView, advice};
 
 pub(in crate::cli) fn render_loss_record(view: &LossView) -> String {
     let mut page = TextPage::new();

@@ -3,7 +3,7 @@
 use super::{TextPage, Tone};
 use crate::cli::lists::or_empty_cell;
 use quorate_domain::base::text::{self, time as at};
-use quorate_http::views::{ApiServersView, ClusterView, NodeProblemView, NodeView};
+use quorate_explain::{ApiServersView, ClusterView, NodeProblemView, NodeView};
 
 /// The most nodes that are listed. A cluster may have thousands, and `-o json` shows them all.
 const LISTED_MAX: usize = 30;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{TextPage, Tone};
 use quorate_domain::base::text;
-use quorate_http::views::{PhaseView, RunView, StepView, TransferView};
+use quorate_explain::{PhaseView, RunView, StepView, TransferView};
 
 /// The longest list that is shown whole. A playbook without phases can have dozens of top-level steps.
 const PHASES_MAX: usize = 14;

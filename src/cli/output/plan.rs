@@ -7,7 +7,7 @@ use quorate_domain::{
     base::text::sentence,
     cell::executor::approval::dry_run::{EvaluatedCondition, StepPrediction},
 };
-use quorate_http::views::{GuardView, PlanExplanation, PlanView};
+use quorate_explain::{GuardView, PlanExplanation, PlanView};
 
 pub(in crate::cli) fn render_plan(view: &PlanView, full: bool) -> String {
     let mut page = TextPage::new();

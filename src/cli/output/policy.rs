@@ -1,7 +1,7 @@
 //! `policy`: one line for each repair.
 
 use super::{TextPage, Tone};
-use quorate_http::views::PolicyView;
+use quorate_explain::PolicyView;
 
 pub(in crate::cli) fn render_policy(view: &PolicyView) -> String {
     let mut page = TextPage::new();

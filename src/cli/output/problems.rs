@@ -2,7 +2,7 @@
 
 use super::{TextPage, Tone, cluster, health, nodes, repairs, write_next_steps};
 use quorate_domain::{base::text, cell::problems::Impact};
-use quorate_http::views::{ClusterView, NextStepView, ProblemView, advice};
+use quorate_explain::{ClusterView, NextStepView, ProblemView, advice};
 
 /// The most problems that are listed. `-o json` shows them all.
 const LISTED_MAX: usize = 30;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::{TextPage, Tone};
 use crate::cli::lists::EMPTY_CELL;
 use quorate_domain::base::id::{IncidentId, RunId};
-use quorate_http::views::{ClusterView, OpenRunView, OutageView, QueueEntryView, describe_locks};
+use quorate_explain::{ClusterView, OpenRunView, OutageView, QueueEntryView, describe_locks};
 
 /// The most rows of a list.
 const ROWS_MAX: usize = 10;

@@ -1,7 +1,7 @@
 //! `replicas`: each server process, then the checks of their health.
 
 use super::{TextPage, Tone, doctor};
-use quorate_http::views::{ReplicaView, ReplicasView};
+use quorate_explain::{ReplicaView, ReplicasView};
 
 pub(in crate::cli) fn render_replicas(view: &ReplicasView) -> String {
     if view.findings.is_empty() {

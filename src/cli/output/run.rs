@@ -4,7 +4,7 @@ use super::{
     TextPage, Tone, approval, commands::write_commands, loss, phases, steps, write_next_steps,
 };
 use quorate_domain::base::{id::IncidentId, text};
-use quorate_http::views::{
+use quorate_explain::{
     ApprovalRequestView, RetainedDataView, RunView, advice, describe_locks, status,
 };
 

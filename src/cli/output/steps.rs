@@ -2,7 +2,7 @@
 
 use super::TextPage;
 use quorate_domain::base::text;
-use quorate_http::views::{CleanupEntryView, RunView, StepView};
+use quorate_explain::{CleanupEntryView, RunView, StepView};
 
 /// The most lines shown of a failed script's output. The JSON has all that is kept.
 const OUTPUT_LINES: usize = 12;

@@ -8,9 +8,7 @@ use quorate_domain::base::{
     id::RunId,
     text::{self, sentence},
 };
-use quorate_http::views::{
-    AlertView, ClusterView, GracePeriodView, RunView, WhyView, advice, status,
-};
+use quorate_explain::{AlertView, ClusterView, GracePeriodView, RunView, WhyView, advice, status};
 
 /// The most alerts, and the most earlier runs, on a default page.
 const LISTED_MAX: usize = 3;

@@ -8,7 +8,7 @@ use crate::cli::{
     client::BlockingApiClient,
     out::CliOutput,
 };
-use quorate_http::views::incident_report::IncidentReportView;
+use quorate_explain::incident_report::IncidentReportView;
 
 pub(super) fn print_incident_report(
     client: &BlockingApiClient,

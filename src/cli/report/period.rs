@@ -5,7 +5,7 @@ use crate::cli::{
     CliError, ask::ensure_all_shards_listed, client::BlockingApiClient, out::CliOutput,
 };
 use quorate_domain::base::text;
-use quorate_http::views::{
+use quorate_explain::{
     markdown::{escape, format_table},
     period::{PeriodReport, ReportCell, ReportTable},
 };

@@ -13,8 +13,8 @@ use tokio::sync::Semaphore;
 use super::Entry;
 use crate::{
     ApiState, RESPONSE_TIMEOUT, error::Refusal, replicas::SharedState, routes::period::parse_since,
-    views::Page,
 };
+use quorate_explain::Page;
 
 const LIMIT_DEFAULT: usize = 100;
 const LIMIT_MAX: usize = 1000;

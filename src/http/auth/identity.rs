@@ -17,7 +17,8 @@ use super::{
     Caller, bearer_token, encryption::plain_address_refusal, proxy::Proxy, require_loopback_host,
     require_same_origin, session::Sessions,
 };
-use crate::{ApiState, error::Refusal, views::OutputAccess};
+use crate::{ApiState, error::Refusal};
+use quorate_explain::OutputAccess;
 
 pub(crate) const COMMAND_SECRET_HEADER: &str = "quorate-command-secret";
 

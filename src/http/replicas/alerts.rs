@@ -13,13 +13,14 @@ use serde::{Deserialize, Serialize};
 use super::{Replica, ShardPlacement, require_peer};
 use crate::{
     ApiState, RESPONSE_TIMEOUT, auth::webhook::SignatureReservation, error::Refusal,
-    routes::webhook, server::request_limits::RequestClass, views::DeliveryReceipt,
+    routes::webhook, server::request_limits::RequestClass,
 };
 use quorate_domain::{
     alert::{Incoming, labels::Labels},
     base::time::Time,
     incident::owners::{ClusterMatcherIndex, Owner},
 };
+use quorate_explain::DeliveryReceipt;
 
 pub(crate) const REPLICA_ALERTS_PATH: &str = "/-/replica/alerts";
 

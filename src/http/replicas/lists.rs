@@ -12,7 +12,8 @@ use serde::Serialize;
 use serde_json::Value;
 
 use super::{Replica, peer, routing::query_params};
-use crate::{error::Refusal, routes::lists::LIMIT_DEFAULT, views::Page};
+use crate::{error::Refusal, routes::lists::LIMIT_DEFAULT};
+use quorate_explain::Page;
 
 #[derive(Default, Serialize)]
 struct MergedPage {

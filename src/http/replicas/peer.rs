@@ -16,10 +16,10 @@ use super::{
 use crate::{
     error::Refusal,
     server::serve::{ClientIp, VerifiedClientCert},
-    views::ErrorBody,
 };
 use quorate_domain::base::tls::TlsErrorContext;
 use quorate_engine::format_error_chain;
+use quorate_explain::ErrorBody;
 
 const LEADER_TLS_PEER: TlsErrorContext =
     TlsErrorContext { name: "the leader", trust: "its `tls.cert_file`" };

@@ -5,11 +5,8 @@ use std::sync::Arc;
 use axum::{Json, extract::State};
 
 use super::{Fleet, Replica, Roster};
-use crate::{
-    ApiState,
-    auth::Caller,
-    views::{PreflightCheckView, ReplicaView, ReplicasView},
-};
+use crate::{ApiState, auth::Caller};
+use quorate_explain::{PreflightCheckView, ReplicaView, ReplicasView};
 use quorate_telemetry::metrics::ReplicaScrape;
 
 /// List the replicas and check their health.

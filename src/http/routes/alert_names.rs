@@ -12,10 +12,7 @@ use quorate_domain::{
     incident::owners::Owner,
 };
 use quorate_engine::state::EngineState;
-
-/// The name of the heartbeat alert, which always fires and is delivered every five minutes. An existing `Watchdog`
-/// alert is not used, because it may repeat only twice a day.
-pub const HEARTBEAT_ALERT: &str = "QuorateHeartbeat";
+use quorate_explain::status::HEARTBEAT_ALERT;
 
 /// The maximum number of alert names that are logged. A setup that routes all its alerts here has a few hundred.
 const LOGGED_NAMES_MAX: usize = 256;

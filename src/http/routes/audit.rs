@@ -15,9 +15,9 @@ use crate::{
     },
     auth::Caller,
     error::Refusal,
-    views::Page,
 };
 use quorate_domain::rules::response::Role;
+use quorate_explain::Page;
 
 /// List the audit log, newest first.
 #[utoipa::path(

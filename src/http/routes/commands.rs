@@ -24,7 +24,6 @@ use crate::{
     audit::middleware::CapturedCommandBody,
     auth::{Caller, identity::CallerIdentity},
     error::Refusal,
-    views::CommandResultView,
 };
 use quorate_domain::{
     base::{
@@ -37,6 +36,7 @@ use quorate_domain::{
     rules::response::Role,
 };
 use quorate_engine::{commands, state::EngineState};
+use quorate_explain::CommandResultView;
 
 /// Longest reason, in characters.
 const REASON_CHARS_MAX: usize = 2000;

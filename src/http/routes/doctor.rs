@@ -7,12 +7,10 @@ use axum::{
     extract::{Path, State},
 };
 
-use crate::{
-    ApiState, FRESH_PROBE_TIMEOUT, auth::Caller, error::Refusal, replicas::Replica,
-    views::DoctorReport,
-};
+use crate::{ApiState, FRESH_PROBE_TIMEOUT, auth::Caller, error::Refusal, replicas::Replica};
 use quorate_domain::{base::id::ClusterName, cell::commands::types::OperatorCommand};
 use quorate_engine::state::EngineState;
+use quorate_explain::DoctorReport;
 
 /// Check the prerequisites of a repair now.
 #[utoipa::path(

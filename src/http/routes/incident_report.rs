@@ -15,12 +15,12 @@ use crate::{
     ApiState,
     auth::identity::CallerIdentity,
     error::{Refusal, truncate_value},
-    views::{
-        OutputAccess,
-        incident_report::{IncidentReportView, journal_positions},
-    },
 };
 use quorate_engine::state::EngineState;
+use quorate_explain::{
+    OutputAccess,
+    incident_report::{IncidentReportView, journal_positions},
+};
 
 /// The format of an incident's report.
 #[derive(Debug, Deserialize, utoipa::IntoParams)]

@@ -16,7 +16,6 @@ use crate::{
     ApiState,
     auth::{Caller, identity::CallerIdentity},
     error::Refusal,
-    views::{AlertView, ClusterView, IncidentView, LossView, Page, RunView, queue::QUEUED_STATE},
 };
 use quorate_domain::{
     base::{
@@ -32,6 +31,9 @@ use quorate_domain::{
 use quorate_engine::{
     alerts::table::{AlertOwnerFilter, Filter},
     state::EngineState,
+};
+use quorate_explain::{
+    AlertView, ClusterView, IncidentView, LossView, Page, RunView, queue::QUEUED_STATE,
 };
 use quorate_telemetry::metrics::lists::{INCIDENT_OUTCOMES, INCIDENT_PHASES, RUN_STATES};
 

@@ -6,7 +6,7 @@ use axum::{http::header::CONTENT_TYPE, response::IntoResponse};
 use serde_json::{Value, json};
 use utoipa::OpenApi;
 
-use crate::views::ErrorBody;
+use quorate_explain::ErrorBody;
 
 #[derive(OpenApi)]
 #[openapi(info(title = "quorate"), components(schemas(ErrorBody)))]

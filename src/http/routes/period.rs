@@ -19,14 +19,14 @@ use crate::{
     error::{Refusal, truncate_value},
     replicas::require_peer,
     server::request_limits::RequestClass,
-    views::period::{
-        PeriodReport,
-        tally::{Period, PeriodTally},
-    },
 };
 use quorate_domain::base::{
     id::ClusterName,
     time::{self, DURATION_MAX, Time},
+};
+use quorate_explain::period::{
+    PeriodReport,
+    tally::{Period, PeriodTally},
 };
 
 /// The route on which a shard's leader gives another replica its part of a report.

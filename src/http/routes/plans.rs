@@ -11,13 +11,7 @@ use serde::Deserialize;
 use serde_json::Value as Json_;
 
 use super::commands::AuditedJson;
-use crate::{
-    ApiState,
-    auth::Caller,
-    error::Refusal,
-    server::request_limits::RequestClass,
-    views::{CommandResultView, PlanExplanation, PlanView},
-};
+use crate::{ApiState, auth::Caller, error::Refusal, server::request_limits::RequestClass};
 use quorate_domain::{
     base::id::ClusterName,
     cell::commands::types::ManualRunRequest,
@@ -25,6 +19,7 @@ use quorate_domain::{
     rules::{expr::Value, response::Role},
 };
 use quorate_engine::{commands, state::EngineState};
+use quorate_explain::{CommandResultView, PlanExplanation, PlanView};
 
 /// How long a request waits for a fresh probe of a cluster. It allows for `watch.timeout`, which is up to a minute, and
 /// for the subsequent checks of the tools on the hosts. After this time, a plan uses the results known so far.

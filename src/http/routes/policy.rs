@@ -7,7 +7,8 @@ use axum::{
     extract::{Path, State},
 };
 
-use crate::{ApiState, auth::Caller, error::Refusal, views::PolicyView};
+use crate::{ApiState, auth::Caller, error::Refusal};
+use quorate_explain::PolicyView;
 
 /// Show for each repair whether it is automatic, asks or is off.
 #[utoipa::path(

@@ -18,14 +18,14 @@ use tracing::subscriber::{NoSubscriber, with_default};
 use crate::{
     ApiState, RESPONSE_TIMEOUT,
     auth::Caller,
-    editor::{Draft, RuleTools},
+    editor::RuleTools,
     error::{Refusal, truncate_value},
-    views::draft::{BacktestView, DraftCheckView, ScenarioView},
 };
 use quorate_domain::{
     base::text,
     rules::{response::Role, yaml::FILE_BYTES_MAX},
 };
+use quorate_explain::draft::{BacktestView, Draft, DraftCheckView, ScenarioView};
 
 /// The maximum size of a request that carries an edited rule file. It exceeds the size limit of a rule file to allow
 /// for JSON escapes.

@@ -18,9 +18,10 @@ use tokio_util::task::TaskTracker;
 use super::payload;
 use crate::{
     ApiState, RESPONSE_TIMEOUT, error::Refusal, replicas::alerts::distribute,
-    server::serve::ClientIp, views::DeliveryReceipt,
+    server::serve::ClientIp,
 };
 use quorate_domain::alert::Incoming;
+use quorate_explain::DeliveryReceipt;
 
 /// The webhook path for Alertmanager and Grafana.
 pub(crate) const WEBHOOK_PATH: &str = "/api/v1/webhook";

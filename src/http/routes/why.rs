@@ -7,12 +7,8 @@ use axum::{
     extract::{Path, State},
 };
 
-use crate::{
-    ApiState,
-    auth::identity::CallerIdentity,
-    error::Refusal,
-    views::{WhySubject, WhyView},
-};
+use crate::{ApiState, auth::identity::CallerIdentity, error::Refusal};
+use quorate_explain::{WhySubject, WhyView};
 
 /// Explain an incident, run, loss record or alert.
 #[utoipa::path(

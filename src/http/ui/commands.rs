@@ -3,16 +3,14 @@
 use maud::{Markup, Render, html};
 
 use super::widgets::{percent_encode, text_with_code_spans};
-use crate::{
-    auth::identity::{AuthMethod, CallerIdentity},
-    views::{ClusterView, IncidentView, LossView, RunView},
-};
+use crate::auth::identity::{AuthMethod, CallerIdentity};
 use quorate_domain::{
     base::{id::MemberName, text},
     cell::Cell,
     incident::reason::Reason,
     rules::response::Role,
 };
+use quorate_explain::{ClusterView, IncidentView, LossView, RunView};
 
 /// The playbook that starts members with their own data.
 pub(super) const START_PLAYBOOK: &str = "etcd-start-members";

@@ -9,11 +9,11 @@ use super::{
     pages::run_form::filled_form_path,
     widgets::{link, percent_encode, with_unbroken_times},
 };
-use crate::views::status::with_verdict_names;
 use quorate_domain::{
     base::text::{self, capitalize},
     incident::reason::Reason,
 };
+use quorate_explain::status::with_verdict_names;
 
 /// A message, with its commands replaced, other parts between backticks shown as code, and no reason code.
 pub(super) fn text_with_code_spans(text: &str) -> Markup {

@@ -6,11 +6,11 @@ use super::{
     pages::run_form::filled_form_path,
     widgets::{card, percent_encode, text_with_code_spans},
 };
-use crate::views::NextStepView;
 use quorate_domain::{
     base::{id::ClusterName, text},
     cell::problems::Command,
 };
+use quorate_explain::NextStepView;
 
 /// The button that does what a command does, and the page that has it.
 struct StepButton {

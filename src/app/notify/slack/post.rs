@@ -8,10 +8,8 @@ use quorate_domain::{
     base::{id::ClusterName, text, time::format_duration},
     run::state::Run,
 };
-use quorate_http::{
-    chat::{CHAT_SNOOZE, ChatAction},
-    views::{GroupedRequestView, RequestGroupView, needs_full_review, request_token},
-};
+use quorate_explain::{GroupedRequestView, RequestGroupView, needs_full_review, request_token};
+use quorate_http::chat::{CHAT_SNOOZE, ChatAction};
 use quorate_targets::monitoring::notify::{Notification, OUTAGE, escape_for_slack};
 
 /// Slack accepts 3,000 characters in a section, 150 in a header, and 50 blocks.

@@ -6,7 +6,8 @@ use std::{
 };
 
 use quorate_domain::base::text;
-use quorate_http::{ApiState, views::PreflightCheckView};
+use quorate_explain::PreflightCheckView;
+use quorate_http::ApiState;
 use quorate_targets::monitoring::{notify::DeliveryError, slack::SlackSettings};
 
 /// A part of the integration that can fail by itself.

@@ -216,7 +216,7 @@ async fn cell_panic_is_isolated_and_visible() {
     bed.send_alert("etcdNoLeader", &[], true).await;
     let scrape = bed.handle.state().scrape(0);
     assert_eq!(scrape.cluster_stopped, ["c1".into()]);
-    let view = quorate_http::views::ClusterView::summary(
+    let view = quorate_explain::ClusterView::summary(
         bed.handle.state(),
         &bed.handle.state().cell("c1").unwrap(),
     );

@@ -13,7 +13,7 @@ use quorate_domain::{
     },
     run::{event::Outcome, state::Run},
 };
-use quorate_http::views::{IncidentView, RunView, WhySubject, WhyView};
+use quorate_explain::{IncidentView, RunView, WhySubject, WhyView};
 use quorate_store::{Entry, Fence, Store, StreamHead, StreamName};
 
 fn c1_stream() -> StreamName {

@@ -13,7 +13,7 @@ use quorate_domain::{
     run::state::Run,
 };
 use quorate_engine::commands::OperatorCommand;
-use quorate_http::views::{RunView, WhySubject, WhyView};
+use quorate_explain::{RunView, WhySubject, WhyView};
 use quorate_sim::{FakeTarget, SimulatedMemberState};
 use quorate_targets::{Deadline, Target as _};
 

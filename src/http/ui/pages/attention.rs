@@ -6,14 +6,11 @@ use std::collections::BTreeSet;
 use maud::{Markup, html};
 
 use super::{outages, shards::RenderedRows};
-use crate::{
-    ui::{
-        steps::render_step,
-        widgets::{
-            card, countdown, percent_encode, relative_time, render_labels, text_with_code_spans,
-        },
+use crate::ui::{
+    steps::render_step,
+    widgets::{
+        card, countdown, percent_encode, relative_time, render_labels, text_with_code_spans,
     },
-    views::{OutageIncidentView, OutageView, ProblemView, QueueEntryView, queue::run_subject},
 };
 use quorate_domain::{
     base::{id::IncidentId, text::sentence, time::Time},
@@ -26,6 +23,9 @@ use quorate_domain::{
     run::{parking, state::Run},
 };
 use quorate_engine::state::EngineState;
+use quorate_explain::{
+    OutageIncidentView, OutageView, ProblemView, QueueEntryView, queue::run_subject,
+};
 
 /// The most tasks that are listed.
 const TASKS_MAX: usize = 20;

@@ -5,11 +5,9 @@
 
 use maud::{Markup, html};
 
-use crate::{
-    ui::widgets::{card, format_seconds, table, timestamp},
-    views::period::{IncidentStats, IntervalStats, OUTCOME_HEADINGS, PeriodReport},
-};
+use crate::ui::widgets::{card, format_seconds, table, timestamp};
 use quorate_domain::base::text;
+use quorate_explain::period::{IncidentStats, IntervalStats, OUTCOME_HEADINGS, PeriodReport};
 
 /// The CSS class of each outcome, in the order of [`OUTCOME_HEADINGS`].
 const OUTCOME_CLASSES: [&str; 7] =

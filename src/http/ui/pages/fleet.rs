@@ -26,10 +26,10 @@ use crate::{
             relative_time, render_labels, table,
         },
     },
-    views::ClusterView,
 };
 use quorate_domain::cell::Cell;
 use quorate_engine::state::EngineState;
+use quorate_explain::ClusterView;
 
 /// The rendered cluster list is cached for this many times as long as it took to render, up to `CACHE_TTL_MAX`. A small
 /// fleet renders quickly, so its page is practically always current.

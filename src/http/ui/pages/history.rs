@@ -14,8 +14,8 @@ use crate::{
         layout::{NavSection, render_page},
         widgets::{card, link, text_with_code_spans, timestamp},
     },
-    views::period::{ReportCell, ReportTable},
 };
+use quorate_explain::period::{ReportCell, ReportTable};
 
 pub(super) async fn page(
     State(api): State<Arc<ApiState>>,

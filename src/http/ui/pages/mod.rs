@@ -33,9 +33,9 @@ use self::runs::{approval, command_list, progress, queue, requests, run, run_pre
 use crate::{
     ApiState,
     error::{Refusal, truncate_value},
-    views::{OutputAccess, WhySubject, WhyView},
 };
 use quorate_domain::cell::Cell;
+use quorate_explain::{OutputAccess, WhySubject, WhyView};
 
 /// The rows on one page of a list.
 const ROWS_MAX: usize = 50;

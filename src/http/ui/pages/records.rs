@@ -25,9 +25,9 @@ use crate::{
             percent_encode, relative_time, render_labels, state_label, table,
         },
     },
-    views::{IncidentView, RunView, queue::QUEUED_STATE},
 };
 use quorate_domain::base::time::Time;
+use quorate_explain::{IncidentView, RunView, queue::QUEUED_STATE};
 use quorate_telemetry::metrics::lists::{INCIDENT_OUTCOMES, INCIDENT_PHASES, RUN_STATES};
 
 pub(super) async fn incidents_page(

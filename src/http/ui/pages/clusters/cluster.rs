@@ -8,29 +8,29 @@ use maud::{Markup, html};
 use crate::{
     ApiState,
     auth::identity::CallerIdentity,
-    ui::pages::{
-        ListFilters, PageResult, ROWS_MAX, attention, backups,
-        condition::ClusterCondition,
-        health_chart::{self, ChartWindow},
-        members,
-        nodes::render_details,
-        not_found, outages, policy, queue, requests, run, run_form,
-    },
     ui::{
         commands,
         layout::{NavSection, live_page},
+        pages::{
+            ListFilters, PageResult, ROWS_MAX, attention, backups,
+            condition::ClusterCondition,
+            health_chart::{self, ChartWindow},
+            members,
+            nodes::render_details,
+            not_found, outages, policy, queue, requests, run, run_form,
+        },
         widgets::{
             badge, card, definition_entry, empty_placeholder, link, percent_encode, relative_time,
             render_labels, state_css_class, table, text_with_code_spans, timestamp,
         },
     },
-    views::{ClusterView, IncidentView, PolicyView, RunView, problem},
 };
 use quorate_domain::{
     base::{text, time::Time},
     cell::Cell,
 };
 use quorate_engine::state::EngineState;
+use quorate_explain::{ClusterView, IncidentView, PolicyView, RunView, problem};
 
 /// The most closed incidents, and the most finished runs, that are listed.
 const HISTORY_MAX: usize = 10;

@@ -9,21 +9,21 @@ use crate::{
     ApiState,
     auth::identity::CallerIdentity,
     error::Refusal,
-    ui::pages::{
-        ListFilters, PageResult, ROWS_MAX, non_empty, not_found,
-        shards::{self, RenderedRows, ShardListPart, ShardedList},
-    },
     ui::{
         layout::{NavSection, live_page},
+        pages::{
+            ListFilters, PageResult, ROWS_MAX, non_empty, not_found,
+            shards::{self, RenderedRows, ShardListPart, ShardedList},
+        },
         widgets::{
             badge, breadcrumbs, empty_placeholder, next_page_link, percent_encode, relative_time,
             table, text_with_code_spans,
         },
     },
-    views::{DoctorReport, DoctorWarningView},
 };
 use quorate_domain::{base::text, cell::Cell};
 use quorate_engine::state::EngineState;
+use quorate_explain::{DoctorReport, DoctorWarningView};
 
 /// The most failed checks that the overview shows for one cluster.
 const FAILURES_MAX: usize = 3;

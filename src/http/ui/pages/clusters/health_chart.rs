@@ -6,15 +6,17 @@ use maud::{Markup, html};
 
 use crate::{
     error::Refusal,
-    ui::pages::{PERIODS, invalid_param_error, non_empty},
-    ui::widgets::{card, format_seconds, state_label, table, timestamp},
-    views::status::verdict_name,
+    ui::{
+        pages::{PERIODS, invalid_param_error, non_empty},
+        widgets::{card, format_seconds, state_label, table, timestamp},
+    },
 };
 use quorate_domain::{
     base::time::{Time, parse_duration},
     cell::Cell,
     journal::{health::ClusterComponent, health_history::UnhealthyPeriod},
 };
+use quorate_explain::status::verdict_name;
 
 const DEFAULT_PERIOD: &str = "7d";
 

@@ -6,18 +6,18 @@ use maud::{Markup, html};
 
 use crate::{
     auth::identity::CallerIdentity,
-    ui::pages::{
-        condition::ClusterCondition, nodes::render_power, non_empty, short_names::shorten,
-    },
     ui::{
         commands,
+        pages::{
+            condition::ClusterCondition, nodes::render_power, non_empty, short_names::shorten,
+        },
         widgets::{
             badge, card, definition_entry, state_css_class, text_with_code_spans, timestamp,
         },
     },
-    views::{ClusterView, MemberView},
 };
 use quorate_domain::{cell::Cell, etcd::probe::evidence::DataState, rules::response::Role};
+use quorate_explain::{ClusterView, MemberView};
 
 const DIAGRAM_RADIUS: f64 = 76.0;
 

@@ -2,11 +2,9 @@
 
 use maud::{Markup, html};
 
-use crate::{
-    ui::widgets::{badge, card, relative_time},
-    views::{NodeView, PowerView, WhyView},
-};
+use crate::ui::widgets::{badge, card, relative_time};
 use quorate_domain::base::time::Time;
+use quorate_explain::{NodeView, PowerView, WhyView};
 
 /// The card of an incident's node. Renders nothing for a node without a power state or problems.
 pub(crate) fn node_card(why: &WhyView, now: Time) -> Markup {

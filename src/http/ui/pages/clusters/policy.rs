@@ -2,11 +2,9 @@
 
 use maud::{Markup, html};
 
-use crate::{
-    ui::widgets::{badge, card, table, text_with_code_spans},
-    views::PolicyView,
-};
+use crate::ui::widgets::{badge, card, table, text_with_code_spans};
 use quorate_domain::base::text;
+use quorate_explain::PolicyView;
 
 pub(crate) fn policy_card(view: &PolicyView) -> Markup {
     if view.repairs.is_empty() {

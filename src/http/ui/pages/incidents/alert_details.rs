@@ -3,8 +3,9 @@
 
 use maud::{Markup, html};
 
-use crate::{ui::pages::runbooks, ui::widgets::percent_encode, views::AlertView};
+use crate::ui::{pages::runbooks, widgets::percent_encode};
 use quorate_domain::alert::labels::Labels;
+use quorate_explain::AlertView;
 
 pub(crate) fn render(alert: &AlertView, name: &str) -> Markup {
     let annotation = |key: &str| alert.annotations.get(key).map(String::as_str);

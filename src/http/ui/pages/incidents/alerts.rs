@@ -9,24 +9,24 @@ use crate::{
     ApiState,
     auth::identity::CallerIdentity,
     error::Refusal,
-    ui::pages::{
-        ListFilters, PageResult, ROWS_MAX, alert_details, invalid_param_error, non_empty,
-        shards::{self, RenderedRows, ShardListPart, ShardedList},
-    },
     ui::{
         layout::{NavSection, live_page},
+        pages::{
+            ListFilters, PageResult, ROWS_MAX, alert_details, invalid_param_error, non_empty,
+            shards::{self, RenderedRows, ShardListPart, ShardedList},
+        },
         widgets::{
             badge, card, cluster_link, empty_placeholder, link, next_page_link, relative_time,
             render_labels, table, text_with_code_spans,
         },
     },
-    views::{AlertView, IncidentView, WhySubject, WhyView, status},
 };
 use quorate_domain::{alert::Alert, base::time::Time};
 use quorate_engine::{
     alerts::table::{AlertOwnerFilter, Filter},
     state::EngineState,
 };
+use quorate_explain::{AlertView, IncidentView, WhySubject, WhyView, status};
 
 const STATES: [(&str, &str); 5] = [
     ("", "Firing"),

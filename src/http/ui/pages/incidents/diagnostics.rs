@@ -2,10 +2,8 @@
 
 use maud::{Markup, html};
 
-use crate::{
-    ui::widgets::{link, timestamp},
-    views::IncidentDiagnosticView,
-};
+use crate::ui::widgets::{link, timestamp};
+use quorate_explain::IncidentDiagnosticView;
 
 pub(crate) fn render_diagnostics(diagnostics: &[IncidentDiagnosticView]) -> Markup {
     html! {

@@ -9,23 +9,23 @@ use crate::{
     ApiState,
     auth::identity::CallerIdentity,
     routes::{ids, incident_report::load_report},
-    ui::pages::{
-        PageResult, alerts, attention,
-        diagnostics::render_diagnostics,
-        load_explanation, members, nodes, not_found, outages, run, runbooks,
-        timeline::{duration_card, timeline_card},
-    },
     ui::{
         commands,
         layout::{NavSection, live_page},
+        pages::{
+            PageResult, alerts, attention,
+            diagnostics::render_diagnostics,
+            load_explanation, members, nodes, not_found, outages, run, runbooks,
+            timeline::{duration_card, timeline_card},
+        },
         widgets::{
             badge, breadcrumbs, card, definition_entry, format_seconds, render_labels,
             render_next_steps, text_with_code_spans,
         },
     },
-    views::{IncidentView, WhySubject, WhyView, status},
 };
 use quorate_domain::{base::text, cell::Cell, rules::response::RepairComponent};
+use quorate_explain::{IncidentView, WhySubject, WhyView, status};
 
 pub(crate) async fn page(
     State(api): State<Arc<ApiState>>,

@@ -10,22 +10,22 @@ use crate::{
     auth::identity::CallerIdentity,
     error::Refusal,
     routes::ids,
-    ui::pages::{
-        ListFilters, PageResult, ROWS_MAX, non_empty, not_found,
-        shards::{self, RenderedRows, ShardListPart, ShardedList},
-    },
     ui::{
         commands,
         layout::{NavSection, live_page},
+        pages::{
+            ListFilters, PageResult, ROWS_MAX, non_empty, not_found,
+            shards::{self, RenderedRows, ShardListPart, ShardedList},
+        },
         widgets::{
             badge, breadcrumbs, card, cluster_link, definition_entry, empty_placeholder, link,
             next_page_link, paragraphs, relative_time, render_next_steps, table,
             text_with_code_spans, timestamp, with_unbroken_times,
         },
     },
-    views::{LossBounds, LossView, advice},
 };
 use quorate_domain::base::{id::LossId, text, time::Time};
+use quorate_explain::{LossBounds, LossView, advice};
 
 pub(crate) async fn shard_part(
     api: &ApiState,

@@ -2,12 +2,12 @@
 
 use maud::{Markup, html};
 
-use crate::{
-    ui::pages::ROWS_MAX,
-    ui::widgets::{badge, card, link, render_labels},
-    views::{OutageIncidentView, OutageView},
+use crate::ui::{
+    pages::ROWS_MAX,
+    widgets::{badge, card, link, render_labels},
 };
 use quorate_domain::base::id::IncidentId;
+use quorate_explain::{OutageIncidentView, OutageView};
 
 /// The outage's symptoms or nodes. Each one that waits for an operator has a button of its own.
 pub(crate) fn incident_list(outage: &OutageView) -> Markup {

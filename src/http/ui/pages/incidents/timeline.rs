@@ -2,12 +2,12 @@
 
 use maud::{Markup, html};
 
-use crate::{
-    ui::pages::approval::render_changes,
-    ui::widgets::{card, format_seconds, text_with_code_spans, timestamp, with_unbroken_times},
-    views::incident_report::IncidentReportView,
+use crate::ui::{
+    pages::approval::render_changes,
+    widgets::{card, format_seconds, text_with_code_spans, timestamp, with_unbroken_times},
 };
 use quorate_domain::base::text::capitalize;
+use quorate_explain::incident_report::IncidentReportView;
 
 /// The duration, a bar of the stages, what failed and what was changed.
 pub(crate) fn duration_card(report: &IncidentReportView) -> Markup {

@@ -5,19 +5,19 @@ use maud::{Markup, html};
 
 use crate::{
     auth::identity::CallerIdentity,
-    ui::pages::{
-        command_list::render_command_phases, diagnostics::render_diagnostics, losses, non_empty,
-    },
     ui::{
         commands::{attest_off_control, controls_for_role, reason_field},
+        pages::{
+            command_list::render_command_phases, diagnostics::render_diagnostics, losses, non_empty,
+        },
         widgets::{
             countdown, definition_entry, format_seconds, paragraphs, text_with_code_spans,
             timestamp,
         },
     },
-    views::{ApprovalRequestView, ChangeView, RunView},
 };
 use quorate_domain::{base::time::Time, rules::response::Role};
+use quorate_explain::{ApprovalRequestView, ChangeView, RunView};
 
 pub(crate) struct ApprovalCard<'a> {
     pub(crate) run: &'a RunView,

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 
-use crate::views::{CommandPhaseView, CommandView};
+use quorate_explain::{CommandPhaseView, CommandView};
 
 pub(crate) fn render_command_phases(phases: &[CommandPhaseView]) -> Markup {
     html! {

@@ -2,15 +2,13 @@
 
 use maud::{Markup, html};
 
-use crate::{
-    ui::widgets::{badge, card, format_seconds, state_css_class, text_with_code_spans},
-    views::{FailureView, PhaseView, RunView, StepView, TransferView},
-};
+use crate::ui::widgets::{badge, card, format_seconds, state_css_class, text_with_code_spans};
 use quorate_domain::{
     base::{text, time::Time},
     cell::Cell,
     run::{parking, state::Run},
 };
+use quorate_explain::{FailureView, PhaseView, RunView, StepView, TransferView};
 
 /// Says what a run's steps do, so that their names need not be known.
 #[derive(Clone, Copy)]

@@ -2,12 +2,12 @@
 
 use maud::{Markup, Render as _, html};
 
-use crate::{
-    ui::pages::ROWS_MAX,
-    ui::widgets::{badge, card, link, relative_time, render_labels, table, text_with_code_spans},
-    views::{ClusterView, OpenRunView, QueueEntryView, describe_locks},
+use crate::ui::{
+    pages::ROWS_MAX,
+    widgets::{badge, card, link, relative_time, render_labels, table, text_with_code_spans},
 };
 use quorate_domain::base::time::Time;
+use quorate_explain::{ClusterView, OpenRunView, QueueEntryView, describe_locks};
 
 /// Lists every open run, so that each approval request can be reached. Renders nothing if there are none.
 pub(crate) fn open_runs_card(cluster: &ClusterView) -> Markup {

@@ -9,9 +9,9 @@ use crate::{
         commands::{controls_for_role, dialog, dialog_button, reason_field, snooze_field},
         widgets::{card, link, text_with_code_spans},
     },
-    views::RequestGroupView,
 };
 use quorate_domain::{base::text, rules::response::Role};
+use quorate_explain::RequestGroupView;
 
 pub(crate) fn request_groups_card(
     identity: &CallerIdentity,

@@ -9,25 +9,25 @@ use crate::{
     ApiState,
     auth::identity::CallerIdentity,
     routes::{commands::required_approver_role, ids},
-    ui::pages::{
-        PageResult, alerts, approval::ApprovalCard, incident::is_about_etcd, load_explanation,
-        losses, members, not_found, progress,
-    },
     ui::{
         commands,
         layout::{NavSection, live_page},
+        pages::{
+            PageResult, alerts, approval::ApprovalCard, incident::is_about_etcd, load_explanation,
+            losses, members, not_found, progress,
+        },
         widgets::{
             badge, breadcrumbs, card, cluster_link, definition_entry, link, relative_time,
             render_next_steps, state_css_class, table, text_with_code_spans, timestamp,
         },
     },
-    views::{ApprovalView, RunView, WhySubject, describe_locks, status},
 };
 use quorate_domain::{
     base::time::Time,
     cell::Cell,
     rules::{playbook::model::DestructionLevel, response::Role},
 };
+use quorate_explain::{ApprovalView, RunView, WhySubject, describe_locks, status};
 
 pub(crate) async fn page(
     State(api): State<Arc<ApiState>>,

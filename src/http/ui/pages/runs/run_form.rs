@@ -18,14 +18,13 @@ use crate::{
     error::{Refusal, truncate_value},
     routes::plans::{self, PlanRequest},
     server::request_limits::RequestClass,
-    ui::pages::{PageResult, non_empty, not_found, run_preview},
     ui::{
         layout::{NavSection, render_page},
+        pages::{PageResult, non_empty, not_found, run_preview},
         widgets::{
             breadcrumbs, card, empty_placeholder, percent_encode, table, text_with_code_spans,
         },
     },
-    views::PlanView,
 };
 use quorate_domain::{
     base::{id::ClusterName, text::sentence},
@@ -38,6 +37,7 @@ use quorate_domain::{
         },
     },
 };
+use quorate_explain::PlanView;
 
 const TITLE: &str = "Run a playbook";
 const PARAM_PREFIX: &str = "param.";

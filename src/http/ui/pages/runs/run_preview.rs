@@ -7,18 +7,18 @@ use serde_json::Value as Json;
 
 use crate::{
     auth::identity::CallerIdentity,
-    ui::pages::{command_list::render_command_phases, losses, non_empty},
     ui::{
         commands::{controls_for_role, reason_field},
+        pages::{command_list::render_command_phases, losses, non_empty},
         widgets::{card, definition_entry, text_with_code_spans},
     },
-    views::PlanView,
 };
 use quorate_domain::{
     base::{text::sentence, time::Time},
     incident::decision::Reason,
     rules::response::Role,
 };
+use quorate_explain::PlanView;
 
 /// The guards that `quorate run --override` accepts, each with the effect of overriding it.
 const OVERRIDES: [(Reason, &str); 7] = [

@@ -1,0 +1,285 @@
+//! States what quorate is doing or has done, for `why`, `runs` and notifications. It reads only views.
+
+use super::{
+    AlertView, DecisionView, IncidentView, LossView, QueueEntryView, RunView, StepView, WhyView,
+};
+use quorate_domain::{
+    base::text::{self, sentence},
+    run::state::LASTING_CHANGES_MARK,
+};
+
+const VERDICT_NAMES: [(&str, &str); 6] = [
+    ("lost", "quorum lost"),
+    ("leaderless_alive", "no leader"),
+    ("single", "single voter"),
+    ("not_ready", "not ready"),
+    ("not_confirmed", "not confirmed"),
+    ("not_configured", "not configured"),
+];
+
+/// The name of the heartbeat alert, which always fires and is delivered every five minutes. An existing `Watchdog`
+/// alert is not used, because it may repeat only twice a day.
+pub const HEARTBEAT_ALERT: &str = "QuorateHeartbeat";
+
+/// The status of the last run, or else of the incident or alert.
+pub fn summary(view: &WhyView) -> String {
+    let run = view.runs.iter().rfind(|run| run.finished_at.is_none()).or(view.runs.last());
+    let is_earlier = |loss: &LossView| run.is_some_and(|run| run.id != loss.run);
+    let losses = view.losses.iter().filter(|loss| loss.state == "possible");
+    let loss = losses.min_by_key(|loss| is_earlier(loss)).map(|loss| {
+        let lead = if is_earlier(loss) {
+            "An earlier run may have lost data"
+        } else {
+            "Possible data loss"
+        };
+        format!("{lead}: {}.", loss.bounds.text)
+    });
+    let verdict = view.evidence.as_ref().map(|cluster| cluster.verdict.as_str());
+    match (run.map(run_status), loss) {
+        (Some(run), Some(loss)) => format!("{run} {loss}"),
+        (Some(one), None) | (None, Some(one)) => one,
+        (None, None) => match (&view.incident, view.alerts.first()) {
+            // The recorded decision does not say what the probes show now.
+            (Some(incident), _) if incident.awaits_evidence() && verdict == Some("healthy") => {
+                "Waiting (grace): probes do not confirm the alert at present.".into()
+            }
+            (Some(incident), _) if incident.awaits_evidence() && verdict == Some("lost") => {
+                "Waiting (grace): quorate is probing the cluster to confirm the alert.".into()
+            }
+            (Some(incident), _)
+                if incident.grace_until.is_some() && incident.decision.as_ref().is_some_and(|it| it.reason.as_deref() == Some("grace"))
+                    && view.response.as_ref().is_some_and(|response| response.own_alert) =>
+            {
+                "Waiting (grace): the alert is confirmed so far, and must stay so for the grace period.".into()
+            }
+            (Some(incident), _) => incident_status(incident),
+            (None, Some(alert)) => alert_status(alert, !view.matched.is_empty()),
+            (None, None) => "There is no incident.".into(),
+        },
+    }
+}
+
+pub fn incident_status(incident: &IncidentView) -> String {
+    let cause = match (incident.outcome.as_deref(), current_decision_status(incident)) {
+        (None, Some(status)) => return status,
+        (None, None) => return "The incident is open, and quorate is probing the cluster.".into(),
+        (Some("recovered" | "recovered_by_itself"), _) => "the problem went away",
+        (Some("not_confirmed"), _) => "probes did not confirm the alert",
+        (Some("escalated"), _) => "it was left to an operator",
+        (Some("abandoned"), _) => "its cluster or response is no longer configured",
+        (Some("deleted"), _) => "its node was deleted",
+        (Some(other), _) => other,
+    };
+    format!("Closed: the incident ended without a repair ({cause}).")
+}
+
+/// The incident's running diagnostic, or its place in the queue, or else its decision.
+pub fn current_decision_status(incident: &IncidentView) -> Option<String> {
+    if let Some(open) = incident.diagnostics.iter().find(|one| one.outcome.is_none()) {
+        return Some(format!("In progress: the diagnostic {} is running.", open.playbook));
+    }
+    if let Some(run) = incident.finished_repair() {
+        return Some(format!(
+            "No further repair: {} ({}) succeeded.",
+            run.playbook,
+            run.id.short()
+        ));
+    }
+    let queued = incident.queue.as_ref().map(QueueEntryView::describe);
+    queued.or_else(|| incident.decision.as_ref().map(decision_status))
+}
+
+/// Names the cause of an incident that is a symptom of an open one.
+pub fn cause_status(view: &WhyView) -> Option<String> {
+    let (outage, own) = (view.outage()?, view.incident.as_ref()?.id);
+    let cause = outage.cause.filter(|cause| *cause != own)?;
+    Some(format!("This incident is a symptom of {}: {}", cause.short(), outage.problem))
+}
+
+/// A decision with its reason code. One that quotes the probes also has its time, because they may have changed since.
+pub fn decision_status(decision: &DecisionView) -> String {
+    let label = decision_label(&decision.action).unwrap_or(decision.action.as_str());
+    let reason = decision.reason.as_ref().map(|reason| format!(" ({reason})"));
+    let quotes_probes = matches!(decision.reason.as_deref(), Some("not_confirmed" | "unknown"));
+    let as_of =
+        decision.at.filter(|_| quotes_probes).map(|at| format!("As of {}: ", text::time(at)));
+    let (reason, as_of) = (reason.unwrap_or_default(), as_of.unwrap_or_default());
+    format!("{label}{reason}: {as_of}{}", sentence(&decision.text))
+}
+
+/// The words for a decision's action, or `None` if there is no such action.
+pub(crate) fn decision_label(action: &str) -> Option<&'static str> {
+    match action {
+        "run" => Some("Ready to repair"),
+        "wait" => Some("Waiting"),
+        "skip" => Some("Not repairing"),
+        "ask" | "escalate" => Some("Operator needed"),
+        _ => None,
+    }
+}
+
+/// The words for a verdict whose code does not explain itself.
+pub fn verdict_name(verdict: &str) -> Option<&'static str> {
+    VERDICT_NAMES.into_iter().find(|(code, _)| *code == verdict).map(|(_, name)| name)
+}
+
+/// Replaces the code in a decision's "verdict is …" with words. The journal keeps the code, because decisions are
+/// compared by their text.
+pub fn with_verdict_names(decision: &str) -> String {
+    VERDICT_NAMES.into_iter().fold(decision.to_owned(), |text, (code, name)| {
+        text.replace(&format!("verdict is {code}"), &format!("verdict is “{name}”"))
+    })
+}
+
+pub fn alert_status(alert: &AlertView, is_matched: bool) -> String {
+    let cause = if !alert.ambiguous.is_empty() {
+        &format!("matches several clusters ({})", text::list(&alert.ambiguous))
+    } else if alert.cluster.is_none() {
+        "matches no cluster"
+    } else if !is_matched
+        && alert.labels.get("alertname").is_some_and(|name| name == HEARTBEAT_ALERT)
+    {
+        "is the heartbeat, which always fires to show that alerts arrive"
+    } else if !is_matched {
+        "matches no response"
+    } else if alert.state == "resolved" {
+        "is resolved"
+    } else if alert.silenced {
+        "is suppressed (silenced, inhibited or muted)"
+    } else if alert.undelivered {
+        "is listed by Alertmanager, but was not sent to quorate's webhook (it is muted, or routed elsewhere)"
+    } else {
+        "matches a response, but the response's `when` condition does not hold"
+    };
+    format!("No incident: alert {} {cause}.", alert.fingerprint)
+}
+
+/// The status of a run. Each state and outcome begins with a label of its own.
+pub fn run_status(run: &RunView) -> String {
+    let has_ended = run.finished_at.is_some();
+    let changes = super::ChangeView::sentences(&run.changes).filter(|_| has_ended);
+    let lines =
+        std::iter::once(describe_run_state(run)).chain(changes).chain(run.unsent.iter().cloned());
+    lines.collect::<Vec<_>>().join(" ")
+}
+
+fn describe_run_state(run: &RunView) -> String {
+    let name = format!("{} in {} ({})", run.playbook, run.cluster, run.id.short());
+    let cause =
+        run.failure.as_ref().map(|failure| format!(" Cause: {}", sentence(&failure.message)));
+    let cause = cause.unwrap_or_default();
+    if let Some(parked) = &run.parked {
+        let side = if run.past_return.is_some() { "after" } else { "before" };
+        return format!(
+            "Parked: {name} stopped {side} its point of no return and needs an operator. Cause: {}",
+            sentence(if parked.cause.is_empty() { &parked.why } else { &parked.cause })
+        );
+    }
+    if let Some(entry) = &run.queue {
+        return format!("Queued: {name} has changed nothing yet. {}", entry.describe());
+    }
+    let rolled_back = describe_rollback(run);
+    let rollback = rolled_back.unwrap_or("has ended");
+    if let Some(denial) = &run.denied {
+        return format!(
+            "Denied: {} denied {name}. Reason: {} The run {rollback}.",
+            denial.by,
+            sentence(&denial.reason)
+        );
+    }
+    if let Some(stop) = &run.stopped {
+        return format!(
+            "Stopped: {} stopped {name}. Reason: {} The run {rollback}, but the changes of steps without an `undo` \
+             stay, such as a member that it started.",
+            stop.by,
+            sentence(&stop.reason)
+        );
+    }
+    if let Some(ask) = run.ask.as_ref().filter(|ask| ask.expired) {
+        let until = text::time(ask.until);
+        return format!("Expired: nobody approved {name} by {until}. The run {rollback}.");
+    }
+    match (run.outcome.as_deref(), run.state.as_str()) {
+        (None, "awaiting_approval") => {
+            format!("Approval needed: {name} is waiting for a decision.")
+        }
+        (None, "undoing") => format!("Rolling back: {name} has stopped.{cause}"),
+        (None, "finalizing") => format!("Cleaning up: {name} has stopped.{cause}"),
+        (None, _) => format!("In progress: {name} is running."),
+        (Some("succeeded"), _) => {
+            let at = text::time(run.finished_at.unwrap_or(run.updated_at));
+            let finding =
+                diagnosis_headline(run).map(|finding| format!(" Finding: {}", sentence(finding)));
+            format!("Succeeded: {name} finished at {at}.{}", finding.unwrap_or_default())
+        }
+        (Some("cancelled"), _) => format!("Cancelled: {name} {rollback}.{cause}"),
+        (Some("parked"), _) => format!("Abandoned: {name} was not completed.{cause}"),
+        (Some(_), _) if run.past_return.is_some() => {
+            format!("Failed: {name} failed after its point of no return.{cause}")
+        }
+        (Some(_), _) if rolled_back.is_none() => format!("Failed: {name} failed.{cause}"),
+        (Some(_), _) => format!("Failed: {name} failed and {rollback}.{cause}"),
+    }
+}
+
+/// Completes a sentence about a run's rollback. `None` if it has ended without one, or if the view has no steps.
+pub fn describe_rollback(run: &RunView) -> Option<&'static str> {
+    let mut entries = run.steps.iter().flat_map(|step| &step.entries);
+    let has_undone = entries.any(|entry| entry.list == "undo" && entry.state == "done");
+    let keeps_changes =
+        run.failure.as_ref().is_some_and(|failure| failure.message.contains(LASTING_CHANGES_MARK));
+    match run.outcome.as_deref() {
+        None => Some("is being rolled back"),
+        Some("undone" | "cancelled") if !has_undone => None,
+        Some("undone" | "cancelled") if keeps_changes => Some("was partly rolled back"),
+        Some("undone" | "cancelled") => Some("was rolled back"),
+        Some(_) => Some("could not be fully rolled back"),
+    }
+}
+
+/// The first line of the result of a run that only diagnoses.
+fn diagnosis_headline(run: &RunView) -> Option<&str> {
+    let only_reads = run.steps.iter().all(|step| step.changed.is_none());
+    let note = run.steps.iter().rev().find_map(StepView::note).filter(|_| only_reads);
+    note?.lines().next()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::{decision_status, run_status};
+
+    #[test]
+    fn rollback_is_reported_only_if_it_happened() {
+        let (at, lasting) =
+            ("2030-01-01T00:00:00Z", "The changes of step a cannot be rolled back.");
+        for (list, cause, expected) in [
+            ("finally", "Broken.", "failed. Cause"),
+            ("finally", lasting, "failed. Cause"),
+            ("undo", lasting, "failed and was partly rolled back. Cause"),
+            ("undo", "Broken.", "failed and was rolled back. Cause"),
+        ] {
+            let entry = json!({"list": list, "does": "x", "state": "done", "at": at});
+            let step = json!({"path": "b", "depth": 0, "does": "x", "state": "done", "attempts": 1,
+                "irreversible": false, "entries": [entry]});
+            let run = json!({"id": "run_01a1fd77-075c-7412-9c13-27e92551634a", "cluster": "c1", "playbook": "p",
+                "state": "failed", "mode": "auto", "by": "ann", "started_at": at, "updated_at": at,
+                "locks": [], "routine": false,
+                "outcome": "undone", "failure": {"kind": "other", "message": cause}, "steps": [step]});
+            let status = run_status(&serde_json::from_value(run).unwrap());
+            assert!(status.contains(expected), "{status}");
+        }
+    }
+
+    #[test]
+    fn quoted_probes_are_dated() {
+        for (reason, expected) in [
+            ("not_confirmed", "Not repairing (not_confirmed): As of 2030-01-01T00:00:00Z: Text."),
+            ("paused", "Not repairing (paused): Text."),
+        ] {
+            let decision = json!({"action": "skip", "reason": reason, "text": "Text.", "at": "2030-01-01T00:00:00Z"});
+            assert_eq!(decision_status(&serde_json::from_value(decision).unwrap()), expected);
+        }
+    }
+}
