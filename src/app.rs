@@ -7,7 +7,6 @@
 //! second signal ends the process at once, which is safe because the journal always holds everything needed to resume.
 
 mod listener;
-mod notify;
 mod reload;
 mod replica;
 mod settings;
@@ -27,10 +26,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-pub(crate) use self::{
-    notify::{OPEN_NOTIFICATIONS_FILE as NOTIFICATIONS_FILE, preflight_slack},
-    replica::process::check_shard_bindings,
-};
+pub(crate) use self::replica::process::check_shard_bindings;
 pub use self::{reload::Origin, settings::TargetFactory};
 use self::{
     reload::{ActiveConfig, ReloadableComponents, Reloader},
@@ -215,11 +211,12 @@ impl App {
         let serving =
             tokio::spawn(quorate_http::serve(listener, api.clone(), router, intake.clone()));
         let (port, (channels, named)) =
-            (address.port(), watch::channel(notify::NotifySettings::from_config(&config)));
+            (address.port(), watch::channel(settings::notify_settings(&config)));
         let lease = role.as_ref().and_then(|role| role.lease.clone());
         if role.is_none() || lease.is_some() {
             let (handle, folder) = (handle.clone(), config.store.clone());
-            let notifying = notify::run(handle, api.clone(), metrics.clone(), named, folder, lease);
+            let notifying =
+                quorate_notify::run(handle, api.clone(), metrics.clone(), named, folder, lease);
             threads.effects.spawn(intake.clone().run_until_cancelled_owned(notifying));
         }
         log_ready(&config, &rules, clusters.len(), address);

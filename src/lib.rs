@@ -18,6 +18,7 @@
 //! | [`engine`] | Alert intake, commits and effects | domain, store, telemetry, targets |
 //! | [`explain`] | Views, advice and reports | domain, telemetry, engine |
 //! | [`http`] | The webhook, the API, the web UI and authentication | domain, telemetry, engine, explain |
+//! | [`notify`] | Notifications, from conditions to channels | all but sim |
 //!
 //! This package adds [`config`] (loading files), [`app`] (startup and shutdown), [`trial`] (scenarios and backtests)
 //! and [`cli`].
@@ -72,6 +73,7 @@ pub use quorate_domain as domain;
 pub use quorate_engine as engine;
 pub use quorate_explain as explain;
 pub use quorate_http as http;
+pub use quorate_notify as notify;
 pub use quorate_sim as sim;
 pub use quorate_store as store;
 pub use quorate_targets as targets;

@@ -18,7 +18,6 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    notify,
     replica::process::ReplicaRole,
     settings::{
         TargetFactory, api_settings, browser_settings, declare_metrics, engine_settings,
@@ -86,7 +85,7 @@ pub(super) struct ReloadableComponents {
     pub(super) store: Arc<dyn Store>,
     /// The port that the server listens on.
     pub(super) port: u16,
-    pub(super) channels: watch::Sender<notify::NotifySettings>,
+    pub(super) channels: watch::Sender<quorate_notify::NotifySettings>,
 }
 
 /// The task that performs reloads.
@@ -300,7 +299,7 @@ impl Reloader {
         self.reach.api.replace_settings(api);
         self.reach.api.set_browser_settings(browser);
         self.reach.api.set_rule_tools(Arc::new(editor));
-        self.reach.channels.send_replace(notify::NotifySettings::from_config(&config));
+        self.reach.channels.send_replace(super::settings::notify_settings(&config));
         declare_metrics(&self.reach.metrics, &clusters, &rules);
         if let Some(sources) = sources {
             self.sources = Some(sources);

@@ -21,6 +21,7 @@ use quorate_http::{
     },
     server::tls::{Tls, TlsError},
 };
+use quorate_notify::NotifySettings;
 use quorate_targets::Target;
 use quorate_telemetry::metrics::{Metrics, WithoutEtcd};
 
@@ -219,4 +220,14 @@ fn is_store_in_member_data(config: &Config) -> bool {
     let store = config::resolve_one_path(&config.store);
     let members = config.clusters.iter().flat_map(|cluster| &cluster.etcd.members);
     config::resolve_paths(members.flat_map(Member::dirs)).iter().any(|dir| store.starts_with(dir))
+}
+
+pub(super) fn notify_settings(config: &Config) -> NotifySettings {
+    NotifySettings {
+        channels: config.notify.clone(),
+        pages_by_outage: config.pages_by_outage,
+        slack: config.slack.clone(),
+        runbook_url: config.runbook_url.clone(),
+        external_url: config.external_url.clone(),
+    }
 }

@@ -61,7 +61,7 @@ pub(super) fn doctor(
             shared.push(preflight_database(&config, postgres).await);
         }
         if let Some(slack) = &config.slack {
-            shared.push(crate::app::preflight_slack(slack).await);
+            shared.push(quorate_notify::preflight_slack(slack).await);
         }
         let checks = stream::iter(&clusters).map(|cluster| preflight_cluster(cluster, &rules));
         let (mut views, mut passed) = (checks.buffered(CONCURRENCY), true);

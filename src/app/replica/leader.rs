@@ -21,8 +21,6 @@ use quorate_targets::epoch::{LeaderStamp, ShardLeader};
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 const PAUSES_AT_ONCE: usize = 256;
 
-/// The author of the pause. No API token can have this name.
-const PAUSED_BY: &str = "quorate (database rollback)";
 const ROLLBACK_PAUSE_REASON: &str = "the database has lost recent records, so quorate may not know what it did to this cluster. \
     Inspect the members, then run `quorate unpause`";
 
@@ -71,20 +69,22 @@ impl ShardLeader for Leadership {
     }
 
     fn rollback_pause_reason(&self, cluster: &ClusterName) -> Option<String> {
-        is_paused_by_rollback(&*self.engine.state().cell(cluster.as_str())?)
+        self.engine
+            .state()
+            .cell(cluster.as_str())?
+            .is_paused_by_rollback()
             .then(|| ROLLBACK_PAUSE_REASON.to_owned())
     }
-}
-
-pub(in crate::app) fn is_paused_by_rollback(cell: &Cell) -> bool {
-    cell.state.paused.as_ref().is_some_and(|pause| pause.said.by == PAUSED_BY)
 }
 
 /// Pauses repairs of a cluster after the database lost commits. Retries until the pause is durable or the cluster needs
 /// none. The loop needs no limit, because the process ends when its lease is lost.
 async fn pause_after_rollback(engine: &Handle, cluster: ClusterName) {
     tracing::error!(%cluster, "pausing repairs: {ROLLBACK_PAUSE_REASON}");
-    let said = Attribution { by: PAUSED_BY.into(), reason: ROLLBACK_PAUSE_REASON.into() };
+    let said = Attribution {
+        by: Cell::ROLLBACK_PAUSE_AUTHOR.into(),
+        reason: ROLLBACK_PAUSE_REASON.into(),
+    };
     let order = OperatorCommand::Pause { cluster, said, lasts: None };
     while let Err(CommandError::Store(_) | CommandError::Unanswered | CommandError::Stopped) =
         engine.command(order.clone()).await

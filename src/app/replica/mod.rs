@@ -19,9 +19,10 @@ use self::{
     process::{ReplicaProcess, ReplicaRole},
     restart::Handover,
 };
-use super::{App, EngineRuntimes, Origin, notify, signals::Signals};
+use super::{App, EngineRuntimes, Origin, settings::notify_settings, signals::Signals};
 use crate::config::{Config, Postgres};
 use quorate_domain::rules::Rules;
+use quorate_notify::{DatabaseStatus, run_database_notifier};
 use quorate_store::postgres::{Error, Lease, Standby};
 
 /// How long a leader waits after releasing its lease before it restarts, so that another replica gets the lease.
@@ -46,7 +47,7 @@ pub(super) async fn serve(
     let process = ReplicaProcess::new(origin, config, rules, postgres).await?;
     let mut roster = tokio::spawn(roster::maintain_roster(process.clone()));
     tokio::spawn(isolation::monitor_isolation(process.clone()));
-    tokio::spawn(notify::replica::run_outage_notifier(process.clone()));
+    tokio::spawn(notify_database_outages(process.clone()));
     let next = tokio::select! {
         next = Box::pin(stand_by_then_lead(&process, threads, signals)) => next,
         error = &mut roster => Err(error?),
@@ -149,4 +150,16 @@ async fn serve_as_leader(
         signals.serve_until(&mut app, isolation::wait_until_should_yield(process, lease)).await?;
     signals.shut_down_app(app).await?;
     Ok(if yielded.is_some() { AfterServing::Restart(lease.clone()) } else { AfterServing::Exit })
+}
+
+async fn notify_database_outages(process: Arc<ReplicaProcess>) {
+    let read_status = || {
+        let (config, roster) = (process.config(), process.fleet.roster());
+        DatabaseStatus {
+            error: roster.error.clone().or_else(|| roster.durability_error.clone()),
+            settings: notify_settings(&config),
+            alertmanager: config.clusters.iter().find_map(|cluster| cluster.alertmanager.clone()),
+        }
+    };
+    run_database_notifier((&process.id, &process.address), read_status).await;
 }

@@ -67,7 +67,10 @@ fn reference_sections() -> Vec<(&'static str, Vec<KeyDoc>)> {
             "Reasons for not acting",
             Reason::ALL.map(|one| entry(one.label(), reason_help(one))).into(),
         ),
-        ("Notification kinds", notify::KINDS.map(|(kind, about)| entry(kind, about)).into()),
+        (
+            "Notification kinds",
+            notify::KINDS.iter().map(|(kind, about)| entry(kind, about)).collect(),
+        ),
         ("Diagnostics", problems.collect()),
     ]
 }

@@ -12,7 +12,7 @@ use anyhow::{Context as _, bail, ensure};
 use clap::{ArgGroup, Args};
 
 use crate::{
-    app::{NOTIFICATIONS_FILE, VERSION},
+    app::VERSION,
     cli::{CliError, out::CliOutput},
     config::{self, Config, builtin},
 };
@@ -29,6 +29,7 @@ use quorate_domain::{
 };
 use quorate_engine::replay_all_streams;
 use quorate_http::audit;
+use quorate_notify::OPEN_NOTIFICATIONS_FILE;
 use quorate_store::{
     Store,
     postgres::{
@@ -150,7 +151,7 @@ fn read_optional(path: &Path) -> anyhow::Result<Vec<u8>> {
 }
 
 async fn import(folder: &Path, lease: &Lease) -> anyhow::Result<StoreContentSummary> {
-    let notifications = read_optional(&folder.join(NOTIFICATIONS_FILE))?;
+    let notifications = read_optional(&folder.join(OPEN_NOTIFICATIONS_FILE))?;
     let log = folder.join(audit::FILE);
     let log = [read_optional(&log.with_added_extension("1"))?, read_optional(&log)?].join(&b'\n');
     let summary = copy_from_embedded(folder, lease).await?;
@@ -186,7 +187,7 @@ async fn export(lease: &Lease, folder: &Path) -> anyhow::Result<StoreContentSumm
     };
     write(audit::FILE, log.concat().as_bytes())?;
     if let Some(notifications) = notifications {
-        write(NOTIFICATIONS_FILE, &notifications)?;
+        write(OPEN_NOTIFICATIONS_FILE, &notifications)?;
     }
     Ok(summary)
 }

@@ -67,6 +67,8 @@ impl StepButton {
             Command::Pause(cluster) => act("Pause repairs", page(cluster)),
             Command::Unpause(cluster) => act("Unpause repairs", page(cluster)),
             Command::ResetBreaker(cluster) => act("Reset circuit breaker", page(cluster)),
+            Command::ReviewCluster(cluster) => open("Review", page(cluster)),
+            Command::ReviewIncident(id) => open("Review", format!("/ui/incidents/{id}")),
             Command::ReviewRun(id) => open("Review", run(id)),
             Command::ReviewLoss(id) => open("Review", format!("/ui/losses/{id}")),
             Command::FollowRun(id) | Command::InspectRun(id) => open("Open the run", run(id)),

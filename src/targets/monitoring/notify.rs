@@ -2,12 +2,15 @@
 //!
 //! Each call makes one attempt and keeps no state. A chat URL is a secret, so errors never include it.
 
+mod kind;
+
 use std::{path::PathBuf, time::Duration};
 
 use futures::future::join_all;
 use reqwest::{Method, Url};
 use serde_json::{Value as Json, json};
 
+pub use self::kind::{KINDS, NotificationKind, Severity};
 use crate::net::{
     http::{self, HttpReply},
     tls_files::{CredentialError, read_secret},
@@ -30,87 +33,35 @@ const REPLY_BYTES_MAX: usize = 300;
 /// Where the Debian package installs the runbooks. The shipped alert rules link there too.
 pub const DEFAULT_RUNBOOK_URL: &str = "file:///usr/share/doc/quorate/docs/runbooks.md";
 
-/// The kind of notification that a playbook's `notify` step sends. It is an event, and is never resolved.
-pub const NOTE: &str = "note";
-
-/// The kind of notification for a run that succeeded or was cancelled. It needs no action, and is never resolved.
-pub const FINISHED: &str = "finished";
-
-/// The kind of an outage's page.
-pub const OUTAGE: &str = "outage";
-
 /// The most updates of one notification that Alertmanager holds at once.
 const UPDATE_ALERTS_MAX: u32 = 20;
 
-/// Each kind of notification, and what it is sent for.
-pub const KINDS: [(&str, &str); 17] = [
-    (
-        OUTAGE,
-        "An outage needs an operator. With `notify.group_by: outage`, it replaces most other kinds.",
-    ),
-    ("ask", "A run needs approval, or an incident needs an attestation."),
-    ("park", "A run is parked and needs an operator."),
-    ("loss", "A possible data loss has not been acknowledged."),
-    ("escalate", "quorate has stopped trying to repair an incident."),
-    ("breaker", "The circuit breaker is open, so disrupting a node needs approval."),
-    ("down", "etcd has served nobody for 90s: for 5m during a repair, or 30m during a rebuild."),
-    ("split", "The members form two clusters, each with a leader. Clients may write to both."),
-    ("history", "etcd was restored or recreated outside quorate, which has stopped its backups."),
-    (
-        "backup",
-        "A scheduled backup or its upload has failed, or has not succeeded for two intervals.",
-    ),
-    ("capability", "A prerequisite for repairs is missing. `quorate doctor` names it."),
-    ("blind", "quorate may be network-isolated. One notification covers all affected clusters."),
-    (
-        "deaf",
-        "No heartbeat alert has arrived for 15m, so the cluster's alerts may not reach quorate.",
-    ),
-    (NOTE, "A playbook ran a `notify` step."),
-    ("failed", "A run failed, was rolled back or was abandoned."),
-    (FINISHED, "A run succeeded or was cancelled."),
-    (
-        "database",
-        "A replica has been unable to use PostgreSQL for 1m, or the database has lost records.",
-    ),
-];
-
-/// A condition or event that needs an operator's attention.
-#[derive(Clone, Debug)]
-pub struct Notification {
-    /// The deduplication key. It stays the same for the same condition, also across restarts.
-    pub key: String,
-    /// One of [`KINDS`].
-    pub kind: &'static str,
-    /// Whether the notification needs immediate attention.
-    pub is_critical: bool,
+/// A notification, as a channel gets it.
+#[derive(Clone, Copy, Debug)]
+pub struct Outgoing<'a> {
+    /// The deduplication key.
+    pub key: &'a str,
+    /// What it reports.
+    pub kind: NotificationKind,
+    /// How urgent it is.
+    pub severity: Severity,
+    /// False for its resolution.
+    pub is_active: bool,
     /// The affected cluster.
-    pub cluster: ClusterName,
+    pub cluster: &'a ClusterName,
     /// That cluster's Alertmanager.
-    pub alertmanager: Option<Endpoint>,
-    /// The message. It names the cluster and can be understood by itself.
-    pub text: String,
+    pub alertmanager: Option<&'a Endpoint>,
+    /// The message.
+    pub text: &'a str,
     /// The command for the operator to run.
-    pub command: String,
-}
-
-/// What the notifier knows about a notification beyond its text.
-#[derive(Clone, Debug, Default)]
-pub struct Details {
+    pub command: &'a str,
     /// The outage that it belongs to.
-    pub outage: String,
+    pub outage: &'a str,
     /// How many batches of new requests or failures have followed its first message.
     pub updates: u32,
-    /// Whether it must wake nobody.
-    pub is_upkeep: bool,
-}
-
-/// The pages that a notification links to.
-#[derive(Clone, Copy, Debug)]
-pub struct Links<'a> {
-    /// The runbooks.
+    /// The URL of the runbooks.
     pub runbooks: &'a str,
-    /// A page of the web UI.
+    /// The URL of its page in the web UI.
     pub page: Option<&'a str>,
 }
 
@@ -156,48 +107,33 @@ impl Channel {
         }
     }
 
-    /// Sends a notification as active if `stands` is true, and otherwise as resolved.
-    pub async fn deliver(
-        &self,
-        (told, details): (&Notification, &Details),
-        stands: bool,
-        now: Time,
-        links: Links<'_>,
-    ) -> Result<(), DeliveryError> {
-        let page = links.page;
+    /// Sends a notification, or its resolution.
+    pub async fn deliver(&self, outgoing: &Outgoing<'_>, now: Time) -> Result<(), DeliveryError> {
+        let Outgoing { kind, is_active, page, .. } = *outgoing;
+        // A change event appears on the service without paging anyone.
+        let is_change_event = outgoing.severity == Severity::Info;
         match self {
-            Self::Alertmanager => match &told.alertmanager {
-                Some(at) => {
-                    post_alert(at, &told.alertmanager_alerts(details, stands, now, links)).await
-                }
-                None if stands => Err(told.no_alertmanager_error().into()),
+            Self::Alertmanager => match outgoing.alertmanager {
+                Some(at) => post_alert(at, &outgoing.alertmanager_alerts(now)).await,
+                None if is_active => Err(outgoing.no_alertmanager_error().into()),
                 None => Ok(()),
             },
-            Self::Webhook(_) | Self::PagerDuty { .. } if told.is_event() && !stands => Ok(()),
-            Self::PagerDuty { .. } if details.is_upkeep && !stands => Ok(()),
+            Self::Webhook(_) | Self::PagerDuty { .. } if kind.is_event() && !is_active => Ok(()),
+            Self::PagerDuty { .. } if is_change_event && !is_active => Ok(()),
             Self::Webhook(file) => {
                 let url = read_secret(file, SecretFormat::Tokens).await?;
                 let path = Url::parse(&url).map(|url| url.path().to_owned()).unwrap_or_default();
-                post_to_external_service(&url, &told.webhook_message(stands, page), &path).await
+                post_to_external_service(&url, &outgoing.webhook_message(), &path).await
             }
             Self::PagerDuty { url, key_file } => {
                 let key = read_secret(key_file, SecretFormat::Tokens).await?;
-                if told.kind == FINISHED || details.is_upkeep {
-                    // A change event appears on the service without paging anyone.
+                let (url, event) = if is_change_event {
                     let url = url.replace("/v2/enqueue", "/v2/change/enqueue");
-                    return post_to_external_service(
-                        &url,
-                        &with_link(told.pagerduty_change_event(&key), page),
-                        &key,
-                    )
-                    .await;
-                }
-                post_to_external_service(
-                    url,
-                    &with_link(told.pagerduty_event(details, &key, stands), page),
-                    &key,
-                )
-                .await
+                    (url, outgoing.pagerduty_change_event(&key))
+                } else {
+                    (url.clone(), outgoing.pagerduty_event(&key))
+                };
+                post_to_external_service(&url, &with_link(event, page), &key).await
             }
         }
     }
@@ -291,21 +227,7 @@ pub(super) fn check_delivery_reply(reply: &HttpReply, secret: &str) -> Result<()
     }
 }
 
-impl Notification {
-    /// Whether it reports something that happened, as opposed to a condition that is resolved later.
-    pub fn is_event(&self) -> bool {
-        [NOTE, FINISHED].contains(&self.kind)
-    }
-
-    fn severity(&self, details: &Details) -> &'static str {
-        match (self.kind, self.is_critical) {
-            (FINISHED, _) => "info",
-            _ if details.is_upkeep => "info",
-            (_, true) => "critical",
-            (_, false) => "warning",
-        }
-    }
-
+impl Outgoing<'_> {
     /// The error for a cluster without an Alertmanager. It includes the whole notification, because only the log will
     /// have it.
     fn no_alertmanager_error(&self) -> String {
@@ -316,33 +238,27 @@ impl Notification {
     }
 
     /// One alert, and one more for each update. Alertmanager notifies again only if a group gains an alert.
-    fn alertmanager_alerts(
-        &self,
-        details: &Details,
-        stands: bool,
-        now: Time,
-        links: Links<'_>,
-    ) -> Json {
+    fn alertmanager_alerts(&self, now: Time) -> Json {
         let labels = json!({
             "alertname": "QuorateNotice", "cluster": self.cluster, "kind": self.kind, "id": self.key,
-            "severity": self.severity(details),
+            "severity": self.severity,
             // Common inhibit rules compare these labels. Unique values keep one notification from muting another.
             "namespace": self.key, "instance": self.key, "service": self.key,
         });
-        let link = format!("{}#quoratenotice", links.runbooks);
+        let link = format!("{}#quoratenotice", self.runbooks);
         let annotations =
             json!({"summary": self.text, "description": self.command, "runbook_url": link});
         // Resending with a later `startsAt` is harmless, because Alertmanager keeps the earliest one.
-        let mut first = json!({"labels": labels, "annotations": annotations, "startsAt": now, "endsAt": if stands { now.after(ALERT_LIFETIME) } else { now }});
-        if !details.outage.is_empty() {
-            first["labels"]["outage"] = details.outage.as_str().into();
+        let mut first = json!({"labels": labels, "annotations": annotations, "startsAt": now, "endsAt": if self.is_active { now.after(ALERT_LIFETIME) } else { now }});
+        if !self.outage.is_empty() {
+            first["labels"]["outage"] = self.outage.into();
         }
-        if let Some(page) = links.page {
+        if let Some(page) = self.page {
             first["generatorURL"] = page.into();
             first["annotations"]["url"] = page.into();
         }
         let updates =
-            (details.updates.saturating_sub(UPDATE_ALERTS_MAX)..details.updates).map(|before| {
+            (self.updates.saturating_sub(UPDATE_ALERTS_MAX)..self.updates).map(|before| {
                 let mut alert = first.clone();
                 alert["labels"]["update"] = (before + 1).to_string().into();
                 alert
@@ -350,15 +266,15 @@ impl Notification {
         [first.clone()].into_iter().chain(updates).collect()
     }
 
-    fn webhook_message(&self, stands: bool, page: Option<&str>) -> Json {
-        let Self { text, command, .. } = self;
-        let text = if stands { format!("{text}\n`{command}`") } else { text.clone() };
+    fn webhook_message(&self) -> Json {
+        let Self { text, command, page, .. } = *self;
+        let text = if self.is_active { format!("{text}\n`{command}`") } else { text.to_owned() };
         let text = page.map(|page| format!("{text}\n{page}")).unwrap_or(text);
         json!({"text": escape_for_slack(&text)})
     }
 
     fn summary(&self) -> String {
-        let mut summary = self.text.clone();
+        let mut summary = self.text.to_owned();
         summary.truncate(summary.floor_char_boundary(SUMMARY_BYTES_MAX));
         summary
     }
@@ -370,12 +286,12 @@ impl Notification {
         json!({"routing_key": routing_key, "payload": payload})
     }
 
-    fn pagerduty_event(&self, details: &Details, routing_key: &str, stands: bool) -> Json {
+    fn pagerduty_event(&self, routing_key: &str) -> Json {
         let payload = json!({
-            "summary": self.summary(), "source": self.cluster, "severity": self.severity(details), "class": self.kind,
-            "custom_details": {"command": self.command, "text": self.text, "outage": details.outage},
+            "summary": self.summary(), "source": self.cluster, "severity": self.severity, "class": self.kind,
+            "custom_details": {"command": self.command, "text": self.text, "outage": self.outage},
         });
-        let action = if stands { "trigger" } else { "resolve" };
+        let action = if self.is_active { "trigger" } else { "resolve" };
         json!({"routing_key": routing_key, "dedup_key": self.key, "event_action": action, "payload": payload})
     }
 }
@@ -388,31 +304,39 @@ mod tests {
     use crate::net::http::TrustedCas;
     use quorate_domain::inventory::Credentials;
 
+    fn sample(cluster: &ClusterName) -> Outgoing<'_> {
+        Outgoing {
+            key: "k",
+            kind: NotificationKind::Ask,
+            severity: Severity::Critical,
+            is_active: true,
+            cluster,
+            alertmanager: None,
+            text: "it asks",
+            command: "quorate approve",
+            outage: "",
+            updates: 0,
+            runbooks: DEFAULT_RUNBOOK_URL,
+            page: None,
+        }
+    }
+
     async fn send(
         channel: &Channel,
-        notification: &Notification,
+        outgoing: &Outgoing<'_>,
         is_active: bool,
     ) -> Result<(), String> {
-        let links = Links { runbooks: DEFAULT_RUNBOOK_URL, page: None };
-        let sent =
-            channel.deliver((notification, &Details::default()), is_active, Time(0), links).await;
+        let sent = channel.deliver(&Outgoing { is_active, ..*outgoing }, Time(0)).await;
         sent.map_err(|error| error.to_string())
     }
 
     #[tokio::test]
     async fn missing_alertmanager_fails_delivery() {
-        let told = Notification {
-            key: "k".into(),
-            kind: "ask",
-            is_critical: true,
-            cluster: "c1".into(),
-            alertmanager: None,
-            text: "it asks".into(),
-            command: "quorate approve".into(),
-        };
-        let why = send(&Channel::Alertmanager, &told, true).await.unwrap_err();
+        let cluster = "c1".into();
+        let outgoing = sample(&cluster);
+        let why = send(&Channel::Alertmanager, &outgoing, true).await.unwrap_err();
         assert!(why.contains("c1 has no `alertmanager`") && why.contains("it asks"), "{why}");
-        assert_eq!(send(&Channel::Alertmanager, &told, false).await, Ok(()));
+        assert_eq!(send(&Channel::Alertmanager, &outgoing, false).await, Ok(()));
     }
 
     #[tokio::test]
@@ -429,9 +353,8 @@ mod tests {
                 listener.local_addr().unwrap()
             ))
         });
-        let (key, text, command) = ("k".into(), String::new(), String::new());
-        let (kind, is_critical, cluster) = ("ask", true, "c1".into());
-        let told = Notification { key, kind, is_critical, cluster, alertmanager, text, command };
+        let cluster = "c1".into();
+        let outgoing = Outgoing { alertmanager: alertmanager.as_ref(), ..sample(&cluster) };
         let listening = async {
             let mut lines = BufReader::new(listener.accept().await.unwrap().0).lines();
             let mut head = Vec::new();
@@ -440,7 +363,7 @@ mod tests {
             }
             head
         };
-        let (_, head) = tokio::join!(send(&Channel::Alertmanager, &told, true), listening);
+        let (_, head) = tokio::join!(send(&Channel::Alertmanager, &outgoing, true), listening);
         for line in [
             "POST /alertmanager/api/v2/alerts HTTP/1.1",
             "x-scope-orgid: team-a",
@@ -480,20 +403,13 @@ mod tests {
         drop(rustls::crypto::ring::default_provider().install_default());
         let key = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&key, "routing-key").unwrap();
-        let told = Notification {
-            key: "k".into(),
-            kind: "ask",
-            is_critical: true,
-            cluster: "c1".into(),
-            alertmanager: Some(Endpoint::unauthenticated("https://127.0.0.4:1")),
-            text: String::new(),
-            command: String::new(),
-        };
+        let (cluster, endpoint) = ("c1".into(), Endpoint::unauthenticated("https://127.0.0.4:1"));
+        let outgoing = Outgoing { alertmanager: Some(&endpoint), ..sample(&cluster) };
         let pager = |url: &str| Channel::PagerDuty { url: url.into(), key_file: key.path().into() };
         for channel in
             [pager("https://127.0.0.2:1"), pager("https://127.0.0.3:1"), Channel::Alertmanager]
         {
-            send(&channel, &told, true).await.unwrap_err();
+            send(&channel, &outgoing, true).await.unwrap_err();
         }
         let client = http::client(TrustedCas::System, REQUEST_TIMEOUT).await.unwrap();
         http::get(&client, "https://127.0.0.5:1", &[]).await.unwrap_err();
@@ -503,16 +419,8 @@ mod tests {
     /// handled yet. Its expiry must therefore send no resolve event to `PagerDuty`.
     #[tokio::test]
     async fn note_never_resolves_its_page() {
-        let (key, text, command) = ("k".into(), String::new(), String::new());
-        let note = Notification {
-            key,
-            kind: NOTE,
-            is_critical: true,
-            cluster: "c1".into(),
-            alertmanager: None,
-            text,
-            command,
-        };
+        let cluster = "c1".into();
+        let note = Outgoing { kind: NotificationKind::Note, ..sample(&cluster) };
         let pager = Channel::PagerDuty { url: String::new(), key_file: "/nowhere".into() };
         assert!(send(&pager, &note, true).await.is_err(), "whatever is sent fails here");
         assert_eq!(send(&pager, &note, false).await, Ok(()));

@@ -21,6 +21,14 @@ impl Plan {
 }
 
 impl Cell {
+    /// The author of the pause that follows a rollback of the shared database. No API token can have this name.
+    pub const ROLLBACK_PAUSE_AUTHOR: &str = "quorate (database rollback)";
+
+    /// Whether the cluster is paused because the shared database has lost commits.
+    pub fn is_paused_by_rollback(&self) -> bool {
+        self.state.paused.as_ref().is_some_and(|it| it.said.by == Self::ROLLBACK_PAUSE_AUTHOR)
+    }
+
     /// The end of the current maintenance window, or `None` if there is none. A manual run can override the windows
     /// until the time `despite`, and the result is `None` until then too.
     pub fn maintenance_end(&self, despite: Option<Time>, now: Time) -> Option<Time> {

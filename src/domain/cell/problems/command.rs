@@ -57,6 +57,10 @@ pub enum Command {
     Unpause(ClusterName),
     /// Close the circuit breaker.
     ResetBreaker(ClusterName),
+    /// See a cluster's problems, and the next step for each.
+    ReviewCluster(ClusterName),
+    /// See what holds an incident's repair back.
+    ReviewIncident(IncidentId),
     /// See why a run waits, and the commands that answer it.
     ReviewRun(RunId),
     /// See a loss record, and the command that acknowledges it.
@@ -91,7 +95,10 @@ impl Command {
             Self::Pause(_) => "pause",
             Self::Unpause(_) => "unpause",
             Self::ResetBreaker(_) => "reset_breaker",
-            Self::ReviewRun(_) | Self::ReviewLoss(_) => "review",
+            Self::ReviewCluster(_)
+            | Self::ReviewIncident(_)
+            | Self::ReviewRun(_)
+            | Self::ReviewLoss(_) => "review",
             Self::FollowRun(_)
             | Self::InspectRun(_)
             | Self::ListRuns(_)
@@ -138,6 +145,8 @@ impl Command {
             Self::Pause(cluster) => format!("quorate pause {cluster} {REASON_FLAG}"),
             Self::Unpause(cluster) => format!("quorate unpause {cluster} {REASON_FLAG}"),
             Self::ResetBreaker(cluster) => format!("quorate reset-breaker {cluster} {REASON_FLAG}"),
+            Self::ReviewCluster(cluster) => format!("quorate why {cluster}"),
+            Self::ReviewIncident(incident) => format!("quorate why {}", incident.short()),
             Self::ReviewRun(run) => format!("quorate why {}", run.short()),
             Self::ReviewLoss(loss) => format!("quorate why {}", loss.short()),
             Self::FollowRun(run) => format!("quorate runs {}", run.short()),

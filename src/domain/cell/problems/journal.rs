@@ -110,7 +110,7 @@ impl Cell {
     }
 
     /// The scheduled playbooks that have failed or are late. Only backups put the cluster at risk.
-    pub fn overdue_problems(&self, now: Time) -> Vec<Problem> {
+    fn overdue_problems(&self, now: Time) -> Vec<Problem> {
         let mut all = Vec::new();
         for (playbook, every) in &self.inventory().schedule {
             let Some(last) = self.state.routines.get(playbook) else { continue };

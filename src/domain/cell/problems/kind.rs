@@ -197,6 +197,11 @@ impl ProblemKind {
         )
     }
 
+    /// Whether etcd may serve nobody, or rejects all writes.
+    pub fn stops_etcd(self) -> bool {
+        self.is_without_quorum() || matches!(self, Self::NoSpace | Self::Corrupt)
+    }
+
     /// The component that a response would repair, and the shipped responses that do so, the most specific first.
     #[expect(clippy::wildcard_enum_match_arm, reason = "most kinds have no response")]
     fn repair(self) -> Option<(RepairComponent, &'static [&'static str])> {

@@ -7,40 +7,39 @@ use std::{
     time::Duration,
 };
 
-use super::{
+use crate::{
+    conditions::{Condition, is_about_etcd},
     groups::{GroupMember, GroupTopic, group_notification, short_list},
     memory::NotificationTracker,
-    standing::{is_about_etcd, is_waiting_on_breaker},
+    notification::{Notification, Subject},
+    runs::is_waiting_on_breaker,
 };
-use quorate_domain::{
-    base::id::{IncidentId, RunId},
-    cell::Cell,
-    incident::Incident,
-    run::state::Run,
-};
-use quorate_targets::monitoring::notify::{NOTE, Notification};
+use quorate_domain::{base::id::IncidentId, cell::Cell, incident::Incident};
+use quorate_targets::monitoring::notify::{NotificationKind as Kind, Severity};
 
 /// How long a symptom's notification waits for its cause to page. It is less than the shortest time for which a failed
 /// run is announced.
 const SYMPTOM_NOTIFY_DELAY: Duration = Duration::from_secs(30);
 
 /// For each notification that stands in for others, their keys.
-pub(super) type CoveredKeys = BTreeMap<String, BTreeSet<String>>;
+pub(crate) type CoveredKeys = BTreeMap<String, BTreeSet<String>>;
 
 /// Reduces a cluster's notifications, each with its delay, to those that should be sent.
-pub(super) fn consolidate(
+pub(crate) fn consolidate(
     cell: &Cell,
     memory: &NotificationTracker,
-    mut all: Vec<(Notification, Duration)>,
+    mut all: Vec<Condition>,
     covered: &mut CoveredKeys,
-) -> Vec<(Notification, Duration)> {
-    let breaker =
-        all.iter().find(|(told, _)| told.kind == "breaker").map(|(told, _)| told.key.clone());
+) -> Vec<Condition> {
+    let breaker = all
+        .iter()
+        .find(|(notification, _)| notification.kind == Kind::Breaker)
+        .map(|(notification, _)| notification.key.clone());
     let paged = list_symptoms(cell, memory, &mut all);
     let (mut kept, mut grouped) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
     for (notification, wait) in all {
-        let (run, incident) = run_and_incident(cell, &notification);
-        let topic = GroupTopic::of(&notification, run);
+        let (run, incident) = (notification.run(cell), notification.incident(cell));
+        let topic = GroupTopic::of(&notification);
         let Some(topic) = topic.filter(|_| !memory.is_open(&notification.key)) else {
             kept.push((notification, wait));
             continue;
@@ -66,11 +65,13 @@ pub(super) fn consolidate(
         }
     }
     // A group's requests are not over while the repairs that were approved are queued or working.
-    for told in memory.active_of_kind("ask", cell.name()) {
-        let group = GroupTopic::Requests.group_in_key(&told.key);
-        let group = group.filter(|group| !grouped.contains_key(&(GroupTopic::Requests, *group)));
-        if group.is_some_and(|group| memory.saved.groups.is_busy(cell, group)) {
-            kept.push((told.clone(), Duration::ZERO));
+    for notification in memory.active_of_kind(Kind::Ask, cell.name()) {
+        if let Subject::Group(group) = notification.subject
+            && notification.key == GroupTopic::Requests.key(group)
+            && !grouped.contains_key(&(GroupTopic::Requests, group))
+            && memory.saved.groups.is_busy(cell, group)
+        {
+            kept.push((notification.clone(), Duration::ZERO));
         }
     }
     for ((topic, group), members) in grouped {
@@ -87,7 +88,7 @@ pub(super) fn consolidate(
 fn list_symptoms(
     cell: &Cell,
     memory: &NotificationTracker,
-    all: &mut [(Notification, Duration)],
+    all: &mut [Condition],
 ) -> BTreeSet<IncidentId> {
     let mut symptoms = BTreeMap::<_, Vec<_>>::new();
     for incident in cell.state.open_incidents().filter(|one| one.was_confirmed) {
@@ -104,7 +105,9 @@ fn list_symptoms(
             let list = short_list(own.into_iter());
             notification.text = format!("{} Symptoms: {list}.", notification.text);
         }
-        if notification.is_critical && (wait.is_zero() || memory.is_open(&notification.key)) {
+        if notification.severity == Severity::Critical
+            && (wait.is_zero() || memory.is_open(&notification.key))
+        {
             paged.extend(reported);
         }
     }
@@ -114,24 +117,13 @@ fn list_symptoms(
 /// The incidents that a notification reports. `down` has none of its own, and reports those that are about etcd.
 fn reported_incidents(cell: &Cell, notification: &Notification) -> Vec<IncidentId> {
     match notification.kind {
-        NOTE => Vec::new(),
-        "down" => {
+        Kind::Note => Vec::new(),
+        Kind::Down => {
             let open = cell.state.open_incidents();
             open.filter(|one| is_about_etcd(cell, one)).map(|one| one.id).collect()
         }
-        _ => run_and_incident(cell, notification).1.map(|one| one.id).into_iter().collect(),
+        _ => notification.incident(cell).map(|one| one.id).into_iter().collect(),
     }
-}
-
-/// The run and the incident that a notification is about, according to its key, `quorate/KIND/ID/…`.
-pub(super) fn run_and_incident<'c>(
-    cell: &'c Cell,
-    notification: &Notification,
-) -> (Option<&'c Run>, Option<&'c Incident>) {
-    let id = notification.key.split('/').nth(2).unwrap_or_default();
-    let run = RunId::parse(id).and_then(|id| cell.state.runs.get(&id));
-    let incident = run.map_or_else(|| IncidentId::parse(id), |run| run.incident);
-    (run, incident.and_then(|id| cell.state.incidents.get(&id)))
 }
 
 fn describe_symptom(incident: &Incident) -> String {

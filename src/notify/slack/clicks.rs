@@ -14,7 +14,7 @@ use super::{
     post::{SECTION_BYTES_MAX, shorten},
     status::Part,
 };
-use crate::app::notify::NotifySettings;
+use crate::NotifySettings;
 use quorate_http::{
     ApiState,
     chat::{ChatAction, ChatDecision},
@@ -35,7 +35,7 @@ const TOKEN_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 const USER_NAME_CHARS_MAX: usize = 80;
 
 /// Runs until it is dropped, and connects again when the settings change.
-pub(in crate::app::notify) async fn listen(
+pub(crate) async fn listen(
     api: Arc<ApiState>,
     mut settings: watch::Receiver<NotifySettings>,
     status: SlackStatus,

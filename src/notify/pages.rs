@@ -2,56 +2,59 @@
 
 use std::collections::BTreeSet;
 
-use super::{
-    consolidate::run_and_incident,
+use crate::{
+    faults::OutageItem,
     groups::short_list,
-    outages::{CurrentOutage, OutageItem, Severity},
-    standing::cluster_notification,
+    notification::{Notification, Source, Subject},
+    outages::CurrentOutage,
 };
 use quorate_domain::{
     base::{id::IncidentId, text, time::Time},
     cell::{
         Cell,
-        problems::{Impact, Instruction, Problem},
+        problems::{Command, Impact, Instruction, Problem},
     },
     incident::snooze::Snooze,
     run::state::Run,
 };
 use quorate_explain::problem;
-use quorate_targets::monitoring::notify::{Notification, OUTAGE};
+use quorate_targets::monitoring::notify::{NotificationKind as Kind, Severity};
 
 /// The most problems, and the most snoozes, that a page quotes.
 const QUOTED_MAX: usize = 3;
 
 /// One outage of a cluster, with the cluster's current problems.
 #[derive(Clone, Copy)]
-pub(super) struct OutageReport<'a> {
-    pub(super) cell: &'a Cell,
-    pub(super) problems: &'a [Problem],
-    pub(super) current: &'a CurrentOutage,
-    pub(super) now: Time,
+pub(crate) struct OutageReport<'a> {
+    pub(crate) cell: &'a Cell,
+    pub(crate) problems: &'a [Problem],
+    pub(crate) current: &'a CurrentOutage,
+    pub(crate) now: Time,
 }
 
 impl<'a> OutageReport<'a> {
     /// The page of this severity.
-    pub(super) fn page(&self, severity: Severity) -> Notification {
-        let cluster = self.cell.name();
+    pub(crate) fn page(&self, severity: Severity) -> Notification {
         let items: Vec<_> = self.open_items().filter(|item| !self.is_implied(item)).collect();
-        let (text, command) = match items[..] {
+        let source = Source { cell: self.cell, epoch: self.now, now: self.now };
+        let mut page =
+            source.notification(Kind::Outage, Subject::Cluster, String::new(), &source.review());
+        let details = match items[..] {
             [only] if self.snoozes().next().is_none() => {
-                (only.told.text.clone(), only.told.command.clone())
+                page.command.clone_from(&only.notification.command);
+                only.notification.text.clone()
             }
-            _ => (self.lines(true).join(" "), format!("quorate why {cluster}")),
+            _ => self.lines(true).join(" "),
         };
-        let text = format!("{}. {text}", self.title(severity));
-        let id = format!("{}/{}", self.current.outage.id, severity.label());
-        Notification {
-            is_critical: severity == Severity::Critical,
-            ..cluster_notification(self.cell, OUTAGE, &id, text, command)
-        }
+        let text = format!("{}. {details}", self.title(severity));
+        Notification { key: self.page_key(severity), severity, text, ..page }
     }
 
-    pub(super) fn title(&self, severity: Severity) -> String {
+    pub(crate) fn page_key(&self, severity: Severity) -> String {
+        format!("quorate/{}/{}/{}", Kind::Outage.label(), self.current.outage.id, severity.label())
+    }
+
+    pub(crate) fn title(&self, severity: Severity) -> String {
         let cluster = self.cell.name();
         match severity {
             Severity::Critical => format!("Outage in {cluster}"),
@@ -62,31 +65,31 @@ impl<'a> OutageReport<'a> {
 
     /// The keys of what a page announces when it is new: every request, parked run, loss and snooze, and the most
     /// severe of the open items. A page can outlast the fault that set its severity.
-    pub(super) fn announced_keys(&self, severity: Severity) -> BTreeSet<String> {
+    pub(crate) fn announced_keys(&self, severity: Severity) -> BTreeSet<String> {
         if self.current.outage.pages.first() != Some(&severity) {
             return BTreeSet::new();
         }
-        let items = || self.open_items().filter(|item| !item.is_self_check());
+        let items = || self.open_items().filter(|item| !item.fault.is_self_check());
         let worst = items().map(|item| item.severity).min();
-        let news = items().filter(|item| match item.told.kind {
-            "ask" | "park" | "loss" => true,
-            "down" => false,
+        let news = items().filter(|item| match item.kind() {
+            Kind::Ask | Kind::Park | Kind::Loss => true,
+            Kind::Down => false,
             _ => Some(item.severity) == worst,
         });
         // Stands for `down`, which is news only if nothing else is critical.
         let critical = worst.filter(|it| *it == Severity::Critical).map(|it| it.label().to_owned());
         let snoozes = self.snoozes().map(|(id, snooze)| format!("{id}/{}", snooze.until.0));
-        news.map(|item| item.told.key.clone()).chain(critical).chain(snoozes).collect()
+        news.map(|item| item.notification.key.clone()).chain(critical).chain(snoozes).collect()
     }
 
     /// The only item that needs an operator, whose page is then the one to link to.
-    pub(super) fn only_item(&self) -> Option<&'a Notification> {
+    pub(crate) fn only_item(&self) -> Option<&'a Notification> {
         let mut items = self.open_items().filter(|item| !self.is_implied(item));
-        items.next().filter(|_| items.next().is_none()).map(|item| &item.told)
+        items.next().filter(|_| items.next().is_none()).map(|item| &item.notification)
     }
 
     /// What is wrong, and what waits for an operator or happens next. The requests are listed if `with_requests`.
-    pub(super) fn lines(&self, with_requests: bool) -> Vec<String> {
+    pub(crate) fn lines(&self, with_requests: bool) -> Vec<String> {
         let own: Vec<_> =
             self.problems.iter().filter(|one| self.current.outage.covers(one)).collect();
         let mut lines = quote(own.iter().map(|problem| problem.summary.clone()), "more problem");
@@ -94,7 +97,7 @@ impl<'a> OutageReport<'a> {
         if with_requests && requests.len() == 1 {
             // In full, so that an earlier loss is not taken for the one that it would cause.
             let request = self.open_items().find(|item| self.request_of(item).is_some());
-            lines.splice(..0, request.map(|item| item.told.text.clone()));
+            lines.splice(..0, request.map(|item| item.notification.text.clone()));
         } else if with_requests && !requests.is_empty() {
             let each = requests.iter().map(|run| describe_request(run));
             lines.insert(0, format!("Approval needed: {}.", short_list(each)));
@@ -110,15 +113,11 @@ impl<'a> OutageReport<'a> {
             .filter(|item| self.request_of(item).is_none() && !self.is_implied(item));
         let others: Vec<_> = others.collect();
         let snoozes = self.snoozes().map(|(id, snooze)| {
-            format!(
-                "{} To end the snooze, run `quorate retry {} --reason '…'`.",
-                snooze.describe(),
-                id.short()
-            )
+            format!("{} To end the snooze, run `{}`.", snooze.describe(), Command::Retry(id).line())
         });
         let snoozes: Vec<_> = snoozes.collect();
         // An item does not always say what to do, as when a guard holds the repairs back.
-        let is_blocked = others.iter().any(|item| item.told.kind == "ask");
+        let is_blocked = others.iter().any(|item| item.kind() == Kind::Ask);
         if is_blocked || (requests.is_empty() && others.is_empty() && snoozes.is_empty()) {
             lines.push(own.first().map_or_else(
                 || {
@@ -134,26 +133,26 @@ impl<'a> OutageReport<'a> {
         lines.extend(quote(snoozes.into_iter(), "more snooze"));
         // Events of one kind mostly repeat each other, so only a few that have different causes are quoted.
         let cause = |item: &OutageItem| {
-            if item.told.kind == "loss" {
-                return Some(item.told.key.clone());
+            if item.kind() == Kind::Loss {
+                return Some(item.notification.key.clone());
             }
-            let (_, failure, _) = run_and_incident(self.cell, &item.told).0?.finished.as_ref()?;
+            let (_, failure, _) = item.notification.run(self.cell)?.finished.as_ref()?;
             failure.as_ref().filter(|_| item.is_own_alert(self.cell)).map(|it| it.message.clone())
         };
         let mut seen = BTreeSet::new();
         let is_new = |item: &&&OutageItem| {
-            let quoted = seen.iter().filter(|(kind, _)| *kind == item.told.kind).count();
-            quoted < QUOTED_MAX && seen.insert((item.told.kind, cause(item)))
+            let quoted = seen.iter().filter(|(kind, _)| *kind == item.kind()).count();
+            quoted < QUOTED_MAX && seen.insert((item.kind(), cause(item)))
         };
         let first: Vec<_> = others.iter().filter(is_new).collect();
-        lines.extend(first.iter().map(|item| item.told.text.clone()));
+        lines.extend(first.iter().map(|item| item.notification.text.clone()));
         let more = others.len() - first.len();
         lines.extend((more > 0).then(|| format!("And {}.", text::count(more, "similar event"))));
         lines
     }
 
     /// The runs that await approval.
-    pub(super) fn requests(&self) -> impl Iterator<Item = &'a Run> {
+    pub(crate) fn requests(&self) -> impl Iterator<Item = &'a Run> {
         self.open_items().filter_map(|item| self.request_of(item))
     }
 
@@ -166,19 +165,19 @@ impl<'a> OutageReport<'a> {
     }
 
     fn request_of(&self, item: &OutageItem) -> Option<&'a Run> {
-        run_and_incident(self.cell, &item.told).0.filter(|_| item.told.kind == "ask")
+        item.notification.run(self.cell).filter(|_| item.kind() == Kind::Ask)
     }
 
     fn open_items(&self) -> impl Iterator<Item = &'a OutageItem> + use<'a> {
-        self.current.items.iter().filter(|item| item.is_due && item.needs_operator)
+        self.current.items.iter().filter(|item| item.is_open())
     }
 
     /// Whether an item says nothing that the others do not.
     fn is_implied(&self, item: &OutageItem) -> bool {
-        item.told.kind == "down"
+        item.kind() == Kind::Down
             && self
                 .open_items()
-                .any(|other| other.told.kind == "ask" && other.severity == item.severity)
+                .any(|other| other.kind() == Kind::Ask && other.severity == item.severity)
     }
 }
 
@@ -197,18 +196,18 @@ fn quote(lines: impl ExactSizeIterator<Item = String>, noun: &str) -> Vec<String
 }
 
 /// The text with which a page is resolved.
-pub(super) fn resolved_text(cell: &Cell, key: &str, now: Time) -> String {
+pub(crate) fn resolved_text(cell: &Cell, severity: Severity, now: Time) -> String {
     let cluster = cell.name();
     let problems = cell.problems(now);
     let left = problems.iter().find(|one| one.impact != Impact::Upkeep);
     let left = left.map(|one| {
         format!(" Another problem remains: {} Run `quorate why {cluster}`.", one.summary)
     });
-    let over = if key.ends_with(Severity::Critical.label()) {
+    let over = if severity == Severity::Critical {
         let etcd =
             cell.inventory().has_etcd().then(|| format!(" {}", problem::describe_etcd(cell)));
         format!("Resolved: the outage in {cluster} is over.{}", etcd.unwrap_or_default())
-    } else if key.ends_with(Severity::Warning.label()) {
+    } else if severity == Severity::Warning {
         format!("Resolved: the fault in {cluster} is over.")
     } else {
         format!("Closed: the upkeep in {cluster} no longer needs an operator.")

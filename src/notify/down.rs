@@ -6,73 +6,69 @@
 
 use std::time::Duration;
 
-use super::{
+use crate::{
+    conditions::{Condition, is_about_etcd},
     memory::NotificationTracker,
-    standing::{cluster_notification, is_about_etcd, notification_key},
+    notification::{Source, Subject},
 };
 use quorate_domain::{
     base::{text::sentence, time::Time},
     cell::{
         Cell,
-        problems::{Impact, Instruction, Problem, ProblemKind},
+        problems::{Command, Impact, Instruction, Problem, ProblemKind},
     },
     inventory::Mode,
     rules::playbook::model::{DestructionLevel, collect_action_calls},
     run::state::{Run, StepRun, StepStatus},
 };
 use quorate_explain::{RunView, status};
-use quorate_targets::monitoring::notify::Notification;
+use quorate_targets::monitoring::notify::NotificationKind as Kind;
 
 /// How long a cluster must serve nobody before the page is sent. It exceeds the grace period, so a repair starts first.
-pub(super) const OUTAGE_DELAY: Duration = Duration::from_secs(90);
+pub(crate) const OUTAGE_DELAY: Duration = Duration::from_secs(90);
 /// Replaces `OUTAGE_DELAY` while a repair is progressing. It still pages if the run hangs.
 const REPAIRING_DELAY: Duration = Duration::from_mins(5);
 /// The same for a rebuild, which may have a large database to restore.
 const REBUILDING_DELAY: Duration = Duration::from_mins(30);
 
 /// The cluster's `down` notification, and how long its condition must last before it is sent.
-pub(super) fn down_notification(
-    cell: &Cell,
-    id: &str,
+pub(crate) fn down_notification(
+    source: Source<'_>,
+    problems: &[Problem],
     memory: &NotificationTracker,
-    now: Time,
-) -> Option<(Notification, Duration)> {
+) -> Option<Condition> {
+    let Source { cell, now, .. } = source;
+    let problem = problems.iter().find(|one| one.kind.stops_etcd())?;
     let judgement = &cell.last_observation()?.judgement;
     if !judgement.may_be_down() && judgement.alarms.iter().flatten().next().is_none() {
         return None;
     }
-    let mut problems = cell.problems(now).into_iter();
-    let problem = problems.find(|one| one.kind.is_without_quorum() || is_alarm(one))?;
-    let is_due = is_worth_a_page(cell, &problem) && !is_held(cell, now);
-    if !is_due && !memory.is_open(&notification_key("down", id)) {
+    let is_due = is_worth_a_page(cell, problem) && !is_held(cell, now);
+    if !is_due && !memory.is_open(&source.key(Kind::Down, &Subject::Cluster)) {
         return None;
     }
     let run = cell.state.control_plane_run().filter(|run| !run.plan.is_routine());
     let next = if let Some(run) = run {
         status::run_status(&RunView::with_locks_and_queue(cell, run))
     } else {
-        let step = cell.next_step(&problem, now);
+        let step = cell.next_step(problem, now);
         step.instructions.first().map(Instruction::lines).unwrap_or_default().join(" ")
     };
     let (summary, evidence) = (&problem.summary, sentence(&judgement.reason));
     let text = format!("Not repaired yet: {summary} Evidence: {evidence} {next}");
-    let subject = run.map_or_else(|| cell.name().to_string(), |run| run.id.short());
+    let command = run.map_or_else(|| source.review(), |run| Command::ReviewRun(run.id));
     let wait = match run.filter(|run| is_progressing(cell, run)) {
         Some(run) if run.plan.destroys == DestructionLevel::Data => REBUILDING_DELAY,
         Some(_) => REPAIRING_DELAY,
         None => OUTAGE_DELAY,
     };
-    Some((cluster_notification(cell, "down", id, text, format!("quorate why {subject}")), wait))
-}
-
-fn is_alarm(problem: &Problem) -> bool {
-    matches!(problem.kind, ProblemKind::NoSpace | ProblemKind::Corrupt)
+    Some((source.notification(Kind::Down, Subject::Cluster, text, &command), wait))
 }
 
 /// Whether the problem is certain enough. Members that do not answer may still serve others, so they page only with
 /// probe triggers or an incident. An alarm pages only with probe triggers, and only if nothing else reports it.
 fn is_worth_a_page(cell: &Cell, problem: &Problem) -> bool {
-    if is_alarm(problem) {
+    if matches!(problem.kind, ProblemKind::NoSpace | ProblemKind::Corrupt) {
         let incident = problem.incident.and_then(|id| cell.state.incidents.get(&id));
         return cell.inventory().has_probe_trigger()
             && problem.run.is_none()

@@ -5,25 +5,31 @@
 //! active conditions are sent again, and those that ended meanwhile are resolved. Reports of finished runs are not
 //! repeated.
 //!
-//! `standing` lists the conditions. With `group_by: event`, `consolidate` leaves out those that another one covers.
-//! With `group_by: outage`, and always for Slack, `outages` folds them into pages.
+//! `conditions` turns a cluster's problems and runs into notifications. With `group_by: event`, `consolidate` leaves out
+//! those that another one covers. With `group_by: outage`, and always for Slack, `outages` folds them into pages. An
+//! `outbox` for each channel delivers the result.
 
 mod announcements;
+mod checks;
+mod conditions;
 mod consolidate;
+mod database;
 mod down;
+mod faults;
 mod first_probe;
 mod groups;
-mod links;
 mod memory;
+mod notification;
 mod outages;
 mod outbox;
 mod outcome;
 mod pages;
-pub(super) mod replica;
 mod resolution;
 mod round;
+mod runs;
+mod saved;
+mod server;
 mod slack;
-mod standing;
 
 use std::{iter::repeat, path::PathBuf, sync::Arc, time::Duration};
 
@@ -34,19 +40,22 @@ use tokio::{
     time::{Instant, MissedTickBehavior},
 };
 
+pub use self::{
+    database::{DatabaseStatus, run_database_notifier},
+    memory::OPEN_NOTIFICATIONS_FILE,
+    slack::preflight_slack,
+};
 use self::{
     memory::NotificationTracker,
     outbox::{Message, Outbox},
     round::{RoundSettings, Rounds},
     slack::{Board, Operation, SlackStatus},
 };
-pub(crate) use self::{memory::OPEN_NOTIFICATIONS_FILE, slack::preflight_slack};
-use crate::config::Config;
 use quorate_engine::Handle;
 use quorate_http::ApiState;
 use quorate_store::postgres::Lease;
 use quorate_targets::monitoring::{
-    notify::{Channel, DeliveryError, FINISHED, Links},
+    notify::{Channel, DeliveryError, NotificationKind as Kind},
     slack::SlackSettings,
 };
 use quorate_telemetry::metrics::Metrics;
@@ -56,29 +65,24 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The notification settings, which a reload may replace.
 #[derive(Debug)]
-pub(super) struct NotifySettings {
-    channels: Vec<Channel>,
-    pages_by_outage: bool,
-    slack: Option<SlackSettings>,
-    runbook_url: String,
-    external_url: Option<String>,
+pub struct NotifySettings {
+    /// The channels, apart from Slack.
+    pub channels: Vec<Channel>,
+    /// Whether `group_by` is `outage`.
+    pub pages_by_outage: bool,
+    /// The Slack app.
+    pub slack: Option<SlackSettings>,
+    /// The URL of the runbooks.
+    pub runbook_url: String,
+    /// The URL of the server, for links to its web UI.
+    pub external_url: Option<String>,
 }
 
 impl NotifySettings {
-    pub(super) fn from_config(config: &Config) -> Self {
-        Self {
-            channels: config.notify.clone(),
-            pages_by_outage: config.pages_by_outage,
-            slack: config.slack.clone(),
-            runbook_url: config.runbook_url.clone(),
-            external_url: config.external_url.clone(),
-        }
-    }
-
     /// Alertmanager would route a success like any other alert, so a page for each outage leaves that out.
     fn is_for_channel(&self, message: &Message, channel: &Channel) -> bool {
-        let is_success = message.told.kind == FINISHED && self.pages_by_outage;
-        standing::is_for_channel(&message.told, channel.label())
+        let is_success = message.notification.kind == Kind::Finished && self.pages_by_outage;
+        message.notification.is_for_channel(channel.label())
             && !(is_success && *channel == Channel::Alertmanager)
     }
 }
@@ -102,7 +106,7 @@ struct Notifier {
 }
 
 /// Runs the notification loop until the future is dropped.
-pub(super) async fn run(
+pub async fn run(
     handle: Handle,
     api: Arc<ApiState>,
     metrics: Arc<Metrics>,
@@ -184,8 +188,8 @@ impl Notifier {
             let own = round.messages.iter().filter(|one| settings.is_for_channel(one, channel));
             outbox.set_active(own, Instant::now());
         }
-        self.board.set_posts(round.posts, &round.unprobed, |told| {
-            resolution::resolution_text(state, told)
+        self.board.set_posts(round.posts, &round.unprobed, |notification| {
+            resolution::resolution_text(state, notification)
         });
     }
 
@@ -196,25 +200,23 @@ impl Notifier {
     ) -> Vec<BoxFuture<'static, Delivery>> {
         let (state, mut requests) = (self.handle.state(), Vec::new());
         for (channel, outbox) in &mut self.outboxes {
-            for (Message { mut told, details, link_key }, stands) in
-                outbox.take_due(channel.repeat_interval(), now)
-            {
-                if !stands && let Some(text) = resolution::resolution_text(state, &told) {
-                    told.text = text;
+            for (mut message, is_active) in outbox.take_due(channel.repeat_interval(), now) {
+                if !is_active
+                    && let Some(text) = resolution::resolution_text(state, &message.notification)
+                {
+                    message.notification.text = text;
                 }
-                let key = link_key.as_ref().unwrap_or(&told.key);
                 let page =
-                    settings.external_url.as_ref().map(|url| links::ui_page_url(url, &told, key));
-                let (channel, runbooks, at) =
-                    (channel.clone(), settings.runbook_url.clone(), state.now());
-                let metrics = Arc::clone(&self.metrics);
+                    settings.external_url.as_ref().map(|url| format!("{url}{}", message.ui_path));
+                let (channel, runbooks) = (channel.clone(), settings.runbook_url.clone());
+                let (at, metrics) = (state.now(), Arc::clone(&self.metrics));
                 let request = async move {
-                    let links = Links { runbooks: &runbooks, page: page.as_deref() };
-                    let sent = channel.deliver((&told, &details), stands, at, links).await;
+                    let outgoing = message.outgoing(is_active, &runbooks, page.as_deref());
+                    let sent = channel.deliver(&outgoing, at).await;
                     if sent.is_err() {
-                        metrics.notice_failed(&told.cluster, channel.label());
+                        metrics.notice_failed(outgoing.cluster, channel.label());
                     }
-                    Delivery::Channel(channel, told.key, sent.map(|()| stands))
+                    Delivery::Channel(channel, message.notification.key, sent.map(|()| is_active))
                 };
                 requests.push(request.boxed());
             }
@@ -271,11 +273,11 @@ impl Notifier {
         for channel in channels {
             if self.outboxes.iter().all(|(known, _)| known != channel) {
                 let mut outbox = Outbox::new(channel.min_request_interval());
-                for (_, told) in
+                for (_, notification) in
                     self.memory.inherited.iter().filter(|(by, _)| by == channel.label())
                 {
                     outbox.restore_after_restart(
-                        &self.memory.inherited_message(told),
+                        &self.memory.inherited_message(notification),
                         Instant::now(),
                         self.memory.settled,
                     );

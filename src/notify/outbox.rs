@@ -4,7 +4,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 use tokio::time::Instant;
 
-use quorate_targets::monitoring::notify::{DeliveryError, Details, Notification};
+use crate::notification::Notification;
+use quorate_targets::monitoring::notify::{DeliveryError, NotificationKind as Kind, Outgoing};
 
 /// The maximum number of concurrent requests to one channel.
 const IN_FLIGHT_MAX: usize = 16;
@@ -18,28 +19,64 @@ const REJECTED_WAIT: Duration = Duration::from_mins(2);
 const PAUSE_MAX: Duration = Duration::from_mins(15);
 
 /// The notification kinds whose conditions may seem to come and go just after startup, because they depend on probes or
-/// timers. If the previous process left one open, its resolution stays delayed even after it is detected again. `blind`
-/// means that quorate is network-isolated, and `deaf` that the heartbeat alert is missing.
-const KINDS_UNRELIABLE_AT_STARTUP: [&str; 7] =
-    ["down", "split", "history", "backup", "capability", "blind", "deaf"];
+/// timers. If the previous process left one open, its resolution stays delayed even after it is detected again.
+const KINDS_UNRELIABLE_AT_STARTUP: [Kind; 7] = [
+    Kind::Down,
+    Kind::Split,
+    Kind::History,
+    Kind::Backup,
+    Kind::Capability,
+    Kind::Blind,
+    Kind::Deaf,
+];
 
 /// A notification, as it is sent.
 #[derive(Clone, Debug)]
-pub(super) struct Message {
-    pub(super) told: Notification,
-    pub(super) details: Details,
-    /// The key of the notification whose page it links to, if that is another one.
-    pub(super) link_key: Option<String>,
+pub(crate) struct Message {
+    pub(crate) notification: Notification,
+    /// The outage that it belongs to.
+    pub(crate) outage: String,
+    /// How many batches of new requests or failures have followed its first message.
+    pub(crate) updates: u32,
+    /// The path of the page in the web UI that it links to.
+    pub(crate) ui_path: String,
 }
 
 impl From<Notification> for Message {
-    fn from(told: Notification) -> Self {
-        Self { told, details: Details::default(), link_key: None }
+    fn from(notification: Notification) -> Self {
+        Self { ui_path: notification.ui_path(), notification, outage: String::new(), updates: 0 }
+    }
+}
+
+impl Message {
+    /// What a channel gets, with the URLs of the runbooks and of its page.
+    pub(crate) fn outgoing<'a>(
+        &'a self,
+        is_active: bool,
+        runbooks: &'a str,
+        page: Option<&'a str>,
+    ) -> Outgoing<'a> {
+        let Notification { key, kind, severity, cluster, alertmanager, text, command, .. } =
+            &self.notification;
+        Outgoing {
+            key,
+            kind: *kind,
+            severity: *severity,
+            is_active,
+            cluster,
+            alertmanager: alertmanager.as_ref(),
+            text,
+            command,
+            outage: &self.outage,
+            updates: self.updates,
+            runbooks,
+            page,
+        }
     }
 }
 
 /// How long to wait after a request that failed, and had failed `failures` times before.
-pub(super) fn retry_delay(error: &DeliveryError, failures: u32) -> Duration {
+pub(crate) fn retry_delay(error: &DeliveryError, failures: u32) -> Duration {
     let backoff = (Duration::from_secs(1) * (1 << failures.min(6))).min(BACKOFF_MAX);
     match error {
         DeliveryError::Failed(_) | DeliveryError::Throttled(_, None) => backoff,
@@ -49,7 +86,7 @@ pub(super) fn retry_delay(error: &DeliveryError, failures: u32) -> Duration {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Outbox {
+pub(crate) struct Outbox {
     items: BTreeMap<String, OutboxItem>,
     /// The minimum time between two requests. If set, only one request is in flight at a time.
     spacing: Option<Duration>,
@@ -64,7 +101,7 @@ struct OutboxItem {
     /// The number of updates in the version that was last sent.
     sent_updates: u32,
     /// True while the condition is active, false once it is resolved.
-    stands: bool,
+    is_active: bool,
     /// The last delivery that the channel accepted: whether it reported the condition as active, and when.
     known: Option<(bool, Instant)>,
     /// Whether the previous quorate process left this notification open, and this one has not delivered it yet.
@@ -81,8 +118,8 @@ impl OutboxItem {
     fn new(message: &Message, now: Instant) -> Self {
         Self {
             message: message.clone(),
-            sent_updates: message.details.updates,
-            stands: false,
+            sent_updates: message.updates,
+            is_active: false,
             known: None,
             is_inherited: false,
             not_before: now,
@@ -98,55 +135,59 @@ impl OutboxItem {
     }
 
     fn is_open(&self) -> bool {
-        self.stands || self.is_under_way || self.may_be_open_at_channel()
+        self.is_active || self.is_under_way || self.may_be_open_at_channel()
     }
 }
 
 /// Whether a notification reports a one-off event or a failed run, rather than an ongoing condition. Once the channel
 /// has accepted such a report, it is not sent again after a restart.
-fn is_completion_report(told: &Notification) -> bool {
-    told.is_event() || told.kind == "failed"
+fn is_completion_report(notification: &Notification) -> bool {
+    notification.kind.is_event() || notification.kind == Kind::Failed
 }
 
 impl Outbox {
-    pub(super) fn new(spacing: Option<Duration>) -> Self {
+    pub(crate) fn new(spacing: Option<Duration>) -> Self {
         Self { spacing, ..Self::default() }
     }
 
     /// When the current pause ends.
-    pub(super) fn resumes_at(&self, now: Instant) -> Option<Instant> {
+    pub(crate) fn resumes_at(&self, now: Instant) -> Option<Instant> {
         self.paused_until.filter(|until| *until > now)
     }
 
     /// Adds a notification that the channel may have received before a restart. It is resolved at `by`, unless it is
     /// active again.
-    pub(super) fn restore_after_restart(&mut self, message: &Message, now: Instant, by: Instant) {
-        let known = is_completion_report(&message.told).then_some((true, now));
+    pub(crate) fn restore_after_restart(&mut self, message: &Message, now: Instant, by: Instant) {
+        let known = is_completion_report(&message.notification).then_some((true, now));
         let item =
             OutboxItem { is_inherited: true, held: by, known, ..OutboxItem::new(message, now) };
-        self.items.insert(message.told.key.clone(), item);
+        self.items.insert(message.notification.key.clone(), item);
     }
 
     /// The notifications that were sent or are being sent, and whose resolution the channel has not yet accepted.
-    pub(super) fn open_notifications(&self) -> impl Iterator<Item = &Notification> {
+    pub(crate) fn open_notifications(&self) -> impl Iterator<Item = &Notification> {
         let open = self.items.values().filter(|item| item.is_open());
-        open.filter(|item| item.known.is_some() || !is_completion_report(&item.message.told))
-            .map(|item| &item.message.told)
+        open.filter(|item| {
+            item.known.is_some() || !is_completion_report(&item.message.notification)
+        })
+        .map(|item| &item.message.notification)
     }
 
     /// Replaces the set of active notifications.
-    pub(super) fn set_active<'n>(
+    pub(crate) fn set_active<'n>(
         &mut self,
         standing: impl IntoIterator<Item = &'n Message>,
         now: Instant,
     ) {
-        self.items.values_mut().for_each(|item| item.stands = false);
+        self.items.values_mut().for_each(|item| item.is_active = false);
         for message in standing {
-            let told = &message.told;
-            let item =
-                self.items.entry(told.key.clone()).or_insert_with(|| OutboxItem::new(message, now));
-            (item.message, item.stands) = (message.clone(), true);
-            if !KINDS_UNRELIABLE_AT_STARTUP.contains(&told.kind) {
+            let notification = &message.notification;
+            let item = self
+                .items
+                .entry(notification.key.clone())
+                .or_insert_with(|| OutboxItem::new(message, now));
+            (item.message, item.is_active) = (message.clone(), true);
+            if !KINDS_UNRELIABLE_AT_STARTUP.contains(&notification.kind) {
                 item.held = now;
             }
         }
@@ -155,7 +196,7 @@ impl Outbox {
 
     /// Takes the notifications to send now, each with whether it is active. Those with fewer failures come first, then
     /// the critical ones.
-    pub(super) fn take_due(
+    pub(crate) fn take_due(
         &mut self,
         repeats: Option<Duration>,
         now: Instant,
@@ -168,34 +209,34 @@ impl Outbox {
             at_once.saturating_sub(self.items.values().filter(|item| item.is_under_way).count());
         let is_due = |item: &&mut OutboxItem| {
             let is_news = item.failures > 0
-                || (item.stands && item.sent_updates != item.message.details.updates)
+                || (item.is_active && item.sent_updates != item.message.updates)
                 || item.known.is_none_or(|(stood, at)| {
                     // `repeats` is set for a channel that expires alerts unless they are sent again. An alert from the
                     // previous process may be about to expire, so it is resent at once, unless it is a one-off event.
                     let is_renewed = |every: Duration| {
                         if item.is_inherited {
-                            !item.message.told.is_event()
+                            !item.message.notification.kind.is_event()
                         } else {
                             now >= at + every
                         }
                     };
-                    stood != item.stands || (item.stands && repeats.is_some_and(is_renewed))
+                    stood != item.is_active || (item.is_active && repeats.is_some_and(is_renewed))
                 });
-            let is_known = item.stands || now >= item.held;
+            let is_known = item.is_active || now >= item.held;
             is_news && is_known && !item.is_under_way && now >= item.not_before
         };
         let mut due: Vec<_> = self.items.values_mut().filter(is_due).collect();
-        due.sort_by_key(|item| (item.failures, !item.message.told.is_critical));
+        due.sort_by_key(|item| (item.failures, item.message.notification.severity));
         let send = |item: &mut OutboxItem| {
-            (item.is_under_way, item.sent_updates) = (true, item.message.details.updates);
-            (item.message.clone(), item.stands)
+            (item.is_under_way, item.sent_updates) = (true, item.message.updates);
+            (item.message.clone(), item.is_active)
         };
         due.into_iter().take(room).map(send).collect()
     }
 
     /// Records the result of a request: whether the notification was sent as active, or why it was not accepted.
     /// Returns its number of consecutive failures.
-    pub(super) fn record_delivery(
+    pub(crate) fn record_delivery(
         &mut self,
         key: &str,
         sent: &Result<bool, DeliveryError>,
@@ -205,8 +246,9 @@ impl Outbox {
         let Some(item) = self.items.get_mut(key) else { return 0 };
         item.is_under_way = false;
         let error = match sent {
-            Ok(stands) => {
-                (item.known, item.failures, item.is_inherited) = (Some((*stands, now)), 0, false);
+            Ok(is_active) => {
+                (item.known, item.failures, item.is_inherited) =
+                    (Some((*is_active, now)), 0, false);
                 return 0;
             }
             Err(error) => error,
@@ -226,13 +268,11 @@ mod tests {
     use super::*;
 
     fn sample_notification() -> Message {
-        sample_of_kind("blind")
+        sample_of_kind(Kind::Blind)
     }
 
-    fn sample_of_kind(kind: &'static str) -> Message {
-        let (key, text, command) = ("k".into(), String::new(), String::new());
-        let (is_critical, cluster) = (true, "c".into());
-        Notification { key, kind, is_critical, cluster, alertmanager: None, text, command }.into()
+    fn sample_of_kind(kind: Kind) -> Message {
+        crate::saved::restore_notification(kind, "k", &"c".into()).into()
     }
 
     #[test]
@@ -243,7 +283,7 @@ mod tests {
             began,
             began + Duration::from_secs(100),
         );
-        for (second, stands, wanted) in [
+        for (second, is_active, wanted) in [
             (0, false, None),
             (2, true, Some(true)),
             (4, false, None),
@@ -252,11 +292,11 @@ mod tests {
             (100, false, Some(false)),
         ] {
             let now = began + Duration::from_secs(second);
-            outbox.set_active(&[sample_notification()][..usize::from(stands)], now);
-            let sent = outbox.take_due(None, now).pop().map(|(_, stands)| stands);
+            outbox.set_active(&[sample_notification()][..usize::from(is_active)], now);
+            let sent = outbox.take_due(None, now).pop().map(|(_, is_active)| is_active);
             assert_eq!(sent, wanted, "at {second}");
             if sent.is_some() {
-                outbox.record_delivery("k", &Ok(stands), now);
+                outbox.record_delivery("k", &Ok(is_active), now);
             }
         }
     }
@@ -265,17 +305,17 @@ mod tests {
     fn inherited_reports_are_not_repeated() {
         let (now, minute) = (Instant::now(), Duration::from_mins(1));
         for (kind, repeats, sent) in [
-            ("finished", None, 0),
-            ("finished", Some(minute), 0),
-            ("failed", None, 0),
-            ("failed", Some(minute), 1),
+            (Kind::Finished, None, 0),
+            (Kind::Finished, Some(minute), 0),
+            (Kind::Failed, None, 0),
+            (Kind::Failed, Some(minute), 1),
         ] {
             let (report, mut outbox) = ([sample_of_kind(kind)], Outbox::default());
             outbox.set_active(&report, now);
             assert_eq!(outbox.open_notifications().count(), 0, "the next process has to send it");
             outbox.restore_after_restart(&report[0], now, now);
             outbox.set_active(&report, now);
-            assert_eq!(outbox.take_due(repeats, now + minute).len(), sent, "{kind} {repeats:?}");
+            assert_eq!(outbox.take_due(repeats, now + minute).len(), sent, "{kind:?} {repeats:?}");
         }
     }
 
@@ -284,7 +324,7 @@ mod tests {
         let (standing, began, mut outbox) =
             ([sample_notification()], Instant::now(), Outbox::default());
         // Columns: second, whether the condition is active, whether the channel works, what is sent.
-        for (second, stands, works, wanted) in [
+        for (second, is_active, works, wanted) in [
             (5, false, true, None),
             (20, true, false, Some(true)),
             (21, true, false, Some(true)),
@@ -301,9 +341,11 @@ mod tests {
             (330, false, true, None),
         ] {
             let now = began + Duration::from_secs(second);
-            outbox.set_active(&standing[..usize::from(stands)], now);
-            let sent =
-                outbox.take_due(Some(Duration::from_mins(1)), now).pop().map(|(_, stands)| stands);
+            outbox.set_active(&standing[..usize::from(is_active)], now);
+            let sent = outbox
+                .take_due(Some(Duration::from_mins(1)), now)
+                .pop()
+                .map(|(_, is_active)| is_active);
             assert_eq!(sent, wanted, "at {second}");
             assert!(outbox.take_due(None, now).is_empty(), "it is under way");
             if sent.is_some() {

@@ -2,9 +2,12 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use crate::{
+    notification::{Notification, Source, Subject},
+    runs::started_action_calls,
+};
 use quorate_domain::{
-    base::time::Time,
-    cell::Cell,
+    cell::{Cell, problems::Command},
     incident::Incident,
     rules::playbook::model::{ActionCall, DestructionLevel, collect_action_calls},
     run::{
@@ -14,7 +17,7 @@ use quorate_domain::{
     },
 };
 use quorate_explain::{RunView, problem, status};
-use quorate_targets::monitoring::notify::{FINISHED, Notification};
+use quorate_targets::monitoring::notify::{NotificationKind as Kind, Severity};
 
 /// How long the notification of a run's outcome stays active. A failure stays active for longer if its incident is
 /// still open and has no later run.
@@ -29,10 +32,10 @@ const NOTES_MAX: usize = 5;
 
 /// The outcomes of a cluster's recent runs. Scheduled runs are announced only if they fail, and diagnostics only
 /// if they fail and should have sent a message.
-pub(super) fn recent_outcome_notifications(
-    cell: &Cell,
-    now: Time,
+pub(crate) fn recent_outcome_notifications(
+    source: Source<'_>,
 ) -> impl Iterator<Item = Notification> {
+    let Source { cell, now, .. } = source;
     let is_recent = move |run: &Run| now.since(run.at) < ANNOUNCED_FOR;
     // Runs do not end in the order in which they started.
     let recent = cell.state.runs.values().filter(move |run| is_recent(run));
@@ -40,7 +43,7 @@ pub(super) fn recent_outcome_notifications(
     let unresolved = last_runs.filter_map(|(id, ..)| cell.state.runs.get(id));
     let older = unresolved
         .filter(move |run| !is_recent(run))
-        .filter_map(|run| outcome_notification(cell, run));
+        .filter_map(move |run| outcome_notification(source, run));
     let is_settled = move |run: &Run| {
         let incident = run.incident.and_then(|id| cell.state.incidents.get(&id));
         let is_repaired = |one: &Incident| {
@@ -56,9 +59,9 @@ pub(super) fn recent_outcome_notifications(
             )
     };
     let recent = recent.filter_map(move |run| {
-        outcome_notification(cell, run).filter(|one| one.is_event() || !is_settled(run))
+        outcome_notification(source, run).filter(|one| one.kind.is_event() || !is_settled(run))
     });
-    recent.chain(older.filter(|one| !one.is_event()))
+    recent.chain(older.filter(|one| !one.kind.is_event()))
 }
 
 /// Whether a backup or drill has been followed by one that succeeded.
@@ -71,15 +74,16 @@ fn is_superseded(cell: &Cell, run: &Run) -> bool {
         })
 }
 
-fn outcome_notification(cell: &Cell, run: &Run) -> Option<Notification> {
+fn outcome_notification(source: Source<'_>, run: &Run) -> Option<Notification> {
+    let cell = source.cell;
     let is_diagnostic = cell.state.is_diagnostic(run);
     let kind = match run.finished.as_ref()?.0 {
-        Outcome::Succeeded | Outcome::Cancelled => FINISHED,
+        Outcome::Succeeded | Outcome::Cancelled => Kind::Finished,
         // A diagnostic pages nobody.
-        _ if is_diagnostic => FINISHED,
-        Outcome::Undone | Outcome::Failed | Outcome::Parked => "failed",
+        _ if is_diagnostic => Kind::Finished,
+        Outcome::Undone | Outcome::Failed | Outcome::Parked => Kind::Failed,
     };
-    if (kind == FINISHED && run.plan.is_routine())
+    if (kind == Kind::Finished && run.plan.is_routine())
         || (is_diagnostic && !failed_before_its_message(cell, run))
     {
         return None;
@@ -96,22 +100,14 @@ fn outcome_notification(cell: &Cell, run: &Run) -> Option<Notification> {
         RunView::detailed(cell, run, run.at)
     };
     let lines = [status::run_status(&view), problem::describe_run_target(cell, run)];
-    Some(Notification {
-        key: format!("quorate/{kind}/{}", run.id),
-        kind,
-        // Severity depends on the plan, so it stays the same while the notification is active. Alertmanager would treat
-        // a changed severity label as a new alert.
-        is_critical: kind != FINISHED && run.plan.destroys == DestructionLevel::Data,
-        cluster: cell.name().clone(),
-        alertmanager: cell.inventory().alertmanager.clone(),
-        text: lines
-            .into_iter()
-            .chain(result_notes(run))
-            .chain(losses)
-            .collect::<Vec<_>>()
-            .join(" "),
-        command: format!("quorate why {}", run.id.short()),
-    })
+    let text =
+        lines.into_iter().chain(result_notes(run)).chain(losses).collect::<Vec<_>>().join(" ");
+    let command = Command::ReviewRun(run.id);
+    let mut notification = source.notification(kind, Subject::Run(run.id), text, &command);
+    if kind == Kind::Failed && run.plan.destroys == DestructionLevel::Data {
+        notification.severity = Severity::Critical;
+    }
+    Some(notification)
 }
 
 /// Whether a run should have sent a message, but failed without sending any.
@@ -119,8 +115,7 @@ fn failed_before_its_message(cell: &Cell, run: &Run) -> bool {
     let sends = |call: &ActionCall| cell.sends_message(&call.action);
     !matches!(run.finished, Some((Outcome::Succeeded | Outcome::Cancelled, ..)))
         && collect_action_calls(&run.plan.steps).into_iter().any(sends)
-        && !super::standing::started_action_calls(run)
-            .any(|(_, call, row)| sends(call) && row.output().is_some())
+        && !started_action_calls(run).any(|(_, call, row)| sends(call) && row.output().is_some())
 }
 
 /// What a successful run that destroys nothing has recorded since its first change, such as the space that it freed.

@@ -18,11 +18,11 @@ const WAIT_MAX: Duration = Duration::from_mins(1);
 
 /// Since when each cluster has been without probe results.
 #[derive(Debug, Default)]
-pub(super) struct FirstProbeWaits(BTreeMap<ClusterName, Instant>);
+pub(crate) struct FirstProbeWaits(BTreeMap<ClusterName, Instant>);
 
 impl FirstProbeWaits {
     /// The clusters whose first probe is still awaited.
-    pub(super) fn unprobed_clusters(
+    pub(crate) fn unprobed_clusters(
         &mut self,
         state: &EngineState,
         now: Instant,

@@ -10,9 +10,13 @@ use serde_json::{Value as Json, json};
 use tokio::time::Instant;
 
 use super::post::{Post, SECTION_BYTES_MAX, message_fields, shorten};
-use crate::app::notify::outbox::retry_delay;
+use crate::{
+    notification::Notification,
+    outbox::retry_delay,
+    saved::{restore_notification, restore_request},
+};
 use quorate_domain::base::id::ClusterName;
-use quorate_targets::monitoring::notify::{DeliveryError, KINDS, Notification};
+use quorate_targets::monitoring::notify::{DeliveryError, NotificationKind as Kind};
 
 /// Slack accepts one message a second.
 const REQUEST_SPACING: Duration = Duration::from_secs(1);
@@ -28,7 +32,7 @@ const DELETED_ERRORS: [&str; 3] =
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct SavedPost {
     cluster: ClusterName,
-    kind: String,
+    kind: Kind,
     key: String,
     /// Its channel and timestamp, once it is posted.
     place: Option<(String, String)>,
@@ -37,10 +41,10 @@ struct SavedPost {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::app::notify) struct SavedPosts(BTreeMap<String, SavedPost>);
+pub(crate) struct SavedPosts(BTreeMap<String, SavedPost>);
 
 impl SavedPosts {
-    pub(in crate::app::notify) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }
@@ -73,10 +77,10 @@ struct Entry {
 
 /// A call of Slack's Web API.
 #[derive(Clone, Debug)]
-pub(in crate::app::notify) struct Operation {
-    pub(in crate::app::notify) method: &'static str,
-    pub(in crate::app::notify) body: Json,
-    pub(in crate::app::notify) cluster: ClusterName,
+pub(crate) struct Operation {
+    pub(crate) method: &'static str,
+    pub(crate) body: Json,
+    pub(crate) cluster: ClusterName,
     id: String,
     change: Change,
 }
@@ -90,7 +94,7 @@ enum Change {
 
 /// The messages that are open, or still have to be closed.
 #[derive(Debug, Default)]
-pub(in crate::app::notify) struct Board {
+pub(crate) struct Board {
     entries: BTreeMap<String, Entry>,
     is_busy: bool,
     paused_until: Option<Instant>,
@@ -109,37 +113,20 @@ impl Entry {
         }
     }
 
-    /// The notification that a saved key stands for, as far as its resolution needs it.
-    fn notification(&self, kind: &str, key: &str) -> Option<Notification> {
-        let (kind, _) = KINDS.into_iter().find(|(known, _)| *known == kind)?;
-        let (key, cluster, text, command) =
-            (key.to_owned(), self.saved.cluster.clone(), String::new(), String::new());
-        Some(Notification {
-            key,
-            kind,
-            is_critical: false,
-            cluster,
-            alertmanager: None,
-            text,
-            command,
-        })
-    }
-
     /// Queues the new events, and what became of the requests that have ended.
     fn add_events(
         &mut self,
         events: &[(Notification, bool)],
         resolve: &impl Fn(&Notification) -> Option<String>,
     ) {
-        let current = events.iter().map(|(told, _)| told.key.clone()).collect();
+        let current = events.iter().map(|(notification, _)| notification.key.clone()).collect();
         let before = std::mem::replace(&mut self.saved.events, current);
-        let ended =
-            before.difference(&self.saved.events).filter(|key| key.starts_with("quorate/ask/run_"));
+        let ended = before.difference(&self.saved.events);
         let ended: Vec<_> = ended
-            .filter_map(|key| Some((resolve(&self.notification("ask", key)?)?, false)))
+            .filter_map(|key| Some((resolve(&restore_request(key, &self.saved.cluster)?)?, false)))
             .collect();
-        let new = events.iter().filter(|(told, _)| !before.contains(&told.key));
-        let new = new.map(|(told, is_urgent)| (told.text.clone(), *is_urgent));
+        let new = events.iter().filter(|(notification, _)| !before.contains(&notification.key));
+        let new = new.map(|(notification, is_urgent)| (notification.text.clone(), *is_urgent));
         let room = PENDING_LINES_MAX.saturating_sub(self.lines.len());
         self.lines.extend(ended.into_iter().chain(new).take(room));
     }
@@ -148,9 +135,8 @@ impl Entry {
         if std::mem::replace(&mut self.is_over, true) {
             return;
         }
-        if let Some(body) =
-            self.notification(&self.saved.kind, &self.saved.key).and_then(|told| resolve(&told))
-        {
+        let SavedPost { kind, key, cluster, .. } = &self.saved;
+        if let Some(body) = resolve(&restore_notification(*kind, key, cluster)) {
             // A message that Slack never showed would otherwise only say that it is over.
             let first = self.shown.is_none().then(|| self.wanted.take()).flatten();
             self.lines.extend(first.map(|content| (content.body, false)));
@@ -207,19 +193,19 @@ impl Entry {
 }
 
 impl Board {
-    pub(in crate::app::notify) fn restore(saved: SavedPosts) -> Self {
+    pub(crate) fn restore(saved: SavedPosts) -> Self {
         let entries = saved.0.into_iter().map(|(id, saved)| (id, Entry::new(saved)));
         Self { entries: entries.collect(), ..Self::default() }
     }
 
-    pub(in crate::app::notify) fn to_saved(&self) -> SavedPosts {
+    pub(crate) fn to_saved(&self) -> SavedPosts {
         let posted = self.entries.iter().filter(|(_, entry)| entry.saved.place.is_some());
         SavedPosts(posted.map(|(id, entry)| (id.clone(), entry.saved.clone())).collect())
     }
 
     /// Sets what the messages should show. One that is missing is closed with the text from `resolve`, unless its
     /// cluster is `unprobed`.
-    pub(in crate::app::notify) fn set_posts(
+    pub(crate) fn set_posts(
         &mut self,
         posts: Vec<Post>,
         unprobed: &BTreeSet<ClusterName>,
@@ -230,7 +216,7 @@ impl Board {
             if is_open && !self.entries.contains_key(&id) {
                 let saved = SavedPost {
                     cluster,
-                    kind: kind.into(),
+                    kind,
                     key: key.clone(),
                     place: None,
                     events: BTreeSet::new(),
@@ -262,16 +248,12 @@ impl Board {
     }
 
     /// When the next request may be sent, if that is later than `now`.
-    pub(in crate::app::notify) fn resumes_at(&self, now: Instant) -> Option<Instant> {
+    pub(crate) fn resumes_at(&self, now: Instant) -> Option<Instant> {
         self.paused_until.filter(|until| *until > now)
     }
 
     /// The next request to send. Messages go before replies, and open ones before those that are over.
-    pub(in crate::app::notify) fn take_due(
-        &mut self,
-        channel: &str,
-        now: Instant,
-    ) -> Option<Operation> {
+    pub(crate) fn take_due(&mut self, channel: &str, now: Instant) -> Option<Operation> {
         if self.is_busy || self.resumes_at(now).is_some() {
             return None;
         }
@@ -286,7 +268,7 @@ impl Board {
         Some(operation)
     }
 
-    pub(in crate::app::notify) fn record(
+    pub(crate) fn record(
         &mut self,
         operation: Operation,
         result: &Result<Json, DeliveryError>,

@@ -1,10 +1,11 @@
 //! The text of a resolved notification: what is true now, instead of the problem that it first reported.
 
+use crate::{
+    notification::{Notification, Subject},
+    pages, server,
+};
 use quorate_domain::{
-    base::{
-        id::{IncidentId, LossId, RunId},
-        text::sentence,
-    },
+    base::{id::LossId, text::sentence},
     cell::Cell,
     etcd::recovery::loss::LossState,
     incident::Incident,
@@ -12,60 +13,59 @@ use quorate_domain::{
 };
 use quorate_engine::state::EngineState;
 use quorate_explain::{RunView, problem, status};
-use quorate_targets::monitoring::notify::{Notification, OUTAGE};
+use quorate_targets::monitoring::notify::NotificationKind as Kind;
 
 /// Describes why a notification is no longer active. Returns `None` for a one-off event, which keeps its text.
-pub(super) fn resolution_text(state: &EngineState, told: &Notification) -> Option<String> {
-    if told.is_event() {
+pub(crate) fn resolution_text(state: &EngineState, notification: &Notification) -> Option<String> {
+    if notification.kind.is_event() {
         return None;
     }
-    if told.kind == "database" {
-        return Some(super::replica::rollback_resolved_text(state));
+    if notification.subject == Subject::Server {
+        return Some(server::resolved_text(state));
     }
-    let cluster = &told.cluster;
+    let cluster = &notification.cluster;
     let Some(cell) = state.cell(cluster.as_str()).filter(|cell| !cell.setup.is_retired) else {
         return Some(format!("Closed: {cluster} is no longer in the configuration."));
     };
-    // A key is `quorate/KIND/ID`, sometimes with further parts.
-    let id = told.key.split('/').nth(2).unwrap_or_default();
-    let run = RunId::parse(id).and_then(|id| cell.state.runs.get(&id));
-    let incident = IncidentId::parse(id).and_then(|id| cell.state.incidents.get(&id));
-    Some(match (told.kind, run, incident) {
-        ("ask" | "escalate" | "failed", ..) if id == "group" => format!(
+    let run = notification.run(&cell);
+    let incident = notification.incident(&cell).filter(|_| run.is_none());
+    Some(match (notification.kind, &notification.subject, run, incident) {
+        (_, Subject::Group(_), ..) => format!(
             "Closed: no request or problem of this kind is open any more for the nodes in {cluster} that alerted \
              together. Run `quorate why {cluster}` for their state."
         ),
-        (OUTAGE, ..) => super::pages::resolved_text(&cell, &told.key, state.now()),
-        ("breaker", ..) => format!("Resolved: the circuit breaker of {cluster} was reset."),
-        ("ask", Some(run), _) => approval_resolution_text(&cell, run),
-        ("park", Some(run), _) if run.parked.is_some() => {
+        (Kind::Outage, ..) => pages::resolved_text(&cell, notification.severity, state.now()),
+        (Kind::Breaker, ..) => format!("Resolved: the circuit breaker of {cluster} was reset."),
+        (Kind::Ask, _, Some(run), _) => approval_resolution_text(&cell, run),
+        (Kind::Park, _, Some(run), _) if run.parked.is_some() => {
             format!("Update: {} in {cluster} was resumed, and has parked again.", run.id.short())
         }
-        ("park", Some(run), _) => {
+        (Kind::Park, _, Some(run), _) => {
             let status = status::run_status(&RunView::summary(run));
             format!(
                 "{status} The run is no longer parked. {}",
                 problem::describe_run_target(&cell, run)
             )
         }
-        ("failed", Some(run), _) => failure_resolution_text(&cell, run),
-        (_, _, Some(incident)) => incident_resolution_text(&cell, incident),
-        ("loss", ..) => loss_resolution_text(&cell, id),
-        ("capability", ..) => {
-            let check = told.key.rsplit('/').next().unwrap_or_default();
+        (Kind::Failed, _, Some(run), _) => failure_resolution_text(&cell, run),
+        (.., Some(incident)) => incident_resolution_text(&cell, incident),
+        (_, Subject::Loss(id), ..) => loss_resolution_text(&cell, *id),
+        (_, Subject::Check(check), ..) => {
             format!("Resolved: the `{check}` check of {cluster} passes again.")
         }
-        ("backup", ..) => format!("Resolved: no scheduled backup of {cluster} is overdue."),
-        ("blind", ..) => {
+        (Kind::Backup, ..) => format!("Resolved: no scheduled backup of {cluster} is overdue."),
+        (Kind::Blind, ..) => {
             format!("Resolved: quorate reaches the control targets of {cluster} again.")
         }
-        ("deaf", ..) => format!("Resolved: heartbeat alerts from {cluster} arrive again."),
-        ("history", ..) if cell.last_observation().is_some_and(|it| it.judgement.has_quorum()) => {
+        (Kind::Deaf, ..) => format!("Resolved: heartbeat alerts from {cluster} arrive again."),
+        (Kind::History, ..)
+            if cell.last_observation().is_some_and(|it| it.judgement.has_quorum()) =>
+        {
             format!(
                 "Resolved: quorate trusts etcd in {cluster} again, so backups and repairs resume."
             )
         }
-        ("split", ..) => {
+        (Kind::Split, ..) => {
             format!(
                 "Resolved: only one cluster has a leader now. {}",
                 problem::describe_etcd(&cell)
@@ -81,9 +81,9 @@ pub(super) fn resolution_text(state: &EngineState, told: &Notification) -> Optio
     })
 }
 
-fn loss_resolution_text(cell: &Cell, id: &str) -> String {
+fn loss_resolution_text(cell: &Cell, id: LossId) -> String {
     let cluster = cell.name();
-    match LossId::parse(id).and_then(|id| Some(&cell.state.losses.get(&id)?.state)) {
+    match cell.state.losses.get(&id).map(|loss| &loss.state) {
         Some(LossState::Acknowledged { by, reason, .. }) => format!(
             "Acknowledged: {by} acknowledged the possible data loss in {cluster}. Reason: {}",
             sentence(reason)

@@ -3,14 +3,14 @@
 
 use serde_json::{Value as Json, json};
 
-use crate::app::notify::{consolidate::run_and_incident, outages::Severity, pages::OutageReport};
+use crate::{notification::Notification, pages::OutageReport};
 use quorate_domain::{
     base::{id::ClusterName, text, time::format_duration},
     run::state::Run,
 };
 use quorate_explain::{GroupedRequestView, RequestGroupView, needs_full_review, request_token};
 use quorate_http::chat::{CHAT_SNOOZE, ChatAction};
-use quorate_targets::monitoring::notify::{Notification, OUTAGE, escape_for_slack};
+use quorate_targets::monitoring::notify::{NotificationKind as Kind, Severity, escape_for_slack};
 
 /// Slack accepts 3,000 characters in a section, 150 in a header, and 50 blocks.
 pub(super) const SECTION_BYTES_MAX: usize = 2900;
@@ -21,12 +21,12 @@ const REQUEST_BYTES_MAX: usize = 9000;
 
 /// What one message should show now.
 #[derive(Clone, Debug)]
-pub(in crate::app::notify) struct Post {
+pub(crate) struct Post {
     /// The same for as long as it is one message.
     pub(super) id: String,
     pub(super) cluster: ClusterName,
     /// The kind and key from which its resolution is worded.
-    pub(super) kind: &'static str,
+    pub(super) kind: Kind,
     pub(super) key: String,
     /// False once its outage is over.
     pub(super) is_open: bool,
@@ -39,49 +39,51 @@ pub(in crate::app::notify) struct Post {
 }
 
 impl Post {
-    pub(in crate::app::notify) fn for_notification(told: &Notification) -> Self {
+    pub(crate) fn for_notification(notification: &Notification) -> Self {
         Self {
-            id: told.key.clone(),
-            cluster: told.cluster.clone(),
-            kind: told.kind,
-            key: told.key.clone(),
+            id: notification.key.clone(),
+            cluster: notification.cluster.clone(),
+            kind: notification.kind,
+            key: notification.key.clone(),
             is_open: true,
             title: String::new(),
-            body: format!("{}\n{}", told.text, told.command),
+            body: format!("{}\n{}", notification.text, notification.command),
             requests: Vec::new(),
             events: Vec::new(),
         }
     }
 
-    pub(in crate::app::notify) fn for_outage(
-        report: &OutageReport<'_>,
-        external_url: Option<&str>,
-    ) -> Self {
+    pub(crate) fn for_outage(report: &OutageReport<'_>, external_url: Option<&str>) -> Self {
         let (outage, cluster) = (&report.current.outage, report.cell.name());
         let worst = outage.pages.first().copied();
         let severity = worst.unwrap_or(Severity::Info);
         let news = report.announced_keys(severity);
         // The end of a request is already in the thread.
-        let is_refusal = |told: &Notification| {
-            told.is_event()
-                && run_and_incident(report.cell, told)
-                    .0
-                    .is_some_and(|run| run.approval_failure().is_some())
+        let is_refusal = |notification: &Notification| {
+            notification.kind.is_event()
+                && notification.run(report.cell).is_some_and(|run| run.approval_failure().is_some())
         };
-        let events =
-            report.current.items.iter().filter(|item| item.is_due && !is_refusal(&item.told));
+        let events = report
+            .current
+            .items
+            .iter()
+            .filter(|item| item.is_due && !is_refusal(&item.notification));
         Self {
             id: outage.id.clone(),
             cluster: cluster.clone(),
-            kind: OUTAGE,
-            key: format!("quorate/{OUTAGE}/{}/{}", outage.id, severity.label()),
+            kind: Kind::Outage,
+            key: report.page_key(severity),
             is_open: worst.is_some(),
             title: report.title(severity),
             body: format!("{}\nquorate why {cluster}", report.lines(false).join("\n")),
             requests: request_blocks(report, external_url),
             events: events
                 .map(|item| {
-                    (item.told.clone(), news.contains(&item.told.key) || item.told.kind == "down")
+                    (
+                        item.notification.clone(),
+                        news.contains(&item.notification.key)
+                            || item.notification.kind == Kind::Down,
+                    )
                 })
                 .collect(),
         }

@@ -5,8 +5,8 @@ mod clicks;
 mod post;
 mod status;
 
-pub(crate) use self::status::preflight_slack;
-pub(super) use self::{
+pub use self::status::preflight_slack;
+pub(crate) use self::{
     board::{Board, Operation, SavedPosts},
     clicks::listen,
     post::Post,

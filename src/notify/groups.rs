@@ -4,17 +4,21 @@ use std::{collections::BTreeMap, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
+use crate::{
+    conditions::Condition,
+    notification::{Notification, Subject},
+};
 use quorate_domain::{
     base::{
         id::{ClusterName, IncidentId},
         text,
         time::Time,
     },
-    cell::{Cell, admission::Waiter},
+    cell::{Cell, admission::Waiter, problems::Command},
     incident::Incident,
     run::state::Run,
 };
-use quorate_targets::monitoring::notify::{FINISHED, Notification};
+use quorate_targets::monitoring::notify::{NotificationKind as Kind, Severity};
 
 /// How long a group's notification waits for the other nodes.
 const GATHER_DELAY: Duration = Duration::from_secs(10);
@@ -29,11 +33,11 @@ const LISTED_MAX: usize = 10;
 ///
 /// An incident stays in its group when others close, so that a shrinking group keeps its key and does not page again.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct GroupMembership(BTreeMap<ClusterName, BTreeMap<IncidentId, IncidentId>>);
+pub(crate) struct GroupMembership(BTreeMap<ClusterName, BTreeMap<IncidentId, IncidentId>>);
 
 impl GroupMembership {
     /// The membership after adding the current groups of `cells`, and dropping incidents that closed long ago.
-    pub(super) fn updated<'c>(&self, cells: impl Iterator<Item = &'c Cell>, now: Time) -> Self {
+    pub(crate) fn updated<'c>(&self, cells: impl Iterator<Item = &'c Cell>, now: Time) -> Self {
         let mut clusters = BTreeMap::new();
         for cell in cells {
             let mut members = self.0.get(cell.name()).cloned().unwrap_or_default();
@@ -58,16 +62,16 @@ impl GroupMembership {
         Self(clusters)
     }
 
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    pub(super) fn group_of(&self, cell: &Cell, incident: IncidentId) -> Option<IncidentId> {
+    pub(crate) fn group_of(&self, cell: &Cell, incident: IncidentId) -> Option<IncidentId> {
         self.0.get(cell.name())?.get(&incident).copied()
     }
 
     /// Whether a repair of one of the group's nodes is working or queued.
-    pub(super) fn is_busy(&self, cell: &Cell, group: IncidentId) -> bool {
+    pub(crate) fn is_busy(&self, cell: &Cell, group: IncidentId) -> bool {
         let working = cell.state.open_runs().filter(|run| !run.waits_for_operator());
         let queued = cell.queue().iter().filter_map(|entry| match entry.waiter {
             Waiter::Incident(id) => Some(id),
@@ -80,7 +84,7 @@ impl GroupMembership {
 
 /// The notifications that a group shares, one for each topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum GroupTopic {
+pub(crate) enum GroupTopic {
     Requests,
     Blocked,
     Escalated,
@@ -89,21 +93,21 @@ pub(super) enum GroupTopic {
 }
 
 impl GroupTopic {
-    /// The topic of a notification about `run`, or about an incident. `None` if it is always sent by itself: a parked
+    /// The topic of a notification about a run or an incident. `None` if it is always sent by itself: a parked
     /// run, a playbook's message, or the failure of a run that may destroy data.
-    pub(super) fn of(notification: &Notification, run: Option<&Run>) -> Option<Self> {
+    pub(crate) fn of(notification: &Notification) -> Option<Self> {
         match notification.kind {
-            "ask" if run.is_some() => Some(Self::Requests),
-            "ask" => Some(Self::Blocked),
-            "escalate" => Some(Self::Escalated),
-            "failed" if !notification.is_critical => Some(Self::Failed),
-            FINISHED => Some(Self::Finished),
+            Kind::Ask if notification.is_request() => Some(Self::Requests),
+            Kind::Ask => Some(Self::Blocked),
+            Kind::Escalate => Some(Self::Escalated),
+            Kind::Failed if notification.severity != Severity::Critical => Some(Self::Failed),
+            Kind::Finished => Some(Self::Finished),
             _ => None,
         }
     }
 
     /// The deduplication key of the group's notification.
-    pub(super) fn key(self, group: IncidentId) -> String {
+    pub(crate) fn key(self, group: IncidentId) -> String {
         let prefix = match self {
             Self::Requests => "ask/group/requests",
             Self::Blocked => "ask/group/blocked",
@@ -112,11 +116,6 @@ impl GroupTopic {
             Self::Finished => "finished/group",
         };
         format!("quorate/{prefix}/{group}")
-    }
-
-    /// The group whose notification of this topic has this key.
-    pub(super) fn group_in_key(self, key: &str) -> Option<IncidentId> {
-        IncidentId::parse(key.rsplit('/').next()?).filter(|group| self.key(*group) == key)
     }
 
     /// The message's label, and the words that introduce its list of nodes.
@@ -132,10 +131,10 @@ impl GroupTopic {
 }
 
 /// The notification that one node would have sent by itself.
-pub(super) struct GroupMember<'c> {
-    pub(super) notification: Notification,
-    pub(super) incident: &'c Incident,
-    pub(super) run: Option<&'c Run>,
+pub(crate) struct GroupMember<'c> {
+    pub(crate) notification: Notification,
+    pub(crate) incident: &'c Incident,
+    pub(crate) run: Option<&'c Run>,
 }
 
 impl GroupMember<'_> {
@@ -152,12 +151,12 @@ impl GroupMember<'_> {
 }
 
 /// The notification that replaces those of `members`, and the delay before it is sent.
-pub(super) fn group_notification(
+pub(crate) fn group_notification(
     cell: &Cell,
     groups: &GroupMembership,
     (topic, group): (GroupTopic, IncidentId),
     members: &[GroupMember<'_>],
-) -> Option<(Notification, Duration)> {
+) -> Option<Condition> {
     let (first, cluster, (label, intro)) = (members.first()?, cell.name(), topic.wording());
     let node = first.incident.subject.node().and_then(|name| cell.node(name));
     let zone = node.and_then(|state| state.node.zone.as_ref());
@@ -175,12 +174,13 @@ pub(super) fn group_notification(
     } else {
         GATHER_DELAY
     };
-    let (key, command) = (topic.key(group), format!("quorate why {cluster}"));
-    Some((Notification { key, text, command, ..first.notification.clone() }, wait))
+    let (key, command) = (topic.key(group), Command::ReviewCluster(cluster.clone()).line());
+    let subject = Subject::Group(group);
+    Some((Notification { key, subject, text, command, ..first.notification.clone() }, wait))
 }
 
 /// Lists the first few items, and counts the rest.
-pub(super) fn short_list(items: impl ExactSizeIterator<Item = String>) -> String {
+pub(crate) fn short_list(items: impl ExactSizeIterator<Item = String>) -> String {
     let more = items.len().saturating_sub(LISTED_MAX);
     text::list(items.take(LISTED_MAX).chain((more > 0).then(|| format!("{more} more"))))
 }

@@ -12,7 +12,7 @@ use quorate_targets::monitoring::{notify::DeliveryError, slack::SlackSettings};
 
 /// A part of the integration that can fail by itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::app::notify) enum Part {
+pub(crate) enum Part {
     Connection,
     BotToken,
     Delivery,
@@ -31,13 +31,13 @@ impl Part {
 
 /// The last result of each part.
 #[derive(Clone, Debug)]
-pub(in crate::app::notify) struct SlackStatus {
+pub(crate) struct SlackStatus {
     api: Arc<ApiState>,
     failures: Arc<Mutex<BTreeMap<Part, String>>>,
 }
 
 impl SlackStatus {
-    pub(in crate::app::notify) fn new(api: Arc<ApiState>) -> Self {
+    pub(crate) fn new(api: Arc<ApiState>) -> Self {
         Self { api, failures: Arc::default() }
     }
 
@@ -50,7 +50,7 @@ impl SlackStatus {
         }
     }
 
-    pub(in crate::app::notify) fn report_delivery(&self, error: Option<&DeliveryError>) {
+    pub(crate) fn report_delivery(&self, error: Option<&DeliveryError>) {
         self.report(Part::Delivery, error);
     }
 
@@ -83,7 +83,7 @@ fn check_view(failures: &BTreeMap<Part, String>, success: &str) -> PreflightChec
 }
 
 /// Checks both tokens. It opens no connection, because that would take clicks away from a running server.
-pub(crate) async fn preflight_slack(settings: &SlackSettings) -> PreflightCheckView {
+pub async fn preflight_slack(settings: &SlackSettings) -> PreflightCheckView {
     let (app, bot) = futures::join!(settings.request_socket_url(), settings.check_bot_token());
     let errors = [(Part::Connection, app.err()), (Part::BotToken, bot.err())];
     let failures = errors.into_iter().filter_map(|(part, error)| Some((part, error?.to_string())));

@@ -14,11 +14,11 @@ const BATCH_DELAY: Duration = Duration::from_secs(10);
 
 /// What has been announced under one deduplication key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Announced {
+pub(crate) struct Announced {
     /// The `outage` label. It never changes, because Alertmanager would take that for a new alert.
-    pub(super) outage: String,
+    pub(crate) outage: String,
     /// How many batches have followed the first message.
-    pub(super) updates: u32,
+    pub(crate) updates: u32,
     /// The keys of the requests and failures that are announced and still open.
     items: BTreeSet<String>,
     /// Since when an item has been waiting.
@@ -26,11 +26,11 @@ pub(super) struct Announced {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Announcements(BTreeMap<String, Announced>);
+pub(crate) struct Announcements(BTreeMap<String, Announced>);
 
 impl Announcements {
     /// Notes that the notification `key` now stands for `items`. `outage` applies if it is new.
-    pub(super) fn update(
+    pub(crate) fn update(
         &mut self,
         key: &str,
         outage: &str,
@@ -53,11 +53,11 @@ impl Announcements {
         announced
     }
 
-    pub(super) fn retain(&mut self, keep: impl Fn(&str) -> bool) {
+    pub(crate) fn retain(&mut self, keep: impl Fn(&str) -> bool) {
         self.0.retain(|key, _| keep(key));
     }
 
-    pub(super) fn get(&self, key: &str) -> Option<&Announced> {
+    pub(crate) fn get(&self, key: &str) -> Option<&Announced> {
         self.0.get(key)
     }
 }
