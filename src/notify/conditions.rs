@@ -8,7 +8,7 @@ use crate::{
     groups::short_list,
     memory::NotificationTracker,
     notification::{Notification, Source, Subject},
-    runs,
+    runs, unhandled,
 };
 use quorate_domain::{
     base::{
@@ -54,13 +54,14 @@ impl ClusterConditions {
             (Source { cell: &cell, epoch: memory.epoch, now }, cell.problems(now));
         let calls = cell.state.open_incidents().filter_map(|one| operator_call(source, one));
         let checks = checks::notifications(source, memory, last_heartbeat);
-        let all: Vec<_> = (runs::notifications(source).chain(calls))
+        let mut all: Vec<_> = (runs::notifications(source).chain(calls))
             .map(|one| (one, Duration::ZERO))
             .chain(problems.iter().filter_map(|problem| problem_condition(source, problem)))
             .chain(down_notification(source, &problems, memory))
             .chain(new_history_notification(source).map(|one| (one, NEW_HISTORY_DELAY)))
             .chain(checks.into_iter().map(|one| (one, TRANSIENT_DELAY)))
             .collect();
+        all.extend(unhandled::conditions(source, &problems, &all, memory));
         Self { cell, problems, all }
     }
 }

@@ -131,18 +131,21 @@ impl OutageItem {
             (.., None, None) => (Fault::Other(key()), Severity::Warning),
         };
         let severity = fault.severity(problems).unwrap_or(usual);
+        let cause = incident.and_then(|one| one.cause).map(Fault::Incident);
         let is_settled = kind == Kind::Failed && incident.is_some_and(|it| it.closed.is_some());
         Some(Self {
             notification: notification.clone(),
             severity: match kind {
                 Kind::Park => severity.min(Severity::Warning),
                 Kind::Loss => Severity::Warning,
+                Kind::Problem => notification.severity,
                 _ => severity,
             },
             is_due,
             needs_operator: !kind.is_event() && !is_settled,
             fault,
-            cause: incident.and_then(|one| one.cause).map(Fault::Incident),
+            // A problem may have been notified before it had an incident.
+            cause: cause.or_else(|| (kind == Kind::Problem).then(|| Fault::Other(key()))),
             began: incident.map_or(now, |one| one.opened_at),
         })
     }

@@ -99,7 +99,7 @@ impl GroupTopic {
         match notification.kind {
             Kind::Ask if notification.is_request() => Some(Self::Requests),
             Kind::Ask => Some(Self::Blocked),
-            Kind::Escalate => Some(Self::Escalated),
+            Kind::Escalate | Kind::Problem => Some(Self::Escalated),
             Kind::Failed if notification.severity != Severity::Critical => Some(Self::Failed),
             Kind::Finished => Some(Self::Finished),
             _ => None,
@@ -176,7 +176,9 @@ pub(crate) fn group_notification(
     };
     let (key, command) = (topic.key(group), Command::ReviewCluster(cluster.clone()).line());
     let subject = Subject::Group(group);
-    Some((Notification { key, subject, text, command, ..first.notification.clone() }, wait))
+    let kind =
+        if topic == GroupTopic::Escalated { Kind::Escalate } else { first.notification.kind };
+    Some((Notification { key, kind, subject, text, command, ..first.notification.clone() }, wait))
 }
 
 /// Lists the first few items, and counts the rest.

@@ -30,6 +30,7 @@ mod runs;
 mod saved;
 mod server;
 mod slack;
+mod unhandled;
 
 use std::{iter::repeat, path::PathBuf, sync::Arc, time::Duration};
 

@@ -56,6 +56,8 @@ pub(crate) struct NotificationTracker {
     /// The time at which the `inherited` notifications count as resolved, unless they are active again.
     pub(crate) settled: Instant,
     pub(crate) saved: SavedState,
+    /// Whether the journal refused writes in this round.
+    pub(crate) is_store_failing: bool,
     /// `saved` as it was at the last save.
     written_state: SavedState,
     /// When each active condition began, by key. `None` once it has lasted long enough to be sent.
@@ -115,6 +117,7 @@ impl NotificationTracker {
             settled,
             written_state: state.clone(),
             saved: state,
+            is_store_failing: false,
             since,
             active,
             storage,

@@ -29,6 +29,11 @@ pub(crate) enum Subject {
     Check(String),
     /// A scheduled playbook.
     Playbook(PlaybookName),
+    /// A problem, named by its kind and subject, and the incident that handles it now.
+    Problem {
+        name: String,
+        incident: Option<IncidentId>,
+    },
 }
 
 /// A condition or event that needs an operator's attention.
@@ -54,7 +59,9 @@ pub(crate) struct Notification {
 pub(crate) fn key_of(kind: Kind, subject: &Subject, cluster: &ClusterName, epoch: Time) -> String {
     let id = match subject {
         Subject::Cluster | Subject::Server => format!("{cluster}/{}", epoch.0),
-        Subject::Check(name) => format!("{cluster}/{}/{name}", epoch.0),
+        Subject::Check(name) | Subject::Problem { name, .. } => {
+            format!("{cluster}/{}/{name}", epoch.0)
+        }
         Subject::Playbook(name) => format!("{cluster}/{}/{name}", epoch.0),
         Subject::Run(id) => id.to_string(),
         Subject::Incident(id) | Subject::Group(id) => id.to_string(),
@@ -129,6 +136,7 @@ impl Notification {
     pub(crate) fn incident<'c>(&self, cell: &'c Cell) -> Option<&'c Incident> {
         let id = match self.subject {
             Subject::Incident(id) => id,
+            Subject::Problem { incident, .. } => incident?,
             _ => self.run(cell)?.incident?,
         };
         cell.state.incidents.get(&id)
@@ -141,7 +149,11 @@ impl Notification {
             Subject::Run(id) => format!("/ui/runs/{id}"),
             Subject::Incident(id) => format!("/ui/incidents/{id}"),
             Subject::Loss(id) => format!("/ui/losses/{id}"),
-            Subject::Cluster | Subject::Group(_) | Subject::Check(_) | Subject::Playbook(_) => {
+            Subject::Cluster
+            | Subject::Group(_)
+            | Subject::Check(_)
+            | Subject::Playbook(_)
+            | Subject::Problem { .. } => {
                 format!("/ui/clusters/{}", self.cluster)
             }
         }

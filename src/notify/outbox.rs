@@ -20,7 +20,8 @@ const PAUSE_MAX: Duration = Duration::from_mins(15);
 
 /// The notification kinds whose conditions may seem to come and go just after startup, because they depend on probes or
 /// timers. If the previous process left one open, its resolution stays delayed even after it is detected again.
-const KINDS_UNRELIABLE_AT_STARTUP: [Kind; 7] = [
+const KINDS_UNRELIABLE_AT_STARTUP: [Kind; 8] = [
+    Kind::Problem,
     Kind::Down,
     Kind::Split,
     Kind::History,

@@ -133,7 +133,7 @@ impl<'a> OutageReport<'a> {
         lines.extend(quote(snoozes.into_iter(), "more snooze"));
         // Events of one kind mostly repeat each other, so only a few that have different causes are quoted.
         let cause = |item: &OutageItem| {
-            if item.kind() == Kind::Loss {
+            if matches!(item.kind(), Kind::Loss | Kind::Problem) {
                 return Some(item.notification.key.clone());
             }
             let (_, failure, _) = item.notification.run(self.cell)?.finished.as_ref()?;

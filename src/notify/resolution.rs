@@ -13,7 +13,7 @@ use quorate_domain::{
 };
 use quorate_engine::state::EngineState;
 use quorate_explain::{RunView, problem, status};
-use quorate_targets::monitoring::notify::NotificationKind as Kind;
+use quorate_targets::monitoring::notify::{NotificationKind as Kind, Severity};
 
 /// Describes why a notification is no longer active. Returns `None` for a one-off event, which keeps its text.
 pub(crate) fn resolution_text(state: &EngineState, notification: &Notification) -> Option<String> {
@@ -35,6 +35,7 @@ pub(crate) fn resolution_text(state: &EngineState, notification: &Notification) 
              together. Run `quorate why {cluster}` for their state."
         ),
         (Kind::Outage, ..) => pages::resolved_text(&cell, notification.severity, state.now()),
+        (Kind::Problem, ..) => pages::resolved_text(&cell, Severity::Warning, state.now()),
         (Kind::Breaker, ..) => format!("Resolved: the circuit breaker of {cluster} was reset."),
         (Kind::Ask, _, Some(run), _) => approval_resolution_text(&cell, run),
         (Kind::Park, _, Some(run), _) if run.parked.is_some() => {

@@ -17,7 +17,8 @@ use quorate_domain::base::{
 use quorate_targets::monitoring::notify::{NotificationKind as Kind, Severity};
 
 /// The version of the format. Version 1 has no `version`. Version 2 adds outages, announcements and Slack's messages.
-pub(crate) const FORMAT_VERSION: u16 = 2;
+/// Version 3 adds the kind `problem` and relapses.
+pub(crate) const FORMAT_VERSION: u16 = 3;
 
 const ETCD_FAULT: &str = "etcd";
 const SCHEDULE_FAULT_PREFIX: &str = "schedule/";

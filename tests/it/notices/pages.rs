@@ -79,6 +79,63 @@ async fn failing_backup_is_a_warning_page() {
     app.stop().await;
 }
 
+/// A cluster with probe triggers, and no playbook for a member that is down.
+async fn start_without_member_repairs() -> (TestApp, Pager) {
+    let (app, pager) = start().await;
+    let file = app.path("rules/responses/etcd-member-down.yaml");
+    // A jump of the clock must not restart the grace period.
+    let response = std::fs::read_to_string(&file)
+        .unwrap()
+        .replace("for: 1s, samples: 2, max_gap: 1s", "for: 20s, samples: 2, max_gap: 10s");
+    let (head, _) = response.split_once("  ladder:").unwrap();
+    std::fs::write(
+        file,
+        format!("{head}  ladder: [{{playbook: etcd-start-members, when: 'size(away) > 5'}}]\n"),
+    )
+    .unwrap();
+    app.replace_in_file("clusters.d/c1.yaml", "etcd:\n", "triggers: [alerts, probes]\netcd:\n");
+    let reloaded = app.reload().await;
+    assert_eq!(reloaded.code, 200, "{reloaded:?}");
+    app.eventually("/api/v1/clusters/c1", |c1| c1["verdict"] == "healthy").await;
+    (app, pager)
+}
+
+async fn set_m3(app: &TestApp, state: SimulatedMemberState, verdict: &str) {
+    app.patient.set_member_state("m3", state);
+    app.eventually("/api/v1/clusters/c1", |c1| c1["verdict"] == verdict).await;
+}
+
+#[tokio::test]
+#[ignore = "tier: ci"]
+async fn dead_member_without_a_playbook_pages_unless_paused() {
+    let (app, mut pager) = start_without_member_repairs().await;
+    assert_eq!(app.cli(&["pause", "c1", "--reason=x"]).await.code, 0);
+    set_m3(&app, SimulatedMemberState::Stopped, "degraded").await;
+    for _ in 0..4 {
+        pager.settle().await;
+    }
+    assert_eq!(page_history(&pager), [""; 0]);
+    assert_eq!(app.cli(&["unpause", "c1", "--reason=x"]).await.code, 0);
+    pager.await_event("c1 is at risk. Operator needed: etcd member m3 in c1 is down.").await;
+    set_m3(&app, SimulatedMemberState::Up, "healthy").await;
+    await_resolution(&app, &mut pager).await;
+    assert_eq!(page_history(&pager), ["warning trigger", "warning resolve"]);
+    app.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "tier: ci"]
+async fn flapping_member_pages() {
+    let (app, mut pager) = start_without_member_repairs().await;
+    for _ in 0..3 {
+        set_m3(&app, SimulatedMemberState::Stopped, "degraded").await;
+        set_m3(&app, SimulatedMemberState::Up, "healthy").await;
+    }
+    pager.await_event("etcd member m3 in c1 has dropped out 3 times").await;
+    assert_eq!(page_history(&pager), ["warning trigger"]);
+    app.stop().await;
+}
+
 async fn lose_quorum(app: &TestApp) {
     app.patient.set_member_state("m2", SimulatedMemberState::Gone);
     app.patient.set_member_state("m3", SimulatedMemberState::Gone);

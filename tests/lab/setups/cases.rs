@@ -22,14 +22,13 @@ pub(super) fn start_with_backed_up_data(operator: &Operator<'_>) {
     assert!(!operator.snapshots_with(DATA, KEYS).is_empty());
 }
 
-/// Without host access, quorate names a dead member, pages when a second one dies, and saves the survivor's data. The
+/// Without host access, quorate warns of a dead member, pages when a second one dies, and saves the survivor's data. The
 /// same outage later pages again.
 pub(super) fn members_lost_twice_without_host_access(operator: &Operator<'_>) {
     let etcd = operator.site.etcd();
     etcd.kill9("m3");
-    operator.await_that("the dead member is reported", || {
-        operator.why().lines().any(|line| line.contains("m3") && line.contains("down"))
-    });
+    let page = operator.await_page("warning");
+    assert!(page.summary.contains("etcd member m3"), "{page:?}");
     for prefix in ["first-", "second-"] {
         etcd.wait_leader();
         etcd.put_many("m1", prefix, 20);

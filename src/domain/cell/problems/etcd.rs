@@ -68,6 +68,9 @@ impl Cell {
         }
         if look.judgement.has_quorum() {
             self.add_member_problems(look, now, all);
+            all.extend(
+                look.judgement.voters.iter().filter_map(|it| self.flapping_problem(it, now)),
+            );
         }
     }
 

@@ -65,6 +65,8 @@ pub enum ProblemKind {
     Forming,
     /// A voter is not known to follow the leader.
     MemberDown,
+    /// A voter keeps dropping out and coming back.
+    MemberFlapping,
     /// An inventory member is not a voter.
     MemberMissing,
     /// Only some API servers are ready.
@@ -122,6 +124,7 @@ impl ProblemKind {
             Self::EtcdUnknown => "etcd_unknown",
             Self::Forming => "forming",
             Self::MemberDown => "member_down",
+            Self::MemberFlapping => "member_flapping",
             Self::MemberMissing => "member_missing",
             Self::ApiDegraded => "api_degraded",
             Self::KubernetesUnknown => "kubernetes_unknown",
@@ -160,6 +163,7 @@ impl ProblemKind {
             | Self::EtcdUnknown
             | Self::Forming
             | Self::MemberDown
+            | Self::MemberFlapping
             | Self::MemberMissing
             | Self::ApiDegraded
             | Self::KubernetesUnknown

@@ -6,6 +6,7 @@
 
 mod command;
 mod etcd;
+mod holds;
 mod journal;
 mod kind;
 mod kubernetes;

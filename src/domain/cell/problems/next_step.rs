@@ -156,6 +156,10 @@ impl Cell {
                 "Find out from the members' logs why they keep exiting. List the repairs",
                 Command::ListRuns(name()),
             ),
+            (ProblemKind::MemberFlapping, _) => Instruction::with(
+                "Find the cause in the member's log, its disk or its network. See every probe",
+                Command::InspectCluster(name()),
+            ),
             (ProblemKind::KubernetesUnknown, _) => {
                 Instruction::with("Check quorate's access to Kubernetes", Command::Doctor(name()))
             }

@@ -1,12 +1,18 @@
 //! Remembers when each problem was first seen, because a probe shows only the present.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use super::{Problem, ProblemKind, ProblemSubject};
 use crate::{
-    base::time::Time, cell::Cell, journal::health::ClusterComponent,
+    base::{id::MemberName, text, time::Time},
+    cell::Cell,
+    journal::health::ClusterComponent,
     rules::response::RepairComponent,
 };
+
+/// A voter flaps if it has dropped out this often within [`FLAPPING_PERIOD`]. A rolling restart takes each out once.
+const FLAPPING_DROPOUTS: usize = 3;
+const FLAPPING_PERIOD: Duration = Duration::from_mins(15);
 
 type OnsetKey = (ProblemKind, ProblemSubject);
 
@@ -15,6 +21,8 @@ type OnsetKey = (ProblemKind, ProblemSubject);
 pub(in crate::cell) struct Onsets {
     /// `None` while there is no problem, which keeps healthy cells small.
     starts: Option<Arc<BTreeMap<OnsetKey, Time>>>,
+    /// When voters dropped out within the last [`FLAPPING_PERIOD`], oldest first. Those of repairs are left out.
+    dropouts: Vec<(MemberName, Time)>,
     /// Whether etcd has been probed since quorate started.
     has_probed_etcd: bool,
 }
@@ -45,12 +53,43 @@ impl Cell {
     /// Notes the problems that are new, and forgets those that have ended. Call this after every probe.
     pub(in crate::cell) fn update_onsets(&mut self, now: Time) {
         let mut problems = self.observed_problems(now);
+        self.record_dropouts(&problems, now);
         self.apply_onsets(&mut problems);
         let starts: BTreeMap<_, _> =
             problems.iter().map(|one| (onset_key(one), one.since)).collect();
         let onsets = &mut self.sight.onsets;
         onsets.starts = (!starts.is_empty()).then(|| Arc::new(starts));
         onsets.has_probed_etcd |= self.sight.look.is_some();
+    }
+
+    fn record_dropouts(&mut self, problems: &[Problem], now: Time) {
+        let is_planned = || {
+            self.state.control_plane_run().is_some_and(|run| !run.waits_for_operator())
+                || self.is_paused_or_in_maintenance(now)
+        };
+        let new = problems.iter().filter_map(|problem| {
+            let ProblemSubject::Member(name) = &problem.subject else { return None };
+            let is_new = problem.kind == ProblemKind::MemberDown
+                && self.sight.onsets.start_of(problem).is_none();
+            (is_new && !is_planned()).then(|| (name.clone(), now))
+        });
+        let new: Vec<_> = new.collect();
+        let dropouts = &mut self.sight.onsets.dropouts;
+        dropouts.retain(|(_, at)| now.since(*at) < FLAPPING_PERIOD);
+        dropouts.extend(new);
+    }
+
+    /// The problem of a voter that recovers within each grace period, and so is never repaired.
+    pub(super) fn flapping_problem(&self, name: &MemberName, now: Time) -> Option<Problem> {
+        let count = self.sight.onsets.dropouts.iter().filter(|(member, _)| member == name).count();
+        (count >= FLAPPING_DROPOUTS).then(|| {
+            let (cluster, period) = (self.name(), text::duration(FLAPPING_PERIOD));
+            let summary = format!(
+                "etcd member {name} in {cluster} has dropped out {count} times within {period}."
+            );
+            let subject = ProblemSubject::Member(name.clone());
+            Problem::new(ProblemKind::MemberFlapping, subject, now, summary)
+        })
     }
 
     /// Moves each problem's start back to when it was first seen.

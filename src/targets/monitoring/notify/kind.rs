@@ -72,6 +72,7 @@ kinds! {
     Park "park" Critical "A run is parked and needs an operator.",
     Loss "loss" Warning "A possible data loss has not been acknowledged.",
     Escalate "escalate" Critical "quorate has stopped trying to repair an incident.",
+    Problem "problem" Warning "A problem has outlasted its grace period, and no repair or other notification covers it.",
     Breaker "breaker" Critical "The circuit breaker is open, so disrupting a node needs approval.",
     Down "down" Critical "etcd has served nobody for 90s: for 5m during a repair, or 30m during a rebuild.",
     Split "split" Critical "The members form two clusters, each with a leader. Clients may write to both.",
