@@ -19,7 +19,10 @@ use quorate_domain::{
     },
     inventory::Mode,
     rules::playbook::model::{DestructionLevel, collect_action_calls},
-    run::state::{Run, StepRun, StepStatus},
+    run::{
+        event::RunMode,
+        state::{Run, StepRun, StepStatus},
+    },
 };
 use quorate_explain::{RunView, status};
 use quorate_targets::monitoring::notify::NotificationKind as Kind;
@@ -99,10 +102,11 @@ fn is_held(cell: &Cell, now: Time) -> bool {
             .any(|one| one.snooze_at(now).is_some() && cell.is_quorum_outage(one))
 }
 
-/// Whether the run is a repair that is not waiting for an operator, a host or a retry.
+/// Whether the run is a repair that is not waiting for an operator, a host or a retry, and is not preparing a request.
 fn is_progressing(cell: &Cell, run: &Run) -> bool {
     let is_retried = |row: &StepRun| matches!(row.stage, StepStatus::Failed { last: false, .. });
     run.state() == "running"
+        && (matches!(run.mode, RunMode::Auto) || run.approval.is_some())
         && collect_action_calls(&run.plan.steps)
             .iter()
             .any(|it| it.traits.changes.affects_cluster())

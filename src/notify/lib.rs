@@ -24,6 +24,7 @@ mod outages;
 mod outbox;
 mod outcome;
 mod pages;
+mod relapses;
 mod resolution;
 mod round;
 mod runs;

@@ -2,7 +2,8 @@
 //!
 //! An outage has at most one page for each severity. A page opens when something of its severity needs an operator and
 //! no more severe page is open. It resolves when all that was at least as severe is over. A fault that turns worse
-//! therefore pages even if someone has acknowledged the milder page.
+//! therefore pages even if someone has acknowledged the milder page. For the same reason, a relapse of a critical
+//! outage opens another critical page.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     faults::{Fault, OutageItem},
     notification::Notification,
+    relapses::Relapses,
 };
 use quorate_domain::{
     base::{id::ClusterName, time::Time},
@@ -40,6 +42,8 @@ pub(crate) struct Outage {
     /// Its open pages.
     pub(crate) pages: BTreeSet<Severity>,
     pub(crate) has_paged: bool,
+    #[serde(default, skip_serializing_if = "Relapses::is_empty")]
+    pub(crate) relapses: Relapses,
 }
 
 impl Outage {
@@ -155,6 +159,11 @@ impl Outages {
             let own = items.iter().filter(|item| outage.faults.contains_key(&item.fault));
             let items: Vec<_> = own.cloned().collect();
             outage.update_pages(&items, outage.lasting_severity(&is_lasting), now);
+            if outage.pages.contains(&Severity::Critical) {
+                outage.relapses.update((cell, problems), &items, now);
+            } else {
+                outage.relapses = Relapses::default();
+            }
             CurrentOutage { outage: outage.clone(), items }
         });
         let current = current.collect();
@@ -189,6 +198,7 @@ fn add_item(
             due_at: None,
             pages,
             has_paged: false,
+            relapses: Relapses::default(),
         });
         outages.len() - 1
     });

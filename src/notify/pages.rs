@@ -50,8 +50,19 @@ impl<'a> OutageReport<'a> {
         Notification { key: self.page_key(severity), severity, text, ..page }
     }
 
+    /// The keys of the open pages of this severity, the newest first.
+    pub(crate) fn page_keys(&self, severity: Severity) -> impl Iterator<Item = String> {
+        let outage = &self.current.outage;
+        let numbers =
+            if severity == Severity::Critical { outage.relapses.open_pages() } else { 0..=0 };
+        numbers.rev().map(move |number| {
+            let relapse = if number == 0 { String::new() } else { format!("/{number}") };
+            format!("quorate/{}/{}{relapse}/{}", Kind::Outage.label(), outage.id, severity.label())
+        })
+    }
+
     pub(crate) fn page_key(&self, severity: Severity) -> String {
-        format!("quorate/{}/{}/{}", Kind::Outage.label(), self.current.outage.id, severity.label())
+        self.page_keys(severity).next().unwrap_or_default()
     }
 
     pub(crate) fn title(&self, severity: Severity) -> String {

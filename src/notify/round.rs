@@ -25,7 +25,7 @@ use quorate_domain::{
     cell::{Cell, problems::Problem},
 };
 use quorate_engine::state::EngineState;
-use quorate_targets::monitoring::notify::NotificationKind as Kind;
+use quorate_targets::monitoring::notify::{NotificationKind as Kind, Severity};
 
 /// The kinds that no outage's page stands in for.
 const SEPARATE_KINDS: [Kind; 4] = [Kind::Split, Kind::Blind, Kind::Database, Kind::Note];
@@ -128,12 +128,7 @@ impl Rounds {
                 round.posts.push(Post::for_outage(&report, settings.external_url));
             }
             for &severity in outage.pages.iter().filter(|_| settings.pages_by_outage) {
-                let items = report.announced_keys(severity);
-                let mut message = announce(memory, report.page(severity), (&outage.id, items), now);
-                if let Some(only) = report.only_item() {
-                    message.ui_path = only.ui_path();
-                }
-                round.messages.push(message);
+                round.messages.extend(page_messages(memory, &report, severity));
             }
         }
         round.messages.extend(
@@ -185,6 +180,22 @@ fn update_outages(
     let affected = affected.collect();
     memory.saved.outages = outages;
     affected
+}
+
+/// An outage's pages of one severity. Only the newest announces what is new.
+fn page_messages(
+    memory: &mut NotificationTracker,
+    report: &OutageReport<'_>,
+    severity: Severity,
+) -> Vec<Message> {
+    let (page, mut items) = (report.page(severity), report.announced_keys(severity));
+    let ui_path = report.only_item().unwrap_or(&page).ui_path();
+    let each = report.page_keys(severity).map(|key| {
+        let (page, news) = (Notification { key, ..page.clone() }, std::mem::take(&mut items));
+        let message = announce(memory, page, (&report.current.outage.id, news), report.now);
+        Message { ui_path: ui_path.clone(), ..message }
+    });
+    each.collect()
 }
 
 fn announce(

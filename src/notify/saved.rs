@@ -162,8 +162,12 @@ mod tests {
         let read = |text| serde_json::from_str::<SavedNotifications>(text).unwrap();
         let first = read(include_str!("../../tests/fixtures/notices/v1.json"));
         assert!(first.open.len() == 1 && !first.state.groups.is_empty());
-        let text = include_str!("../../tests/fixtures/notices/v2.json");
-        assert_eq!(serde_json::to_string(&read(text)).unwrap(), text.trim_end());
+        for text in [
+            include_str!("../../tests/fixtures/notices/v2.json"),
+            include_str!("../../tests/fixtures/notices/v3.json"),
+        ] {
+            assert_eq!(serde_json::to_string(&read(text)).unwrap(), text.trim_end());
+        }
     }
 
     /// Pagers hold these keys across upgrades.

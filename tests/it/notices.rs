@@ -240,6 +240,19 @@ async fn slow_rebuild_pages_only_after_failing() {
 }
 
 #[tokio::test]
+async fn slow_preparation_does_not_delay_the_page() {
+    let (app, mut messages) = start_with_triggers("[alerts, probes]").await;
+    let hangs = FaultBehavior::Hangs(FaultTiming::Before);
+    app.patient.add_fault(Fault::new(FaultedRequestKind::Act, "etcd.snapshot", hangs));
+    app.patient.set_member_state("m2", SimulatedMemberState::Gone);
+    app.patient.set_member_state("m3", SimulatedMemberState::Gone);
+    app.patient.wait_for_hung_call().await;
+    let (minute, text) = await_down_message(&mut messages).await;
+    assert!(minute < 5, "after {minute} minutes: {text}");
+    drop(app.try_stop().await); // The hung action never returns.
+}
+
+#[tokio::test]
 async fn sole_voter_failure_notifies() {
     let (chat, mut messages) = start_flaky_receiver().await;
     let app = TestApp::start_with_config(|config| {

@@ -142,6 +142,14 @@ async fn lose_quorum(app: &TestApp) {
     app.post_alerts(&json!([quorum_alert()])).await;
 }
 
+async fn await_page_other_than(pager: &mut Pager, page: &Value) {
+    let is_new = |it: &Value| {
+        it["payload"]["severity"] == "critical" && it["dedup_key"] != page["dedup_key"]
+    };
+    pager.advance_until("a new page", |pager| pager.events.iter().any(is_new)).await;
+    assert_eq!(page_history(pager), ["critical trigger"]);
+}
+
 /// Approves a rebuild and waits for this state of its run, and for the page about its loss. Returns the run's ID.
 async fn rebuild_until(app: &TestApp, pager: &mut Pager, state: &str) -> String {
     lose_quorum(app).await;
@@ -155,13 +163,15 @@ async fn rebuild_until(app: &TestApp, pager: &mut Pager, state: &str) -> String 
 
 #[tokio::test]
 #[ignore = "tier: full"]
-async fn relapse_updates_the_page() {
+async fn relapse_opens_a_new_page() {
     let (app, mut pager) = start().await;
     let first = rebuild_until(&app, &mut pager, "succeeded").await;
+    let page = pager.await_event("Outage in c1").await;
     pager.events.clear();
     lose_quorum(&app).await;
     app.eventually("/api/v1/clusters/c1", |c1| c1.to_string().contains("has lost quorum")).await;
     pager.await_event("Not repaired yet: etcd in c1 has lost quorum").await;
+    await_page_other_than(&mut pager, &page).await;
 
     let incident = app.get(&format!("/api/v1/runs/{first}")).await.json["incident"].take();
     let output = app.cli(&["retry", incident.as_str().unwrap(), "--reason=x"]).await;
@@ -189,13 +199,14 @@ async fn unacknowledged_loss_absorbs_no_later_fault() {
 
 #[tokio::test]
 #[ignore = "tier: full"]
-async fn run_that_parks_with_quorum_updates_the_critical_page() {
+async fn run_that_parks_again_opens_a_new_page() {
     let (app, mut pager) = start().await;
     drop(app.patient.clone().fail_from_nth_call("etcd.compare", 1, ErrorKind::Tool));
     let run = rebuild_until(&app, &mut pager, "parked").await;
     pager.settle().await;
-    pager.events.clear();
+    let before = pager.page_count("outage");
     assert_eq!(app.cli(&["resume", &run, "--reason=x"]).await.code, 0);
+    pager.advance_until("a new page", |pager| pager.page_count("outage") > before).await;
     pager.await_event("Parked: etcd-rebuild-hosts").await;
     assert_eq!(page_history(&pager), ["critical trigger"]);
     app.stop().await;
