@@ -183,6 +183,11 @@ impl EngineState {
         self.journal.is_healthy()
     }
 
+    /// Whether the journal has refused a write, and accepted none since. The published state may then be stale.
+    pub fn is_store_failing(&self) -> bool {
+        self.journal.is_failing()
+    }
+
     /// The current settings.
     pub fn settings(&self) -> Arc<Settings> {
         read(&self.settings).clone()

@@ -13,6 +13,7 @@ use std::{
     time::Duration,
 };
 
+use futures::FutureExt as _;
 use tokio::{
     task::{JoinHandle, spawn_blocking},
     time::Instant,
@@ -67,7 +68,10 @@ pub(crate) struct NotificationTracker {
     storage: NotificationStorage,
     /// The channel and key of each notification in the last save.
     written: BTreeSet<(String, String)>,
-    writing: Option<JoinHandle<()>>,
+    /// The last save, which yields whether it succeeded.
+    writing: Option<JoinHandle<bool>>,
+    /// Whether the last save that has ended failed.
+    has_save_failed: bool,
 }
 
 impl NotificationTracker {
@@ -123,7 +127,13 @@ impl NotificationTracker {
             storage,
             written,
             writing: None,
+            has_save_failed: false,
         }
+    }
+
+    /// Whether the notifications are saved in the database that replicas share.
+    pub(crate) fn is_shared(&self) -> bool {
+        matches!(self.storage, NotificationStorage::Shared(_))
     }
 
     /// Records the groups of nodes that have formed or grown since the last call.
@@ -210,7 +220,7 @@ impl NotificationTracker {
         self.active.values().cloned().collect()
     }
 
-    /// Saves the open notifications in the background, if they have changed.
+    /// Saves the open notifications in the background, if they have changed or the last save failed.
     pub(crate) fn save_open<'n>(
         &mut self,
         open: impl Iterator<Item = (&'n str, &'n Notification)>,
@@ -218,8 +228,11 @@ impl NotificationTracker {
         let open: BTreeMap<_, _> =
             open.map(|(by, notification)| ((by, &*notification.key), notification)).collect();
         let written = self.written.iter().map(|(by, key)| (by.as_str(), key.as_str()));
-        let is_writing = self.writing.as_ref().is_some_and(|it| !it.is_finished());
-        if is_writing || (open.keys().copied().eq(written) && self.saved == self.written_state) {
+        if let Some(ended) = self.writing.take_if(|it| it.is_finished()) {
+            self.has_save_failed = matches!(ended.now_or_never(), Some(Ok(false)));
+        }
+        let is_saved = open.keys().copied().eq(written) && self.saved == self.written_state;
+        if self.writing.is_some() || (is_saved && !self.has_save_failed) {
             return;
         }
         self.written_state.clone_from(&self.saved);
@@ -234,12 +247,15 @@ impl NotificationTracker {
             open,
             state: self.saved.clone(),
         };
+        let is_retry = self.has_save_failed;
         self.writing = Some(match self.storage.clone() {
             NotificationStorage::File(file) => spawn_blocking(move || {
-                if let Err(error) = write_file(&kept, &file) {
-                    tracing::warn!(%error, file = %file.display(), "a restart would leave pages open");
-                    drop(fs::remove_file(&file));
+                let Err(error) = write_file(&kept, &file) else { return true };
+                if !is_retry {
+                    tracing::warn!(%error, file = %file.display(), "a restart would leave pages open until this is saved");
                 }
+                drop(fs::remove_file(&file));
+                false
             }),
             NotificationStorage::Shared(lease) => tokio::spawn(async move {
                 let json = serde_json::json!(kept).to_string();
@@ -250,6 +266,7 @@ impl NotificationTracker {
                 {
                     tokio::time::sleep(RETRY_AFTER).await;
                 }
+                true
             }),
         });
     }
@@ -324,6 +341,23 @@ mod tests {
                 usize::from(row.2),
                 "{row:?}"
             );
+        }
+    }
+
+    #[tokio::test]
+    async fn failed_save_is_retried() {
+        let parent = tempfile::tempdir().unwrap();
+        let (store, notification) = (parent.path().join("store"), sample());
+        let mut memory = NotificationTracker::open(&store, Time(1)).await;
+        for is_writable in [false, true] {
+            if is_writable {
+                fs::create_dir(&store).unwrap();
+            }
+            memory.save_open([("webhook", &notification)].into_iter());
+            while !memory.writing.as_ref().unwrap().is_finished() {
+                tokio::task::yield_now().await;
+            }
+            assert_eq!(store.join(OPEN_NOTIFICATIONS_FILE).exists(), is_writable);
         }
     }
 

@@ -18,8 +18,10 @@ use quorate_targets::monitoring::notify::{NotificationKind as Kind, Severity};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Subject {
     Cluster,
-    /// The server itself.
-    Server,
+    /// The database that replicas share.
+    Database,
+    /// The embedded store.
+    Store,
     Run(RunId),
     Incident(IncidentId),
     Loss(LossId),
@@ -58,7 +60,7 @@ pub(crate) struct Notification {
 /// The deduplication key of a notification about a cluster, or about something in it.
 pub(crate) fn key_of(kind: Kind, subject: &Subject, cluster: &ClusterName, epoch: Time) -> String {
     let id = match subject {
-        Subject::Cluster | Subject::Server => format!("{cluster}/{}", epoch.0),
+        Subject::Cluster | Subject::Database | Subject::Store => format!("{cluster}/{}", epoch.0),
         Subject::Check(name) | Subject::Problem { name, .. } => {
             format!("{cluster}/{}/{name}", epoch.0)
         }
@@ -145,7 +147,7 @@ impl Notification {
     /// The path of its page in the web UI.
     pub(crate) fn ui_path(&self) -> String {
         match &self.subject {
-            Subject::Server => "/ui".to_owned(),
+            Subject::Database | Subject::Store => "/ui".to_owned(),
             Subject::Run(id) => format!("/ui/runs/{id}"),
             Subject::Incident(id) => format!("/ui/incidents/{id}"),
             Subject::Loss(id) => format!("/ui/losses/{id}"),

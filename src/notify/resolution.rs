@@ -20,8 +20,12 @@ pub(crate) fn resolution_text(state: &EngineState, notification: &Notification) 
     if notification.kind.is_event() {
         return None;
     }
-    if notification.subject == Subject::Server {
-        return Some(server::resolved_text(state));
+    match notification.subject {
+        Subject::Database => return Some(server::rollback_resolved_text(state)),
+        Subject::Store => {
+            return Some("Resolved: quorate can write to its store again.".to_owned());
+        }
+        _ => {}
     }
     let cluster = &notification.cluster;
     let Some(cell) = state.cell(cluster.as_str()).filter(|cell| !cell.setup.is_retired) else {

@@ -82,7 +82,7 @@ impl Rounds {
         let (now, unprobed) =
             (state.now(), self.first_probes.unprobed_clusters(state, Instant::now()));
         memory.update_groups(state);
-        memory.is_store_failing = !state.is_journal_healthy();
+        memory.is_store_failing = state.is_store_failing();
         let clusters = self.clusters_with_conditions(state, heartbeats, memory);
         let (mut events, mut covered) = (server::conditions(state, memory), CoveredKeys::new());
         for ClusterConditions { cell, all, .. } in &clusters {

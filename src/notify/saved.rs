@@ -8,6 +8,7 @@ use crate::{
     groups::GroupMembership,
     notification::{Notification, Subject},
     outages::Outages,
+    server::STORE_KEY_PREFIX,
     slack::SavedPosts,
 };
 use quorate_domain::base::{
@@ -83,7 +84,8 @@ impl SavedNotification {
 pub(crate) fn restore_notification(kind: Kind, key: &str, cluster: &ClusterName) -> Notification {
     let (id, last) = (key.split('/').nth(2), key.rsplit('/').next().unwrap_or_default());
     let subject = match kind {
-        Kind::Database => Some(Subject::Server),
+        Kind::Database if key.starts_with(STORE_KEY_PREFIX) => Some(Subject::Store),
+        Kind::Database => Some(Subject::Database),
         Kind::Capability => Some(Subject::Check(last.into())),
         Kind::Backup => Some(Subject::Playbook(last.into())),
         _ if id == Some("group") => IncidentId::parse(last).map(Subject::Group),

@@ -1,5 +1,7 @@
 //! The conditions of the server itself.
 
+use std::time::Duration;
+
 use crate::{
     conditions::Condition,
     down::OUTAGE_DELAY,
@@ -14,12 +16,28 @@ use quorate_domain::{
 };
 use quorate_engine::state::EngineState;
 use quorate_targets::monitoring::notify::NotificationKind as Kind;
-use std::time::Duration;
+
+/// How long the embedded store must refuse writes before that is reported.
+const STORE_FAILURE_DELAY: Duration = Duration::from_mins(1);
+
+pub(crate) const STORE_KEY_PREFIX: &str = "store/";
 
 pub(crate) fn conditions(state: &EngineState, memory: &NotificationTracker) -> Vec<Condition> {
     let isolation = isolation_notification(state, memory).map(|one| (one, OUTAGE_DELAY));
     let rollback = rollback_notification(state, memory).map(|one| (one, Duration::ZERO));
-    isolation.into_iter().chain(rollback).collect()
+    let store = store_notification(state, memory).map(|one| (one, STORE_FAILURE_DELAY));
+    isolation.into_iter().chain(rollback).chain(store).collect()
+}
+
+/// The notification that the embedded store refuses writes. Each replica reports its database by itself.
+fn store_notification(state: &EngineState, memory: &NotificationTracker) -> Option<Notification> {
+    (memory.is_store_failing && !memory.is_shared()).then(|| {
+        let text = "quorate cannot write to its store, so it neither repairs its clusters nor reports their outages. \
+                    Check whether the store's disk is full or failing.";
+        let key = format!("{STORE_KEY_PREFIX}{}", memory.epoch.0);
+        let notification = database_notification(key, any_alertmanager(state), text.into(), "quorate clusters");
+        Notification { subject: Subject::Store, ..notification }
+    })
 }
 
 /// The server's one notification that it appears network-isolated. It stays with its cluster while that is affected.
@@ -71,8 +89,8 @@ fn any_alertmanager(state: &EngineState) -> Option<Endpoint> {
     state.cells().iter().find_map(|cell| cell.inventory().alertmanager.clone())
 }
 
-/// The text with which a notification about the server's store is resolved.
-pub(crate) fn resolved_text(state: &EngineState) -> String {
+/// The text with which [`rollback_notification`] is resolved.
+pub(crate) fn rollback_resolved_text(state: &EngineState) -> String {
     let cells = state.cells();
     let paused = match cells.iter().filter(|cell| cell.state.pause(state.now()).is_some()).count() {
         0 => "No cluster is paused.".to_owned(),
@@ -90,7 +108,7 @@ pub(crate) fn database_notification(
     Notification {
         key,
         kind: Kind::Database,
-        subject: Subject::Server,
+        subject: Subject::Database,
         severity: Kind::Database.usual_severity(),
         cluster: "quorate".into(),
         alertmanager,

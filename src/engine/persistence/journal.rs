@@ -157,6 +157,11 @@ impl Journal {
         PendingCommit(CommitProgress::Sent { pending, guard, is_proof, at })
     }
 
+    /// Whether the last write failed or hangs. Unlike [`Self::is_healthy`], this lasts until a write has succeeded.
+    pub fn is_failing(&self) -> bool {
+        !self.is_healthy() || self.shared.state().healed_at.is_some()
+    }
+
     /// Whether commits become durable, as far as is known.
     pub fn is_healthy(&self) -> bool {
         let mut state = self.shared.state();

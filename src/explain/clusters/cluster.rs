@@ -333,7 +333,8 @@ impl ClusterView {
     fn with_problems(state: &EngineState, cell: &Cell, limit: usize) -> Self {
         let (problems, problems_total) = ProblemView::list(state, cell, limit);
         let look = cell.last_observation();
-        let judgement = look.map(|look| &look.judgement);
+        // Probe results are published only once they are stored.
+        let judgement = look.filter(|_| !state.is_store_failing()).map(|look| &look.judgement);
         let voters = judgement.map_or(&[][..], |judgement| &judgement.voters);
         let alive = |name: &&MemberName| {
             let member = judgement.and_then(|judgement| judgement.members.get(*name));
@@ -344,6 +345,7 @@ impl ClusterView {
             _ if cell.setup.is_retired => "the cluster is no longer in the configuration".into(),
             _ if !cell.inventory().has_etcd() => crate::problem::describe_etcd(cell),
             Some(judgement) => judgement.reason.clone(),
+            None if look.is_some() => "quorate cannot store the results of its probes".into(),
             None => "not probed yet".into(),
         };
         let nodes = cell.last_nodes_observation().and_then(|seen| seen.nodes.as_ref());
@@ -405,7 +407,7 @@ impl ClusterView {
     /// The full view, including members, nodes and attestations.
     pub fn detailed(state: &EngineState, cell: &Cell) -> Self {
         let (mut view, now) = (Self::with_problems(state, cell, usize::MAX), state.now());
-        if !state.is_journal_healthy() {
+        if state.is_store_failing() {
             view.warnings.insert(0, crate::problems::JOURNAL_FAILING_ADVICE.into());
         }
         if let Some(look) = cell.last_observation() {

@@ -111,7 +111,7 @@ impl ProblemView {
     /// A cluster's first `limit` problems, the most urgent first, and how many it has.
     pub fn list(state: &EngineState, cell: &Cell, limit: usize) -> (Vec<Self>, usize) {
         let (now, name) = (state.now(), cell.name());
-        let store = (!state.is_journal_healthy()).then(|| {
+        let store = state.is_store_failing().then(|| {
             Self::of_server(
                 STORE_FAILING,
                 "quorate cannot write to its store.".into(),

@@ -20,10 +20,12 @@ use serde_json::json;
 
 use crate::{
     harness::{
-        GENEROUS_TIMEOUT, LabEtcdBuilder, LabQuorate, LabWebhookBody, QuorateSetup, TestDir,
-        eventually, report::store, traffic::http,
+        GENEROUS_TIMEOUT, LabEtcdBuilder, LabQuorate, LabWebhookBody, QuorateSetup, RecordingRelay,
+        TestDir, eventually, report::store, traffic::http,
     },
-    steps::{CLUSTER, incidents, write_script},
+    steps::{
+        CLUSTER, await_healthy_at_revision, await_verdict, cluster_view, incidents, write_script,
+    },
 };
 
 /// A configuration with a store but no clusters.
@@ -276,4 +278,36 @@ fn stored_alert_opens_incident_after_crash() {
         assert_eq!(incidents(&quorate, response).len(), 1);
         quorate.kill9();
     }
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn unwritable_store_pages_and_shows_no_stale_verdict() {
+    let (etcd, pager) = (LabEtcdBuilder::with_members(3).start(), RecordingRelay::start());
+    let (disk, setup) = (SmallFileSystem::new("8m"), QuorateSetup::for_cluster(&etcd, CLUSTER));
+    let key = setup.dir().join("routing-key");
+    fs::write(&key, "r0ut1ng").unwrap();
+    let quorate = setup
+        .set("/store/embedded/path", json!(disk.dir.join("data")))
+        .set("/notify", json!({"pagerduty": {"routing_key_file": key, "url": pager.url()}}))
+        .start();
+    await_healthy_at_revision(&quorate, etcd.put_many("m1", "k", 5));
+    let has_event = |action: &str| {
+        let mut events = pager.received_requests().into_iter().map(|request| request.body);
+        events.any(|it| it["payload"]["class"] == "database" && it["event_action"] == action)
+    };
+    disk.fill();
+    // Pages already allocated to the WAL hold a few more alerts, also after a checkpoint.
+    let mut alerts = (0..u32::MAX).map(|n| firing_webhook(&format!("Full{n}")));
+    eventually(GENEROUS_TIMEOUT, "the store pages", || {
+        assert!(alerts.by_ref().take(2000).any(|alert| quorate.post_webhook(&alert).code == 503));
+        has_event("trigger")
+    });
+    assert_eq!(cluster_view(&quorate)["verdict"], "unknown");
+    disk.free_disk_space();
+    eventually(GENEROUS_TIMEOUT, "an alert is stored", || {
+        quorate.post_webhook(&firing_webhook("After")).code == 200
+    });
+    await_verdict(&quorate, "healthy");
+    eventually(GENEROUS_TIMEOUT, "the page resolves", || has_event("resolve"));
 }

@@ -75,7 +75,7 @@ pub(super) async fn page(
         render(&part, &filters, severity_filter(&filters)?, filters.offset()?, has_no_clusters);
     let body = html! {
         header.title { h1 { "Fleet" } }
-        @if !api.handle.state().is_journal_healthy() {
+        @if api.handle.state().is_store_failing() {
             p.notice.bad { "quorate cannot write to its store, so it repairs nothing. Check the store's disk." }
         }
         (super::doctor::reload_error_notice(&api))

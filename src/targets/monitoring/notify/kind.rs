@@ -84,7 +84,7 @@ kinds! {
     Note "note" Warning "A playbook ran a `notify` step.",
     Failed "failed" Warning "A run failed, was rolled back or was abandoned.",
     Finished "finished" Info "A run succeeded or was cancelled.",
-    Database "database" Critical "A replica has been unable to use PostgreSQL for 1m, or the database has lost records.",
+    Database "database" Critical "quorate has been unable to write to its store for 1m, or PostgreSQL has lost records.",
 }
 
 impl NotificationKind {
