@@ -211,7 +211,8 @@ impl Notifier {
                 let page =
                     settings.external_url.as_ref().map(|url| format!("{url}{}", message.ui_path));
                 let (channel, runbooks) = (channel.clone(), settings.runbook_url.clone());
-                let (at, metrics) = (state.now(), Arc::clone(&self.metrics));
+                // Alertmanager compares the times with its own clock, which the engine's may differ from.
+                let (at, metrics) = (state.clock.wall(), Arc::clone(&self.metrics));
                 let request = async move {
                     let outgoing = message.outgoing(is_active, &runbooks, page.as_deref());
                     let sent = channel.deliver(&outgoing, at).await;

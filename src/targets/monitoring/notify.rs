@@ -4,14 +4,16 @@
 
 mod kind;
 
-use std::{path::PathBuf, time::Duration};
+use std::{io, path::PathBuf, time::Duration};
 
 use futures::future::join_all;
 use reqwest::{Method, Url};
 use serde_json::{Value as Json, json};
+use tokio::time::timeout;
 
 pub use self::kind::{KINDS, NotificationKind, Severity};
 use crate::net::{
+    dns,
     http::{self, HttpReply},
     tls_files::{CredentialError, read_secret},
 };
@@ -165,18 +167,28 @@ impl From<String> for DeliveryError {
     }
 }
 
-/// Posts to every instance of an HA set, and succeeds if one accepts. The next repeat reaches the others.
+/// Posts to every instance of an HA set, and succeeds if one accepts. The next repeat reaches the others. Instances do
+/// not share their alerts, so each address of a name gets its own request.
 async fn post_alert(endpoint: &Endpoint, body: &Json) -> Result<(), DeliveryError> {
     let client = http::client_for(endpoint, REQUEST_TIMEOUT).await.map_err(|it| it.detail)?;
     let each = endpoint.urls().map(async |url| {
-        let request = client.request(Method::POST, parse_url(&format!("{url}/api/v2/alerts"))?);
-        let request = http::with_credentials(request.json(body), endpoint).await?;
-        check_delivery_reply(
-            &http::fetch_reply(request, REPLY_BYTES_MAX).await.map_err(|it| it.detail)?,
-            "",
-        )
+        let url = parse_url(&format!("{url}/api/v2/alerts"))?;
+        let post = || async {
+            let request = client.request(Method::POST, url.clone()).json(body);
+            let request = http::with_credentials(request, endpoint).await?;
+            let reply = http::fetch_reply(request, REPLY_BYTES_MAX).await;
+            check_delivery_reply(&reply.map_err(|it| it.detail)?, "")
+        };
+        let host = url.host_str().unwrap_or_default();
+        let posted = timeout(2 * REQUEST_TIMEOUT, dns::at_each_address(host, post)).await;
+        let posted = posted.map_err(io::Error::from).flatten();
+        any_accepted(posted.map_err(|error| format!("cannot resolve {host}: {error}"))?)
     });
-    join_all(each).await.into_iter().reduce(Result::or).unwrap_or(Ok(()))
+    any_accepted(join_all(each).await)
+}
+
+fn any_accepted(results: Vec<Result<(), DeliveryError>>) -> Result<(), DeliveryError> {
+    results.into_iter().reduce(Result::or).unwrap_or(Ok(()))
 }
 
 async fn post_to_external_service(

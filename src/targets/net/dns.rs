@@ -4,7 +4,7 @@
 //! starve. Each name therefore has at most one lookup at a time, on its own thread. Answers are not cached.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io,
     net::{IpAddr, SocketAddr, ToSocketAddrs as _},
     sync::{Mutex, MutexGuard, PoisonError},
@@ -15,13 +15,21 @@ use std::{
 use futures::{
     FutureExt as _,
     channel::oneshot,
-    future::{BoxFuture, Shared},
+    future::{BoxFuture, Shared, join_all},
 };
 use hyper_util::client::legacy::connect::{HttpConnector, dns::Name};
 use tokio::net::TcpStream;
 
 /// The most lookups that may be pending at once.
 const PENDING_LOOKUPS_MAX: usize = 1024;
+
+/// The most addresses of one name that [`at_each_address`] reaches.
+const ADDRESSES_MAX: usize = 16;
+
+tokio::task_local! {
+    /// The address that every name resolves to. The HTTP clients are shared, so it cannot be set on them.
+    static PINNED_ADDRESS: IpAddr;
+}
 
 type DnsLookupResult = Result<Vec<IpAddr>, String>;
 type PendingDnsLookup = Shared<oneshot::Receiver<DnsLookupResult>>;
@@ -61,7 +69,7 @@ fn resolve_with_system(name: &str) -> DnsLookupResult {
 
 /// Resolves a host name or IP address to socket addresses.
 pub(crate) async fn resolve((host, port): (&str, u16)) -> io::Result<vec::IntoIter<SocketAddr>> {
-    let found = match host.trim_matches(['[', ']']).parse() {
+    let found = match PINNED_ADDRESS.try_get().or_else(|_| host.trim_matches(['[', ']']).parse()) {
         Ok(address) => vec![address],
         Err(_) => join_or_start_lookup(host, resolve_with_system)?
             .await
@@ -70,6 +78,16 @@ pub(crate) async fn resolve((host, port): (&str, u16)) -> io::Result<vec::IntoIt
     };
     let all: Vec<_> = found.into_iter().map(|address| SocketAddr::new(address, port)).collect();
     Ok(all.into_iter())
+}
+
+/// Sends a request to each address of a host at once. The request keeps the host's name, also for TLS.
+pub(crate) async fn at_each_address<F: Future>(
+    host: &str,
+    send: impl Fn() -> F,
+) -> io::Result<Vec<F::Output>> {
+    let addresses: BTreeSet<_> = resolve((host, 0)).await?.map(|address| address.ip()).collect();
+    let each = addresses.into_iter().take(ADDRESSES_MAX).map(|it| PINNED_ADDRESS.scope(it, send()));
+    Ok(join_all(each.collect::<Vec<_>>()).await)
 }
 
 /// Connects to the first address of a host that accepts.

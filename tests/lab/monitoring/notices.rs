@@ -1,16 +1,20 @@
 //! Prometheus posts directly to quorate, which notifies and silences through Alertmanager.
 
-use std::fs;
+use std::{fs, process::Command, time::Duration};
 
 use serde_json::{Value, json};
 
 use crate::{
+    crash::restart::{step_clock, use_fake_clock},
     harness::{
-        GENEROUS_TIMEOUT, LabAlertmanager, LabEtcdBuilder, LabPrometheus, LabWebhookBody,
-        QuorateSetup, RecordingRelay, eventually, eventually_some, repo_path, short_id,
-        traffic::http,
+        GENEROUS_TIMEOUT, HostNamespaces, LabAlertmanager, LabEtcd, LabEtcdBuilder, LabPrometheus,
+        LabQuorate, LabWebhookBody, QuorateSetup, RecordingRelay, eventually, eventually_some,
+        repo_path, short_id, traffic::http,
     },
-    steps::{CLUSTER, SHORT_GRACE, await_healthy_at_revision, await_run, cli_stdout, step_output},
+    steps::{
+        CLUSTER, SHORT_GRACE, await_healthy_at_revision, await_run, cli_stdout, send_quorum_alert,
+        step_output,
+    },
 };
 
 #[test]
@@ -172,4 +176,62 @@ fn run_silence_is_scoped_and_optional() {
     assert!(step_output(&run, "quiet")["why_not"].is_string(), "{run:#}");
     cli_stdout(&quorate, &["approve", run["id"].as_str().unwrap(), "--reason", "go on"]);
     await_run(&quorate, &["succeeded"]);
+}
+
+fn await_request_at(alertmanagers: &[LabAlertmanager], etcd: &LabEtcd, quorate: &LabQuorate) {
+    await_healthy_at_revision(quorate, etcd.put_many("m1", "k", 10));
+    etcd.destroy("m2");
+    etcd.destroy("m3");
+    send_quorum_alert(quorate);
+    await_run(quorate, &["awaiting_approval"]);
+    for alertmanager in alertmanagers {
+        eventually(GENEROUS_TIMEOUT, "the request is an active alert", || {
+            alertmanager.alerts().to_string().contains("Approval needed")
+        });
+    }
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn page_is_active_after_the_clock_was_corrected() {
+    let etcd = LabEtcdBuilder::with_members(3).start();
+    let alertmanager = LabAlertmanager::builder_posting_to("http://127.0.0.1:1/nobody").start();
+    let setup = QuorateSetup::for_cluster(&etcd, CLUSTER).with_grace_period(SHORT_GRACE);
+    let clock = setup.dir().join("offset");
+    let setup = setup.alertmanager(&alertmanager).set("/notify", json!({"alertmanager": true}));
+    let mut quorate = setup.write_without_starting();
+    use_fake_clock(&mut quorate, &clock);
+    fs::write(&clock, "-3600").unwrap();
+    quorate.start();
+    step_clock(&clock, Duration::ZERO);
+    await_request_at(&[alertmanager], &etcd, &quorate);
+}
+
+/// A headless Service has an address for each Alertmanager.
+#[test]
+#[ignore = "tier: full"]
+fn page_reaches_every_address_of_a_name() {
+    HostNamespaces::run_test(
+        1,
+        "monitoring::notices::page_reaches_every_address_of_a_name",
+        |_| {
+            let etcd = LabEtcdBuilder::with_members(3).start();
+            let alertmanagers = ["127.0.0.2:9093", "127.0.0.3:9093"].map(|address| {
+                LabAlertmanager::builder_posting_to("http://127.0.0.1:1/nobody")
+                    .listen_on(address)
+                    .start()
+            });
+            let hosts = etcd.dir().join("hosts");
+            fs::write(&hosts, "127.0.0.1 localhost\n127.0.0.2 pair.test\n127.0.0.3 pair.test\n")
+                .unwrap();
+            let bound = Command::new("mount").arg("--bind").arg(&hosts).arg("/etc/hosts").status();
+            assert!(bound.unwrap().success());
+            let quorate = QuorateSetup::for_cluster(&etcd, CLUSTER)
+                .with_grace_period(SHORT_GRACE)
+                .set("/clusters/0/alertmanager", json!({"url": "http://pair.test:9093"}))
+                .set("/notify", json!({"alertmanager": true}))
+                .start();
+            await_request_at(&alertmanagers, &etcd, &quorate);
+        },
+    );
 }

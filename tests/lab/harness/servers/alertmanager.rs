@@ -34,9 +34,16 @@ pub(crate) struct AlertmanagerBuilder {
     inhibit_rules: Vec<Value>,
     web_config: Option<PathBuf>,
     config: Option<Value>,
+    address: Option<String>,
 }
 
 impl AlertmanagerBuilder {
+    /// Listens on this address and port instead of a free one.
+    pub(crate) fn listen_on(mut self, address: &str) -> Self {
+        self.address = Some(address.to_owned());
+        self
+    }
+
     /// Runs this version instead of the system's.
     pub(crate) fn with_version(mut self, generation: AlertmanagerVersion) -> Self {
         self.generation = generation;
@@ -105,7 +112,7 @@ impl AlertmanagerBuilder {
             AlertmanagerVersion::Debian => &tools.alertmanager,
             AlertmanagerVersion::Newer => &tools.alertmanager_new,
         };
-        let address = format!("127.0.0.1:{}", free_port());
+        let address = self.address.unwrap_or_else(|| format!("127.0.0.1:{}", free_port()));
         let mut argv = vec![
             program.display().to_string(),
             "--config.file=alertmanager.yml".to_owned(),
@@ -147,6 +154,7 @@ impl LabAlertmanager {
             inhibit_rules: Vec::new(),
             web_config: None,
             config: None,
+            address: None,
         }
     }
 
