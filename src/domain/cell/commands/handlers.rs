@@ -7,10 +7,16 @@ use super::{
     types::{CommandReply, OperatorCommand, OperatorCommandError, Ticket},
 };
 use crate::{
-    base::{id::RunId, text},
+    base::{
+        id::{LossId, RunId},
+        text,
+    },
     cell::{effect::Effect, problems::Command},
-    journal::disruptions::DisruptionEvent,
-    journal::record::{Attribution, LossAcknowledgedRecord, Paused, Record},
+    etcd::recovery::loss::LossState,
+    journal::{
+        disruptions::DisruptionEvent,
+        record::{Attribution, LossAcknowledgedRecord, Paused, Record},
+    },
     rules::{
         action::{ErrorKind, Failure},
         playbook::model::DestructionLevel,
@@ -102,14 +108,7 @@ impl CommandHandler<'_> {
             }
             OperatorCommand::Abandon(run, said) => self.abandon(run, &said),
             OperatorCommand::Clean(run, said) => self.draft.cleaner().request_cleanup(run, said),
-            OperatorCommand::Ack(loss, said) => {
-                if !self.draft.cell.state.losses.contains_key(&loss) {
-                    return Err(OperatorCommandError::NotFound(format!("loss {loss}")));
-                }
-                self.draft
-                    .apply_record(Record::LossAcknowledged(LossAcknowledgedRecord { loss, said }));
-                Ok(format!("{} is acknowledged.", loss.short()))
-            }
+            OperatorCommand::Ack(loss, said) => self.acknowledge(loss, said),
             OperatorCommand::Attest { member, said, terms, .. } => self.attest(member, said, terms),
             OperatorCommand::AttestOff(_, node, said) => self.attest_node_off(&node, said),
             OperatorCommand::Revoke(_, member, said) => self.revoke_attestation(member, &said),
@@ -137,6 +136,32 @@ impl CommandHandler<'_> {
             // `handle_command` handles these, and replies when the probe or check finishes.
             OperatorCommand::Look(_) | OperatorCommand::Examine(_) => Ok(String::new()),
         }
+    }
+
+    /// The first acknowledgement stands. Repeating it succeeds, because its reply may have been lost.
+    fn acknowledge(
+        &mut self,
+        loss: LossId,
+        said: Attribution,
+    ) -> Result<String, OperatorCommandError> {
+        let record = self.draft.cell.state.losses.get(&loss);
+        match &record.ok_or_else(|| OperatorCommandError::NotFound(format!("loss {loss}")))?.state {
+            LossState::Acknowledged { by, reason, .. }
+                if (by, reason) == (&said.by, &said.reason) => {}
+            LossState::Acknowledged { by, reason, at } => {
+                let (at, reason) = (text::time(*at), text::sentence(reason));
+                let message = format!(
+                    "{by} has already acknowledged {} at {at}. Reason: {reason}",
+                    loss.short()
+                );
+                return Err(OperatorCommandError::Conflict { message, run: None });
+            }
+            LossState::Nothing | LossState::Possible => {
+                self.draft
+                    .apply_record(Record::LossAcknowledged(LossAcknowledgedRecord { loss, said }));
+            }
+        }
+        Ok(format!("{} is acknowledged.", loss.short()))
     }
 
     fn reset_breaker(&mut self, said: Attribution) -> Result<String, OperatorCommandError> {

@@ -36,11 +36,17 @@ impl CommandHandler<'_> {
             return Err(OperatorCommandError::Invalid(message));
         };
         let is_refused = run.approval_failure().is_some();
-        self.find_idle_incident(incident, Some(id))?;
+        let (now, until) = (self.draft.now, self.draft.now.after(lasts));
+        let earlier = self.find_idle_incident(incident, Some(id))?.snooze_at(now);
+        // Only its author can extend a snooze, and nobody shortens one by accident.
+        if let Some(earlier) = earlier.filter(|it| it.by != said.by || it.until > until) {
+            let retry = Command::Retry(incident).line();
+            let message = format!("{} To end that snooze, run `{retry}`.", earlier.describe());
+            return Err(OperatorCommandError::Conflict { message, run: Some(id) });
+        }
         if !is_refused {
             self.deny(id, said.clone())?;
         }
-        let until = self.draft.now.after(lasts);
         let event = IncidentEvent::IncidentSnoozed { by: said.by, reason: said.reason, until };
         self.draft.apply_record(Record::Incident(IncidentRecord { incident, event }));
         self.draft.incident_handler().end_attempt(incident);
