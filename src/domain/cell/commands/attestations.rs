@@ -289,6 +289,7 @@ impl CommandHandler<'_> {
         let text =
             format!("The attestation for {member} of {} is revoked.", self.draft.cell.name());
         let why = format!("revoked by {}: {}", said.by, said.reason);
+        self.draft.withdraw_requests_resting_on(&member);
         self.draft.apply_record(Record::WordEnded(AttestationEnded { member, why }));
         Ok(text)
     }

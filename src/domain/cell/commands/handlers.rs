@@ -66,6 +66,7 @@ impl CommandHandler<'_> {
         }
         let result = self.execute(order);
         if result.is_ok() {
+            self.draft.withdraw_overtaken_requests();
             self.draft.observer().schedule_full_probe(); // A command such as `attest` can change the verdict.
             self.draft.incident_handler().decide_all();
         }

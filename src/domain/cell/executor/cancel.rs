@@ -98,10 +98,10 @@ impl Cell {
         };
         if continues || self.state.is_diagnostic(run) {
             format!("{name} continues during the pause. You can stop it separately.")
+        } else if run.is_awaiting_approval() {
+            format!("The pause cancels {name}, and withdraws its request.")
         } else if is_harmless {
             format!("The pause cancels {name} before it changes the cluster.")
-        } else if run.is_awaiting_approval() {
-            format!("The pause cancels {name}, even if its open request is approved.")
         } else {
             format!("The pause cancels {name} and rolls it back.")
         }
@@ -111,6 +111,7 @@ impl Cell {
 impl CellDraft {
     /// Cancels the runs that the last etcd probe shows to be needless or in the way.
     pub(in crate::cell) fn cancel_needless_runs(&mut self) {
+        self.withdraw_overtaken_requests();
         for id in self.active_run_ids() {
             // A diagnostic holds no lock and changes nothing, so it may finish.
             let state = &self.cell.state;

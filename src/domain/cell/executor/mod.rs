@@ -22,6 +22,7 @@ mod undo;
 mod unreachable_hosts;
 mod until;
 mod variables;
+mod withdrawal;
 
 use std::time::Duration;
 

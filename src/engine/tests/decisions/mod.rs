@@ -13,3 +13,4 @@ pub(crate) mod problems;
 mod schedules;
 mod silences;
 mod snoozes;
+mod withdrawals;

@@ -114,7 +114,7 @@ async fn later_pause_is_not_overridden() {
     start_manual_run(&bed, "etcd-rebuild-hosts", &[Reason::Paused]).await.unwrap();
     let asking = bed.wait_for_approval_request().await;
     bed.command(pause("bob")).await.unwrap();
-    bed.approve(&asking, None).await.unwrap();
+    bed.approve(&asking, None).await.unwrap_err();
     let ended = bed.wait_until_finished_or_parked(900).await;
     assert_ne!(ended.finished.as_ref().map(|(outcome, ..)| *outcome), Some(Outcome::Succeeded));
     assert!(ended.past_return.is_none() && bed.target.is_member_running("m1"));

@@ -174,15 +174,19 @@ async fn loss_above_approved_limit_rolls_back() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn pause_rolls_back_approved_run() {
-    let (bed, run) = start_until_approval_request(three_member_cluster()).await;
-    let pause =
-        OperatorCommand::Pause { cluster: "c1".into(), said: sample_attribution(), lasts: None };
-    bed.command(pause).await.unwrap();
-    bed.approve(&run, None).await.unwrap();
-    let run = bed.wait_until_finished_or_parked(300).await;
-    assert_eq!(outcome(&run), Some(Outcome::Undone));
-    assert!(run.past_return.is_none() && bed.target.is_member_running("m1"));
+async fn pause_rolls_back_run_before_or_after_its_approval() {
+    for is_approved in [false, true] {
+        let (bed, run) = start_until_approval_request(three_member_cluster()).await;
+        if is_approved {
+            bed.approve(&run, None).await.unwrap();
+        }
+        let (cluster, said) = ("c1".into(), sample_attribution());
+        bed.command(OperatorCommand::Pause { cluster, said, lasts: None }).await.unwrap();
+        let run = bed.wait_until_finished_or_parked(300).await;
+        assert!(matches!(outcome(&run), Some(Outcome::Undone | Outcome::Cancelled)), "{run:?}");
+        assert_eq!(run.approval.is_some(), is_approved);
+        assert!(run.past_return.is_none() && bed.target.is_member_running("m1"));
+    }
 }
 
 /// Covers requirement B18 (tests/README.md).
