@@ -277,7 +277,12 @@ fn parked_rebuild_starts_no_second_cluster() {
         let run = bed.resume(&id, "parked");
         assert!(run["parked"].to_string().contains("does not start a second one"), "{run:#}");
         machines.shell().run(1, "! systemctl start etcd");
-        await_verdict(&bed.quorate, "single");
+        // Whether it is trusted depends on whether a probe saw it before its first write.
+        eventually(GENEROUS_TIMEOUT, "the restored cluster has been read", || {
+            let view = cluster_view(&bed.quorate);
+            view["verdict"] == "single"
+                || view["reason"].to_string().contains("a different history")
+        });
         bed.etcd.stop("m2");
         let run = bed.resume(&id, "parked");
         assert!(run["parked"].to_string().contains("m2 has data again"), "{run:#}");
