@@ -279,8 +279,8 @@ pub fn loss_steps(loss: &LossView) -> Vec<NextStepView> {
     }
     let which = if loss.bounds.lower == 0 { "whether any" } else { "which" };
     let text = format!(
-        "Check with the applications' owners {which} writes after revision {} are missing. Then acknowledge the loss",
-        loss.retained_revision
+        "Check with the applications' owners {which} {} are missing. Then acknowledge the loss",
+        loss.describe_writes_at_risk()
     );
     let acknowledge = NextStepView::with(text, Command::Acknowledge(loss.id));
     loss.restart.iter().map(NextStepView::say).chain([acknowledge]).collect()

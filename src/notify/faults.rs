@@ -23,6 +23,8 @@ use quorate_targets::monitoring::notify::{NotificationKind as Kind, Severity};
 pub(crate) enum Fault {
     /// etcd serves nobody, or rejects all writes.
     Etcd,
+    /// etcd has a new history, or the loss of the former one is not acknowledged.
+    History,
     Incident(IncidentId),
     /// A run without an incident.
     Run(RunId),
@@ -46,7 +48,7 @@ impl Fault {
             Self::Schedule(name) => {
                 matches!(&problem.subject, ProblemSubject::Playbook(own) if own == name)
             }
-            Self::SelfCheck(_) | Self::Other(_) => false,
+            Self::History | Self::SelfCheck(_) | Self::Other(_) => false,
         }
     }
 
@@ -110,6 +112,7 @@ impl OutageItem {
         let key = || notification.key.clone();
         let (fault, usual) = match (kind, &notification.subject, run, incident) {
             (Kind::Down, ..) => (Fault::Etcd, Severity::Critical),
+            (Kind::History, ..) | (Kind::Loss, _, None, _) => (Fault::History, Severity::Warning),
             // Probes open the incidents, so no repair is missed.
             (Kind::Deaf, ..) if cell.inventory().has_probe_trigger() => {
                 (Fault::SelfCheck(key()), Severity::Info)

@@ -210,4 +210,8 @@ fn add_item(
     if item.needs_operator {
         *worst = item.severity.min(*worst);
     }
+    // A new history keeps the page of the outage that led to it open, until its loss is acknowledged.
+    if item.fault == Fault::History {
+        *worst = outage.pages.iter().copied().fold(*worst, Severity::min);
+    }
 }

@@ -117,6 +117,7 @@ impl From<Fault> for String {
     fn from(fault: Fault) -> Self {
         match fault {
             Fault::Etcd => ETCD_FAULT.to_owned(),
+            Fault::History => Kind::History.label().to_owned(),
             Fault::Incident(id) => id.to_string(),
             Fault::Run(id) => id.to_string(),
             Fault::Schedule(playbook) => format!("{SCHEDULE_FAULT_PREFIX}{playbook}"),
@@ -130,6 +131,8 @@ impl From<String> for Fault {
         let self_checks = [Kind::Capability, Kind::Deaf].map(|kind| Some(kind.label()));
         if text == ETCD_FAULT {
             Self::Etcd
+        } else if [Some(&*text), text.split('/').nth(1)].contains(&Some(Kind::History.label())) {
+            Self::History
         } else if let Some(id) = IncidentId::parse(&text) {
             Self::Incident(id)
         } else if let Some(id) = RunId::parse(&text) {
@@ -205,7 +208,8 @@ mod tests {
             Fault::Run(run()),
             Fault::Schedule("deaf".into()),
             Fault::SelfCheck("quorate/deaf/c1/7".into()),
-            Fault::Other("quorate/history/c1/7".into()),
+            Fault::History,
+            Fault::Other("quorate/breaker/c1/7".into()),
         ] {
             assert_eq!(Fault::from(String::from(fault.clone())), fault);
         }

@@ -123,6 +123,18 @@ pub struct Acknowledgement {
 }
 
 impl LossView {
+    /// The writes that may be missing. The revisions of a history that began outside quorate say nothing about them.
+    pub fn describe_writes_at_risk(&self) -> String {
+        if self.run.0.is_nil() {
+            format!(
+                "writes of the previous history, which had reached revision {},",
+                self.bounds.last_seen_revision
+            )
+        } else {
+            format!("writes after revision {}", self.retained_revision)
+        }
+    }
+
     /// Builds the view of a loss record.
     pub fn new(loss: &LossRecord) -> Self {
         let acknowledged = match &loss.state {

@@ -249,7 +249,7 @@ pub(super) fn delete_retained_data_control(identity: &CallerIdentity, run: &RunV
 
 pub(super) fn acknowledge_loss_control(identity: &CallerIdentity, loss: &LossView) -> Markup {
     let body = html! {
-        p { "Confirm that you have checked for missing writes after revision " (loss.retained_revision) "." }
+        p { "Confirm that you have checked which " (loss.describe_writes_at_risk()) " are missing." }
     };
     let ack =
         button_with_dialog("Acknowledge", "primary", &format!("losses/{}/ack", loss.id), body);

@@ -4,6 +4,7 @@ use std::{fs, path::Path, process::Command};
 
 use super::operator::Operator;
 use crate::{
+    deployment::text_of,
     harness::{LabEtcd, LabTools, repo_path},
     monitoring::own_alerts::FakeMonitoredApp,
 };
@@ -61,12 +62,23 @@ pub(super) fn restart_with_empty_data(operator: &Operator<'_>) {
     etcd.member_names().for_each(|name| etcd.kill9(name));
     etcd.member_names().for_each(|name| etcd.wipe(name));
     etcd.start_all_as_new_cluster();
-    let revision = etcd.put_many("m1", "empty-", u32::try_from(revision).unwrap() + 100);
-    operator.await_some("a page is open", || operator.site.open_pages().pop());
+    let later = etcd.put_many("m1", "empty-", u32::try_from(revision).unwrap() + 100);
+    let page = operator.await_some("a page is open", || operator.site.open_pages().pop());
 
     operator.follow_advice("accept-history");
-    operator.await_healthy_at(revision);
-    assert_eq!(operator.list("losses").len(), 1);
+    operator.await_healthy_at(later);
+    let losses = operator.list("losses");
+    assert_eq!(losses.len(), 1);
+    let advice = operator.paste(&format!("quorate why {}", text_of(&losses[0]["id"])));
+    let advice = advice.split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(
+        advice.contains(&format!("history, which had reached revision {revision},")),
+        "{advice}"
+    );
+    let of_loss = operator.await_some("the loss is on the page", || {
+        operator.site.open_pages().into_iter().find(|it| it.summary.contains("Possible data loss"))
+    });
+    assert_eq!(of_loss.key, page.key);
     operator.follow_advice("ack");
     operator.await_pages_resolved();
     for _ in 0..MANY_BACKUPS {

@@ -42,6 +42,7 @@ impl Site for Chart {
         let notices = alerts.filter(|alert| alert["labels"]["alertname"] == "QuorateNotice");
         notices
             .map(|alert| Page {
+                key: text_of(&alert["labels"]["id"]).into(),
                 severity: text_of(&alert["labels"]["severity"]).into(),
                 summary: text_of(&alert["annotations"]["summary"]).into(),
             })

@@ -19,6 +19,7 @@ use crate::{
 /// A page that has not been resolved.
 #[derive(Debug)]
 struct Page {
+    key: String,
     severity: String,
     summary: String,
 }
@@ -51,6 +52,7 @@ fn open_pagerduty_pages(deployment: &Deployment) -> Vec<Page> {
         events.map(|event| (text_of(&event["dedup_key"]).to_owned(), event)).collect();
     let open = latest.into_values().filter(|event| event["event_action"] == "trigger");
     open.map(|event| Page {
+        key: text_of(&event["dedup_key"]).into(),
         severity: text_of(&event["payload"]["severity"]).into(),
         summary: text_of(&event["payload"]["summary"]).into(),
     })

@@ -7,10 +7,13 @@ use std::time::Duration;
 
 use super::{CommandHandler, types::OperatorCommandError};
 use crate::{
-    base::{id::MemberName, text},
+    base::{id::MemberName, text, time::Time},
     cell::Cell,
     etcd::{
-        probe::{doubt::DoubtSign, evidence::Attestation},
+        probe::{
+            doubt::DoubtSign,
+            evidence::{Attestation, LastKnownState},
+        },
         recovery::new_history::NewHistory,
     },
     journal::record::{AttestedRecord, Attribution, Record},
@@ -35,8 +38,15 @@ impl Cell {
              probably restored or recreated. quorate neither backs it up nor repairs it until an approver accepts it.",
             self.name(),
             read.revision,
-            previous.voters.revision
+            self.end_of_history(previous).0
         ))
+    }
+
+    /// The last revision that is known to be of the previous history, and when it was seen. Later reads may already have
+    /// been of the new one.
+    fn end_of_history(&self, previous: &LastKnownState) -> (i64, Time) {
+        let doubt = self.state.doubts.open.first();
+        doubt.map_or((previous.voters.revision, previous.at), |it| (it.last_revision, it.last_seen))
     }
 
     /// The new history, unless something of the previous cluster may still serve.
@@ -95,9 +105,7 @@ impl CommandHandler<'_> {
     ) -> Result<String, OperatorCommandError> {
         let (cell, now) = (&self.draft.cell, self.draft.now);
         let NewHistory { read, previous, .. } = cell.acceptable_history(are_others_off)?;
-        let doubt = cell.state.doubts.open.first();
-        let (last_revision, last_seen) = doubt
-            .map_or((previous.voters.revision, previous.at), |it| (it.last_revision, it.last_seen));
+        let (last_revision, last_seen) = cell.end_of_history(previous);
         let reply = format!(
             "The new history of {} is accepted at revision {}. The previous one had reached revision {} by {}. Backups \
              and repairs resume. Restart the clients that cache etcd data, such as Kubernetes API servers.",

@@ -94,8 +94,9 @@ impl Cell {
             "Backups and repairs have stopped. If the cluster was restored or recreated on purpose, accept it",
             Command::AcceptHistory(self.name().clone()),
         );
-        let otherwise =
-            Instruction::say("If it was not, find out who started it before you go on.");
+        let otherwise = Instruction::say(
+            "If it was not, find out who started it. The last backup of the previous history is kept, so you can restore that.",
+        );
         let instructions = [accept, otherwise].into_iter().chain(repair.instructions).collect();
         NextStep { handling: repair.handling, instructions }
     }
