@@ -59,7 +59,7 @@ rbac:
 
 # A privileged DaemonSet through which quorate restarts services on nodes without SSH.
 agent:
-  # Defaults to true with any preset but `talos`.
+  # Defaults to true with any preset but `talos`, unless `cluster.mode` is `observe`.
   # enabled: false
   namespace: quorate-agent
   createNamespace: true

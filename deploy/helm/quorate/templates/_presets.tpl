@@ -80,7 +80,7 @@ Completes .Values in place from `preset` and `monitoring.release`. Every templat
 {{- if not $cluster.enabled }}{{ fail "A preset describes the cluster that the chart is installed in. Remove preset, or set cluster.enabled=true." }}{{ end -}}
 {{- include "quorate.setDefault" (list $cluster "mode" "propose") -}}
 {{- include "quorate.setDefault" (list $cluster "triggers" (list "alerts" "probes")) -}}
-{{- include "quorate.setDefault" (list .Values.agent "enabled" $preset.agent) -}}
+{{- include "quorate.setDefault" (list .Values.agent "enabled" (and $preset.agent (ne $cluster.mode "observe"))) -}}
 {{- with $preset.services }}{{ $_ := merge $cluster (dict "kubernetes" (dict "services" .)) }}{{ end -}}
 
 {{- $nodes := list -}}

@@ -95,6 +95,19 @@ fn own_values_win_over_a_preset() {
 
 #[test]
 #[ignore = "tier: ci"]
+fn observe_mode_gets_agents_only_on_request() {
+    for (flags, count) in [("", 0), (",agent.enabled=true", 1)] {
+        let flags = format!("--set preset=managed,cluster.mode=observe{flags}");
+        let chart = HelmTestShell::new().render_chart(&flags);
+        assert_eq!(
+            [chart.all_of_kind("DaemonSet").len(), chart.all_of_kind("Role").len()],
+            [count; 2]
+        );
+    }
+}
+
+#[test]
+#[ignore = "tier: ci"]
 fn stack_gets_only_the_alerts_that_it_lacks() {
     let terminal = HelmTestShell::new();
     let chart = terminal
