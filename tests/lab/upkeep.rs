@@ -216,7 +216,8 @@ fn statefulset_recovers_from_nospace() {
             "{asked:#}"
         );
         let run = await_run(&quorate, &["succeeded"]);
-        assert_eq!(step_state_at(&run, "room"), "skipped");
+        assert_eq!(step_state_at(&run, "room"), "done");
+        assert!(!run["steps"].to_string().contains("room["), "no disk is checked: {run:#}");
         for name in pods.etcd.member_names() {
             assert!(pods.etcd.database_bytes(name).0 < size, "{name} has not shrunk");
             pods.etcd.put(name, "after", "v").unwrap();

@@ -71,6 +71,9 @@ fn click_reaches_the_leader_of_its_shard() {
     main.sigterm();
     await_leading(&standby);
     await_connections(&slack, 2);
+    eventually(GENEROUS_TIMEOUT, "east knows the new leader", || {
+        east.get("clusters/lab").code == 200
+    });
     slack.click(0, (APPROVER, WORKSPACE), &button);
     assert_eq!(await_run(&standby, &["succeeded"])["approval"]["by"], "ann (Slack U0APPROVER)");
     slack.click(1, (APPROVER, WORKSPACE), &button);
