@@ -48,6 +48,12 @@ impl HistoryDoubts {
         self.open.is_empty() && self.given_up.is_empty()
     }
 
+    /// The doubts that arose after `time` and were not cleared, whether or not they are still open.
+    pub(crate) fn raised_after(&self, time: Time) -> impl Iterator<Item = &HistoryDoubt> {
+        let given_up = self.given_up.iter().map(|(doubt, _)| doubt);
+        given_up.chain(&self.open).filter(move |doubt| doubt.since > time)
+    }
+
     pub(super) fn apply(&mut self, event: &DoubtEvent) {
         match event {
             DoubtEvent::Raised(doubt) => self.open.push(doubt.clone()),

@@ -22,6 +22,7 @@ use crate::{
         },
     },
     etcd::probe::{
+        doubt::HistoryDoubt,
         evidence::{DataState, LastKnownState, Permanence},
         reading::UnknownReadingCause,
     },
@@ -200,10 +201,26 @@ impl Cell {
         let read = now.or_else(|| last.map(|row| &row.voters));
         // Treat a cluster that a later run built like this run's own. It lists only members whose data the later run
         // restored or emptied, so starting a survivor that it lists cannot form a second cluster.
-        let mut later = self.state.runs.values().filter(|one| one.started_at > run.started_at);
-        let mut is_ours = |id| id == built || later.any(|one| one.built == Some(id));
+        let later = || self.state.runs.values().filter(|one| one.started_at > run.started_at);
+        let is_ours = |id| id == built || later().any(|one| one.built == Some(id));
+        // A cluster that is not trusted never becomes the last known state, so only its doubt remains once it stops.
+        let is_other = |doubt: &HistoryDoubt| {
+            let listed = self.sight.observed.as_deref().and_then(|row| {
+                row.voters
+                    .members
+                    .get(member)
+                    .filter(|_| row.voters.cluster_id == doubt.cluster.cluster_id)
+            });
+            !is_ours(doubt.cluster.cluster_id)
+                || listed.is_some_and(|it| !doubt.cluster.voters.contains(&it.id))
+        };
+        let trusted_at = self.sight.observed.as_ref().map_or(run.started_at, |row| row.at);
+        let mut doubts = self.state.doubts.raised_after(trusted_at.max(run.started_at));
         RunExecutor::chosen_survivor(run).is_some_and(|chosen| chosen.member == *member)
-            && read.is_some_and(|set| !is_ours(set.cluster_id) || !set.members.contains_key(member))
+            && (doubts.any(is_other)
+                || read.is_some_and(|set| {
+                    !is_ours(set.cluster_id) || !set.members.contains_key(member)
+                }))
     }
 
     /// Whether a member belongs to the cluster that the run left behind, as its survivor or as a listed voter.
