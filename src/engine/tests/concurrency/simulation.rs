@@ -13,7 +13,7 @@ use crate::{
     playbooks::manual_runs::start_manual_run_with,
 };
 use quorate_engine::commands::OperatorCommand;
-use quorate_sim::SimulatedMemberState;
+use quorate_sim::{SimulatedMemberState, SimulatedNodeState};
 
 /// The number of nodes. The first three are the control plane.
 const NODES: usize = 14;
@@ -140,6 +140,17 @@ impl Simulation {
         }
     }
 
+    /// Repairs the nodes that `max_unhealthy_nodes` leaves to an operator. One that was drained earlier counts against
+    /// the budget until it is ready.
+    fn repair_nodes_left_to_operators(&self) {
+        let cell = cell(&self.bed);
+        let calling = cell.state.open_incidents().filter(|one| one.operator_call.is_some());
+        let unready = calling.filter(|one| one.subject.response.as_str() == "node-not-ready");
+        for node in unready.filter_map(|one| one.subject.node()) {
+            self.bed.target.set_node(node, SimulatedNodeState::Ready);
+        }
+    }
+
     fn is_settled(&self) -> bool {
         let (cell, target) = (cell(&self.bed), &self.bed.target);
         cell.state.open_runs().next().is_none()
@@ -154,8 +165,11 @@ impl Simulation {
         for nth in 4..=NODES {
             send_disk_alert(&self.bed, &format!("n{nth}"), false).await;
         }
-        for _ in 0..SETTLE_ROUNDS_MAX {
+        for round in 0..SETTLE_ROUNDS_MAX {
             let before = cell(&self.bed);
+            if round == SETTLE_ROUNDS_MAX / 2 {
+                self.repair_nodes_left_to_operators();
+            }
             for run in before.state.open_runs() {
                 if run.is_awaiting_approval() {
                     drop(self.bed.approve(run, None).await);
