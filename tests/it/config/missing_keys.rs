@@ -114,6 +114,10 @@ impl YamlKeySite<'_> {
             "Q102" if found.message.contains(", and `etcd.") => {
                 self.referable_names().iter().any(is_named)
             }
+            // `silenced_by` names an alert of the deleted signal.
+            "Q105" if found.message.starts_with("no signal matches") => {
+                self.owner.is_some_and(|owner| owner.name == "signals")
+            }
             "Q102" | "Q103" | "Q107" | "Q202" | "Q204" | "Q502" => is_at_head,
             "Q101" => self.key.name == "metric" && is_at_head,
             // The playbook's own `let`, which precedes its steps, reads an output of a deleted one.

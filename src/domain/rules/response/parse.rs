@@ -383,7 +383,10 @@ impl SharedDefinitions {
     ) -> BTreeMap<String, Expr> {
         let pairs = MapReader::of(node, sink).map(|mut fields| fields.take_remaining());
         let conditions = pairs.unwrap_or_default().into_iter().filter_map(|(key, value)| {
-            if !signals.values().flatten().any(|signal| signal.allows("alertname", &key.name)) {
+            let mut matchers = signals.values().flatten();
+            // Missing signals have an error of their own.
+            if !signals.is_empty() && !matchers.any(|signal| signal.allows("alertname", &key.name))
+            {
                 let message = format!("no signal matches the alert `{}`", key.name);
                 let help = "use the name of an alert in `signals`";
                 sink.add_help(&codes::BAD_NAME, &key.span, message, help);
