@@ -9,6 +9,7 @@ mod docs;
 mod harness;
 mod intake;
 mod notices;
+mod outputs;
 mod period;
 mod releases;
 mod serve;

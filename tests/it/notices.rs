@@ -2,7 +2,7 @@
 
 mod diagnostics;
 mod operators;
-mod outages;
+pub(crate) mod outages;
 mod pages;
 mod slack;
 

@@ -33,7 +33,7 @@ async fn start_healthy() -> TestApp {
 }
 
 /// A page as a logged-in approver sees it.
-async fn get_page_as_approver(app: &TestApp, path: &str) -> String {
+pub(crate) async fn get_page_as_approver(app: &TestApp, path: &str) -> String {
     let request = app.request(reqwest::Method::GET, path).bearer_auth(app.token.as_ref().unwrap());
     let answer = crate::harness::send(request).await;
     assert_eq!(answer.code, 200, "{path}: {}", answer.text);

@@ -20,17 +20,17 @@ use crate::{
 
 /// How far the clock jumps at a time. It is much less than the timeout of a request.
 const CLOCK_STEP: Duration = Duration::from_secs(2);
-pub(super) const WAITING_RUNS: &str =
+pub(crate) const WAITING_RUNS: &str =
     r#"quorate_runs_open{cluster="c1",state="awaiting_approval"}"#;
 
 /// The `PagerDuty` events of a server.
-pub(super) struct Pager {
+pub(crate) struct Pager {
     incoming: UnboundedReceiver<Value>,
-    pub(super) events: Vec<Value>,
+    pub(crate) events: Vec<Value>,
 }
 
 impl Pager {
-    pub(super) async fn step(&mut self) {
+    pub(crate) async fn step(&mut self) {
         tokio::time::pause();
         tokio::time::advance(CLOCK_STEP).await;
         tokio::time::resume();
@@ -39,19 +39,19 @@ impl Pager {
     }
 
     /// Collects events for longer than any notification about a group or a symptom is delayed.
-    pub(super) async fn settle(&mut self) {
+    pub(crate) async fn settle(&mut self) {
         for _ in 0..25 {
             self.step().await;
         }
     }
 
     /// Advances time until an event's summary contains `part`, and returns that event.
-    pub(super) async fn await_event(&mut self, part: &str) -> Value {
+    pub(crate) async fn await_event(&mut self, part: &str) -> Value {
         self.advance_until(part, |pager| pager.find(part).is_some()).await;
         self.find(part).unwrap().clone()
     }
 
-    pub(super) async fn advance_until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) {
+    pub(crate) async fn advance_until(&mut self, what: &str, holds: impl Fn(&Self) -> bool) {
         for _ in 0..200 {
             if holds(self) {
                 return;
@@ -62,7 +62,7 @@ impl Pager {
     }
 
     /// Skips any quarantine, and then waits in real time, because jumps of the clock restart the short grace period.
-    pub(super) async fn await_no_incident(&mut self, app: &TestApp) {
+    pub(crate) async fn await_no_incident(&mut self, app: &TestApp) {
         for _ in 0..3 {
             self.settle().await;
         }
@@ -74,7 +74,7 @@ impl Pager {
     }
 
     /// The number of distinct pages of this kind.
-    pub(super) fn page_count(&self, kind: &str) -> usize {
+    pub(crate) fn page_count(&self, kind: &str) -> usize {
         let pages = self.events.iter().filter(|event| event["payload"]["class"] == kind);
         pages.filter_map(|event| event["dedup_key"].as_str()).collect::<BTreeSet<_>>().len()
     }
@@ -82,7 +82,7 @@ impl Pager {
 
 /// A server whose cluster has the workers `n11` to `n30`, and drains those that fail. `settings` are lines for its
 /// inventory entry.
-pub(super) async fn start_with_nodes(settings: &str) -> (TestApp, Pager) {
+pub(crate) async fn start_with_nodes(settings: &str) -> (TestApp, Pager) {
     let ((url, incoming), app) = (start_flaky_receiver().await, TestApp::start_from_files().await);
     for number in 11..=30 {
         app.patient.set_node(&format!("n{number}"), SimulatedNodeState::Ready);
@@ -115,7 +115,7 @@ pub(super) async fn start_with_nodes(settings: &str) -> (TestApp, Pager) {
     (app, Pager { incoming, events: Vec::new() })
 }
 
-pub(super) async fn fail_nodes(app: &TestApp, nodes: &[&str]) {
+pub(crate) async fn fail_nodes(app: &TestApp, nodes: &[&str]) {
     let mut alerts = Vec::new();
     for node in nodes {
         app.patient.set_node(node, SimulatedNodeState::NotReady);
@@ -126,7 +126,7 @@ pub(super) async fn fail_nodes(app: &TestApp, nodes: &[&str]) {
 }
 
 /// Waits until a series has this whole number as its value.
-pub(super) async fn await_metric(app: &TestApp, series: &str, value: &str) {
+pub(crate) async fn await_metric(app: &TestApp, series: &str, value: &str) {
     let (wanted, mut page) = (format!("{series} {value}"), String::new());
     for _ in 0..1200 {
         page = app.get("/metrics").await.text;
