@@ -1,8 +1,8 @@
-// The playbook editor: templates, highlighting, keys, diagnostics, phases, scenarios, the diff and the downloads.
+// The playbook editor: templates, highlighting, keys, diagnostics, phases, scenarios, the diff, drafts and downloads.
 
 import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
-import { DESKTOP, api, button, finish, inspect, link, logIn, newPage, see, step } from "./support.mjs";
+import { DESKTOP, api, button, finish, inspect, link, logIn, newPage, see, serverFile, step } from "./support.mjs";
 
 const FILE = "etcd-free-space.yaml";
 const MARKUP = "</textarea><img src=x>";
@@ -77,7 +77,6 @@ await step("Escape lets Tab leave the field", async () => {
     assert.notEqual(await page.evaluate("document.activeElement.id"), "source");
   }
   assert.equal(await source.inputValue(), before);
-  await download("Download file"); // Otherwise the browser asks before it leaves the page.
 });
 
 await step("a loaded playbook passes its scenarios", async () => {
@@ -130,6 +129,146 @@ await step("the result is a download, and the server keeps its file", async () =
   assert.equal(name, `${FILE}.patch`);
   assert.match(patch, /^--- .*\n\+\+\+ .*\n@@[^]*\n\+ {4}- \{name: never/);
   assert.equal(await loaded(), original);
+});
+
+const NOTICE = "This is your draft.";
+const OUTDATED = "The server's file has changed";
+const fileUrl = `/ui/playbooks?file=${encodeURIComponent(`<built-in>/playbooks/${FILE}`)}`;
+const hookUrl = "/ui/playbooks?file=&template=hook";
+const draft = `# my secret\n${original}`;
+const stored = (tab) => tab.evaluate("JSON.stringify([sessionStorage, localStorage])");
+
+async function startDraft(tab = page) {
+  await tab.goto(fileUrl);
+  await tab.getByLabel("YAML").fill(draft);
+  await see(tab.locator("#diff ins"), "# my secret");
+}
+
+/** The field, its coloured copy, the diff and the download all hold the draft, or all hold the original. */
+async function assertShows(text) {
+  await see(page, "No problems.");
+  assert.equal(await source.inputValue(), text);
+  await source.press("Control+Home");
+  await see(page.locator("#highlight"), text.split("\n")[0]);
+  for (const id of ["#highlight", "#diff"]) assert.equal((await page.locator(id).textContent()).includes("my secret"), text === draft);
+  assert.equal(await page.getByText(NOTICE).isVisible(), text === draft);
+  assert.deepEqual(await download("Download file"), [FILE, text]);
+}
+
+await step("a draft survives Back", async () => {
+  await startDraft();
+  await link(page, "Runs").click();
+  await page.waitForURL("/ui/runs");
+  await page.goBack();
+  await assertShows(draft);
+});
+
+await step("a draft survives a reload, and can be discarded", async () => {
+  await startDraft();
+  await page.reload();
+  await assertShows(draft);
+  assert.ok(await page.getByText(OUTDATED).isHidden());
+  await button(page, "Discard draft").click();
+  await assertShows(original);
+  await page.reload();
+  await assertShows(original);
+});
+
+await step("files and templates have separate drafts", async () => {
+  const urls = [fileUrl, fileUrl.replace(FILE, "node-replace.yaml"), hookUrl, hookUrl.replace("hook", "override")];
+  for (const url of urls) {
+    await page.goto(url);
+    await source.fill(`# ${url}`);
+  }
+  for (const url of urls) {
+    await page.goto(url);
+    assert.equal(await source.inputValue(), `# ${url}`);
+    await button(page, "Discard draft").click();
+  }
+});
+
+await step("a draft of an older file warns until it is discarded", async () => {
+  const older = async (route) => {
+    const response = await route.fetch();
+    await route.fulfill({ response, body: (await response.text()).replace("</textarea>", "# older\n$&") });
+  };
+  await page.route(/playbooks\?file=/, older, { times: 1 });
+  await startDraft();
+  for (let reloads = 0; reloads < 2; reloads++) {
+    await page.reload();
+    await see(page, OUTDATED);
+  }
+  await assertShows(draft);
+  await inspect(page, "editor-draft");
+  await button(page, "Discard draft").click();
+  await source.fill(draft);
+  await page.reload();
+  await assertShows(draft);
+  assert.ok(await page.getByText(OUTDATED).isHidden());
+});
+
+await step("a check can be retried after a network error", async () => {
+  await page.goto(fileUrl);
+  await see(page, "No problems.");
+  await page.route("**/rules/check", (route) => route.abort(), { times: 1 });
+  await source.fill(`${draft}# offline\n`);
+  await see(page, "quorate did not respond.");
+  await button(page, "Try again").click();
+  await see(page.locator("#diff ins"), "# offline");
+});
+
+await step("an expired session leads to login and back to the draft", async () => {
+  await page.goto(fileUrl);
+  await see(page, "No problems.");
+  await page.context().clearCookies();
+  await source.fill(draft);
+  await see(page, "Your session has ended.");
+  await inspect(page, "editor-expired");
+  await link(page, "Log in again").click();
+  await page.getByLabel("Token").fill(readFileSync(serverFile("operator.token"), "utf8"));
+  await button(page, "Log in").click();
+  await assertShows(draft);
+});
+
+await step("another user does not get the draft", async () => {
+  await startDraft();
+  for (const [role, text] of [["approver", original], ["operator", draft]]) {
+    await page.context().clearCookies();
+    await logIn(page, role, fileUrl);
+    await assertShows(text);
+  }
+});
+
+await step("a draft stays in its tab, and logout deletes it in every tab", async () => {
+  await startDraft();
+  const [editing, elsewhere, away] = await Promise.all([1, 2, 3].map(() => page.context().newPage()));
+  await editing.goto(fileUrl);
+  assert.doesNotMatch(await stored(editing), /my secret/);
+  for (const tab of [editing, elsewhere, away]) await startDraft(tab);
+  await elsewhere.goto("/ui/playbooks");
+  await away.goto("about:blank");
+  assert.match(await stored(elsewhere), /my secret/);
+  await button(page, "Log out").click();
+  await page.waitForURL("/ui/login");
+  await editing.locator("#highlight").getByText("my secret").waitFor({ state: "detached" });
+  await logIn(page, "operator", fileUrl);
+  await assertShows(original);
+  await away.goBack();
+  for (const tab of [editing, away]) assert.equal(await tab.getByLabel("YAML").inputValue(), original);
+  for (const tab of [page, editing, elsewhere, away]) assert.doesNotMatch(await stored(tab), /my secret/);
+  for (const tab of [editing, elsewhere, away]) await tab.close();
+});
+
+await step("leaving asks only if the draft cannot be stored", async () => {
+  const asks = () => page.evaluate("!dispatchEvent(new Event('beforeunload', { cancelable: true }))");
+  await startDraft();
+  assert.equal(await asks(), false);
+  await page.evaluate("for (let size = 1 << 23; size; size >>= 1) try { sessionStorage[size] = 'x'.repeat(size); } catch {}");
+  await source.fill(`${draft}# ${"x".repeat(100)}\n`);
+  assert.equal(await asks(), true);
+  assert.doesNotMatch(await stored(page), /my secret/, "an older draft must not be restored");
+  await source.fill(original);
+  assert.equal(await asks(), false);
 });
 
 await step("viewers cannot use the editor", async () => {

@@ -1,4 +1,4 @@
-// Calls the JSON API as the logged-in user, and parses this server's pages.
+// Calls the JSON API as the logged-in user, holds that user's drafts, and parses this server's pages.
 
 /** @typedef {{createHTML(text: string): string}} Policy */
 /** @type {Policy} */
@@ -9,6 +9,19 @@ const policy = Reflect.get(window, "trustedTypes")?.createPolicy("quorate", rule
 /** @param {string} text Markup that this server rendered. Never pass user input. */
 export function parseHtml(text) {
   return new DOMParser().parseFromString(policy.createHTML(text), "text/html");
+}
+
+export const loginUrl = `/ui/login?next=${encodeURIComponent(location.pathname + location.search)}`;
+
+/** The key in local storage whose value changes at each logout, which tells every tab. */
+export const LOGOUT = "quorate.logout";
+
+/** This tab's drafts. They may hold secrets, so those from before the last logout are deleted first. */
+export function drafts() {
+  const logout = localStorage.getItem(LOGOUT) ?? "";
+  if (sessionStorage.getItem(LOGOUT) !== logout) sessionStorage.clear();
+  sessionStorage.setItem(LOGOUT, logout);
+  return sessionStorage;
 }
 
 /**

@@ -1,10 +1,9 @@
 // Opens command dialogs and sends their forms to the JSON API.
 
-import { post, request } from "./api.js";
+import { LOGOUT, drafts, loginUrl, post, request } from "./api.js";
 import { refresh } from "./live.js";
 
 const TOAST_MS = 6000;
-const loginUrl = `/ui/login?next=${encodeURIComponent(location.pathname + location.search)}`;
 let toastTimer = 0;
 
 /** @param {string} message */
@@ -138,6 +137,12 @@ function checkConfirmation(button) {
   field.setCustomValidity(isMissing ? `Type ${field.dataset.confirm} to confirm.` : "");
   field.addEventListener("input", () => field.setCustomValidity(""), { once: true });
 }
+
+for (const type of ["pageshow", "storage"]) window.addEventListener(type, drafts);
+document.querySelector("[action='/ui/logout']")?.addEventListener("submit", () => {
+  sessionStorage.clear();
+  localStorage.setItem(LOGOUT, String(Date.now()));
+});
 
 document.addEventListener("submit", (event) => {
   const form = event.target;

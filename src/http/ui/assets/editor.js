@@ -1,6 +1,6 @@
 // The playbook editor. The server checks the draft, and this script shows the results as text.
 
-import { post } from "./api.js";
+import { LOGOUT, drafts, loginUrl, post } from "./api.js";
 import { enableHighlighting } from "./highlight.js";
 import { enableIndentation } from "./indent.js";
 
@@ -20,7 +20,13 @@ const DIFF_LINES_MAX = 2000;
 const byId = (id) => /** @type {HTMLElement} */ (document.getElementById(id));
 const source = /** @type {HTMLTextAreaElement} */ (byId("source"));
 const fileName = source.dataset.name ?? "";
-let downloaded = source.defaultValue;
+const user = document.querySelector(".user")?.firstChild?.textContent;
+const template = new URLSearchParams(location.search).get("template") ?? "playbook";
+const draftKey = JSON.stringify([user, source.dataset.file ?? template]);
+const draftNotice = Object.assign(element("p", "notice warn"), { role: "status" });
+/** The server's text when the draft was started. */
+let base = source.defaultValue;
+let isStored = true;
 let patch = "";
 let timer = 0;
 let queue = Promise.resolve();
@@ -31,6 +37,9 @@ function element(tag, className, ...children) {
   node.append(...children);
   return node;
 }
+
+/** @param {string} label @param {() => void} onclick */
+const action = (label, onclick) => Object.assign(element("button", "link", label), { onclick });
 
 /** @param {string[]} lines @param {...(Node | string)} summary */
 function disclosure(lines, ...summary) {
@@ -49,7 +58,15 @@ function submit(route, status, show) {
       const result = await post(`/api/v1/rules/${route}`, { file: source.dataset.file, text });
       if (text === source.value) status.textContent = show(result);
     } catch (error) {
-      if (text === source.value) status.textContent = error instanceof Error ? error.message : String(error);
+      if (text !== source.value) return;
+      const refusal = error instanceof Error && error.cause ? error : undefined;
+      const retry = action("Try again", () => {
+        status.textContent = "Trying again…";
+        submit(route, status, show);
+      });
+      const login = Object.assign(element("a", "", "Log in again"), { href: loginUrl });
+      if (refusal?.cause === 401) status.replaceChildren("Your session has ended. ", login, " to continue. ", retry);
+      else status.replaceChildren(refusal?.message ?? "quorate did not respond.", " ", retry);
     }
   });
   return queue;
@@ -57,14 +74,11 @@ function submit(route, status, show) {
 
 /** @param {Diagnostic} diagnostic */
 function problem({ id, severity, message, help, file, line, selection }) {
-  const place = selection ? element("button", "link", `Line ${line}`) : element("span", "", `${file}:${line}`);
-  if (selection) {
-    place.addEventListener("click", () => {
-      source.focus();
-      source.setSelectionRange(...selection);
-      source.scrollTop = line * parseFloat(getComputedStyle(source).lineHeight) - source.clientHeight / 2;
-    });
-  }
+  const place = !selection ? `${file}:${line}` : action(`Line ${line}`, () => {
+    source.focus();
+    source.setSelectionRange(...selection);
+    source.scrollTop = line * parseFloat(getComputedStyle(source).lineHeight) - source.clientHeight / 2;
+  });
   const text = [element("p", "", message), element("p", "muted", help ?? "")];
   return element("li", `severity-${severity}`, place, ` ${severity} ${id}`, ...text);
 }
@@ -157,10 +171,43 @@ function download(name, text) {
   const href = URL.createObjectURL(new Blob([text], { type: "application/octet-stream" }));
   Object.assign(document.createElement("a"), { href, download: name }).click();
   URL.revokeObjectURL(href);
-  downloaded = source.value;
+}
+
+/** Replaces the text. Highlighting, storage and the check follow, as they do for typing. @param {string} text */
+function setText(text) {
+  source.value = text;
+  source.dispatchEvent(new Event("input"));
+}
+
+/** Shows this tab's draft if there is one, and otherwise the server's text. */
+function restore() {
+  let text = source.defaultValue;
+  try {
+    ({ base, text } = JSON.parse(drafts().getItem(draftKey) ?? "null") ?? { base, text });
+  } catch {
+    // The browser blocks storage, so there is no draft.
+  }
+  const outdated = base === source.defaultValue ? "" : "The server's file has changed since the draft began. Review the changes before you download. ";
+  const discard = action("Discard draft", () => setText(source.defaultValue));
+  draftNotice.replaceChildren("This is your draft. It is kept until you log out or close this tab. ", outdated, discard);
+  draftNotice.hidden = false;
+  setText(text);
+}
+
+function store() {
+  isStored = source.value === source.defaultValue;
+  if (isStored) [base, draftNotice.hidden] = [source.defaultValue, true];
+  try {
+    drafts().removeItem(draftKey);
+    if (!isStored) drafts().setItem(draftKey, JSON.stringify({ base, text: source.value }));
+    isStored = true;
+  } catch {
+    // Storage is full or blocked, so the browser asks before it leaves the page.
+  }
 }
 
 function edited() {
+  store();
   byId("lines").textContent = source.value.split("\n").map((_, index) => index + 1).join("\n");
   byId("summary").textContent = "Checking…";
   byId("outcome").replaceChildren();
@@ -170,6 +217,9 @@ function edited() {
   timer = window.setTimeout(() => submit("check", byId("summary"), showCheck), CHECK_DELAY_MS);
 }
 
+// The browser's own restoring of form fields sends no input event.
+source.autocomplete = "off";
+document.querySelector(".editor")?.before(draftNotice);
 enableHighlighting(source);
 enableIndentation(source);
 source.addEventListener("input", edited);
@@ -178,7 +228,7 @@ byId("scenarios").addEventListener("click", testHandler("test", showScenarios));
 byId("backtest").addEventListener("click", testHandler("backtest", showBacktest));
 byId("download").addEventListener("click", () => download(fileName, source.value));
 byId("patch").addEventListener("click", () => download(`${fileName}.patch`, patch));
-window.addEventListener("beforeunload", (event) => {
-  if (source.value !== downloaded) event.preventDefault();
-});
-edited();
+window.addEventListener("beforeunload", (event) => isStored || event.preventDefault());
+window.addEventListener("pageshow", ({ persisted }) => persisted && restore());
+window.addEventListener("storage", ({ key }) => key === LOGOUT && restore());
+restore();
