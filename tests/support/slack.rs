@@ -14,7 +14,8 @@ use axum::{
     Json, Router,
     body::Bytes,
     extract::{Path as UrlPath, State},
-    http::HeaderMap,
+    http::{HeaderMap, StatusCode},
+    response::{IntoResponse as _, Response},
     routing::post,
 };
 use futures::{SinkExt as _, StreamExt as _};
@@ -29,6 +30,10 @@ pub(crate) const APP_TOKEN: &str = "xapp-for-tests";
 pub(crate) const BOT_TOKEN: &str = "xoxb-for-tests";
 pub(crate) const WORKSPACE: &str = "T0TESTS";
 pub(crate) const CHANNEL: &str = "C0ONCALL";
+/// The Enterprise Grid organization of the workspace.
+pub(crate) const ORGANIZATION: &str = "E0TESTS";
+/// Another channel that the app is in.
+pub(crate) const OTHER_CHANNEL: &str = "C0OTHER";
 /// The users whom [`SlackMock::settings`] gives a role.
 pub(crate) const APPROVER: &str = "U0APPROVER";
 pub(crate) const OPERATOR: &str = "U0OPERATOR";
@@ -49,6 +54,10 @@ pub(crate) struct SlackState {
     pub(crate) is_revoked: bool,
     /// Whether requests get no response.
     pub(crate) is_hanging: bool,
+    /// Whether [`CHANNEL`] is archived.
+    pub(crate) is_archived: bool,
+    /// The `Retry-After`, in seconds, with which the next request for a connection is refused.
+    pub(crate) retry_after: Option<u64>,
     connections: Vec<mpsc::UnboundedSender<Value>>,
     envelopes: usize,
     socket_url: String,
@@ -201,8 +210,13 @@ impl SlackState {
         }
         match method {
             "apps.connections.open" => return Ok(json!({"url": self.socket_url})),
-            "auth.test" => return Ok(json!({"team_id": WORKSPACE})),
-            _ if body["channel"] != CHANNEL => return Err("channel_not_found"),
+            "auth.test" => return Ok(json!({"team_id": WORKSPACE, "enterprise_id": ORGANIZATION})),
+            _ if body["channel"] != CHANNEL && body["channel"] != OTHER_CHANNEL => {
+                return Err("channel_not_found");
+            }
+            _ if self.is_archived && body["channel"] == CHANNEL => {
+                return Err(if method == "chat.update" { "is_inactive" } else { "is_archived" });
+            }
             _ if body["blocks"].as_array().map_or(0, Vec::len) > BLOCKS_MAX => {
                 return Err("invalid_blocks");
             }
@@ -217,7 +231,7 @@ impl SlackState {
             }
             _ => return Err("unknown_method"),
         }
-        let reply = json!({"channel": CHANNEL, "ts": body["ts"]});
+        let reply = json!({"channel": body["channel"], "ts": body["ts"]});
         self.history.push(body);
         Ok(reply)
     }
@@ -228,9 +242,15 @@ async fn answer(
     UrlPath(method): UrlPath<String>,
     headers: HeaderMap,
     body: Bytes,
-) -> Json<Value> {
+) -> Response {
     if mock.state().is_hanging {
         std::future::pending::<()>().await;
+    }
+    let retry_after = mock.state().retry_after.take_if(|_| method == "apps.connections.open");
+    if let Some(seconds) = retry_after {
+        let reply = Json(json!({"ok": false, "error": "ratelimited"}));
+        return (StatusCode::TOO_MANY_REQUESTS, [("retry-after", seconds.to_string())], reply)
+            .into_response();
     }
     let token =
         headers.get("authorization").and_then(|it| it.to_str().ok()?.strip_prefix("Bearer "));
@@ -238,5 +258,5 @@ async fn answer(
     let result = mock.state().call(&method, token.unwrap_or_default(), body);
     let mut reply = result.clone().unwrap_or_else(|error| json!({"error": error}));
     reply["ok"] = json!(result.is_ok());
-    Json(reply)
+    Json(reply).into_response()
 }

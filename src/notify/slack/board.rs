@@ -181,7 +181,7 @@ impl Entry {
             body["reply_broadcast"] = json!(batch.iter().any(|(_, is_urgent)| *is_urgent));
             ("chat.postMessage", body, Change::Reply(batch.len()))
         };
-        body["channel"] = json!(self.saved.place.as_ref().map_or(channel, |(own, _)| own));
+        body["channel"] = json!(channel);
         Some(Operation {
             method,
             body,
@@ -252,10 +252,16 @@ impl Board {
         self.paused_until.filter(|until| *until > now)
     }
 
-    /// The next request to send. Messages go before replies, and open ones before those that are over.
+    /// The next request to send. Messages go before replies, and open ones before those that are over. A message
+    /// in another channel than `channel` is posted again.
     pub(crate) fn take_due(&mut self, channel: &str, now: Instant) -> Option<Operation> {
         if self.is_busy || self.resumes_at(now).is_some() {
             return None;
+        }
+        for entry in self.entries.values_mut() {
+            if entry.saved.place.take_if(|(posted_in, _)| posted_in != channel).is_some() {
+                (entry.shown, entry.not_before) = (None, None);
+            }
         }
         let ready = self.entries.iter().filter(|(_, entry)| entry.not_before <= Some(now));
         let due =
@@ -278,9 +284,9 @@ impl Board {
         let Some(entry) = self.entries.get_mut(&operation.id) else { return };
         match (result, operation.change) {
             (Ok(reply), Change::Show(content)) => {
-                let field = |name: &str| reply[name].as_str().map(str::to_owned);
-                entry.saved.place =
-                    entry.saved.place.take().or_else(|| field("channel").zip(field("ts")));
+                let place = operation.body["channel"].as_str().zip(reply["ts"].as_str());
+                let place = place.map(|(channel, ts)| (channel.to_owned(), ts.to_owned()));
+                entry.saved.place = entry.saved.place.take().or(place);
                 (entry.shown, entry.failures) = (Some((content, now)), 0);
             }
             (Ok(_), Change::Reply(count)) => {

@@ -14,7 +14,7 @@ use super::{
     post::{SECTION_BYTES_MAX, shorten},
     status::Part,
 };
-use crate::NotifySettings;
+use crate::{NotifySettings, outbox::retry_delay};
 use quorate_http::{
     ApiState,
     chat::{ChatAction, ChatDecision},
@@ -88,11 +88,21 @@ async fn stay_connected(slack: &SlackSettings, status: &SlackStatus, clicks: &mp
             std::future::pending().await
         };
         let ended = tokio::select! { ended = connect => ended, never = drain => never };
+        delay = (delay * 2).clamp(Duration::from_secs(1), RECONNECT_DELAY_MAX);
         if let Err(error) = &ended {
             status.report(Part::Connection, Some(error));
+            delay = delay.max(requested_pause(error));
         }
-        delay = (delay * 2).clamp(Duration::from_secs(1), RECONNECT_DELAY_MAX);
         previous = ended.ok();
+    }
+}
+
+/// How long Slack has asked quorate to wait.
+fn requested_pause(error: &DeliveryError) -> Duration {
+    if matches!(error, DeliveryError::Throttled(..)) {
+        retry_delay(error, 0)
+    } else {
+        Duration::ZERO
     }
 }
 
@@ -114,15 +124,17 @@ async fn read_clicks(
 
 async fn watch_bot_token(slack: &SlackSettings, status: &SlackStatus) {
     loop {
-        status.report(Part::BotToken, slack.check_bot_token().await.err().as_ref());
-        sleep(TOKEN_CHECK_INTERVAL).await;
+        let error = slack.check_bot_token().await.err();
+        status.report(Part::BotToken, error.as_ref());
+        sleep(error.as_ref().map(requested_pause).unwrap_or_default().max(TOKEN_CHECK_INTERVAL))
+            .await;
     }
 }
 
 /// Carries out each click. Only its user sees why a request was left unchanged.
 async fn answer_clicks(api: &ApiState, slack: &SlackSettings, mut clicks: mpsc::Receiver<Json>) {
     while let Some(click) = clicks.recv().await {
-        let Some(decision) = parse_click(slack, &click) else { continue };
+        let Some(decision) = parse_click(slack, &click).await else { continue };
         let refusals = api.decide_from_chat(&decision).await;
         if refusals.is_empty() {
             continue;
@@ -137,18 +149,23 @@ async fn answer_clicks(api: &ApiState, slack: &SlackSettings, mut clicks: mpsc::
 }
 
 /// `None` for anything but a click on one of quorate's buttons.
-fn parse_click(slack: &SlackSettings, click: &Json) -> Option<ChatDecision> {
+async fn parse_click(slack: &SlackSettings, click: &Json) -> Option<ChatDecision> {
     let (user, button) = (&click["user"], &click["actions"][0]);
     let action: ChatAction = serde_json::from_value(button["action_id"].clone()).ok()?;
     let id = user["id"].as_str().filter(|_| click["type"] == "block_actions")?;
-    // In a shared channel, the user may belong to another workspace than the message.
-    let is_ours = click["team"]["id"] == slack.workspace
-        && user["team_id"].as_str().is_none_or(|team| team == slack.workspace);
+    // In a shared channel, the user may belong to another workspace than the message. On Enterprise Grid, users belong
+    // to the workspace's organization.
+    let team = user["team_id"].as_str().or(click["team"]["id"].as_str()).unwrap_or_default();
+    let mut role = slack.users.get(id);
+    if role.is_some() && team != slack.workspace {
+        let organization = slack.check_bot_token().await.ok().flatten();
+        role = role.filter(|_| organization.is_some_and(|id| id == team));
+    }
     let name = user["username"].as_str().unwrap_or("user").chars().filter(|c| !c.is_control());
     let mut words = button["value"].as_str()?.split(' ');
     Some(ChatDecision {
         by: format!("{} (Slack {id})", name.take(USER_NAME_CHARS_MAX).collect::<String>()),
-        role: slack.users.get(id).filter(|_| is_ours).map(|role| role.label().to_owned()),
+        role: role.map(|role| role.label().to_owned()),
         action,
         cluster: words.next()?.to_owned(),
         requests: words

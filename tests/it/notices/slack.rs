@@ -6,7 +6,7 @@ mod mock;
 use quorate::sim::SimulatedMemberState;
 use serde_json::{Value, json};
 
-use self::mock::{APPROVER, OPERATOR, SlackMock, WORKSPACE};
+use self::mock::{APPROVER, CHANNEL, OPERATOR, ORGANIZATION, OTHER_CHANNEL, SlackMock, WORKSPACE};
 use super::outages::{Pager, WAITING_RUNS, await_metric, fail_nodes, start_with_nodes};
 use crate::harness::{TestApp, quorum_alert};
 
@@ -141,5 +141,49 @@ async fn broken_slack_delays_no_other_channel() {
     // A click can still arrive on the old connection.
     slack.click(0, (APPROVER, WORKSPACE), &button);
     app.eventually("/api/v1/runs", |runs| runs["items"][0]["approval"].is_object()).await;
+    app.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "tier: ci"]
+async fn approver_of_the_grid_organization_is_accepted() {
+    let (app, mut pager, slack) = start().await;
+    fail_nodes(&app, &["n11"]).await;
+    await_metric(&app, WAITING_RUNS, "1").await;
+    let button = await_button(&mut pager, &slack, "Approve").await;
+    for user in [(APPROVER, "E0OTHER"), ("U0STRANGER", ORGANIZATION)] {
+        let reply = click_in_vain((&mut pager, &slack), user, &button).await;
+        assert!(reply.contains("has no role"), "{user:?}: {reply}");
+    }
+    slack.click(0, (APPROVER, ORGANIZATION), &button);
+    app.eventually("/api/v1/runs", |runs| runs["items"][0]["approval"].is_object()).await;
+    app.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "tier: ci"]
+async fn open_outage_moves_to_the_new_channel() {
+    let (app, mut pager, slack) = start().await;
+    fail_nodes(&app, &["n11"]).await;
+    await_metric(&app, WAITING_RUNS, "1").await;
+    await_button(&mut pager, &slack, "Approve").await;
+    slack.state().is_archived = true;
+    app.replace_in_file("quorate.yaml", CHANNEL, OTHER_CHANNEL);
+    assert_eq!(app.reload().await.code, 200);
+    let is_moved =
+        |post: &Value| post["channel"] == OTHER_CHANNEL && post.to_string().contains("\"button\"");
+    pager.advance_until("a new message", |_| slack.posts().iter().any(is_moved)).await;
+    app.stop().await;
+}
+
+#[tokio::test]
+#[ignore = "tier: ci"]
+async fn connecting_obeys_retry_after() {
+    let (app, mut pager, slack) = start().await;
+    let closed_at = tokio::time::Instant::now();
+    slack.state().retry_after = Some(90);
+    slack.close_connections();
+    pager.advance_until("quorate connects", |_| slack.connection_count() == 1).await;
+    assert!(closed_at.elapsed().as_secs() >= 90, "{:?}", closed_at.elapsed());
     app.stop().await;
 }

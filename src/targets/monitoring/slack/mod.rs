@@ -52,12 +52,13 @@ impl SlackSettings {
         self.call_with_token(&self.bot_token_file, method, body).await
     }
 
-    /// Checks that the bot token works, and belongs to the configured workspace.
-    pub async fn check_bot_token(&self) -> Result<(), DeliveryError> {
+    /// Checks that the bot token works, and belongs to the configured workspace. On Enterprise Grid, returns the ID of
+    /// the workspace's organization.
+    pub async fn check_bot_token(&self) -> Result<Option<String>, DeliveryError> {
         let reply = self.call("auth.test", &json!({})).await?;
         let found = reply["team_id"].as_str().unwrap_or_default();
         if found == self.workspace {
-            return Ok(());
+            return Ok(reply["enterprise_id"].as_str().map(str::to_owned));
         }
         Err(DeliveryError::Rejected(format!(
             "the bot token belongs to the workspace {found}, but `workspace` is {}",
@@ -103,6 +104,9 @@ impl SlackSettings {
             | "missing_scope" => format!("; put a valid token into {}", file.display()),
             "not_in_channel" | "channel_not_found" => {
                 "; check `channel`, and invite the app to it".to_owned()
+            }
+            "is_archived" | "is_inactive" => {
+                "; unarchive the channel, or change `channel`".to_owned()
             }
             _ => String::new(),
         };
