@@ -68,6 +68,9 @@ async fn read_cluster(args: &InitArgs) -> Result<ConfigDraft, CliError> {
     let mut draft = ConfigDraft::new(args, kubeconfig, api, membership, &etcd.urls);
     if args.statefulset.is_none() {
         skip_invalid_stateful_sets(&mut draft, args);
+        if !draft.entries[0].endpoints.is_empty() {
+            draft.warnings.extend(etcd.check_discovery().await?);
+        }
         inspect_members(&mut draft, args, &etcd).await?;
     }
     Ok(draft)

@@ -10,7 +10,10 @@ use super::{
     with_host_of,
 };
 use crate::{
-    etcd::client::EtcdConnection,
+    etcd::{
+        client::{EtcdConnection, GRPC_PROXY_MESSAGE},
+        discovery::{DiscoveryError, Survey},
+    },
     host::process::member_flags,
     net::{
         http::{self, RequestFailure, TrustedCas},
@@ -22,7 +25,10 @@ use quorate_domain::{
         evidence::{ListedMember, MemberStatus},
         reading::UnknownReadingCause,
     },
-    inventory::{Auth, Cluster, Etcd, Service, Tls},
+    inventory::{
+        Auth, Cluster, Etcd, Service, Tls,
+        discovery::{DiscoveredMembers, Discovery},
+    },
 };
 
 /// How to reach etcd.
@@ -101,12 +107,31 @@ impl EtcdConnectionSettings {
         Ok(DetectedMembership { members, warnings })
     }
 
+    /// Looks for the members as a server with only these endpoints would. Returns a warning for each that does not
+    /// answer, and fails if none does.
+    pub async fn check_discovery(&self) -> Result<Vec<String>, Error> {
+        let (cluster, known) = (self.cluster(), DiscoveredMembers::default());
+        let discovery = Discovery { endpoints: self.urls.clone(), ..Discovery::default() };
+        match Survey::ask_all(&cluster, &discovery, &known).await.try_members().await {
+            Ok((_, absent)) => Ok(absent.into_iter().map(|(_, text)| text).collect()),
+            Err(error @ DiscoveryError::OnlyLoadBalancer(_)) => {
+                Err(Error::Unreachable(error.to_string()))
+            }
+            Err(error) => Ok(vec![format!("Cannot check the members: {error}")]),
+        }
+    }
+
+    fn cluster(&self) -> Cluster {
+        let empty = Cluster::retired("init".into());
+        let etcd = Etcd { tls: self.tls.clone(), auth: self.auth.clone(), ..empty.etcd };
+        Cluster { etcd, probe_timeout: self.timeout, ..empty }
+    }
+
     async fn list_members_at(
         &self,
         url: &str,
     ) -> Result<(MemberStatus, Vec<ListedMember>), RequestFailure> {
-        let empty = Cluster::retired("init".into()).etcd;
-        let etcd = Etcd { tls: self.tls.clone(), auth: self.auth.clone(), ..empty };
+        let etcd = self.cluster().etcd;
         let mut api = EtcdConnection::connect(&etcd, url, true, self.timeout).await?;
         let status = api.status().await?;
         // Before version 3.6, etcd lists its members to anyone. Only a read shows that it requires a user.
@@ -158,6 +183,7 @@ impl EtcdConnectionSettings {
             UnknownReadingCause::Timeout => {
                 "Check the address and any firewall, or raise --dial-timeout"
             }
+            _ if reason == GRPC_PROXY_MESSAGE => "Pass the members' own client URLs to --endpoints",
             _ => "Check that etcd is running and that this is its client URL",
         };
         if reason.contains("Connection refused") {

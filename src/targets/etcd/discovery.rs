@@ -55,6 +55,13 @@ pub(crate) enum DiscoveryError {
     /// Members answered, but did not return a usable list.
     #[error("cannot read the member list: {0}{advice}", advice = root_role_advice(.0))]
     Unread(String),
+    /// The cluster answers, but no member has a working address.
+    #[error(
+        "etcd answers through a load balancer, but no member answers at its own URL ({}). quorate probes each member \
+         directly. Open those URLs to it, or list an address for each member as the endpoints.",
+        text::list(.0)
+    )]
+    OnlyLoadBalancer(Vec<String>),
 }
 
 /// The answers of the configured endpoints and the known members.
@@ -236,29 +243,46 @@ impl<'a> Survey<'a> {
         if self.answers.values().any(Result::is_ok) { dead.collect() } else { Vec::new() }
     }
 
+    /// The current members, and an explanation for each that does not answer. Fails if none does.
+    pub(crate) async fn try_members(
+        &self,
+    ) -> Result<(DiscoveredMembers, Vec<(MemberName, String)>), DiscoveryError> {
+        let found = self.members().await?;
+        let asked: Vec<_> =
+            found.members.iter().map(|one| self.answering_id(&one.client)).collect();
+        let answers = found.members.iter().zip(join_all(asked).await);
+        let absent: Vec<_> =
+            answers.filter(|(one, id)| *id != Some(one.id)).map(|(one, _)| one).collect();
+        if absent.len() == found.members.len() {
+            return Err(DiscoveryError::OnlyLoadBalancer(
+                absent.iter().map(|one| one.client.clone()).collect(),
+            ));
+        }
+        let explained = absent.iter().map(|DiscoveredMember { name, client, .. }| {
+            let text = format!(
+                "Member {name} does not answer at {client}. If it is running, add an address that leads only to this \
+                 member to `etcd.endpoints`."
+            );
+            (name.clone(), text)
+        });
+        let explained = explained.collect();
+        Ok((found, explained))
+    }
+
     /// Runs the `doctor` checks of the endpoints. Also returns the members that the other checks are to use.
     pub(crate) async fn check(&self) -> (DiscoveredMembers, Vec<Finding>) {
         let failed = |of: &str, text| Finding::new(Capability::Inventory, of, Err(text));
-        let mut findings = Vec::new();
-        let found = match self.members().await {
-            Ok(found) => found,
+        let (found, absent) = match self.try_members().await {
+            Ok(tried) => tried,
             Err(error) => {
-                findings.push(failed(self.cluster.name.as_str(), error.to_string()));
-                return (self.known.clone(), findings);
+                return (
+                    self.known.clone(),
+                    vec![failed(self.cluster.name.as_str(), error.to_string())],
+                );
             }
         };
-        let asked: Vec<_> =
-            found.members.iter().map(|one| self.answering_id(&one.client)).collect();
-        for (member, answering) in found.members.iter().zip(join_all(asked).await) {
-            if answering != Some(member.id) {
-                let text = format!(
-                    "The member does not answer at {}. If it is running, add an address that leads only to this member \
-                     to `etcd.endpoints`.",
-                    member.client
-                );
-                findings.push(failed(member.name.as_str(), text));
-            }
-        }
+        let mut findings: Vec<_> =
+            absent.into_iter().map(|(name, text)| failed(name.as_str(), text)).collect();
         let names = text::list(found.members.iter().map(|one| &one.name));
         findings.push(Finding::new(
             Capability::Inventory,

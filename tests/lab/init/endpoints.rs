@@ -1,11 +1,17 @@
 //! `init --endpoints` with etcd on loopback.
 
-use std::{fs, net::TcpListener};
+use std::{
+    fs,
+    net::{TcpListener, TcpStream},
+};
 
 use serde_json::json;
 
 use super::{path_str, run_doctor, run_init, run_init_on_etcd, run_with_config_file};
-use crate::harness::{LabEtcd, LabEtcdBuilder, LabTools, free_port};
+use crate::{
+    harness::{Daemon, GENEROUS_TIMEOUT, LabEtcd, LabEtcdBuilder, LabTools, eventually, free_port},
+    platforms::endpoints::start_load_balancer,
+};
 
 #[test]
 fn local_members_reach_a_green_doctor() {
@@ -102,6 +108,50 @@ fn endpoints_of_two_clusters_are_refused() {
         (LabEtcdBuilder::with_members(1).start(), LabEtcdBuilder::with_members(1).start());
     let output = run_init_on_etcd(&one, &["--endpoints", &other.member("m1").client]);
     output.assert_error(2, "different etcd clusters");
+}
+
+#[track_caller]
+fn assert_init_and_doctor_refuse(url: &str, cause: &str, remedy: &str) {
+    let init = run_init(&["--endpoints", url, "--endpoints-only"], &[]);
+    let doctor =
+        run_doctor(&json!({"clusters": [{"name": "c", "etcd": {"endpoints": [url]}}]}).to_string());
+    for message in [cause, remedy] {
+        init.assert_error(3, message);
+        doctor.assert_failed_check(message);
+    }
+}
+
+#[test]
+#[ignore = "tier: full, versions"]
+fn grpc_proxy_is_named() {
+    let etcd = LabEtcdBuilder::with_members(1).start();
+    let address = format!("127.0.0.1:{}", free_port());
+    let argv = [
+        path_str(&LabTools::find().etcd),
+        "grpc-proxy",
+        "start",
+        "--endpoints",
+        etcd.member("m1").client.trim_start_matches("http://"),
+        "--listen-addr",
+        &address,
+        "--advertise-client-url",
+        &address,
+    ]
+    .map(str::to_owned);
+    let mut proxy = Daemon::new(argv.into(), etcd.dir(), &etcd.dir().join("proxy.log"));
+    proxy.start();
+    eventually(GENEROUS_TIMEOUT, "the proxy listens", || TcpStream::connect(&address).is_ok());
+    assert_init_and_doctor_refuse(&format!("http://{address}"), "gRPC proxy", "own client URLs");
+}
+
+#[test]
+#[ignore = "tier: full"]
+fn load_balancer_with_unreachable_members_is_named() {
+    let advertised = format!("--advertise-client-urls=http://127.0.0.1:{}", free_port());
+    let etcd = LabEtcdBuilder::with_members(3).arg(&advertised).start();
+    let url = start_load_balancer(&etcd);
+    assert_init_and_doctor_refuse(&url, "load balancer", "an address for each member");
+    assert_eq!(run_init_on_etcd(&etcd, &["--endpoints-only"]).checked_clusters().len(), 1);
 }
 
 #[test]

@@ -30,7 +30,7 @@ fn client_urls(etcd: &LabEtcd) -> Vec<String> {
 }
 
 /// Starts a proxy that sends each connection to the next member, and returns its URL.
-fn start_load_balancer(etcd: &LabEtcd) -> String {
+pub(crate) fn start_load_balancer(etcd: &LabEtcd) -> String {
     let members = client_urls(etcd);
     block_on_shared_runtime(async {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();

@@ -4,7 +4,7 @@ mod actions;
 pub(crate) mod agents;
 mod certificates;
 mod distributions;
-mod endpoints;
+pub(crate) mod endpoints;
 mod environments;
 mod k3s;
 mod scripts;

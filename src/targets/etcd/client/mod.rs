@@ -44,6 +44,10 @@ pub(crate) const RAFT_CALL_TIMEOUT: Duration = Duration::from_secs(9);
 /// one is limited by its disk.
 const MIN_HASH_BYTES_PER_SECOND: u64 = 32 * 1024 * 1024;
 
+/// `etcd grpc-proxy` lists only proxies, without IDs.
+pub(crate) const GRPC_PROXY_MESSAGE: &str =
+    "the endpoint is an etcd gRPC proxy, which hides the members";
+
 /// etcd's message for a user who is logged in, but lacks a role.
 pub(crate) const PERMISSION_DENIED_MESSAGE: &str = "etcdserver: permission denied";
 
@@ -403,6 +407,16 @@ impl EtcdConnection {
     /// The member's local member list. It is linearizable only right after a linearizable read on the same connection.
     pub(crate) async fn members(&mut self) -> Result<Vec<ListedMember>, EtcdCallError> {
         let answer = call_with_timeout(self.limit, self.client.member_list()).await?;
+        if answer.members().iter().any(|member| member.id() == 0) {
+            return Err(EtcdCallError {
+                cause: UnknownReadingCause::Unsupported,
+                kind: ErrorKind::Unavailable,
+                origin: Origin::Other,
+                detail: format!(
+                    "{GRPC_PROXY_MESSAGE}; configure the members' own client URLs instead"
+                ),
+            });
+        }
         Ok(answer.members().iter().map(to_listed_member).collect())
     }
 
