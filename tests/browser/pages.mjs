@@ -13,7 +13,7 @@ await step("the root leads to the fleet, and errors are pages with security head
   for (const [path, status, text] of [
     ["/", 200, "3 of 3 members"],
     ["/ui/losses", 200, "No data loss recorded"],
-    ["/ui/alerts", 200, "No alerts match"],
+    ["/ui/alerts", 200, "No alerts are firing"],
     ["/ui?state=fine", 400, "is not a valid value"],
     [`/ui?q=${"x".repeat(2000)}`, 400, "Shorten the search"],
     ["/ui/nothing", 404, "no such page"],
@@ -141,7 +141,7 @@ await step("the fleet is sorted worst first, paged and searchable", async () => 
 await step("pages can be read without JavaScript", async () => {
   const plain = await newPage({ javaScriptEnabled: false, storageState: { cookies: await page.context().cookies() } });
   await plain.goto("/ui");
-  await plain.getByLabel("Search clusters").fill("lab");
+  await plain.getByLabel("Search").fill("lab");
   await plain.keyboard.press("Enter");
   await see(plain, "1–1 of 1");
   await link(plain, "lab").click();

@@ -24,7 +24,7 @@ await step("a filter goes into the address", async () => {
   await page.getByLabel("State").selectOption({ label: "Rolled back" });
   await button(page, "Filter").click();
   await see(page, "No runs match");
-  assert.deepEqual(query(), { cluster: "lab", playbook: "etcd-backup", state: "undone", since: "" });
+  assert.deepEqual(query(), { q: "cluster=lab", playbook: "etcd-backup", state: "undone", since: "" });
 });
 
 await step("a filter's value stays text", async () => {

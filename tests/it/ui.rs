@@ -231,10 +231,13 @@ async fn alerts_match_partial_cluster() {
     let names = ["c1", "prod", "prod-eu"];
     let alerts = names.map(|name| firing_alert(&json!({"alertname": "DiskFull", "cluster": name})));
     app.post_alerts(&json!(alerts)).await;
-    for (filter, expected) in
-        [("ROD", &names[1..]), ("-eu", &names[2..]), ("prod", &names[1..2]), ("x", &names[..0])]
-    {
-        let list = get_page_as_approver(&app, &format!("/ui/alerts?cluster={filter}")).await;
+    for (filter, expected) in [
+        ("ROD", &names[1..]),
+        ("-eu", &names[2..]),
+        ("cluster=prod", &names[1..2]),
+        ("x", &names[..0]),
+    ] {
+        let list = get_page_as_approver(&app, &format!("/ui/alerts?q={filter}")).await;
         let is_listed = |name: &&str| list.contains(&format!("/ui/clusters/{name}\""));
         assert_eq!(names.into_iter().filter(is_listed).collect::<Vec<_>>(), expected, "{filter}");
     }

@@ -17,7 +17,7 @@ use crate::{
 use quorate_explain::Page;
 
 const LIMIT_DEFAULT: usize = 100;
-const LIMIT_MAX: usize = 1000;
+pub(crate) const LIMIT_MAX: usize = 1000;
 
 /// How much is read at a time. It is several times the longest entry.
 const BLOCK_BYTES: u64 = 256 << 10;

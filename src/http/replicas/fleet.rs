@@ -47,11 +47,6 @@ impl ShardPlacement {
         self.shards.get(DEFAULT_SHARD).or(self.shards.first()).map_or(DEFAULT_SHARD, String::as_str)
     }
 
-    /// Whether any shard has a cluster of this name.
-    pub(crate) fn has_cluster(&self, cluster: &str) -> bool {
-        self.clusters.contains_key(cluster)
-    }
-
     pub(crate) fn shard_of(&self, cluster: &str) -> &str {
         self.clusters.get(cluster).map_or_else(|| self.fallback_shard(), String::as_str)
     }

@@ -3,6 +3,8 @@
 //! Lists are newest first, except for clusters (by name) and alerts (in a stable order). They use the last published
 //! state, and block neither the engine nor the intake.
 
+mod search;
+
 use std::sync::Arc;
 
 use axum::{
@@ -11,6 +13,7 @@ use axum::{
 };
 use serde::Deserialize;
 
+pub(crate) use self::search::Search;
 use super::{ids, period::parse_since};
 use crate::{
     ApiState,
@@ -24,7 +27,7 @@ use quorate_domain::{
     },
     cell::{Cell, admission::Waiter},
     etcd::recovery::loss::LossRecord,
-    incident::Incident,
+    incident::{Incident, backoff::Subject},
     rules::vocabulary::QUORUM_VERDICTS,
     run::state::Run,
 };
@@ -287,13 +290,14 @@ pub(crate) async fn incidents(
     _: Caller,
     asked: ListQueryResult,
 ) -> ListResponse<IncidentView> {
-    list_incidents(&api, asked).await
+    list_incidents(&api, asked, Search::default()).await
 }
 
 /// One page of this shard's incidents, for the API and the web UI.
 pub(crate) async fn list_incidents(
     api: &ApiState,
     asked: ListQueryResult,
+    search: Search,
 ) -> ListResponse<IncidentView> {
     let paging = ListQuery::from_query_with_states(
         asked,
@@ -312,7 +316,15 @@ pub(crate) async fn list_incidents(
             let wanted = paging.matches_filters(one.subject.cluster.as_str(), &states)
                 && paging.response.as_deref().is_none_or(|it| it == one.subject.response.as_str())
                 && paging.matches_id(one.id, IncidentId::short);
-            wanted.then(|| (one.id, IncidentView::summary(cell, one)))
+            let Subject { cluster, response, labels } = &one.subject;
+            let fields = [
+                ("id", &*one.id.short()),
+                ("cluster", cluster.as_str()),
+                ("response", response.as_str()),
+            ];
+            let labels = labels.iter().map(|(name, value)| (name, value));
+            (wanted && search.matches(&fields, labels))
+                .then(|| (one.id, IncidentView::summary(cell, one)))
         };
         let cluster = paging.cluster.as_deref();
         let found = state.incidents(after, cluster, take, paging.limit() + 1);
@@ -355,13 +367,17 @@ pub(crate) async fn runs(
     identity: CallerIdentity,
     asked: ListQueryResult,
 ) -> ListResponse<RunView> {
-    let mut page = list_runs(&api, asked).await?;
+    let mut page = list_runs(&api, asked, Search::default()).await?;
     identity.output_access().restrict_runs(&mut page.items);
     Ok(page)
 }
 
 /// One page of this shard's runs, for the API and the web UI.
-pub(crate) async fn list_runs(api: &ApiState, asked: ListQueryResult) -> ListResponse<RunView> {
+pub(crate) async fn list_runs(
+    api: &ApiState,
+    asked: ListQueryResult,
+    search: Search,
+) -> ListResponse<RunView> {
     let paging = ListQuery::from_query_with_states(
         asked,
         &[RUN_STATES, &["undone", "abandoned", QUEUED_STATE]],
@@ -379,7 +395,14 @@ pub(crate) async fn list_runs(api: &ApiState, asked: ListQueryResult) -> ListRes
             let wanted = paging.matches_filters(one.plan.cluster.as_str(), &states)
                 && paging.playbook.as_deref().is_none_or(|it| it == one.plan.playbook.as_str())
                 && paging.matches_id(one.id, RunId::short);
-            wanted.then(|| (one.id, RunView::with_locks_and_queue(cell, one)))
+            let view = wanted.then(|| RunView::with_locks_and_queue(cell, one))?;
+            let fields = [
+                ("id", &*one.id.short()),
+                ("cluster", view.cluster.as_str()),
+                ("playbook", view.playbook.as_str()),
+                ("by", view.by.as_str()),
+            ];
+            search.matches(&fields, &view.subject).then_some((one.id, view))
         };
         let cluster = paging.cluster.as_deref();
         let found = state.runs(after, cluster, take, paging.limit() + 1);
@@ -422,9 +445,18 @@ pub(crate) async fn losses(
     _: Caller,
     asked: ListQueryResult,
 ) -> ListResponse<LossView> {
+    list_losses(&api, asked, Search::default()).await
+}
+
+/// One page of this shard's loss records, for the API and the web UI.
+pub(crate) async fn list_losses(
+    api: &ApiState,
+    asked: ListQueryResult,
+    search: Search,
+) -> ListResponse<LossView> {
     let paging = ListQuery::from_query(asked)?;
     let after = paging.parse_cursor(LossId::parse)?;
-    let since = paging.since(&api)?;
+    let since = paging.since(api)?;
     let page = move |state: &EngineState| {
         let take = |_: &Cell, one: &LossRecord| {
             if since.is_some_and(|since| one.at < since) {
@@ -433,7 +465,8 @@ pub(crate) async fn losses(
             let word = if one.needs_acknowledgement() { "possible" } else { "acknowledged" };
             let view = LossView::new(one);
             let wanted = paging.matches_filters(one.cluster.as_str(), &[word, &view.state])
-                && paging.matches_id(one.id, LossId::short);
+                && paging.matches_id(one.id, LossId::short)
+                && search.matches(&[("id", &one.id.short())], [("cluster", one.cluster.as_str())]);
             wanted.then_some((one.id, view))
         };
         let cluster = paging.cluster.as_deref();

@@ -4,7 +4,10 @@ use quorate::sim::SimulatedMemberState;
 use serde_json::json;
 
 use super::{CLUSTER_API_PATH, get_page_as_approver, markup_between, start_healthy};
-use crate::{api::start_awaiting_approval, harness::TestApp};
+use crate::{
+    api::start_awaiting_approval,
+    harness::{TestApp, firing_alert},
+};
 
 /// Runs a playbook on `c1` to its successful end, and returns the run's ID.
 async fn run_to_success(app: &TestApp, playbook: &str) -> String {
@@ -39,6 +42,72 @@ async fn lists_apply_their_filters() {
     }
     for path in ["/ui/runs?state=fine", "/ui/incidents?after=x", "/ui/runs?since=soon"] {
         assert_eq!(app.get(path).await.code, 400, "{path}");
+    }
+    app.stop().await;
+}
+
+#[tokio::test]
+async fn every_list_is_searched_alike() {
+    let (app, run) = start_awaiting_approval().await;
+    assert_eq!(app.cli(&["approve", &run, "--reason", "x"]).await.code, 0);
+    app.eventually("/api/v1/losses", |all| all["items"][0].is_object()).await;
+    for list in ["", "/alerts", "/incidents", "/runs", "/losses", "/audit"] {
+        let state = if list == "/alerts" { "all" } else { "" };
+        for (search, is_found) in [
+            ("C1", true),
+            ("c", true),
+            ("Cluster=C1", true),
+            ("cluster=c", false),
+            ("c1+zzz", false),
+        ] {
+            let page =
+                get_page_as_approver(&app, &format!("/ui{list}?state={state}&q={search}")).await;
+            assert!(page.contains("placeholder=\"Name or label=value\""), "{list}");
+            assert_eq!(page.contains("<table"), is_found, "{list}?q={search}: {page}");
+        }
+    }
+    app.stop().await;
+}
+
+#[tokio::test]
+async fn alerts_are_newest_first_and_searchable() {
+    let app = start_healthy().await;
+    let alert = |n: u32| {
+        firing_alert(
+            &json!({"alertname": format!("Disk{n:02}"), "cluster": "c1", "rack": format!("r{n}")}),
+        )
+    };
+    app.post_alerts(&json!((0..59).map(alert).collect::<Vec<_>>())).await;
+    app.post_alerts(&json!([alert(59)])).await;
+    let names = |page: &str| -> Vec<String> {
+        page.split("<strong>Disk").skip(1).map(|rest| rest[..2].to_owned()).collect()
+    };
+    let first = get_page_as_approver(&app, "/ui/alerts").await;
+    let mut listed = names(&first);
+    assert_eq!((listed.len(), listed[0].as_str()), (50, "59"));
+    let after = first.split("?after=").nth(1).unwrap().split('"').next().unwrap();
+    listed.extend(names(&get_page_as_approver(&app, &format!("/ui/alerts?after={after}")).await));
+    listed.sort();
+    assert_eq!(listed, (0..60).map(|n| format!("{n:02}")).collect::<Vec<_>>());
+    for search in ["isk05", "rack=R5"] {
+        let page = get_page_as_approver(&app, &format!("/ui/alerts?q={search}")).await;
+        assert_eq!(names(&page), ["05"], "{search}");
+    }
+    app.stop().await;
+}
+
+#[tokio::test]
+async fn audit_log_names_the_playbook() {
+    let (app, run) = start_awaiting_approval().await;
+    app.post(&format!("/api/v1/runs/{run}/deny"), &json!({"reason": "x"})).await;
+    app.post("/api/v1/runs", &json!({"playbook": "etcd-backup", "cluster": "c1", "reason": "x"}))
+        .await;
+    for (named, other) in
+        [("etcd-rebuild-hosts", "etcd-backup"), ("etcd-backup", "etcd-rebuild-hosts")]
+    {
+        let page = get_page_as_approver(&app, &format!("/ui/audit?q={named}")).await;
+        let is_named = |playbook: &str| page.contains(&format!("<strong>{playbook}</strong>"));
+        assert!(is_named(named) && !is_named(other), "{page}");
     }
     app.stop().await;
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::extract::State;
 use maud::{Markup, html};
 
-use super::{ListFilters, PageResult, ROWS_MAX, non_empty};
+use super::{ListFilters, PageResult, ROWS_MAX, invalid_param_error, non_empty};
 use crate::{
     ApiState,
     audit::{
@@ -13,16 +13,22 @@ use crate::{
         list::{self, AuditQuery},
     },
     auth::identity::CallerIdentity,
+    error::Refusal,
     ui::{
         commands::controls_for_role,
         layout::{self, NavSection},
-        widgets::{badge, empty_placeholder, link, next_page_link, table, timestamp},
+        widgets::{badge, link, table, timestamp},
     },
 };
 use quorate_domain::{
     base::id::{LossId, RunId},
     rules::response::Role,
 };
+
+const RESULTS: [&str; 3] = ["accepted", "refused", "unknown"];
+
+/// The most reads of the log for one page. The next page continues the search.
+const READS_MAX: usize = 20;
 
 pub(super) async fn page(
     State(api): State<Arc<ApiState>>,
@@ -41,37 +47,94 @@ pub(super) async fn page(
         *response.status_mut() = refusal.status().0;
         return Ok(response);
     }
-    let [by, after] = [&filters.q, &filters.after].map(|text| non_empty(text).map(str::to_owned));
-    let entries =
-        list::read_audit_page(&api, AuditQuery { limit: Some(ROWS_MAX), after, by, since: None })
-            .await?;
+    let (rows, next) = find_rows(&api, &filters).await?;
+    let content = (!rows.is_empty())
+        .then(|| table(["Time", "User", "Command", "Reason", "Result"], rows.into_iter()));
+    let empty = ["No entries", "Commands from this UI, the CLI and the API appear here."];
     Ok(frame(html! {
-        form.filters role="search" {
-            input type="search" name="q" value=(filters.q) aria-label="User" placeholder="User name";
-            button { "Filter" }
-        }
-        @if entries.items.is_empty() {
-            (empty_placeholder("No entries", "Commands from this UI, the CLI and the API appear here."))
-        } @else {
-            (table(["Time", "User", "Command", "Reason", "Result"], entries.items.iter().map(audit_row)))
-        }
-        (next_page_link(&[("q", &filters.q)], entries.next))
+        (filters.form(&[filters.state_menu("Any state", &RESULTS), filters.period_menu()]))
+        (filters.paged("entries", empty, content, next.as_deref()))
     }))
 }
 
-fn audit_row(entry: &Entry) -> [Markup; 5] {
-    let result =
-        entry.status.map_or("unknown", |status| if status < 400 { "accepted" } else { "refused" });
+/// Reads the log until a page of entries match. Also returns the cursor of the next page.
+async fn find_rows(
+    api: &ApiState,
+    filters: &ListFilters,
+) -> Result<(Vec<[Markup; 5]>, Option<String>), Refusal> {
+    let (search, state) = (filters.search(), non_empty(&filters.state));
+    if let Some(state) = state.filter(|state| !RESULTS.contains(state)) {
+        return Err(invalid_param_error("state", state));
+    }
+    let matching_row = |entry: &Entry| {
+        let (cluster, playbook) = cluster_and_playbook(api, entry).unwrap_or_default();
+        let optional = [("by", &entry.by), ("reason", &entry.reason)];
+        let labels =
+            optional.into_iter().filter_map(|(name, value)| Some((name, value.as_deref()?)));
+        let fields =
+            [("path", entry.path.as_str()), ("cluster", &cluster), ("playbook", &playbook)];
+        (state.is_none_or(|state| state == result(entry)) && search.matches(&fields, labels))
+            .then(|| audit_row(entry, &playbook))
+    };
+    let [mut after, since] =
+        [&filters.after, &filters.since].map(|text| non_empty(text).map(str::to_owned));
+    let (mut rows, mut limit) = (Vec::new(), ROWS_MAX);
+    for _ in 0..READS_MAX {
+        let query =
+            AuditQuery { limit: Some(limit), after: after.clone(), by: None, since: since.clone() };
+        let page = list::read_audit_page(api, query).await?;
+        let found = page
+            .items
+            .iter()
+            .enumerate()
+            .filter_map(|(at, entry)| Some((at, matching_row(entry)?)));
+        let found: Vec<_> = found.take(ROWS_MAX - rows.len() + 1).collect();
+        if let Some((surplus, _)) = found.get(ROWS_MAX - rows.len()) {
+            // A cursor points only to the end of a read, so read again up to the first entry that does not fit.
+            limit = *surplus;
+            continue;
+        }
+        rows.extend(found.into_iter().map(|(_, row)| row));
+        (after, limit) = (page.next, list::LIMIT_MAX);
+        if after.is_none() || rows.len() == ROWS_MAX {
+            break;
+        }
+    }
+    Ok((rows, after))
+}
+
+/// What a command was for. A run is known while this shard retains it.
+fn cluster_and_playbook(api: &ApiState, entry: &Entry) -> Option<(String, String)> {
+    match entry.path.split('/').skip(3).collect::<Vec<_>>()[..] {
+        ["clusters", name, ..] => Some((name.into(), String::new())),
+        ["runs", id, ..] => {
+            let id = RunId::parse(id)?;
+            let cell = api.handle.state().cell_of_run(id)?;
+            Some((cell.name().to_string(), cell.state.runs.get(&id)?.plan.playbook.to_string()))
+        }
+        _ => {
+            let terms: serde_json::Value = serde_json::from_str(entry.terms.as_deref()?).ok()?;
+            Some((terms["cluster"].as_str()?.into(), terms["playbook"].as_str()?.into()))
+        }
+    }
+}
+
+fn result(entry: &Entry) -> &'static str {
+    entry.status.map_or("unknown", |status| if status < 400 { "accepted" } else { "refused" })
+}
+
+fn audit_row(entry: &Entry, playbook: &str) -> [Markup; 5] {
     [
         timestamp(entry.at),
         html! { (entry.by.as_deref().unwrap_or("Not authenticated")) @if let Some(from) = entry.from { small { (from) } } },
         html! {
             (render_command_path(&entry.path))
+            @if !playbook.is_empty() { " " strong { (playbook) } }
             @if let Some(terms) = &entry.terms { details { summary { "Arguments" } code { (terms) } } }
         },
         html! { @if let Some(reason) = &entry.reason { p.wrap { (reason) } } },
         html! {
-            (badge(result)) small.wrap { (entry.answer) }
+            (badge(result(entry))) small.wrap { (entry.answer) }
             @if entry.suppressed > 0 { small { "Similar refusals not listed: " (entry.suppressed) } }
         },
     ]

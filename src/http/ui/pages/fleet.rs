@@ -119,8 +119,10 @@ fn filter_and_render_clusters(
     severity: Option<ConditionSeverity>,
     window: Range<usize>,
 ) -> ShardListPart {
-    let (cells, search) = (state.cells(), filters.q.to_lowercase());
-    let found = cells.iter().filter(|cell| matches_search(cell, &search));
+    let (cells, search) = (state.cells(), filters.search());
+    let found = cells.iter().filter(|cell| {
+        search.matches(&[("cluster", cell.name().as_str())], &cell.inventory().labels)
+    });
     let mut rated: Vec<_> =
         found.map(|cell| (ClusterCondition::of_cluster(state, cell), cell.as_ref())).collect();
     rated.sort_by_cached_key(|(condition, cell)| sort_rank(*condition, cell));
@@ -165,11 +167,7 @@ fn render(
             }
         }
         (card("Clusters", html! {
-            form.filters role="search" {
-                input type="search" name="q" value=(filters.q) aria-label="Search clusters" placeholder="Name or label=value";
-                input type="hidden" name="state" value=(filters.state);
-                button { "Search" }
-            }
+            (filters.form(&[html! { input type="hidden" name="state" value=(filters.state); }]))
             @if has_no_clusters {
                 (empty_placeholder("No clusters yet", "Add a cluster to quorate.yaml. quorate reloads the file within seconds."))
             } @else if offset >= total {
@@ -181,21 +179,6 @@ fn render(
             }
         }))
     }
-}
-
-/// Every term must be a whole `label=value` pair, or part of the name or of a label's value.
-fn matches_search(cell: &Cell, search: &str) -> bool {
-    let labels = &cell.inventory().labels;
-    search.split_whitespace().all(|term| match term.split_once('=') {
-        Some((name, value)) => labels
-            .iter()
-            .any(|label| label.0.eq_ignore_ascii_case(name) && label.1.to_lowercase() == value),
-        None => labels
-            .values()
-            .map(String::as_str)
-            .chain([cell.name().as_str()])
-            .any(|text| text.to_lowercase().contains(term)),
-    })
 }
 
 fn cluster_row(state: &EngineState, condition: ClusterCondition, cell: &Cell) -> [Markup; 6] {

@@ -4,6 +4,7 @@ mod attention;
 mod audit;
 mod charts;
 mod clusters;
+mod filter;
 mod fleet;
 mod history;
 mod incidents;

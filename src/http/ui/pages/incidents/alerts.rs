@@ -9,80 +9,75 @@ use crate::{
     ApiState,
     auth::identity::CallerIdentity,
     error::Refusal,
+    routes::period::parse_since,
     ui::{
         layout::{NavSection, live_page},
         pages::{
-            ListFilters, PageResult, ROWS_MAX, alert_details, invalid_param_error, non_empty,
+            ListFilters, PageResult, ROWS_MAX, alert_details,
+            filter::select,
+            invalid_param_error, non_empty,
             shards::{self, RenderedRows, ShardListPart, ShardedList},
         },
         widgets::{
-            badge, card, cluster_link, empty_placeholder, link, next_page_link, relative_time,
-            render_labels, table, text_with_code_spans,
+            badge, card, cluster_link, link, relative_time, render_labels, text_with_code_spans,
         },
     },
 };
-use quorate_domain::{alert::Alert, base::time::Time};
+use quorate_domain::{alert::Alert, base::time::Time, incident::owners::Owner};
 use quorate_engine::{
     alerts::table::{AlertOwnerFilter, Filter},
     state::EngineState,
 };
 use quorate_explain::{AlertView, IncidentView, WhySubject, WhyView, status};
 
-const STATES: [(&str, &str); 5] = [
-    ("", "Firing"),
-    ("silenced", "Silenced"),
-    ("resolved", "Resolved"),
-    ("unmatched", "No cluster"),
-    ("all", "All"),
-];
-
-/// This shard's clusters that a search selects: the one with this name, or else all whose name contains it.
-fn matching_owners(api: &ApiState, search: &str) -> Vec<Option<AlertOwnerFilter>> {
-    let state = api.handle.state();
-    let is_on_a_shard = api.replica().is_some_and(|it| it.fleet.placement().has_cluster(search));
-    if is_on_a_shard || state.cell(search).is_some() {
-        return vec![Some(AlertOwnerFilter::To(search.into()))];
-    }
-    let (cells, search) = (state.cells(), search.to_lowercase());
-    let found = cells.iter().filter(|cell| cell.name().as_str().to_lowercase().contains(&search));
-    found.map(|cell| Some(AlertOwnerFilter::To(cell.name().clone()))).collect()
-}
-
 pub(crate) async fn shard_part(
     api: &ApiState,
     filters: ListFilters,
 ) -> Result<ShardListPart, Refusal> {
-    let mut owners =
-        non_empty(&filters.cluster).map_or(vec![None], |search| matching_owners(api, search));
-    let mut filter = Filter::default();
+    let (state, search) = (api.handle.state(), filters.search());
+    let mut filter = Filter {
+        owner: non_empty(&filters.cluster).map(|name| AlertOwnerFilter::To(name.into())),
+        since: non_empty(&filters.since).map(|text| parse_since(text, state.now())).transpose()?,
+        ..Filter::default()
+    };
     match filters.state.as_str() {
         "" | "firing" => filter.firing = Some(true),
         "silenced" => (filter.firing, filter.silenced) = (Some(true), true),
         "resolved" => filter.firing = Some(false),
-        "unmatched" => owners = vec![Some(AlertOwnerFilter::ToNobody)],
+        "unmatched" => filter.owner = Some(AlertOwnerFilter::ToNobody),
         "all" => {}
         other => return Err(invalid_param_error("state", other)),
     }
-    // Each shard numbers its own alerts. To be unique across shards, a cursor is the alert's number times the shard
-    // count, plus the shard's index.
+    // The sort key counts down, so that the latest change comes first. Each shard numbers its own alerts, so the key
+    // also has the shard's index.
     let (index, count) =
         api.replica().map_or((0, 1), crate::replicas::Replica::shard_index_and_count);
     let [index, count] = [index, count].map(|n| (n as u64).cast_signed());
+    let key = move |alert: &Alert| {
+        [alert.changed_at.0, alert.id * count + index].map(|n| i64::MAX.abs_diff(n))
+    };
     let after = filters.parse_cursor(|after| {
-        Some(after.parse::<i64>().ok()?.checked_sub(index)?.div_euclid(count))
+        let (time, id) = after.split_once('-')?;
+        Some([time.parse::<u64>().ok()?, id.parse().ok()?])
     })?;
-    let mut alerts = Vec::new();
-    for owner in owners {
-        filter.owner = owner;
-        alerts.extend(api.handle.state().alerts.page(after, ROWS_MAX + 1, &filter).await.alerts);
-        alerts.sort_by_key(|alert| alert.id);
-        alerts.truncate(ROWS_MAX + 1);
-    }
+    let mut alerts = state.alerts.page(None, usize::MAX, &filter).await.alerts;
     api.read_state_blocking(move |state| {
-        let rows = alerts
-            .iter()
-            .map(|alert| (format!("{:015}", alert.id * count + index), alert_row(state, alert)));
-        RenderedRows::new(0, alerts.len(), rows).into()
+        alerts.sort_unstable_by_key(|alert| key(alert));
+        let found = alerts.iter().filter(|alert| {
+            Some(key(alert)) > after
+                && match state.alerts.owner(alert) {
+                    Owner::Cluster(name) => {
+                        search.matches(&[("cluster", name.as_str())], alert.labels.iter())
+                    }
+                    _ => search.matches(&[], alert.labels.iter()),
+                }
+        });
+        let found: Vec<_> = found.take(ROWS_MAX + 1).collect();
+        let rows = found.iter().map(|alert| {
+            let [time, id] = key(alert);
+            (format!("{time:020}-{id:020}"), alert_row(state, alert))
+        });
+        RenderedRows::new(0, found.len(), rows).into()
     })
     .await
 }
@@ -101,24 +96,27 @@ pub(crate) async fn page(
     .await?;
     let cluster =
         non_empty(&filters.cluster).filter(|name| api.handle.state().cell(name).is_some());
-    let (rows, next) = (part.rows.page(0), part.rows.next_page_cursor());
+    let states = [
+        ("silenced", "Silenced"),
+        ("resolved", "Resolved"),
+        ("unmatched", "No cluster"),
+        ("all", "All"),
+    ];
+    let states = select(
+        "state",
+        "State",
+        "Firing",
+        &filters.state,
+        states.map(|(value, name)| (value, name.into())),
+    );
+    let empty =
+        ["No alerts are firing", "If you expected one, check Alertmanager's route to quorate."];
     let body = html! {
-        header.title { h1 { "Alerts" } p { "The alerts that quorate has received, and the result of each." } }
+        header.title { h1 { "Alerts" } p { "The alerts that quorate has received, newest first, and the result of each." } }
         (missing)
         section.card {
-            form.filters role="search" {
-                input type="search" name="cluster" value=(filters.cluster) aria-label="Cluster" placeholder="Part of a cluster name";
-                select name="state" aria-label="State" {
-                    @for (value, name) in STATES { option value=(value) selected[value == filters.state] { (name) } }
-                }
-                button { "Filter" }
-            }
-            @if part.rows.total == 0 {
-                (empty_placeholder("No alerts match", "If you expected one, change the filter or check Alertmanager's route to quorate."))
-            } @else {
-                (table(["Alert", "State", "Cluster", "Result"], rows))
-                (next_page_link(&[("cluster", &filters.cluster), ("state", &filters.state)], next))
-            }
+            (filters.form(&[states, filters.period_menu()]))
+            (filters.results("alerts", empty, ["Alert", "State", "Cluster", "Result"], &part.rows))
         }
     };
     Ok(live_page(&identity, NavSection::Alerts, "Alerts", cluster, body))

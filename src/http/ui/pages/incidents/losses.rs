@@ -2,54 +2,51 @@
 
 use std::sync::Arc;
 
-use axum::extract::{Path, State};
+use axum::{
+    Json,
+    extract::{Path, Query, State},
+};
 use maud::{Markup, html};
 
 use crate::{
     ApiState,
     auth::identity::CallerIdentity,
     error::Refusal,
-    routes::ids,
+    routes::{ids, lists},
     ui::{
         commands,
         layout::{NavSection, live_page},
         pages::{
-            ListFilters, PageResult, ROWS_MAX, non_empty, not_found,
+            ListFilters, PageResult, non_empty, not_found,
             shards::{self, RenderedRows, ShardListPart, ShardedList},
         },
         widgets::{
-            badge, breadcrumbs, card, cluster_link, definition_entry, empty_placeholder, link,
-            next_page_link, paragraphs, relative_time, render_next_steps, table,
-            text_with_code_spans, timestamp, with_unbroken_times,
+            badge, breadcrumbs, card, cluster_link, definition_entry, link, paragraphs,
+            relative_time, render_next_steps, text_with_code_spans, timestamp, with_unbroken_times,
         },
     },
 };
-use quorate_domain::base::{id::LossId, text, time::Time};
+use quorate_domain::base::{text, time::Time};
 use quorate_explain::{LossBounds, LossView, advice};
 
 pub(crate) async fn shard_part(
     api: &ApiState,
     filters: ListFilters,
 ) -> Result<ShardListPart, Refusal> {
-    let after = filters.parse_cursor(LossId::parse)?;
-    api.read_state_blocking(move |state| {
-        let cluster = non_empty(&filters.cluster);
-        let losses =
-            state.losses(after, cluster, |_, loss| Some(LossView::new(loss)), ROWS_MAX + 1);
-        let rows = losses.iter().map(|loss| {
-            let record = link("losses", loss.id, loss.id.short());
-            let cells = [
-                record,
-                cluster_link(&loss.cluster),
-                badge(&loss.state),
-                loss_headline(&loss.bounds, state.now()),
-                relative_time(loss.at, state.now()),
-            ];
-            (loss.id.to_string(), cells)
-        });
-        RenderedRows::new(0, losses.len(), rows).into()
-    })
-    .await
+    let query = Query::try_from_uri(&filters.api_query()?);
+    let Json(page) = lists::list_losses(api, query, filters.search()).await?;
+    let now = api.handle.state().now();
+    let rows = page.items.iter().map(|loss| {
+        let cells = [
+            link("losses", loss.id, loss.id.short()),
+            cluster_link(&loss.cluster),
+            badge(&loss.state),
+            loss_headline(&loss.bounds, now),
+            relative_time(loss.at, now),
+        ];
+        (loss.id.to_string(), cells)
+    });
+    Ok(RenderedRows::new(0, page.items.len(), rows).into())
 }
 
 pub(crate) async fn list_page(
@@ -65,6 +62,7 @@ pub(crate) async fn list_page(
     )
     .await?;
     let cluster = non_empty(&filters.cluster);
+    let empty = ["No data loss recorded", "A record appears here after a rebuild or restore."];
     let body = html! {
         header.title {
             h1 { "Losses" @if let Some(cluster) = cluster { " in " (cluster) } }
@@ -72,12 +70,8 @@ pub(crate) async fn list_page(
         }
         (missing)
         section.card {
-            @if rows.total == 0 {
-                (empty_placeholder("No data loss recorded", "A record appears here after a rebuild or restore."))
-            } @else {
-                (table(["Record", "Cluster", "State", "Data loss", "Recorded"], rows.page(0)))
-                (next_page_link(&[("cluster", &filters.cluster)], rows.next_page_cursor()))
-            }
+            (filters.form(&[filters.state_menu("Any state", &["possible", "acknowledged"]), filters.period_menu()]))
+            (filters.results("losses", empty, ["Record", "Cluster", "State", "Data loss", "Recorded"], &rows))
         }
     };
     Ok(live_page(&identity, NavSection::Losses, "Losses", cluster, body))
