@@ -112,6 +112,9 @@ impl SqliteJournal {
             Ok((answers, made)) => {
                 self.version = None;
                 self.note_committed_mark(made);
+                if made.is_some() {
+                    self.release_exclusive_lock();
+                }
                 self.check_files_unchanged().map(|()| answers)
             }
             Err(error) => {
@@ -241,6 +244,11 @@ impl SqliteJournal {
             }
         }
         Ok(Ok(self.seq))
+    }
+
+    /// The fencing token that a claim would get.
+    pub(super) fn next_fence(&self, stream: &StreamName) -> Result<Fence, StoreError> {
+        Ok(self.head(&stream.to_string()).map_err(classify_read_error)?.1.next())
     }
 
     fn claim(&self, stream: &StreamName) -> rusqlite::Result<Fence> {

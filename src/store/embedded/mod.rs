@@ -119,23 +119,30 @@ impl EmbeddedStore {
         &self,
         question: impl FnOnce(&mut SqliteJournal) -> Result<T, StoreError> + Send + 'static,
     ) -> BoxFuture<'static, Result<T, StoreError>> {
-        let (answer, asked) = oneshot::channel();
-        // The caller may have stopped waiting.
-        let question =
-            Box::new(move |journal: &mut SqliteJournal| drop(answer.send(question(journal))));
-        if let Err(error) = self.queue.enqueue_operation(question) {
-            return ready(Err(error)).boxed();
-        }
-        let mut fatal = self.queue.subscribe_fatal_error();
-        async move {
-            tokio::select! {
-                biased;
-                answer = asked => answer.unwrap_or(Err(StoreError::Closed)),
-                error = wait_until_broken(&mut fatal) => Err(error),
-            }
-        }
-        .boxed()
+        ask_writer(&self.queue, question)
     }
+}
+
+fn ask_writer<T: Send + 'static>(
+    queue: &EmbeddedWriterQueue,
+    question: impl FnOnce(&mut SqliteJournal) -> Result<T, StoreError> + Send + 'static,
+) -> BoxFuture<'static, Result<T, StoreError>> {
+    let (answer, asked) = oneshot::channel();
+    // The caller may have stopped waiting.
+    let question =
+        Box::new(move |journal: &mut SqliteJournal| drop(answer.send(question(journal))));
+    if let Err(error) = queue.enqueue_operation(question) {
+        return ready(Err(error)).boxed();
+    }
+    let mut fatal = queue.subscribe_fatal_error();
+    async move {
+        tokio::select! {
+            biased;
+            answer = asked => answer.unwrap_or(Err(StoreError::Closed)),
+            error = wait_until_broken(&mut fatal) => Err(error),
+        }
+    }
+    .boxed()
 }
 
 /// Resolves once the store is broken.
@@ -153,11 +160,20 @@ impl Store for EmbeddedStore {
         self.queue.commit(batch)
     }
 
+    /// A claim that cannot be written still gets its token, so that quorate can start on a full disk. The directory's
+    /// lock already excludes every other process, and the first append stores the token.
     fn claim(&self, stream: &StreamName) -> BoxFuture<'static, Result<Fence, StoreError>> {
-        match self.queue.claim(stream.clone()) {
-            Ok(fence) => fence.map(|fence| fence.unwrap_or(Err(StoreError::Closed))).boxed(),
-            Err(error) => ready(Err(error)).boxed(),
+        let (queue, stream) = (Arc::clone(&self.queue), stream.clone());
+        let queued = queue.claim(stream.clone());
+        async move {
+            match async { queued?.await.unwrap_or(Err(StoreError::Closed)) }.await {
+                Err(StoreError::Failed { .. }) => {
+                    ask_writer(&queue, move |journal| journal.next_fence(&stream)).await
+                }
+                claimed => claimed,
+            }
         }
+        .boxed()
     }
 
     fn read(

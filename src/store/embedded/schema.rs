@@ -4,7 +4,7 @@
 
 use std::{path::Path, sync::Arc};
 
-use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension, Row, config::DbConfig};
+use rusqlite::{Connection, ErrorCode, OpenFlags, OptionalExtension, Row, config::DbConfig, ffi};
 
 use super::{folder::MARKER_FILE, mark::JournalProgressMark};
 use crate::StoreError;
@@ -56,16 +56,8 @@ pub(super) fn open(
     pages_max: Option<u32>,
     known: Option<JournalProgressMark>,
 ) -> Result<OpenedDatabase, StoreError> {
-    let flags = OpenFlags::SQLITE_OPEN_READ_WRITE
-        | OpenFlags::SQLITE_OPEN_CREATE
-        | OpenFlags::SQLITE_OPEN_NOFOLLOW
-        | OpenFlags::SQLITE_OPEN_NO_MUTEX;
     let failed = |error| classify_open_error(path, error);
-    let conn = Connection::open_with_flags(path, flags).map_err(failed)?;
-    // Do not checkpoint on close, so that a database that fails the startup checks is left as it was found. A partly
-    // readable WAL is evidence of what went wrong.
-    conn.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true).map_err(failed)?;
-    set_pragmas(&conn, pages_max).map_err(failed)?;
+    let conn = connect(path, pages_max).map_err(failed)?;
     let tables = "SELECT count(*) FROM sqlite_schema WHERE name = 'meta'";
     if conn.query_row(tables, [], |row| row.get::<_, u32>(0)).map_err(failed)? == 0 {
         check_reached_marker(JournalProgressMark::default(), known, path)?;
@@ -132,7 +124,37 @@ pub(super) fn check_reached_marker(
     }
 }
 
-fn set_pragmas(conn: &Connection, pages_max: Option<u32>) -> rusqlite::Result<()> {
+/// Connects to the database. If the disk has no space for the WAL index, `SQLite` keeps the index in memory. That needs
+/// an exclusive lock, so other processes cannot read the database then.
+pub(super) fn connect(path: &Path, pages_max: Option<u32>) -> rusqlite::Result<Connection> {
+    connect_with_locking(path, "normal", pages_max).or_else(|error| {
+        if error.sqlite_error().is_none_or(|it| it.extended_code != ffi::SQLITE_IOERR_SHMSIZE) {
+            return Err(error);
+        }
+        connect_with_locking(path, "exclusive", pages_max)
+    })
+}
+
+/// Whether [`connect`] had to lock out other processes.
+pub(super) fn is_exclusive(conn: &Connection) -> bool {
+    conn.pragma_query_value(None, "locking_mode", |row| row.get::<_, String>(0))
+        .is_ok_and(|mode| mode == "exclusive")
+}
+
+fn connect_with_locking(
+    path: &Path,
+    mode: &str,
+    pages_max: Option<u32>,
+) -> rusqlite::Result<Connection> {
+    let flags = OpenFlags::SQLITE_OPEN_READ_WRITE
+        | OpenFlags::SQLITE_OPEN_CREATE
+        | OpenFlags::SQLITE_OPEN_NOFOLLOW
+        | OpenFlags::SQLITE_OPEN_NO_MUTEX;
+    let conn = Connection::open_with_flags(path, flags)?;
+    // Do not checkpoint on close, so that a database that fails the startup checks is left as it was found. A partly
+    // readable WAL is evidence of what went wrong.
+    conn.set_db_config(DbConfig::SQLITE_DBCONFIG_NO_CKPT_ON_CLOSE, true)?;
+    conn.pragma_update_and_check(None, "locking_mode", mode, |_| Ok(()))?;
     // The page size is in bytes. Writing groups of 500-byte rows takes a third less CPU time than with 4096-byte pages.
     conn.pragma_update(None, "page_size", 8192)?;
     conn.pragma_update_and_check(None, "journal_mode", "wal", |_| Ok(()))?;
@@ -148,7 +170,7 @@ fn set_pragmas(conn: &Connection, pages_max: Option<u32>) -> rusqlite::Result<()
         conn.pragma_update_and_check(None, "max_page_count", pages, |_| Ok(()))?;
     }
     conn.set_prepared_statement_cache_capacity(32);
-    Ok(())
+    Ok(conn)
 }
 
 fn create_tables(conn: &Connection, version: &str) -> rusqlite::Result<()> {

@@ -9,9 +9,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use rusqlite::config::DbConfig;
+use rusqlite::{Connection, config::DbConfig};
 
-use super::journal::SqliteJournal;
+use super::{folder::DATABASE_FILE, journal::SqliteJournal, schema};
 use crate::{StoreError, StoreErrorSource};
 
 /// The WAL size in pages that triggers a checkpoint: 16 MiB, which takes 20 to 50 ms. A larger WAL would delay the next
@@ -31,6 +31,22 @@ impl SqliteJournal {
         let broken = StoreError::Broken { source: Arc::clone(&source) };
         self.broken.get_or_insert(broken);
         Err(StoreError::Unknown { source })
+    }
+
+    /// Connects again if the database was opened on a full disk, so that backups can read it. Call this right after a
+    /// commit: the WAL then ends with that commit, and the new connection recovers exactly the current state.
+    pub(super) fn release_exclusive_lock(&mut self) {
+        if !schema::is_exclusive(&self.conn) {
+            return;
+        }
+        let connected = Connection::open_in_memory().and_then(|placeholder| {
+            self.conn = placeholder; // closes the old connection
+            schema::connect(&self.folder.file_path(DATABASE_FILE), None)
+        });
+        match connected {
+            Ok(conn) => self.conn = conn,
+            Err(error) => self.broken = Some(StoreError::Broken { source: Arc::new(error) }),
+        }
     }
 
     /// The size on disk.

@@ -311,3 +311,36 @@ fn unwritable_store_pages_and_shows_no_stale_verdict() {
     await_verdict(&quorate, "healthy");
     eventually(GENEROUS_TIMEOUT, "the page resolves", || has_event("resolve"));
 }
+
+#[test]
+#[ignore = "tier: full"]
+fn server_starts_on_a_full_disk_and_pages() {
+    let (etcd, pager) = (LabEtcdBuilder::with_members(1).start(), RecordingRelay::start());
+    let (disk, setup) = (SmallFileSystem::new("8m"), QuorateSetup::for_cluster(&etcd, CLUSTER));
+    let (key, data) = (setup.dir().join("routing-key"), disk.dir.join("data"));
+    fs::write(&key, "r0ut1ng").unwrap();
+    let mut quorate = setup
+        .set("/store/embedded/path", json!(data))
+        .set("/notify", json!({"pagerduty": {"routing_key_file": key, "url": pager.url()}}))
+        .start();
+    assert_eq!(quorate.post_webhook(&firing_webhook("Before")).code, 200);
+    // A clean stop deletes the WAL and its index, so the next start has no disk space at all.
+    assert_eq!(quorate.sigterm().code(), Some(0));
+    disk.fill();
+    quorate.start();
+    assert_eq!(known_alert_names(&quorate), BTreeSet::from(["Before".to_owned()]));
+    eventually(GENEROUS_TIMEOUT, "the store pages", || {
+        pager.received_requests().iter().any(|it| it.body["payload"]["class"] == "database")
+    });
+
+    disk.free_disk_space();
+    eventually(GENEROUS_TIMEOUT, "an alert is stored", || {
+        quorate.post_webhook(&firing_webhook("After")).code == 200
+    });
+    let mut check = Command::new(crate::harness::QUORATE_BINARY);
+    check.args(["store", "check"]).arg(&data);
+    assert!(check.status().unwrap().success(), "other processes can read the store again");
+    quorate.kill9();
+    quorate.start();
+    assert_eq!(known_alert_names(&quorate), ["After", "Before"].map(str::to_owned).into());
+}
