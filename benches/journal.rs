@@ -178,6 +178,7 @@ fn alert_row(id: usize, body: Vec<u8>) -> Result<AlertRow> {
 
 fn decided_entry() -> Result<NewEntry, StoreError> {
     let event = IncidentEvent::Decided {
+        playbook: None,
         action: "wait".into(),
         reason: Some("grace".into()),
         text: "lost has been seen for 20 s of 30 s, 3 of 3 samples; decided again then".into(),

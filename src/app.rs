@@ -27,6 +27,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 pub(crate) use self::replica::process::check_shard_bindings;
+pub(crate) use self::settings::notify_settings;
 pub use self::{reload::Origin, settings::TargetFactory};
 use self::{
     reload::{ActiveConfig, ReloadableComponents, Reloader},
@@ -210,8 +211,7 @@ impl App {
         let router = quorate_http::router(api.clone());
         let serving =
             tokio::spawn(quorate_http::serve(listener, api.clone(), router, intake.clone()));
-        let (port, (channels, named)) =
-            (address.port(), watch::channel(settings::notify_settings(&config)));
+        let (port, (channels, named)) = (address.port(), watch::channel(notify_settings(&config)));
         let lease = role.as_ref().and_then(|role| role.lease.clone());
         if role.is_none() || lease.is_some() {
             let (handle, folder) = (handle.clone(), config.store.clone());

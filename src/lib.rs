@@ -56,7 +56,7 @@
 //! - **A verdict:** add a case to `domain/etcd/verdict/quorum.rs`, and a row to `tests/table.rs` beside it.
 //! - **An input:** add a variant of [`domain::cell::input::Input`] and handle it in `domain/cell/draft.rs`. It comes
 //!   from `engine/shell`, or answers a [`domain::cell::effect::Effect`], which both `engine/effects` and
-//!   `sim/lives/effects.rs` must perform.
+//!   `sim/tests/lives/effects.rs` must perform.
 //! - **A new kind of system to repair:** add a `domain` module with its evidence and verdict, an implementation of
 //!   [`domain::cell::fault::FaultDomain`], and a variant of [`domain::rules::response::RepairComponent`] that is listed
 //!   in its `ALL`. The compiler finds the matches to extend. Search for `RepairComponent::` to find rules that apply to

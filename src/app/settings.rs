@@ -222,7 +222,7 @@ fn is_store_in_member_data(config: &Config) -> bool {
     config::resolve_paths(members.flat_map(Member::dirs)).iter().any(|dir| store.starts_with(dir))
 }
 
-pub(super) fn notify_settings(config: &Config) -> NotifySettings {
+pub(crate) fn notify_settings(config: &Config) -> NotifySettings {
     NotifySettings {
         channels: config.notify.clone(),
         pages_by_outage: config.pages_by_outage,

@@ -143,6 +143,17 @@ pub(crate) enum CliSubcommand {
         #[command(flatten)]
         shown: OutputArgs,
     },
+    /// Send a test message through each notification channel.
+    ///
+    /// Run it where the server runs. It pages, as a warning. Exits with 1 if a channel fails, or if there is none.
+    Notify {
+        /// Send the test message.
+        #[arg(long, required = true)]
+        test: bool,
+        /// The configuration file. Defaults to ./quorate.yaml.
+        #[arg(long, value_name = "FILE")]
+        config: Option<PathBuf>,
+    },
     /// List the replicas, and check their database, leases and configuration.
     ///
     /// Exits with 1 if a check fails.

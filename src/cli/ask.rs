@@ -143,6 +143,7 @@ fn run_subcommand_once(
         | CliSubcommand::Man { .. }
         | CliSubcommand::Init(_)
         | CliSubcommand::Serve(_)
+        | CliSubcommand::Notify { .. }
         | CliSubcommand::Check(_)
         | CliSubcommand::Test(_)
         | CliSubcommand::Simulate(_)

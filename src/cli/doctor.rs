@@ -35,7 +35,7 @@ use quorate_domain::{
     rules::{Rules, diagnostic::Severity, expr::nearest_name},
 };
 use quorate_engine::clock::Clock;
-use quorate_explain::{DoctorReport, DoctorView, PreflightCheckView};
+use quorate_explain::{DoctorReport, DoctorView, DoctorWarningView, PreflightCheckView};
 use quorate_store::postgres::Database;
 use quorate_targets::{Depth, Target, dispatch::catalogue::catalogue, permissions};
 
@@ -68,6 +68,10 @@ pub(super) fn doctor(
         while let Some(mut view) = views.next().await {
             view.checks.ok &= shared.iter().all(|check| check.ok);
             view.checks.findings.extend(shared.iter().cloned());
+            view.warnings.extend(
+                (config.notify.is_empty() && config.slack.is_none())
+                    .then(DoctorWarningView::no_channel),
+            );
             passed &= view.checks.ok;
             print_if_changed(serde_json::json!(view), shown, out, |view| {
                 output::doctor::render_doctor_report(&view)

@@ -43,7 +43,7 @@ const GROUPS: [(&str, &[&str]); 4] = [
         ],
     ),
     ("Rule commands", &["check", "test", "simulate", "backtest", "explain", "schema", "rules"]),
-    ("Server commands", &["init", "serve", "agent", "rbac", "store", "audit"]),
+    ("Server commands", &["init", "serve", "notify", "agent", "rbac", "store", "audit"]),
 ];
 
 /// The subcommands of the examples on the main page.
@@ -62,6 +62,7 @@ const EXAMPLES: &[(&str, &str)] = &[
     ("Sum up the last 30 days", "report --since 30d"),
     ("Write an incident's report as Markdown", "report inc_5c1d90be"),
     ("Check that a cluster can be repaired", "doctor prod"),
+    ("Try the notification channels", "notify --test --config quorate.yaml"),
     ("Check a configuration before starting the server", "doctor --config quorate.yaml"),
     ("Describe an etcd cluster and its hosts", "init --endpoints 10.0.0.1:2379 --ssh-user quorate"),
     ("Describe a Kubernetes cluster", "init --context prod"),
@@ -138,6 +139,12 @@ fn examples_of(name: &str) -> impl Iterator<Item = String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use quorate_domain::{
+        base::id::{IncidentId, LossId, RunId},
+        cell::problems::{Command as Advised, ManualStart},
+        incident::reason::Reason,
+        rules::expr::Value,
+    };
 
     #[test]
     fn examples_are_valid_commands() {
@@ -147,6 +154,82 @@ mod tests {
             let words = ["quorate"].into_iter().chain(args.split(' ')).chain(reason);
             if let Err(error) = command().try_get_matches_from(words) {
                 panic!("{example}: {error}");
+            }
+        }
+    }
+
+    /// One sample of each command that a next step can advise, with text that needs quoting.
+    fn advised_commands() -> Vec<Advised> {
+        let id = |prefix: &str| format!("{prefix}_01a1fd77-075c-7412-9c13-27e92551634a");
+        let (run, incident) =
+            (RunId::parse(&id("run")).unwrap(), IncidentId::parse(&id("inc")).unwrap());
+        let (loss, cluster, digest) =
+            (LossId::parse(&id("loss")).unwrap(), || "c1".into(), || "0123456789ab".to_owned());
+        let params = [("member".to_owned(), Value::str("it's $HOME"))].into();
+        let start = ManualStart {
+            cluster: cluster(),
+            playbook: "p".into(),
+            params,
+            overrides: vec![Reason::Cooldown, Reason::Paused],
+        };
+        let attest = |despite_data| Advised::Attest {
+            cluster: cluster(),
+            member: "m 1".into(),
+            despite_data,
+        };
+        let mut all = vec![
+            Advised::Run(start),
+            attest(false),
+            attest(true),
+            Advised::AttestOff(cluster(), "n1".into()),
+        ];
+        all.extend([
+            Advised::Approve(run, digest()),
+            Advised::ApproveAll(vec![(run, digest()); 2]),
+            Advised::DenyAll(vec![run; 2]),
+        ]);
+        all.extend(
+            [
+                Advised::Clean,
+                Advised::Deny,
+                Advised::Snooze,
+                Advised::Resume,
+                Advised::Abandon,
+                Advised::ReviewRun,
+                Advised::FollowRun,
+                Advised::WatchRun,
+                Advised::InspectRun,
+            ]
+            .map(|make| make(run)),
+        );
+        all.extend([Advised::Retry, Advised::ReviewIncident].map(|make| make(incident)));
+        all.extend([Advised::Acknowledge, Advised::ReviewLoss].map(|make| make(loss)));
+        all.extend(
+            [
+                Advised::AcceptHistory,
+                Advised::Pause,
+                Advised::Unpause,
+                Advised::ResetBreaker,
+                Advised::ReviewCluster,
+                Advised::ListRuns,
+                Advised::InspectCluster,
+                Advised::Doctor,
+            ]
+            .map(|make| make(cluster())),
+        );
+        all
+    }
+
+    #[test]
+    fn advised_commands_parse_as_pasted() {
+        for line in advised_commands().iter().map(Advised::line) {
+            let script = format!(r"printf '%s\n' {line}");
+            let words =
+                std::process::Command::new("sh").args(["-c", &script]).output().unwrap().stdout;
+            if let Err(error) =
+                command().try_get_matches_from(str::from_utf8(&words).unwrap().lines())
+            {
+                panic!("{line}: {error}");
             }
         }
     }

@@ -8,12 +8,11 @@ use super::{
     args::OutputArgs,
     ask::{ensure_all_shards_listed, expand_id, print_if_changed},
     client::BlockingApiClient,
-    focus,
     out::CliOutput,
     output,
 };
 use quorate_domain::base::text;
-use quorate_explain::{ClusterView, Page, RunView, WhySubject, WhyView};
+use quorate_explain::{ClusterView, WhySubject, WhyView};
 
 /// The most clusters that are named if several have a node of the same name.
 const CANDIDATES_MAX: &str = "5";
@@ -41,12 +40,7 @@ pub(super) fn run_why(
     let id = match target {
         Target::Record(id) => id,
         Target::Cluster(json) => {
-            let cluster: ClusterView = decode(json.clone())?;
-            let query = [("cluster", cluster.name.as_str()), ("limit", "1000")];
-            let incidents = decode::<Page<_>>(asker.get(&["incidents"], &query)?)?.items;
-            let Some(id) =
-                focus::most_urgent_id(&cluster, &incidents, &recent_runs(asker, &cluster)?)
-            else {
+            let Some(id) = decode::<ClusterView>(json.clone())?.explained_by else {
                 let page = |view| output::problems::render_cluster_problems(&view, full);
                 return print_if_changed(json, shown, out, page).map(drop);
             };
@@ -54,14 +48,13 @@ pub(super) fn run_why(
         }
         Target::Node(json, node) => {
             let cluster: ClusterView = decode(json.clone())?;
-            let runs = recent_runs(asker, &cluster)?;
+
             let mut problems =
                 cluster.problems.iter().filter(|problem| problem.is_about_node(&node));
-            let is_open = |run: &&RunView| {
-                run.finished_at.is_none() && run.subject.get("node") == Some(&node)
-            };
-            let id = problems.find_map(|problem| focus::record_id(problem, &runs));
-            let Some(id) = id.or_else(|| Some(runs.iter().find(is_open)?.id.to_string())) else {
+            let open =
+                cluster.run_details.iter().find(|run| run.subject.get("node") == Some(&node));
+            let id = problems.find_map(|problem| problem.explained_by.clone());
+            let Some(id) = id.or(open.map(|run| run.id.to_string())) else {
                 let page = |view| output::problems::render_node_problems(&view, &node, full);
                 return print_if_changed(json, shown, out, page).map(drop);
             };
@@ -116,11 +109,6 @@ fn find_target(asker: &BlockingApiClient, name: &str) -> Result<Target, CliError
             several[0]
         ))),
     }
-}
-
-fn recent_runs(asker: &BlockingApiClient, cluster: &ClusterView) -> Result<Vec<RunView>, CliError> {
-    let query = [("cluster", cluster.name.as_str()), ("limit", "100")];
-    Ok(decode::<Page<_>>(asker.get(&["runs"], &query)?)?.items)
 }
 
 fn decode<T: DeserializeOwned>(json: Json) -> Result<T, CliError> {

@@ -83,6 +83,7 @@ pub(super) fn read(path: &Path) -> io::Result<String> {
 pub(super) fn unreadable_diagnostic(path: &Path, error: &io::Error) -> Diagnostic {
     let code = &codes::UNREADABLE;
     Diagnostic {
+        meant_key: None,
         id: code.id,
         severity: code.severity,
         message: format!("cannot be read: {error}"),

@@ -17,6 +17,7 @@ pub mod persistence;
 pub mod report;
 mod shell;
 pub mod state;
+pub mod status;
 
 use std::{sync::Arc, time::Duration};
 

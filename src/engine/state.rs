@@ -19,6 +19,7 @@ use super::{
     clock::Clock,
     persistence::journal::Journal,
     report::{feed::Feed, transfers::Transfers},
+    status::NotifierStatus,
 };
 use quorate_domain::{
     base::{
@@ -51,6 +52,7 @@ pub struct EngineState {
     cells: RwLock<BTreeMap<ClusterName, Arc<Cell>>>,
     index: RwLock<ClusterByIdIndex>,
     stopped: RwLock<BTreeMap<ClusterName, String>>,
+    notifier: RwLock<Arc<NotifierStatus>>,
     /// The time of the main loop's last iteration, in Unix milliseconds.
     beat: AtomicI64,
 }
@@ -90,6 +92,7 @@ impl EngineState {
             cells: RwLock::default(),
             index: RwLock::default(),
             stopped: RwLock::default(),
+            notifier: RwLock::default(),
             beat: AtomicI64::new(started_at.0),
         })
     }
@@ -214,6 +217,16 @@ impl EngineState {
     /// Why a cluster's cell has stopped, if it has.
     pub fn why_stopped(&self, name: &ClusterName) -> Option<String> {
         read(&self.stopped).get(name).cloned()
+    }
+
+    /// What the notifier has found in its last check.
+    pub fn notifier_status(&self) -> Arc<NotifierStatus> {
+        read(&self.notifier).clone()
+    }
+
+    /// Publishes the result of the notifier's check.
+    pub fn set_notifier_status(&self, status: NotifierStatus) {
+        *self.notifier.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(status);
     }
 
     /// A loaded response.

@@ -1,10 +1,8 @@
 //! Arranges an operator's next steps: those of the run that a page shows, then those of the cluster's current problems.
 //! It reads only views.
 
-pub use super::status::summary;
 use super::{
     ClusterView, LossView, MemberView, NextStepView, ProblemView, RunView, StepView, WhyView,
-    problems::{STORE_FAILING, UNMANAGED},
 };
 use quorate_domain::{
     base::text::{self, sentence},
@@ -15,15 +13,20 @@ use quorate_domain::{
 /// The most problems whose steps a page shows beside those of its own subject.
 const OTHER_PROBLEMS_MAX: usize = 5;
 
-fn lines(steps: &[NextStepView]) -> Vec<String> {
-    steps.iter().flat_map(NextStepView::lines).collect()
-}
+/// The kinds of problem that matter on every page of their cluster.
+const ALWAYS_MENTIONED: [ProblemKind; 4] = [
+    ProblemKind::Paused,
+    ProblemKind::DataLoss,
+    ProblemKind::ChannelFailing,
+    ProblemKind::NoChannel,
+];
 
 pub(super) fn steps(view: &WhyView) -> Vec<NextStepView> {
     let problems = view.evidence.iter().flat_map(|cluster| &cluster.problems);
     let (urgent, problems): (Vec<_>, Vec<_>) = problems.partition(|problem| {
-        problem.is(ProblemKind::Split)
-            || [STORE_FAILING, UNMANAGED].contains(&problem.kind.as_str())
+        [ProblemKind::Split, ProblemKind::StoreFailing, ProblemKind::Unmanaged]
+            .iter()
+            .any(|kind| problem.is(*kind))
     });
     let mut next: Vec<_> = urgent.iter().flat_map(|problem| problem.next.clone()).collect();
     next.extend(for_rebuilt_member(view).map(NextStepView::say));
@@ -92,7 +95,7 @@ fn is_worth_mentioning(view: &WhyView, problem: &ProblemView) -> bool {
     let is_repairing = cluster.cluster_wide_repair().is_some() || view.runs.iter().any(is_working);
     let has_outage = cluster.problems.iter().any(|one| one.has_impact(Impact::Outage));
     match problem {
-        _ if problem.is(ProblemKind::Paused) || problem.is(ProblemKind::DataLoss) => true,
+        _ if ALWAYS_MENTIONED.iter().any(|kind| problem.is(*kind)) => true,
         _ if problem.incident.is_some() || problem.run.is_some() => false,
         _ if problem.is(ProblemKind::Warning) => !is_repairing,
         _ if has_outage && !problem.has_impact(Impact::Outage) => false,
@@ -106,7 +109,7 @@ fn add_problem_steps<'a>(
     problems: impl Iterator<Item = &'a ProblemView>,
     next: &mut Vec<NextStepView>,
 ) {
-    let mut problems = problems.peekable();
+    let mut problems = problems.filter(|problem| !problem.symptom).peekable();
     for problem in problems.by_ref().take(OTHER_PROBLEMS_MAX) {
         let is_given = |step: &NextStepView| {
             step.command.is_some() && next.iter().any(|one| one.command == step.command)
@@ -124,72 +127,64 @@ fn add_problem_steps<'a>(
 }
 
 /// The steps for some of a cluster's problems, on a page that states the first of them in its heading.
-pub fn for_problems(cluster: &ClusterView, problems: &[&ProblemView]) -> Vec<String> {
+pub fn for_problems(cluster: &ClusterView, problems: &[&ProblemView]) -> Vec<NextStepView> {
     let Some((first, others)) = problems.split_first() else { return Vec::new() };
     let mut next =
         if first.next.is_empty() { first.introduced_steps() } else { first.next.clone() };
     add_problem_steps(cluster, others.iter().copied(), &mut next);
-    lines(&next)
+    next
 }
 
 /// The steps for some of a cluster's problems, on a page that states none of them elsewhere.
-pub fn for_unstated_problems(cluster: &ClusterView, problems: &[&ProblemView]) -> Vec<String> {
+pub fn for_unstated_problems(
+    cluster: &ClusterView,
+    problems: &[&ProblemView],
+) -> Vec<NextStepView> {
     let mut next = Vec::new();
     add_problem_steps(cluster, problems.iter().copied(), &mut next);
-    lines(&next)
+    next
 }
 
 /// What to say when the operator has no next step.
-pub fn idle_message(view: &WhyView) -> String {
+pub fn idle_step(view: &WhyView) -> NextStepView {
     match (view.runs.last(), &view.evidence) {
-        (Some(run), _) if run.finished_at.is_none() => idle_run_message(run),
-        (_, Some(cluster)) => idle_cluster_message(cluster),
-        (_, None) => NO_ACTION.into(),
+        (Some(run), _) if run.finished_at.is_none() => idle_run_step(run),
+        (_, Some(cluster)) => idle_cluster_step(cluster),
+        (_, None) => NextStepView::say(NO_ACTION),
     }
 }
 
 const NO_ACTION: &str = "No action is needed.";
 
 /// What to say when no problem of a cluster has a step to show.
-pub fn idle_cluster_message(cluster: &ClusterView) -> String {
+pub fn idle_cluster_step(cluster: &ClusterView) -> NextStepView {
     // A cluster has no problems until its first probe.
     let is_verdict_good =
         ["healthy", "single", "not_configured"].contains(&cluster.verdict.as_str());
     if cluster.problems.is_empty() && is_verdict_good {
-        return NO_ACTION.into();
+        return NextStepView::say(NO_ACTION);
     }
-    format!("See the cluster's state: quorate clusters {}", cluster.name)
+    NextStepView::with("See the cluster's state", Command::InspectCluster(cluster.name.clone()))
 }
 
-/// What to say when [`for_run`] has no step for the operator.
-pub fn idle_run_message(run: &RunView) -> String {
-    match run.outcome.as_deref() {
-        None if run.queue.is_some() => format!(
-            "The run continues by itself when its turn comes. Follow it: quorate runs {} --watch",
-            run.id.short()
-        ),
-        None => format!(
-            "Wait, and do not change the cluster by hand. Follow the run: quorate runs {} --watch",
-            run.id.short()
-        ),
-        Some("succeeded") => {
-            format!(
-                "The run needs nothing more. See the cluster's state: quorate why {}",
-                run.cluster
-            )
-        }
-        Some(_) => {
-            format!("See the cluster's state and the next attempt: quorate why {}", run.cluster)
-        }
-    }
+/// What to say when [`run_steps`] has no step for the operator.
+pub fn idle_run_step(run: &RunView) -> NextStepView {
+    let text = match run.outcome.as_deref() {
+        None if run.queue.is_some() => "The run continues by itself when its turn comes. Follow it",
+        None => "Wait, and do not change the cluster by hand. Follow the run",
+        Some("succeeded") => "The run needs nothing more. See the cluster's state",
+        Some(_) => "See the cluster's state and the next attempt",
+    };
+    let command = if run.outcome.is_some() {
+        Command::ReviewCluster(run.cluster.clone())
+    } else {
+        Command::WatchRun(run.id)
+    };
+    NextStepView::with(text, command)
 }
 
 /// The steps for a run that needs approval, is parked, or has left changes behind.
-pub fn for_run(run: &RunView) -> Vec<String> {
-    lines(&run_steps(run))
-}
-
-fn run_steps(run: &RunView) -> Vec<NextStepView> {
+pub fn run_steps(run: &RunView) -> Vec<NextStepView> {
     let (id, mut next) = (run.id, Vec::new());
     if let Some(ask) = run.ask.as_ref().filter(|ask| ask.open) {
         let lead =
@@ -269,10 +264,6 @@ pub fn operator_notes(run: &RunView) -> impl Iterator<Item = &str> {
 }
 
 /// The steps for a loss that has not been acknowledged.
-pub fn for_loss(loss: &LossView) -> Vec<String> {
-    lines(&loss_steps(loss))
-}
-
 pub fn loss_steps(loss: &LossView) -> Vec<NextStepView> {
     if loss.state != "possible" {
         return Vec::new();

@@ -5,10 +5,12 @@
 
 pub mod advice;
 mod clusters;
+pub mod condition;
 pub mod draft;
 pub mod incident_report;
 mod incidents;
 pub mod markdown;
+pub mod next;
 mod output_access;
 pub mod period;
 pub mod problem;
@@ -26,7 +28,9 @@ use utoipa::ToSchema;
 use self::clusters::{cluster, doctor, health, nodes, policy, power, problems};
 use self::incidents::{diagnostic, incident, loss, outage};
 pub use self::runs::queue;
-use self::runs::{ask, change, commands, kept, phases, plan, progress, requests, run, run_steps};
+use self::runs::{
+    ask, change, commands, facts, kept, phases, plan, progress, requests, run, run_steps,
+};
 pub use self::{
     ask::{ApprovalRequestView, DenialView},
     change::{ChangeView, FieldChangeView},
@@ -37,6 +41,7 @@ pub use self::{
     commands::{CommandPhaseView, CommandView},
     diagnostic::IncidentDiagnosticView,
     doctor::{DoctorReport, DoctorView, DoctorWarningView, PreflightCheckView},
+    facts::{FactKind, RequestFact},
     health::HealthView,
     incident::{DecisionView, IncidentView, RunLink, SignalView, TimelineEntryView},
     kept::RetainedDataView,
@@ -63,7 +68,10 @@ use quorate_domain::{
         labels::Labels,
         links::{AlertLinks, without_links},
     },
-    base::{id::ClusterName, time::Time},
+    base::{
+        id::{ClusterName, RunId},
+        time::Time,
+    },
     incident::owners::Owner,
 };
 use quorate_engine::state::EngineState;
@@ -129,8 +137,15 @@ pub struct DeliveryReceipt {
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = Done)]
 pub struct CommandResultView {
-    /// A confirmation.
+    /// A confirmation, with the command that may follow.
     pub message: String,
+    /// The same without that command.
+    #[serde(default)]
+    pub summary: String,
+    /// The run that was started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>)]
+    pub run: Option<RunId>,
 }
 
 /// An alert.
@@ -189,8 +204,11 @@ impl AlertView {
             Owner::Unmatched => (None, Vec::new()),
             Owner::Ambiguous(clusters) => (None, clusters),
         };
-        let settings = state.settings();
-        let responses = settings.rules.responses.values();
+        // An override can disable a response for one cluster.
+        let cell = cluster.as_ref().and_then(|name| state.cell(name.as_str()));
+        let rules =
+            cell.map_or_else(|| state.settings().rules.clone(), |cell| cell.setup.rules.clone());
+        let responses = rules.responses.values();
         let responses =
             responses.filter(|one| one.matching_signals(&alert.labels).next().is_some());
         let stored = alert.annotations.clone().unwrap_or_default();

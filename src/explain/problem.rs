@@ -2,12 +2,11 @@
 
 use quorate_domain::{
     base::{id::NodeName, text},
-    cell::Cell,
-    cell::problems::Impact,
+    cell::{Cell, problems::Impact},
     incident::backoff::Subject,
+    node::verdict::NodeVerdict,
     rules::response::RepairComponent,
-    run::event::Outcome,
-    run::state::Run,
+    run::{event::Outcome, state::Run},
 };
 
 /// The condition of the part that an incident is about.
@@ -37,7 +36,7 @@ fn describe_alert_on_ready_node(
 ) -> Option<String> {
     let node = subject.node().filter(|_| about == Some(RepairComponent::Node))?;
     let state = cell.node(node)?;
-    let is_ready = state.verdict.label() == "ready" && !cell.is_node_deleted(node);
+    let is_ready = state.verdict == NodeVerdict::Ready && !cell.is_node_deleted(node);
     if !is_ready || !state.problems.is_empty() || cell.state.open_incident_for(subject).is_none() {
         return None;
     }
@@ -67,26 +66,17 @@ fn describe_part(cell: &Cell, about: Option<RepairComponent>, node: Option<&str>
         }
         (Some(RepairComponent::Node), Some(node)) => {
             let state = nodes.and_then(|nodes| nodes.nodes.get(node));
-            match state.map(|state| (state.verdict.label(), state)) {
-                Some(("ready", state)) if !state.problems.is_empty() => {
-                    let problems = text::list(state.problems.iter().map(|problem| &problem.name));
-                    format!("Node {node} in {cluster} is ready, but has {problems}.")
+            let problem =
+                state.and_then(|state| cell.node_problem(&node.into(), state, state.since));
+            match (problem, state.map(|state| (state.verdict, &state.why))) {
+                (Some(problem), _) => problem.summary,
+                (None, Some((NodeVerdict::Ready, _))) => {
+                    format!("Node {node} in {cluster} is ready.")
                 }
-                Some(("ready", _)) => format!("Node {node} in {cluster} is ready."),
-                Some((verdict @ ("not_ready" | "unreachable"), state)) => {
-                    let why = state.describe();
-                    format!("Node {node} in {cluster} is {} ({why}).", verdict.replace('_', " "))
-                }
-                Some(("excluded", state))
-                    if state.node.cordoned && cell.state.disruptions.nodes.contains_key(node) =>
-                {
-                    format!("Node {node} in {cluster} is not ready, and quorate has cordoned it.")
-                }
-                Some(("excluded", state)) => {
-                    let why = &state.why;
+                (None, Some((NodeVerdict::Excluded, why))) => {
                     format!("Node {node} in {cluster} is excluded from repairs ({why}).")
                 }
-                Some(_) | None => format!("The state of node {node} in {cluster} is unknown."),
+                (None, _) => format!("The state of node {node} in {cluster} is unknown."),
             }
         }
         (Some(RepairComponent::Api), _) => match seen.map(|seen| seen.servers.verdict.label()) {
@@ -99,7 +89,7 @@ fn describe_part(cell: &Cell, about: Option<RepairComponent>, node: Option<&str>
             let Some(nodes) = nodes else {
                 return format!("The state of the nodes in {cluster} is unknown.");
             };
-            let ready = nodes.nodes.values().filter(|node| node.verdict.label() == "ready");
+            let ready = nodes.nodes.values().filter(|node| node.verdict == NodeVerdict::Ready);
             let (ready, all) = (ready.count(), nodes.nodes.len());
             let problems = match nodes.nodes.values().filter(|it| !it.problems.is_empty()).count() {
                 0 => String::new(),

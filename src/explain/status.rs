@@ -1,28 +1,50 @@
 //! States what quorate is doing or has done, for `why`, `runs` and notifications. It reads only views.
 
-use super::{
-    AlertView, DecisionView, IncidentView, LossView, QueueEntryView, RunView, StepView, WhyView,
-};
-use quorate_domain::{
-    base::text::{self, sentence},
-    run::state::LASTING_CHANGES_MARK,
-};
+use std::fmt;
 
-const VERDICT_NAMES: [(&str, &str); 6] = [
-    ("lost", "quorum lost"),
-    ("leaderless_alive", "no leader"),
-    ("single", "single voter"),
-    ("not_ready", "not ready"),
-    ("not_confirmed", "not confirmed"),
-    ("not_configured", "not configured"),
-];
+use super::{AlertView, DecisionView, IncidentView, LossView, RunView, StepView, WhyView};
+use quorate_domain::base::text::{self, sentence};
 
 /// The name of the heartbeat alert, which always fires and is delivered every five minutes. An existing `Watchdog`
 /// alert is not used, because it may repeat only twice a day.
 pub const HEARTBEAT_ALERT: &str = "QuorateHeartbeat";
 
+/// A status line. A terminal shows the code of its reason, and the UI does not.
+#[derive(Clone, Debug)]
+pub struct StatusLine {
+    /// The label and reason code of a decision.
+    decision: Option<(String, Option<String>)>,
+    text: String,
+}
+
+impl StatusLine {
+    fn in_grace(text: &str) -> Self {
+        Self { decision: Some(("Waiting".into(), Some("grace".into()))), text: text.into() }
+    }
+
+    pub fn without_code(self) -> String {
+        Self { decision: self.decision.map(|(label, _)| (label, None)), ..self }.to_string()
+    }
+}
+
+impl From<String> for StatusLine {
+    fn from(text: String) -> Self {
+        Self { decision: None, text }
+    }
+}
+
+impl fmt::Display for StatusLine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.decision {
+            Some((label, Some(code))) => write!(f, "{label} ({code}): {}", self.text),
+            Some((label, None)) => write!(f, "{label}: {}", self.text),
+            None => f.write_str(&self.text),
+        }
+    }
+}
+
 /// The status of the last run, or else of the incident or alert.
-pub fn summary(view: &WhyView) -> String {
+pub fn summary(view: &WhyView) -> StatusLine {
     let run = view.runs.iter().rfind(|run| run.finished_at.is_none()).or(view.runs.last());
     let is_earlier = |loss: &LossView| run.is_some_and(|run| run.id != loss.run);
     let losses = view.losses.iter().filter(|loss| loss.state == "possible");
@@ -36,56 +58,65 @@ pub fn summary(view: &WhyView) -> String {
     });
     let verdict = view.evidence.as_ref().map(|cluster| cluster.verdict.as_str());
     match (run.map(run_status), loss) {
-        (Some(run), Some(loss)) => format!("{run} {loss}"),
-        (Some(one), None) | (None, Some(one)) => one,
+        (Some(run), Some(loss)) => format!("{run} {loss}").into(),
+        (Some(one), None) | (None, Some(one)) => one.into(),
         (None, None) => match (&view.incident, view.alerts.first()) {
             // The recorded decision does not say what the probes show now.
             (Some(incident), _) if incident.awaits_evidence() && verdict == Some("healthy") => {
-                "Waiting (grace): probes do not confirm the alert at present.".into()
+                StatusLine::in_grace("probes do not confirm the alert at present.")
             }
             (Some(incident), _) if incident.awaits_evidence() && verdict == Some("lost") => {
-                "Waiting (grace): quorate is probing the cluster to confirm the alert.".into()
+                StatusLine::in_grace("quorate is probing the cluster to confirm the alert.")
             }
             (Some(incident), _)
-                if incident.grace_until.is_some() && incident.decision.as_ref().is_some_and(|it| it.reason.as_deref() == Some("grace"))
+                if incident.grace_until.is_some()
+                    && incident
+                        .decision
+                        .as_ref()
+                        .is_some_and(|it| it.reason.as_deref() == Some("grace"))
                     && view.response.as_ref().is_some_and(|response| response.own_alert) =>
             {
-                "Waiting (grace): the alert is confirmed so far, and must stay so for the grace period.".into()
+                StatusLine::in_grace(
+                    "the alert is confirmed so far, and must stay so for the grace period.",
+                )
             }
             (Some(incident), _) => incident_status(incident),
-            (None, Some(alert)) => alert_status(alert, !view.matched.is_empty()),
-            (None, None) => "There is no incident.".into(),
+            (None, Some(alert)) => alert_status(alert, !view.matched.is_empty()).into(),
+            (None, None) => "There is no incident.".to_owned().into(),
         },
     }
 }
 
-pub fn incident_status(incident: &IncidentView) -> String {
+pub fn incident_status(incident: &IncidentView) -> StatusLine {
     let cause = match (incident.outcome.as_deref(), current_decision_status(incident)) {
         (None, Some(status)) => return status,
-        (None, None) => return "The incident is open, and quorate is probing the cluster.".into(),
-        (Some("recovered" | "recovered_by_itself"), _) => "the problem went away",
+        (None, None) => {
+            return "The incident is open, and quorate is probing the cluster.".to_owned().into();
+        }
+        (Some("recovered"), _) => {
+            return "Closed: a manual run has repaired the fault.".to_owned().into();
+        }
+        (Some("recovered_by_itself"), _) => "the problem went away",
         (Some("not_confirmed"), _) => "probes did not confirm the alert",
         (Some("escalated"), _) => "it was left to an operator",
         (Some("abandoned"), _) => "its cluster or response is no longer configured",
         (Some("deleted"), _) => "its node was deleted",
         (Some(other), _) => other,
     };
-    format!("Closed: the incident ended without a repair ({cause}).")
+    format!("Closed: the incident ended without a repair ({cause}).").into()
 }
 
 /// The incident's running diagnostic, or its place in the queue, or else its decision.
-pub fn current_decision_status(incident: &IncidentView) -> Option<String> {
+pub fn current_decision_status(incident: &IncidentView) -> Option<StatusLine> {
     if let Some(open) = incident.diagnostics.iter().find(|one| one.outcome.is_none()) {
-        return Some(format!("In progress: the diagnostic {} is running.", open.playbook));
+        return Some(format!("In progress: the diagnostic {} is running.", open.playbook).into());
     }
     if let Some(run) = incident.finished_repair() {
-        return Some(format!(
-            "No further repair: {} ({}) succeeded.",
-            run.playbook,
-            run.id.short()
-        ));
+        return Some(
+            format!("No further repair: {} ({}) succeeded.", run.playbook, run.id.short()).into(),
+        );
     }
-    let queued = incident.queue.as_ref().map(QueueEntryView::describe);
+    let queued = incident.queue.as_ref().map(|entry| entry.describe().into());
     queued.or_else(|| incident.decision.as_ref().map(decision_status))
 }
 
@@ -97,14 +128,14 @@ pub fn cause_status(view: &WhyView) -> Option<String> {
 }
 
 /// A decision with its reason code. One that quotes the probes also has its time, because they may have changed since.
-pub fn decision_status(decision: &DecisionView) -> String {
+pub fn decision_status(decision: &DecisionView) -> StatusLine {
     let label = decision_label(&decision.action).unwrap_or(decision.action.as_str());
-    let reason = decision.reason.as_ref().map(|reason| format!(" ({reason})"));
+
     let quotes_probes = matches!(decision.reason.as_deref(), Some("not_confirmed" | "unknown"));
     let as_of =
         decision.at.filter(|_| quotes_probes).map(|at| format!("As of {}: ", text::time(at)));
-    let (reason, as_of) = (reason.unwrap_or_default(), as_of.unwrap_or_default());
-    format!("{label}{reason}: {as_of}{}", sentence(&decision.text))
+    let text = format!("{}{}", as_of.unwrap_or_default(), sentence(&decision.text));
+    StatusLine { decision: Some((label.into(), decision.reason.clone())), text }
 }
 
 /// The words for a decision's action, or `None` if there is no such action.
@@ -118,19 +149,6 @@ pub(crate) fn decision_label(action: &str) -> Option<&'static str> {
     }
 }
 
-/// The words for a verdict whose code does not explain itself.
-pub fn verdict_name(verdict: &str) -> Option<&'static str> {
-    VERDICT_NAMES.into_iter().find(|(code, _)| *code == verdict).map(|(_, name)| name)
-}
-
-/// Replaces the code in a decision's "verdict is …" with words. The journal keeps the code, because decisions are
-/// compared by their text.
-pub fn with_verdict_names(decision: &str) -> String {
-    VERDICT_NAMES.into_iter().fold(decision.to_owned(), |text, (code, name)| {
-        text.replace(&format!("verdict is {code}"), &format!("verdict is “{name}”"))
-    })
-}
-
 pub fn alert_status(alert: &AlertView, is_matched: bool) -> String {
     let cause = if !alert.ambiguous.is_empty() {
         &format!("matches several clusters ({})", text::list(&alert.ambiguous))
@@ -141,7 +159,7 @@ pub fn alert_status(alert: &AlertView, is_matched: bool) -> String {
     {
         "is the heartbeat, which always fires to show that alerts arrive"
     } else if !is_matched {
-        "matches no response"
+        "matches no response that is enabled"
     } else if alert.state == "resolved" {
         "is resolved"
     } else if alert.silenced {
@@ -172,7 +190,7 @@ fn describe_run_state(run: &RunView) -> String {
         let side = if run.past_return.is_some() { "after" } else { "before" };
         return format!(
             "Parked: {name} stopped {side} its point of no return and needs an operator. Cause: {}",
-            sentence(if parked.cause.is_empty() { &parked.why } else { &parked.cause })
+            sentence(&parked.cause)
         );
     }
     if let Some(entry) = &run.queue {
@@ -209,7 +227,7 @@ fn describe_run_state(run: &RunView) -> String {
         (Some("succeeded"), _) => {
             let at = text::time(run.finished_at.unwrap_or(run.updated_at));
             let finding =
-                diagnosis_headline(run).map(|finding| format!(" Finding: {}", sentence(finding)));
+                diagnosis_headline(run).map(|finding| format!(" Finding: {}", sentence(&finding)));
             format!("Succeeded: {name} finished at {at}.{}", finding.unwrap_or_default())
         }
         (Some("cancelled"), _) => format!("Cancelled: {name} {rollback}.{cause}"),
@@ -226,22 +244,21 @@ fn describe_run_state(run: &RunView) -> String {
 pub fn describe_rollback(run: &RunView) -> Option<&'static str> {
     let mut entries = run.steps.iter().flat_map(|step| &step.entries);
     let has_undone = entries.any(|entry| entry.list == "undo" && entry.state == "done");
-    let keeps_changes =
-        run.failure.as_ref().is_some_and(|failure| failure.message.contains(LASTING_CHANGES_MARK));
+
     match run.outcome.as_deref() {
         None => Some("is being rolled back"),
         Some("undone" | "cancelled") if !has_undone => None,
-        Some("undone" | "cancelled") if keeps_changes => Some("was partly rolled back"),
+        Some("undone" | "cancelled") if run.keeps_changes => Some("was partly rolled back"),
         Some("undone" | "cancelled") => Some("was rolled back"),
         Some(_) => Some("could not be fully rolled back"),
     }
 }
 
 /// The first line of the result of a run that only diagnoses.
-fn diagnosis_headline(run: &RunView) -> Option<&str> {
+pub(crate) fn diagnosis_headline(run: &RunView) -> Option<String> {
     let only_reads = run.steps.iter().all(|step| step.changed.is_none());
     let note = run.steps.iter().rev().find_map(StepView::note).filter(|_| only_reads);
-    note?.lines().next()
+    note?.lines().next().map(str::to_owned)
 }
 
 #[cfg(test)]
@@ -252,21 +269,20 @@ mod tests {
 
     #[test]
     fn rollback_is_reported_only_if_it_happened() {
-        let (at, lasting) =
-            ("2030-01-01T00:00:00Z", "The changes of step a cannot be rolled back.");
-        for (list, cause, expected) in [
-            ("finally", "Broken.", "failed. Cause"),
-            ("finally", lasting, "failed. Cause"),
-            ("undo", lasting, "failed and was partly rolled back. Cause"),
-            ("undo", "Broken.", "failed and was rolled back. Cause"),
+        let at = "2030-01-01T00:00:00Z";
+        for (list, keeps_changes, expected) in [
+            ("finally", false, "failed. Cause"),
+            ("finally", true, "failed. Cause"),
+            ("undo", true, "failed and was partly rolled back. Cause"),
+            ("undo", false, "failed and was rolled back. Cause"),
         ] {
             let entry = json!({"list": list, "does": "x", "state": "done", "at": at});
             let step = json!({"path": "b", "depth": 0, "does": "x", "state": "done", "attempts": 1,
                 "irreversible": false, "entries": [entry]});
             let run = json!({"id": "run_01a1fd77-075c-7412-9c13-27e92551634a", "cluster": "c1", "playbook": "p",
                 "state": "failed", "mode": "auto", "by": "ann", "started_at": at, "updated_at": at,
-                "locks": [], "routine": false,
-                "outcome": "undone", "failure": {"kind": "other", "message": cause}, "steps": [step]});
+                "locks": [], "routine": false, "keeps_changes": keeps_changes,
+                "outcome": "undone", "failure": {"kind": "other", "message": "Broken."}, "steps": [step]});
             let status = run_status(&serde_json::from_value(run).unwrap());
             assert!(status.contains(expected), "{status}");
         }
@@ -279,7 +295,10 @@ mod tests {
             ("paused", "Not repairing (paused): Text."),
         ] {
             let decision = json!({"action": "skip", "reason": reason, "text": "Text.", "at": "2030-01-01T00:00:00Z"});
-            assert_eq!(decision_status(&serde_json::from_value(decision).unwrap()), expected);
+            assert_eq!(
+                decision_status(&serde_json::from_value(decision).unwrap()).to_string(),
+                expected
+            );
         }
     }
 }

@@ -145,6 +145,16 @@ pub enum WhySubject {
 }
 
 impl WhySubject {
+    /// Its id or fingerprint.
+    pub fn id(&self) -> String {
+        match self {
+            Self::Incident(id) => id.to_string(),
+            Self::Run(id) => id.to_string(),
+            Self::Loss(id) => id.to_string(),
+            Self::Alert(print) => format!("{print:016x}"),
+        }
+    }
+
     /// Reads an id or a fingerprint.
     pub fn parse(text: &str) -> Option<Self> {
         let incident = IncidentId::parse(text).map(Self::Incident);
@@ -189,13 +199,17 @@ impl WhySubject {
     }
 }
 
-/// The newest incident that an alert belongs to.
+/// The newest incident that an alert belongs to. One alert can open several at once, and the confirmed one says most.
 fn newest_incident_for_alert(cell: &Cell, alert: &Alert) -> Option<IncidentId> {
     let is_of = |incident: &&Incident| {
         let alerts = cell.signals.alerts_of(&incident.subject);
         incident.alert == alert.labels || alerts.iter().any(|other| other.id == alert.id)
     };
-    cell.state.incidents.values().rev().find(is_of).map(|incident| incident.id)
+    let mut all = cell.state.incidents.values().rev().filter(is_of);
+    let newest = all.next()?;
+    let mut alongside = all.take_while(|it| it.closed.is_none_or(|(_, at)| at >= newest.opened_at));
+    let confirmed = alongside.find(|it| it.was_confirmed).filter(|_| !newest.was_confirmed);
+    Some(confirmed.unwrap_or(newest).id)
 }
 
 /// The cell, incident and run behind a `why` request.

@@ -1,20 +1,15 @@
 //! The conditions of a cluster that need an operator now. Each message names the cluster, the problem and the next step.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use crate::{
-    checks,
     down::down_notification,
-    groups::short_list,
     memory::NotificationTracker,
-    notification::{Notification, Source, Subject},
+    notification::{Notification, Source, Subject, short_list},
     runs, unhandled,
 };
 use quorate_domain::{
-    base::{
-        text::{self, sentence},
-        time::Time,
-    },
+    base::text::{self, sentence},
     cell::{
         Cell,
         problems::{Command, Impact, Problem, ProblemKind, ProblemSubject},
@@ -23,6 +18,7 @@ use quorate_domain::{
     incident::Incident,
     rules::response::RepairComponent,
 };
+use quorate_engine::state::EngineState;
 use quorate_explain::problem::describe_subject;
 use quorate_targets::monitoring::notify::NotificationKind as Kind;
 
@@ -35,40 +31,43 @@ const NEW_HISTORY_DELAY: Duration = Duration::from_secs(30);
 /// A notification, and how long its condition must last before it is sent.
 pub(crate) type Condition = (Notification, Duration);
 
-/// A cluster's problems, and the conditions that follow from them and from its runs.
-pub(crate) struct ClusterConditions {
-    pub(crate) cell: Arc<Cell>,
-    pub(crate) problems: Vec<Problem>,
-    pub(crate) all: Vec<Condition>,
-}
-
-impl ClusterConditions {
-    /// `last_heartbeat` is set if the cluster's heartbeat alert is missing.
-    pub(crate) fn new(
-        cell: Arc<Cell>,
-        memory: &NotificationTracker,
-        last_heartbeat: Option<Time>,
-        now: Time,
-    ) -> Self {
-        let (source, problems) =
-            (Source { cell: &cell, epoch: memory.epoch, now }, cell.problems(now));
-        let calls = cell.state.open_incidents().filter_map(|one| operator_call(source, one));
-        let checks = checks::notifications(source, memory, last_heartbeat);
-        let mut all: Vec<_> = (runs::notifications(source).chain(calls))
+/// The conditions that follow from a cluster's problems and runs.
+pub(crate) fn cluster_conditions(
+    state: &EngineState,
+    cell: &Cell,
+    problems: &[Problem],
+    memory: &NotificationTracker,
+) -> Vec<Condition> {
+    let source = Source { cell, epoch: memory.epoch, now: state.now() };
+    let calls = cell.state.open_incidents().filter_map(|one| operator_call(source, one));
+    // The previous process has reported the runs that ended in its time.
+    let is_news = |it: &Notification| {
+        it.kind != Kind::Finished || it.run(cell).is_some_and(|run| run.at >= state.started_at)
+    };
+    // A reload discards the results of the checks, which does not mean that they pass.
+    let unchecked = memory
+        .active_of_kind(Kind::Capability, cell.name())
+        .filter(|_| cell.preflight_findings_are_pending());
+    let mut all: Vec<_> =
+        (runs::notifications(source).filter(is_news).chain(calls).chain(unchecked.cloned()))
             .map(|one| (one, Duration::ZERO))
             .chain(problems.iter().filter_map(|problem| problem_condition(source, problem)))
-            .chain(down_notification(source, &problems, memory))
+            .chain(down_notification(source, problems, memory))
             .chain(new_history_notification(source).map(|one| (one, NEW_HISTORY_DELAY)))
-            .chain(checks.into_iter().map(|one| (one, TRANSIENT_DELAY)))
             .collect();
-        all.extend(unhandled::conditions(source, &problems, &all, memory));
-        Self { cell, problems, all }
-    }
+    all.extend(unhandled::conditions(source, problems, &all, memory, state.is_store_failing()));
+    all
 }
 
 /// The condition for a problem that has a kind of notification to itself. No hold suppresses these.
 fn problem_condition(source: Source<'_>, problem: &Problem) -> Option<Condition> {
     let cell = source.cell;
+    let transient = |kind, subject, command: Command| {
+        Some((
+            source.notification(kind, subject, problem.summary.clone(), &command),
+            TRANSIENT_DELAY,
+        ))
+    };
     let notification = match (problem.kind, &problem.subject) {
         (ProblemKind::Split, _) => {
             let (name, evidence) = (cell.name(), sentence(cell.split_brain_description()?));
@@ -83,9 +82,17 @@ fn problem_condition(source: Source<'_>, problem: &Problem) -> Option<Condition>
         (ProblemKind::Overdue, ProblemSubject::Playbook(name))
             if problem.impact == Impact::AtRisk =>
         {
-            let (subject, text) = (Subject::Playbook(name.clone()), problem.summary.clone());
-            let notification = source.notification(Kind::Backup, subject, text, &source.review());
-            return Some((notification, TRANSIENT_DELAY));
+            return transient(Kind::Backup, Subject::Playbook(name.clone()), source.review());
+        }
+        (ProblemKind::CheckFailed, ProblemSubject::Check(check)) => {
+            return transient(
+                Kind::Capability,
+                Subject::Check(check.label().into()),
+                Command::Doctor(cell.name().clone()),
+            );
+        }
+        (ProblemKind::HeartbeatMissing, _) => {
+            return transient(Kind::Deaf, Subject::Cluster, Command::Doctor(cell.name().clone()));
         }
         _ => return None,
     };

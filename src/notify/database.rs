@@ -56,9 +56,8 @@ pub async fn run_database_notifier(
             Message { outage: format!("database-{address}"), ..notification.into() }
         });
         for channel in &settings.channels {
-            let outbox = outboxes
-                .entry(channel.label())
-                .or_insert_with(|| Outbox::new(channel.min_request_interval()));
+            let outbox =
+                outboxes.entry(channel.label()).or_insert_with(|| Outbox::for_channel(channel));
             outbox.set_active(active.as_slice(), Instant::now());
             for (mut message, is_active) in
                 outbox.take_due(channel.repeat_interval(), Instant::now())

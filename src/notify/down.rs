@@ -15,7 +15,7 @@ use quorate_domain::{
     base::{text::sentence, time::Time},
     cell::{
         Cell,
-        problems::{Command, Impact, Instruction, Problem, ProblemKind},
+        problems::{Command, Impact, Problem, ProblemKind},
     },
     inventory::Mode,
     rules::playbook::model::{DestructionLevel, collect_action_calls},
@@ -24,7 +24,7 @@ use quorate_domain::{
         state::{Run, StepRun, StepStatus},
     },
 };
-use quorate_explain::{RunView, status};
+use quorate_explain::{RunView, next::describe_next_step, status};
 use quorate_targets::monitoring::notify::NotificationKind as Kind;
 
 /// How long a cluster must serve nobody before the page is sent. It exceeds the grace period, so a repair starts first.
@@ -54,8 +54,7 @@ pub(crate) fn down_notification(
     let next = if let Some(run) = run {
         status::run_status(&RunView::with_locks_and_queue(cell, run))
     } else {
-        let step = cell.next_step(problem, now);
-        step.instructions.first().map(Instruction::lines).unwrap_or_default().join(" ")
+        describe_next_step(cell, problem, now)
     };
     let (summary, evidence) = (&problem.summary, sentence(&judgement.reason));
     let text = format!("Not repaired yet: {summary} Evidence: {evidence} {next}");

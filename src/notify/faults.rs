@@ -72,13 +72,8 @@ impl Fault {
 
     /// The worst severity among the problems that show it.
     fn severity(&self, problems: &[Problem]) -> Option<Severity> {
-        problems.iter().filter(|problem| self.is_shown_by(problem)).map(problem_severity).min()
+        problems.iter().filter(|problem| self.is_shown_by(problem)).map(Severity::of).min()
     }
-}
-
-/// A repair of etcd goes through states in which the quorum is merely unknown.
-pub(crate) fn problem_severity(problem: &Problem) -> Severity {
-    if problem.kind.is_without_quorum() { Severity::Critical } else { problem.impact.into() }
 }
 
 /// A notification that an outage stands for.

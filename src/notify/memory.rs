@@ -26,7 +26,7 @@ use crate::{
     saved::{FORMAT_VERSION, SavedNotification, SavedNotifications, SavedState},
 };
 use quorate_domain::base::{id::ClusterName, time::Time};
-use quorate_engine::state::EngineState;
+
 use quorate_store::postgres::Lease;
 use quorate_targets::monitoring::notify::NotificationKind as Kind;
 
@@ -54,11 +54,11 @@ pub(crate) struct NotificationTracker {
     pub(crate) epoch: Time,
     /// The notifications that the previous process left open, each with its channel's label.
     pub(crate) inherited: Vec<(String, Notification)>,
+    inherited_keys: BTreeSet<String>,
     /// The time at which the `inherited` notifications count as resolved, unless they are active again.
     pub(crate) settled: Instant,
     pub(crate) saved: SavedState,
-    /// Whether the journal refused writes in this round.
-    pub(crate) is_store_failing: bool,
+
     /// `saved` as it was at the last save.
     written_state: SavedState,
     /// When each active condition began, by key. `None` once it has lasted long enough to be sent.
@@ -105,9 +105,12 @@ impl NotificationTracker {
     }
 
     fn new(
-        SavedNotifications { epoch, open, state, .. }: SavedNotifications,
+        SavedNotifications { epoch, open, groups, mut state, .. }: SavedNotifications,
         storage: NotificationStorage,
     ) -> Self {
+        for (cluster, members) in &groups {
+            state.outages.restore_groups(cluster, members);
+        }
         let inherited: Vec<_> = open.into_iter().map(SavedNotification::restore).collect();
         let written = inherited
             .iter()
@@ -117,11 +120,12 @@ impl NotificationTracker {
             (Instant::now() + STARTUP_SETTLE_TIME, BTreeMap::new(), BTreeMap::new());
         Self {
             epoch,
+            inherited_keys: inherited.iter().map(|(_, it)| it.key.clone()).collect(),
             inherited,
             settled,
             written_state: state.clone(),
             saved: state,
-            is_store_failing: false,
+
             since,
             active,
             storage,
@@ -134,12 +138,6 @@ impl NotificationTracker {
     /// Whether the notifications are saved in the database that replicas share.
     pub(crate) fn is_shared(&self) -> bool {
         matches!(self.storage, NotificationStorage::Shared(_))
-    }
-
-    /// Records the groups of nodes that have formed or grown since the last call.
-    pub(crate) fn update_groups(&mut self, state: &EngineState) {
-        self.saved.groups =
-            self.saved.groups.updated(state.cells().iter().map(|cell| &**cell), state.now());
     }
 
     /// A cluster's notifications of one kind that were last due.
@@ -173,22 +171,31 @@ impl NotificationTracker {
         self.saved.announcements.retain(|key| active.contains(key));
     }
 
-    /// Whether this or the previous process has raised a notification, and it has not ended.
-    pub(crate) fn is_open(&self, key: &str) -> bool {
-        self.active.contains_key(key)
-            || self.inherited.iter().any(|(_, notification)| notification.key == key)
+    /// Whether the previous process left a notification open.
+    pub(crate) fn is_inherited(&self, key: &str) -> bool {
+        self.inherited_keys.contains(key)
     }
 
-    /// Returns the notifications to send: those in `standing` whose condition has lasted for the delay given with it. A
-    /// cluster in `unprobed` has no probe results yet, so it keeps the notifications that it already has.
-    pub(crate) fn due_notifications(
+    /// Whether this or the previous process has raised a notification, and it has not ended.
+    pub(crate) fn is_open(&self, key: &str) -> bool {
+        self.active.contains_key(key) || self.is_inherited(key)
+    }
+
+    /// The notification with this key, if its condition has lasted for long enough.
+    pub(crate) fn due(&self, key: &str) -> Option<&Notification> {
+        self.active.get(key)
+    }
+
+    /// Notes which of the present conditions have lasted for their delay. A cluster in `unprobed` has no probe results
+    /// yet, so it keeps the notifications that it already has.
+    pub(crate) fn update_due<'c>(
         &mut self,
-        standing: Vec<Condition>,
+        conditions: impl Iterator<Item = &'c Condition>,
         unprobed: &BTreeSet<ClusterName>,
         now: Instant,
-    ) -> Vec<Notification> {
+    ) {
         if now >= self.settled {
-            self.inherited.clear();
+            (self.inherited, self.inherited_keys) = Default::default();
         }
         let inherited: BTreeMap<_, _> = self
             .inherited
@@ -199,9 +206,7 @@ impl NotificationTracker {
         let unchanged =
             active.values().filter(|notification| unprobed.contains(&notification.cluster));
         let unchanged = unchanged.map(|notification| (notification.clone(), Duration::ZERO));
-        let probed = standing
-            .into_iter()
-            .filter(|(notification, _)| !unprobed.contains(&notification.cluster));
+        let probed = conditions.filter(|(it, _)| !unprobed.contains(&it.cluster)).cloned();
         for (mut notification, wait) in probed.chain(unchanged) {
             let earlier =
                 active.get(&notification.key).or_else(|| inherited.get(&notification.key).copied());
@@ -217,7 +222,6 @@ impl NotificationTracker {
                 self.active.insert(notification.key.clone(), notification);
             }
         }
-        self.active.values().cloned().collect()
     }
 
     /// Saves the open notifications in the background, if they have changed or the last save failed.
@@ -245,6 +249,7 @@ impl NotificationTracker {
             version: Some(FORMAT_VERSION),
             epoch: self.epoch,
             open,
+            groups: BTreeMap::new(),
             state: self.saved.clone(),
         };
         let is_retry = self.has_save_failed;
@@ -313,14 +318,13 @@ mod tests {
             (22, None, false),
             (23, Some(10), false),
         ] {
-            let standing =
-                notification.clone().zip(wait.map(Duration::from_secs)).into_iter().collect();
-            let due = memory.due_notifications(
-                standing,
+            let conditions = notification.clone().zip(wait.map(Duration::from_secs));
+            memory.update_due(
+                conditions.iter(),
                 &BTreeSet::new(),
                 began + Duration::from_secs(second),
             );
-            assert_eq!(due.len(), usize::from(is_due), "at {second}");
+            assert_eq!(memory.active.len(), usize::from(is_due), "at {second}");
         }
     }
 
@@ -333,14 +337,10 @@ mod tests {
         for row in
             [(true, false, false), (true, true, true), (false, false, true), (false, true, false)]
         {
-            let standing =
-                row.0.then(|| (notification.clone(), Duration::ZERO)).into_iter().collect();
+            let conditions = row.0.then(|| (notification.clone(), Duration::ZERO));
             let unprobed = (!row.1).then(|| notification.cluster.clone()).into_iter().collect();
-            assert_eq!(
-                memory.due_notifications(standing, &unprobed, Instant::now()).len(),
-                usize::from(row.2),
-                "{row:?}"
-            );
+            memory.update_due(conditions.iter(), &unprobed, Instant::now());
+            assert_eq!(memory.active.len(), usize::from(row.2), "{row:?}");
         }
     }
 

@@ -5,6 +5,7 @@ use std::fmt::Display;
 use quorate_domain::{
     base::{
         id::{ClusterName, IncidentId, LossId, PlaybookName, RunId},
+        text,
         time::Time,
     },
     cell::{Cell, problems::Command},
@@ -13,6 +14,9 @@ use quorate_domain::{
     run::state::Run,
 };
 use quorate_targets::monitoring::notify::{NotificationKind as Kind, Severity};
+
+/// The most items that a message lists.
+const LISTED_MAX: usize = 10;
 
 /// What a notification is about.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -159,5 +163,20 @@ impl Notification {
                 format!("/ui/clusters/{}", self.cluster)
             }
         }
+    }
+}
+
+/// Lists the first few items, and counts the rest.
+pub(crate) fn short_list(items: impl ExactSizeIterator<Item = String>) -> String {
+    let more = items.len().saturating_sub(LISTED_MAX);
+    text::list(items.take(LISTED_MAX).chain((more > 0).then(|| format!("{more} more"))))
+}
+
+/// Cuts a text to about `bytes_max`.
+pub(crate) fn clip(text: &str, bytes_max: usize) -> String {
+    if text.len() <= bytes_max {
+        text.to_owned()
+    } else {
+        format!("{}…", &text[..text.floor_char_boundary(bytes_max)])
     }
 }

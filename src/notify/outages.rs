@@ -18,8 +18,13 @@ use crate::{
     relapses::Relapses,
 };
 use quorate_domain::{
-    base::{id::ClusterName, time::Time},
-    cell::{Cell, problems::Problem},
+    base::{
+        id::{ClusterName, IncidentId},
+        time::Time,
+    },
+    cell::{Cell, admission::Waiter, problems::Problem},
+    incident::Incident,
+    rules::response::RepairComponent,
 };
 use quorate_targets::monitoring::notify::{NotificationKind as Kind, Severity};
 
@@ -44,12 +49,33 @@ pub(crate) struct Outage {
     pub(crate) has_paged: bool,
     #[serde(default, skip_serializing_if = "Relapses::is_empty")]
     pub(crate) relapses: Relapses,
+    /// Set once several of its nodes have failed together. It is the first of their incidents.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) node_group: Option<IncidentId>,
 }
 
 impl Outage {
     /// Whether the outage has the incident or run of a problem, or is about etcd's being down.
     pub(crate) fn covers(&self, problem: &Problem) -> bool {
         self.faults.keys().any(|fault| fault.is_shown_by(problem))
+    }
+
+    /// The group of nodes that one of its incidents belongs to.
+    pub(crate) fn node_group_of(&self, cell: &Cell, incident: &Incident) -> Option<IncidentId> {
+        let response = cell.response(incident.subject.response.as_str());
+        let is_node = response.is_some_and(|it| it.about == RepairComponent::Node);
+        self.node_group.filter(|_| is_node && cell.open_cause_of(incident).is_none())
+    }
+
+    /// Whether a repair of one of its incidents is working or queued.
+    pub(crate) fn is_being_repaired(&self, cell: &Cell) -> bool {
+        let working = cell.state.open_runs().filter(|run| !run.waits_for_operator());
+        let queued = cell.queue().iter().filter_map(|entry| match entry.waiter {
+            Waiter::Incident(id) => Some(id),
+            Waiter::Run(_) => None,
+        });
+        let mut incidents = working.filter_map(|run| run.incident).chain(queued);
+        incidents.any(|id| self.faults.contains_key(&Fault::Incident(id)))
     }
 
     fn accepts(&self, cell: &Cell, item: &OutageItem, lasting: Option<Severity>) -> bool {
@@ -121,6 +147,19 @@ impl Outages {
         self.0.is_empty()
     }
 
+    /// Gives each outage the group of nodes that one of its incidents was in.
+    pub(crate) fn restore_groups(
+        &mut self,
+        cluster: &ClusterName,
+        groups: &BTreeMap<IncidentId, IncidentId>,
+    ) {
+        for outage in self.0.get_mut(cluster).into_iter().flatten() {
+            let own =
+                groups.iter().find(|(id, _)| outage.faults.contains_key(&Fault::Incident(**id)));
+            outage.node_group = own.map(|(_, group)| *group);
+        }
+    }
+
     pub(crate) fn retain_clusters(&mut self, keep: impl Fn(&ClusterName) -> bool) {
         self.0.retain(|cluster, _| keep(cluster));
     }
@@ -146,8 +185,21 @@ impl Outages {
         for outage in &mut outages {
             outage.release_self_checks(&is_lasting);
         }
+        let mut groups = cell.node_groups();
         for item in &items {
-            add_item(cell, &mut outages, item, &is_unrepaired, now);
+            let index = add_item(cell, &mut outages, item, &is_unrepaired, now);
+            // The nodes that failed together with it belong to its outage, even if they need nobody yet.
+            for group in groups.extract_if(.., |it| {
+                it.incidents.iter().any(|it| item.fault == Fault::Incident(it.id))
+            }) {
+                let faults = group.incidents.iter().map(|it| Fault::Incident(it.id));
+                let new: Vec<_> = faults
+                    .filter(|it| outages.iter().all(|one| !one.faults.contains_key(it)))
+                    .collect();
+                let outage = &mut outages[index];
+                outage.faults.extend(new.into_iter().map(|fault| (fault, item.severity)));
+                outage.node_group = outage.node_group.or(group.incidents.first().map(|it| it.id));
+            }
         }
         outages.retain_mut(|outage| {
             outage.faults.retain(|fault, _| {
@@ -175,13 +227,14 @@ impl Outages {
 }
 
 /// Adds an item's fault to the outage that has it or its cause, or else to one that accepts it, or else to a new one.
+/// Returns the index of that outage.
 fn add_item(
     cell: &Cell,
     outages: &mut Vec<Outage>,
     item: &OutageItem,
     is_unrepaired: &impl Fn(&Fault) -> bool,
     now: Time,
-) {
+) -> usize {
     let having = |fault: &Fault| outages.iter().position(|one| one.faults.contains_key(fault));
     let index = having(&item.fault).or_else(|| having(item.cause.as_ref()?)).or_else(|| {
         outages.iter().rposition(|one| one.accepts(cell, item, one.lasting_severity(is_unrepaired)))
@@ -199,6 +252,7 @@ fn add_item(
             pages,
             has_paged: false,
             relapses: Relapses::default(),
+            node_group: None,
         });
         outages.len() - 1
     });
@@ -214,4 +268,5 @@ fn add_item(
     if item.fault == Fault::History {
         *worst = outage.pages.iter().copied().fold(*worst, Severity::min);
     }
+    index
 }

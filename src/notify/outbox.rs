@@ -1,11 +1,17 @@
 //! Tracks what one channel has received, and which notifications are still to be sent to it.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use tokio::time::Instant;
 
-use crate::notification::Notification;
-use quorate_targets::monitoring::notify::{DeliveryError, NotificationKind as Kind, Outgoing};
+use crate::notification::{Notification, clip};
+use quorate_domain::base::text;
+use quorate_targets::monitoring::notify::{
+    Channel, DeliveryError, NotificationKind as Kind, Outgoing,
+};
 
 /// The maximum number of concurrent requests to one channel.
 const IN_FLIGHT_MAX: usize = 16;
@@ -31,6 +37,13 @@ const KINDS_UNRELIABLE_AT_STARTUP: [Kind; 8] = [
     Kind::Deaf,
 ];
 
+/// The shortest time between two chat messages about one notification.
+const CHAT_UPDATE_INTERVAL: Duration = Duration::from_mins(1);
+
+/// The most items that an update in a chat quotes, and the length of each.
+const UPDATE_ITEMS_MAX: usize = 5;
+const UPDATE_ITEM_BYTES_MAX: usize = 600;
+
 /// A notification, as it is sent.
 #[derive(Clone, Debug)]
 pub(crate) struct Message {
@@ -39,13 +52,21 @@ pub(crate) struct Message {
     pub(crate) outage: String,
     /// How many batches of new requests or failures have followed its first message.
     pub(crate) updates: u32,
+    /// The key and text of each request or failure that it stands for.
+    pub(crate) items: BTreeMap<String, String>,
     /// The path of the page in the web UI that it links to.
     pub(crate) ui_path: String,
 }
 
 impl From<Notification> for Message {
     fn from(notification: Notification) -> Self {
-        Self { ui_path: notification.ui_path(), notification, outage: String::new(), updates: 0 }
+        Self {
+            ui_path: notification.ui_path(),
+            notification,
+            outage: String::new(),
+            updates: 0,
+            items: BTreeMap::new(),
+        }
     }
 }
 
@@ -91,6 +112,8 @@ pub(crate) struct Outbox {
     items: BTreeMap<String, OutboxItem>,
     /// The minimum time between two requests. If set, only one request is in flight at a time.
     spacing: Option<Duration>,
+    /// Whether people read every message, so that an update says only what is new.
+    is_chat: bool,
     /// No request is sent before this.
     paused_until: Option<Instant>,
 }
@@ -101,6 +124,10 @@ struct OutboxItem {
     message: Message,
     /// The number of updates in the version that was last sent.
     sent_updates: u32,
+    /// The keys of the items in the version that was last sent.
+    sent_items: BTreeSet<String>,
+    /// Since when it has been failing, and the last error.
+    failure: Option<(Instant, String)>,
     /// True while the condition is active, false once it is resolved.
     is_active: bool,
     /// The last delivery that the channel accepted: whether it reported the condition as active, and when.
@@ -120,6 +147,8 @@ impl OutboxItem {
         Self {
             message: message.clone(),
             sent_updates: message.updates,
+            sent_items: BTreeSet::new(),
+            failure: None,
             is_active: false,
             known: None,
             is_inherited: false,
@@ -128,6 +157,24 @@ impl OutboxItem {
             failures: 0,
             is_under_way: false,
         }
+    }
+
+    /// What has been added since the channel accepted the notification. `None` if it must get the whole text.
+    fn describe_news(&self) -> Option<String> {
+        let is_update =
+            self.is_active && self.failures == 0 && matches!(self.known, Some((true, _)));
+        let new = self
+            .message
+            .items
+            .iter()
+            .filter(|(key, text)| !self.sent_items.contains(*key) && !text.is_empty());
+        let new: Vec<_> = new.map(|(_, text)| clip(text, UPDATE_ITEM_BYTES_MAX)).collect();
+        let more = new.len().saturating_sub(UPDATE_ITEMS_MAX);
+        let more = (more > 0).then(|| format!("And {}.", text::count(more, "more update")));
+        let lines: Vec<_> = new.into_iter().take(UPDATE_ITEMS_MAX).chain(more).collect();
+        (is_update && !lines.is_empty()).then(|| {
+            format!("Update for {}. {}", self.message.notification.cluster, lines.join(" "))
+        })
     }
 
     /// Whether the channel may have this notification open. A request that failed may still have arrived.
@@ -149,6 +196,25 @@ fn is_completion_report(notification: &Notification) -> bool {
 impl Outbox {
     pub(crate) fn new(spacing: Option<Duration>) -> Self {
         Self { spacing, ..Self::default() }
+    }
+
+    pub(crate) fn for_channel(channel: &Channel) -> Self {
+        Self {
+            is_chat: matches!(channel, Channel::Webhook(_)),
+            ..Self::new(channel.min_request_interval())
+        }
+    }
+
+    /// The longest time for which a notification has been failing, and its error.
+    pub(crate) fn longest_failure(&self) -> Option<(Duration, &str)> {
+        let (since, error) = self.items.values().filter_map(|item| item.failure.as_ref()).min()?;
+        Some((since.elapsed(), error))
+    }
+
+    /// The active notifications that the channel has accepted, unless it has failed since.
+    pub(crate) fn accepted(&self) -> impl Iterator<Item = &Notification> {
+        let items = self.items.values().filter(|it| it.is_active && it.failures == 0);
+        items.filter(|it| matches!(it.known, Some((true, _)))).map(|it| &it.message.notification)
     }
 
     /// When the current pause ends.
@@ -208,9 +274,12 @@ impl Outbox {
         let at_once = if self.spacing.is_some() { 1 } else { IN_FLIGHT_MAX };
         let room =
             at_once.saturating_sub(self.items.values().filter(|item| item.is_under_way).count());
+        let is_chat = self.is_chat;
         let is_due = |item: &&mut OutboxItem| {
+            let may_update =
+                !is_chat || item.known.is_none_or(|(_, at)| now >= at + CHAT_UPDATE_INTERVAL);
             let is_news = item.failures > 0
-                || (item.is_active && item.sent_updates != item.message.updates)
+                || (item.is_active && may_update && item.sent_updates != item.message.updates)
                 || item.known.is_none_or(|(stood, at)| {
                     // `repeats` is set for a channel that expires alerts unless they are sent again. An alert from the
                     // previous process may be about to expire, so it is resent at once, unless it is a one-off event.
@@ -229,8 +298,13 @@ impl Outbox {
         let mut due: Vec<_> = self.items.values_mut().filter(is_due).collect();
         due.sort_by_key(|item| (item.failures, item.message.notification.severity));
         let send = |item: &mut OutboxItem| {
-            (item.is_under_way, item.sent_updates) = (true, item.message.updates);
-            (item.message.clone(), item.is_active)
+            let mut message = item.message.clone();
+            if let Some(news) = is_chat.then(|| item.describe_news()).flatten() {
+                message.notification.text = news;
+            }
+            (item.is_under_way, item.sent_updates) = (true, message.updates);
+            item.sent_items = message.items.keys().cloned().collect();
+            (message, item.is_active)
         };
         due.into_iter().take(room).map(send).collect()
     }
@@ -250,10 +324,13 @@ impl Outbox {
             Ok(is_active) => {
                 (item.known, item.failures, item.is_inherited) =
                     (Some((*is_active, now)), 0, false);
+                item.failure = None;
                 return 0;
             }
             Err(error) => error,
         };
+        item.failure =
+            Some((item.failure.take().map_or(now, |(since, _)| since), error.to_string()));
         let wait = retry_delay(error, item.failures);
         if matches!(error, DeliveryError::Throttled(..)) {
             self.paused_until = self.spacing.map(|spacing| now + wait.max(spacing));

@@ -1,23 +1,23 @@
 //! The text of an outage's page.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
     faults::OutageItem,
-    groups::short_list,
-    notification::{Notification, Source, Subject},
+    notification::{Notification, Source, Subject, short_list},
     outages::CurrentOutage,
+    outbox::Message,
 };
 use quorate_domain::{
     base::{id::IncidentId, text, time::Time},
     cell::{
         Cell,
-        problems::{Command, Impact, Instruction, Problem},
+        problems::{Command, Impact, Problem},
     },
     incident::snooze::Snooze,
     run::state::Run,
 };
-use quorate_explain::problem;
+use quorate_explain::{next::describe_next_step, problem};
 use quorate_targets::monitoring::notify::{NotificationKind as Kind, Severity};
 
 /// The most problems, and the most snoozes, that a page quotes.
@@ -33,8 +33,24 @@ pub(crate) struct OutageReport<'a> {
 }
 
 impl<'a> OutageReport<'a> {
+    /// Its open pages. Only the newest of the most severe announces what is new.
+    pub(crate) fn messages(&self) -> Vec<Message> {
+        let mut all = Vec::new();
+        for &severity in &self.current.outage.pages {
+            let (page, mut items) = (self.page(severity), self.announced_items(severity));
+            let ui_path = self.only_item().unwrap_or(&page).ui_path();
+            all.extend(self.page_keys(severity).map(|key| Message {
+                outage: self.current.outage.id.clone(),
+                items: std::mem::take(&mut items),
+                ui_path: ui_path.clone(),
+                ..Notification { key, ..page.clone() }.into()
+            }));
+        }
+        all
+    }
+
     /// The page of this severity.
-    pub(crate) fn page(&self, severity: Severity) -> Notification {
+    fn page(&self, severity: Severity) -> Notification {
         let items: Vec<_> = self.open_items().filter(|item| !self.is_implied(item)).collect();
         let source = Source { cell: self.cell, epoch: self.now, now: self.now };
         let mut page =
@@ -51,7 +67,7 @@ impl<'a> OutageReport<'a> {
     }
 
     /// The keys of the open pages of this severity, the newest first.
-    pub(crate) fn page_keys(&self, severity: Severity) -> impl Iterator<Item = String> {
+    fn page_keys(&self, severity: Severity) -> impl Iterator<Item = String> {
         let outage = &self.current.outage;
         let numbers =
             if severity == Severity::Critical { outage.relapses.open_pages() } else { 0..=0 };
@@ -74,11 +90,11 @@ impl<'a> OutageReport<'a> {
         }
     }
 
-    /// The keys of what a page announces when it is new: every request, parked run, loss and snooze, and the most
+    /// The keys and texts of what a page announces when it is new: every request, parked run, loss and snooze, and the most
     /// severe of the open items. A page can outlast the fault that set its severity.
-    pub(crate) fn announced_keys(&self, severity: Severity) -> BTreeSet<String> {
+    pub(crate) fn announced_items(&self, severity: Severity) -> BTreeMap<String, String> {
         if self.current.outage.pages.first() != Some(&severity) {
-            return BTreeSet::new();
+            return BTreeMap::new();
         }
         let items = || self.open_items().filter(|item| !item.fault.is_self_check());
         let worst = items().map(|item| item.severity).min();
@@ -88,13 +104,26 @@ impl<'a> OutageReport<'a> {
             _ => Some(item.severity) == worst,
         });
         // Stands for `down`, which is news only if nothing else is critical.
-        let critical = worst.filter(|it| *it == Severity::Critical).map(|it| it.label().to_owned());
-        let snoozes = self.snoozes().map(|(id, snooze)| format!("{id}/{}", snooze.until.0));
-        news.map(|item| item.notification.key.clone()).chain(critical).chain(snoozes).collect()
+        let critical = worst
+            .filter(|it| *it == Severity::Critical)
+            .map(|it| (it.label().to_owned(), String::new()));
+        let snoozes = self
+            .snoozes()
+            .map(|(id, snooze)| (format!("{id}/{}", snooze.until.0), snooze.describe()));
+        let describe = |item: &OutageItem| {
+            self.request_of(item).filter(|run| !run.plan.nodes.is_empty()).map_or_else(
+                || item.notification.text.clone(),
+                |run| format!("Approval needed: {}.", describe_request(run)),
+            )
+        };
+        news.map(|item| (item.notification.key.clone(), describe(item)))
+            .chain(critical)
+            .chain(snoozes)
+            .collect()
     }
 
     /// The only item that needs an operator, whose page is then the one to link to.
-    pub(crate) fn only_item(&self) -> Option<&'a Notification> {
+    fn only_item(&self) -> Option<&'a Notification> {
         let mut items = self.open_items().filter(|item| !self.is_implied(item));
         items.next().filter(|_| items.next().is_none()).map(|item| &item.notification)
     }
@@ -135,10 +164,7 @@ impl<'a> OutageReport<'a> {
                     "Probes no longer show the fault. quorate is checking that it is over."
                         .to_owned()
                 },
-                |first| {
-                    let step = self.cell.next_step(first, self.now);
-                    step.instructions.first().map(Instruction::lines).unwrap_or_default().join(" ")
-                },
+                |first| describe_next_step(self.cell, first, self.now),
             ));
         }
         lines.extend(quote(snoozes.into_iter(), "more snooze"));
@@ -212,7 +238,11 @@ pub(crate) fn resolved_text(cell: &Cell, severity: Severity, now: Time) -> Strin
     let problems = cell.problems(now);
     let left = problems.iter().find(|one| one.impact != Impact::Upkeep);
     let left = left.map(|one| {
-        format!(" Another problem remains: {} Run `quorate why {cluster}`.", one.summary)
+        format!(
+            " Another problem remains: {} Run `{}`.",
+            one.summary,
+            Command::ReviewCluster(cluster.clone()).line()
+        )
     });
     let over = if severity == Severity::Critical {
         let etcd =

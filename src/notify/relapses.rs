@@ -7,7 +7,7 @@ use std::{ops::RangeInclusive, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
-use crate::faults::{OutageItem, problem_severity};
+use crate::faults::OutageItem;
 use quorate_domain::{
     base::time::Time,
     cell::{
@@ -39,7 +39,7 @@ fn is_outage_eased(cell: &Cell, problems: &[Problem]) -> bool {
     // An incident stays open for a while after its fault.
     let mut observed = problems.iter().filter(|problem| problem.kind != ProblemKind::Incident);
     let run = cell.state.control_plane_run();
-    !observed.any(|problem| problem_severity(problem) == Severity::Critical)
+    !observed.any(|problem| Severity::of(problem) == Severity::Critical)
         || run.is_some_and(|run| run.approval.is_some() && !run.waits_for_operator())
 }
 

@@ -1,19 +1,21 @@
-//! One check of all clusters: what the channels and Slack should show now.
+//! One check of all clusters: conditions become due, are assigned to outages, and `group_by` turns them into messages.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+    time::Duration,
 };
 
 use tokio::time::Instant;
 
 use crate::{
-    checks::HeartbeatWaits,
-    conditions::ClusterConditions,
-    consolidate::{CoveredKeys, consolidate},
+    NotifySettings, by_event,
+    conditions::cluster_conditions,
+    faults::OutageItem,
     first_probe::FirstProbeWaits,
+    heartbeats::HeartbeatWaits,
     memory::NotificationTracker,
-    notification::Notification,
+    notification::{Notification, clip},
     outages::CurrentOutage,
     outbox::Message,
     pages::OutageReport,
@@ -25,20 +27,85 @@ use quorate_domain::{
     cell::{Cell, problems::Problem},
 };
 use quorate_engine::state::EngineState;
-use quorate_targets::monitoring::notify::{NotificationKind as Kind, Severity};
+use quorate_targets::monitoring::notify::NotificationKind as Kind;
 
 /// The kinds that no outage's page stands in for.
-const SEPARATE_KINDS: [Kind; 4] = [Kind::Split, Kind::Blind, Kind::Database, Kind::Note];
+pub(crate) const SEPARATE_KINDS: [Kind; 4] = [Kind::Split, Kind::Blind, Kind::Database, Kind::Note];
+
+/// The longest message. Labels and the output of steps can be much longer.
+const TEXT_BYTES_MAX: usize = 2900;
 
 /// The result of one check.
 #[derive(Debug, Default)]
 pub(crate) struct Round {
-    /// The active notifications of the channels.
-    pub(crate) messages: Vec<Message>,
     /// The messages in Slack.
     pub(crate) posts: Vec<Post>,
     /// The clusters that have no probe results yet, and keep their notifications as they are.
     pub(crate) unprobed: BTreeSet<ClusterName>,
+    /// The problem of each cluster whose heartbeat alert is missing.
+    pub(crate) heartbeats: BTreeMap<ClusterName, Problem>,
+}
+
+/// A message, and how long it must have been wanted before it is sent.
+pub(crate) struct Draft {
+    pub(crate) message: Message,
+    pub(crate) delay: Duration,
+}
+
+impl From<Message> for Draft {
+    fn from(message: Message) -> Self {
+        Self { message, delay: Duration::ZERO }
+    }
+}
+
+/// What one cluster has to report.
+pub(crate) struct ClusterRound {
+    pub(crate) cell: Arc<Cell>,
+    problems: Vec<Problem>,
+    /// The notifications whose conditions have lasted for long enough.
+    pub(crate) due: Vec<Notification>,
+    pub(crate) outages: Vec<CurrentOutage>,
+}
+
+impl ClusterRound {
+    pub(crate) fn outage_of(
+        &self,
+        notification: &Notification,
+    ) -> Option<(&CurrentOutage, &OutageItem)> {
+        self.outages.iter().find_map(|outage| {
+            Some((outage, outage.items.iter().find(|it| it.notification.key == notification.key)?))
+        })
+    }
+
+    /// A notification as a message of its own.
+    pub(crate) fn draft(&self, notification: Notification) -> Draft {
+        let outage = self.outage_of(&notification).map(|(it, _)| it.outage.id.clone());
+        let message = Message::from(notification);
+        Message { outage: outage.unwrap_or_default(), ..message }.into()
+    }
+
+    /// The notifications that no page stands in for. The page of a user's own alert stays open until the alert resolves,
+    /// so a run's result is among them.
+    fn separate(&self) -> impl Iterator<Item = &Notification> {
+        self.due.iter().filter(|it| {
+            let is_unreported = |(current, item): (&CurrentOutage, &OutageItem)| {
+                !current.outage.has_paged || item.is_own_alert(&self.cell)
+            };
+            SEPARATE_KINDS.contains(&it.kind)
+                || (it.kind == Kind::Finished && self.outage_of(it).is_some_and(is_unreported))
+        })
+    }
+
+    fn reports(&self, now: Time) -> impl Iterator<Item = OutageReport<'_>> {
+        let (cell, problems) = (&*self.cell, &self.problems[..]);
+        self.outages.iter().map(move |current| OutageReport { cell, problems, current, now })
+    }
+
+    /// The messages of `group_by: outage`.
+    fn drafts_by_outage(&self, now: Time) -> Vec<Draft> {
+        let pages = self.reports(now).flat_map(|report| report.messages()).map(Draft::from);
+        self.separate().map(|it| self.draft(it.clone())).chain(pages).collect()
+    }
 }
 
 /// What the rounds remember of each other, apart from what is saved.
@@ -46,22 +113,10 @@ pub(crate) struct Round {
 pub(crate) struct Rounds {
     first_probes: FirstProbeWaits,
     heartbeat_waits: HeartbeatWaits,
-    last_messages: Vec<Message>,
-}
-
-/// A cluster that has outages.
-struct AffectedCluster {
-    cell: Arc<Cell>,
-    problems: Vec<Problem>,
-    outages: Vec<CurrentOutage>,
-}
-
-/// What a round is for.
-#[derive(Clone, Copy)]
-pub(crate) struct RoundSettings<'a> {
-    pub(crate) pages_by_outage: bool,
-    pub(crate) has_slack: bool,
-    pub(crate) external_url: Option<&'a str>,
+    /// Since when each draft has waited for its delay.
+    waiting: BTreeMap<String, Instant>,
+    /// The channels' active messages, by key.
+    pub(crate) messages: BTreeMap<String, Message>,
 }
 
 impl Rounds {
@@ -69,7 +124,8 @@ impl Rounds {
         Self {
             first_probes: FirstProbeWaits::default(),
             heartbeat_waits: HeartbeatWaits::inherit(memory, now),
-            last_messages: Vec::new(),
+            waiting: BTreeMap::new(),
+            messages: BTreeMap::new(),
         }
     }
 
@@ -77,133 +133,109 @@ impl Rounds {
         &mut self,
         (state, heartbeats): (&EngineState, &BTreeMap<ClusterName, Time>),
         memory: &mut NotificationTracker,
-        settings: RoundSettings<'_>,
+        settings: &NotifySettings,
     ) -> Round {
-        let (now, unprobed) =
-            (state.now(), self.first_probes.unprobed_clusters(state, Instant::now()));
-        memory.update_groups(state);
-        memory.is_store_failing = state.is_store_failing();
-        let clusters = self.clusters_with_conditions(state, heartbeats, memory);
-        let (mut events, mut covered) = (server::conditions(state, memory), CoveredKeys::new());
-        for ClusterConditions { cell, all, .. } in &clusters {
-            events.extend(consolidate(cell, memory, all.clone(), &mut covered));
-        }
-        let events = memory.due_notifications(events, &unprobed, Instant::now());
-        let affected = update_outages(memory, clusters, &unprobed, now);
-        let reports = affected.iter().flat_map(|AffectedCluster { cell, problems, outages }| {
-            outages.iter().map(move |current| OutageReport { cell, problems, current, now })
-        });
-        let items = reports.clone().flat_map(|report| {
-            report.current.items.iter().map(move |item| (&*item.notification.key, (report, item)))
-        });
-        let outage_of: BTreeMap<&str, _> = items.collect();
-        let mut round = Round::default();
-        for notification in
-            events.into_iter().filter(|notification| !unprobed.contains(&notification.cluster))
-        {
-            let items = covered.remove(&notification.key).unwrap_or_default();
-            let found =
-                [&notification.key].into_iter().chain(&items).find_map(|key| outage_of.get(&**key));
-            let outage = found.map(|(report, _)| report.current);
-            // The page of a user's own alert stays open until the alert resolves, so a run's result is sent by itself.
-            let is_unreported = found.is_some_and(|(report, item)| {
-                !report.current.outage.has_paged || item.is_own_alert(report.cell)
+        let unprobed = self.first_probes.unprobed_clusters(state, Instant::now());
+        let (mut round, now) = (Round { unprobed, ..Round::default() }, state.now());
+        let (of_server, clusters) = self.collect((state, heartbeats), memory, &mut round);
+        let was_sent = |key: &str| self.messages.contains_key(key) || memory.is_inherited(key);
+        let mut drafts: Vec<Draft> =
+            of_server.iter().map(|it| Message::from(it.clone()).into()).collect();
+        for cluster in &clusters {
+            drafts.extend(if settings.pages_by_outage {
+                cluster.drafts_by_outage(now)
+            } else {
+                by_event::drafts(cluster, &self.messages, &was_sent)
             });
-            let is_separate = SEPARATE_KINDS.contains(&notification.kind)
-                || (notification.kind == Kind::Finished && is_unreported);
-            if is_separate && settings.has_slack && notification.is_for_channel("slack") {
-                round.posts.push(Post::for_notification(&notification));
-            }
-            if is_separate || !settings.pages_by_outage {
-                let own = notification.key.trim_start_matches("quorate/").replace('/', "-");
-                let label = outage.map_or(&own, |it| &it.outage.id);
-                // A report of finished runs is sent once.
-                let items = if notification.kind.is_event() { BTreeSet::new() } else { items };
-                round.messages.push(announce(memory, notification.clone(), (label, items), now));
-            }
         }
-        for report in reports {
-            let outage = &report.current.outage;
-            if settings.has_slack && outage.has_paged {
-                round.posts.push(Post::for_outage(&report, settings.external_url));
-            }
-            for &severity in outage.pages.iter().filter(|_| settings.pages_by_outage) {
-                round.messages.extend(page_messages(memory, &report, severity));
-            }
+        if settings.slack.is_some() {
+            let separate = of_server.iter().chain(clusters.iter().flat_map(ClusterRound::separate));
+            round.posts.extend(
+                separate.filter(|it| it.is_for_channel("slack")).map(Post::for_notification),
+            );
+            let paged = clusters
+                .iter()
+                .flat_map(|it| it.reports(now))
+                .filter(|it| it.current.outage.has_paged);
+            round.posts.extend(
+                paged.map(|report| Post::for_outage(&report, settings.external_url.as_deref())),
+            );
         }
-        round.messages.extend(
-            self.last_messages.drain(..).filter(|it| unprobed.contains(&it.notification.cluster)),
-        );
-        self.last_messages.clone_from(&round.messages);
-        memory.forget_announcements_except(
-            round.messages.iter().map(|it| &*it.notification.key).collect(),
-        );
-        Round { unprobed, ..round }
+        self.publish(drafts, memory, &round.unprobed, now);
+        round
     }
 
-    /// The clusters that have an active condition or an outage.
-    fn clusters_with_conditions(
+    /// The server's due notifications, and the clusters that have a condition or an outage.
+    fn collect(
         &mut self,
-        state: &EngineState,
-        heartbeats: &BTreeMap<ClusterName, Time>,
-        memory: &NotificationTracker,
-    ) -> Vec<ClusterConditions> {
-        let (before, now) = (std::mem::take(&mut self.heartbeat_waits), state.now());
-        let managed = state.cells().into_iter().filter(|cell| !cell.setup.is_retired);
-        let each = managed.map(|cell| {
+        (state, heartbeats): (&EngineState, &BTreeMap<ClusterName, Time>),
+        memory: &mut NotificationTracker,
+        round: &mut Round,
+    ) -> (Vec<Notification>, Vec<ClusterRound>) {
+        let (waits, now) = (std::mem::take(&mut self.heartbeat_waits), state.now());
+        let (of_server, mut found) = (server::conditions(state, memory), Vec::new());
+        for cell in state.cells().into_iter().filter(|cell| !cell.setup.is_retired) {
             let arrival = heartbeats.get(cell.name()).copied();
-            let missing_since = self.heartbeat_waits.update(&before, (state, &cell), arrival);
-            ClusterConditions::new(cell, memory, missing_since, now)
+            let missing = self.heartbeat_waits.update(&waits, (state, &cell), arrival);
+            round.heartbeats.extend(missing.clone().map(|it| (cell.name().clone(), it)));
+            if !round.unprobed.contains(cell.name()) {
+                let problems: Vec<_> = cell.problems(now).into_iter().chain(missing).collect();
+                let all = cluster_conditions(state, &cell, &problems, memory);
+                let is_affected = !all.is_empty() || memory.saved.outages.has_any(cell.name());
+                found.extend(is_affected.then_some((cell, problems, all)));
+            }
+        }
+        let all = of_server.iter().chain(found.iter().flat_map(|(.., all)| all));
+        memory.update_due(all, &round.unprobed, Instant::now());
+        let mut outages = std::mem::take(&mut memory.saved.outages);
+        let listed: BTreeSet<_> = found.iter().map(|(cell, ..)| cell.name().clone()).collect();
+        outages.retain_clusters(|name| listed.contains(name) || round.unprobed.contains(name));
+        let clusters = found.into_iter().map(|(cell, problems, all)| {
+            let each = all
+                .iter()
+                .map(|(it, _)| memory.due(&it.key).map_or((it, false), |due| (due, true)));
+            let due =
+                each.clone().filter(|(_, is_due)| *is_due).map(|(it, _)| it.clone()).collect();
+            ClusterRound {
+                outages: outages.update((&cell, &problems), each, now),
+                due,
+                cell,
+                problems,
+            }
         });
-        each.filter(|it| !it.all.is_empty() || memory.saved.outages.has_any(it.cell.name()))
-            .collect()
+        let clusters = clusters.collect();
+        memory.saved.outages = outages;
+        (of_server.iter().filter_map(|(it, _)| memory.due(&it.key).cloned()).collect(), clusters)
     }
-}
 
-fn update_outages(
-    memory: &mut NotificationTracker,
-    clusters: Vec<ClusterConditions>,
-    unprobed: &BTreeSet<ClusterName>,
-    now: Time,
-) -> Vec<AffectedCluster> {
-    let mut outages = std::mem::take(&mut memory.saved.outages);
-    let listed: BTreeSet<_> = clusters.iter().map(|it| it.cell.name().clone()).collect();
-    outages.retain_clusters(|name| listed.contains(name));
-    let probed = clusters.into_iter().filter(|it| !unprobed.contains(it.cell.name()));
-    let affected = probed.map(|ClusterConditions { cell, problems, all }| {
-        let each = all.iter().map(|(notification, wait)| {
-            (notification, wait.is_zero() || memory.is_open(&notification.key))
-        });
-        let outages = outages.update((&cell, &problems), each, now);
-        AffectedCluster { cell, problems, outages }
-    });
-    let affected = affected.collect();
-    memory.saved.outages = outages;
-    affected
-}
-
-/// An outage's pages of one severity. Only the newest announces what is new.
-fn page_messages(
-    memory: &mut NotificationTracker,
-    report: &OutageReport<'_>,
-    severity: Severity,
-) -> Vec<Message> {
-    let (page, mut items) = (report.page(severity), report.announced_keys(severity));
-    let ui_path = report.only_item().unwrap_or(&page).ui_path();
-    let each = report.page_keys(severity).map(|key| {
-        let (page, news) = (Notification { key, ..page.clone() }, std::mem::take(&mut items));
-        let message = announce(memory, page, (&report.current.outage.id, news), report.now);
-        Message { ui_path: ui_path.clone(), ..message }
-    });
-    each.collect()
-}
-
-fn announce(
-    memory: &mut NotificationTracker,
-    notification: Notification,
-    (outage, items): (&str, BTreeSet<String>),
-    now: Time,
-) -> Message {
-    let announced = memory.saved.announcements.update(&notification.key, outage, items, now);
-    Message { outage: announced.outage.clone(), updates: announced.updates, ..notification.into() }
+    /// Replaces the active messages with the drafts that have waited for long enough.
+    fn publish(
+        &mut self,
+        drafts: Vec<Draft>,
+        memory: &mut NotificationTracker,
+        unprobed: &BTreeSet<ClusterName>,
+        now: Time,
+    ) {
+        let (waiting, mut before) =
+            (std::mem::take(&mut self.waiting), std::mem::take(&mut self.messages));
+        for Draft { mut message, delay } in drafts {
+            let key = message.notification.key.clone();
+            let since = waiting.get(&key).copied().unwrap_or_else(Instant::now);
+            if since.elapsed() < delay && !before.contains_key(&key) && !memory.is_inherited(&key) {
+                self.waiting.insert(key, since);
+                continue;
+            }
+            if message.outage.is_empty() {
+                message.outage = key.trim_start_matches("quorate/").replace('/', "-");
+            }
+            let items = message.items.keys().cloned().collect();
+            let announced = memory.saved.announcements.update(&key, &message.outage, items, now);
+            (message.outage, message.updates) = (announced.outage.clone(), announced.updates);
+            message.notification.text = clip(&message.notification.text, TEXT_BYTES_MAX);
+            self.messages.insert(key, message);
+        }
+        before.retain(|_, it| unprobed.contains(&it.notification.cluster));
+        self.messages.append(&mut before);
+        memory.forget_announcements_except(self.messages.keys().map(String::as_str).collect());
+    }
 }

@@ -15,7 +15,7 @@ use quorate_domain::{
         state::{Run, StepRun},
     },
 };
-use quorate_explain::{ApprovalRequestView, ChangeView, RunView, problem, status};
+use quorate_explain::{ApprovalRequestView, FactKind, RequestFact, RunView, problem, status};
 use quorate_targets::monitoring::notify::{NotificationKind as Kind, Severity};
 
 /// How long delivery of a playbook's message is attempted.
@@ -74,36 +74,29 @@ pub(crate) fn is_waiting_on_breaker(cell: &Cell, run: &Run) -> bool {
 
 /// The essentials come first, because a pager truncates long messages.
 fn approval_request_text(run: &RunView, ask: &ApprovalRequestView) -> String {
-    let id = run.id.short();
     let action = match run.description.trim_end_matches('.') {
         "" => run.playbook.to_string(),
         description => format!("{description} ({})", run.playbook),
     };
     let mut lines =
         vec![format!("Approval needed: {}", run.problem), format!("Proposed action: {action}.")];
-    lines.extend(ChangeView::sentences(&ask.changes));
-    lines.extend(ask.survivor.as_ref().map(|member| format!("Survivor: {member}.")));
-    lines.extend(ask.loss.as_ref().map(|loss| format!("Data loss: {}.", loss.text)));
-    lines.extend(ask.earlier_denials.iter().map(|one| format!("Past denial: {}", one.describe())));
+    // A rebuild is decided by its survivor and its loss. Its other facts would not fit into a page.
+    let is_essential = |fact: &RequestFact| match fact.kind {
+        FactKind::Verdict | FactKind::NotServing | FactKind::Duration | FactKind::Query => false,
+        FactKind::Subject | FactKind::Warning => {
+            ask.survivor.is_none() && !run.problem.contains(&fact.text)
+        }
+        _ => true,
+    };
+    let facts = ask.facts().into_iter().filter(is_essential);
+    lines.extend(facts.map(|fact| format!("{}: {}", fact.kind.label(), sentence(&fact.text))));
     lines.push(ask.describe_expiry());
-    lines.extend(ask.why.as_deref().map(|why| format!("Reason for asking: {}", sentence(why))));
-    if let Some(gist) = &ask.gist {
-        lines.extend(gist.instead.as_deref().map(sentence));
-        // Only a request to rebuild from a survivor names one. For any other request, the operator decides by the run's
-        // subject, such as a node, and by its warnings, so include them.
-        let subject = gist
-            .subject
-            .iter()
-            .filter(|subject| gist.alerts.is_empty() && !run.problem.contains(subject.as_str()));
-        let details = subject.chain(&gist.warnings).filter(|_| ask.survivor.is_none());
-        lines.extend(details.map(|line| format!("Note: {}", sentence(line))));
-    }
     let answer = if ask.attest_off.is_some() {
         "attest that the machine is off, or deny it"
     } else {
         "approve or deny it"
     };
-    lines.push(format!("Review it with `quorate why {id}`, then {answer}."));
+    lines.push(format!("Review it with `{}`, then {answer}.", Command::ReviewRun(run.id).line()));
     lines.join(" ")
 }
 

@@ -1,11 +1,12 @@
 //! The format in which open notifications are saved, and the only code that reads a key back into fields.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::{
     announcements::Announcements,
     faults::Fault,
-    groups::GroupMembership,
     notification::{Notification, Subject},
     outages::Outages,
     server::STORE_KEY_PREFIX,
@@ -18,7 +19,7 @@ use quorate_domain::base::{
 use quorate_targets::monitoring::notify::{NotificationKind as Kind, Severity};
 
 /// The version of the format. Version 1 has no `version`. Version 2 adds outages, announcements and Slack's messages.
-/// Version 3 adds the kind `problem` and relapses.
+/// Version 3 adds the kind `problem` and relapses, and keeps a group of nodes in its outage instead of in `groups`.
 pub(crate) const FORMAT_VERSION: u16 = 3;
 
 const ETCD_FAULT: &str = "etcd";
@@ -30,6 +31,9 @@ pub(crate) struct SavedNotifications {
     pub(crate) version: Option<u16>,
     pub(crate) epoch: Time,
     pub(crate) open: Vec<SavedNotification>,
+    /// Versions 1 and 2 have the group of each node's incident here.
+    #[serde(default, skip_serializing)]
+    pub(crate) groups: BTreeMap<ClusterName, BTreeMap<IncidentId, IncidentId>>,
     #[serde(flatten)]
     pub(crate) state: SavedState,
 }
@@ -38,9 +42,6 @@ pub(crate) struct SavedNotifications {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct SavedState {
-    /// The groups of nodes that share their notifications.
-    #[serde(skip_serializing_if = "GroupMembership::is_empty")]
-    pub(crate) groups: GroupMembership,
     #[serde(skip_serializing_if = "Outages::is_empty")]
     pub(crate) outages: Outages,
     pub(crate) announcements: Announcements,
@@ -59,7 +60,13 @@ pub(crate) struct SavedNotification {
 
 impl SavedNotifications {
     pub(crate) fn empty(epoch: Time) -> Self {
-        Self { version: None, epoch, open: Vec::new(), state: SavedState::default() }
+        Self {
+            version: None,
+            epoch,
+            open: Vec::new(),
+            groups: BTreeMap::new(),
+            state: SavedState::default(),
+        }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -150,7 +157,7 @@ impl From<String> for Fault {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{groups::GroupTopic, notification::key_of};
+    use crate::{by_event::GroupTopic, notification::key_of};
 
     const UUID: &str = "019a0000-0000-7000-8000-000000000001";
 
@@ -166,7 +173,7 @@ mod tests {
     fn every_format_version_is_read() {
         let read = |text| serde_json::from_str::<SavedNotifications>(text).unwrap();
         let first = read(include_str!("../../tests/fixtures/notices/v1.json"));
-        assert!(first.open.len() == 1 && !first.state.groups.is_empty());
+        assert!(first.open.len() == 1 && !first.groups.is_empty());
         for text in [
             include_str!("../../tests/fixtures/notices/v2.json"),
             include_str!("../../tests/fixtures/notices/v3.json"),

@@ -5,9 +5,8 @@ use std::time::Duration;
 use crate::{
     conditions::Condition,
     down::OUTAGE_DELAY,
-    groups::short_list,
     memory::NotificationTracker,
-    notification::{Notification, Source, Subject},
+    notification::{Notification, Source, Subject, short_list},
 };
 use quorate_domain::{
     base::text::{count, sentence},
@@ -31,7 +30,7 @@ pub(crate) fn conditions(state: &EngineState, memory: &NotificationTracker) -> V
 
 /// The notification that the embedded store refuses writes. Each replica reports its database by itself.
 fn store_notification(state: &EngineState, memory: &NotificationTracker) -> Option<Notification> {
-    (memory.is_store_failing && !memory.is_shared()).then(|| {
+    (state.is_store_failing() && !memory.is_shared()).then(|| {
         let text = "quorate cannot write to its store, so it neither repairs its clusters nor reports their outages. \
                     Check whether the store's disk is full or failing.";
         let key = format!("{STORE_KEY_PREFIX}{}", memory.epoch.0);

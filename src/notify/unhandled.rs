@@ -10,7 +10,8 @@ use crate::{
     memory::NotificationTracker,
     notification::{Notification, Source, Subject},
 };
-use quorate_domain::cell::problems::{Handling, Impact, Instruction, Problem, ProblemKind};
+use quorate_domain::cell::problems::{Impact, Problem, ProblemKind};
+use quorate_explain::next::{Handling, describe_next_step, next_step};
 use quorate_targets::monitoring::notify::NotificationKind as Kind;
 
 /// The shortest time for which a problem must have lasted.
@@ -29,10 +30,11 @@ pub(crate) fn conditions(
     problems: &[Problem],
     others: &[Condition],
     memory: &NotificationTracker,
+    is_store_failing: bool,
 ) -> Vec<Condition> {
     let Source { cell, now, .. } = source;
     // While etcd or quorate's own store is down, everything else is a symptom or can wait.
-    let is_overshadowed = memory.is_store_failing
+    let is_overshadowed = is_store_failing
         || problems.iter().any(|it| it.kind.stops_etcd() && it.kind != ProblemKind::EtcdUnknown);
     let candidates = problems.iter().filter(|problem| is_eligible(problem)).take(EVALUATED_MAX);
     let each = candidates.filter_map(|problem| {
@@ -44,18 +46,25 @@ pub(crate) fn conditions(
                 && !others.iter().any(|(other, _)| reports(source, other, problem))
                 && !cell.is_on_hold(problem, now)
         };
-        let step = (is_open || may_open()).then(|| cell.next_step(problem, now))?;
+        let step = (is_open || may_open()).then(|| next_step(cell, problem, now))?;
         (is_open || step.handling == Handling::Operator).then(|| {
-            let advice = step.instructions.first().map(Instruction::lines).unwrap_or_default();
-            let text = [vec![format!("Operator needed: {}", problem.summary)], advice].concat();
-            let notification =
-                source.notification(Kind::Problem, subject, text.join(" "), &source.review());
+            let text = format!(
+                "Operator needed: {} {}",
+                problem.summary,
+                describe_next_step(cell, problem, now)
+            );
+            let notification = source.notification(
+                Kind::Problem,
+                subject,
+                text.trim_end().into(),
+                &source.review(),
+            );
             (is_open, Notification { severity: problem.impact.into(), ..notification })
         })
     });
     let mut all: Vec<_> = each.collect();
     // A problem that cannot be observed is not known to be gone.
-    if memory.is_store_failing || problems.iter().any(hides_others) {
+    if is_store_failing || problems.iter().any(hides_others) {
         let active = memory.active_of_kind(Kind::Problem, cell.name());
         let hidden: Vec<_> =
             active.filter(|it| all.iter().all(|(_, seen)| seen.key != it.key)).collect();

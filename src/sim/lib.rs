@@ -11,8 +11,7 @@ mod faults;
 mod hardware;
 mod instant;
 mod kubernetes;
-#[cfg(any(test, feature = "lives"))]
-pub mod lives;
+
 mod look;
 mod model;
 mod nodes;

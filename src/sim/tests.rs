@@ -1,5 +1,7 @@
 //! The model supports the steps of the shipped rebuild, and its faults behave as documented.
 
+mod lives;
+
 use std::collections::BTreeMap;
 
 use super::*;

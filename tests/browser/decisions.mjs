@@ -39,4 +39,28 @@ await step("a denial snoozes, and a retry asks again", async () => {
   assert.equal((await waiting())[0].incident, incident);
 });
 
+await step("the second of two people is told who decided first", async () => {
+  const [{ id, incident }] = await waiting();
+  const other = await logIn(await newPage(), "operator", `/ui/runs/${id}`);
+  await page.goto(`/ui/runs/${id}`);
+  await see(page, "Awaiting approval");
+  await inspect(page, "awaiting-approval");
+  await button(other, "Deny").click();
+  const stale = other.getByRole("dialog");
+  await stale.getByLabel("Reason").fill("a moment");
+  await stale.getByLabel("snooze for").fill("10m");
+  await command(page, "Deny", "two days", (form) => form.getByLabel("snooze for").fill("48h"));
+  await see(page, "Denied");
+  await button(stale, "Deny").click();
+  await see(stale, /approver/);
+  assert.doesNotMatch(await stale.innerText(), /--|bearer/i);
+  assert.doesNotMatch(await page.getByRole("main").innerText(), /\d{4}-\d\d-\d\dT\d\d:/);
+  await inspect(page, "denied-run");
+  await page.goto(`/ui/incidents/${incident}`);
+  await see(page, /^snoozed/i);
+  await inspect(page, "snoozed-incident");
+  const until = Date.parse((await api(`incidents/${incident}`)).snoozed_until);
+  assert.ok(until - Date.now() > 47 * 3_600_000, "the first snooze stands");
+});
+
 await finish();

@@ -1,5 +1,6 @@
 //! Notifications reach operators without blocking a run.
 
+mod channels;
 mod diagnostics;
 mod operators;
 pub(crate) mod outages;
@@ -180,7 +181,9 @@ async fn needed_attestation_notifies_operator() {
     app.post_alerts(&json!([quorum_alert()])).await;
     let told = next_message(&mut messages).await["text"].to_string();
     assert!(told.contains("Operator needed: etcd in c1"), "{told}");
-    assert!(told.contains("quorate attest"), "{told}");
+    let incident = told.split("`quorate why ").nth(1).unwrap().split('`').next().unwrap();
+    let advice = app.cli(&["why", incident]).await.stdout;
+    assert!(told.contains("attest") && advice.contains("quorate attest c1 m3"), "{told}\n{advice}");
     assert!(told.contains("https://quorate.test/ui/incidents/inc_"), "{told}");
     app.stop().await;
 }

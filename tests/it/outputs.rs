@@ -185,7 +185,8 @@ async fn plans_list_phases_and_commands() {
         ("node-reboot", json!({"node": "n11"})),
         ("node-drain", json!({"node": "n11"})),
     ] {
-        let body = json!({"cluster": "c1", "playbook": playbook, "params": params, "explain": true});
+        let body =
+            json!({"cluster": "c1", "playbook": playbook, "params": params, "explain": true});
         let mut plan = app.post("/api/v1/plans", &body).await.json;
         plan["evidence"].take();
         for list in ["phases", "command_phases"] {

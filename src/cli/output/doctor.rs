@@ -11,6 +11,8 @@ pub(in crate::cli) fn render_doctor_report(report: &DoctorReport) -> String {
     let state = match (view.ok, report.warnings.len() - problems) {
         (true, 0) => "ready for repairs".into(),
         (true, warnings) => format!("ready for some repairs ({})", count(warnings, "warning")),
+        // A host or member that is down fails its checks too.
+        (false, _) if problems > 0 => format!("{} failed", count(failed, "check")),
         (false, _) => format!("not ready for repairs ({} failed)", count(failed, "check")),
     };
     let current = if problems == 0 { "" } else { ", with current problems" };

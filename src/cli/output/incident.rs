@@ -46,7 +46,10 @@ pub(super) fn write_fields(view: &IncidentView, page: &mut TextPage) {
         page.field("Signal", text);
     }
     if let Some(decision) = &view.decision {
-        page.optional_field("Decision", status::current_decision_status(view));
+        page.optional_field(
+            "Decision",
+            status::current_decision_status(view).map(|it| it.to_string()),
+        );
         page.optional_field("Decided", decision.at.map(time));
     }
     for run in &view.runs {

@@ -2,14 +2,13 @@
 
 use super::{TextPage, write_next_steps};
 use quorate_domain::base::text::time;
-use quorate_explain::{LossBounds, LossView, advice};
+use quorate_explain::{LossBounds, LossView, NextStepView, advice};
 
 pub(in crate::cli) fn render_loss_record(view: &LossView) -> String {
     let mut page = TextPage::new();
     write_fields(view, &mut page);
-    let next = advice::for_loss(view);
-    let next: Vec<&str> = next.iter().map(String::as_str).collect();
-    write_next_steps(&next, "This record needs no acknowledgement.", &[], true, &mut page);
+    let idle = NextStepView::say("This record needs no acknowledgement.");
+    write_next_steps(&advice::loss_steps(view), &idle, &[], true, &mut page);
     page.text
 }
 

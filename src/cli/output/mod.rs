@@ -24,6 +24,7 @@ mod steps;
 pub(super) mod why;
 
 use self::page::{TextPage, Tone};
+use quorate_explain::NextStepView;
 
 fn format_labels(labels: &std::collections::BTreeMap<String, String>) -> String {
     let pairs: Vec<_> = labels.iter().map(|(name, value)| format!("{name}={value:?}")).collect();
@@ -31,12 +32,18 @@ fn format_labels(labels: &std::collections::BTreeMap<String, String>) -> String 
 }
 
 /// Prints the operator's next steps, or `idle` if there are none, and then the playbook's notes.
-fn write_next_steps(steps: &[&str], idle: &str, notes: &[&str], full: bool, page: &mut TextPage) {
+fn write_next_steps(
+    steps: &[NextStepView],
+    idle: &NextStepView,
+    notes: &[&str],
+    full: bool,
+    page: &mut TextPage,
+) {
     /// The most playbook notes that are shown without `--full`, to leave room for the rest of the page.
     const NOTES_MAX: usize = 8;
     page.heading("What to do");
-    for step in if steps.is_empty() { std::slice::from_ref(&idle) } else { steps } {
-        page.advice_line(step);
+    for step in if steps.is_empty() { std::slice::from_ref(idle) } else { steps } {
+        page.step("  ", step);
     }
     if !notes.is_empty() {
         let shown = if full { notes.len() } else { NOTES_MAX };

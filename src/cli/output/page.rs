@@ -7,6 +7,7 @@ use std::{fmt::Write, io};
 use clap::builder::styling::{AnsiColor, Style};
 
 use crate::cli::out::{escape_control_chars, format_table, has_colour};
+use quorate_explain::NextStepView;
 
 const BOLD: Style = Style::new().bold();
 const COMMAND_STYLE: Style = AnsiColor::Cyan.on_default();
@@ -78,20 +79,14 @@ impl TextPage {
         self.push_line(&format!("  {}", self.paint(tone.style(), text.as_ref())));
     }
 
-    /// A line of advice. A command at its end is highlighted.
-    pub(super) fn advice_line(&mut self, text: &str) {
-        self.indented_advice_line("  ", text);
-    }
-
-    pub(super) fn indented_advice_line(&mut self, indent: &str, text: &str) {
-        let start = text.find(": quorate ").map(|colon| colon + 2);
-        let start = start.or(text.starts_with("  ").then_some(0)).unwrap_or(text.len());
-        let (words, command) = text.split_at(start);
-        self.push_line(&format!(
-            "{indent}{}{}",
-            escape_control_chars(words),
-            self.paint(COMMAND_STYLE, command)
-        ));
+    /// A next step, with its command highlighted.
+    pub(super) fn step(&mut self, indent: &str, step: &NextStepView) {
+        let command = step.command.as_deref().unwrap_or_default();
+        for line in step.lines() {
+            let own = command.lines().find(|it| line.ends_with(it)).unwrap_or_default();
+            let words = escape_control_chars(&line[..line.len() - own.len()]);
+            self.push_line(&format!("{indent}{words}{}", self.paint(COMMAND_STYLE, own)));
+        }
     }
 
     /// A name and a value, with the values of all fields aligned.

@@ -30,19 +30,16 @@ pub(super) fn write_phases(phases: &[PhaseView], run: Option<&RunView>, page: &m
 fn write_phase(phase: &PhaseView, run: Option<&RunView>, page: &mut TextPage) {
     let mark = if phase.point_of_no_return { "  <-- point of no return" } else { "" };
     let Some(run) = run else { return page.line(format!("- {}{mark}", phase.title)) };
-    let is_answer = run
-        .steps
-        .iter()
-        .any(|step| step.does == "approve" && Some(&step.path) == phase.step.as_ref());
+
     let (state, tone) = match phase.state.as_str() {
         "done" => ("done", Tone::Good),
         "done_with_errors" => ("partly done", Tone::Attention),
-        "running" if run.state == "awaiting_approval" => ("waiting", Tone::Attention),
+        "awaiting_approval" => ("waiting", Tone::Attention),
+        "not_approved" if run.denied.is_some() => ("denied", Tone::Bad),
+        "not_approved" if run.ask.as_ref().is_some_and(|ask| ask.expired) => ("expired", Tone::Bad),
+        "not_approved" => ("not approved", Tone::Attention),
         "running" => ("running", Tone::Attention),
-        "failed" if is_answer && run.denied.is_some() => ("denied", Tone::Bad),
-        "failed" if is_answer && run.ask.as_ref().is_some_and(|ask| ask.expired) => {
-            ("expired", Tone::Bad)
-        }
+
         "failed" if phase.step.is_none() || run.state == "cancelled" => ("stopped", Tone::Bad),
         "failed" => ("failed", Tone::Bad),
         "rolled_back" => ("rolled back", Tone::Plain),
@@ -59,7 +56,12 @@ fn write_phase(phase: &PhaseView, run: Option<&RunView>, page: &mut TextPage) {
     let is_informative = |step: &&StepView| {
         step.failure.is_some() || !["foreach", "call"].contains(&step.does.as_str())
     };
-    let Some(step) = step.filter(|_| !is_answer).filter(is_informative) else { return };
+    let Some(step) = step
+        .filter(|_| !["awaiting_approval", "not_approved"].contains(&phase.state.as_str()))
+        .filter(is_informative)
+    else {
+        return;
+    };
     let since = step.started_at.filter(|_| step.state == "running").map(text::time);
     let detail = match (&step.failure, since) {
         // Do not repeat an error that the status line at the top of the page already shows.

@@ -5,18 +5,30 @@ use std::collections::BTreeSet;
 use super::{TextPage, Tone, cluster, commands::write_commands, loss, phases, write_next_steps};
 use quorate_domain::{
     base::text::sentence,
-    cell::executor::approval::dry_run::{EvaluatedCondition, StepPrediction},
+    cell::prediction::{EvaluatedCondition, StepPrediction},
 };
-use quorate_explain::{GuardView, PlanExplanation, PlanView};
+use quorate_explain::{GuardView, NextStepView, PlanExplanation, PlanView};
 
 pub(in crate::cli) fn render_plan(view: &PlanView, full: bool) -> String {
     let mut page = TextPage::new();
     let PlanView { playbook, cluster, decision, .. } = view;
     let reason = decision.reason.as_deref().unwrap_or_default();
+    let start = |text: String| NextStepView {
+        command: Some(view.start.clone()),
+        ..NextStepView::say(text)
+    };
+    let blocked = format!("is blocked ({reason})");
     let (tone, verdict, next) = match (decision.action.as_str(), &view.failure) {
-        ("run", Some(why)) => (Tone::Attention, "would fail".into(), sentence(why)),
-        ("run", None) => (Tone::Good, "can run now".into(), format!("To start it: {}", view.start)),
-        _ => (Tone::Attention, format!("is blocked ({reason})"), sentence(&decision.text)),
+        ("run", Some(why)) => (Tone::Attention, "would fail", NextStepView::say(sentence(why))),
+        ("run", None) => (Tone::Good, "can run now", start("To start it".into())),
+        _ if view.overrides.is_empty() => {
+            (Tone::Attention, &*blocked, NextStepView::say(sentence(&decision.text)))
+        }
+        _ => (
+            Tone::Attention,
+            &*blocked,
+            start(format!("{} To start it anyway", sentence(&decision.text))),
+        ),
     };
     page.status_line(
         tone,
@@ -44,7 +56,7 @@ fn write_fields(view: &PlanView, full: bool, page: &mut TextPage) {
     let params: Vec<_> =
         view.params.iter().map(|(name, value)| format!("{name}={value}")).collect();
     page.optional_field("Parameters", (!params.is_empty()).then(|| params.join(", ")));
-    page.field("Destroys", &view.destroys);
+    page.field("Destroys", view.describe_destruction());
     page.optional_field(
         "etcd",
         view.evidence.as_ref().map(|it| format!("{}: {}", it.verdict, it.reason)),
@@ -84,7 +96,7 @@ fn write_explanation(explanation: &PlanExplanation, page: &mut TextPage) {
 fn write_predicted_step(step: &StepPrediction, page: &mut TextPage) {
     let indent = "  ".repeat(step.depth);
     let last = if step.irreversible { " (point of no return)" } else { "" };
-    page.line(format!("{:<9}{indent}{}: {}{last}", step.outcome, step.path, step.does));
+    page.line(format!("{:<9}{indent}{}: {}{last}", step.outcome.label(), step.path, step.does));
     let mut below = |text: String| page.line(format!("{:11}{indent}{text}", ""));
     for condition in &step.conditions {
         below(format!("{} {}", condition.key, condition.source));

@@ -1,7 +1,10 @@
 //! A cluster's current problems, and `why` for a cluster or node whose problem has no incident or run.
 
 use super::{TextPage, Tone, cluster, health, nodes, repairs, write_next_steps};
-use quorate_domain::{base::text, cell::problems::Impact};
+use quorate_domain::{
+    base::text,
+    cell::problems::{Command, Impact},
+};
 use quorate_explain::{ClusterView, NextStepView, ProblemView, advice};
 
 /// The most problems that are listed. `-o json` shows them all.
@@ -26,8 +29,8 @@ pub(super) fn write_problems(view: &ClusterView, page: &mut TextPage) {
     page.heading("Problems");
     for problem in view.problems.iter().take(LISTED_MAX) {
         page.toned_line(tone(problem), describe(problem));
-        for line in problem.next.iter().flat_map(NextStepView::lines) {
-            page.indented_advice_line("    ", &line);
+        for step in &problem.next {
+            page.step("    ", step);
         }
     }
     page.note_omitted_items(view.problems_total, LISTED_MAX, "-o json");
@@ -52,10 +55,10 @@ pub(in crate::cli) fn render_cluster_problems(view: &ClusterView, full: bool) ->
         advice::for_unstated_problems(view, &problems)
     };
     let idle = match view.run {
-        Some(run) => format!("A run is open. See its status: quorate why {}", run.short()),
-        None => advice::idle_cluster_message(view),
+        Some(run) => NextStepView::with("A run is open. See its status", Command::ReviewRun(run)),
+        None => advice::idle_cluster_step(view),
     };
-    write_steps(&steps, &idle, full, &mut page);
+    write_next_steps(&steps, &idle, &[], full, &mut page);
     repairs::write_request_groups(view, &mut page);
     page.heading("Evidence");
     cluster::write_fields(view, &mut page);
@@ -90,15 +93,11 @@ pub(in crate::cli) fn render_node_problems(view: &ClusterView, name: &str, full:
         );
         advice::for_unstated_problems(view, &others.collect::<Vec<_>>())
     };
-    write_steps(&steps, &advice::idle_cluster_message(view), full, &mut page);
+    write_next_steps(&steps, &advice::idle_cluster_step(view), &[], full, &mut page);
     page.heading("Evidence");
     page.field("Node", format!("{} since {}: {}", node.verdict, text::time(node.since), node.why));
     page.optional_field("Host", node.host.as_ref().map(ToString::to_string));
     nodes::write_node_fields(node, &mut page);
     nodes::write_summary_fields(view, &mut page);
     page.text
-}
-
-fn write_steps(steps: &[String], idle: &str, full: bool, page: &mut TextPage) {
-    write_next_steps(&steps.iter().map(String::as_str).collect::<Vec<_>>(), idle, &[], full, page);
 }

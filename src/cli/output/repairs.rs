@@ -4,8 +4,13 @@ use std::collections::BTreeMap;
 
 use super::{TextPage, Tone};
 use crate::cli::lists::EMPTY_CELL;
-use quorate_domain::base::id::{IncidentId, RunId};
-use quorate_explain::{ClusterView, OpenRunView, OutageView, QueueEntryView, describe_locks};
+use quorate_domain::{
+    base::id::{IncidentId, RunId},
+    cell::problems::Command,
+};
+use quorate_explain::{
+    ClusterView, NextStepView, OpenRunView, OutageView, QueueEntryView, describe_locks,
+};
 
 /// The most rows of a list.
 const ROWS_MAX: usize = 10;
@@ -23,13 +28,13 @@ pub(super) fn write_outage(outage: &OutageView, full: bool, page: &mut TextPage)
     });
     let shown = if full { outage.incidents.len() } else { ROWS_MAX };
     let rows = outage.incidents.iter().take(shown).map(|one| {
-        let id = one.run.map_or_else(|| one.id.short(), RunId::short);
+        let review = one.run.map_or(Command::ReviewIncident(one.id), Command::ReviewRun);
         vec![
             one.id.short(),
             one.response.to_string(),
             format_subject(&one.subject),
             one.state.clone(),
-            if one.needs_operator() { format!("quorate why {id}") } else { String::new() },
+            if one.needs_operator() { review.line() } else { String::new() },
         ]
     });
     let head = ["INCIDENT", "RESPONSE", "SUBJECT", "STATE", "REVIEW"];
@@ -49,18 +54,20 @@ pub(super) fn write_request_groups(cluster: &ClusterView, page: &mut TextPage) {
         for request in &group.requests {
             page.line(format!("{} {}", request.run.short(), request.problem));
             for note in request.notes.iter().filter(|note| !is_common(note)) {
-                page.indented_advice_line("    ", note);
+                page.line(format!("  {note}"));
             }
         }
         for note in group.requests.iter().take(1).flat_map(|first| &first.notes).filter(is_common) {
-            page.advice_line(&format!("For each: {note}"));
+            page.line(format!("For each: {note}"));
         }
-        page.advice_line(&format!(
-            "To approve these {}: {}",
-            group.requests.len(),
-            group.approve_command()
-        ));
-        page.advice_line(&format!("To deny them: {}", group.deny_command()));
+        page.step(
+            "  ",
+            &NextStepView::with(
+                format!("To approve these {}", group.requests.len()),
+                group.approve_command(),
+            ),
+        );
+        page.step("  ", &NextStepView::with("To deny them", group.deny_command()));
     }
 }
 
@@ -78,7 +85,7 @@ pub(super) fn write_open_runs(
     }
     let rows = runs.iter().take(ROWS_MAX).map(|run| {
         let id = run.id.short();
-        let review = run.waits_for_operator().then(|| format!("quorate why {id}"));
+        let review = run.waits_for_operator().then(|| Command::ReviewRun(run.id).line());
         vec![
             id,
             run.playbook.to_string(),
@@ -91,7 +98,7 @@ pub(super) fn write_open_runs(
     page.heading(title);
     let head = ["RUN", "PLAYBOOK", "SUBJECT", "STATE", "LOCKS", "REVIEW"];
     page.table(&head, &rows.collect::<Vec<_>>(), |_| Tone::Plain);
-    let all = format!("`quorate runs --cluster {}`", cluster.name);
+    let all = format!("`{}`", Command::ListRuns(cluster.name.clone()).line());
     page.note_omitted_items(runs.len(), ROWS_MAX, &all);
 }
 

@@ -3,21 +3,23 @@
 use super::{
     TextPage, Tone, approval, commands::write_commands, loss, phases, steps, write_next_steps,
 };
-use quorate_domain::base::{id::IncidentId, text};
+use quorate_domain::{
+    base::{id::IncidentId, text},
+    cell::problems::Command,
+};
 use quorate_explain::{
-    ApprovalRequestView, RetainedDataView, RunView, advice, describe_locks, status,
+    ApprovalRequestView, NextStepView, RetainedDataView, RunView, advice, describe_locks, status,
 };
 
 pub(in crate::cli) fn render_run(view: &RunView, full: bool) -> String {
     let mut page = TextPage::new();
     page.status_line(tone(view), &status::run_status(view));
     page.status_line(Tone::Plain, &view.problem);
-    let mut next = advice::for_run(view);
-    next.extend(view.losses.iter().flat_map(advice::for_loss));
-    let next: Vec<&str> = next.iter().map(String::as_str).collect();
+    let mut next = advice::run_steps(view);
+    next.extend(view.losses.iter().flat_map(advice::loss_steps));
     let mut notes: Vec<&str> = advice::operator_notes(view).collect();
     notes.retain(|line| !approval::shows_note(open_approval_request(view), line));
-    write_next_steps(&next, &advice::idle_run_message(view), &notes, full, &mut page);
+    write_next_steps(&next, &advice::idle_run_step(view), &notes, full, &mut page);
     if let Some(ask) = open_approval_request(view) {
         approval::write_approval_request(view, ask, full, &mut page);
     }
@@ -109,9 +111,6 @@ fn write_retained_data(view: &RunView, kept: &RetainedDataView, page: &mut TextP
     page.optional_field("Not removed", kept.stopped.as_ref());
     page.optional_field("Why kept", kept.why.as_ref());
     if kept.state == "kept" && kept.why.is_none() {
-        let id = view.id.short();
-        page.advice_line(&format!(
-            "To delete them permanently: quorate runs {id} --clean --reason '…'"
-        ));
+        page.step("  ", &NextStepView::with("To delete them permanently", Command::Clean(view.id)));
     }
 }

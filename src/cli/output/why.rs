@@ -30,14 +30,14 @@ pub(in crate::cli) fn render_why(view: &WhyView, is_cluster: bool, full: bool) -
     {
         page.status_line(
             Tone::Attention,
-            &status::current_decision_status(incident).unwrap_or_default(),
+            &status::current_decision_status(incident).map(|it| it.to_string()).unwrap_or_default(),
         );
     }
     let mut notes: Vec<&str> = view.runs.iter().flat_map(advice::operator_notes).collect();
-    let next: Vec<&str> =
-        view.next.iter().map(String::as_str).filter(|line| !notes.contains(line)).collect();
+    let next: Vec<_> =
+        view.steps.iter().filter(|step| !notes.contains(&step.text.as_str())).cloned().collect();
     notes.retain(|line| !approval::shows_note(request, line));
-    write_next_steps(&next, &advice::idle_message(view), &notes, full, &mut page);
+    write_next_steps(&next, &advice::idle_step(view), &notes, full, &mut page);
     if let Some(cluster) = view.evidence.as_ref().filter(|_| is_cluster) {
         repairs::write_request_groups(cluster, &mut page);
     }
@@ -180,7 +180,11 @@ fn write_history(view: &WhyView, current: Option<&RunView>, page: &mut TextPage)
     for record in &view.losses {
         loss::write_summary(record, page);
     }
-    let earlier = view.runs.iter().rev().filter(|run| current.is_none_or(|one| one.id != run.id));
+    // An open request lists the earlier denials itself.
+    let request = current.and_then(|run| run.ask.as_ref()).filter(|ask| ask.open);
+    let denied = request.iter().flat_map(|ask| &ask.earlier_denials).map(|it| it.run);
+    let shown: Vec<_> = denied.chain(current.map(|run| run.id)).collect();
+    let earlier = view.runs.iter().rev().filter(|run| !shown.contains(&run.id));
     for run in earlier.clone().take(LISTED_MAX) {
         page.field("Earlier run", sentence(&status::run_status(run)));
     }

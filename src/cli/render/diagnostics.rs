@@ -139,6 +139,7 @@ mod tests {
     fn sample_diagnostics() -> Vec<Diagnostic> {
         let start = SAMPLE_YAML.find("etcd").unwrap();
         let one = Diagnostic {
+            meant_key: None,
             id: "Q203",
             severity: Severity::Error,
             message: "there is no action `etcd.lok`".into(),
@@ -149,6 +150,7 @@ mod tests {
             help: Some("did you mean `etcd.look`?".into()),
         };
         let two = Diagnostic {
+            meant_key: None,
             id: "Q008",
             severity: Severity::Warning,
             message: "cannot be read".into(),

@@ -71,6 +71,11 @@ pub fn capitalize(text: &str) -> String {
     text
 }
 
+/// Joins sentences. `None` if there are none.
+pub fn paragraph(sentences: impl IntoIterator<Item = impl Into<String>>) -> Option<String> {
+    sentences.into_iter().map(Into::into).reduce(|all, next| format!("{} {next}", sentence(&all)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

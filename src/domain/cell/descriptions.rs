@@ -85,3 +85,17 @@ fn target_member<'r>(run: &'r Run, path: &Path) -> Option<&'r str> {
 fn first_sentence(text: &str) -> &str {
     text.split(". ").next().unwrap_or(text).trim_end_matches('.')
 }
+
+impl Cell {
+    /// A step of the run whose changes a rollback cannot undo, and whether they are known to last. quorate cannot know
+    /// that of a user's script or request.
+    pub fn lasting_change(&self, run: &Run) -> Option<(String, bool)> {
+        let spec = |action: &str| self.setup.catalogue.get(action);
+        let is_own = |action: &str| {
+            spec(action).is_some_and(|it| it.changes_by.is_some() || it.lasts_without_undo)
+        };
+        let known = run.step_with_possible_effect(|action| spec(action).is_some_and(|it| it.stays));
+        let step = known.map(|step| (step.to_string(), true));
+        step.or_else(|| Some((run.step_with_permanent_effect(is_own)?.to_string(), false)))
+    }
+}

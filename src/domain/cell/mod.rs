@@ -41,6 +41,7 @@ mod observe;
 mod own_alerts;
 mod planning;
 pub mod policy;
+pub mod prediction;
 pub mod problems;
 mod reload;
 mod setup;

@@ -110,19 +110,10 @@ fn blocking_decision(
     Some(Decision::blocked(action, reason, text))
 }
 
-/// The words that follow the playbook's name in an `observe` decision. They must not change, because the journal has
-/// that name only in the decision's text.
-pub(crate) const OBSERVED_MARKER: &str = " would be run now";
-
-/// The playbook that the text of an `observe` decision names, in this or any earlier release.
-pub(super) fn observed_playbook(decision_text: &str) -> Option<&str> {
-    decision_text.split_once(OBSERVED_MARKER)?.0.rsplit(' ').next()
-}
-
 /// The decision in `observe` mode when no other guard blocks: report the playbook, but do not run it.
 fn observe_mode_decision(what: &str) -> Option<Decision> {
     let text = format!(
-        "{what}{OBSERVED_MARKER}, but the mode is `observe`. To get an approval request instead, set `mode: propose` \
+        "{what} would be run now, but the mode is `observe`. To get an approval request instead, set `mode: propose` \
          in the cluster's entry under `clusters`, or in the override that sets `observe`. Changes take effect within \
          seconds."
     );
@@ -134,8 +125,7 @@ fn observe_mode_decision(what: &str) -> Option<Decision> {
 fn check_cluster_state(facts: &Facts<'_>) -> Option<Decision> {
     if facts.ever_healthy == Some(false) {
         let text = "quorate has never seen this cluster's voters, so the cluster may still be forming. Repairs start \
-                    only after quorate has seen it healthy. To restore a backup after quorate's store was lost, first \
-                    run `quorate attest CLUSTER MEMBER --gone --despite-data --reason '…'` for every member.";
+                    only after quorate has seen it healthy.";
         return blocking_decision(DecisionAction::Skip, Reason::Forming, text);
     }
     if let Some(why) = facts.blind {
@@ -143,11 +133,7 @@ fn check_cluster_state(facts: &Facts<'_>) -> Option<Decision> {
         return blocking_decision(DecisionAction::Skip, Reason::Blind, text);
     }
     if let Some(pause) = &facts.paused {
-        return blocking_decision(
-            DecisionAction::Skip,
-            Reason::Paused,
-            format!("{} Use `quorate unpause` to resume repairs.", text::sentence(pause)),
-        );
+        return blocking_decision(DecisionAction::Skip, Reason::Paused, text::sentence(pause));
     }
     if let Some(until) = facts.maintenance {
         let text = format!("The cluster is in a maintenance window until {}.", text::time(until));

@@ -99,11 +99,7 @@ impl Guard {
             }
             Self::LossBudget(found) => found.as_ref().err().map(|over| loss_budget_decision(over)),
             Self::LossOpen(loss) => loss.map(|loss| {
-                let loss = loss.short();
-                let text = format!(
-                    "An earlier data loss, {loss}, is not acknowledged. Review it, then run \
-                     `quorate ack {loss} --reason '…'`."
-                );
+                let text = format!("An earlier data loss, {}, is not acknowledged.", loss.short());
                 Decision::blocked(DecisionAction::Ask, Reason::LossOpen, text)
             }),
             Self::DailyLimit(last) => last.and_then(|last| daily_limit_decision(last, now)),
@@ -125,8 +121,7 @@ fn skip_if_failed(reason: Reason, found: &Result<(), String>) -> Option<Decision
 fn no_survivor_decision() -> Decision {
     let text = "No voter still has its data, so the cluster cannot be rebuilt from a member. First look for data kept \
                 by earlier repairs, in `.quorate/*/old` in the data directories and in `etcd.backups.dir`. If there is \
-                none, run `quorate run etcd-restore-backup --cluster CLUSTER --reason '…'`, which finds the newest \
-                backup and requests approval.";
+                none, restore a backup.";
     Decision::blocked(DecisionAction::Escalate, Reason::NoSurvivor, text)
 }
 
@@ -135,8 +130,7 @@ fn permanence_decision(may_return: &[String]) -> Option<Decision> {
         return None;
     }
     let text = format!(
-        "These members may still come back: {}. Bring them back, or use `quorate attest` to state that they are \
-         permanently lost.",
+        "These members may still come back: {}. Bring them back, or attest that they are permanently lost.",
         may_return.join("; ")
     );
     Some(Decision::blocked(DecisionAction::Ask, Reason::Permanence, text))

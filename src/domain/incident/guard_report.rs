@@ -61,8 +61,8 @@ pub(super) fn neutral_facts<'a>(now: Time, ledger: &'a Ledger, guards: &'a Guard
     }
 }
 
-/// The results of the guards that need neither an incident nor the attempt history, in evaluation order.
-pub fn cluster_state_results(facts: &Facts<'_>) -> Vec<GuardResult> {
+/// The results of the guards that need no incident, in evaluation order.
+pub fn results(facts: &Facts<'_>) -> Vec<GuardResult> {
     let (ledger, guards) = (Ledger::default(), no_guards());
     let clear = || neutral_facts(facts.now, &ledger, &guards);
     let Facts { ever_healthy, blind, paused, maintenance, grace, conflict, observes, .. } =
@@ -84,7 +84,10 @@ pub fn cluster_state_results(facts: &Facts<'_>) -> Vec<GuardResult> {
         Reason::Observe,
         "the mode is not `observe`",
     );
-    each.chain(declared).chain([mode]).collect()
+    each.chain(timing_results(facts.ledger, facts.guards, facts.now))
+        .chain(declared)
+        .chain([mode])
+        .collect()
 }
 
 /// The results of the guards that limit when a response may try again.

@@ -134,6 +134,9 @@ pub enum IncidentEvent {
         /// For `not_confirmed`, the verdict's label. Absent in records of quorate 0.2.0 and earlier.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         verdict: Option<String>,
+        /// For `observe`, the playbook that would have started.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        playbook: Option<PlaybookName>,
         /// The decision's inputs, if it depends on the response.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         basis: Option<Box<Basis>>,
@@ -449,7 +452,9 @@ impl Incident {
                 self.cause = *cause;
                 link_text(*cause)
             }
-            IncidentEvent::Decided { action, reason, text, until, verdict, basis: _ } => {
+            IncidentEvent::Decided { action, reason, text, until, verdict, playbook, basis: _ } => {
+                let is_new = playbook.as_ref().filter(|it| !self.observed_playbooks.contains(it));
+                self.observed_playbooks.extend(is_new.cloned());
                 let (action, reason) = (action.clone(), reason.clone());
                 let text = text.clone();
                 let standing = CurrentDecision { action, reason, text, until: *until, at };
@@ -525,12 +530,7 @@ impl Incident {
             Some(reason) => format!("{action} ({reason}): {text}"),
             None => format!("{action}: {text}"),
         };
-        if reason.as_deref() == Some(reason::Reason::Observe.label())
-            && let Some(playbook) = decision::observed_playbook(text).map(PlaybookName::from)
-            && !self.observed_playbooks.contains(&playbook)
-        {
-            self.observed_playbooks.push(playbook);
-        }
+
         let call = self.operator_call.take();
         self.operator_call = operator_call::call_after_decision(call, &standing, verdict);
         self.standing = Some(standing);
@@ -626,5 +626,10 @@ impl Incident {
             (false, true) => IncidentOutcome::RecoveredByItself,
             (false, false) => IncidentOutcome::NotConfirmed,
         }
+    }
+
+    /// The reason of its current decision.
+    pub fn decision_reason(&self) -> Option<reason::Reason> {
+        reason::Reason::parse(self.standing.as_ref()?.reason.as_deref()?)
     }
 }

@@ -7,7 +7,6 @@ use super::{
     CurrentDecision,
     reason::{DecisionAction, Reason},
 };
-use crate::journal::legacy_text;
 
 /// The `ask` or `escalate` decision that is open after `decision`: `decision` itself, or else the earlier `call` if its
 /// cause remains. `verdict` is the verdict label that was journalled with `decision`.
@@ -38,10 +37,7 @@ fn resolves_call(
         Reason::Observe | Reason::OwnStore => true,
         // A `confirm` condition that tests for a specific verdict is also false while the verdict is `unknown`, which
         // does not show that the fault is gone.
-        Reason::NotConfirmed => match verdict {
-            Some(verdict) => verdict != "unknown",
-            None => !legacy_text::is_verdict_unknown(&decision.text),
-        },
+        Reason::NotConfirmed => verdict != Some("unknown"),
         Reason::NoPlaybook => cause.is_playbook_specific(),
         Reason::Version | Reason::Capability => cause < reason,
         // The incident now waits only for runs in progress.
@@ -73,7 +69,6 @@ mod tests {
             (Reason::Attempts, Some(Reason::Inhibited), "", true),
             (Reason::Attempts, Some(Reason::Grace), "", true),
             (Reason::Attempts, Some(Reason::Backoff), "", true),
-            (Reason::Attempts, Some(Reason::NotConfirmed), "The verdict is unknown: x.", true),
             (Reason::Attempts, Some(Reason::NotConfirmed), "The verdict is ready: x.", false),
             (Reason::Attempts, Some(Reason::Capability), "", false),
             (Reason::Attempts, None, "", false),

@@ -1,11 +1,81 @@
-//! Recovers typed causes from the messages in records that quorate 0.2.0 and earlier stored.
+//! Recovers fields from the messages in records that earlier releases stored. No other code reads our own sentences.
 //!
-//! Those records lack the fields that now hold the causes. The strings here are what those releases wrote, so they must
-//! stay the same when today's messages are reworded. New records never depend on them.
+//! The strings here are what those releases wrote, so they must stay the same when today's messages are reworded.
 
-use serde::{Deserialize as _, Deserializer};
+use std::sync::Arc;
 
-use crate::etcd::probe::{evidence::DataDirReading, reading::Reading};
+use serde::{Deserialize, Deserializer};
+
+use super::record::{Attribution, Record};
+use crate::{
+    etcd::probe::{evidence::DataDirReading, reading::Reading},
+    incident::{IncidentEvent, reason::Reason},
+    run::{
+        event::{Outcome, RunEvent},
+        listing::CommandListing,
+        plan::Plan,
+        reasons::{ApprovalCause, ApprovalReason},
+    },
+};
+
+/// The first record version in which no field has to be recovered.
+pub(super) const FIELDS_VERSION: u16 = 5;
+
+/// Adds the fields that a record of an earlier version has only as text.
+pub(super) fn recover_fields(record: &mut Record) {
+    if let Record::Incident(record) = record
+        && let IncidentEvent::Decided { reason, text, verdict, playbook, .. } = &mut record.event
+    {
+        match reason.as_deref().and_then(Reason::parse) {
+            Some(Reason::Observe) => {
+                let before = text.split_once(" would be run now").map(|(before, _)| before);
+                *playbook = before.and_then(|it| it.rsplit(' ').next()).map(Into::into);
+            }
+            Some(Reason::NotConfirmed) if text.starts_with("The verdict is unknown") => {
+                *verdict = Some("unknown".into());
+            }
+            Some(_) | None => {}
+        }
+    } else if let Record::Run(record) = record {
+        recover_run_fields(&mut record.event);
+    }
+}
+
+fn recover_run_fields(event: &mut RunEvent) {
+    let attribution = |by: &str, reason: &str| Attribution { by: by.into(), reason: reason.into() };
+    if let RunEvent::RunStarted { plan, by, .. } = event
+        && let Some((by, rest)) = by.split_once(" (manual run")
+        && let Some(settings) = &mut Arc::make_mut(plan).ordered
+    {
+        settings.said = rest.split_once(": ").map(|(_, reason)| attribution(by, reason));
+    } else if let RunEvent::UnwindStarted { outcome: Outcome::Parked, failure, abandoned, .. } =
+        event
+    {
+        let parts =
+            failure.message.strip_prefix("abandoned by ").and_then(|it| it.split_once(": "));
+        *abandoned = parts.map(|(by, reason)| attribution(by, reason));
+    } else if let RunEvent::RunParked { why, .. } = event
+        && let Some(advice) = why.rfind("Investigate, then run").or_else(|| why.rfind("Look at it"))
+    {
+        why.truncate(why[..advice].trim_end().len());
+    }
+}
+
+/// Deserializes the reasons of an approval request, which earlier releases joined into one string.
+pub(crate) fn approval_reasons<'de, D: Deserializer<'de>>(
+    from: D,
+) -> Result<Vec<ApprovalReason>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged)]
+    enum Stored {
+        Typed(Vec<ApprovalReason>),
+        Joined(Option<String>),
+    }
+    Ok(match Stored::deserialize(from)? {
+        Stored::Typed(reasons) => reasons,
+        Stored::Joined(text) => ApprovalReason::collect([(ApprovalCause::Unrecorded, text)]),
+    })
+}
 
 /// Deserializes a data directory reading. Sets `is_foreign_data` if the message says that the data is another member's,
 /// because old records lack that field.
@@ -18,14 +88,22 @@ pub(crate) fn data_reading<'de, D: Deserializer<'de>>(
     Ok(reading)
 }
 
-/// Whether the text of a decision that has no `verdict` field says that the verdict was unknown.
-pub(crate) fn is_verdict_unknown(decision_text: &str) -> bool {
-    decision_text.starts_with("The verdict is unknown")
+/// The index of the irreversible step among the lines of a listing. Earlier releases stored only the lines, and named a
+/// step as `# PATH: WHAT`.
+pub fn no_return_at(plan: &Plan, listing: &CommandListing) -> Option<usize> {
+    let is_irreversible = |line: &String| {
+        let text = line.strip_prefix("# ").unwrap_or_default();
+        text.match_indices(": ").any(|(at, _)| {
+            let step = text[..at].parse().ok().and_then(|path| plan.step(&path));
+            step.is_some_and(|step| step.irreversible) && !text[at..].starts_with(": finally ")
+        })
+    };
+    listing.no_return_at.or_else(|| listing.lines.iter().position(is_irreversible))
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value as Json, json};
 
     use super::*;
 
@@ -46,9 +124,39 @@ mod tests {
         }
     }
 
+    /// A record of version 4, as the present version would store it.
+    fn upgraded(id: &str, mut body: Json) -> Json {
+        let prefix = if id == "run" { "run" } else { "inc" };
+        body[id] = json!(format!("{prefix}_019a0000-0000-7000-8000-000000000001"));
+        let record = Record::decode(body["event"].as_str().unwrap(), 4, &body.to_string());
+        serde_json::from_str(&record.unwrap().encode().unwrap()).unwrap()
+    }
+
     #[test]
-    fn recognizes_unknown_verdict_in_old_decisions() {
-        assert!(is_verdict_unknown("The verdict is unknown: x. This repair does not apply."));
-        assert!(!is_verdict_unknown("The verdict is ready: x. This repair does not apply."));
+    fn old_decisions_get_their_verdict_and_playbook() {
+        for (reason, text, field, value) in [
+            ("not_confirmed", "The verdict is unknown: x.", "verdict", json!("unknown")),
+            ("not_confirmed", "The verdict is ready: x.", "verdict", Json::Null),
+            (
+                "observe",
+                "etcd-compact would be run now, but the mode is `observe`.",
+                "playbook",
+                json!("etcd-compact"),
+            ),
+        ] {
+            let body =
+                json!({"event": "decided", "action": "skip", "reason": reason, "text": text});
+            assert_eq!(upgraded("incident", body)[field], value, "{text}");
+        }
+    }
+
+    #[test]
+    fn old_runs_get_their_cause_and_operator() {
+        let why = "It failed. Investigate, then run `quorate resume run_1`.";
+        let parked = upgraded("run", json!({"event": "run_parked", "why": why, "armed": []}));
+        assert_eq!(parked["why"], "It failed.");
+        let failure = json!({"kind": "denied", "message": "abandoned by ann: too hot"});
+        let body = json!({"event": "unwind_started", "outcome": "parked", "failure": failure, "undo": true});
+        assert_eq!(upgraded("run", body)["abandoned"], json!({"by": "ann", "reason": "too hot"}));
     }
 }

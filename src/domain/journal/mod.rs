@@ -9,7 +9,7 @@ pub mod health;
 pub mod health_history;
 mod health_index;
 pub mod kept;
-pub(crate) mod legacy_text;
+pub mod legacy_text;
 pub mod record;
 pub mod routine;
 pub mod schema1;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     disruptions::DisruptionEvent, doubts::DoubtEvent, health::HealthChanged,
-    kept::RetainedFilesChanged, schema1,
+    kept::RetainedFilesChanged, legacy_text, schema1,
 };
 use crate::{
     base::{
@@ -31,7 +31,8 @@ use crate::{
 /// locks, disruptions, power mappings, boot risks, discovered members, diagnostics, links between incidents, and
 /// the observations of an incident's subject. Version 4 adds renewed approval requests, two open runs in an incident,
 /// the follow-up `return_to_service`, a plan's `returns_node`, the lock `serial`, the check `attested-off`, and
-/// snoozes and retries of incidents. Version 5 adds doubts about the history, and the losses that accepting one records.
+/// snoozes and retries of incidents. Version 5 adds doubts about the history, the losses that accepting one records,
+/// and fields for what `legacy_text` recovers from the messages of earlier versions.
 pub const VERSION: u16 = 5;
 
 /// The author of an operator command, and their reason.
@@ -304,7 +305,11 @@ impl Record {
         }
         let read = Self::parse(kind, body)
             .or_else(|error| Self::parse(kind, &schema1::upgrade_record(kind, body).ok_or(error)?));
-        let read = read.map_err(|source| DecodeError::Body { kind: kind.into(), ver, source })?;
+        let mut read =
+            read.map_err(|source| DecodeError::Body { kind: kind.into(), ver, source })?;
+        if ver < legacy_text::FIELDS_VERSION {
+            legacy_text::recover_fields(&mut read);
+        }
         match read.kind() {
             same if same == kind => Ok(read),
             body => Err(DecodeError::OtherKind { kind: kind.into(), body }),

@@ -36,7 +36,8 @@ use crate::{
 /// The snapshot format version that is written. Version 2 adds estimated loss bounds, version 3 loss records for causes
 /// other than a rebuild, and version 4 the incident outcome `deleted`, disruptions, power mappings, boot risks,
 /// discovered members, the health history and index, and the playbooks that `observe` mode held back. Version 5 adds
-/// each incident's first failed probe, and version 6 the doubts about the history. Earlier versions are still read.
+/// each incident's first failed probe, and version 6 the doubts about the history and the typed reasons of approval
+/// requests. Earlier versions are still read.
 pub const SNAPSHOT_VERSION: u16 = 6;
 
 /// The first snapshot version that has the health history and index.

@@ -219,7 +219,7 @@ impl NodeState {
     }
 
     /// A sentence that lists the pods that are stuck on the node, which is called `name`.
-    pub(crate) fn describe_stuck_pods(&self, name: &NodeName) -> Option<String> {
+    pub fn describe_stuck_pods(&self, name: &NodeName) -> Option<String> {
         let pods = self.stuck_pods.as_ref().filter(|pods| !pods.is_empty())?;
         let mut names: Vec<_> =
             pods.iter().take(LISTED_PODS_MAX).map(ToString::to_string).collect();
@@ -361,6 +361,10 @@ fn assess_node(
             return (NodeVerdict::Unknown, NodeVerdictReason::Settles);
         }
         (NodeLeaseState::Still(span), _) => {
+            // The span counts from when this process first read the lease.
+            let ready = node.conditions.iter().find(|it| &*it.name == "Ready" && holds.is_none());
+            let lost_at = ready.and_then(|ready| ready.since);
+            let span = lost_at.map_or(span, |at| span.max(look.now.since(at)));
             (NodeVerdict::Unreachable, NodeVerdictReason::Still(span, holds == Some(true)))
         }
         (NodeLeaseState::Beats | NodeLeaseState::Unheard, Some(true)) => {

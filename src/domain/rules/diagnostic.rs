@@ -35,6 +35,8 @@ pub struct Diagnostic {
     pub column: usize,
     /// A suggested fix.
     pub help: Option<String>,
+    /// For an unknown key, the known one that it resembles.
+    pub meant_key: Option<String>,
 }
 
 impl fmt::Display for Severity {
@@ -49,7 +51,7 @@ impl fmt::Display for Severity {
 /// One line: `file:line:column: error[Q101]: message (help)`.
 impl fmt::Display for Diagnostic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { id, severity, message, file, span: _, line, column, help } = self;
+        let Self { id, severity, message, file, line, column, help, .. } = self;
         write!(f, "{file}:{line}:{column}: {severity}[{id}]: {message}")?;
         help.iter().try_for_each(|help| write!(f, " ({help})"))
     }

@@ -52,12 +52,10 @@ pub fn mask(message: &str) -> String {
 ///
 /// An unknown key could hold anything, so its value is masked too, unless the key is a misspelling of a harmless one.
 pub fn mask_file<'d>(text: &str, found: impl Iterator<Item = &'d Diagnostic>) -> String {
-    let is_harmless = |help: &str| {
-        help.starts_with("did you mean") && !help.contains("_file") && !help.contains("token")
-    };
+    let is_harmless = |key: &str| !key.contains("_file") && !key.contains("token");
     let unknown = found
         .filter(|one| one.id == codes::UNKNOWN_KEY.id)
-        .filter(|one| !one.help.as_deref().is_some_and(is_harmless))
+        .filter(|one| !one.meant_key.as_deref().is_some_and(is_harmless))
         .filter_map(|one| {
             let colon = text.get(one.span.end..)?.find(':')?;
             scalar_after(text, one.span.end + colon + 1)

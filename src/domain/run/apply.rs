@@ -87,7 +87,7 @@ impl Run {
                 self.record_approval(by, reason, digest, *max_loss, at);
             }
             RunEvent::Denied { by, reason } => self.record_denial(by, reason, at),
-            RunEvent::UnwindStarted { outcome, failure, undo, stop } => {
+            RunEvent::UnwindStarted { outcome, failure, undo, stop, abandoned: _ } => {
                 let (outcome, failure, undo) = (*outcome, failure.clone(), *undo);
                 self.start_unwind(Unwind { outcome, failure, undo }, stop.as_ref(), at);
             }

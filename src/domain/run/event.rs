@@ -20,11 +20,13 @@ use crate::{
     },
     etcd::{probe::evidence::MemberEvidence, recovery::loss::Loss},
     inventory::Mode,
+    journal::{legacy_text, record::Attribution},
     rules::{
         action::Failure,
         expr::{Value, stored::exact_map},
         playbook::model::ApprovalSection,
     },
+    run::{listing::CommandListing, reasons::ApprovalReason},
 };
 
 /// How a run ended, also the `outcome` of an attempt.
@@ -102,9 +104,14 @@ pub struct EntryKey {
 pub struct ApprovalRequest {
     /// The digest of the evidence that an approval is bound to.
     pub digest: String,
-    /// Why approval is needed, if the run could otherwise have continued automatically.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub why: Option<String>,
+    /// Why approval is needed although the mode may not require it, and the objections that it accepts.
+    #[serde(
+        default,
+        skip_serializing_if = "Vec::is_empty",
+        alias = "why",
+        deserialize_with = "legacy_text::approval_reasons"
+    )]
+    pub reasons: Vec<ApprovalReason>,
     /// The chosen survivor.
     pub survivor: Option<MemberName>,
     /// The sections that the step's `show` lists.
@@ -118,9 +125,9 @@ pub struct ApprovalRequest {
     /// A summary of the evidence. Absent in requests from earlier versions.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gist: Option<ApprovalSummary>,
-    /// The commands that will run after approval, if shown.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub commands: Vec<String>,
+    /// The commands that follow.
+    #[serde(flatten)]
+    pub listing: CommandListing,
     /// What the remaining steps would do to Kubernetes objects, as far as that is known. Always shown.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<StepChange>,
@@ -161,6 +168,11 @@ pub struct ApprovalSummary {
 }
 
 impl ApprovalRequest {
+    /// Its reasons as one paragraph. `None` if only the mode requires the approval.
+    pub fn why(&self) -> Option<String> {
+        ApprovalReason::describe_all(&self.reasons)
+    }
+
     /// Removes the sections that `show` does not list.
     #[must_use]
     pub fn retain_sections(mut self, show: &[ApprovalSection]) -> Self {
@@ -171,7 +183,7 @@ impl ApprovalRequest {
             self.gist = None;
         }
         if !lists(ApprovalSection::Commands) {
-            self.commands.clear();
+            self.listing = CommandListing::default();
         }
         self.show = show.to_vec();
         self
@@ -364,10 +376,13 @@ pub enum RunEvent {
         /// The operator's request, if one stopped the run.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         stop: Option<StopRequest>,
+        /// The operator who abandoned the run, if one did.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        abandoned: Option<Attribution>,
     },
     /// The run was parked and needs an operator.
     RunParked {
-        /// What happened, what is uncertain, what to check.
+        /// What happened, and what is uncertain.
         why: String,
         /// The `undo` and `finally` entries that have not been completed.
         armed: Vec<String>,

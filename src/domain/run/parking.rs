@@ -1,27 +1,13 @@
-//! The text shown for a parked run: its cause, its pending cleanup and the next step.
+//! The text shown for a parked run: its cause and its pending cleanup.
 
 use super::{
     event::{CleanupList, EntryKey},
     lists,
     path::Path,
-    state::{Parked, Run, StepStatus},
+    state::{Run, StepStatus},
     todo::ParkingExplanation,
 };
 use crate::rules::playbook::model::CleanupEntry;
-
-/// The first words of the advice that follows the causes.
-const ADVICE_PREFIX: &str = "Investigate, then run";
-/// The first words of the advice in journals of earlier versions.
-const LEGACY_ADVICE_PREFIX: &str = "Look at it";
-
-/// Why a run is parked, without the advice.
-pub fn cause(parked: &Parked) -> &str {
-    let parts = parked
-        .why
-        .rsplit_once(ADVICE_PREFIX)
-        .or_else(|| parked.why.rsplit_once(LEGACY_ADVICE_PREFIX));
-    parts.map_or(&parked.why, |(cause, _)| cause.trim_end())
-}
 
 /// Builds the message and the list of pending cleanup for a run that parks for these causes.
 pub(super) fn explain_parking(run: &Run, causes: &[String]) -> ParkingExplanation {
@@ -36,17 +22,7 @@ pub(super) fn explain_parking(run: &Run, causes: &[String]) -> ParkingExplanatio
             said.push(format!("Earlier failure in step {path}: {message}"));
         }
     }
-    let back = match (&run.past_return, &run.unwind) {
-        (None, None) => "roll back",
-        (None, Some(_)) => "end the run and finish the rollback manually",
-        (Some(_), _) => "end the run without a rollback",
-    };
-    let id = run.id.short();
-    said.push(format!(
-        "{ADVICE_PREFIX} `quorate resume {id} --reason '…'` to try again, or \
-         `quorate abandon {id} --reason '…'` to {back}."
-    ));
-    ParkingExplanation { why: said.join(". "), armed: pending_cleanup_lines(run) }
+    ParkingExplanation { why: format!("{}.", said.join(". ")), armed: pending_cleanup_lines(run) }
 }
 
 /// The pending `undo` and `finally` entries as text, one line for each list.

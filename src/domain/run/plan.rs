@@ -33,6 +33,9 @@ pub const LOOP_ITEMS_MAX: usize = 500;
 /// The settings of a run that an operator or a schedule started.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct RequestedRunSettings {
+    /// The operator who started the run. `None` for a schedule.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub said: Option<crate::journal::record::Attribution>,
     /// The response that would otherwise have started the run. Its attempt history and approval settings apply.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub response: Option<ResponseName>,

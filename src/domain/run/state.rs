@@ -28,9 +28,6 @@ use crate::{
     },
 };
 
-/// Ends the sentence of a run's failure that names a step whose changes stay.
-pub const LASTING_CHANGES_MARK: &str = "cannot be rolled back.";
-
 /// The status of a step, or of an `undo` or `finally` entry.
 #[derive(Clone, Debug, PartialEq)]
 pub enum StepStatus {
@@ -158,7 +155,7 @@ impl Unwind {
 /// A parked run's reason.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Parked {
-    /// What happened, what is uncertain, what to check.
+    /// What happened, and what is uncertain.
     pub why: String,
     /// The `undo` and `finally` entries that have not been completed.
     pub armed: Vec<String>,

@@ -16,6 +16,7 @@ pub(crate) fn event(by: &str, reason: String) -> RunEvent {
         failure: Failure::new(ErrorKind::Denied, format!("stopped by {by}: {reason}")),
         undo: true,
         stop: Some(StopRequest { by: by.to_owned(), reason }),
+        abandoned: None,
     }
 }
 

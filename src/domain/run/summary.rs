@@ -80,7 +80,9 @@ impl From<&Run> for Summary {
             version: run.version,
             // A deletion can list thousands of objects.
             ask: run.ask.as_ref().map(|(step, ask)| {
-                (step.clone(), ApprovalRequest { changes: Vec::new(), ..ask.clone() })
+                let mut ask = ApprovalRequest { changes: Vec::new(), ..ask.clone() };
+                ask.listing.phases = Vec::new();
+                (step.clone(), ask)
             }),
             approval: run.approval.clone(),
             denied: run.denied.clone(),

@@ -157,10 +157,7 @@ fn work_label(todo: &WorkItem<'_>) -> String {
         WorkItem::Unwind(outcome, failure) => {
             format!("unwind {}: {}", outcome.label(), failure.message)
         }
-        WorkItem::Park(parking) => {
-            let cause = parking.why.split(". Investigate, then run").next().unwrap_or_default();
-            format!("park: {cause}")
-        }
+        WorkItem::Park(parking) => format!("park: {}", parking.why.trim_end_matches('.')),
         WorkItem::Verify(_) => "verify".into(),
         WorkItem::Finish(outcome, _) => format!("finish {}", outcome.label()),
     }
@@ -246,7 +243,7 @@ fn run_resumed(run: &Run) -> RunEvent {
 }
 
 fn unwind_started(outcome: Outcome, undo: bool) -> RunEvent {
-    RunEvent::UnwindStarted { outcome, failure: tool_failure(), undo, stop: None }
+    RunEvent::UnwindStarted { outcome, failure: tool_failure(), undo, stop: None, abandoned: None }
 }
 
 fn approval_requested(path: &str) -> RunEvent {
@@ -255,7 +252,7 @@ fn approval_requested(path: &str) -> RunEvent {
     let ask = ApprovalRequest {
         changes: Vec::new(),
         digest: "d".into(),
-        why: None,
+        reasons: Vec::new(),
         gist: None,
         reachable: [].into(),
         aside: [].into(),
@@ -263,7 +260,7 @@ fn approval_requested(path: &str) -> RunEvent {
         show,
         loss,
         evidence,
-        commands,
+        listing: super::listing::CommandListing { lines: commands, ..Default::default() },
         until,
     };
     RunEvent::ApprovalAsked { step: step_path(path), ask: Box::new(ask) }

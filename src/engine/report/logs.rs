@@ -248,7 +248,7 @@ impl RecordReporter {
             }
             RunEvent::ApprovalAsked { ask, .. } => {
                 let loss = ask.loss.as_ref().map_or_else(String::new, Loss::describe);
-                tracing::warn!(run.id = %id, cluster = %cluster, loss, why = ask.why,
+                tracing::warn!(run.id = %id, cluster = %cluster, loss, why = ask.why(),
                     "approval needed by {}; review the request with `quorate runs {}`",
                     text::time(ask.until), id.short());
             }
@@ -267,7 +267,7 @@ impl RecordReporter {
             }
             RunEvent::RunParked { why, armed } => {
                 tracing::error!(run.id = %id, cluster = %cluster, armed = armed.join("; "),
-                    "run parked: {why}");
+                    "run parked: {} Review it with `quorate why {}`.", text::sentence(why), id.short());
             }
             RunEvent::RunFinished { outcome, failure } => {
                 self.count_finished(cell, id, *outcome);

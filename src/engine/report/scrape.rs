@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::state::EngineState;
 use quorate_domain::{
     base::{id::ClusterName, time::Time},
-    cell::Cell,
+    cell::{Cell, problems::Problem},
     etcd::{
         health::{
             certificate::renewal_due_by_member, preflight::Capability, warnings::WarningKind,
@@ -18,6 +18,7 @@ use quorate_domain::{
     node::verdict::Judgement,
     run::event::Outcome,
 };
+use quorate_targets::monitoring::notify::Severity;
 use quorate_telemetry::metrics::{ConcurrencyScrape, Scrape};
 
 impl EngineState {
@@ -59,7 +60,7 @@ impl EngineState {
             if left > 0 {
                 scrape.repair_leftovers.push((name.clone(), left as u64));
             }
-            scrape_problems(cell, now, &mut scrape);
+            scrape_problems(cell, &self.problems(cell), &mut scrape);
             scrape_losses(cell, &mut scrape);
             scrape_ledgers(cell, now, &mut scrape);
             if !cell.setup.is_retired {
@@ -67,6 +68,10 @@ impl EngineState {
                 scrape_power(cell, now, &mut scrape);
                 scrape.concurrency.push(concurrency_gauges(cell, now));
             }
+        }
+        for (cluster, worst) in &self.notifier_status().pages {
+            let covered = Severity::ALL.into_iter().filter(|it| it >= worst);
+            scrape.paged.extend(covered.map(|it| (cluster.clone(), it.label())));
         }
         scrape.runs_in_state = runs.into_iter().collect();
         scrape
@@ -111,7 +116,7 @@ fn scrape_inventory_gauges(cell: &Cell, scrape: &mut Scrape) {
         (name.clone(), playbook.clone(), *every, last)
     }));
     for kind in [FollowUpKind::Proof, FollowUpKind::OldMembers, FollowUpKind::Marks] {
-        let found = state.findings.keys().filter(|(_, of)| *of == kind).count();
+        let found = cell.current_findings().filter(|it| it.kind == kind).count();
         scrape.watch_findings.extend(unless_none(follow_up_label(kind), found));
     }
 }
@@ -204,9 +209,13 @@ fn count_labels(
     counts.into_iter().map(|(label, count)| (cluster.clone(), label, count)).collect()
 }
 
-fn scrape_problems(cell: &Cell, now: Time, scrape: &mut Scrape) {
+fn scrape_problems(cell: &Cell, problems: &[Problem], scrape: &mut Scrape) {
+    // An incident can need an operator although its fault is not seen now.
+    let unseen = cell.state.open_incidents().next().map(|_| Severity::Warning);
+    let worst = problems.iter().map(Severity::of).min().or(unseen);
+    scrape.cluster_severity.extend(worst.map(|it| (cell.name().clone(), it.label())));
     let mut counts = BTreeMap::<_, u64>::new();
-    for problem in cell.problems(now) {
+    for problem in problems {
         *counts.entry((problem.kind.label(), problem.impact.label())).or_default() += 1;
     }
     let rows = counts

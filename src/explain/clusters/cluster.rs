@@ -8,15 +8,21 @@ use utoipa::ToSchema;
 use crate::{
     DisruptionView, OpenRunView, OutageView, PowerView, ProblemView, QueueEntryView,
     RequestGroupView,
+    condition::most_urgent_record,
     health::HealthView,
     nodes::{self, ApiServersView, NodeView},
 };
+use quorate_domain::etcd::verdict::Judgement;
 use quorate_domain::{
     base::{
         id::{ClusterName, HostName, IncidentId, LossId, MemberName, NodeName, RunId},
+        text,
         time::Time,
     },
-    cell::Cell,
+    cell::{
+        Cell,
+        problems::{Problem, ProblemKind},
+    },
     etcd::{
         probe::{
             evidence::MemberEvidence,
@@ -49,6 +55,9 @@ pub struct ClusterView {
     pub problems: Vec<ProblemView>,
     /// How many problems there are.
     pub problems_total: usize,
+    /// The id of the incident, run or loss that `quorate why CLUSTER` explains. Omitted in lists.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub explained_by: Option<String>,
     /// Why quorate has stopped managing the cluster.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped: Option<String>,
@@ -140,9 +149,7 @@ pub struct ClusterView {
     /// Problems that do not affect the verdict, with advice.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
-    /// The one of them that cannot wait: two clusters take writes.
-    #[serde(skip)]
-    pub split: Option<String>,
+
     /// How to recover a cluster with only `etcd.endpoints` that appears to have lost its quorum. Omitted in lists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub manual_recovery: Option<ManualRecoveryView>,
@@ -316,38 +323,29 @@ impl ClusterView {
 
     /// The repair in `repairing`, unless it changes only a node, a host or a custom subject.
     pub fn cluster_wide_repair(&self) -> Option<RunId> {
-        self.repairing.filter(|id| !self.is_local_run(*id))
-    }
-
-    /// Whether an open run needs neither the control plane nor the whole cluster.
-    pub fn is_local_run(&self, id: RunId) -> bool {
-        self.run_details.iter().any(|run| run.id == id && !run.cluster_wide)
+        self.repairing
+            .filter(|id| self.run_details.iter().all(|run| run.id != *id || run.cluster_wide))
     }
 
     /// The summary view, for lists.
     pub fn summary(state: &EngineState, cell: &Cell) -> Self {
-        Self::with_problems(state, cell, LISTED_PROBLEMS_MAX)
+        Self::with_problems(state, cell, &state.problems(cell), LISTED_PROBLEMS_MAX)
     }
 
     /// The summary view with at most `limit` problems.
-    fn with_problems(state: &EngineState, cell: &Cell, limit: usize) -> Self {
-        let (problems, problems_total) = ProblemView::list(state, cell, limit);
+    fn with_problems(state: &EngineState, cell: &Cell, all: &[Problem], limit: usize) -> Self {
+        let (problems, problems_total) =
+            (ProblemView::list(cell, all, limit, state.now()), all.len());
         let look = cell.last_observation();
         // Probe results are published only once they are stored.
         let judgement = look.filter(|_| !state.is_store_failing()).map(|look| &look.judgement);
         let voters = judgement.map_or(&[][..], |judgement| &judgement.voters);
         let alive = |name: &&MemberName| {
             let member = judgement.and_then(|judgement| judgement.members.get(*name));
-            member.is_some_and(|member| member.alive == Some(true))
+            member.is_some_and(|member| member.alive == Some(true) && !member.quiesced)
         };
         let stopped = state.why_stopped(cell.name());
-        let seen = || match judgement {
-            _ if cell.setup.is_retired => "the cluster is no longer in the configuration".into(),
-            _ if !cell.inventory().has_etcd() => crate::problem::describe_etcd(cell),
-            Some(judgement) => judgement.reason.clone(),
-            None if look.is_some() => "quorate cannot store the results of its probes".into(),
-            None => "not probed yet".into(),
-        };
+        let seen = || describe_verdict(cell, judgement);
         let nodes = cell.last_nodes_observation().and_then(|seen| seen.nodes.as_ref());
         let unmanaged = |why: &String| format!("quorate has stopped managing this cluster: {why}");
         Self {
@@ -358,6 +356,7 @@ impl ClusterView {
             reason: stopped.as_ref().map_or_else(seen, unmanaged),
             problems,
             problems_total,
+            explained_by: None,
             stopped,
             leader: judgement.and_then(|judgement| judgement.leader.clone()),
             looked_at: look.map(|look| look.evidence.at),
@@ -396,7 +395,6 @@ impl ClusterView {
             health: Vec::new(),
             attested: Vec::new(),
             findings: Vec::new(),
-            split: cell.split_brain_description().map(str::to_owned),
             warnings: cell.sight.warnings.iter().map(|warning| warning.text.clone()).collect(),
             manual_recovery: None,
             silent_controls: Vec::new(),
@@ -406,10 +404,11 @@ impl ClusterView {
 
     /// The full view, including members, nodes and attestations.
     pub fn detailed(state: &EngineState, cell: &Cell) -> Self {
-        let (mut view, now) = (Self::with_problems(state, cell, usize::MAX), state.now());
-        if state.is_store_failing() {
-            view.warnings.insert(0, crate::problems::JOURNAL_FAILING_ADVICE.into());
-        }
+        let (problems, now) = (state.problems(cell), state.now());
+        let mut view = Self::with_problems(state, cell, &problems, usize::MAX);
+        view.explained_by = most_urgent_record(cell, &problems).map(|it| it.id());
+        let store = view.problems.iter().filter(|it| it.is(ProblemKind::StoreFailing));
+        view.warnings.splice(..0, store.flat_map(|it| &it.next).map(|step| step.text.clone()));
         if let Some(look) = cell.last_observation() {
             let members = look.judgement.members.iter();
             view.members = members
@@ -454,7 +453,7 @@ impl ClusterView {
             .collect();
         let kept = cell.state.kept.iter().filter(|(_, kept)| kept.has_remaining_files());
         view.kept_by = kept.map(|(run, _)| *run).collect();
-        let findings = cell.state.findings.values();
+        let findings = cell.current_findings();
         view.findings =
             findings.map(|f| RecoveryCheckView { run: f.run, text: f.text.clone() }).collect();
         view
@@ -464,7 +463,7 @@ impl ClusterView {
 impl MemberView {
     /// Describes the database, as in `1.5 GiB, 700 MiB in use, quota 2 GiB`.
     pub fn describe_database(&self) -> Option<String> {
-        let format = |bytes: i64| quorate_domain::base::text::bytes(bytes.unsigned_abs());
+        let format = |bytes: i64| text::bytes(bytes.unsigned_abs());
         let [used, quota] = [self.used_bytes, self.quota_bytes]
             .map(|bytes| bytes.map_or_else(|| "unknown".to_owned(), format));
         Some(format!("{}, {used} in use, quota {quota}", format(self.size_bytes?)))
@@ -477,6 +476,7 @@ impl MemberView {
             (false, Some(false) | None) => "none",
         };
         let state = match (member.alive, member.gone) {
+            (Some(true), _) if member.quiesced => "down",
             (Some(true), _) => "alive",
             (Some(false), true) => "gone",
             (Some(false), false) => "down",
@@ -530,7 +530,7 @@ fn member_reading_views(member: &MemberEvidence) -> Vec<ReadingView> {
         (SourceKind::Host, member.data.at)
     };
     let disk = member.free_bytes().and_then(|free| {
-        let show = |free: &u64| format!("{} free", quorate_domain::base::text::bytes(*free));
+        let show = |free: &u64| format!("{} free", text::bytes(*free));
         reading_view("disk", source, &Reading::known(free, at, 0), show)
     });
     let up = reading_view("up", SourceKind::Prometheus, &member.up, |up| u8::from(*up).to_string());
@@ -560,4 +560,23 @@ fn reading_view<T>(
         at: reading.at,
         took_ms: reading.took_ms,
     })
+}
+
+/// The reason for a cluster's verdict, or for the lack of one.
+fn describe_verdict(cell: &Cell, judgement: Option<&Judgement>) -> String {
+    match judgement {
+        _ if cell.setup.is_retired => "the cluster is no longer in the configuration".into(),
+        _ if !cell.inventory().has_etcd() => crate::problem::describe_etcd(cell),
+        Some(Judgement { members, reason, .. }) => {
+            let held = members.iter().filter(|(_, it)| it.quiesced && it.alive == Some(true));
+            match held.map(|(name, _)| name).collect::<Vec<_>>()[..] {
+                [] => reason.clone(),
+                ref held => format!("{reason}; a repair has stopped {} since", text::list(held)),
+            }
+        }
+        None if cell.last_observation().is_some() => {
+            "quorate cannot store the results of its probes".into()
+        }
+        None => "not probed yet".into(),
+    }
 }

@@ -3,13 +3,13 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use crate::ProblemView;
 use quorate_domain::{
     base::{id::ClusterName, time::Time},
     cell::{
         Cell,
         coverage::{CoverageGap, configuration_gaps},
         policy::lints::override_notes,
+        problems::{Command, ProblemKind},
         suitability::describe_etcd_repairs,
     },
     etcd::{
@@ -81,6 +81,12 @@ impl DoctorWarningView {
         Self { what: what.into(), of: of.to_string(), text: text.into() }
     }
 
+    /// The warning for a server without a notification channel.
+    pub fn no_channel() -> Self {
+        let text = "No notification channel is configured, so quorate pages nobody. Add one under `notify`.";
+        Self::new("notify", "quorate", text)
+    }
+
     /// The warnings about a cluster that a server watches.
     pub fn for_cell(cell: &Cell) -> Vec<Self> {
         let (cluster, rules) = (cell.inventory(), (&*cell.setup.rules, &cell.setup.catalogue));
@@ -143,12 +149,21 @@ impl DoctorReport {
         let (at, found) = cell.preflight_findings()?;
         let setup = &cell.setup;
         let mut checks = DoctorView::new(&setup.cluster, &setup.rules, &setup.catalogue, at, found);
-        let (problems, _) = ProblemView::list(state, &cell, PROBLEMS_MAX);
-        let problems = problems.iter().map(|problem| {
-            let text = format!("{} See `quorate why {cluster}`.", problem.summary);
+        // The checks and gaps have rows of their own.
+        let problems = state
+            .problems(&cell)
+            .into_iter()
+            .filter(|it| !matches!(it.kind, ProblemKind::CheckFailed | ProblemKind::NoChannel));
+        let problems = problems.take(PROBLEMS_MAX).map(|problem| {
+            let text = format!(
+                "{} See `{}`.",
+                problem.summary,
+                Command::ReviewCluster(cluster.clone()).line()
+            );
             DoctorWarningView::new(PROBLEM, cluster, text)
         });
         let mut warnings: Vec<_> = problems.chain(DoctorWarningView::for_cell(&cell)).collect();
+        warnings.extend(state.notifier_status().lacks_channel.then(DoctorWarningView::no_channel));
         let what = Capability::Backups.label();
         match cell.describe_newest_backup(state.now()) {
             Some(Ok(text)) => {

@@ -5,6 +5,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
+use crate::{
+    condition::record_of,
+    next::{Handling, Instruction, next_step},
+};
 use quorate_domain::{
     base::{
         id::{IncidentId, RunId},
@@ -13,20 +17,12 @@ use quorate_domain::{
     },
     cell::{
         Cell,
-        problems::{Command, Handling, Impact, Instruction, Problem, ProblemKind},
+        problems::{Command, Impact, Problem, ProblemKind},
     },
 };
-use quorate_engine::state::EngineState;
 
 /// The most problems of one cluster that get their next step, which takes an evaluation of rules and guards.
 const ADVISED_MAX: usize = 100;
-
-/// The kinds of problem that lie in quorate itself, and so are not known to the cluster's cell.
-pub(crate) const UNMANAGED: &str = "unmanaged";
-pub(crate) const STORE_FAILING: &str = "store_failing";
-
-pub(crate) const JOURNAL_FAILING_ADVICE: &str = "Check the disk of quorate's store, which is failing or hanging. Until it accepts \
-    writes again, nothing is repaired and this status may be out of date.";
 
 /// Something that is wrong with a cluster now.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
@@ -42,6 +38,12 @@ pub struct ProblemView {
     pub impact: String,
     /// What is wrong, in words.
     pub summary: String,
+    /// Whether another problem explains it, or says the same.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub symptom: bool,
+    /// The id of the incident, run or loss for which `why` explains it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub explained_by: Option<String>,
     /// The open incident that handles it.
     #[schema(value_type = Option<String>)]
     pub incident: Option<IncidentId>,
@@ -86,7 +88,7 @@ impl From<Instruction> for NextStepView {
 }
 
 impl NextStepView {
-    pub(crate) fn say(text: impl Into<String>) -> Self {
+    pub fn say(text: impl Into<String>) -> Self {
         Instruction::say(text).into()
     }
 
@@ -108,71 +110,30 @@ impl NextStepView {
 }
 
 impl ProblemView {
-    /// A cluster's first `limit` problems, the most urgent first, and how many it has.
-    pub fn list(state: &EngineState, cell: &Cell, limit: usize) -> (Vec<Self>, usize) {
-        let (now, name) = (state.now(), cell.name());
-        let store = state.is_store_failing().then(|| {
-            Self::of_server(
-                STORE_FAILING,
-                "quorate cannot write to its store.".into(),
-                JOURNAL_FAILING_ADVICE,
-            )
-        });
-        let stopped = state.why_stopped(name).map(|why| {
-            let summary = format!("quorate has stopped managing {name}: {}", text::sentence(&why));
-            Self::of_server(
-                UNMANAGED,
-                summary,
-                "Restart quorate. It has stopped managing this cluster.",
-            )
-        });
-        let (own, problems): (Vec<_>, _) =
-            (store.into_iter().chain(stopped).collect(), cell.problems(now));
-        let total = own.len() + problems.len();
-        let views = problems.iter().enumerate().map(|(index, problem)| {
-            if index < ADVISED_MAX { Self::advised(cell, problem, now) } else { Self::new(problem) }
-        });
-        (own.into_iter().chain(views).take(limit).collect(), total)
+    /// The views of the first `limit` of a cluster's problems.
+    pub(crate) fn list(cell: &Cell, problems: &[Problem], limit: usize, now: Time) -> Vec<Self> {
+        let each = problems.iter().take(limit).enumerate();
+        each.map(|(index, problem)| Self::new(cell, problem, (index < ADVISED_MAX).then_some(now)))
+            .collect()
     }
 
-    fn new(problem: &Problem) -> Self {
+    /// A problem, with its next step if `now` is given.
+    pub fn new(cell: &Cell, problem: &Problem, now: Option<Time>) -> Self {
+        let step = now.map(|now| next_step(cell, problem, now));
+        let handling = step.as_ref().map(|step| step.handling);
         Self {
             kind: problem.kind.label().into(),
             subject: problem.subject.labels().into_iter().collect(),
-            since: Some(problem.since),
+            since: (!problem.kind.stops_quorate()).then_some(problem.since),
             impact: problem.impact.label().into(),
             summary: problem.summary.clone(),
+            symptom: problem.is_symptom,
             incident: problem.incident,
             run: problem.run,
-            handling: None,
-            due: None,
-            next: Vec::new(),
-        }
-    }
-
-    /// A problem with its next step.
-    pub fn advised(cell: &Cell, problem: &Problem, now: Time) -> Self {
-        let step = cell.next_step(problem, now);
-        Self {
-            handling: Some(step.handling.label().into()),
-            due: if let Handling::Due(due) = step.handling { due } else { None },
-            next: step.instructions.into_iter().map(NextStepView::from).collect(),
-            ..Self::new(problem)
-        }
-    }
-
-    fn of_server(kind: &str, summary: String, advice: &str) -> Self {
-        Self {
-            kind: kind.into(),
-            subject: BTreeMap::new(),
-            since: None,
-            impact: Impact::AtRisk.label().into(),
-            summary,
-            incident: None,
-            run: None,
-            handling: Some(Handling::Operator.label().into()),
-            due: None,
-            next: vec![NextStepView::say(advice)],
+            explained_by: record_of(cell, problem).map(|it| it.id()),
+            handling: handling.map(|it| it.label().into()),
+            due: if let Some(Handling::Due(due)) = handling { due } else { None },
+            next: step.into_iter().flat_map(|step| step.instructions).map(Into::into).collect(),
         }
     }
 

@@ -24,7 +24,7 @@ use quorate_domain::{
         text::sentence,
         time::Time,
     },
-    cell::Cell,
+    cell::{Cell, problems::Command},
     incident::{Incident, IncidentEvent, stages::stage_durations},
     journal::record::Record,
     run::event::RunEvent,
@@ -217,15 +217,12 @@ fn evidence(records: &[(Time, Record)]) -> Vec<String> {
         Vec::from_iter(confirmed.map(|text| format!("At confirmation: {}", sentence(text))));
     if let Some(ask) = request {
         let warnings = ask.gist.iter().flat_map(|gist| &gist.warnings);
+        let mut label = Some("At the approval request: ");
         for line in ask.evidence.iter().chain(warnings) {
-            let line = match line.strip_prefix("verdict ").and_then(|rest| rest.split_once(": ")) {
-                Some((_, reason)) if Some(reason) == confirmed => continue,
-                Some((_, reason)) => format!("At the approval request: {}", sentence(reason)),
-                None => line.clone(),
-            };
-            if !lines.contains(&line) {
-                lines.push(line);
-            }
+            let is_known =
+                confirmed.is_some_and(|text| line.ends_with(text)) || lines.contains(line);
+            lines
+                .extend((!is_known).then(|| format!("{}{line}", label.take().unwrap_or_default())));
         }
     }
     lines
@@ -241,14 +238,15 @@ fn remaining_work(
     let mut next = Vec::new();
     if incident.closed.is_none() {
         next.push(format!(
-            "The incident is still open. Follow it: quorate why {}",
-            incident.id.short()
+            "The incident is still open. Follow it: {}",
+            Command::ReviewIncident(incident.id).line()
         ));
     }
-    next.extend(runs.iter().flat_map(advice::for_run));
-    next.extend(losses.iter().flat_map(advice::for_loss));
+    let steps =
+        runs.iter().flat_map(advice::run_steps).chain(losses.iter().flat_map(advice::loss_steps));
+    next.extend(steps.flat_map(|step| step.lines()));
     for run in runs {
-        let findings = cell.state.findings.values().filter(|finding| finding.run == run.id);
+        let findings = cell.current_findings().filter(|finding| finding.run == run.id);
         next.extend(findings.map(|finding| finding.text.clone()));
         // A note in the approval request describes the state before the repair.
         let is_outdated = |note: &str| {

@@ -207,13 +207,7 @@ pub(super) fn describe_loss(loss: &LossView) -> String {
         1 => "At least 1 revision (write transaction) was lost.".into(),
         least => format!("At least {least} revisions (write transactions) were lost."),
     };
-    let extent = match bounds.text.split_once(" may be lost (") {
-        Some((window, amount)) if bounds.from.is_some() && window.starts_with("writes ") => {
-            let which = if bounds.lower == 0 { "Any" } else { "The" };
-            format!("{which} loss is limited to {window} ({amount}")
-        }
-        _ => capitalize(&bounds.text),
-    };
+    let extent = capitalize(&bounds.text);
     let basis = if bounds.write_rate_per_s > 0 {
         " The upper bound assumes the configured maximum write rate."
     } else {

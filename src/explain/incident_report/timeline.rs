@@ -8,7 +8,7 @@ use super::{
     impact::ImpactView,
     summary::{describe_loss, describe_outcome, describe_run_outcome},
 };
-use crate::{LossView, PhaseView, RunView, TimelineEntryView, status::with_verdict_names};
+use crate::{LossView, PhaseView, RunView, TimelineEntryView};
 use quorate_domain::{
     base::{
         text::{self, capitalize, sentence},
@@ -19,11 +19,7 @@ use quorate_domain::{
         observation::{OWN_ALERT_CONFIRMED, SubjectCondition, SubjectObservation},
     },
     journal::record::Record,
-    run::{
-        event::{Outcome, RunEvent, RunRecord},
-        parking,
-        state::Parked,
-    },
+    run::event::{Outcome, RunEvent, RunRecord},
 };
 
 /// A decision by an operator.
@@ -197,9 +193,15 @@ impl TimelineBuilder {
             RunEvent::RunStarted { incident: Some(_), .. } => {
                 self.add(at, format!("quorate started {name}."));
             }
-            RunEvent::RunStarted { by, .. } => {
-                let (user, reason) = split_attribution(by, " (manual run");
-                self.add_decision(at, user, "started", &name, reason);
+            RunEvent::RunStarted { by, plan, .. } => {
+                let said = plan.ordered.as_ref().and_then(|it| it.said.as_ref());
+                self.add_decision(
+                    at,
+                    said.map_or(by, |it| &it.by),
+                    "started",
+                    &name,
+                    said.map_or("", |it| &it.reason),
+                );
             }
             RunEvent::ApprovalAsked { ask, .. } => {
                 let loss =
@@ -217,15 +219,11 @@ impl TimelineBuilder {
             RunEvent::UnwindStarted { stop: Some(stop), .. } => {
                 self.add_decision(at, &stop.by, "stopped", &name, &stop.reason);
             }
-            RunEvent::UnwindStarted { outcome: Outcome::Parked, failure, .. } => {
-                if let Some(attribution) = failure.message.strip_prefix("abandoned by ") {
-                    let (user, reason) = split_attribution(attribution, ": ");
-                    self.add_decision(at, user, "abandoned", &name, reason);
-                }
+            RunEvent::UnwindStarted { abandoned: Some(said), .. } => {
+                self.add_decision(at, &said.by, "abandoned", &name, &said.reason);
             }
             RunEvent::RunParked { why, .. } => {
-                let parked = Parked { why: why.clone(), armed: Vec::new(), at };
-                let cause = sentence(parking::cause(&parked));
+                let cause = sentence(why);
                 self.add(at, format!("{name} was parked and needed an operator. Cause: {cause}"));
             }
             RunEvent::RunFinished { outcome, failure } => {
@@ -262,13 +260,6 @@ impl TimelineBuilder {
     }
 }
 
-/// Splits text that begins with a user's name and ends with a reason. The journal stores manual starts and abandoned
-/// runs this way. The name ends at `name_end`, and the reason follows the next colon.
-fn split_attribution<'t>(text: &'t str, name_end: &str) -> (&'t str, &'t str) {
-    let (user, rest) = text.split_at(text.find(name_end).unwrap_or(text.len()));
-    (user, rest.split_once(": ").map_or("", |(_, reason)| reason))
-}
-
 fn describe_incident_event(event: &IncidentEvent) -> Option<String> {
     Some(match event {
         IncidentEvent::IncidentOpened { alert, .. } => match alert.get("alertname") {
@@ -292,7 +283,7 @@ fn describe_incident_event(event: &IncidentEvent) -> Option<String> {
                 "skip" => "quorate started no repair",
                 _ => "quorate asked for an operator",
             };
-            format!("{decision}. Reason: {}", sentence(&with_verdict_names(text)))
+            format!("{decision}. Reason: {}", sentence(text))
         }
         IncidentEvent::IncidentLinked { cause: Some(cause) } => {
             format!("quorate identified {} as the cause.", cause.short())
@@ -324,17 +315,4 @@ fn describe_incident_event(event: &IncidentEvent) -> Option<String> {
         }
         _ => return None,
     })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::split_attribution;
-
-    #[test]
-    fn attribution_keeps_colons_in_reason() {
-        let manual = "anna (manual run, overriding backoff): ticket: 7";
-        assert_eq!(split_attribution(manual, " (manual run"), ("anna", "ticket: 7"));
-        assert_eq!(split_attribution("anna: ticket: 7", ": "), ("anna", "ticket: 7"));
-        assert_eq!(split_attribution("anna", ": "), ("anna", ""));
-    }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::{
     AlertView, ClusterView, IncidentView, LossBounds, LossView, NextStepView, ProblemView, RunView,
-    advice, problem,
+    advice, problem, status,
     why::{GracePeriodView, MatcherHitView, ResponseView, WhyContext, WhySubject, WhyView},
 };
 use quorate_domain::{
@@ -56,7 +56,7 @@ impl WhyView {
         }
         view.steps = advice::steps(&view);
         view.next = view.steps.iter().flat_map(NextStepView::lines).collect();
-        view.summary = advice::summary(&view);
+        view.summary = status::summary(&view).to_string();
         Some(view)
     }
 
@@ -131,7 +131,7 @@ impl WhyView {
             && let Some(own) =
                 cell.problems(now).iter().find(|one| one.incident == Some(incident.id))
         {
-            *view = ProblemView::advised(cell, own, now);
+            *view = ProblemView::new(cell, own, Some(now));
         }
     }
 

@@ -14,7 +14,6 @@ use quorate_domain::{
     cell::{Cell, admission::Waiter},
     incident::{Incident, correlation::Signal},
     rules::response::RepairComponent,
-    run::plan::Plan,
 };
 
 /// An incident.
@@ -49,6 +48,10 @@ pub struct IncidentView {
     /// When it was closed.
     #[schema(value_type = Option<String>, format = DateTime)]
     pub closed_at: Option<Time>,
+    /// When its snooze ends, while an operator holds it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schema(value_type = Option<String>, format = DateTime)]
+    pub snoozed_until: Option<Time>,
     /// The decision in force.
     pub decision: Option<DecisionView>,
     /// Its place in the queue, or that of its open run, while it waits for a lock or a budget.
@@ -107,9 +110,6 @@ pub struct RunLink {
     pub playbook: PlaybookName,
     /// How it ended.
     pub outcome: Option<String>,
-    /// What `quorate run` is given to have it run once more: the playbook, and `--set` for what that needs.
-    #[serde(skip)]
-    pub again: String,
 }
 
 /// The alerts that match one signal of a response.
@@ -175,6 +175,10 @@ impl IncidentView {
                 at: Some(standing.at),
                 until: None,
             }),
+            snoozed_until: incident.snooze.as_ref().map(|it| it.until).filter(|until| {
+                incident.closed.is_none()
+                    && incident.standing.as_ref().is_some_and(|it| it.until == Some(*until))
+            }),
             queue,
             cause: incident.cause,
             symptoms: symptoms.map(|one| one.id).collect(),
@@ -186,11 +190,6 @@ impl IncidentView {
                     id: *id,
                     playbook: playbook.clone(),
                     outcome: outcome.map(|outcome| outcome.label().into()),
-                    again: {
-                        let run = cell.state.runs.get(id);
-                        let flags = run.and_then(|run| format_set_flags(cell, &run.plan));
-                        format!("{playbook}{}", flags.unwrap_or_default())
-                    },
                 })
                 .collect(),
             diagnostics: incident.diagnostics.iter().map(IncidentDiagnosticView::summary).collect(),
@@ -203,7 +202,13 @@ impl IncidentView {
     /// The state that a badge shows: the outcome, or else what the incident waits for, or else its phase.
     pub fn status_label(&self) -> &str {
         let queued = self.queue.as_ref().map(|_| crate::queue::QUEUED_STATE);
-        self.outcome.as_deref().or(queued).or(self.run_state.as_deref()).unwrap_or(&self.phase)
+        let snoozed = self.snoozed_until.map(|_| "snoozed");
+        self.outcome
+            .as_deref()
+            .or(queued)
+            .or(self.run_state.as_deref())
+            .or(snoozed)
+            .unwrap_or(&self.phase)
     }
 
     /// Whether the incident is in its grace period although the last probe did not show the failure.
@@ -275,15 +280,4 @@ impl SignalView {
             since: signal.since,
         }
     }
-}
-
-/// The `--set` flags of `quorate run` for a run's parameters that differ from the playbook's defaults.
-pub(crate) fn format_set_flags(cell: &Cell, plan: &Plan) -> Option<String> {
-    let declared = &cell.setup.rules.playbooks.get(&plan.playbook)?.params;
-    let set = declared.iter().filter_map(|param| {
-        let given = plan.params.get(&param.name).filter(|it| param.default.as_ref() != Some(it))?;
-        let text = given.to_text().unwrap_or_else(|| given.to_json().to_string());
-        Some(format!(" --set {}={}", param.name, shlex::try_quote(&text).ok()?))
-    });
-    Some(set.collect())
 }

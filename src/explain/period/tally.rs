@@ -89,7 +89,7 @@ fn is_symptom(incident: &Incident) -> bool {
 
 /// Whether the incident closed because probes showed no lasting fault. Inconclusive probes reject nothing.
 fn was_rejected(incident: &Incident) -> bool {
-    let reason = incident.standing.as_ref().and_then(|it| Reason::parse(it.reason.as_deref()?));
+    let reason = incident.decision_reason();
     matches!(incident.closed, Some((IncidentOutcome::NotConfirmed, _)))
         && CountedOutcome::of(incident) == CountedOutcome::NotConfirmed
         && !matches!(reason, Some(Reason::Unknown | Reason::Blind))

@@ -10,12 +10,15 @@ use quorate_domain::{
         text,
         time::Time,
     },
-    cell::{Cell, executor::approval::command_preview},
+    cell::prediction::requested_commands,
+    cell::{Cell, problems::Command},
     etcd::recovery::loss::Loss,
-    rules::playbook::model::ApprovalSection,
+    journal::legacy_text,
+    rules::playbook::model::{ApprovalSection, needs_no_survivor},
     run::{
         event::{ApprovalRequest, ApprovalSummary},
         forecast::forecast,
+        reasons::{ApprovalCause, ApprovalReason},
         state::Run,
     },
 };
@@ -75,6 +78,7 @@ impl DenialView {
 /// An approval request.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
 #[schema(as = AskView)]
+#[expect(clippy::struct_excessive_bools, reason = "independent fields of the API")]
 pub struct ApprovalRequestView {
     /// Whether the run is waiting for a decision.
     pub open: bool,
@@ -88,6 +92,9 @@ pub struct ApprovalRequestView {
     /// The chosen survivor.
     #[schema(value_type = Option<String>)]
     pub survivor: Option<MemberName>,
+    /// Whether a backup is restored on `survivor`, whose own data is then not kept.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub restores_backup: bool,
     /// The sections to display: `evidence`, `loss` or `commands`.
     #[schema(value_type = Vec<String>)]
     pub show: Vec<ApprovalSection>,
@@ -148,7 +155,8 @@ impl ApprovalRequestView {
             expired: run.denied.is_none()
                 && run.approval_failure().is_some()
                 && run.at >= ask.until,
-            why: ask.why.clone(),
+            why: ask.why(),
+            restores_backup: ask.survivor.is_some() && needs_no_survivor(&run.plan.steps),
             digest: ask.digest.clone(),
             survivor: ask.survivor.clone(),
             show: ask.show.clone(),
@@ -159,7 +167,7 @@ impl ApprovalRequestView {
             changes: ask.changes.iter().map(ChangeView::planned).collect(),
             evidence: ask.evidence.clone(),
             gist: ask.gist.clone(),
-            commands: ask.commands.clone(),
+            commands: ask.listing.lines.clone(),
             command_phases: Vec::new(),
             no_return_at: None,
             takes: None,
@@ -178,11 +186,7 @@ impl ApprovalRequestView {
     }
 
     /// The command that grants the request: an approval, or an attestation.
-    pub fn granting_command(
-        &self,
-        run: &crate::RunView,
-    ) -> quorate_domain::cell::problems::Command {
-        use quorate_domain::cell::problems::Command;
+    pub fn granting_command(&self, run: &crate::RunView) -> Command {
         match &self.attest_off {
             Some(node) => Command::AttestOff(run.cluster.clone(), node.clone()),
             None => Command::Approve(run.id, self.short_digest().to_owned()),
@@ -200,22 +204,19 @@ impl ApprovalRequestView {
     /// Adds what the cluster's present state says about an open request: its renewal, and the disruption budget.
     pub(crate) fn with_present_state(mut self, cell: &Cell, run: &Run, now: Time) -> Self {
         self.renews = self.open && cell.is_request_renewable(run, now);
-        if self.open
-            && let Some(warning) = cell.disruption_warning(run, now)
+        if let Some((_, ask)) = run.ask.as_ref().filter(|_| self.open)
+            && let Some(text) = cell.disruption_warning(run, now)
         {
-            self.why = Some(match self.why.take() {
-                Some(why) if why.contains(&warning) => why,
-                Some(why) => format!("{} {warning}", text::sentence(&why)),
-                None => warning,
-            });
+            let mut reasons = ask.reasons.clone();
+            reasons.retain(|reason| reason.cause != ApprovalCause::Budget);
+            reasons.push(ApprovalReason { cause: ApprovalCause::Budget, text });
+            self.why = ApprovalReason::describe_all(&reasons);
         }
         self
     }
 
     pub(crate) fn with_forecast_and_history(self, cell: &Cell, run: &Run) -> Self {
-        if !self.open {
-            return self;
-        }
+        let Some((_, ask)) = run.ask.as_ref().filter(|_| self.open) else { return self };
         let found = forecast(run, cell.state.runs.values(), cell.state.routines.values());
         let denials = cell.earlier_denials(run).filter_map(DenialView::from_run);
         let incident = run.incident.and_then(|id| cell.state.incidents.get(&id));
@@ -223,8 +224,11 @@ impl ApprovalRequestView {
         Self {
             diagnostics: diagnostics.map(IncidentDiagnosticView::detailed).collect(),
             earlier_denials: denials.take(DENIALS_MAX).collect(),
-            no_return_at: command_preview::point_of_no_return_index(&run.plan, &self.commands),
-            command_phases: CommandPhaseView::group(Some(&run.plan), &self.commands),
+            no_return_at: legacy_text::no_return_at(&run.plan, &ask.listing),
+            command_phases: requested_commands(run, cell, run.at)
+                .iter()
+                .flat_map(CommandPhaseView::all)
+                .collect(),
             takes: Some(found.text),
             takes_seconds: found.takes.map(|takes| takes.as_secs()),
             ..self

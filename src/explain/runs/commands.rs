@@ -1,20 +1,9 @@
 //! The commands of a plan or an approval request, grouped by phase and without the checks between them.
 
-use std::collections::BTreeSet;
-
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use quorate_domain::{
-    cell::executor::approval::command_preview::{
-        CLEANUP_MARK, CONDITION_MARK, is_failed_join_cleanup, parse_step_line,
-    },
-    rules::playbook::model::StepKind,
-    run::{path::Path, plan::Plan},
-};
-
-/// Begins the condition of an action that decides by itself whether to run its command.
-const OWN_CONDITION_MARK: &str = " [only if ";
+use quorate_domain::run::listing::{CommandListing, CommandPhase, ListedCommand};
 
 /// Consecutive commands of one phase. A phase that contains the point of no return is split there.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
@@ -47,53 +36,21 @@ impl CommandPhaseView {
     pub const NOTE: &str = "Members and hosts are those of the last probe, and the run probes them again. \
                             Waits, checks and rollback are not listed.";
 
-    /// Groups the lines of a listing. Without the plan, they form one group.
-    pub fn group(plan: Option<&Plan>, lines: &[String]) -> Vec<Self> {
-        let mut groups: Vec<Self> = Vec::new();
-        let mut conditional_steps = BTreeSet::new();
-        let (mut title, mut conditional) = ("All steps".to_owned(), false);
-        let (mut is_past_return, mut only_on_failure) = (false, false);
-        for line in lines.iter().filter(|line| !line.starts_with("## ")) {
-            if let Some((path, what)) = parse_step_line(line) {
-                let is_cleanup = what.starts_with(CLEANUP_MARK);
-                conditional = what.contains(CONDITION_MARK);
-                if conditional && !is_cleanup {
-                    conditional_steps.insert(path.clone());
-                }
-                conditional |= is_in_conditional_scope(plan, &path, &conditional_steps);
-                if let Some(plan) = plan {
-                    title = phase_title(plan, &path, is_cleanup);
-                    only_on_failure = is_failed_join_cleanup(plan, &path, what);
-                    is_past_return |=
-                        !is_cleanup && plan.step(&path).is_some_and(|step| step.irreversible);
-                }
-                continue;
-            }
-            let last = groups.last_mut().and_then(|group| group.commands.last_mut());
-            if let Some((command, detail)) = last.zip(line.strip_prefix("#   ")) {
-                command.details.push(detail.to_owned());
-                continue;
-            }
-            let command = CommandView {
-                text: line.clone(),
-                conditional: conditional || line.contains(OWN_CONDITION_MARK),
-                only_on_failure,
-                details: Vec::new(),
-            };
-            let point_of_no_return =
-                is_past_return && !groups.iter().any(|group| group.point_of_no_return);
-            match groups.last_mut() {
-                Some(group) if group.title == title && !point_of_no_return => {
-                    group.commands.push(command);
-                }
-                _ => groups.push(Self {
-                    title: title.clone(),
-                    point_of_no_return,
-                    commands: vec![command],
-                }),
-            }
-        }
-        groups
+    /// The phases of a listing. Earlier releases stored only its lines, which then form one phase.
+    pub(crate) fn all(listing: &CommandListing) -> Vec<Self> {
+        let phases = listing.phases.clone();
+        let command = |ListedCommand { text, conditional, only_on_failure, details }| CommandView {
+            text,
+            conditional,
+            only_on_failure,
+            details,
+        };
+        let phase = |CommandPhase { title, point_of_no_return, commands }| Self {
+            title,
+            point_of_no_return,
+            commands: commands.into_iter().map(command).collect(),
+        };
+        phases.into_iter().map(phase).collect()
     }
 
     /// The commands as lines of text. Conditions and details are shell comments.
@@ -109,82 +66,5 @@ impl CommandPhaseView {
             lines.extend(command.details.iter().map(|detail| format!("#   {detail}")));
         }
         lines
-    }
-}
-
-/// The loops and calls around a step, outermost first, each with the item of its iteration.
-fn enclosing_steps(path: &Path) -> Vec<(Path, Option<&str>)> {
-    let (mut scope, mut steps) = (Path::root(), Vec::new());
-    for segment in path.segs().iter().take(path.depth()) {
-        scope = scope.step(&*segment.name);
-        let item = segment.item.as_deref();
-        steps.push((scope.clone(), item));
-        if let Some(item) = item {
-            scope = scope.iteration(item);
-        }
-    }
-    steps
-}
-
-/// Whether a loop or call around the step has an open condition, has unknown items, or may end early.
-fn is_in_conditional_scope(plan: Option<&Plan>, path: &Path, conditional: &BTreeSet<Path>) -> bool {
-    enclosing_steps(path).iter().any(|(outer, item)| {
-        let kind = plan.and_then(|plan| plan.step(outer)).map(|step| &step.kind);
-        conditional.contains(outer)
-            || item.is_some_and(|item| item.starts_with('<'))
-            || matches!(kind, Some(StepKind::Foreach { until: Some(_), .. }))
-    })
-}
-
-/// The title of the outermost phase around a step, as in a run's progress. A step's cleanup runs only when the step's
-/// scope ends, so it does not belong to the step's own phase.
-fn phase_title(plan: &Plan, path: &Path, is_cleanup: bool) -> String {
-    let outer = enclosing_steps(path).into_iter().map(|(outer, _)| outer);
-    let mut steps = outer.chain((!is_cleanup).then(|| path.clone()));
-    steps.find_map(|step| plan.step(&step)?.phase.clone()).unwrap_or_else(|| {
-        if is_cleanup && path.depth() == 0 {
-            "Clean up".to_owned()
-        } else {
-            format!("Steps of {}", plan.playbook)
-        }
-    })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn grouped_lines(listing: &[&str]) -> Vec<String> {
-        let listing: Vec<String> = listing.iter().copied().map(str::to_owned).collect();
-        CommandPhaseView::group(None, &listing).iter().flat_map(CommandPhaseView::lines).collect()
-    }
-
-    #[test]
-    fn nested_commands_inherit_conditions() {
-        let listing = [
-            "## Phase",
-            "# each: for each m in etcd.voters",
-            "# each[m1].inner: calls other (when etcd.members[m].alive)",
-            "# each[m1].inner.act: some.action",
-            "first",
-            "# each[m1].ready: wait until etcd.members[m].alive",
-            "# each[m1].act: some.action",
-            "second",
-            "# late[<m>].act: some.action",
-            "third",
-        ];
-        assert_eq!(grouped_lines(&listing), ["first  # if needed", "second", "third  # if needed"]);
-    }
-
-    #[test]
-    fn own_condition_marks_one_command() {
-        let listing = ["# act: some.action", "kill [only if it is hung]", "stop"];
-        assert_eq!(grouped_lines(&listing), ["kill [only if it is hung]  # if needed", "stop"]);
-    }
-
-    #[test]
-    fn details_and_unknown_lines_stay() {
-        let listing = ["# apply: some.action", "apply", "#   .a: 1 -> 2", "# not a step"];
-        assert_eq!(grouped_lines(&listing), listing[1..]);
     }
 }

@@ -3,6 +3,7 @@
 pub(super) mod ask;
 pub(super) mod change;
 pub(super) mod commands;
+pub(super) mod facts;
 pub(super) mod kept;
 pub(super) mod phases;
 pub(super) mod plan;

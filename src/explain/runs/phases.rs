@@ -4,14 +4,17 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use crate::StepView;
-use quorate_domain::{base::time::Time, cell::executor::approval::dry_run::StepPrediction};
+use quorate_domain::{
+    base::time::Time,
+    cell::prediction::{StepOutcome, StepPrediction},
+};
 
 /// A built-in phase, a hook, or a top-level step outside both. Phases that are skipped entirely are omitted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 pub struct PhaseView {
     /// Its title.
     pub title: String,
-    /// `pending`, `running`, `done`, `done_with_errors`, `failed` or `rolled_back`.
+    /// `pending`, `running`, `awaiting_approval`, `not_approved`, `done`, `done_with_errors`, `failed` or `rolled_back`.
     pub state: String,
     /// Whether it contains the first irreversible step.
     pub point_of_no_return: bool,
@@ -72,7 +75,7 @@ impl<'a> PhaseStep<'a> {
         Self {
             path: &step.path,
             depth: step.depth,
-            does: if step.does.starts_with("calls ") { "call" } else { &step.does },
+            does: if step.is_call { "call" } else { &step.does },
             title: step.title.as_deref(),
             phase: step.phase.as_deref(),
             state: if is_always_skipped(step) { "skipped" } else { "pending" },
@@ -81,14 +84,24 @@ impl<'a> PhaseStep<'a> {
         }
     }
 
+    fn name(&self) -> &str {
+        self.path.rsplit('.').next().unwrap_or(self.path)
+    }
+
+    /// Its title, unless it has only its name.
+    fn own_title(&self) -> Option<&str> {
+        self.phase.or(self.title).or(match self.does {
+            "approve" => Some(PhaseView::APPROVAL_TITLE),
+            "wait" if self.name() == "verify" => Some("Check the result"),
+            _ => None,
+        })
+    }
+
     fn title(&self) -> String {
-        let name = self.path.rsplit('.').next().unwrap_or(self.path);
-        match (self.phase.or(self.title), self.does) {
-            (Some(title), _) => title.into(),
-            (None, "approve") => PhaseView::APPROVAL_TITLE.into(),
-            (None, "wait") if name == "verify" => "Check the result".into(),
-            (None, does) if name == does => format!("Step {name}"),
-            (None, does) => format!("Step {name} ({does})"),
+        match (self.own_title(), self.name(), self.does) {
+            (Some(title), ..) => title.into(),
+            (None, name, does) if name == does => format!("Step {name}"),
+            (None, name, does) => format!("Step {name} ({does})"),
         }
     }
 
@@ -103,7 +116,8 @@ impl<'a> PhaseStep<'a> {
 
 /// Whether a step is skipped whatever the earlier steps do.
 fn is_always_skipped(step: &StepPrediction) -> bool {
-    step.outcome == "skipped" && step.conditions.iter().all(|condition| !condition.may_change)
+    step.outcome == StepOutcome::Skipped
+        && step.conditions.iter().all(|condition| !condition.may_change)
 }
 
 /// Groups steps into phases. `has_failed` is true if the run has failed or is parked. A failure in its last started
@@ -135,9 +149,7 @@ pub(crate) fn group_into_phases(items: &[PhaseStep<'_>], has_failed: bool) -> Ve
         let state = phase_state(&steps, Some(index) == current, has_failed);
         let running = steps.iter().rfind(|step| step.state == "running");
         let failed = || steps.iter().rfind(|step| step.has_failed());
-        let named = steps.first().filter(|step| {
-            step.phase.is_none() && step.title.is_none() && title.starts_with("Step ")
-        });
+        let named = steps.first().filter(|step| step.own_title().is_none());
         PhaseView {
             named_step: named.map(|step| step.path.into()),
             title,

@@ -13,11 +13,16 @@ use crate::{
 };
 use quorate_domain::{
     base::id::{ClusterName, PlaybookName},
-    cell::executor::approval::dry_run::{self, StepPrediction},
+    cell::{
+        Cell,
+        guards::preview::ManualPlan,
+        prediction::{StepPrediction, predict},
+        problems::{Command, ManualStart},
+    },
     incident::{decision::DecisionAction, guard_report::GuardResult},
-    rules::playbook::model::DestructionLevel,
+    rules::{expr::Value, playbook::model::DestructionLevel},
 };
-use quorate_engine::{commands::PlaybookPreview, state::EngineState};
+use quorate_engine::state::EngineState;
 
 /// A preview of a run.
 #[derive(Clone, Debug, Serialize, Deserialize, ToSchema)]
@@ -51,9 +56,12 @@ pub struct PlanView {
     pub phases: Vec<PhaseView>,
     /// The current condition of etcd, in one sentence.
     pub problem: String,
-    /// The command that starts this run.
+    /// The guards that an operator must override to start it.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub overrides: Vec<String>,
+    /// The command that starts this run, with those overrides.
     pub start: String,
-    /// The decision of the guards.
+    /// The decision that a start without overrides gets.
     pub decision: DecisionView,
     /// Why the run would fail although the guards allow it, if that is already certain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -72,7 +80,7 @@ pub struct PlanExplanation {
     pub steps: Vec<StepPrediction>,
     /// The guards that determine the decision, in order.
     pub guards: Vec<GuardView>,
-    /// Advisory guards: the response's rate limits, and points for the approver to consider.
+    /// The guards that hold only an unattended run back, and are otherwise left to the approver.
     pub beside: Vec<GuardView>,
 }
 
@@ -98,65 +106,81 @@ impl From<&GuardResult> for GuardView {
     }
 }
 
-impl PlanExplanation {
-    /// Explains the steps and guards of a preview.
-    pub fn new(state: &EngineState, preview: &PlaybookPreview) -> Self {
+impl PlanView {
+    /// Previews a manual run with the parameters that an operator has given.
+    pub fn new(
+        (state, cell): (&EngineState, &Cell),
+        planned: &ManualPlan<'_>,
+        given: BTreeMap<String, Value>,
+        explain: bool,
+    ) -> Self {
+        let ManualPlan { playbook, plan, .. } = planned;
+        let (decision, prediction) = (planned.decide(&[]), predict(plan, cell, state.now()));
+        let overrides = planned.needed_overrides().unwrap_or_default();
+        let (probe, steps) = (cell.last_observation(), prediction.steps.iter());
+        let start = ManualStart {
+            cluster: plan.cluster.clone(),
+            playbook: plan.playbook.clone(),
+            params: given,
+            overrides,
+        };
         Self {
-            steps: dry_run::predict(&preview.plan, &preview.cell, state.now()).0,
-            guards: preview.guards.iter().map(GuardView::from).collect(),
-            beside: preview.beside.iter().map(GuardView::from).collect(),
+            playbook: plan.playbook.clone(),
+            description: playbook.description.clone(),
+            destroys: match playbook.destroys {
+                DestructionLevel::Nothing => "nothing",
+                DestructionLevel::Member => "member",
+                DestructionLevel::Data => "data",
+            }
+            .into(),
+            cluster: plan.cluster.clone(),
+            digest: plan.digest.clone(),
+            params: plan
+                .params
+                .iter()
+                .map(|(name, value)| (name.clone(), value.to_json()))
+                .collect(),
+            evidence: Some(ClusterView::detailed(state, cell)),
+            survivor: probe.and_then(|probe| probe.survivor.as_ref().map(ToString::to_string)),
+            loss: probe.and_then(|probe| probe.loss.as_ref()).map(LossBounds::from),
+            command_phases: CommandPhaseView::all(&prediction.listing),
+            commands: prediction.listing.lines,
+            phases: phases::group_into_phases(
+                &steps.map(PhaseStep::of_prediction).collect::<Vec<_>>(),
+                false,
+            ),
+            problem: problem::describe_etcd(cell),
+            overrides: start.overrides.iter().map(ToString::to_string).collect(),
+            start: Command::Run(start).line(),
+            decision: DecisionView {
+                action: decision.action.label().into(),
+                reason: decision.reason.map(|reason| reason.label().into()),
+                text: decision.text,
+                at: None,
+                until: if let DecisionAction::Wait(until) = decision.action {
+                    Some(until)
+                } else {
+                    None
+                },
+            },
+            failure: prediction.failure,
+            explanation: explain.then(|| {
+                let (guards, beside) = planned.guard_results();
+                let [guards, beside] =
+                    [guards, beside].map(|all| all.iter().map(GuardView::from).collect());
+                PlanExplanation { steps: prediction.steps, guards, beside }
+            }),
         }
     }
-}
 
-impl PlanView {
-    /// Builds the view of a preview, without an explanation.
-    pub fn new(state: &EngineState, preview: &PlaybookPreview) -> Self {
-        let destroys = match preview.playbook.destroys {
-            DestructionLevel::Nothing => "nothing",
-            DestructionLevel::Member => "member",
-            DestructionLevel::Data => "data",
-        };
-        let look = preview.look.as_deref();
-        let until = match preview.decision.action {
-            DecisionAction::Wait(until) => Some(until),
-            DecisionAction::Run
-            | DecisionAction::Skip
-            | DecisionAction::Ask
-            | DecisionAction::Escalate => None,
-        };
-        let params = preview.plan.params.iter();
-        let (steps, failure) = dry_run::predict(&preview.plan, &preview.cell, state.now());
-        let items: Vec<_> = steps.iter().map(PhaseStep::of_prediction).collect();
-        Self {
-            playbook: preview.plan.playbook.clone(),
-            description: preview.playbook.description.clone(),
-            destroys: destroys.into(),
-            cluster: preview.plan.cluster.clone(),
-            digest: preview.plan.digest.clone(),
-            params: params.map(|(name, value)| (name.clone(), value.to_json())).collect(),
-            evidence: Some(ClusterView::detailed(state, &preview.cell)),
-            survivor: look.and_then(|look| look.survivor.as_ref().map(ToString::to_string)),
-            loss: look.and_then(|look| look.loss.as_ref()).map(LossBounds::from),
-            commands: preview.commands.clone(),
-            command_phases: CommandPhaseView::group(Some(&preview.plan), &preview.commands),
-            phases: phases::group_into_phases(&items, false),
-            problem: problem::describe_etcd(&preview.cell),
-            start: format!(
-                "quorate run {} --cluster {}{} --reason '…'",
-                preview.plan.playbook,
-                preview.plan.cluster,
-                crate::incident::format_set_flags(&preview.cell, &preview.plan).unwrap_or_default()
-            ),
-            decision: DecisionView {
-                action: preview.decision.action.label().into(),
-                reason: preview.decision.reason.map(|reason| reason.label().into()),
-                text: preview.decision.text.clone(),
-                at: None,
-                until,
-            },
-            failure,
-            explanation: None,
+    /// What the run may destroy, in words.
+    pub fn describe_destruction(&self) -> &'static str {
+        match self.destroys.as_str() {
+            "nothing" => {
+                "No etcd member and no current key. Other changes may last, as a compaction does."
+            }
+            "member" => "A member's data. The run requests approval first.",
+            _ => "Recent writes may be lost. The run requests approval first.",
         }
     }
 }

@@ -6,14 +6,14 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest as _, Sha256};
 use utoipa::ToSchema;
 
-use crate::{ApprovalRequestView, ChangeView, problem};
+use crate::{ApprovalRequestView, FactKind, ask::short_digest, problem};
 use quorate_domain::{
     base::{
         id::{PlaybookName, RunId},
         text,
         time::Time,
     },
-    cell::Cell,
+    cell::{Cell, problems::Command},
     rules::playbook::model::{DestructionLevel, collect_action_calls},
     run::state::Run,
     safety::Role,
@@ -56,10 +56,10 @@ impl GroupedRequestView {
         let ask = ApprovalRequestView::new(run, ask).with_present_state(cell, run, now);
         let denial = cell.earlier_denials(run).find_map(|earlier| earlier.denied.as_ref());
         let denial = denial.map(|(by, reason)| format!("{by} denied an earlier request: {reason}"));
-        let warnings = ask.gist.into_iter().flat_map(|gist| gist.warnings);
-        let notes =
-            ChangeView::sentences(&ask.changes).chain(ask.why).chain(denial).chain(warnings);
-        let notes = notes.map(|note| text::sentence(&note));
+        let facts = ask.facts().into_iter().filter(|it| {
+            matches!(it.kind, FactKind::Effect | FactKind::Reason | FactKind::Warning)
+        });
+        let notes = facts.map(|fact| fact.text).chain(denial).map(|note| text::sentence(&note));
         let problem = problem::describe_run_target(cell, run);
         Some(Self { run: run.id, digest: ask.digest, problem, notes: notes.collect() })
     }
@@ -97,18 +97,15 @@ impl RequestGroupView {
     }
 
     /// The command that approves exactly the listed requests.
-    pub fn approve_command(&self) -> String {
-        let each = self
-            .requests
-            .iter()
-            .map(|it| format!("{}@{}", it.run.short(), crate::ask::short_digest(&it.digest)));
-        format!("quorate approve {} --reason '…'", each.collect::<Vec<_>>().join(" "))
+    pub fn approve_command(&self) -> Command {
+        Command::ApproveAll(
+            self.requests.iter().map(|it| (it.run, short_digest(&it.digest).into())).collect(),
+        )
     }
 
     /// The command that denies them.
-    pub fn deny_command(&self) -> String {
-        let each = self.requests.iter().map(|request| request.run.short());
-        format!("quorate deny {} --reason '…'", each.collect::<Vec<_>>().join(" "))
+    pub fn deny_command(&self) -> Command {
+        Command::DenyAll(self.requests.iter().map(|request| request.run).collect())
     }
 }
 

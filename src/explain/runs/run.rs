@@ -12,6 +12,7 @@ use crate::{
     phases::{self, PhaseStep},
     problem, progress, queue,
     run_steps::{StepViewBuilder, verification_state},
+    status,
 };
 use quorate_domain::{
     base::{
@@ -19,10 +20,10 @@ use quorate_domain::{
         text,
         time::Time,
     },
-    cell::{Cell, ManualWorkItem, admission::Waiter},
+    cell::{Cell, ManualWorkItem, admission::Waiter, problems::Command},
     inventory::Mode,
     rules::action::Failure,
-    run::{event::Outcome, parking, state::Run},
+    run::{event::Outcome, state::Run},
 };
 use quorate_engine::state::EngineState;
 
@@ -80,6 +81,9 @@ pub struct RunView {
     /// The operator's stop.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stopped: Option<ApprovalView>,
+    /// Whether it has made changes that a rollback cannot undo. Omitted in lists.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_changes: bool,
     /// Why it is parked.
     pub parked: Option<ParkedView>,
     /// The host that it is waiting for, after the point of no return or during a rollback.
@@ -189,6 +193,19 @@ impl RunView {
         self.outcome.as_deref().map_or(&self.state, Outcome::display_name)
     }
 
+    /// The same, but says why a run ended without a repair.
+    pub fn badge_label(&self) -> &str {
+        match self.status_label() {
+            "undone" if self.denied.is_some() => "denied",
+            "undone" if self.stopped.is_some() => "stopped",
+            "undone" if self.ask.as_ref().is_some_and(|ask| ask.expired) => "expired",
+            "undone" if !self.steps.is_empty() && status::describe_rollback(self).is_none() => {
+                "failed"
+            }
+            other => other,
+        }
+    }
+
     /// The summary view with the run's locks and its place in the queue, for lists.
     pub fn with_locks_and_queue(cell: &Cell, run: &Run) -> Self {
         Self {
@@ -238,11 +255,17 @@ impl RunView {
             denied: refusal.clone().filter(|_| !run.is_stopped()),
             stopped: refusal.filter(|_| run.is_stopped()),
             parked: run.parked.as_ref().map(|parked| ParkedView {
-                why: parked.why.clone(),
-                cause: parking::cause(parked).into(),
+                why: format!(
+                    "{} Investigate, then run `{}` or `{}`.",
+                    text::sentence(&parked.why),
+                    Command::Resume(run.id).line(),
+                    Command::Abandon(run.id).line()
+                ),
+                cause: parked.why.clone(),
                 armed: parked.armed.clone(),
                 at: parked.at,
             }),
+            keeps_changes: false,
             waits: None,
             leftovers: Vec::new(),
             kept: None,
@@ -262,6 +285,7 @@ impl RunView {
     /// The full view, including steps, phases and losses.
     pub fn detailed(cell: &Cell, run: &Run, now: Time) -> Self {
         let mut view = Self::with_locks_and_queue(cell, run);
+        view.keeps_changes = run.unwind.is_some() && cell.lasting_change(run).is_some();
         view.waits = cell.describe_host_wait(run);
         view.ask = view
             .ask
@@ -295,6 +319,14 @@ impl RunView {
         let items: Vec<_> = items.chain(verify.map(PhaseStep::of_verification)).collect();
         view.phases =
             phases::group_into_phases(&items, view.failure.is_some() || view.parked.is_some());
+        // The step that asks has not run, whatever became of the request.
+        let asked =
+            run.ask.as_ref().filter(|_| run.approval.is_none()).map(|(step, _)| step.to_string());
+        for phase in view.phases.iter_mut().filter(|it| it.step.is_some() && it.step == asked) {
+            phase.state =
+                if run.is_awaiting_approval() { "awaiting_approval" } else { "not_approved" }
+                    .into();
+        }
         view.steps = walk.out;
         view
     }

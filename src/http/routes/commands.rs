@@ -186,7 +186,11 @@ impl ApiState {
             )
         };
         let reply = reply.map_err(late)??;
-        Ok(Json(CommandResultView { message: reply.text }))
+        Ok(Json(CommandResultView {
+            message: reply.message(),
+            summary: reply.text,
+            run: reply.started,
+        }))
     }
 }
 

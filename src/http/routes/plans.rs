@@ -14,12 +14,12 @@ use super::commands::AuditedJson;
 use crate::{ApiState, auth::Caller, error::Refusal, server::request_limits::RequestClass};
 use quorate_domain::{
     base::id::ClusterName,
-    cell::commands::types::ManualRunRequest,
+    cell::commands::types::{ManualRunRequest, OperatorCommandError},
     incident::decision::Reason,
     rules::{expr::Value, response::Role},
 };
 use quorate_engine::{commands, state::EngineState};
-use quorate_explain::{CommandResultView, PlanExplanation, PlanView};
+use quorate_explain::{CommandResultView, PlanView};
 
 /// How long a request waits for a fresh probe of a cluster. It allows for `watch.timeout`, which is up to a minute, and
 /// for the subsequent checks of the tools on the hosts. After this time, a plan uses the results known so far.
@@ -129,9 +129,16 @@ pub(crate) async fn probe_and_preview(
     let looked = api.handle.probe_now(cluster.clone());
     tokio::time::timeout(FRESH_PROBE_TIMEOUT, looked).await.unwrap_or_default();
     let preview = move |state: &EngineState| {
-        let preview = commands::preview(state, &order.playbook, &cluster, params)?;
-        let explanation = order.explain.then(|| PlanExplanation::new(state, &preview));
-        Ok::<_, commands::CommandError>(PlanView { explanation, ..PlanView::new(state, &preview) })
+        let cell = state.cell(cluster.as_str());
+        let cell =
+            cell.ok_or_else(|| OperatorCommandError::NotFound(format!("cluster {cluster}")))?;
+        let planned = cell.plan_manual_run(&order.playbook, params.clone(), state.now())?;
+        Ok::<_, commands::CommandError>(PlanView::new(
+            (state, &cell),
+            &planned,
+            params,
+            order.explain,
+        ))
     };
     Ok(api.read_state(preview).await??)
 }

@@ -5,12 +5,13 @@ use std::{collections::BTreeMap, sync::Arc};
 use axum::{
     extract::{Query, State, rejection::QueryRejection},
     http::Uri,
-    response::Response,
+    response::{IntoResponse as _, Response},
 };
 use maud::{Markup, html};
 use serde::Deserialize;
 
 use super::{
+    commands::controls_for_role,
     layout::{self, NavSection},
     repairs::repairs_card,
     widgets::percent_encode,
@@ -62,6 +63,8 @@ pub(super) struct EditorQuery {
     file: Option<String>,
     /// The template of a new file. The default is `playbook`.
     template: Option<String>,
+    /// The cluster whose policy the list shows. The default is the first.
+    cluster: Option<String>,
 }
 
 pub(super) async fn page(
@@ -73,14 +76,28 @@ pub(super) async fn page(
     if identity.method == AuthMethod::Anonymous {
         return Ok(redirect_to_login(&uri));
     }
-    identity.caller.require(Role::Operator)?;
+    if let Err(refusal) = identity.caller.require(Role::Operator) {
+        let notice = controls_for_role(&identity, Role::Operator, "read and edit playbooks", "");
+        let body = html! { header.title { h1 { "Playbooks" } } section.card { (notice) } };
+        let page = layout::render_page(Some(&identity), NavSection::Playbooks, "Playbooks", body);
+        return Ok((refusal.status().0, page).into_response());
+    }
     let Query(selection) = selection.map_err(|error| Refusal::Usage(error.body_text()))?;
     let tools = api.rule_tools()?;
     let content = match selection.file.as_deref() {
-        None => render_file_list(
-            tools.files(),
-            &repairs_card(&api.handle.state().settings().rules, &*tools),
-        ),
+        None => {
+            let state = api.handle.state();
+            let cell = match &selection.cluster {
+                Some(name) => Some(state.cell(name).ok_or_else(|| {
+                    Refusal::NotFound(format!("there is no cluster {}", truncate_value(name)))
+                })?),
+                None => state.cells_after(None, 1).pop(),
+            };
+            render_file_list(
+                tools.files(),
+                &repairs_card(&state.settings().rules, cell.as_deref(), &*tools),
+            )
+        }
         Some("") => {
             render_editor(None, template_text(selection.template.as_deref().unwrap_or("playbook"))?)
         }

@@ -8,7 +8,6 @@ mod editor;
 mod events;
 pub(crate) mod layout;
 mod login;
-mod messages;
 mod pages;
 mod repairs;
 mod steps;

@@ -1,15 +1,35 @@
 //! The table that shows which alert leads to which repair.
 
+use std::collections::BTreeSet;
+
 use maud::{Markup, html};
 
 use super::{
     pages::run_form::destruction_badge,
-    widgets::{card, percent_encode, table},
+    widgets::{badge, card, percent_encode, table},
 };
 use crate::editor::RuleTools;
-use quorate_domain::rules::{Rules, response::Response};
+use quorate_domain::{
+    cell::Cell,
+    rules::{Rules, response::Response},
+};
+use quorate_explain::PolicyView;
 
-pub(super) fn repairs_card(rules: &Rules, tools: &dyn RuleTools) -> Markup {
+/// With a cluster, it has that cluster's responses, and says how each repair starts there.
+pub(super) fn repairs_card(rules: &Rules, cell: Option<&Cell>, tools: &dyn RuleTools) -> Markup {
+    let (rules, policy) =
+        (cell.map_or(rules, |cell| &cell.setup.rules), cell.map(PolicyView::for_cell));
+    let policy_badges = |response: &Response, playbook: &str| {
+        let rows = policy.iter().flat_map(|policy| &policy.repairs);
+        let rows = rows.filter(|it| {
+            it.playbook == playbook && it.started_by.iter().any(|by| by == response.name.as_str())
+        });
+        let modes: BTreeSet<_> = rows.map(|row| row.runs.as_str()).collect();
+        html! {
+            @for mode in &modes { (badge(mode)) " " }
+            @if modes.is_empty() && policy.is_some() { (badge("not_available")) " " }
+        }
+    };
     let editor_link = |kind: &str, name: &str| {
         html! {
             @match tools.file_of(kind, name) {
@@ -28,7 +48,7 @@ pub(super) fn repairs_card(rules: &Rules, tools: &dyn RuleTools) -> Markup {
                 ol {
                     @for name in ladder {
                         li {
-                            (editor_link("Playbook", name.as_str())) " "
+                            (editor_link("Playbook", name.as_str())) " " (policy_badges(response, name.as_str()))
                             @if let Some(playbook) = rules.playbooks.get(name) { (destruction_badge(playbook)) }
                         }
                     }
@@ -37,7 +57,15 @@ pub(super) fn repairs_card(rules: &Rules, tools: &dyn RuleTools) -> Markup {
         ]
     });
     html! {
-        @if !rules.responses.is_empty() { (card("Alerts and repairs", table(["Alerts", "Response", "Playbooks"], rows))) }
+        @if !rules.responses.is_empty() { (card("Alerts and repairs", html! {
+                @if let Some(cell) = cell {
+                    form.filters {
+                        label { "Policy of the cluster" input name="cluster" value=(cell.name()) required; }
+                        button { "Show" }
+                    }
+                }
+                (table(["Alerts", "Response", "Playbooks"], rows))
+            })) }
     }
 }
 

@@ -7,8 +7,8 @@ use super::{
     widgets::{card, percent_encode, text_with_code_spans},
 };
 use quorate_domain::{
-    base::{id::ClusterName, text},
-    cell::problems::Command,
+    base::id::ClusterName,
+    cell::problems::{Command, ManualStart},
 };
 use quorate_explain::NextStepView;
 
@@ -31,7 +31,7 @@ impl StepButton {
         let name = |cluster: &ClusterName| percent_encode(cluster.as_str());
         let page = |cluster| format!("/ui/clusters/{}", name(cluster));
         Some(match command {
-            Command::Run { cluster, playbook, params, overrides } => {
+            Command::Run(ManualStart { cluster, playbook, params, .. }) => {
                 let settings = params.iter().map(|(name, value)| {
                     format!(
                         "{name}={}",
@@ -41,12 +41,7 @@ impl StepButton {
                 let settings: Vec<_> = settings.collect();
                 let settings: Vec<_> = settings.iter().map(String::as_str).collect();
                 let path = filled_form_path(cluster.as_str(), playbook.as_str(), &settings);
-                // The form offers overrides only with a preview.
-                let hint = (!overrides.is_empty()).then(|| {
-                    let guards = text::list(overrides.iter().map(|guard| format!("“{guard}”")));
-                    format!("Select Preview, and tick {guards} under “Override guards”.")
-                });
-                Self { hint, ..open(&format!("Run {playbook}"), path) }
+                open(&format!("Run {playbook}"), path)
             }
             Command::Attest { cluster, member, despite_data } => Self {
                 hint: despite_data
@@ -71,7 +66,10 @@ impl StepButton {
             Command::ReviewIncident(id) => open("Review", format!("/ui/incidents/{id}")),
             Command::ReviewRun(id) => open("Review", run(id)),
             Command::ReviewLoss(id) => open("Review", format!("/ui/losses/{id}")),
-            Command::FollowRun(id) | Command::InspectRun(id) => open("Open the run", run(id)),
+            Command::Clean(id) => act("Delete kept data", run(id)),
+            Command::FollowRun(id) | Command::WatchRun(id) | Command::InspectRun(id) => {
+                open("Open the run", run(id))
+            }
             Command::ListRuns(cluster) => {
                 open("List the runs", format!("/ui/runs?cluster={}", name(cluster)))
             }
@@ -79,7 +77,10 @@ impl StepButton {
             Command::Doctor(cluster) => {
                 open("Open Doctor", format!("/ui/doctor?cluster={}", name(cluster)))
             }
-            Command::AcceptHistory(_) | Command::Shell(_) => return None,
+            Command::AcceptHistory(_)
+            | Command::ApproveAll(_)
+            | Command::DenyAll(_)
+            | Command::Shell(_) => return None,
         })
     }
 }
@@ -131,16 +132,15 @@ mod tests {
 
     #[test]
     fn run_links_filled_form() {
-        let command = Command::Run {
+        let command = Command::Run(ManualStart {
             cluster: "c1".into(),
             playbook: "fix".into(),
             params: [("note".to_owned(), Value::str("a&b=c"))].into(),
             overrides: vec![Reason::Backoff],
-        };
+        });
         let step = render_step(&NextStepView::with("To retry", command), "/ui").0;
         let button = "href=\"/ui/clusters/c1/run?playbook=fix&amp;param.note=a%26b%3Dc\"><strong>Run fix</strong></a>";
         assert!(step.contains(button), "{step}");
-        assert!(step.contains("tick “backoff” under “Override guards”"), "{step}");
     }
 
     #[test]

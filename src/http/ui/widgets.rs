@@ -8,8 +8,9 @@ use std::{
 
 use maud::{Markup, Render, html};
 
-pub(super) use super::{messages::text_with_code_spans, steps::render_next_steps};
+pub(super) use super::steps::render_next_steps;
 use quorate_domain::base::{id::ClusterName, text, time::Time};
+use quorate_explain::condition::{Condition, ConditionLevel};
 
 /// The CSS class that colours a verdict or state.
 pub(super) fn state_css_class(state: &str) -> &'static str {
@@ -28,7 +29,8 @@ pub(super) fn state_css_class(state: &str) -> &'static str {
         | "accepted" => "ok",
         "degraded" | "awaiting_approval" | "confirmed" | "undoing" | "undone" | "rolled_back"
         | "done_with_errors" | "in_doubt" | "paused" | "firing" | "escalated" | "abandoned"
-        | "stopped_intact" | "operator_needed" | "warning" => "warn",
+        | "stopped_intact" | "denied" | "stopped" | "expired" | "not_approved" | "snoozed"
+        | "operator_needed" | "warning" => "warn",
         "down" | "gone" | "not_ready" | "unreachable" | "failed" | "undo_failed" | "parked"
         | "possible" | "refused" => "bad",
         "automatic" | "running" | "repairing" | "finalizing" | "quarantine" | "maintenance" => {
@@ -45,6 +47,9 @@ pub(super) fn badge(state: &str) -> Markup {
 /// The name under which a verdict or state is shown.
 pub(super) fn state_label(state: &str) -> String {
     let label = match state {
+        "lost" => "quorum lost",
+        "leaderless_alive" => "no leader",
+        "single" => "single voter",
         "recovered" => "repaired",
         "undoing" => "rolling back",
         "undone" => "rolled back",
@@ -74,7 +79,7 @@ pub(super) fn definition_entry(name: &str, value: Option<impl Render>) -> Markup
 
 /// One paragraph for each line, or `None` without lines.
 pub(super) fn paragraphs(lines: &[String]) -> Option<Markup> {
-    (!lines.is_empty()).then(|| html! { @for line in lines { p { (with_unbroken_times(line)) } } })
+    (!lines.is_empty()).then(|| html! { @for line in lines { p { (text_with_times(line)) } } })
 }
 
 /// Each cell repeats its heading, for the stacked layout on phones.
@@ -107,18 +112,42 @@ pub(super) fn timestamp(at: Time) -> Markup {
     html! { time datetime=(exact) { (exact.replace('T', " ").replace('Z', " UTC")) } }
 }
 
-/// Text in which no line breaks inside a time such as `2030-01-01T00:00:00Z`.
-pub(super) fn with_unbroken_times(text: &str) -> Markup {
-    let is_time = |word: &str| {
-        let word = word.trim_matches(|it: char| !it.is_ascii_alphanumeric());
-        word.ends_with('Z') && word.parse::<Time>().is_ok()
-    };
+/// Text in which a time such as `2030-01-01T00:00:00Z` is shown as all other times are.
+pub(super) fn text_with_times(text: &str) -> Markup {
     html! {
-        @for (index, word) in text.split(' ').enumerate() {
-            @if index > 0 { " " }
-            @if is_time(word) { span.timestamp { (word) } } @else { (word) }
+        @for word in text.split_inclusive(' ') {
+            @let start = word.trim_end_matches(|it: char| !it.is_ascii_alphanumeric());
+            @match start.ends_with('Z').then(|| start.parse::<Time>().ok()).flatten() {
+                Some(at) => { (timestamp(at)) (word[start.len()..]) },
+                None => (word),
+            }
         }
     }
+}
+
+/// A message in which the parts between backticks are code.
+pub(super) fn text_with_code_spans(text: &str) -> Markup {
+    if text.matches('`').count() % 2 == 1 {
+        return text_with_times(text);
+    }
+    html! {
+        @for (index, part) in text.split('`').enumerate() {
+            @if index % 2 == 1 { code { (part) } } @else { (text_with_times(part)) }
+        }
+    }
+}
+
+pub(super) fn level_css_class(level: ConditionLevel) -> &'static str {
+    match level {
+        ConditionLevel::Critical => "bad",
+        ConditionLevel::Degraded => "warn",
+        ConditionLevel::Unknown => "neutral",
+        ConditionLevel::Healthy => "ok",
+    }
+}
+
+pub(super) fn condition_badge(condition: Condition) -> Markup {
+    html! { span.badge.(level_css_class(condition.level)) { (condition.title) } }
 }
 
 pub(super) fn relative_time(at: Time, now: Time) -> Markup {

@@ -57,7 +57,7 @@ impl Post {
         let (outage, cluster) = (&report.current.outage, report.cell.name());
         let worst = outage.pages.first().copied();
         let severity = worst.unwrap_or(Severity::Info);
-        let news = report.announced_keys(severity);
+        let news = report.announced_items(severity);
         // The end of a request is already in the thread.
         let is_refusal = |notification: &Notification| {
             notification.kind.is_event()
@@ -81,7 +81,7 @@ impl Post {
                 .map(|item| {
                     (
                         item.notification.clone(),
-                        news.contains(&item.notification.key)
+                        news.contains_key(&item.notification.key)
                             || item.notification.kind == Kind::Down,
                     )
                 })

@@ -59,6 +59,10 @@ pub struct Scrape {
     pub certificates_due: Vec<(ClusterName, u64)>,
     /// The number of manual cleanup tasks that abandoned repairs left.
     pub repair_leftovers: Vec<(ClusterName, u64)>,
+    /// The severity of each cluster's worst problem.
+    pub cluster_severity: Vec<(ClusterName, &'static str)>,
+    /// The severities that a cluster's open pages cover.
+    pub paged: Vec<(ClusterName, &'static str)>,
     /// The number of current problems, by cluster, kind and impact.
     pub problems: Vec<(ClusterName, &'static str, &'static str, u64)>,
     /// The number of warnings about each cluster, by topic.
@@ -256,6 +260,12 @@ fn fill_schedule(to: &mut Scraped, from: &Scrape) {
 
 /// Fills in the series that are used to page an operator.
 fn fill_paging_series(to: &mut Scraped, from: &Scrape) {
+    for (cluster, severity) in &from.cluster_severity {
+        to.cluster_severity.insert(labels!(cluster: cluster, severity: *severity), 1.0);
+    }
+    for (cluster, severity) in &from.paged {
+        to.paged.insert(labels!(cluster: cluster, severity: *severity), 1.0);
+    }
     for (cluster, state) in &from.runs_waiting {
         to.runs_waiting.increment(labels!(cluster: cluster, state: *state));
     }

@@ -269,6 +269,10 @@ scraped! {
     repair_leftovers: gauge;
     /// Current problems of a cluster, by kind and impact; absent if there are none
     problems: gauge;
+    /// 1 for the severity of a cluster's worst problem: `critical`, `warning` or `info`; absent if there is none
+    cluster_severity: gauge;
+    /// 1 while `pagerduty` or `alertmanager` holds a page for the cluster open, of this severity or a worse one
+    paged: gauge;
     /// Warnings about a cluster or its configuration that do not affect the verdict, by topic
     cluster_warnings: gauge;
     /// Configured interval between runs of a scheduled playbook, in seconds

@@ -266,6 +266,8 @@ fn record_every_metric(metrics: &Metrics) {
         sole_voter_down: vec![prod_cluster()],
         databases: vec![(prod_cluster(), "m1".into(), [Some(30), Some(20), Some(40)])],
         certificates_due: vec![(prod_cluster(), 3)],
+        cluster_severity: vec![(prod_cluster(), "warning")],
+        paged: vec![(prod_cluster(), "warning")],
         problems: vec![(prod_cluster(), "member_down", "at_risk", 1)],
         node_problems: vec![(prod_cluster(), "reboot", 2)],
         unreachable_hosts_power: vec![(prod_cluster(), "off", 1)],

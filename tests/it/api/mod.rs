@@ -333,7 +333,7 @@ async fn why_explains_unmatched_alerts() {
         let print = item["fingerprint"].as_str().unwrap();
         let why = app.get(&format!("/api/v1/why/{print}")).await.json;
         let expected = match item["labels"]["alertname"].as_str().unwrap() {
-            "Watchdog" => "matches no response",
+            "Watchdog" => "matches no response that is enabled",
             _ => "matches no cluster",
         };
         assert_eq!(why["summary"], format!("No incident: alert {print} {expected}."));

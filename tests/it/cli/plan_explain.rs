@@ -152,16 +152,17 @@ async fn explain_lists_pacing_and_approval_checks() {
     assert_eq!(app.cli(&["deny", &run, "--reason", "not today"]).await.code, 0);
     app.eventually(&format!("/api/v1/runs/{run}"), |run| !run["finished_at"].is_null()).await;
     let plan = explained_plan(&app, "etcd-rebuild-hosts").await;
-    assert!(
-        failing_guards(&plan, "guards").is_empty() && plan["decision"]["action"] == "run",
-        "{plan}"
+    assert_eq!(failing_guards(&plan, "guards"), ["approval wait"]);
+    assert_eq!(
+        (&plan["decision"]["reason"], &plan["overrides"][0]),
+        (&"approval".into(), &"approval".into())
     );
-    assert_eq!(failing_guards(&plan, "beside")[0], "approval wait");
-    let beside = field_pairs(&plan["explanation"]["beside"], ["reason", "result"]);
-    assert!(
-        ["backoff pass", "loss_open pass"].iter().all(|one| beside.contains(&(*one).into())),
-        "{beside:?}"
-    );
+    let refused = app.cli(&["run", "etcd-rebuild-hosts", "--cluster=c1", "--reason=x"]).await;
+    assert!(refused.stderr.contains("--override approval"), "{refused:?}");
+    for (list, result) in [("guards", "backoff pass"), ("beside", "loss_open pass")] {
+        let results = field_pairs(&plan["explanation"][list], ["reason", "result"]);
+        assert!(results.contains(&result.into()), "{results:?}");
+    }
     app.stop().await;
 }
 

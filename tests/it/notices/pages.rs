@@ -355,3 +355,32 @@ async fn own_responses_have_own_pages_and_results() {
     pager.await_event("Succeeded: fix-").await;
     app.stop().await;
 }
+
+#[tokio::test]
+#[ignore = "tier: ci"]
+async fn chat_updates_are_few_short_and_new() {
+    let (app, mut pager) = start().await;
+    let (chat, mut incoming) = super::start_flaky_receiver().await;
+    std::fs::write(app.path("chat"), chat).unwrap();
+    app.replace_in_file("quorate.yaml", "notify: {", "notify: {webhook: {url_file: chat}, ");
+    app.replace_in_file("clusters.d/c1.yaml", "etcd:\n", "disruption_budget: {nodes: 10}\netcd:\n");
+    assert_eq!(app.reload().await.code, 200);
+    for (count, node) in ["n11", "n12", "n13", "n14"].into_iter().enumerate() {
+        fail_nodes(&app, &[node]).await;
+        await_metric(&app, WAITING_RUNS, &(count + 1).to_string()).await;
+        for _ in 0..8 {
+            pager.step().await;
+        }
+    }
+    for _ in 0..3 {
+        pager.settle().await;
+    }
+    let messages = std::iter::from_fn(|| incoming.try_recv().ok()).map(|it| it["text"].to_string());
+    let messages: Vec<_> = messages.collect();
+    assert!((2..4).contains(&messages.len()), "{messages:#?}");
+    for node in ["n11", "n14"] {
+        assert!(messages.iter().any(|text| text.contains(node)), "{messages:#?}");
+    }
+    assert!(messages[1..].iter().all(|text| text.len() < 1500), "{messages:#?}");
+    app.stop().await;
+}

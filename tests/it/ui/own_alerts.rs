@@ -161,7 +161,7 @@ async fn map_is_sent_as_json_and_failed_message_shows() {
 async fn request_after_an_edit_warns_of_it() {
     let app = start().await;
     let run = request_raise(&app, "web").await;
-    assert!(get_page_as_approver(&app, "/ui").await.contains("Alerts confirmed"));
+    assert!(get_page_as_approver(&app, "/ui").await.contains("Incident open"));
     set_maximum(&app, "web", 30);
     let answer = json!({"reason": "go", "digest": run["ask"]["digest"]});
     assert_eq!(

@@ -65,20 +65,22 @@ async fn offered_overrides_start_blocked_run() {
     app.post(&format!("{CLUSTER_API_PATH}/pause"), &json!({"reason": "upgrade"})).await;
     let path = format!("{FORM}?playbook=etcd-compact&param.keep=5&preview=1");
     let page = get_page_as_approver(&app, &path).await;
-    assert!(page.contains("etcd-compact is blocked"), "{page}");
+    assert!(page.contains("etcd-compact starts only with an override"), "{page}");
 
     let params = markup_between(&page, "name=\"params\" value=\"", "\"").replace("&quot;", "\"");
     let params: Value = serde_json::from_str(&params).unwrap();
     let mut body =
         json!({"playbook": "etcd-compact", "cluster": "c1", "params": params, "reason": "a test"});
-    // `commands.js` rewrites this advice, and reads the run's ID from the start of the reply.
+    // `commands.js` shows the option in this advice as its checkbox.
     let refused = app.post("/api/v1/runs", &body).await;
     assert!(refused.error_message().contains("add `--override paused`"), "{refused:?}");
     let offered = page.split("name=\"override\" value=\"").skip(1);
     body["override"] = offered.map(|rest| rest.split('"').next().unwrap()).collect();
     let started = app.post("/api/v1/runs", &body).await;
     assert_eq!(started.code, 200, "{started:?}");
-    let (run, _) = started.json["message"].as_str().unwrap().split_once(' ').unwrap();
+    let run = started.json["run"].as_str().unwrap();
+    assert!(started.json["message"].as_str().unwrap().starts_with(run), "{started:?}");
+    assert!(!started.json["summary"].to_string().contains("quorate runs"), "{started:?}");
     assert_eq!(app.get(&format!("/api/v1/runs/{run}")).await.json["params"]["keep"], 5);
     app.stop().await;
 }
@@ -105,5 +107,20 @@ async fn playbooks_page_links_alerts_to_repairs() {
     for name in ["etcd-quorum-lost", "etcd-rebuild-hosts"] {
         assert!(row.contains(&format!("{name}.yaml\">{name}</a>")), "{row}");
     }
+    app.stop().await;
+}
+
+#[tokio::test]
+async fn preview_is_the_decision_of_start() {
+    let app = start_healthy().await;
+    let path = format!("{FORM}?playbook=etcd-move-leader&param.member=nobody&preview=1");
+    let body = json!({"playbook": "etcd-move-leader", "cluster": "c1", "params": {"member": "nobody"}, "reason": "x"});
+    let (preview, refused) =
+        (app.get_as_operator(&path).await, app.post("/api/v1/runs", &body).await);
+    assert!(refused.code >= 400 && refused.error_message().contains("nobody"), "{refused:?}");
+    assert!(
+        !preview.text.contains("can run now") && !preview.text.contains(START_BUTTON),
+        "{preview:?}"
+    );
     app.stop().await;
 }

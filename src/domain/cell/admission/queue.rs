@@ -134,7 +134,7 @@ impl Cell {
     }
 
     /// Whether a run wants to continue, but has yet to be given its locks.
-    pub(in crate::cell) fn needs_admission(&self, run: &Run) -> bool {
+    pub fn needs_admission(&self, run: &Run) -> bool {
         run.is_active()
             && !run.is_awaiting_approval()
             && run.unwind.is_none()

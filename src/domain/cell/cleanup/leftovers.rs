@@ -14,12 +14,8 @@ use crate::{
     },
     cell::{
         Cell,
-        executor::{
-            RunExecutor,
-            approval::command_preview::{
-                cleanup_entry_commands, member_join_commands, start_commands,
-            },
-        },
+        executor::RunExecutor,
+        prediction::{cleanup_entry_commands, member_join_commands, start_commands},
     },
     etcd::probe::{
         doubt::HistoryDoubt,

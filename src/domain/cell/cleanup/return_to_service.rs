@@ -23,7 +23,6 @@ use crate::{
     },
     run::{
         event::{CleanupList, Outcome, RunEvent, RunRecord},
-        parking,
         path::Path,
         state::{Run, StepRun, StepStatus},
     },
@@ -214,14 +213,15 @@ impl RunCleaner<'_> {
             let why = cell
                 .node_replaced_reason(&run.plan, node.as_str())
                 .or_else(|| is_due.then(|| format!("{node} is healthy again")))?;
-            let cause = parking::cause(run.parked.as_ref()?);
+            let cause = &run.parked.as_ref()?.why;
             let message = format!("quorate ended the run, because {why}. It had parked: {cause}");
             let failure = Failure::new(ErrorKind::Unavailable, message);
             let is_in_doubt = run.unwind.is_some()
                 || run.steps.values().any(|row| matches!(row.stage, StepStatus::Doubted { .. }));
             let undo = run.past_return.is_none();
             let outcome = if is_in_doubt || undo { Outcome::Parked } else { Outcome::Failed };
-            let event = RunEvent::UnwindStarted { outcome, failure, undo, stop: None };
+            let event =
+                RunEvent::UnwindStarted { outcome, failure, undo, stop: None, abandoned: None };
             Some(Record::Run(RunRecord { run: run.id, event }))
         });
         for record in ended.collect::<Vec<_>>() {

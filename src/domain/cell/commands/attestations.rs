@@ -12,6 +12,7 @@ use super::{
     CommandHandler,
     types::{AttestationOptions, OperatorCommandError},
 };
+use crate::cell::{commands::types::CommandReply, problems::Command};
 use crate::{
     base::{
         id::{ClusterName, EtcdId, MemberName, RunId},
@@ -58,7 +59,7 @@ impl CommandHandler<'_> {
         member: MemberName,
         said: Attribution,
         terms: AttestationOptions,
-    ) -> Result<String, OperatorCommandError> {
+    ) -> Result<CommandReply, OperatorCommandError> {
         let state = self.attestable_member_state(&member)?;
         let cluster = self.draft.cell.name();
         let observation = self.draft.cell.last_observation();
@@ -112,8 +113,8 @@ impl CommandHandler<'_> {
             write!(text, " Machine {machine} is now trusted as the host {}.", state.host)
                 .expect("writing to a string cannot fail");
         }
-        write!(text, " Run `quorate why {cluster}` to see what happens next.")
-            .expect("writing to a string cannot fail");
+        let reply = CommandReply::from(text)
+            .then("To see what happens next, run", Command::ReviewCluster(cluster.clone()));
         let attestation = Attestation {
             by: said.by,
             reason: said.reason,
@@ -126,7 +127,7 @@ impl CommandHandler<'_> {
             new_machine,
         };
         self.draft.apply_record(Record::Attested(AttestedRecord { member, attestation }));
-        Ok(text)
+        Ok(reply)
     }
 
     /// Refuses to attest that a live member is lost. `--despite-data` overrides this in two cases: the member runs in a

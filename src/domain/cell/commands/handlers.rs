@@ -32,17 +32,10 @@ fn conflict_error(run: &Run, message: impl Into<String>) -> OperatorCommandError
     OperatorCommandError::Conflict { message: message.into(), run: Some(run.id) }
 }
 
-/// The sentence that tells an operator how to follow a run.
-fn follow_run_hint(run: RunId) -> String {
-    format!("Follow it with `quorate runs {} --watch`.", run.short())
-}
-
-/// The reply starts with the full run ID, because API clients have no other way to learn that ID.
-fn started_reply(run: RunId) -> String {
-    format!(
-        "{run} has started. Its short id is {id}. Run `quorate runs {id} --watch` to see its progress and any approval request.",
-        id = run.short()
-    )
+fn started_reply(run: RunId) -> CommandReply {
+    let reply = CommandReply::from(format!("{run} has started. Its short id is {}.", run.short()));
+    CommandReply { started: Some(run), ..reply }
+        .then("To see its progress and any approval request, run", Command::WatchRun(run))
 }
 
 /// The refusal of an approval or a denial for a run that has no open request.
@@ -70,17 +63,19 @@ impl CommandHandler<'_> {
             self.draft.observer().schedule_full_probe(); // A command such as `attest` can change the verdict.
             self.draft.incident_handler().decide_all();
         }
-        let result = result.map(|text| CommandReply { text });
+
         self.draft.effects.push(Effect::Answer(ticket, result));
     }
 
-    fn execute(&mut self, order: OperatorCommand) -> Result<String, OperatorCommandError> {
+    fn execute(&mut self, order: OperatorCommand) -> Result<CommandReply, OperatorCommandError> {
         match order {
             OperatorCommand::Approve { run, said, digest, max_loss } => {
                 self.approve(run, said, digest.as_deref(), max_loss)
             }
             OperatorCommand::Deny(run, said) => self.deny(run, said),
-            OperatorCommand::Snooze(run, said, lasts) => self.snooze(run, said, lasts),
+            OperatorCommand::Snooze(run, said, lasts) => {
+                self.snooze(run, said, lasts).map(CommandReply::from)
+            }
             OperatorCommand::Retry(incident, said) => self.retry(incident, &said),
             OperatorCommand::Stop(run, said) => self.stop(run, said),
             OperatorCommand::Resume(run, said) => {
@@ -101,18 +96,20 @@ impl CommandHandler<'_> {
                 } else {
                     "is resumed."
                 };
-                Ok(self.record_event_and_reply(
-                    run,
-                    event,
-                    &format!("{what} {}", follow_run_hint(run)),
-                ))
+                Ok(self.record_event_and_reply(run, event, what).then_watch(run))
             }
             OperatorCommand::Abandon(run, said) => self.abandon(run, &said),
-            OperatorCommand::Clean(run, said) => self.draft.cleaner().request_cleanup(run, said),
-            OperatorCommand::Ack(loss, said) => self.acknowledge(loss, said),
+            OperatorCommand::Clean(run, said) => {
+                self.draft.cleaner().request_cleanup(run, said).map(CommandReply::from)
+            }
+            OperatorCommand::Ack(loss, said) => {
+                self.acknowledge(loss, said).map(CommandReply::from)
+            }
             OperatorCommand::Attest { member, said, terms, .. } => self.attest(member, said, terms),
             OperatorCommand::AttestOff(_, node, said) => self.attest_node_off(&node, said),
-            OperatorCommand::Revoke(_, member, said) => self.revoke_attestation(member, &said),
+            OperatorCommand::Revoke(_, member, said) => {
+                self.revoke_attestation(member, &said).map(CommandReply::from)
+            }
             OperatorCommand::AcceptHistory { said, are_others_off, .. } => {
                 self.accept_history(&said, are_others_off)
             }
@@ -123,19 +120,20 @@ impl CommandHandler<'_> {
                     until.map_or(String::new(), |until| format!(" until {}", text::time(until)));
                 let effect = self.draft.cell.describe_pause_effect();
                 let effect = effect.map(|effect| format!(" {effect}")).unwrap_or_default();
-                Ok(format!(
-                    "{cluster} is paused{text}.{effect} To end the pause, run `quorate unpause {cluster} --reason '…'`.",
-                    cluster = self.draft.cell.name()
-                ))
+                let cluster = self.draft.cell.name().clone();
+                let reply = CommandReply::from(format!("{cluster} is paused{text}.{effect}"));
+                Ok(reply.then("To end the pause, run", Command::Unpause(cluster)))
             }
             OperatorCommand::Unpause(_, said) => {
                 self.draft.apply_record(Record::Unpaused(said));
-                Ok(format!("{} is no longer paused.", self.draft.cell.name()))
+                Ok(format!("{} is no longer paused.", self.draft.cell.name()).into())
             }
-            OperatorCommand::ResetBreaker(_, said) => self.reset_breaker(said),
+            OperatorCommand::ResetBreaker(_, said) => {
+                self.reset_breaker(said).map(CommandReply::from)
+            }
             OperatorCommand::Run(by_hand) => self.start_manual_run(*by_hand).map(started_reply),
             // `handle_command` handles these, and replies when the probe or check finishes.
-            OperatorCommand::Look(_) | OperatorCommand::Examine(_) => Ok(String::new()),
+            OperatorCommand::Look(_) | OperatorCommand::Examine(_) => Ok(String::new().into()),
         }
     }
 
@@ -182,25 +180,29 @@ impl CommandHandler<'_> {
         &mut self,
         run: RunId,
         said: Attribution,
-    ) -> Result<String, OperatorCommandError> {
+    ) -> Result<CommandReply, OperatorCommandError> {
         let asked = self.find_run(run)?;
         if !asked.is_awaiting_approval() {
             return Err(no_request_error(asked));
         }
         let event = RunEvent::Denied { by: said.by, reason: said.reason };
         if asked.past_return.is_some() {
-            let what = format!(
-                "is denied. It is past its point of no return, so it parks. To have it request approval \
-                         again, run `quorate resume {} --reason '…'`.",
-                run.short()
+            let reply = self.record_event_and_reply(
+                run,
+                event,
+                "is denied. It is past its point of no return, so it parks.",
             );
-            return Ok(self.record_event_and_reply(run, event, &what));
+            return Ok(reply.then("To have it request approval again, run", Command::Resume(run)));
         }
         let what = format!("is denied and will be rolled back.{}", self.next_request_hint(run));
         Ok(self.record_event_and_reply(run, event, &what))
     }
 
-    fn stop(&mut self, run: RunId, said: Attribution) -> Result<String, OperatorCommandError> {
+    fn stop(
+        &mut self,
+        run: RunId,
+        said: Attribution,
+    ) -> Result<CommandReply, OperatorCommandError> {
         let (found, id) = (self.find_run(run)?, run.short());
         if found.is_awaiting_approval() {
             return self.deny(run, said);
@@ -211,7 +213,10 @@ impl CommandHandler<'_> {
             } else if found.finished.is_some() || found.unwind.is_some() {
                 "it has already stopped.".to_owned()
             } else {
-                format!("it is past its point of no return. {}", follow_run_hint(run))
+                format!(
+                    "it is past its point of no return. Follow it with `{}`.",
+                    Command::WatchRun(run).line()
+                )
             };
             return Err(conflict_error(found, format!("{id} cannot be stopped: {why}")));
         }
@@ -220,7 +225,7 @@ impl CommandHandler<'_> {
         Ok(format!(
             "{id} stops when its current step ends. Steps with an `undo` are rolled back. Other changes stay, such \
              as a member that it started.{again}"
-        ))
+        ).into())
     }
 
     /// Tells the operator when quorate will request approval again after a denial or a stop. Empty if it will not.
@@ -242,7 +247,7 @@ impl CommandHandler<'_> {
         said: Attribution,
         digest: Option<&str>,
         max_loss: Option<u64>,
-    ) -> Result<String, OperatorCommandError> {
+    ) -> Result<CommandReply, OperatorCommandError> {
         let found = self.find_run(run)?;
         let Some((_, ask)) = found.ask.as_ref().filter(|_| found.is_awaiting_approval()) else {
             return Err(no_request_error(found));
@@ -280,20 +285,20 @@ impl CommandHandler<'_> {
         let shortage = self.draft.cell.budget_shortage(found, self.draft.now);
         let over = shortage
             .map_or(String::new(), |shortage| format!(" {shortage} This run exceeds that."));
-        Ok(self.record_event_and_reply(
-            run,
-            event,
-            &format!("is approved.{over} {}", follow_run_hint(run)),
-        ))
+        Ok(self.record_event_and_reply(run, event, &format!("is approved.{over}")).then_watch(run))
     }
 
-    fn abandon(&mut self, run: RunId, said: &Attribution) -> Result<String, OperatorCommandError> {
+    fn abandon(
+        &mut self,
+        run: RunId,
+        said: &Attribution,
+    ) -> Result<CommandReply, OperatorCommandError> {
         let found = self.find_run(run)?;
         if found.plan.is_routine() && found.is_active() && found.unwind.is_none() {
             // A backup or drill can take long and changes nothing in the cluster, so it need not be parked first.
             let why = format!("abandoned by {}: {}", said.by, said.reason);
             self.draft.executor(run).cancel(run, &why);
-            return Ok(format!("{} is abandoned.", run.short()));
+            return Ok(format!("{} is abandoned.", run.short()).into());
         }
         let parked = self.find_parked_run(run)?;
         let undo =
@@ -331,7 +336,13 @@ impl CommandHandler<'_> {
         let cause = parked.unwind.as_ref().filter(|unwind| !unwind.is_abandoned());
         message.extend(cause.map(|cause| format!(". Original failure: {}", cause.failure.message)));
         let failure = Failure::new(ErrorKind::Denied, message);
-        let event = RunEvent::UnwindStarted { outcome: Outcome::Parked, failure, undo, stop: None };
+        let event = RunEvent::UnwindStarted {
+            outcome: Outcome::Parked,
+            failure,
+            undo,
+            stop: None,
+            abandoned: Some(said.clone()),
+        };
         if !undo {
             self.draft.executor(run).record_rebuild_loss(run);
         }
@@ -340,8 +351,9 @@ impl CommandHandler<'_> {
         } else {
             "is abandoned. Its cleanup steps will run, but it is not rolled back."
         };
-        let what = format!("{what} Run `quorate runs {}` to see any work left to do.", run.short());
-        Ok(self.record_event_and_reply(run, event, &what))
+        Ok(self
+            .record_event_and_reply(run, event, what)
+            .then("To see any work left to do, run", Command::FollowRun(run)))
     }
 
     pub(super) fn find_run(&self, run: RunId) -> Result<&Run, OperatorCommandError> {
@@ -361,8 +373,8 @@ impl CommandHandler<'_> {
     }
 
     /// Records a run event and returns the reply text.
-    fn record_event_and_reply(&mut self, run: RunId, event: RunEvent, what: &str) -> String {
+    fn record_event_and_reply(&mut self, run: RunId, event: RunEvent, what: &str) -> CommandReply {
         self.draft.apply_record(Record::Run(RunRecord { run, event }));
-        format!("{} {what}", run.short())
+        format!("{} {what}", run.short()).into()
     }
 }

@@ -11,27 +11,23 @@ use super::{
 };
 use crate::{
     base::{id::RunId, text},
-    cell::{guards, incidents::subject::RunSubject, policy::Trigger},
+    cell::{
+        guards::{
+            self,
+            preview::{ManualPlan, OVERRIDABLE_GUARDS},
+        },
+        incidents::subject::RunSubject,
+        policy::Trigger,
+    },
     incident::decision::{Decision, DecisionAction, Reason},
     inventory::Mode,
-    journal::record::Record,
+    journal::record::{Attribution, Record},
     rules::playbook::model::Playbook,
     run::{
         event::{RunEvent, RunRecord},
         plan::{Plan, RequestedRunSettings},
     },
 };
-
-/// The guards that an operator may override.
-pub(in crate::cell) const OVERRIDABLE_GUARDS: [Reason; 7] = [
-    Reason::Paused,
-    Reason::Maintenance,
-    Reason::Cooldown,
-    Reason::Tolerance,
-    Reason::Approval,
-    Reason::Backoff,
-    Reason::Attempts,
-];
 
 impl CommandHandler<'_> {
     /// Starts a manual run, or returns the guard that blocks it.
@@ -43,18 +39,12 @@ impl CommandHandler<'_> {
         if let Some(reason) = overrides.iter().find(|reason| !OVERRIDABLE_GUARDS.contains(reason)) {
             return Err(OperatorCommandError::Invalid(not_overridable_message(*reason)));
         }
-        let found = self.draft.cell.setup.rules.playbooks.get(playbook.as_str()).cloned();
-        let playbook =
-            found.ok_or_else(|| OperatorCommandError::NotFound(format!("playbook {playbook}")))?;
-        let params = self.draft.cell.setup.rules.manual_params(&playbook.name, params);
-        let plan = self.draft.cell.plan(&playbook, params);
-        let mut plan = plan.map_err(|wrong| OperatorCommandError::Invalid(wrong.join("; ")))?;
+        let planned = self.draft.cell.plan_manual_run(playbook.as_str(), params, self.draft.now)?;
+        let decision = planned.decide(&overrides);
+        let ManualPlan { playbook, mut plan, .. } = planned;
         let aim = self.draft.cell.manual_plan_subject(&plan, self.draft.now);
-        plan.ordered = Some(self.manual_run_settings(&playbook, &aim, &overrides));
+        plan.ordered = Some(self.manual_run_settings(&playbook, &aim, &overrides, &said));
         plan.scope = self.draft.cell.run_scope(&plan, &aim, self.draft.now);
-        let of = (&*playbook, &plan, &aim);
-        let decision =
-            guards::manual_run_decision(&self.draft.cell, of, &overrides, self.draft.now);
         if decision.action != DecisionAction::Run {
             return Err(self.blocking_guard_error(&plan, &aim, &decision));
         }
@@ -90,11 +80,13 @@ impl CommandHandler<'_> {
         playbook: &Playbook,
         aim: &RunSubject<'_>,
         overrides: &[Reason],
+        said: &Attribution,
     ) -> RequestedRunSettings {
         let cell = &self.draft.cell;
         let pause = guards::pause_text(cell, self.draft.now);
         let window = cell.maintenance_end(None, self.draft.now);
         RequestedRunSettings {
+            said: Some(said.clone()),
             response: aim.response.map(|response| response.name.clone()),
             labels: aim.subject.labels.clone(),
             pause: pause.filter(|_| overrides.contains(&Reason::Paused)),

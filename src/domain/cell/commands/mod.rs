@@ -8,8 +8,6 @@ mod node_attestation;
 mod snooze;
 pub mod types;
 
-pub(super) use self::manual_run::OVERRIDABLE_GUARDS;
-
 use super::CellDraft;
 
 /// Executes operator commands.

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use super::{CommandHandler, types::OperatorCommandError};
+use crate::cell::{commands::types::CommandReply, problems::Command};
 use crate::{
     base::{id::MemberName, text, time::Time},
     cell::Cell,
@@ -102,7 +103,7 @@ impl CommandHandler<'_> {
         &mut self,
         said: &Attribution,
         are_others_off: bool,
-    ) -> Result<String, OperatorCommandError> {
+    ) -> Result<CommandReply, OperatorCommandError> {
         let (cell, now) = (&self.draft.cell, self.draft.now);
         let NewHistory { read, previous, .. } = cell.acceptable_history(are_others_off)?;
         let (last_revision, last_seen) = cell.end_of_history(previous);
@@ -137,13 +138,10 @@ impl CommandHandler<'_> {
             }
             self.draft.observer().give_up_former_history(&look, said.clone())
         });
-        let review = loss.map(|loss| {
-            format!(
-                " Review the loss with `quorate why {}`. The last backup of the previous history is kept until 30 \
-                 days after you acknowledge it.",
-                loss.short()
-            )
-        });
-        Ok(reply + &review.unwrap_or_default())
+        let Some(loss) = loss else { return Ok(reply.into()) };
+        let text = format!(
+            "{reply} The last backup of the previous history is kept until 30 days after you acknowledge the loss."
+        );
+        Ok(CommandReply::from(text).then("Review the loss with", Command::ReviewLoss(loss)))
     }
 }

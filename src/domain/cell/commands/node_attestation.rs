@@ -7,15 +7,16 @@
 use std::collections::BTreeMap;
 
 use super::{
-    CommandHandler, OVERRIDABLE_GUARDS,
+    CommandHandler,
     types::{ManualRunRequest, OperatorCommandError},
 };
+use crate::cell::commands::types::CommandReply;
 use crate::{
     base::{
         id::{NodeName, RunId},
         time::Time,
     },
-    cell::{Cell, CellDraft},
+    cell::{Cell, CellDraft, guards::preview::OVERRIDABLE_GUARDS},
     etcd::probe::reading::Reading,
     host::power::PowerState,
     incident::decision::Reason,
@@ -84,7 +85,7 @@ impl CommandHandler<'_> {
         &mut self,
         node: &NodeName,
         said: Attribution,
-    ) -> Result<String, OperatorCommandError> {
+    ) -> Result<CommandReply, OperatorCommandError> {
         let cell = &self.draft.cell;
         if let Some(why) = cell.node_attestation_refusal(node, self.draft.now) {
             return Err(OperatorCommandError::Invalid(why));
@@ -108,11 +109,12 @@ impl CommandHandler<'_> {
         let (state, attested) = (&self.draft.cell.state, &mut self.draft.cell.sight.attested_runs);
         attested.retain(|id, _| state.runs.get(id).is_some_and(Run::is_active));
         attested.insert(run, said);
-        Ok(format!(
-            "{node} is attested as off. Keep it off until {id} has moved its pods. The run fails if the node's address \
-             still answers. Follow it with `quorate runs {id} --watch`.",
-            id = run.short()
-        ))
+        let text = format!(
+            "{node} is attested as off. Keep it off until {} has moved its pods. The run fails if the node's address \
+             still answers.",
+            run.short()
+        );
+        Ok(CommandReply::from(text).then_watch(run))
     }
 
     /// Starts the release of a node's pods, and withdraws the requests for other repairs of that node.

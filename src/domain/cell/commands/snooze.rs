@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use super::{CommandHandler, types::OperatorCommandError};
+use crate::cell::commands::types::CommandReply;
 use crate::{
     base::{
         id::{IncidentId, RunId},
@@ -65,7 +66,7 @@ impl CommandHandler<'_> {
         &mut self,
         incident: IncidentId,
         said: &Attribution,
-    ) -> Result<String, OperatorCommandError> {
+    ) -> Result<CommandReply, OperatorCommandError> {
         let cell = &self.draft.cell;
         let is_held = cell.is_held_by_unhealthy_limit(self.find_idle_incident(incident, None)?);
         let others = cell.state.open_incidents().filter(|other| {
@@ -83,16 +84,17 @@ impl CommandHandler<'_> {
         }
         let id = incident.short();
         Ok(if is_held {
-            format!(
-                "quorate now requests approval to repair {}. Decide with `quorate why {}`.",
-                text::count(others.len() + 1, "node"),
-                self.draft.cell.name()
-            )
+            let text = format!(
+                "quorate now requests approval to repair {}.",
+                text::count(others.len() + 1, "node")
+            );
+            CommandReply::from(text)
+                .then("Decide with", Command::ReviewCluster(self.draft.cell.name().clone()))
         } else {
-            format!(
-                "{id} is retried. Its repair starts unless another guard blocks it, and may request approval. Follow \
-                 it with `quorate why {id}`."
-            )
+            let text = format!(
+                "{id} is retried. Its repair starts unless another guard blocks it, and may request approval."
+            );
+            CommandReply::from(text).then("Follow it with", Command::ReviewIncident(incident))
         })
     }
 

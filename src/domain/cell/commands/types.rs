@@ -4,6 +4,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use crate::cell::problems::Command;
 use crate::{
     base::{
         id::{ClusterName, IncidentId, LossId, MemberName, NodeName, RunId},
@@ -129,10 +130,37 @@ impl AttestationOptions {
 }
 
 /// The reply to a successful command.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq)]
 pub struct CommandReply {
-    /// The message for the operator.
+    /// What has happened.
     pub text: String,
+    /// The run that the command has started.
+    pub started: Option<RunId>,
+    /// What the operator may do next, and the words that lead to it.
+    pub next: Option<(&'static str, Command)>,
+}
+
+impl CommandReply {
+    pub(super) fn then(self, lead: &'static str, command: Command) -> Self {
+        Self { next: Some((lead, command)), ..self }
+    }
+
+    pub(super) fn then_watch(self, run: RunId) -> Self {
+        self.then("Follow it with", Command::WatchRun(run))
+    }
+
+    /// The text, followed by the next command as a terminal needs it.
+    pub fn message(&self) -> String {
+        let next =
+            self.next.as_ref().map(|(lead, command)| format!(" {lead} `{}`.", command.line()));
+        format!("{}{}", self.text, next.unwrap_or_default())
+    }
+}
+
+impl From<String> for CommandReply {
+    fn from(text: String) -> Self {
+        Self { text, started: None, next: None }
+    }
 }
 
 /// Why a command was refused.

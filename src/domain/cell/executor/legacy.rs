@@ -13,7 +13,7 @@ impl RunExecutor<'_> {
         if run.past_return.is_none() {
             let why = "An earlier version of quorate started this run without today's safety checks. It is rolled \
                        back. That version recorded too little to prove that a member is gone, so power off \
-                       each lost member and run `quorate attest CLUSTER MEMBER --gone --despite-data`. A new run then \
+                       each lost member and attest that it is lost. A new run then \
                        starts";
             self.cancel(run.id, why);
             return true;

@@ -28,6 +28,7 @@ use std::time::Duration;
 
 pub use self::approval::evidence_lines;
 use self::in_flight::{ConditionWaitState, InFlightCall, InFlightRunWork, RunObservation, WaitKey};
+pub(super) use self::step::args_from_json;
 use super::{
     CellDraft,
     cleanup::follow_ups,
@@ -49,7 +50,7 @@ use crate::{
     run::{
         event::{Outcome, RunEvent, RunRecord},
         next, parking,
-        state::{LASTING_CHANGES_MARK, Run, Unwind},
+        state::{Run, Unwind},
         todo::WorkItem,
     },
 };
@@ -281,28 +282,20 @@ impl<'d> RunExecutor<'d> {
         }
         self.record_run_event(
             id,
-            RunEvent::UnwindStarted { outcome, failure, undo: true, stop: None },
+            RunEvent::UnwindStarted { outcome, failure, undo: true, stop: None, abandoned: None },
         );
     }
 
     /// If the run has a step whose changes a rollback cannot undo, appends a sentence that names it to `message`.
     /// Returns whether the run may have called an action whose writes are known to survive a rollback.
     fn note_lasting_changes(&self, id: RunId, message: &mut String) -> bool {
-        let (catalogue, run) =
-            (&self.draft.cell.setup.catalogue, self.draft.cell.state.runs.get(&id));
-        let stays = |action: &str| catalogue.get(action).is_some_and(|row| row.stays);
-        // quorate cannot know whether a user's script or request leaves changes, so it only mentions the step.
-        let is_own = |action: &str| {
-            catalogue
-                .get(action)
-                .is_some_and(|row| row.changes_by.is_some() || row.lasts_without_undo)
+        let run = self.draft.cell.state.runs.get(&id);
+        let Some((step, is_known)) = run.and_then(|run| self.draft.cell.lasting_change(run)) else {
+            return false;
         };
-        let staying = run.and_then(|run| run.step_with_possible_effect(stays));
-        if let Some(step) = staying.or_else(|| run?.step_with_permanent_effect(is_own)) {
-            let cause = message.trim_end_matches('.');
-            *message = format!("{cause}. The changes of step {step} {LASTING_CHANGES_MARK}");
-        }
-        staying.is_some()
+        let cause = message.trim_end_matches('.');
+        *message = format!("{cause}. The changes of step {step} cannot be rolled back.");
+        is_known
     }
 
     fn finish_run(&mut self, run: &Run, outcome: Outcome, failure: Option<Failure>) {

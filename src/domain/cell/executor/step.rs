@@ -525,7 +525,7 @@ pub(super) fn args_to_json(call: &Call) -> Json {
 }
 
 /// Converts journalled arguments back to values. A `null` is kept, so that a retry sends the same JSON body.
-pub(super) fn args_from_json(args: &Json) -> BTreeMap<String, Value> {
+pub(in crate::cell) fn args_from_json(args: &Json) -> BTreeMap<String, Value> {
     let fields = args.as_object().into_iter().flatten();
     fields.map(|(name, json)| (name.clone(), Value::from_json_with_nulls(json))).collect()
 }

@@ -1,5 +1,7 @@
 //! Evaluates the guards for the rungs of one incident.
 
+use std::time::Duration;
+
 use super::{
     GuardInputs,
     harm::Harm,
@@ -20,7 +22,7 @@ use crate::{
         Incident,
         backoff::Ledger,
         correlation::Signal,
-        decision::{self, Conflict, Decision, DecisionAction, Facts, OBSERVED_MARKER, Reason},
+        decision::{self, Conflict, Decision, DecisionAction, Facts, Reason},
         guard::Guard,
     },
     inventory::Mode,
@@ -109,6 +111,13 @@ impl<'a, 'r> IncidentGuards<'a, 'r> {
         let playbook = name.and_then(|name| cell.setup.rules.playbooks.get(name));
         let off = rung.map(|rung| self.mode_of(rung)).filter(|it| it.mode == Mode::Observe);
         let mut attempts = cell.attempts_for((response, subject), name, now);
+        // A cooldown keeps unattended repairs from repeating. During an outage, an operator is asked at once.
+        let is_asking = rung.is_some_and(|rung| self.mode_of(rung).mode == Mode::Propose);
+        let mut limits = response.guards.clone();
+        let is_cooling = attempts.last_success().is_some_and(|at| at.after(limits.cooldown) > now);
+        if is_asking && is_cooling && cell.is_outage_of(response, now) {
+            limits.cooldown = Duration::ZERO;
+        }
         if incident.is_retry_due {
             attempts = Ledger { unhealthy_since: attempts.unhealthy_since, ..Ledger::default() };
         }
@@ -141,7 +150,7 @@ impl<'a, 'r> IncidentGuards<'a, 'r> {
                 incident,
                 response,
                 (&self.signals, &self.bindings),
-                (&attempts, &response.guards),
+                (&attempts, &limits),
                 now,
             )
         };
@@ -156,7 +165,7 @@ impl<'a, 'r> IncidentGuards<'a, 'r> {
             off.zip(name).filter(|_| decision.reason == Some(Reason::Observe))
             && matches!(off.by, Decider::Policy(..) | Decider::ExemptLabel)
         {
-            decision.text = format!("{name}{OBSERVED_MARKER}, but it is turned off by {}.", off.by);
+            decision.text = format!("{name} would be run now, but it is turned off by {}.", off.by);
         }
         self.apply_snooze(match rung {
             Some(rung) => escalate_repeated_failures(decision, (response, rung), &attempts),

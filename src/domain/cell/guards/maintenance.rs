@@ -46,7 +46,7 @@ impl Cell {
     }
 
     /// Whether operators may be working on the cluster: it is paused or in a maintenance window.
-    pub(in crate::cell) fn is_paused_or_in_maintenance(&self, now: Time) -> bool {
+    pub fn is_paused_or_in_maintenance(&self, now: Time) -> bool {
         self.state.pause(now).is_some() || self.maintenance_end(None, now).is_some()
     }
 

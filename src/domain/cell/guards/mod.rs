@@ -202,7 +202,7 @@ fn grace_facts(
         is_first: now < first_until || is_unseen,
         verdict: match domain_of(response.about).verdict(cell, &incident.subject) {
             (verdict, _) if verdict.is_empty() => verdict_line(None),
-            (verdict, why) => format!("{verdict}: {why}"),
+            (verdict, why) => format!("{}: {why}", verdict.replace('_', " ")),
         },
         missing: confirms.err().map(|error| missing_reading_or_error(&error)),
     }
@@ -425,13 +425,15 @@ fn loss_budget_guard(
     Some(Guard::LossBudget(loss.map_or_else(unknown, |loss| loss.check_within_budget(budget))))
 }
 
-/// The decision for a manual run: the guards of the response that uses its playbook, except those in `passed_over`.
-pub(super) fn manual_run_decision(
+/// Passes the facts of a manual run to `judge`: those of the guards of the response that uses its playbook, except the
+/// guards in `passed_over`.
+pub(super) fn judge_manual_run<T>(
     cell: &Cell,
     (playbook, plan, aim): (&Playbook, &Plan, &RunSubject<'_>),
     passed_over: &[Reason],
     now: Time,
-) -> Decision {
+    judge: impl FnOnce(&Facts<'_>) -> T,
+) -> T {
     let only_reads = playbook.only_reads();
     let (mut guards, mut ledger) = (decision::no_guards(), Ledger::default());
     if !only_reads && !only_backs_up(&plan.steps) {
@@ -483,7 +485,7 @@ pub(super) fn manual_run_decision(
     let declares =
         GuardInputs { harm, despite_pause, despite_maintenance, only_reads, of_domain, ..declares };
     let pace = (&ledger, &guards);
-    decision::decide(&facts_without_incident(
+    judge(&facts_without_incident(
         cell,
         aim.fault_domain(),
         cell.last_observation(),
@@ -583,7 +585,7 @@ pub(super) fn pause_message(cell: &Cell, now: Time, overridden: Option<&String>)
 
 fn verdict_line(look: Option<&Observation>) -> String {
     look.map_or("not probed yet".to_owned(), |look| {
-        format!("{}: {}", look.judgement.quorum, look.judgement.reason)
+        format!("{}: {}", look.judgement.quorum.label().replace('_', " "), look.judgement.reason)
     })
 }
 

@@ -56,7 +56,7 @@ pub(in crate::cell) fn node_repair_guards(
 
 impl Cell {
     /// Whether an incident needs an operator because too many nodes are unhealthy.
-    pub(in crate::cell) fn is_held_by_unhealthy_limit(&self, incident: &Incident) -> bool {
+    pub fn is_held_by_unhealthy_limit(&self, incident: &Incident) -> bool {
         let (subject, reason) =
             (&incident.subject, incident.standing.as_ref().and_then(|it| it.reason.as_deref()));
         let response =
@@ -132,12 +132,13 @@ fn check_group_unhealthy_limit(
     is_there: impl Fn(&NodeState) -> bool,
 ) -> Result<(), String> {
     let Some(most) = most else { return Ok(()) };
-    let (mut all, mut ill) = (0, 0);
+    let (mut all, mut ill, mut unknown) = (0, 0, 0);
     for (name, node) in nodes.nodes.iter().filter(|(_, node)| is_there(node)) {
         let is_disrupted = disruptions.nodes.contains_key(name);
         if is_disrupted || node.verdict != NodeVerdict::Excluded {
             all += 1;
             ill += usize::from(is_disrupted || node.verdict != NodeVerdict::Ready);
+            unknown += usize::from(!is_disrupted && node.verdict == NodeVerdict::Unknown);
         }
     }
     let most = most.limit_for_total(all);
@@ -146,8 +147,10 @@ fn check_group_unhealthy_limit(
     }
     let together =
         nodes.together.as_ref().map_or(String::new(), |why| format!(" {}", text::sentence(why)));
+    let ill = ill - unknown;
+    let unknown = if unknown > 0 { format!(" and {unknown} are unknown") } else { String::new() };
     Err(format!(
-        "{ill} of {all} nodes in {place} are unhealthy, more than the {most} that `max_unhealthy_nodes` allows. Look \
+        "{ill} of {all} nodes in {place} are unhealthy{unknown}, more than the {most} that `max_unhealthy_nodes` allows. Look \
          for a shared cause first, such as the network plugin, a load balancer or a rollout.{together}"
     ))
 }

@@ -1,68 +1,109 @@
-//! Evaluates the guards for `quorate plan`, without an incident or a grace period.
+//! Plans a manual run and evaluates its guards. `quorate run`, `quorate plan` and the advice share this.
 
-use super::{GuardInputs, conflicting_run, facts_without_incident, playbook_guards};
+use std::{collections::BTreeMap, sync::Arc};
+
+use super::{GuardInputs, judge_manual_run, playbook_guards};
 use crate::{
     base::time::Time,
-    cell::{Cell, policy::Trigger},
+    cell::{Cell, commands::types::OperatorCommandError},
     incident::{
-        backoff::Ledger,
-        decision::{Decision, decide, no_guards},
+        decision::{Decision, Facts, Reason, decide},
         guard_report::{self, GuardResult},
     },
-    inventory::Mode,
-    run::plan::Plan,
+    rules::{expr::Value, playbook::model::Playbook},
+    run::plan::{Plan, RequestedRunSettings},
 };
 
-/// The guards' results for a plan, combined and one by one.
+/// The guards that an operator may override. They are about timing, and never about safety.
+pub const OVERRIDABLE_GUARDS: [Reason; 7] = [
+    Reason::Paused,
+    Reason::Maintenance,
+    Reason::Cooldown,
+    Reason::Tolerance,
+    Reason::Approval,
+    Reason::Backoff,
+    Reason::Attempts,
+];
+
+/// A manual run that has not started.
 #[derive(Clone, Debug)]
-pub struct GuardPreview {
-    /// The decision, which the first blocking guard in `guards` determines.
-    pub decision: Decision,
-    /// The guards behind the decision, in evaluation order.
-    pub guards: Vec<GuardResult>,
-    /// The guards that are shown but do not affect `decision`: the response's rate limits, and those that are left to
-    /// the operator who approves the run.
-    pub beside: Vec<GuardResult>,
+pub struct ManualPlan<'c> {
+    cell: &'c Cell,
+    now: Time,
+    /// Its playbook.
+    pub playbook: Arc<Playbook>,
+    /// Its plan.
+    pub plan: Plan,
 }
 
-/// Evaluates the guards for a plan against the last probe.
-pub fn preview_guards(cell: &Cell, plan: &Plan, now: Time) -> GuardPreview {
-    let aim = cell.manual_plan_subject(plan, now);
-    let declares = |by_person| GuardInputs {
-        by_person,
-        harm: cell.harm_of(plan.destroys, &plan.steps),
-        of_domain: aim.fault_domain_guards(cell, false),
-        ..GuardInputs::at_dispatch(plan.destroys, plan.destroyed.clone(), &plan.steps)
-    };
-    let trigger = Trigger::Schedule(aim.response.map(AsRef::as_ref));
-    let is_unattended = cell.decide_plan_mode(&aim, plan, trigger).is_allowed_by_policy()
-        || cell.inventory().mode == Mode::Auto;
-    let (own, unhurried) = (declares(!is_unattended), (&Ledger::default(), &no_guards()));
-    let facts = facts_without_incident(
-        cell,
-        aim.fault_domain(),
-        cell.last_observation(),
-        &own,
-        now,
-        conflicting_run(
-            cell,
-            &Plan { scope: cell.run_scope(plan, &aim, now), ..plan.clone() },
-            &aim,
-        ),
-        unhurried,
-    );
-    let mut beside = Vec::new();
-    if let Some(response) = aim.response {
-        let mut ledger = cell.attempts_for((response, &aim.subject), Some(&plan.playbook), now);
-        ledger.unhealthy_since = ledger.unhealthy_since.or_else(|| aim.unhealthy_since(cell));
-        beside = guard_report::timing_results(&ledger, &response.guards, now);
+impl Cell {
+    /// Plans a manual run with the parameters that an operator has given.
+    pub fn plan_manual_run(
+        &self,
+        playbook: &str,
+        params: BTreeMap<String, Value>,
+        now: Time,
+    ) -> Result<ManualPlan<'_>, OperatorCommandError> {
+        let found = self.setup.rules.playbooks.get(playbook).cloned();
+        let playbook =
+            found.ok_or_else(|| OperatorCommandError::NotFound(format!("playbook {playbook}")))?;
+        let plan = self.plan(&playbook, self.setup.rules.manual_params(&playbook.name, params));
+        let mut plan = plan.map_err(|wrong| OperatorCommandError::Invalid(wrong.join("; ")))?;
+        plan.ordered = Some(RequestedRunSettings::default()); // An ordered run can pre-empt a request.
+        plan.scope = self.run_scope(&plan, &self.manual_plan_subject(&plan, now), now);
+        Ok(ManualPlan { cell: self, now, playbook, plan })
     }
-    let unasked = playbook_guards(cell, &declares(false), cell.last_observation());
-    let weighed = unasked.iter().filter(|guard| !facts.declared.contains(guard));
-    beside.extend(weighed.map(|guard| GuardResult::from_playbook_guard(guard, now)));
-    GuardPreview {
-        decision: decide(&facts),
-        guards: guard_report::cluster_state_results(&facts),
-        beside,
+}
+
+impl ManualPlan<'_> {
+    fn judge<T>(&self, passed_over: &[Reason], judge: impl FnOnce(&Facts<'_>) -> T) -> T {
+        let aim = self.cell.manual_plan_subject(&self.plan, self.now);
+        judge_manual_run(
+            self.cell,
+            (&self.playbook, &self.plan, &aim),
+            passed_over,
+            self.now,
+            judge,
+        )
+    }
+
+    /// The decision that its start gets with these overrides.
+    pub fn decide(&self, overrides: &[Reason]) -> Decision {
+        self.judge(overrides, decide)
+    }
+
+    /// The overrides with which it starts, or else the decision of a guard that cannot be overridden.
+    pub fn needed_overrides(&self) -> Result<Vec<Reason>, Decision> {
+        let mut overrides = Vec::new();
+        // Each round adds one of the overridable guards, or returns.
+        loop {
+            // `quorate run` has the etcd tools checked first. Without an incident, no probe has done that yet.
+            let decision = self.decide(&[overrides.as_slice(), &[Reason::Capability]].concat());
+            match decision.reason {
+                None => return Ok(overrides),
+                Some(reason)
+                    if OVERRIDABLE_GUARDS.contains(&reason) && !overrides.contains(&reason) =>
+                {
+                    overrides.push(reason);
+                }
+                Some(_) => return Err(decision),
+            }
+        }
+    }
+
+    /// The result of each guard that its start must pass, and of those that are left to its approver.
+    pub fn guard_results(&self) -> (Vec<GuardResult>, Vec<GuardResult>) {
+        let Self { cell, plan, now, .. } = self;
+        self.judge(&[], |facts| {
+            let at_dispatch =
+                GuardInputs::at_dispatch(plan.destroys, plan.destroyed.clone(), &plan.steps);
+            let mut unattended =
+                cell.manual_plan_subject(plan, *now).fault_domain_guards(cell, false);
+            let inputs = GuardInputs { by_person: false, ..at_dispatch };
+            unattended.extend(playbook_guards(cell, &inputs, cell.last_observation()));
+            let weighed = unattended.iter().filter(|guard| !facts.declared.contains(guard));
+            let weighed = weighed.map(|guard| GuardResult::from_playbook_guard(guard, *now));
+            (guard_report::results(facts), weighed.collect())
+        })
     }
 }

@@ -78,10 +78,7 @@ impl Cell {
     }
 
     /// Why only a manual run adds this member back, and the playbook that does so. `None` for any other member.
-    pub(in crate::cell) fn removal_cause_and_remedy(
-        &self,
-        member: &MemberName,
-    ) -> Option<(String, &'static str)> {
+    pub fn removal_cause_and_remedy(&self, member: &MemberName) -> Option<(String, &'static str)> {
         let mut removals = self.reported_removals(&self.last_observation()?.judgement);
         Some((removals.find(|one| one.member == member)?.describe_cause(), self.rejoin_playbook()))
     }

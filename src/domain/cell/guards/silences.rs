@@ -85,12 +85,7 @@ impl Cell {
     }
 
     /// Whether a silence covers the alerts that would open the subject's incident, whether or not they fire.
-    pub(in crate::cell) fn are_alerts_silenced(
-        &self,
-        response: &Response,
-        subject: &Subject,
-        now: Time,
-    ) -> bool {
+    pub fn are_alerts_silenced(&self, response: &Response, subject: &Subject, now: Time) -> bool {
         let signals = subject_signals(self, subject, response, now);
         self.silence_coverage(response, subject, &signals, now) == Coverage::Yes
     }

@@ -249,6 +249,10 @@ impl IncidentHandler<'_> {
         }
         let verdict = (decision.reason == Some(Reason::NotConfirmed))
             .then(|| domain_of(response.about).verdict(&self.draft.cell, &incident.subject).0);
+        let guards = || IncidentGuards::new(&self.draft.cell, incident, response, self.draft.now);
+        let playbook = (decision.reason == Some(Reason::Observe))
+            .then(|| Some(guards().rung()?.1.playbook.clone()))
+            .flatten();
         if same.is_none() {
             let response = incident.subject.response.clone();
             let latency = decision_latency(incident.standing.as_ref(), arrived, self.draft.now);
@@ -258,6 +262,7 @@ impl IncidentHandler<'_> {
             self.draft.notes.extend(skipped);
         }
         let event = IncidentEvent::Decided {
+            playbook,
             action: decision.action.label().into(),
             reason,
             text: decision.text.clone(),
@@ -332,7 +337,7 @@ impl IncidentHandler<'_> {
         let mode = self.configured_mode(id, rung, plan);
         let is_in_doubt = mode == Mode::Auto
             && !rung.is_diagnostic
-            && self.draft.cell.reasons_to_ask(Some(id), plan, self.draft.now).is_some();
+            && !self.draft.cell.reasons_to_ask(Some(id), plan, self.draft.now).is_empty();
         if is_in_doubt { Mode::Propose } else { mode }
     }
 

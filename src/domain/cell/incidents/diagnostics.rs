@@ -18,7 +18,6 @@ use crate::{
     },
     run::{
         event::{Outcome, RunEvent, RunRecord},
-        parking,
         plan::Plan,
         transcript::{bounded, transcript},
     },
@@ -86,7 +85,7 @@ impl IncidentHandler<'_> {
     pub(in crate::cell) fn abandon_parked_diagnostics(&mut self) {
         let state = &self.draft.cell.state;
         let parked = state.open_runs().filter_map(|run| {
-            let cause = parking::cause(run.parked.as_ref().filter(|_| state.is_diagnostic(run))?);
+            let cause = &run.parked.as_ref().filter(|_| state.is_diagnostic(run))?.why;
             Some((run.id, format!("The diagnostic was abandoned instead of being parked: {cause}")))
         });
         for (run, message) in parked.collect::<Vec<_>>() {
@@ -96,6 +95,7 @@ impl IncidentHandler<'_> {
                 failure,
                 undo: true,
                 stop: None,
+                abandoned: None,
             };
             self.draft.apply_record(Record::Run(RunRecord { run, event }));
             self.draft.wake_at(self.draft.now);

@@ -21,6 +21,7 @@ use crate::{
         playbook::model::only_backs_up,
         response::{RepairComponent, Response},
     },
+    run::{event::Outcome, state::Run},
 };
 
 impl Cell {
@@ -151,13 +152,7 @@ impl IncidentHandler<'_> {
         }
         let outcome =
             if is_well { self.outcome_if_healthy(incident) } else { IncidentOutcome::NotConfirmed };
-        let open = self.draft.cell.state.control_plane_run();
-        let is_rebuilt_manually = response.about == RepairComponent::Etcd
-            && open.is_some_and(|run| run.incident.is_none() && run.built.is_some());
-        let is_recovered = is_rebuilt_manually && outcome == IncidentOutcome::RecoveredByItself;
-        let outcome = if is_recovered {
-            IncidentOutcome::Recovered
-        } else if is_deleted
+        let outcome = if is_deleted
             && matches!(outcome, IncidentOutcome::RecoveredByItself | IncidentOutcome::NotConfirmed)
         {
             IncidentOutcome::Deleted
@@ -188,13 +183,31 @@ impl IncidentHandler<'_> {
         true
     }
 
-    /// The outcome of an incident whose subject is healthy again. A backup repairs nothing, so it is left out.
+    /// The outcome of an incident whose subject is healthy again. Only a run that changes the cluster repairs it, which
+    /// a backup or a diagnosis does not. A manual run for the same subject counts too.
     fn outcome_if_healthy(&self, incident: &Incident) -> IncidentOutcome {
-        let is_backup = |run| {
-            self.draft.cell.state.runs.get(run).is_some_and(|run| only_backs_up(&run.plan.steps))
+        let cell = &self.draft.cell;
+        let is_repair = |run: &Run| {
+            let playbook = cell.setup.rules.playbooks.get(&run.plan.playbook);
+            let only_reads = playbook.is_some_and(|it| it.only_reads());
+            !run.plan.is_routine() && !only_backs_up(&run.plan.steps) && !only_reads
         };
-        let runs = incident.runs.iter().filter(|(run, ..)| !is_backup(run)).cloned().collect();
-        Incident { runs, ..incident.clone() }.outcome_if_healthy()
+        let about = cell.response(incident.subject.response.as_str()).map(|it| it.about);
+        let is_manual_repair = |run: &Run| {
+            let aim = cell.subject_of_run(run);
+            run.incident.is_none()
+                && (run.built.is_some() || matches!(run.finished, Some((Outcome::Succeeded, ..))))
+                && is_repair(run)
+                && (Some(aim.about), &aim.subject.labels) == (about, &incident.subject.labels)
+        };
+        let mut recent =
+            cell.state.runs.values().rev().take_while(|run| run.at >= incident.opened_at);
+        if incident.was_confirmed && recent.any(is_manual_repair) {
+            return IncidentOutcome::Recovered;
+        }
+        let runs =
+            incident.runs.iter().filter(|(run, ..)| cell.state.runs.get(run).is_none_or(is_repair));
+        Incident { runs: runs.cloned().collect(), ..incident.clone() }.outcome_if_healthy()
     }
 
     /// Whether the subject names a node that no longer exists. An etcd incident still lasts until etcd is healthy,

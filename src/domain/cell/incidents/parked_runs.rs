@@ -150,12 +150,18 @@ impl IncidentHandler<'_> {
         };
         let why = "quorate abandoned the parked run, because it needs no operator and would block other repairs. It had \
              parked";
-        let cause = run.parked.as_ref().map_or("", parking::cause);
+        let cause = run.parked.as_ref().map_or("", |parked| &parked.why);
         let is_done = parking::is_parked_on_final_cleanup(run);
         let done = if is_done { "All steps completed, and their changes are kept. " } else { "" };
         let failure = Failure::new(ErrorKind::Unavailable, format!("{done}{why}: {cause}"));
         let undo = run.past_return.is_none() && !is_done;
-        let event = RunEvent::UnwindStarted { outcome: Outcome::Parked, failure, undo, stop: None };
+        let event = RunEvent::UnwindStarted {
+            outcome: Outcome::Parked,
+            failure,
+            undo,
+            stop: None,
+            abandoned: None,
+        };
         self.draft.apply_record(Record::Run(RunRecord { run: run.id, event }));
     }
 
@@ -238,7 +244,7 @@ impl IncidentHandler<'_> {
         }
         let why = "The cluster lost quorum while the run was parked. A more urgent repair takes priority.";
         let failure = Failure::new(ErrorKind::RefusedByGuard, why);
-        let event = RunEvent::UnwindStarted { outcome, failure, undo, stop: None };
+        let event = RunEvent::UnwindStarted { outcome, failure, undo, stop: None, abandoned: None };
         self.draft.apply_record(Record::Run(RunRecord { run: id, event }));
     }
 }

@@ -116,11 +116,16 @@ impl IncidentHandler<'_> {
         let Some(run) = run else { return };
         let Some(parked) = &run.parked else { return };
         let Some(why) = self.draft.cell.preemption_reason(run, self.draft.now) else { return };
-        let message =
-            format!("{why} This run was abandoned. It had parked: {}", parking::cause(parked));
+        let message = format!("{why} This run was abandoned. It had parked: {}", parked.why);
         let failure = Failure::new(ErrorKind::RefusedByGuard, message);
         let undo = run.past_return.is_none() && !parking::is_parked_on_final_cleanup(run);
-        let event = RunEvent::UnwindStarted { outcome: Outcome::Parked, failure, undo, stop: None };
+        let event = RunEvent::UnwindStarted {
+            outcome: Outcome::Parked,
+            failure,
+            undo,
+            stop: None,
+            abandoned: None,
+        };
         self.draft.apply_record(Record::Run(RunRecord { run: run.id, event }));
     }
 }

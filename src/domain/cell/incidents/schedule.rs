@@ -14,14 +14,14 @@ use crate::{
     },
     cell::{
         Cell,
-        guards::{decision_with_conflict, manual_run_decision},
+        guards::{decision_with_conflict, judge_manual_run},
         policy::Trigger,
         variables::response_bindings,
     },
     etcd::backups::takes_backups,
     incident::{
         Incident,
-        decision::{DecisionAction, Reason},
+        decision::{DecisionAction, Reason, decide},
     },
     inventory::Mode,
     journal::{record::Record, routine::PendingUpload},
@@ -125,7 +125,7 @@ impl Cell {
         if mode == Mode::Propose && self.would_skip_every_member(&aim, &plan, now) {
             return None;
         }
-        let decision = manual_run_decision(self, (playbook, &plan, &aim), &[], now);
+        let decision = judge_manual_run(self, (playbook, &plan, &aim), &[], now, decide);
         (mode != Mode::Observe && decision.action == DecisionAction::Run).then_some((plan, mode))
     }
 

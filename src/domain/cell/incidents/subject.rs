@@ -18,6 +18,7 @@ use crate::{
     },
     run::{
         plan::Plan,
+        reasons::{ApprovalCause, ApprovalReason},
         state::{Run, StepRun, StepStatus},
     },
 };
@@ -87,7 +88,7 @@ impl<'c> RunSubject<'c> {
     ) -> Vec<Guard> {
         let is_change = |row: &StepRun| matches!(row.stage, StepStatus::Done { changed: true, .. });
         let has_begun = run.non_notification_steps().any(is_change);
-        let shown = run.ask.as_ref().and_then(|(_, ask)| ask.why.as_deref()).unwrap_or_default();
+        let shown = run.ask.as_ref().and_then(|(_, ask)| ask.why()).unwrap_or_default();
         let mut guards = self.fault_domain_guards(cell, false);
         guards.retain(|guard| {
             if has_begun && matches!(guard, Guard::LeftAlone(_)) {
@@ -143,15 +144,19 @@ impl Cell {
         incident: Option<IncidentId>,
         plan: &Plan,
         now: Time,
-    ) -> Option<String> {
+    ) -> Vec<ApprovalReason> {
         let stop = self.reason_to_ask_after_stop(incident, plan, now);
         let incident = incident.and_then(|id| self.state.incidents.get(&id));
         let incident = incident.filter(|_| !only_backs_up(&plan.steps));
         let silence = incident.and_then(|one| self.reason_to_ask_for_silence(&one.subject, now));
         let origin =
             incident.and_then(|one| self.reason_to_ask_for_origin(&one.subject, plan, now));
-        let reasons = self.reason_to_ask_without_monitoring(plan).into_iter().chain(silence);
-        reasons.chain(origin).chain(stop).reduce(|all, one| format!("{all} {one}"))
+        ApprovalReason::collect([
+            (ApprovalCause::Monitoring, self.reason_to_ask_without_monitoring(plan)),
+            (ApprovalCause::Silence, silence),
+            (ApprovalCause::AlertOrigin, origin),
+            (ApprovalCause::Stopped, stop),
+        ])
     }
 
     /// The subject of a manual plan. If several responses use its playbook, one whose fault is confirmed now is

@@ -348,7 +348,7 @@ impl Observer<'_> {
     fn reply_to_probe_waiters(&mut self) {
         for ticket in std::mem::take(&mut self.draft.cell.sight.awaited) {
             let text = format!("{} was probed.", self.draft.cell.name());
-            self.draft.effects.push(Effect::Answer(ticket, Ok(CommandReply { text })));
+            self.draft.effects.push(Effect::Answer(ticket, Ok(CommandReply::from(text))));
         }
     }
 

@@ -217,7 +217,7 @@ impl Observer<'_> {
                 let message = format!("The preflight checks of {name} timed out.");
                 Err(OperatorCommandError::Conflict { message, run: None })
             } else {
-                Ok(CommandReply { text: format!("The preflight checks of {name} are complete.") })
+                Ok(CommandReply::from(format!("The preflight checks of {name} are complete.")))
             };
             self.draft.effects.push(Effect::Answer(ticket, answer));
         }

@@ -1,10 +1,8 @@
 //! The commands that a next step can advise. The CLI prints one as a command line, and the UI as a button.
 
-use std::collections::BTreeMap;
-
+use super::ManualStart;
 use crate::{
-    base::id::{ClusterName, IncidentId, LossId, MemberName, NodeName, PlaybookName, RunId},
-    incident::reason::Reason,
+    base::id::{ClusterName, IncidentId, LossId, MemberName, NodeName, RunId},
     rules::expr::Value,
 };
 
@@ -14,18 +12,15 @@ const REASON_FLAG: &str = "--reason '…'";
 #[derive(Clone, Debug, PartialEq)]
 pub enum Command {
     /// Start a playbook.
-    Run {
-        /// The cluster.
-        cluster: ClusterName,
-        /// The playbook.
-        playbook: PlaybookName,
-        /// The parameters that differ from their defaults.
-        params: BTreeMap<String, Value>,
-        /// The guards that would otherwise refuse it.
-        overrides: Vec<Reason>,
-    },
+    Run(ManualStart),
     /// Approve a run's request, which has this short digest.
     Approve(RunId, String),
+    /// Approve several requests, each with its short digest.
+    ApproveAll(Vec<(RunId, String)>),
+    /// Deny several requests.
+    DenyAll(Vec<RunId>),
+    /// Delete the data that a run has kept.
+    Clean(RunId),
     /// Deny a run's request.
     Deny(RunId),
     /// Deny a run's request, and hold its incident.
@@ -67,6 +62,8 @@ pub enum Command {
     ReviewLoss(LossId),
     /// See a run's progress.
     FollowRun(RunId),
+    /// Keep showing a run's progress.
+    WatchRun(RunId),
     /// See every step of a run.
     InspectRun(RunId),
     /// List a cluster's runs.
@@ -83,9 +80,10 @@ impl Command {
     /// The name used in JSON.
     pub fn label(&self) -> &'static str {
         match self {
-            Self::Run { .. } => "run",
-            Self::Approve(..) => "approve",
-            Self::Deny(_) | Self::Snooze(_) => "deny",
+            Self::Run(_) => "run",
+            Self::Approve(..) | Self::ApproveAll(_) => "approve",
+            Self::Clean(_) => "clean",
+            Self::Deny(_) | Self::DenyAll(_) | Self::Snooze(_) => "deny",
             Self::Retry(_) => "retry",
             Self::Resume(_) => "resume",
             Self::Abandon(_) => "abandon",
@@ -100,6 +98,7 @@ impl Command {
             | Self::ReviewRun(_)
             | Self::ReviewLoss(_) => "review",
             Self::FollowRun(_)
+            | Self::WatchRun(_)
             | Self::InspectRun(_)
             | Self::ListRuns(_)
             | Self::InspectCluster(_) => "inspect",
@@ -111,7 +110,7 @@ impl Command {
     /// The text to paste into a shell. Only [`Command::Shell`] can have several lines.
     pub fn line(&self) -> String {
         match self {
-            Self::Run { cluster, playbook, params, overrides } => {
+            Self::Run(ManualStart { cluster, playbook, params, overrides }) => {
                 let settings = params
                     .iter()
                     .map(|(name, value)| format!("--set {}", quote(&setting(name, value))));
@@ -123,6 +122,16 @@ impl Command {
             Self::Approve(run, digest) => {
                 format!("quorate approve {} --digest {digest} {REASON_FLAG}", run.short())
             }
+            Self::ApproveAll(all) => {
+                let each: Vec<_> =
+                    all.iter().map(|(run, digest)| format!("{}@{digest}", run.short())).collect();
+                format!("quorate approve {} {REASON_FLAG}", each.join(" "))
+            }
+            Self::DenyAll(runs) => {
+                let each: Vec<_> = runs.iter().map(|run| run.short()).collect();
+                format!("quorate deny {} {REASON_FLAG}", each.join(" "))
+            }
+            Self::Clean(run) => format!("quorate runs {} --clean {REASON_FLAG}", run.short()),
             Self::Deny(run) => format!("quorate deny {} {REASON_FLAG}", run.short()),
             Self::Snooze(run) => format!("quorate deny {} --snooze 4h {REASON_FLAG}", run.short()),
             Self::Retry(incident) => format!("quorate retry {} {REASON_FLAG}", incident.short()),
@@ -150,6 +159,7 @@ impl Command {
             Self::ReviewRun(run) => format!("quorate why {}", run.short()),
             Self::ReviewLoss(loss) => format!("quorate why {}", loss.short()),
             Self::FollowRun(run) => format!("quorate runs {}", run.short()),
+            Self::WatchRun(run) => format!("quorate runs {} --watch", run.short()),
             Self::InspectRun(run) => format!("quorate runs {} --full", run.short()),
             Self::ListRuns(cluster) => format!("quorate runs --cluster {cluster}"),
             Self::InspectCluster(cluster) => format!("quorate clusters {cluster}"),
@@ -174,39 +184,6 @@ fn quote(word: &str) -> String {
         return word.to_owned();
     }
     format!("'{}'", word.replace('\'', r"'\''"))
-}
-
-/// A sentence for an operator, with the command that carries it out.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Instruction {
-    /// What to do. If there is a command, the text leads up to it and has no final punctuation.
-    pub text: String,
-    /// The command, if there is one.
-    pub command: Option<Command>,
-}
-
-impl Instruction {
-    /// An instruction without a command.
-    pub fn say(text: impl Into<String>) -> Self {
-        Self { text: text.into(), command: None }
-    }
-
-    /// An instruction with a command.
-    pub fn with(text: impl Into<String>, command: Command) -> Self {
-        Self { text: text.into(), command: Some(command) }
-    }
-
-    /// The instruction as lines of text. A command ends its line, so that it can be pasted.
-    pub fn lines(&self) -> Vec<String> {
-        match &self.command {
-            None => vec![self.text.clone()],
-            Some(Command::Shell(lines)) => {
-                let indented = lines.iter().map(|line| format!("  {line}"));
-                [self.text.clone()].into_iter().chain(indented).collect()
-            }
-            Some(command) => vec![format!("{}: {}", self.text, command.line())],
-        }
-    }
 }
 
 #[cfg(test)]

@@ -1,14 +1,14 @@
 //! The problems that the journal shows: open incidents and runs, what runs have left behind, and holds.
 
-use super::{Impact, Problem, ProblemKind, ProblemSubject, decision_reason};
+use super::{Impact, Problem, ProblemKind, ProblemSubject};
 use crate::{
     base::{text, time::Time},
     cell::Cell,
     etcd::backups::takes_backups,
     incident::{Incident, reason::Reason},
-    journal::record::FollowUpKind,
+    journal::record::{FollowUpKind, FollowUpReport},
     rules::response::{RepairComponent, Response},
-    run::{event::Outcome, parking, state::Run},
+    run::{event::Outcome, state::Run},
 };
 
 /// A scheduled playbook is overdue once it has not succeeded for this many intervals.
@@ -25,25 +25,20 @@ impl Cell {
             || incident.operator_call.is_some()
             || streaks.confirming.progress().samples > 0
             || (response.about.uses_custom_evidence() && streaks.first_sample.is_none());
-        let is_unchecked = decision_reason(incident) == Some(Reason::Unknown);
+        let is_unchecked = incident.decision_reason() == Some(Reason::Unknown);
         if !is_seen && !is_unchecked {
             return None;
         }
         let kind = if is_unchecked { ProblemKind::AlertUnchecked } else { ProblemKind::Incident };
-        let is_running = self.open_run_of(incident).is_some_and(|run| !run.waits_for_operator());
-        let ready_node = subject.node().filter(|node| {
-            response.about == RepairComponent::Node
-                && self.node(node).is_some_and(|it| it.verdict.label() == "ready")
-        });
+        let is_over = streaks.first_sample.is_some() && streaks.confirming.progress().samples == 0;
         let summary = self.custom_alert_status(subject).unwrap_or_else(|| {
             let name = self.subject_name(response.about, subject);
             if is_unchecked {
                 format!("quorate cannot check the alerts of {} for {name}.", response.name)
-            } else if let Some(node) = ready_node.filter(|_| is_running) {
-                format!(
-                    "Node {node} in {} is ready, and its repair has not finished yet.",
-                    self.name()
-                )
+            } else if let Some((_, playbook)) = incident.open_runs().next().filter(|_| is_over) {
+                format!("The repair of {name} with {playbook} has not finished yet.")
+            } else if is_over {
+                format!("{} still has an open incident for {name}.", response.name)
             } else {
                 let described = format!(
                     "{} has an open incident for {name}. {}",
@@ -72,8 +67,7 @@ impl Cell {
         let name = format!("{} in {} ({})", run.plan.playbook, self.name(), run.id.short());
         let (kind, since, summary) = match &run.parked {
             Some(parked) => {
-                let summary =
-                    format!("{name} is parked: {}", text::sentence(parking::cause(parked)));
+                let summary = format!("{name} is parked: {}", text::sentence(&parked.why));
                 (ProblemKind::RunParked, parked.at, summary)
             }
             None if run.is_awaiting_approval() => {
@@ -89,6 +83,14 @@ impl Cell {
         })
     }
 
+    /// What the checks after runs have found. A later rebuild has replaced the data that an earlier comparison read.
+    pub fn current_findings(&self) -> impl Iterator<Item = &FollowUpReport> {
+        self.state.findings.values().filter(|finding| {
+            finding.kind != FollowUpKind::Proof
+                || !self.state.rebuild_losses().any(|loss| loss.run > finding.run)
+        })
+    }
+
     /// Adds the problems whose start the journal's state does not keep.
     pub(super) fn add_undated_journal_problems(&self, now: Time, all: &mut Vec<Problem>) {
         if let Some(pause) = self.state.pause(now) {
@@ -99,7 +101,8 @@ impl Cell {
             );
             all.push(Problem::new(ProblemKind::Paused, ProblemSubject::Cluster, now, summary));
         }
-        let findings = self.state.findings.values();
+
+        let findings = self.current_findings();
         for finding in findings.filter(|finding| finding.kind != FollowUpKind::Leftovers) {
             let summary =
                 format!("After {}: {}", finding.run.short(), text::sentence(&finding.text));

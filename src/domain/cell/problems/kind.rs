@@ -36,156 +36,116 @@ impl Impact {
     }
 }
 
-/// What is wrong. Among problems of equal impact, an earlier kind is listed first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ProblemKind {
+/// Declares each kind with its label, its impact and its title.
+macro_rules! problem_kinds {
+    ($($(#[$doc:meta])* $name:ident $label:literal $impact:ident $title:literal,)*) => {
+        /// What is wrong. Among problems of equal impact, an earlier kind is listed first.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+        pub enum ProblemKind {
+            $($(#[$doc])* $name,)*
+        }
+
+        impl ProblemKind {
+            /// The name used in JSON and metric labels.
+            pub fn label(self) -> &'static str {
+                match self { $(Self::$name => $label,)* }
+            }
+
+            /// How much a problem of this kind usually matters.
+            pub fn impact(self) -> Impact {
+                match self { $(Self::$name => Impact::$impact,)* }
+            }
+
+            /// What a badge says about a cluster whose worst problem this is.
+            pub fn title(self) -> &'static str {
+                match self { $(Self::$name => $title,)* }
+            }
+        }
+    };
+}
+
+problem_kinds! {
     /// The members form two clusters, each with a leader.
-    Split,
+    Split "split" Outage "Split brain",
     /// So many voters are proven down that the others cannot elect a leader.
-    QuorumLost,
+    QuorumLost "quorum_lost" Outage "Quorum lost",
     /// The voters that answer report no leader.
-    NoLeader,
+    NoLeader "no_leader" Outage "No leader",
     /// No voter answers, and no source proves why.
-    NoMemberAnswers,
+    NoMemberAnswers "no_member_answers" Outage "Not serving",
     /// Members report a leader, but no linearizable read succeeds.
-    NotServing,
+    NotServing "not_serving" Outage "Not serving",
     /// etcd rejects writes because of a `NOSPACE` alarm.
-    NoSpace,
+    NoSpace "no_space" Outage "etcd alarm",
     /// etcd rejects writes because of a `CORRUPT` alarm.
-    Corrupt,
+    Corrupt "corrupt" Outage "etcd alarm",
     /// No API server is ready.
-    ApiDown,
+    ApiDown "api_down" Outage "API down",
+    /// quorate has stopped managing the cluster.
+    Unmanaged "unmanaged" AtRisk "Not managed",
+    /// quorate cannot write to its store.
+    StoreFailing "store_failing" AtRisk "Store failing",
     /// The cluster that answers does not continue the history that quorate knows.
-    HistoryChanged,
+    HistoryChanged "history_changed" AtRisk "History changed",
     /// quorate itself may be network-isolated.
-    Isolated,
+    Isolated "isolated" AtRisk "Unknown",
     /// quorate cannot read etcd, which may still serve other clients.
-    EtcdUnknown,
+    EtcdUnknown "etcd_unknown" AtRisk "Unknown",
     /// quorate has never seen a quorum in the cluster.
-    Forming,
+    Forming "forming" AtRisk "Forming",
     /// A voter is not known to follow the leader.
-    MemberDown,
+    MemberDown "member_down" AtRisk "Degraded",
     /// A voter keeps dropping out and coming back.
-    MemberFlapping,
+    MemberFlapping "member_flapping" AtRisk "Member flapping",
     /// An inventory member is not a voter.
-    MemberMissing,
+    MemberMissing "member_missing" AtRisk "Voters missing",
     /// Only some API servers are ready.
-    ApiDegraded,
+    ApiDegraded "api_degraded" AtRisk "API degraded",
     /// quorate cannot read the API servers or the nodes.
-    KubernetesUnknown,
+    KubernetesUnknown "kubernetes_unknown" AtRisk "Kubernetes unknown",
     /// A run that belongs to no other problem is parked.
-    RunParked,
+    RunParked "run_parked" AtRisk "Run parked",
     /// A node is not ready or unreachable.
-    NodeDown,
+    NodeDown "node_down" AtRisk "Nodes not ready",
     /// A node has a condition that calls for a remedy.
-    NodeCondition,
+    NodeCondition "node_condition" AtRisk "Node problems",
     /// A response confirms a fault that no other kind covers, such as that of a user's own alert.
-    Incident,
+    Incident "incident" AtRisk "Incident open",
     /// A possible data loss has not been acknowledged.
-    DataLoss,
+    DataLoss "data_loss" AtRisk "Possible data loss",
     /// An abandoned run has left work for an operator.
-    ManualWork,
+    ManualWork "manual_work" AtRisk "Manual work left",
     /// A check after a run has failed.
-    RecoveryCheck,
+    RecoveryCheck "recovery_check" AtRisk "Check failed",
     /// A run that belongs to no other problem awaits approval.
-    ApprovalNeeded,
+    ApprovalNeeded "approval_needed" Upkeep "Approval needed",
     /// An alert fires, and a reading that would confirm or refute it is missing.
-    AlertUnchecked,
+    AlertUnchecked "alert_unchecked" Upkeep "Alert unchecked",
     /// The circuit breaker is open.
-    BreakerOpen,
+    BreakerOpen "breaker_open" Upkeep "Circuit breaker open",
     /// A finished run has left a node cordoned or tainted. It counts against the disruption budget.
-    NodeOutOfService,
+    NodeOutOfService "node_out_of_service" Upkeep "Node out of service",
     /// Nodes that stay out of service use all of the disruption budget.
-    BudgetUsedUp,
+    BudgetUsedUp "budget_used_up" Upkeep "Budget used up",
     /// The quorum has been repaired as often as `guards.attempts` allows, and the repairs go on.
-    Recurring,
+    Recurring "recurring" Upkeep "Recurring outage",
     /// A scheduled backup or drill has failed, or has not succeeded for two intervals.
-    Overdue,
+    Overdue "overdue" Upkeep "Schedule overdue",
+    /// A notification channel accepts nothing.
+    ChannelFailing "channel_failing" Upkeep "Channel failing",
+    /// The cluster has a fault, and no notification channel is configured.
+    NoChannel "no_channel" Upkeep "No channel",
+    /// The heartbeat alert no longer arrives.
+    HeartbeatMissing "heartbeat_missing" Upkeep "Heartbeat missing",
+    /// A check of `doctor` has failed.
+    CheckFailed "check_failed" Upkeep "Check failed",
     /// A probe has found something that does not change the verdict.
-    Warning,
+    Warning "warning" Upkeep "Warning",
     /// An operator has paused the cluster's repairs.
-    Paused,
+    Paused "paused" Upkeep "Paused",
 }
 
 impl ProblemKind {
-    /// The name used in JSON and metric labels.
-    pub fn label(self) -> &'static str {
-        match self {
-            Self::Split => "split",
-            Self::QuorumLost => "quorum_lost",
-            Self::NoLeader => "no_leader",
-            Self::NoMemberAnswers => "no_member_answers",
-            Self::NotServing => "not_serving",
-            Self::NoSpace => "no_space",
-            Self::Corrupt => "corrupt",
-            Self::ApiDown => "api_down",
-            Self::HistoryChanged => "history_changed",
-            Self::Isolated => "isolated",
-            Self::EtcdUnknown => "etcd_unknown",
-            Self::Forming => "forming",
-            Self::MemberDown => "member_down",
-            Self::MemberFlapping => "member_flapping",
-            Self::MemberMissing => "member_missing",
-            Self::ApiDegraded => "api_degraded",
-            Self::KubernetesUnknown => "kubernetes_unknown",
-            Self::RunParked => "run_parked",
-            Self::NodeDown => "node_down",
-            Self::NodeCondition => "node_condition",
-            Self::Incident => "incident",
-            Self::DataLoss => "data_loss",
-            Self::ManualWork => "manual_work",
-            Self::RecoveryCheck => "recovery_check",
-            Self::ApprovalNeeded => "approval_needed",
-            Self::AlertUnchecked => "alert_unchecked",
-            Self::BreakerOpen => "breaker_open",
-            Self::NodeOutOfService => "node_out_of_service",
-            Self::BudgetUsedUp => "budget_used_up",
-            Self::Recurring => "recurring",
-            Self::Overdue => "overdue",
-            Self::Warning => "warning",
-            Self::Paused => "paused",
-        }
-    }
-
-    /// How much a problem of this kind matters.
-    pub fn impact(self) -> Impact {
-        match self {
-            Self::Split
-            | Self::QuorumLost
-            | Self::NoLeader
-            | Self::NoMemberAnswers
-            | Self::NotServing
-            | Self::NoSpace
-            | Self::Corrupt
-            | Self::ApiDown => Impact::Outage,
-            Self::HistoryChanged
-            | Self::Isolated
-            | Self::EtcdUnknown
-            | Self::Forming
-            | Self::MemberDown
-            | Self::MemberFlapping
-            | Self::MemberMissing
-            | Self::ApiDegraded
-            | Self::KubernetesUnknown
-            | Self::RunParked
-            | Self::NodeDown
-            | Self::NodeCondition
-            | Self::Incident
-            | Self::DataLoss
-            | Self::ManualWork
-            | Self::RecoveryCheck => Impact::AtRisk,
-            Self::ApprovalNeeded
-            | Self::AlertUnchecked
-            | Self::BreakerOpen
-            | Self::NodeOutOfService
-            | Self::BudgetUsedUp
-            | Self::Recurring
-            | Self::Overdue
-            | Self::Warning
-            | Self::Paused => Impact::Upkeep,
-        }
-    }
-
     /// Whether this kind explains why the last probe proved no quorum. A cluster has at most one such problem.
     pub fn is_without_quorum(self) -> bool {
         matches!(
@@ -199,6 +159,16 @@ impl ProblemKind {
                 | Self::EtcdUnknown
                 | Self::Forming
         )
+    }
+
+    /// Whether quorate neither repairs nor observes the cluster, so that its other problems may be out of date.
+    pub fn stops_quorate(self) -> bool {
+        matches!(self, Self::Unmanaged | Self::StoreFailing)
+    }
+
+    /// Whether the last probe of etcd shows it.
+    pub fn is_about_etcd(self) -> bool {
+        self == Self::Split || self.component() == Some(RepairComponent::Etcd)
     }
 
     /// Whether etcd may serve nobody, or rejects all writes.
@@ -234,7 +204,8 @@ impl ProblemKind {
         self.repair().map(|(component, _)| component)
     }
 
-    pub(super) fn responses(self) -> &'static [&'static str] {
+    /// The shipped responses that repair it, the most specific first.
+    pub fn responses(self) -> &'static [&'static str] {
         self.repair().map(|(_, responses)| responses).unwrap_or_default()
     }
 }

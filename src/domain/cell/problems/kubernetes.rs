@@ -71,7 +71,7 @@ impl Cell {
     }
 
     /// A node that an operator or another controller has taken out of service has no problem.
-    fn node_problem(&self, node: &NodeName, state: &NodeState, now: Time) -> Option<Problem> {
+    pub fn node_problem(&self, node: &NodeName, state: &NodeState, now: Time) -> Option<Problem> {
         let record = || self.state.health.get(&ClusterComponent::Node(node.clone()));
         let down_since = || record().map_or(state.since, |record| record.since);
         let disrupted = self.state.disruptions.nodes.get(node);

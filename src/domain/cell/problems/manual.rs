@@ -1,19 +1,22 @@
 //! Finds the manual run that repairs a problem. It passes the checks of `quorate run` before it is advised.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use super::{Command, Problem};
+use super::Problem;
 use crate::{
-    base::time::Time,
+    base::{
+        id::{ClusterName, PlaybookName},
+        time::Time,
+    },
     cell::{
         Cell,
-        commands::OVERRIDABLE_GUARDS,
-        guards::{IncidentGuards, manual_run_decision, rung_params},
+        guards::{IncidentGuards, rung_params},
         variables::{response_bindings, subject_signals},
     },
     incident::{
+        Incident,
         backoff::Subject,
-        decision::{Decision, DecisionAction, Reason},
+        decision::{Decision, Reason},
     },
     rules::{
         expr::Value,
@@ -21,12 +24,27 @@ use crate::{
         response::{Response, Rung},
         vocabulary::ALERT_VARIABLE,
     },
+    run::state::Run,
 };
 
+/// What an operator gives `quorate run`.
+#[derive(Clone, Debug, PartialEq)]
+pub struct ManualStart {
+    /// The cluster.
+    pub cluster: ClusterName,
+    /// The playbook.
+    pub playbook: PlaybookName,
+    /// The parameters that differ from their defaults.
+    pub params: BTreeMap<String, Value>,
+    /// The guards that would otherwise refuse it.
+    pub overrides: Vec<Reason>,
+}
+
 /// Whether an operator can start a repair now.
-pub(super) enum ManualRepair {
-    /// This command starts it.
-    Ready(Command),
+#[derive(Debug)]
+pub enum ManualRepair {
+    /// This starts it.
+    Ready(ManualStart),
     /// A guard that cannot be overridden refuses it.
     Refused(Decision),
     /// Its playbook reads `alert`, which a manual run does not have.
@@ -37,7 +55,7 @@ pub(super) enum ManualRepair {
 
 impl Cell {
     /// The subject under which a response would handle a problem.
-    pub(super) fn subject_for_problem(&self, problem: &Problem, response: &Response) -> Subject {
+    pub fn subject_for_problem(&self, problem: &Problem, response: &Response) -> Subject {
         let label = response.subject.iter().find(|label| *label != "cluster");
         let named =
             label.zip(problem.node()).map(|(label, node)| (label.clone(), node.to_string()));
@@ -46,12 +64,7 @@ impl Cell {
 
     /// The first rung that applies, as a manual run. An incident's ladder is entered at its next rung. Without an
     /// incident, a rung is left out until the problem has lasted for its `after`.
-    pub(super) fn manual_repair(
-        &self,
-        problem: &Problem,
-        response: &Response,
-        now: Time,
-    ) -> ManualRepair {
+    pub fn manual_repair(&self, problem: &Problem, response: &Response, now: Time) -> ManualRepair {
         let incident = problem.incident.and_then(|id| self.state.incidents.get(&id));
         let subject = incident
             .map_or_else(|| self.subject_for_problem(problem, response), |one| one.subject.clone());
@@ -99,7 +112,7 @@ impl Cell {
     }
 
     /// The command that starts a playbook, with the overrides that it needs now.
-    pub(super) fn checked_manual_run(
+    pub fn checked_manual_run(
         &self,
         playbook: &str,
         mut params: BTreeMap<String, Value>,
@@ -122,30 +135,23 @@ impl Cell {
                 params.remove(&param.name);
             }
         }
-        let Ok(mut plan) = self.plan(playbook, rules.manual_params(&playbook.name, params.clone()))
-        else {
+        let Ok(planned) = self.plan_manual_run(playbook.name.as_str(), params.clone(), now) else {
             return ManualRepair::None;
         };
-        let aim = self.manual_plan_subject(&plan, now);
-        plan.scope = self.run_scope(&plan, &aim, now);
-        let mut overrides = Vec::new();
-        // Each round adds one of the overridable guards, or returns.
-        loop {
-            // `quorate run` has the etcd tools checked first. Without an incident, no probe has done that yet.
-            let passed_over = [overrides.as_slice(), &[Reason::Capability]].concat();
-            let decision = manual_run_decision(self, (playbook, &plan, &aim), &passed_over, now);
-            if decision.action == DecisionAction::Run {
-                let (cluster, playbook) = (self.name().clone(), playbook.name.clone());
-                return ManualRepair::Ready(Command::Run { cluster, playbook, params, overrides });
-            }
-            match decision.reason {
-                Some(reason)
-                    if OVERRIDABLE_GUARDS.contains(&reason) && !overrides.contains(&reason) =>
-                {
-                    overrides.push(reason);
-                }
-                Some(_) | None => return ManualRepair::Refused(decision),
-            }
-        }
+        let (cluster, playbook) = (self.name().clone(), playbook.name.clone());
+        planned.needed_overrides().map_or_else(ManualRepair::Refused, |overrides| {
+            ManualRepair::Ready(ManualStart { cluster, playbook, params, overrides })
+        })
+    }
+
+    /// The open run that keeps an incident's next rung from starting.
+    pub fn run_in_the_way(
+        &self,
+        incident: &Incident,
+        response: &Arc<Response>,
+        now: Time,
+    ) -> Option<&Run> {
+        let (_, rung) = IncidentGuards::new(self, incident, response, now).rung()?;
+        self.blocking_run(&self.rung_request(incident.id, response, rung)?).map(|(run, _)| run)
     }
 }

@@ -1,8 +1,7 @@
 //! A cluster's current problems, derived from its last probes and its journal.
 //!
 //! [`Cell::problems`] is the one list that status pages, gauges and notifications show. It depends on no alert and on no
-//! finished run. It is cheap enough to call for every cluster of a fleet. [`Cell::next_step`] evaluates rules and guards,
-//! so call it only for the problems that are shown.
+//! finished run. It is cheap enough to call for every cluster of a fleet. The crate `explain` says what to do about each.
 
 mod command;
 mod etcd;
@@ -11,26 +10,25 @@ mod journal;
 mod kind;
 mod kubernetes;
 mod manual;
-mod next_step;
-mod node_advice;
 mod onsets;
-mod remedies;
 
 use std::collections::BTreeSet;
 
 pub(super) use self::onsets::Onsets;
 pub use self::{
-    command::{Command, Instruction},
+    command::Command,
     kind::{Impact, ProblemKind},
-    next_step::{Handling, NextStep},
+    manual::{ManualRepair, ManualStart},
 };
 use super::Cell;
+use crate::rules::response::Response;
 use crate::{
     base::{
         id::{IncidentId, LossId, MemberName, NodeName, PlaybookName, RunId},
+        text,
         time::Time,
     },
-    etcd::health::warnings::WarningKind,
+    etcd::health::{preflight::Capability, warnings::WarningKind},
     incident::{Incident, reason::Reason},
     rules::response::RepairComponent,
     run::state::Run,
@@ -51,6 +49,8 @@ pub enum ProblemSubject {
     Loss(LossId),
     /// A scheduled playbook.
     Playbook(PlaybookName),
+    /// A check of `doctor`.
+    Check(Capability),
     /// The topic of a warning.
     Topic(WarningKind),
     /// The labels that identify the subject of an incident.
@@ -68,10 +68,22 @@ impl ProblemSubject {
             Self::Run(id) => ("run", id.to_string()),
             Self::Loss(id) => ("loss", id.to_string()),
             Self::Playbook(name) => ("playbook", name.to_string()),
+            Self::Check(check) => ("check", check.label().to_owned()),
             Self::Topic(kind) => ("topic", kind.label().to_owned()),
         };
         vec![(label.to_owned(), value)]
     }
+}
+
+/// What a problem needs from an operator before its repair can go on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OperatorNeed {
+    /// Its run awaits approval.
+    Approval,
+    /// Its run is parked.
+    Parked,
+    /// Its incident has asked for an operator.
+    Decision,
 }
 
 /// Something that is wrong with a cluster now.
@@ -93,11 +105,45 @@ pub struct Problem {
     pub incident: Option<IncidentId>,
     /// The open run that works on it, or that waits for an operator.
     pub run: Option<RunId>,
+    /// What its run or incident needs from an operator.
+    pub need: Option<OperatorNeed>,
+    /// Whether another problem explains it, or says the same.
+    pub is_symptom: bool,
 }
 
 impl Problem {
-    fn new(kind: ProblemKind, subject: ProblemSubject, since: Time, summary: String) -> Self {
-        Self { kind, subject, since, impact: kind.impact(), summary, incident: None, run: None }
+    /// A problem with the usual impact of its kind, and without an incident or a run.
+    pub fn new(kind: ProblemKind, subject: ProblemSubject, since: Time, summary: String) -> Self {
+        let (incident, run, need) = (None, None, None);
+        Self {
+            kind,
+            subject,
+            since,
+            impact: kind.impact(),
+            summary,
+            incident,
+            run,
+            need,
+            is_symptom: false,
+        }
+    }
+
+    /// Its urgency, also among the problems of other clusters. The lowest comes first.
+    pub fn rank(&self) -> u8 {
+        self.impact as u8 * 2 + u8::from(!self.has_waiting_run())
+    }
+
+    /// Whether its run awaits approval or is parked.
+    pub fn has_waiting_run(&self) -> bool {
+        matches!(self.need, Some(OperatorNeed::Approval | OperatorNeed::Parked))
+    }
+
+    /// Whether it is an outage, or stays as it is until an operator acts.
+    pub fn is_pressing(&self) -> bool {
+        let is_unhandled =
+            self.incident.is_none() && self.run.is_none() && self.impact == Impact::AtRisk;
+        let is_urgent = self.impact == Impact::Outage || self.kind == ProblemKind::BreakerOpen;
+        self.need.is_some() || (!self.is_symptom && (is_urgent || is_unhandled))
     }
 
     /// The node that the problem is about.
@@ -107,6 +153,16 @@ impl Problem {
 }
 
 impl Cell {
+    /// Whether the fault that a response repairs is an outage at present.
+    pub(in crate::cell) fn is_outage_of(&self, response: &Response, now: Time) -> bool {
+        let is_its = |it: &Problem| it.kind.responses().contains(&response.name.as_str());
+        response.impact == Impact::Outage
+            || self
+                .observed_problems(now)
+                .iter()
+                .any(|it| it.impact == Impact::Outage && is_its(it))
+    }
+
     /// The cluster's current problems, the most urgent first. Empty if nothing needs attention.
     pub fn problems(&self, now: Time) -> Vec<Problem> {
         let mut all = self.observed_problems(now);
@@ -133,11 +189,28 @@ impl Cell {
         let others = self.state.open_runs().filter(|run| !listed.contains(&run.id));
         all.extend(others.filter_map(|run| self.waiting_run_problem(run)));
         self.add_journal_problems(now, &mut all);
-        let waits = |id| self.state.runs.get(&id).is_some_and(Run::waits_for_operator);
-        all.sort_by_key(|one| {
-            (one.impact, !one.run.is_some_and(waits), one.kind, one.run.is_none(), one.since)
-        });
+        let is_etcd_down = all.iter().any(|it| it.kind.stops_etcd() && it.impact == Impact::Outage);
+        for problem in &mut all {
+            problem.need = self.operator_need(problem);
+            problem.is_symptom |=
+                is_etcd_down && problem.kind.component() == Some(RepairComponent::Api);
+            if problem.need == Some(OperatorNeed::Parked) {
+                problem.impact = problem.impact.min(Impact::AtRisk);
+            }
+        }
+        all.sort_by_key(|one| (one.rank(), one.kind, one.run.is_none(), one.since));
         all
+    }
+
+    fn operator_need(&self, problem: &Problem) -> Option<OperatorNeed> {
+        match problem.run.and_then(|id| self.state.runs.get(&id)) {
+            Some(run) if run.parked.is_some() => Some(OperatorNeed::Parked),
+            Some(run) => run.is_awaiting_approval().then_some(OperatorNeed::Approval),
+            None => {
+                let incident = self.state.incidents.get(&problem.incident?)?;
+                incident.operator_call.as_ref().map(|_| OperatorNeed::Decision)
+            }
+        }
     }
 
     /// The problems whose start only [`Onsets`] knows. Until it is applied, they start at `now`, or earlier if a
@@ -148,8 +221,34 @@ impl Cell {
             self.add_etcd_problems(now, &mut all);
             self.add_kubernetes_problems(now, &mut all);
             self.add_undated_journal_problems(now, &mut all);
+            self.add_failed_checks(now, &mut all);
         }
         all
+    }
+
+    /// Adds a problem for each kind of check that has failed. The check that alerts arrive is left out, because a
+    /// cluster that has always been healthy has never sent one.
+    fn add_failed_checks(&self, now: Time, all: &mut Vec<Problem>) {
+        let mut failed = self.failed_findings(|what| what != Capability::Alerts);
+        failed.dedup_by_key(|first| first.what);
+        // A host or member that is down fails its checks too.
+        let has_fault = all.iter().any(|it| it.kind.component().is_some());
+        for first in failed {
+            let (name, check) = (self.name(), first.what.label());
+            let summary = format!(
+                "Repairs of {name} may fail: the `{check}` check failed for {}. {}",
+                first.of,
+                text::sentence(&first.text)
+            );
+            let is_symptom = has_fault || all.iter().any(|it| it.summary == first.text);
+            let problem = Problem::new(
+                ProblemKind::CheckFailed,
+                ProblemSubject::Check(first.what),
+                now,
+                summary,
+            );
+            all.push(Problem { is_symptom, ..problem });
+        }
     }
 
     /// The open incident of a shipped response for this kind of problem. If no such response is loaded, any confirmed
@@ -168,7 +267,7 @@ impl Cell {
         let open = shipped.filter_map(|response| {
             self.state.open_incident_for(&self.subject_for_problem(problem, response))
         });
-        open.min_by_key(|one| Reason::incident_sort_key(decision_reason(one), one.is_repairing()))
+        open.min_by_key(|one| Reason::incident_sort_key(one.decision_reason(), one.is_repairing()))
     }
 
     /// The incident's open run, or else an open repair that holds or wants the lock on the problem's subject.
@@ -197,9 +296,4 @@ impl Cell {
     fn open_run_of(&self, incident: &Incident) -> Option<&Run> {
         self.state.runs.get(&incident.open_runs().next()?.0)
     }
-}
-
-/// The reason of an incident's current decision.
-fn decision_reason(incident: &Incident) -> Option<Reason> {
-    Reason::parse(incident.standing.as_ref()?.reason.as_deref()?)
 }

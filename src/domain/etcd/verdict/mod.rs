@@ -65,6 +65,18 @@ mod memory;
 mod place;
 mod quiesced;
 mod quorum;
+
+impl MemberState {
+    /// Whether it has exited and still has its own data, so that it only needs to be started.
+    pub fn is_stopped_intact(&self) -> bool {
+        self.alive == Some(false)
+            && self.data == Some(DataState::Present)
+            && self.permanence.is_none()
+            && self.replaced.is_none()
+            && !self.quiesced
+    }
+}
+
 #[cfg(test)]
 mod tests;
 mod words;
@@ -247,7 +259,7 @@ impl Judgement {
     }
 
     /// Whether the verdict is `leaderless_alive`.
-    pub(crate) fn is_leaderless_alive(&self) -> bool {
+    pub fn is_leaderless_alive(&self) -> bool {
         self.quorum == Quorum::LeaderlessAlive
     }
 

@@ -244,7 +244,7 @@ fn observe_mode_only_reports() {
     facts.observes = Some("etcd-start-members".into());
     check_decision(&facts, "skip", Some(Reason::Observe));
     check_text(&facts, &["etcd-start-members", "`mode: propose`"]);
-    assert_eq!(observed_playbook(&decide(&facts).text), Some("etcd-start-members"));
+
     facts.declared.push(Guard::OwnStore(Some("the journal is here")));
     check_decision(&facts, "skip", Some(Reason::OwnStore));
 }

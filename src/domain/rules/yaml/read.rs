@@ -81,6 +81,7 @@ impl<'t> DiagnosticSink<'t> {
             line,
             column,
             help: help.as_deref().map(mask),
+            meant_key: None,
         });
     }
 
@@ -245,6 +246,9 @@ pub fn report_unknown_key(key: &Key, known: &[&str], sink: &mut DiagnosticSink<'
     let was_on = (key.name == "true" && known.contains(&"on"))
         .then(|| "YAML 1.1 tools convert the key `on` to `true`: quote it as \"on\"".to_owned());
     sink.push(&codes::UNKNOWN_KEY, &key.span, message, was_on.or(suggest(&key.name, known)));
+    if let Some(reported) = sink.found.last_mut().filter(|it| it.span == key.span) {
+        reported.meant_key = nearest_name(&key.name, known.iter().copied()).map(Into::into);
+    }
 }
 
 /// A "did you mean" hint if a name is close to `got`, or else a list of the valid names.

@@ -192,6 +192,7 @@ impl RunSimulation<'_> {
                 failure,
                 undo,
                 stop: None,
+                abandoned: None,
             }]);
             return true;
         }
@@ -206,7 +207,13 @@ impl RunSimulation<'_> {
         let past = self.run.past_return.is_some();
         let event = if self.dice.one_in(6) {
             let outcome = Outcome::Parked;
-            RunEvent::UnwindStarted { outcome, failure: tool_failure(), undo: !past, stop: None }
+            RunEvent::UnwindStarted {
+                outcome,
+                failure: tool_failure(),
+                undo: !past,
+                stop: None,
+                abandoned: None,
+            }
         } else {
             let retry = resume::paths_to_retry(&self.run);
             RunEvent::RunResumed { by: "ann".into(), reason: "looked".into(), retry, places: None }
@@ -271,6 +278,7 @@ impl RunSimulation<'_> {
                     failure,
                     undo,
                     stop: None,
+                    abandoned: None,
                 }]);
             }
             WorkItem::Park(parking) => {

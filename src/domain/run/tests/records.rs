@@ -93,15 +93,16 @@ fn approval_shows_only_listed_sections() {
         locations: [].into(),
         newer_backup: None,
     });
-    let whole =
-        ApprovalRequest { loss, evidence: vec!["e".into()], commands: vec!["c".into()], ..*ask };
+    let listing =
+        crate::run::listing::CommandListing { lines: vec!["c".into()], ..ask.listing.clone() };
+    let whole = ApprovalRequest { loss, evidence: vec!["e".into()], listing, ..*ask };
     let whole =
         ApprovalRequest { gist: Some(crate::run::event::ApprovalSummary::default()), ..whole };
     let shown = |show: &[ApprovalSection]| {
         let ask = whole.clone().retain_sections(show);
         assert_eq!(ask.gist.is_some(), show.contains(&ApprovalSection::Evidence));
         assert_eq!(ask.show, show);
-        (ask.loss.is_some(), ask.evidence.len(), ask.commands.len())
+        (ask.loss.is_some(), ask.evidence.len(), ask.listing.lines.len())
     };
     assert_eq!(
         shown(&[ApprovalSection::Evidence, ApprovalSection::Loss, ApprovalSection::Commands]),

@@ -113,10 +113,7 @@ fn park_message_avoids_double_period() {
         [start, RunEvent::StepFailed { step: step_path("a"), failure, last: true }],
     );
     let why = explain_parking(&run, &["no".into()]).why;
-    assert!(
-        why.starts_with("no. Earlier failure in step a: Resume when it has one. Investigate"),
-        "{why}"
-    );
+    assert_eq!(why, "no. Earlier failure in step a: Resume when it has one.");
 }
 
 /// A `finally` entry of one loop item is running when the rollback starts. The run must wait for it before parking.

@@ -102,7 +102,7 @@ async fn deny_nth_approval_request(bed: &EngineHarness, runs: usize) -> String {
     bed.wait_until(7200, "the next question", asks).await;
     let run = bed.runs().await.swap_remove(runs - 1);
     bed.command(OperatorCommand::Deny(run.id, sample_attribution())).await.unwrap();
-    run.ask.unwrap().1.why.unwrap_or_default()
+    run.ask.unwrap().1.why().unwrap_or_default()
 }
 
 /// Covers requirements B15, B16, B17, E21 (tests/README.md).

@@ -93,7 +93,10 @@ async fn propose_asks_before_first_change() {
     bed.advance_secs(60).await;
     assert_eq!(bed.target.effects(), [], "nothing is touched before the yes");
     let ask = run.ask.as_ref().map(|(_, ask)| ask.clone()).unwrap();
-    assert!(ask.commands.iter().any(|line| line.contains("host.service.start m3")), "{ask:#?}");
+    assert!(
+        ask.listing.lines.iter().any(|line| line.contains("host.service.start m3")),
+        "{ask:#?}"
+    );
     bed.approve(&run, None).await.unwrap();
     let run = bed.wait_until_finished_or_parked(300).await;
     assert_eq!(outcome(&run), Some(Outcome::Succeeded));
@@ -154,7 +157,7 @@ async fn only_denial_survives_switch_to_auto() {
         let rests = |run: &Run| run.is_awaiting_approval() || run.finished.is_some();
         bed.wait_until(1500, "another", async |bed| bed.runs().await.get(1).is_some_and(rests))
             .await;
-        let why = bed.runs().await.remove(1).ask.and_then(|(_, ask)| ask.why);
+        let why = bed.runs().await.remove(1).ask.and_then(|(_, ask)| ask.why());
         let denial = "ann denied an earlier request: looked at it";
         assert_eq!(why.as_deref(), is_denied.then_some(denial));
         assert_eq!(bed.target.effect_count("etcd.restore"), usize::from(!is_denied));
@@ -220,7 +223,7 @@ async fn auto_over_budget_requests_approval() {
     bed.target.set_member_state("m1", SimulatedMemberState::Laggard(5));
     bed.send_alert(QUORUM_ALERT, &[], true).await;
     let run = bed.wait_for_approval_request().await;
-    let why = run.ask.as_ref().and_then(|(_, ask)| ask.why.clone()).unwrap();
+    let why = run.ask.as_ref().and_then(|(_, ask)| ask.why()).unwrap();
     assert!(why.starts_with("loss_budget: "), "{why}");
     assert!(run.step("save[m1].snapshot").is_some(), "it is prepared");
     assert!(bed.target.is_member_running("m1"), "and serves");

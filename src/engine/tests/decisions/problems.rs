@@ -6,13 +6,14 @@ use crate::harness::{
 use quorate_domain::{
     cell::{
         commands::types::ManualRunRequest,
-        problems::{Command, Handling, Impact, NextStep, Problem, ProblemKind, ProblemSubject},
+        problems::{Command, Impact, ManualStart, Problem, ProblemKind, ProblemSubject},
     },
     inventory::Mode,
     rules::scenario::state::SimulatedChange,
     run::state::Run,
 };
 use quorate_engine::commands::OperatorCommand;
+use quorate_explain::next::{Handling, NextStep, next_step};
 use quorate_sim::{
     QuotaFullCause, SimulatedMachineState, SimulatedMemberState, SimulatedNodeState,
 };
@@ -30,14 +31,14 @@ fn kinds(bed: &EngineHarness) -> Vec<ProblemKind> {
 }
 
 pub(crate) fn first_step(bed: &EngineHarness) -> NextStep {
-    bed.handle.state().cell("c1").unwrap().next_step(&problems(bed)[0], bed.now())
+    next_step(&bed.handle.state().cell("c1").unwrap(), &problems(bed)[0], bed.now())
 }
 
 /// Starts the first run that a step advises, and returns its playbook.
 async fn run_as_advised(bed: &EngineHarness, step: &NextStep) -> String {
     let mut commands = step.instructions.iter().filter_map(|one| one.command.clone());
-    let Some(Command::Run { cluster, playbook, params, overrides }) =
-        commands.find(|command| matches!(command, Command::Run { .. }))
+    let Some(Command::Run(ManualStart { cluster, playbook, params, overrides })) =
+        commands.find(|command| matches!(command, Command::Run(_)))
     else {
         panic!("no run is advised: {step:?}");
     };

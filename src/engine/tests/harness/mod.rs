@@ -273,6 +273,12 @@ impl EngineHarness {
         self.crash_with_downtime(0).await
     }
 
+    /// Like `crash_and_restart`, after the wall clock was set forward by this many seconds.
+    pub(super) async fn crash_and_step_clock(mut self, seconds: i64) -> Self {
+        self.epoch = Time(self.epoch.0 + seconds * 1000);
+        self.crash_and_restart().await
+    }
+
     /// Like `crash_and_restart`, with this many seconds of downtime.
     pub(super) async fn crash_with_downtime(mut self, seconds: u64) -> Self {
         self.task.abort();
@@ -546,6 +552,17 @@ impl EngineHarness {
     ) -> Result<CommandReply, CommandError> {
         let answer = tokio::time::timeout(Duration::from_hours(1), self.handle.command(command));
         answer.await.expect("an order is answered")
+    }
+
+    /// The next steps that a run's page shows.
+    pub(crate) fn advice_for(&self, run: &Run) -> String {
+        let view = quorate_explain::RunView::detailed(
+            &self.handle.state().cell("c1").unwrap(),
+            run,
+            self.now(),
+        );
+        let steps = quorate_explain::advice::run_steps(&view);
+        steps.iter().flat_map(quorate_explain::NextStepView::lines).collect::<Vec<_>>().join("\n")
     }
 }
 

@@ -115,7 +115,7 @@ async fn approval_covers_only_shown_risks() {
     bed.advance_secs(30).await;
     start_manual_run_with(&bed, "node-replace", &[("node", "n3")], &[]).await.unwrap();
     let run = bed.wait_for_approval_request().await;
-    assert!(run.ask.as_ref().is_some_and(|(_, ask)| ask.why.is_some()));
+    assert!(run.ask.as_ref().is_some_and(|(_, ask)| ask.why().is_some()));
     bed.approve(&run, None).await.unwrap();
     bed.target.wait_for_hung_call().await;
     bed.target.set_member_state("m2", SimulatedMemberState::Stopped);

@@ -5,7 +5,8 @@ use crate::{
     decisions::problems::first_step,
     harness::{EngineHarness, three_member_cluster},
 };
-use quorate_domain::{cell::problems::Instruction, inventory::Mode};
+use quorate_domain::inventory::Mode;
+use quorate_explain::next::Instruction;
 
 #[tokio::test(start_paused = true)]
 async fn manual_run_is_advised_unless_playbook_reads_alert() {

@@ -75,7 +75,7 @@ async fn cycle_request_omits_hosts_that_are_off() {
     bed.target.set_machine_state("m3", SimulatedMachineState::Off);
     approve_and_wait_for_end(&bed, "etcd-power-on").await;
     let run = wait_for_request(&bed, "etcd-power-cycle").await;
-    let why = run.ask.unwrap().1.why.unwrap();
+    let why = run.ask.unwrap().1.why().unwrap();
     assert!(why.contains("h-m2") && !why.contains("h-m3"), "{why}");
 }
 

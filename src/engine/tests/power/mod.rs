@@ -88,8 +88,8 @@ fn assert_failed_with(run: &Run, text: &str) {
 
 #[track_caller]
 fn assert_request_says(run: &Run, text: &str) {
-    let why = run.ask.as_ref().and_then(|(_, request)| request.why.as_deref());
-    assert!(why.is_some_and(|why| why.contains(text)), "{why:?}");
+    let why = run.ask.as_ref().and_then(|(_, request)| request.why());
+    assert!(why.as_ref().is_some_and(|why| why.contains(text)), "{why:?}");
 }
 
 /// The calls of these actions so far, in order, each as its action and subject.

@@ -12,6 +12,7 @@ use quorate_domain::{
     inventory::{Cluster, Mode, PolicyEntry},
     rules::{action::ErrorKind, scenario::state::SimulatedChange},
 };
+use quorate_explain::next::next_step;
 use quorate_sim::{QuotaFullCause, SimulatedMemberState};
 
 const START: &str = "etcd-start-members";
@@ -49,7 +50,7 @@ async fn failed_start_is_retried_and_counted() {
     let pages = incident.timeline.iter().filter(|(_, line)| line.starts_with("ask"));
     assert_eq!(pages.count(), 1, "{:#?}", incident.timeline);
     let (cell, now) = (cell(&bed), bed.now());
-    let advice = cell.next_step(&cell.problems(now)[0], now).instructions;
+    let advice = next_step(&cell, &cell.problems(now)[0], now).instructions;
     assert!(advice[0].text.contains("keeps retrying"), "{advice:#?}");
     bed.target.clear_action_faults("host.service.start");
     wait_until_running(&bed, 1100).await;
@@ -85,7 +86,7 @@ async fn one_clean_stop_holds_back_every_start() {
         kill(&bed, &["m2"]);
         bed.target.stop_member_cleanly("m3");
         let run = wait_for_request(&bed, START).await;
-        let why = run.ask.clone().unwrap().1.why.unwrap();
+        let why = run.ask.clone().unwrap().1.why().unwrap();
         assert!(why.contains("Someone has stopped m3 cleanly"), "{why}");
         bed.advance_secs(3600).await;
         assert_eq!(bed.target.effect_count("host.service.start"), 0);
@@ -117,7 +118,7 @@ async fn policy_starts_cleanly_stopped_members_once() {
     bed.advance_secs(120).await;
     stop();
     let run = wait_for_request(&bed, START).await;
-    let why = run.ask.clone().unwrap().1.why.unwrap();
+    let why = run.ask.clone().unwrap().1.why().unwrap();
     assert!(why.contains("someone has stopped"), "{why}");
     assert!(!bed.target.is_member_running("m2") && !bed.target.is_member_running("m3"));
     bed.approve(&run, None).await.unwrap();

@@ -2,7 +2,9 @@
 
 mod members;
 mod nodes;
+mod paging;
 mod simulation;
+mod statements;
 
 use std::sync::Arc;
 

@@ -10,12 +10,13 @@ use crate::harness::{EngineHarness, HarnessConfig, sample_attribution, shipped_r
 use quorate_domain::{
     cell::{
         commands::types::ManualRunRequest,
-        problems::{Command, Handling, NextStep, Problem},
+        problems::{Command, ManualStart, Problem},
     },
     inventory::{Mode, Triggers},
     rules::{action::ErrorKind, scenario::state::SimulatedChange},
 };
 use quorate_engine::commands::OperatorCommand;
+use quorate_explain::next::{Handling, NextStep, next_step};
 use quorate_sim::{
     QuotaFullCause, SimulatedControllerState, SimulatedMachineState, SimulatedMemberState,
     SimulatedNodeState,
@@ -100,7 +101,10 @@ impl Simulation {
 
     fn steps(&self) -> Vec<(Problem, NextStep)> {
         let (cell, now) = (cell(&self.bed), self.bed.now());
-        cell.problems(now).into_iter().map(|one| (one.clone(), cell.next_step(&one, now))).collect()
+        cell.problems(now)
+            .into_iter()
+            .map(|one| (one.clone(), next_step(&cell, &one, now)))
+            .collect()
     }
 
     fn check_ownership(&self) -> Result<(), String> {
@@ -132,7 +136,9 @@ impl Simulation {
                 if let Command::AttestOff(_, node) = command {
                     bed.target.set_machine_state(node.as_str(), SimulatedMachineState::Off);
                     drop(attest_off(bed, node.as_str()).await);
-                } else if let Command::Run { cluster, playbook, params, overrides } = command {
+                } else if let Command::Run(ManualStart { cluster, playbook, params, overrides }) =
+                    command
+                {
                     let request = ManualRunRequest {
                         cluster,
                         playbook: playbook.to_string(),

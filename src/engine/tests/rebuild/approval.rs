@@ -289,7 +289,7 @@ async fn each_resume_restarts_failing_join() {
 /// the request must explain what happens if they are still running.
 async fn approve_with_unreachable_members(bed: &EngineHarness, members: &[&str]) {
     let run = bed.wait_for_approval_request().await;
-    let why = run.ask.as_ref().and_then(|(_, ask)| ask.why.clone()).unwrap_or_default();
+    let why = run.ask.as_ref().and_then(|(_, ask)| ask.why()).unwrap_or_default();
     for told in members.iter().chain(&["two clusters", "revision 100"]) {
         assert!(why.contains(told), "{told} is not told: {why}");
     }
@@ -458,7 +458,8 @@ async fn early_abandon_rolls_back() {
     let bed = lose_quorum_with_steps(target, steps).await;
     let run = bed.wait_until_finished_or_parked(300).await;
     let parked = run.parked.clone().unwrap();
-    assert!(parked.why.contains("to roll back"), "{}", parked.why);
+    let advice = bed.advice_for(&run);
+    assert!(advice.contains("it is rolled back"), "{advice}");
     assert!(parked.armed.iter().any(|line| line.contains("unmask")), "{:?}", parked.armed);
     bed.command(OperatorCommand::Abandon(run.id, sample_attribution())).await.unwrap();
     bed.wait_until(300, "ends", async |bed| bed.runs().await[0].finished.is_some()).await;

@@ -164,7 +164,8 @@ async fn failed_undo_keeps_member_stopped() {
     assert_eq!((run.state(), run.past_return.clone()), ("parked", None), "{run:?}");
     assert!(!bed.target.is_member_running("m1"), "it does not serve what was restored");
     let why = run.parked.as_ref().expect("parked").why.clone();
-    assert!(why.contains("cleaning up after step") && why.contains("quorate resume"), "{why}");
+    assert!(why.contains("cleaning up after step"), "{why}");
+    assert!(bed.advice_for(&run).contains("quorate resume"));
     bed.command(OperatorCommand::Resume(run.id, sample_attribution())).await.unwrap();
     let run = bed.wait_until_finished_or_parked(600).await;
     assert_eq!(run.state(), "failed", "undone: {run:?}");

@@ -22,7 +22,7 @@ async fn start_alerted(target: FakeTarget, setup: HarnessConfig) -> EngineHarnes
 }
 
 fn reason_for_asking(run: &Run) -> String {
-    run.ask.as_ref().unwrap().1.why.clone().unwrap_or_default()
+    run.ask.as_ref().unwrap().1.why().unwrap_or_default()
 }
 
 fn failure_message(run: Run) -> String {

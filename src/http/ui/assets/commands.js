@@ -55,17 +55,9 @@ async function postEach(form, command, body) {
       refusals.add(error.message);
     }
   }
-  const message = `${command === "approve" ? "Approved" : "Denied"} ${decided} of ${selected.length}.`;
-  if (refusals.size > 0) throw new Error([message, ...refusals].join(" "), { cause: 409 });
-  return { message };
-}
-
-/**
- * Drops the sentences that advise a CLI command. The page itself shows what happens next.
- * @param {string} reply
- */
-function withoutCliAdvice(reply) {
-  return reply.split(/(?<=\.) /).filter((sentence) => !sentence.includes("`quorate ")).join(" ") || reply;
+  const summary = `${command === "approve" ? "Approved" : "Denied"} ${decided} of ${selected.length}.`;
+  if (refusals.size > 0) throw new Error([summary, ...refusals].join(" "), { cause: 409 });
+  return { summary };
 }
 
 /**
@@ -88,9 +80,7 @@ function withCheckboxLabels(form, message) {
 function showError(form, error) {
   const notice = Object.assign(document.createElement("p"), { className: "notice bad", role: "alert" });
   if (error instanceof Error && error.cause) {
-    const hasOverrides = form.elements.namedItem("override") !== null;
-    const advice = hasOverrides ? 'select "$1" under "Override guards"' : "$&";
-    notice.append(withCheckboxLabels(form, error.message.replace(/add `--override (\w+)`/, advice)), " ");
+    notice.append(error.cause === 401 ? "Your session has ended." : withCheckboxLabels(form, error.message), " ");
     const login = Object.assign(document.createElement("a"), { href: loginUrl, textContent: "Log in again" });
     if (error.cause === 401) notice.append(login);
   } else {
@@ -114,10 +104,9 @@ async function submit(form, button) {
     const send = "requests" in form.dataset ? postEach.bind(null, form) : post;
     const answer = await (command ? send(command, bodyOf(form, button)) : request(check));
     form.reset();
-    // The reply starts with the ID of the new run.
-    if (showsRun !== undefined) return location.assign(`/ui/runs/${encodeURIComponent(answer.message.split(" ")[0])}`);
+    if (showsRun !== undefined) return location.assign(`/ui/runs/${encodeURIComponent(answer.run)}`);
     form.closest("dialog")?.close();
-    toast(success ?? withoutCliAdvice(answer.message));
+    toast(success ?? answer.summary);
     await refresh();
   } catch (error) {
     showError(form, error);

@@ -48,8 +48,8 @@ pub(super) async fn page(
         return Ok(response);
     }
     let (rows, next) = find_rows(&api, &filters).await?;
-    let content = (!rows.is_empty())
-        .then(|| table(["Time", "User", "Command", "Reason", "Result"], rows.into_iter()));
+    let content =
+        (!rows.is_empty()).then(|| table(["Time", "User", "Command", "Reason", "Result"], rows));
     let empty = ["No entries", "Commands from this UI, the CLI and the API appear here."];
     Ok(frame(html! {
         (filters.form(&[filters.state_menu("Any state", &RESULTS), filters.period_menu()]))

@@ -10,9 +10,7 @@ use axum::{Extension, extract::State};
 use maud::{Markup, Render as _, html};
 
 use super::{
-    ListFilters, PageResult, ROWS_MAX, attention,
-    condition::{ClusterCondition, ConditionSeverity},
-    invalid_param_error, non_empty,
+    ListFilters, PageResult, ROWS_MAX, attention, invalid_param_error, non_empty,
     shards::{self, RenderedRows, ShardListPart, ShardedList},
 };
 use crate::{
@@ -22,14 +20,18 @@ use crate::{
     ui::{
         layout::{NavSection, live_page},
         widgets::{
-            badge, card, cluster_link, empty_placeholder, link, next_page_link, percent_encode,
-            relative_time, render_labels, table,
+            badge, card, cluster_link, condition_badge, empty_placeholder, level_css_class, link,
+            next_page_link, percent_encode, relative_time, render_labels, table,
+            text_with_code_spans,
         },
     },
 };
-use quorate_domain::cell::Cell;
+use quorate_domain::cell::{Cell, problems::Problem};
 use quorate_engine::state::EngineState;
-use quorate_explain::ClusterView;
+use quorate_explain::{
+    ClusterView,
+    condition::{Condition, ConditionLevel},
+};
 
 /// The rendered cluster list is cached for this many times as long as it took to render, up to `CACHE_TTL_MAX`. A small
 /// fleet renders quickly, so its page is practically always current.
@@ -75,8 +77,8 @@ pub(super) async fn page(
         render(&part, &filters, severity_filter(&filters)?, filters.offset()?, has_no_clusters);
     let body = html! {
         header.title { h1 { "Fleet" } }
-        @if api.handle.state().is_store_failing() {
-            p.notice.bad { "quorate cannot write to its store, so it repairs nothing. Check the store's disk." }
+        @for problem in api.handle.state().server_problems() {
+            p.notice.bad { (text_with_code_spans(&problem.summary)) }
         }
         (super::doctor::reload_error_notice(&api))
         (missing)
@@ -85,10 +87,10 @@ pub(super) async fn page(
     Ok(live_page(&identity, NavSection::Fleet, "Fleet", None, body))
 }
 
-fn severity_filter(filters: &ListFilters) -> Result<Option<ConditionSeverity>, Refusal> {
+fn severity_filter(filters: &ListFilters) -> Result<Option<ConditionLevel>, Refusal> {
     let severity = non_empty(&filters.state).map(|name| {
         let known =
-            ConditionSeverity::ALL.into_iter().find(|one| one.name().eq_ignore_ascii_case(name));
+            ConditionLevel::ALL.into_iter().find(|one| one.name().eq_ignore_ascii_case(name));
         known.ok_or_else(|| invalid_param_error("state", name))
     });
     severity.transpose()
@@ -109,38 +111,46 @@ pub(super) async fn shard_part(
 }
 
 /// Worst first, and within a severity the clusters with incidents.
-fn sort_rank(condition: ClusterCondition, cell: &Cell) -> u8 {
-    condition.0 as u8 * 2 + u8::from(cell.state.open_incidents().next().is_none())
+fn sort_rank(condition: Condition, cell: &Cell) -> u8 {
+    condition.level as u8 * 2 + u8::from(cell.state.open_incidents().next().is_none())
 }
 
 fn filter_and_render_clusters(
     state: &EngineState,
     filters: &ListFilters,
-    severity: Option<ConditionSeverity>,
+    severity: Option<ConditionLevel>,
     window: Range<usize>,
 ) -> ShardListPart {
     let (cells, search) = (state.cells(), filters.search());
     let found = cells.iter().filter(|cell| {
         search.matches(&[("cluster", cell.name().as_str())], &cell.inventory().labels)
     });
-    let mut rated: Vec<_> =
-        found.map(|cell| (ClusterCondition::of_cluster(state, cell), cell.as_ref())).collect();
-    rated.sort_by_cached_key(|(condition, cell)| sort_rank(*condition, cell));
-    let with = |severity: Option<ConditionSeverity>| {
+    let mut rated: Vec<_> = found
+        .map(|cell| {
+            let problems = state.problems(cell);
+            (Condition::new(cell, &problems), cell.as_ref(), problems)
+        })
+        .collect();
+    rated.sort_by_cached_key(|(condition, cell, _)| sort_rank(*condition, cell));
+    let with = |severity: Option<ConditionLevel>| {
         rated
             .iter()
-            .filter(move |(condition, _)| severity.is_none_or(|wanted| wanted == condition.0))
+            .filter(move |(condition, ..)| severity.is_none_or(|wanted| wanted == condition.level))
     };
-    let rows = with(severity).take(window.end).skip(window.start).map(|&(condition, cell)| {
-        (
-            format!("{}{}", sort_rank(condition, cell), cell.name()),
-            cluster_row(state, condition, cell),
-        )
-    });
+    let rows =
+        with(severity).take(window.end).skip(window.start).map(|(condition, cell, problems)| {
+            (
+                format!("{}{}", sort_rank(*condition, cell), cell.name()),
+                cluster_row(state, *condition, cell, problems),
+            )
+        });
     ShardListPart {
         rows: RenderedRows::new(window.start, with(severity).count(), rows),
-        tasks: attention::task_rows(state, rated.iter().map(|(_, cell)| *cell)),
-        severities: ConditionSeverity::ALL.map(|severity| with(Some(severity)).count()),
+        tasks: attention::fleet_rows(
+            rated.iter().map(|(_, cell, problems)| (*cell, &problems[..])),
+            state.now(),
+        ),
+        severities: ConditionLevel::ALL.map(|severity| with(Some(severity)).count()),
         clusters: cells.len(),
     }
 }
@@ -148,7 +158,7 @@ fn filter_and_render_clusters(
 fn render(
     part: &ShardListPart,
     filters: &ListFilters,
-    severity: Option<ConditionSeverity>,
+    severity: Option<ConditionLevel>,
     offset: usize,
     has_no_clusters: bool,
 ) -> Markup {
@@ -157,12 +167,12 @@ fn render(
     html! {
         (attention::tasks_card(&part.tasks))
         nav #totals .totals aria-label="Filter by status" {
-            @for one in [None].into_iter().chain(ConditionSeverity::ALL.map(Some)) {
+            @for one in [None].into_iter().chain(ConditionLevel::ALL.map(Some)) {
                 @let count = one.map_or(part.severities.iter().sum(), |one| part.severities[one as usize]);
-                a.card.(one.filter(|_| count > 0).map_or("neutral", ConditionSeverity::css_class))
-                    href={ "/ui?q=" (percent_encode(&filters.q)) "&state=" (one.map_or("", ConditionSeverity::name).to_lowercase()) }
+                a.card.(one.filter(|_| count > 0).map_or("neutral", level_css_class))
+                    href={ "/ui?q=" (percent_encode(&filters.q)) "&state=" (one.map_or("", ConditionLevel::name).to_lowercase()) }
                     aria-current=[(one == severity).then_some("true")] {
-                    strong { (count) } " " (one.map_or("All", ConditionSeverity::name))
+                    strong { (count) } " " (one.map_or("All", ConditionLevel::name))
                 }
             }
         }
@@ -181,15 +191,22 @@ fn render(
     }
 }
 
-fn cluster_row(state: &EngineState, condition: ClusterCondition, cell: &Cell) -> [Markup; 6] {
+fn cluster_row(
+    state: &EngineState,
+    condition: Condition,
+    cell: &Cell,
+    problems: &[Problem],
+) -> [Markup; 6] {
     let view = ClusterView::summary(state, cell);
-    let since = cell.state.health.values().map(|part| part.since).min();
+    let since = problems.first().map(|problem| problem.since);
+    let incident = problems.iter().find_map(|it| cell.state.incidents.get(&it.incident?));
+    let incident = incident.or_else(|| cell.state.open_incidents().next());
     let nodes: usize = view.node_counts.values().sum();
     [
         cluster_link(&view.name),
         html! {
-            (condition)
-            @if let Some(since) = since.filter(|_| condition.0 != ConditionSeverity::Healthy) {
+            (condition_badge(condition))
+            @if let Some(since) = since.filter(|_| condition.level != ConditionLevel::Healthy) {
                 " " span.muted { (relative_time(since, state.now())) }
             }
         },
@@ -200,7 +217,7 @@ fn cluster_row(state: &EngineState, condition: ClusterCondition, cell: &Cell) ->
         html! {
             @if let Some(run) = cell.state.open_run() {
                 (link("runs", run.id, run.plan.playbook.as_str()))
-            } @else if let Some(incident) = attention::main_incident(cell) {
+            } @else if let Some(incident) = incident.map(|it| cell.open_cause_of(it).unwrap_or(it)) {
                 (link("incidents", incident.id, incident.subject.response.as_str()))
             }
             @if view.runs.len() > 1 { small { (view.runs.len()) " open runs" } }

@@ -25,9 +25,7 @@ use axum::{
 };
 use serde::Deserialize;
 
-use self::clusters::{
-    backups, cluster, condition, doctor, health_chart, members, nodes, policy, short_names,
-};
+use self::clusters::{backups, cluster, doctor, health_chart, members, nodes, policy, short_names};
 use self::incidents::{alert_details, alerts, diagnostics, incident, losses, outages, timeline};
 pub(super) use self::runs::run_form;
 use self::runs::{approval, command_list, progress, queue, requests, run, run_preview};

@@ -21,10 +21,10 @@ use crate::{
     routes::lists,
     ui::{
         layout::{NavSection, live_page},
-        widgets::{badge, cluster_link, format_seconds, link, relative_time, render_labels},
+        widgets::{badge, cluster_link, link, relative_time, render_labels},
     },
 };
-use quorate_domain::base::time::Time;
+use quorate_domain::base::{text, time::Time};
 use quorate_explain::{IncidentView, RunView, queue::QUEUED_STATE};
 use quorate_telemetry::metrics::lists::{INCIDENT_OUTCOMES, INCIDENT_PHASES, RUN_STATES};
 
@@ -123,13 +123,13 @@ fn run_row(run: &RunView, now: Time) -> [Markup; 5] {
             small { (run.id.short()) }
         },
         cluster_link(&run.cluster),
-        badge(run.status_label()),
+        badge(run.badge_label()),
         html! { (relative_time(run.started_at, now)) small.wrap { "by " (run.by) } },
         duration_cell(run.started_at, run.finished_at, now),
     ]
 }
 
 fn duration_cell(start: Time, end: Option<Time>, now: Time) -> Markup {
-    let seconds = end.unwrap_or(now).since(start).as_secs();
-    html! { (format_seconds(seconds)) @if end.is_none() { span.muted { " so far" } } }
+    let took = text::duration(end.unwrap_or(now).since(start));
+    html! { (took) @if end.is_none() { span.muted { " so far" } } }
 }

@@ -78,7 +78,7 @@ impl HoldAnnotation {
 }
 
 /// Advice for a set that is still held although its cluster works.
-pub(super) const GROW_ADVICE: &str = "run `quorate run etcd-grow-statefulset --cluster CLUSTER --reason '…'` to bring back the other pods and release \
+pub(super) const GROW_ADVICE: &str = "run the playbook etcd-grow-statefulset to bring back the other pods and release \
      the StatefulSet";
 
 pub(super) const PVC_DELETION_WARNING: &str = "`persistentVolumeClaimRetentionPolicy.whenScaled` is Delete, so scaling down \

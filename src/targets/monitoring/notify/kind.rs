@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use quorate_domain::cell::problems::Impact;
+use quorate_domain::cell::problems::{Impact, Problem};
 
 /// The severity of a notification, worst first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -19,6 +19,11 @@ pub enum Severity {
 impl Severity {
     /// Every severity, worst first.
     pub const ALL: [Self; 3] = [Self::Critical, Self::Warning, Self::Info];
+
+    /// The severity of a problem. A repair of etcd goes through states in which the quorum is merely unknown.
+    pub fn of(problem: &Problem) -> Self {
+        if problem.kind.is_without_quorum() { Self::Critical } else { problem.impact.into() }
+    }
 
     /// The value of the label `severity`.
     pub fn label(self) -> &'static str {

@@ -5,12 +5,12 @@
 
 use std::collections::BTreeMap;
 
-use super::command_preview;
 use crate::{
     cell::{
         effect::{ActionCallRequest, CallKey, CallPhase, CallSite, Effect},
         executor::RunExecutor,
         input::ActionPhaseOutcome,
+        prediction::predict_remaining,
     },
     etcd::probe::observation::Observation,
     rules::{
@@ -93,7 +93,7 @@ impl RunExecutor<'_> {
         if !collect_action_calls(&run.plan.steps).iter().any(|call| is_described(&call.action)) {
             return previews;
         }
-        let calls = command_preview::remaining_calls(run, &at.path, &self.draft.cell, look, now);
+        let calls = predict_remaining(run, &at.path, &self.draft.cell, look, now).calls;
         let calls = calls.into_iter().filter(|(_, call)| is_described(&call.action));
         for (path, call) in calls.take(PREVIEWS_MAX) {
             let Some(timeout) = run.plan.step(&path).map(|step| step.timeout) else { continue };

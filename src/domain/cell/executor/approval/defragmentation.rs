@@ -1,6 +1,7 @@
 //! The reasons why a defragmentation needs approval even in `auto` mode.
 
 use crate::{
+    base::text,
     cell::{
         Cell,
         policy::{Decider, ModeDecision},
@@ -81,9 +82,10 @@ impl Cell {
         let mut disks = judgement.members.values().filter_map(|member| member.storage);
         let is_scraped = disks.all(|it| it.disk_free_bytes.is_some());
         let space = if is_scraped { SCRAPED_SPACE_MESSAGE } else { UNKNOWN_SPACE_MESSAGE };
-        super::join_reasons(
-            risks.is_space_unknown.then(|| space.to_owned()),
-            risks.has_few_voters.then(|| FEW_VOTERS_MESSAGE.to_owned()),
-        )
+        let reasons = [
+            risks.is_space_unknown.then_some(space),
+            risks.has_few_voters.then_some(FEW_VOTERS_MESSAGE),
+        ];
+        text::paragraph(reasons.into_iter().flatten())
     }
 }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use super::OperatorApprovalNeeded;
 use crate::{
     base::time::Time,
     cell::executor::{MadeProgress, RunExecutor},
@@ -47,15 +46,14 @@ impl RunExecutor<'_> {
         if digest != open.digest || !self.draft.incident_handler().is_still_offered(run) {
             return None;
         }
-        let OperatorApprovalNeeded { why } =
-            self.needs_operator_approval(run, &look, chosen.as_ref()).ok()??;
+        let reasons = self.needs_operator_approval(run, &look, chosen.as_ref()).ok()??;
         // An approval accepts the objections that its request shows, so a new one needs a new request.
-        if why.is_some() && open.why.is_none() {
+        if !reasons.is_empty() && open.reasons.is_empty() {
             return None;
         }
         let mut ask =
             self.build_approval_request(run, at, &look, chosen.as_ref(), (digest, &open.show));
-        ask.why.clone_from(&open.why);
+        ask.reasons.clone_from(&open.reasons);
         ask.changes.clone_from(&open.changes);
         let event = RunEvent::ApprovalAsked { step: at.path.clone(), ask: Box::new(ask) };
         self.record_run_event(run.id, event);

@@ -1,9 +1,7 @@
 //! Requests approval, and checks that it still applies before the point of no return.
 
 mod changes;
-pub mod command_preview;
 pub(in crate::cell) mod defragmentation;
-pub mod dry_run;
 mod expiry;
 mod findings;
 mod power;
@@ -50,7 +48,14 @@ use crate::{
             parse::sha256_hex,
         },
     },
-    run::{event::RunEvent, path::Path, plan::nested_steps, state::Run, todo::LocatedStep},
+    run::{
+        event::RunEvent,
+        path::Path,
+        plan::nested_steps,
+        reasons::{ApprovalCause, ApprovalReason},
+        state::Run,
+        todo::LocatedStep,
+    },
 };
 
 /// The failure message when the cluster's state no longer matches the state that the operator approved.
@@ -134,11 +139,11 @@ impl RunExecutor<'_> {
                     reachable: members_on_reachable_hosts(&look),
                 };
             }
-            Ok(Some(OperatorApprovalNeeded { why })) => {
+            Ok(Some(reasons)) => {
                 let Some(previewed) = self.preview_changes(run, at, &look) else {
                     return ApprovalStatus::Later;
                 };
-                self.request_approval(run, at, (&look, show), why, previewed);
+                self.request_approval(run, at, (&look, show), reasons, previewed);
             }
             Err(failure) => self.fail_unstarted(run, at, failure),
         }
@@ -151,7 +156,7 @@ impl RunExecutor<'_> {
         run: &Run,
         at: &LocatedStep<'_>,
         (look, show): (&Observation, &[ApprovalSection]),
-        why: Option<String>,
+        reasons: Vec<ApprovalReason>,
         PreviewedChanges { changes, failures }: PreviewedChanges,
     ) {
         if let Some((_, failure)) = failures.iter().find(|(step, _)| *step == at.path) {
@@ -160,7 +165,7 @@ impl RunExecutor<'_> {
         let chosen = Self::chosen_survivor(run);
         let digest = digest_with_changes(self.state_digest(run, look, chosen.as_ref()), &changes);
         let mut ask = self.build_approval_request(run, at, look, chosen.as_ref(), (digest, show));
-        (ask.why, ask.changes) = (why, changes);
+        (ask.reasons, ask.changes) = (reasons, changes);
         if let Some(gist) = &mut ask.gist {
             gist.warnings.extend(failures.iter().map(|(step, failure)| {
                 format!(
@@ -173,57 +178,52 @@ impl RunExecutor<'_> {
         self.record_run_event(run.id, event);
     }
 
-    /// Decides whether an operator must approve. `None` lets the run proceed without one.
-    ///
-    /// In `auto` mode, approval is needed if a guard such as the loss budget objects, a backup is newer than the
-    /// survivor, an earlier request was denied, the disruption budget has no room, a power-off may hit the wrong machine,
-    /// or a defragmentation is risky.
-    /// A guard that no approval can satisfy fails the run at once.
+    /// Decides whether an operator must approve, and why. `None` lets the run proceed without one. There are no reasons
+    /// if only the mode requires it. A guard that no approval can satisfy fails the run at once.
     fn needs_operator_approval(
         &mut self,
         run: &Run,
         look: &Observation,
         chosen: Option<&SurvivorChoice>,
-    ) -> Result<Option<OperatorApprovalNeeded>, Failure> {
-        let is_auto = Mode::from(run.mode) == Mode::Auto;
+    ) -> Result<Option<Vec<ApprovalReason>>, Failure> {
+        use ApprovalCause::{Budget, Defragmentation, Denial, Guard, NewerBackup, Power, Stopped};
+        let (is_auto, now) = (Mode::from(run.mode) == Mode::Auto, self.draft.now);
         if is_auto || is_cancellable_rebuild(run) {
             self.recheck_guards(run, look, chosen, true)?;
         }
-        let risks = join_reasons(
-            self.draft.cell.reason_to_ask_for_power(run, self.draft.now),
-            self.draft.cell.reason_to_ask_for_defragmentation(run, &look.judgement),
-        );
+        let cell = &self.draft.cell;
+        let risks = [
+            (Power, cell.reason_to_ask_for_power(run, now)),
+            (Defragmentation, cell.reason_to_ask_for_defragmentation(run, &look.judgement)),
+        ];
         if !is_auto {
-            let shortage = self.draft.cell.budget_warning(run, self.draft.now);
-            let why = join_reasons(self.guard_objections(run, false), shortage);
-            let doubts = self.draft.cell.reasons_to_ask(run.incident, &run.plan, self.draft.now);
-            let why = join_reasons(join_reasons(why, risks), doubts);
-            return Ok(Some(OperatorApprovalNeeded { why }));
+            let limits = [
+                (Guard, self.guard_objections(run, false)),
+                (Budget, cell.budget_warning(run, now)),
+            ];
+            let mut reasons = ApprovalReason::collect(limits.into_iter().chain(risks));
+            reasons.extend(cell.reasons_to_ask(run.incident, &run.plan, now));
+            return Ok(Some(reasons));
         }
-        let stop =
-            self.draft.cell.reason_to_ask_after_stop(run.incident, &run.plan, self.draft.now);
-        let risks = join_reasons(risks, stop);
-        let of_engine = join_reasons(self.draft.reason_to_ask_for_disruption(run), risks);
+        let stop = (Stopped, cell.reason_to_ask_after_stop(run.incident, &run.plan, now));
+        let budget = (Budget, self.draft.reason_to_ask_for_disruption(run));
         let decision = self.guard_decision(run, look, chosen, false);
-        let Some(reason) = decision.reason else {
-            let backup = chosen.filter(|chosen| chosen.has_better_backup);
-            let backup = backup.map(|_| "A backup has newer data than the survivor.".to_owned());
-            let denial = self
-                .denial_in_this_outage(run)
-                .map(|(by, why)| format!("{by} denied an earlier request: {why}"));
-            return Ok(join_reasons(backup.or(denial), of_engine)
-                .map(|why| OperatorApprovalNeeded { why: Some(why) }));
+        let first = if let Some(reason) = decision.reason {
+            let response =
+                self.draft.cell.run_response_and_subject(run).map(|(it, _)| it.name.clone());
+            self.draft
+                .notes
+                .extend(response.map(|response| TelemetryEvent::Skipped { response, reason }));
+            (Guard, Some(format!("{reason}: {}", decision.text)))
+        } else if chosen.is_some_and(|chosen| chosen.has_better_backup) {
+            (NewerBackup, Some("A backup has newer data than the survivor.".to_owned()))
+        } else {
+            let denial = self.denial_in_this_outage(run);
+            (Denial, denial.map(|(by, why)| format!("{by} denied an earlier request: {why}")))
         };
-        let response = self
-            .draft
-            .cell
-            .run_response_and_subject(run)
-            .map(|(response, _)| response.name.clone());
-        self.draft
-            .notes
-            .extend(response.map(|response| TelemetryEvent::Skipped { response, reason }));
-        let why = join_reasons(Some(format!("{reason}: {}", decision.text)), of_engine);
-        Ok(Some(OperatorApprovalNeeded { why }))
+        let reasons =
+            ApprovalReason::collect([first, budget].into_iter().chain(risks).chain([stop]));
+        Ok((!reasons.is_empty()).then_some(reasons))
     }
 
     /// Who denied this playbook during this outage, and why. `None` if nobody did, or if a later run of it was
@@ -251,7 +251,7 @@ impl RunExecutor<'_> {
         let held = guards.iter().filter_map(|guard| guard.blocking_decision(self.draft.now));
         let held =
             held.map(|one| format!("{}: {}", one.reason.map_or("", Reason::label), one.text));
-        held.reduce(|all, one| format!("{} {one}", text::sentence(&all)))
+        text::paragraph(held)
     }
 
     /// The earliest time at which a probe may have started to be used for this approval. A request needs a probe from
@@ -461,19 +461,6 @@ pub(super) enum ApprovalStatus {
     Later,
 }
 
-/// The decision that an operator must approve.
-struct OperatorApprovalNeeded {
-    /// The guard's objection or the warning that makes approval necessary. `None` if only the mode requires it.
-    why: Option<String>,
-}
-
-fn join_reasons(first: Option<String>, second: Option<String>) -> Option<String> {
-    first
-        .into_iter()
-        .chain(second)
-        .reduce(|first, second| format!("{} {second}", text::sentence(&first)))
-}
-
 /// Whether the executor must check for approval before this action, although the playbook has no `approve` step there.
 /// It must if the action changes the cluster, the run needs approval, and no `approve` step has passed or is certain to
 /// follow. `is_in_doubt` says that it needs approval in any mode.
@@ -536,7 +523,7 @@ fn members_on_reachable_hosts(look: &Observation) -> BTreeSet<MemberName> {
 
 /// Whether the approval request showed the operator an objection to the run.
 fn request_showed_objection(run: &Run) -> bool {
-    run.ask.as_ref().is_some_and(|(_, ask)| ask.why.is_some())
+    run.ask.as_ref().is_some_and(|(_, ask)| !ask.reasons.is_empty())
 }
 
 /// Whether this step made the last approval request.

@@ -62,7 +62,7 @@ impl Cell {
                 text::list(partitioned)
             )
         });
-        super::join_reasons(partitioned, unidentified)
+        text::paragraph(partitioned.into_iter().chain(unidentified))
     }
 
     fn is_unidentified(&self, host: &HostName, now: Time) -> bool {

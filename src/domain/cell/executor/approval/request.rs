@@ -1,9 +1,9 @@
 //! Builds an approval request.
 
-use super::{command_preview, members_on_reachable_hosts, summary};
+use super::{members_on_reachable_hosts, summary};
 use crate::{
     base::text,
-    cell::{Cell, commands::attestations, executor::RunExecutor},
+    cell::{Cell, commands::attestations, executor::RunExecutor, prediction::predict_remaining},
     etcd::{health::versions, probe::observation::Observation, verdict::Judgement},
     inventory::Mode,
     rules::{
@@ -70,7 +70,7 @@ impl RunExecutor<'_> {
         let gist = ApprovalSummary { subject, kept, warnings, alerts, queries, ..gist };
         let ask = ApprovalRequest {
             digest,
-            why: None,
+            reasons: Vec::new(),
             survivor: chosen.map(|chosen| chosen.member.clone()),
             show: show.to_vec(),
             loss: self.estimate_loss(chosen),
@@ -84,13 +84,7 @@ impl RunExecutor<'_> {
                 .iter()
                 .map(|left| left.member.into())
                 .collect(),
-            commands: command_preview::remaining_commands(
-                run,
-                &at.path,
-                &self.draft.cell,
-                look,
-                self.draft.now,
-            ),
+            listing: predict_remaining(run, &at.path, cell, look, self.draft.now).listing,
             changes: Vec::new(),
             until: self.draft.now.after(self.approval_timeout(run)),
         };

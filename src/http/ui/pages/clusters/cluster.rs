@@ -13,24 +13,23 @@ use crate::{
         layout::{NavSection, live_page},
         pages::{
             ListFilters, PageResult, ROWS_MAX, attention, backups,
-            condition::ClusterCondition,
             health_chart::{self, ChartWindow},
             members,
             nodes::render_details,
             not_found, outages, policy, queue, requests, run, run_form,
         },
         widgets::{
-            badge, card, definition_entry, empty_placeholder, link, percent_encode, relative_time,
-            render_labels, state_css_class, table, text_with_code_spans, timestamp,
+            badge, card, condition_badge, definition_entry, empty_placeholder, link,
+            percent_encode, relative_time, render_labels, state_css_class, table,
+            text_with_code_spans, timestamp,
         },
     },
 };
-use quorate_domain::{
-    base::{text, time::Time},
-    cell::Cell,
-};
+use quorate_domain::{base::time::Time, cell::Cell};
 use quorate_engine::state::EngineState;
-use quorate_explain::{ClusterView, IncidentView, PolicyView, RunView, problem};
+use quorate_explain::{
+    ClusterView, IncidentView, PolicyView, RunView, condition::Condition, problem,
+};
 
 /// The most closed incidents, and the most finished runs, that are listed.
 const HISTORY_MAX: usize = 10;
@@ -62,12 +61,13 @@ fn render(
     window: &ChartWindow<'_>,
 ) -> Markup {
     let (view, now) = (ClusterView::detailed(state, cell), state.now());
+    let problems = state.problems(cell);
     let finished = cell.state.runs.values().rev().filter(|run| run.finished.is_some());
     let runs: Vec<_> = finished.take(HISTORY_MAX).map(RunView::summary).collect();
     html! {
         header.title {
             nav.crumbs aria-label="Breadcrumbs" { a href="/ui" { "Fleet" } (view.name) }
-            h1 { (view.name) } (ClusterCondition::of_cluster(state, cell))
+            h1 { (view.name) } (condition_badge(Condition::new(cell, &problems)))
             div.actions { (run_form::button(&view.name)) (commands::pause_controls(identity, cell, &view)) }
             p { (problem::describe_etcd(cell)) }
         }
@@ -79,7 +79,7 @@ fn render(
         }
         (render_notices(&view))
         (requests::request_groups_card(identity, &view.request_groups))
-        (attention::cluster_tasks_card(state, cell, None))
+        (attention::cluster_card(cell, problems, now))
         div #overview .columns {
             div.stack {
                 (members::members_card(identity, cell, &view))
@@ -102,7 +102,7 @@ fn render(
 
 fn render_notices(view: &ClusterView) -> Markup {
     html! {
-        @if view.stopped.is_some() { p.notice.bad { (text::sentence(&view.reason)) " Restart quorate." } }
+
         @if let Some(cause) = &view.blind { p.notice.bad { "quorate may be network-isolated: " (cause) } }
         @if let Some(pause) = &view.paused {
             p.notice.warn {

@@ -16,7 +16,6 @@ use quorate_domain::{
     cell::Cell,
     journal::{health::ClusterComponent, health_history::UnhealthyPeriod},
 };
-use quorate_explain::status::verdict_name;
 
 const DEFAULT_PERIOD: &str = "7d";
 
@@ -162,7 +161,7 @@ fn failure_list(periods: &[UnhealthyPeriod], now: Time) -> Markup {
             ClusterComponent::Node(node) => node.as_str(),
             other => bar_name(other),
         };
-        let label = state_label(verdict_name(&period.verdict).unwrap_or(period.verdict.as_str()));
+        let label = state_label(&period.verdict);
         [
             html! { span.wrap { (subject) } },
             html! { span.badge.(css_class(period)) { (label) } },

@@ -8,16 +8,15 @@ use crate::{
     auth::identity::CallerIdentity,
     ui::{
         commands,
-        pages::{
-            condition::ClusterCondition, nodes::render_power, non_empty, short_names::shorten,
-        },
+        pages::{nodes::render_power, non_empty, short_names::shorten},
         widgets::{
-            badge, card, definition_entry, state_css_class, text_with_code_spans, timestamp,
+            badge, card, condition_badge, definition_entry, level_css_class, state_css_class,
+            text_with_code_spans, timestamp,
         },
     },
 };
-use quorate_domain::{cell::Cell, etcd::probe::evidence::DataState, rules::response::Role};
-use quorate_explain::{ClusterView, MemberView};
+use quorate_domain::{cell::Cell, etcd::verdict::MemberState, rules::response::Role};
+use quorate_explain::{ClusterView, MemberView, condition::Condition};
 
 const DIAGRAM_RADIUS: f64 = 76.0;
 
@@ -29,12 +28,13 @@ pub(crate) fn quorum_diagram(cell: &Cell, cluster: &ClusterView) -> Markup {
     if cluster.members.is_empty() {
         return html! {};
     }
-    let (alive, voters, condition) =
-        (cluster.alive, cluster.voters, ClusterCondition::of_etcd(cell));
+    let problems = cell.problems(cluster.looked_at.unwrap_or_default());
+    let condition = Condition::new(cell, problems.iter().filter(|it| it.kind.is_about_etcd()));
+    let (alive, voters) = (cluster.alive, cluster.voters);
     let count = f64::from(u32::try_from(cluster.members.len()).unwrap_or(u32::MAX));
     let body = html! {
         figure.quorum {
-            svg.(condition.0.css_class()) viewBox="-150 -120 300 240" role="img" aria-label={ (alive) " of " (voters) " voters up" } {
+            svg.(level_css_class(condition.level)) viewBox="-150 -120 300 240" role="img" aria-label={ (alive) " of " (voters) " voters up" } {
                 circle.ring r=(DIAGRAM_RADIUS) {}
                 text.count y="0" { (alive) " of " (voters) }
                 text y="18" { "voters up" }
@@ -43,7 +43,7 @@ pub(crate) fn quorum_diagram(cell: &Cell, cluster: &ClusterView) -> Markup {
                 }
             }
             figcaption {
-                (condition) " Quorum needs " (voters / 2 + 1) "."
+                (condition_badge(condition)) " Quorum needs " (voters / 2 + 1) "."
                 @if let Some(leader) = &cluster.leader { " " (leader) " is the leader." }
                 @if cluster.members.iter().any(|member| member.quiesced) {
                     p { "Members under repair are shown as last probed." }
@@ -63,12 +63,7 @@ fn with_short_names(cluster: &ClusterView) -> impl Iterator<Item = (&MemberView,
 /// shown as `stopped_intact`.
 fn display_state<'a>(cell: &Cell, member: &'a MemberView) -> &'a str {
     let judged = cell.last_observation().and_then(|look| look.judgement.members.get(&member.name));
-    let is_intact = judged.is_some_and(|it| {
-        it.data == Some(DataState::Present)
-            && it.permanence.is_none()
-            && it.replaced.is_none()
-            && !it.quiesced
-    });
+    let is_intact = judged.is_some_and(MemberState::is_stopped_intact);
     if member.state == "gone" && is_intact { STOPPED_INTACT_STATE } else { &member.state }
 }
 

@@ -2,7 +2,6 @@
 
 pub(super) mod backups;
 pub(super) mod cluster;
-pub(super) mod condition;
 pub(super) mod doctor;
 pub(super) mod health_chart;
 pub(super) mod members;

@@ -133,7 +133,7 @@ fn alert_row(state: &EngineState, alert: &Alert) -> [Markup; 4] {
         @if let Some(incident) = incident {
             (link("incidents", incident.id, incident.response.as_str())) " "
             (badge(incident.status_label()))
-            @if incident.runs.is_empty() { p { (text_with_code_spans(&status::incident_status(&incident))) } }
+            @if incident.runs.is_empty() { p { (text_with_code_spans(&status::incident_status(&incident).without_code())) } }
         } @else {
             (status::alert_status(&view, !view.responses.is_empty()))
         }

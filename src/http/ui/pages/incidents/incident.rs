@@ -54,15 +54,9 @@ pub(crate) async fn page(
         }
         @if let Some(report) = &report { (duration_card(report)) }
         @if let Some(outage) = why.outage() { (outages::cause_notice(outage, incident.id)) }
-        // Except for a user's own alert, show what needs attention in the whole cluster: the run that waits for an
-        // operator may belong to another incident of the same outage.
-        @if is_own_alert {
-            (attention::own_tasks_card(state, &cell, incident.id))
-        } @else if cell.state.open_run().is_some() || !why.losses.is_empty() || attention::is_outage(state, &cell) {
-            (attention::cluster_tasks_card(state, &cell, Some(incident.id)))
-        }
+        (attention::incident_card(state, &cell, incident.id, is_own_alert))
         @if is_open && !is_own_alert { (crate::ui::pages::requests::request_groups_card(&identity, &cluster.request_groups)) }
-        p.notice.info { (text_with_code_spans(&why.summary)) }
+        p.notice.info { (text_with_code_spans(&status::summary(&why).without_code())) }
         // After an earlier run, the summary is about that run.
         @if let Some(entry) = incident.queue.as_ref().filter(|entry| entry.run.is_none() && !why.runs.is_empty()) {
             p.notice.info { (text_with_code_spans(&entry.describe())) }
@@ -126,7 +120,7 @@ fn response_card(why: &WhyView, incident: &IncidentView) -> Markup {
         p { (response.description) " " (runbooks::runbook_link(response.name.as_str())) }
         dl.facts {
             (definition_entry("Subject", (!incident.subject.is_empty()).then(|| render_labels(&incident.subject))))
-            (definition_entry("Decision", status::current_decision_status(incident).filter(|_| incident.outcome.is_none()).as_deref().map(text_with_code_spans)))
+            (definition_entry("Decision", status::current_decision_status(incident).filter(|_| incident.outcome.is_none()).map(|it| text_with_code_spans(&it.without_code()))))
             (definition_entry("Playbooks", Some(text::list(&response.ladder))))
         }
         details { summary { "Condition that confirms the alert" } pre { (response.confirm) } }

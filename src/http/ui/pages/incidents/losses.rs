@@ -22,12 +22,12 @@ use crate::{
         },
         widgets::{
             badge, breadcrumbs, card, cluster_link, definition_entry, link, paragraphs,
-            relative_time, render_next_steps, text_with_code_spans, timestamp, with_unbroken_times,
+            relative_time, render_next_steps, text_with_code_spans, text_with_times, timestamp,
         },
     },
 };
-use quorate_domain::base::{text, time::Time};
-use quorate_explain::{LossBounds, LossView, advice};
+
+use quorate_explain::{LossView, advice};
 
 pub(crate) async fn shard_part(
     api: &ApiState,
@@ -41,7 +41,7 @@ pub(crate) async fn shard_part(
             link("losses", loss.id, loss.id.short()),
             cluster_link(&loss.cluster),
             badge(&loss.state),
-            loss_headline(&loss.bounds, now),
+            text_with_times(&loss.bounds.text),
             relative_time(loss.at, now),
         ];
         (loss.id.to_string(), cells)
@@ -101,19 +101,6 @@ pub(crate) async fn detail_page(
     Ok(live_page(&identity, NavSection::Losses, &title, Some(loss.cluster.as_str()), body))
 }
 
-/// The loss in one sentence. The date is left out if both ends of the window are today.
-pub(crate) fn loss_headline(bounds: &LossBounds, now: Time) -> Markup {
-    let now = text::time(now);
-    let today = now.split_inclusive('T').next().unwrap_or_default();
-    if bounds.text.matches(today).count() != 2 {
-        return with_unbroken_times(&bounds.text);
-    }
-    let words = bounds.text.split(' ').map(|word| {
-        word.strip_prefix(today).map_or_else(|| word.to_owned(), |time| time.replace('Z', " UTC"))
-    });
-    html! { (words.collect::<Vec<_>>().join(" ")) }
-}
-
 /// The advice to acknowledge the loss, which here needs no link.
 fn next_step_card(loss: &LossView) -> Markup {
     render_next_steps(advice::loss_steps(loss).pop().as_slice(), &format!("/ui/losses/{}", loss.id))
@@ -122,7 +109,7 @@ fn next_step_card(loss: &LossView) -> Markup {
 fn loss_extent_card(identity: &CallerIdentity, loss: &LossView) -> Markup {
     let (bounds, is_open) = (&loss.bounds, loss.state == "possible");
     let body = html! {
-        p.message.loss[is_open] { (with_unbroken_times(&bounds.text)) }
+        p.message.loss[is_open] { (text_with_times(&bounds.text)) }
         dl.facts {
             dt { "Kept" } dd { "Revision " (loss.retained_revision) " from " (loss.survivor) }
             dt { "Last seen" } dd { "Revision " (bounds.last_seen_revision) }

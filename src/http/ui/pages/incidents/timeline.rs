@@ -4,7 +4,7 @@ use maud::{Markup, html};
 
 use crate::ui::{
     pages::approval::render_changes,
-    widgets::{card, format_seconds, text_with_code_spans, timestamp, with_unbroken_times},
+    widgets::{card, format_seconds, text_with_code_spans, text_with_times, timestamp},
 };
 use quorate_domain::base::text::capitalize;
 use quorate_explain::incident_report::IncidentReportView;
@@ -35,8 +35,8 @@ pub(crate) fn duration_card(report: &IncidentReportView) -> Markup {
                 }
             }
             // While the incident is open, the page's heading states the problem.
-            @if report.outcome.is_some() { p { (with_unbroken_times(&report.summary.failure)) } }
-            @if report.impact.outage_seconds.is_some_and(|seconds| seconds > 0.0) { p { (with_unbroken_times(&report.summary.duration)) } }
+            @if report.outcome.is_some() { p { (text_with_times(&report.summary.failure)) } }
+            @if report.impact.outage_seconds.is_some_and(|seconds| seconds > 0.0) { p { (text_with_times(&report.summary.duration)) } }
             (render_changes(&report.changes))
         }
     }
@@ -55,7 +55,7 @@ pub(crate) fn timeline_card(report: &IncidentReportView) -> Markup {
                 li.(if is_own { "info" } else { "neutral" }) {
                     p.wrap {
                         @if is_own && report.has_own_backticks(&entry.text) { (text_with_code_spans(&entry.text)) }
-                        @else { (with_unbroken_times(&entry.text)) }
+                        @else { (text_with_times(&entry.text)) }
                     }
                     small { (timestamp(entry.at)) }
                 }

@@ -7,17 +7,15 @@ use crate::{
     auth::identity::CallerIdentity,
     ui::{
         commands::{attest_off_control, controls_for_role, reason_field},
-        pages::{
-            command_list::render_command_phases, diagnostics::render_diagnostics, losses, non_empty,
-        },
+        pages::{command_list::render_command_phases, diagnostics::render_diagnostics, non_empty},
         widgets::{
-            countdown, definition_entry, format_seconds, paragraphs, text_with_code_spans,
+            countdown, definition_entry, paragraphs, text_with_code_spans, text_with_times,
             timestamp,
         },
     },
 };
 use quorate_domain::{base::time::Time, rules::response::Role};
-use quorate_explain::{ApprovalRequestView, ChangeView, RunView};
+use quorate_explain::{ApprovalRequestView, ChangeView, FactKind, RunView};
 
 pub(crate) struct ApprovalCard<'a> {
     pub(crate) run: &'a RunView,
@@ -72,43 +70,40 @@ impl ApprovalCard<'_> {
 
     /// Includes every warning. Only supporting detail is folded away.
     fn render_summary(&self) -> Markup {
-        let (ask, gist) = (self.ask, self.ask.gist.clone().unwrap_or_default());
-        let prefix = ask.survivor.as_ref().map(|name| format!("{name}: "));
-        let (notes, warnings): (Vec<_>, Vec<_>) = gist
-            .warnings
-            .into_iter()
-            .partition(|line| prefix.as_ref().is_some_and(|prefix| line.starts_with(prefix)));
-        let duration =
-            ask.takes_seconds.map(|count| format!("About {}", format_seconds(count.max(1))));
+        let (ask, facts) = (self.ask, self.ask.facts());
+        let of = |kind| facts.iter().filter(move |fact| fact.kind == kind);
+        let listed = facts.chunk_by(|one, next| one.kind == next.kind).filter(|group| {
+            !matches!(
+                group[0].kind,
+                FactKind::PastDenial | FactKind::Alternative | FactKind::Verdict
+            )
+        });
+        let may_lose = ask.loss.as_ref().is_some_and(|loss| loss.upper != Some(0));
         html! {
-            @for denial in &ask.earlier_denials { p.notice.bad { strong { "Past denial: " } (denial.describe()) } }
+            @for denial in of(FactKind::PastDenial) {
+                p.notice.bad { strong { "Past denial: " } (text_with_times(&denial.text)) }
+            }
             dl.facts {
                 (definition_entry("Action", non_empty(&self.run.description)))
-                (definition_entry("Effect", (!ask.changes.is_empty()).then(|| render_changes(&ask.changes))))
-                (definition_entry("Needed because", ask.why.as_deref().map(text_with_code_spans)))
-                // The heading already states the subject and the readings of a user's own alert.
-                @if gist.alerts.is_empty() {
-                    (definition_entry("Subject", gist.subject))
-                    (definition_entry("Query", paragraphs(&gist.queries)))
-                }
-                (definition_entry("Not serving", paragraphs(&gist.away)))
-                @if let Some((survivor, prefix)) = ask.survivor.as_ref().zip(prefix) {
-                    dt { "Survivor" }
+                @for group in listed {
+                    dt { (group[0].kind.label()) }
                     dd {
-                        strong { (survivor) }
-                        @if let Some(revision) = gist.kept { " at revision " (revision) }
-                        @for note in &notes { "; " (&note[prefix.len()..]) }
+                        @match group[0].kind {
+                            FactKind::Effect => (render_changes(&ask.changes)),
+                            FactKind::DataLoss => {
+                                p.message.loss[may_lose] { (text_with_times(&group[0].text)) }
+                                @for caveat in &group[0].details { small { (text_with_code_spans(caveat)) } }
+                            },
+                            FactKind::Subject | FactKind::Query => @for fact in group { p { (fact.text) } },
+                            _ => @for fact in group { p { (text_with_code_spans(&fact.text)) } },
+                        }
                     }
                 }
-                @if let Some(loss) = &ask.loss {
-                    dt { "Data loss" }
-                    dd { p.message.loss[loss.upper != Some(0)] { (losses::loss_headline(loss, self.now)) } @for caveat in &ask.caveats { small { (text_with_code_spans(caveat)) } } }
-                }
-                (definition_entry("Warning", (!warnings.is_empty()).then(|| html! { @for warning in &warnings { p { (text_with_code_spans(warning)) } } })))
                 (definition_entry("Evidence", paragraphs(&ask.evidence).filter(|_| ask.gist.is_none())))
-                (definition_entry("Duration", duration.as_ref().or(ask.takes.as_ref())))
             }
-            @if let Some(alternative) = gist.instead { p.notice.info { strong { "Alternative: " } (text_with_code_spans(&alternative)) } }
+            @for fact in of(FactKind::Alternative) {
+                p.notice.info { strong { "Alternative: " } (text_with_code_spans(&fact.text)) }
+            }
         }
     }
 
@@ -150,7 +145,7 @@ impl ApprovalCard<'_> {
                     (definition_entry("Verdict", ask.gist.as_ref().and_then(|gist| non_empty(&gist.verdict))))
                     (definition_entry("Evidence", paragraphs(&ask.evidence)))
                     (definition_entry("Loss bounds", ask.loss.as_ref().and_then(|loss| paragraphs(&loss.rests_on))))
-                    (definition_entry("Estimate", ask.takes.as_ref()))
+
                     dt { "CLI" } dd { code { (ask.granting_command(self.run).line()) } }
                 }
             }

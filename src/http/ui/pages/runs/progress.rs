@@ -70,7 +70,11 @@ fn render_phase(
     now: Time,
 ) -> Markup {
     let step = run.steps.iter().find(|step| Some(&step.path) == phase.step.as_ref());
-    let end = if phase.state == "running" { Some(now) } else { phase.updated_at };
+    let end = if matches!(&*phase.state, "running" | "awaiting_approval") {
+        Some(now)
+    } else {
+        phase.updated_at
+    };
     // An approval step is recorded only when it is answered, so its own times omit the wait.
     let is_request = |one: &PhaseView| one.title == PhaseView::APPROVAL_TITLE;
     let is_only_request =

@@ -14,11 +14,12 @@ use crate::{
         layout::{NavSection, live_page},
         pages::{
             PageResult, alerts, approval::ApprovalCard, incident::is_about_etcd, load_explanation,
-            losses, members, not_found, progress,
+            members, not_found, progress,
         },
         widgets::{
             badge, breadcrumbs, card, cluster_link, definition_entry, link, relative_time,
-            render_next_steps, state_css_class, table, text_with_code_spans, timestamp,
+            render_next_steps, state_css_class, table, text_with_code_spans, text_with_times,
+            timestamp,
         },
     },
 };
@@ -61,12 +62,12 @@ pub(crate) async fn page(
                 @if let Some(incident) = run.incident { (link("incidents", incident, "Incident")) }
                 (id.short())
             }))
-            h1 { (run.playbook) } (status_badge(run))
+            h1 { (run.playbook) } (badge(run.badge_label()))
             @if stored.can_stop() && !stored.is_awaiting_approval() { div #stop .actions { (commands::stop_run_control(&identity, run)) } }
             (commands::snooze_control(&identity, &cell, run))
         }
         @if let Some(split) = cell.split_brain_description() { p.notice.bad { (text_with_code_spans(split)) } }
-        @if approval.is_none() { (outcome_notice(&identity, run, words, state.now())) }
+        @if approval.is_none() { (outcome_notice(&identity, run, words)) }
         (other_requests_notice(&cell, run))
         @if has_changed { p.notice.info { "The playbook has changed since this run started. The run keeps its original version." } }
         div #overview .columns {
@@ -90,17 +91,6 @@ pub(crate) async fn page(
     Ok(live_page(&identity, NavSection::Fleet, &title, Some(run.cluster.as_str()), body))
 }
 
-/// If the steps show that nothing was rolled back, the badge has the label that begins the run's status.
-fn status_badge(run: &RunView) -> Markup {
-    let state = run.status_label();
-    if state != "undone" || run.steps.is_empty() || status::describe_rollback(run).is_some() {
-        return badge(state);
-    }
-    let sentence = status::run_status(run);
-    let label = sentence.split(':').next().unwrap_or_default();
-    html! { span.badge.(state_css_class(state)) { (label) } }
-}
-
 fn other_requests_notice(cell: &Cell, shown: &RunView) -> Markup {
     let others: Vec<_> = cell
         .state
@@ -120,7 +110,6 @@ fn outcome_notice(
     identity: &CallerIdentity,
     run: &RunView,
     words: progress::StepDescriptions<'_>,
-    now: Time,
 ) -> Markup {
     html! {
         div #outcome .notice.stack.(state_css_class(run.status_label())) {
@@ -132,7 +121,7 @@ fn outcome_notice(
         }
         @for loss in run.losses.iter().filter(|loss| loss.state == "possible") {
             div.notice.warn.row {
-                div { strong { "Possible data loss: " } (losses::loss_headline(&loss.bounds, now)) }
+                div { strong { "Possible data loss: " } (text_with_times(&loss.bounds.text)) }
                 a.button href={ "/ui/losses/" (loss.id) } { "Review the loss" }
             }
         }
@@ -188,7 +177,7 @@ pub(crate) fn runs_card(runs: &[RunView], now: Time) -> Markup {
     let row = |run: &RunView| {
         [
             link("runs", run.id, run.playbook.as_str()),
-            status_badge(run),
+            badge(run.badge_label()),
             relative_time(run.started_at, now),
         ]
     };

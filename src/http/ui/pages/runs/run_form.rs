@@ -82,10 +82,7 @@ pub(crate) async fn page(
     let params = parse_params(playbook, &query)?;
     let (status, result) = if wants_preview {
         match preview(&api, &name, &chosen, &params).await {
-            Ok(plan) => {
-                let now = api.handle.state().now();
-                (StatusCode::OK, run_preview::render(&identity, &plan, &params, now))
-            }
+            Ok(plan) => (StatusCode::OK, run_preview::render(&identity, &plan, &params)),
             Err(refusal) => {
                 let message = text_with_code_spans(&sentence(&refusal.message()));
                 (refusal.status().0, html! { p.notice.bad role="alert" { (message) } })

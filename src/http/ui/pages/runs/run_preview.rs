@@ -9,15 +9,11 @@ use crate::{
     auth::identity::CallerIdentity,
     ui::{
         commands::{controls_for_role, reason_field},
-        pages::{command_list::render_command_phases, losses, non_empty},
-        widgets::{card, definition_entry, text_with_code_spans},
+        pages::{command_list::render_command_phases, non_empty},
+        widgets::{card, definition_entry, text_with_code_spans, text_with_times},
     },
 };
-use quorate_domain::{
-    base::{text::sentence, time::Time},
-    incident::decision::Reason,
-    rules::response::Role,
-};
+use quorate_domain::{base::text::sentence, incident::decision::Reason, rules::response::Role};
 use quorate_explain::PlanView;
 
 /// The guards that `quorate run --override` accepts, each with the effect of overriding it.
@@ -35,11 +31,10 @@ pub(crate) fn render(
     identity: &CallerIdentity,
     plan: &PlanView,
     params: &BTreeMap<String, Json>,
-    now: Time,
 ) -> Markup {
     let body = html! {
         (render_verdict(plan))
-        (render_facts(plan, now))
+        (render_facts(plan))
         ol.timeline {
             @for phase in &plan.phases {
                 @if phase.point_of_no_return { li.no-return { "Point of no return" } }
@@ -56,6 +51,9 @@ fn render_verdict(plan: &PlanView) -> Markup {
     let (tone, verdict, cause) = match (plan.decision.action.as_str(), plan.failure.as_deref()) {
         ("run", None) => ("ok", "can run now", ""),
         ("run", Some(failure)) => ("bad", "would fail", failure),
+        _ if !plan.overrides.is_empty() => {
+            ("warn", "starts only with an override", plan.decision.text.as_str())
+        }
         _ => ("warn", "is blocked", plan.decision.text.as_str()),
     };
     html! {
@@ -66,21 +64,17 @@ fn render_verdict(plan: &PlanView) -> Markup {
     }
 }
 
-fn render_facts(plan: &PlanView, now: Time) -> Markup {
+fn render_facts(plan: &PlanView) -> Markup {
     let guards = plan.explanation.iter().flat_map(|explanation| &explanation.beside);
     let warnings: Vec<_> =
         guards.filter(|guard| guard.result != "pass").map(|guard| sentence(&guard.text)).collect();
-    let destroys = match plan.destroys.as_str() {
-        "nothing" => "Nothing",
-        "member" => "A member's data. The run requests approval first.",
-        _ => "Recent writes may be lost. The run requests approval first.",
-    };
-    let loss = plan.loss.as_ref().map(|bounds| losses::loss_headline(bounds, now));
+
+    let loss = plan.loss.as_ref().map(|bounds| text_with_times(&bounds.text));
     let loss = loss.unwrap_or_else(|| html! { "Unknown until a survivor is chosen" });
     html! {
         dl.facts {
             (definition_entry("Cluster", non_empty(&plan.problem)))
-            (definition_entry("Destroys", Some(destroys)))
+            (definition_entry("Destroys", Some(plan.describe_destruction())))
             @if plan.destroys == "data" {
                 (definition_entry("Survivor", Some(plan.survivor.as_deref().unwrap_or("Not known yet"))))
                 (definition_entry("Data loss", Some(loss)))
@@ -104,12 +98,13 @@ fn render_start_form(plan: &PlanView, params: &BTreeMap<String, Json>) -> Markup
                 input type="hidden" name="cluster" value=(plan.cluster);
                 input type="hidden" name="params" value=(encoded) data-json;
                 (reason_field())
-                details {
+                details open[!plan.overrides.is_empty()] {
                     summary { "Override guards" }
                     @for (guard, effect) in OVERRIDES {
+                        @let is_needed = plan.overrides.iter().any(|it| it == guard.label());
                         label.check {
                             input type="checkbox" name="override" value=(guard.label()) data-list;
-                            span { (effect) " " span.muted { "(" (guard.label()) ")" } }
+                            span { (effect) " " @if is_needed { span.badge.warn { "Needed" } } }
                         }
                     }
                 }

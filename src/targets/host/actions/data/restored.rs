@@ -47,7 +47,7 @@ pub(in crate::host::actions) async fn ensure_not_running_restored(
     }
     let message = format!(
         "{} was started on the restored data outside this run, so the restore is not rolled back. Do not put the old \
-         data back. While the member is responding, run `quorate abandon RUN --reason '…'`, which changes nothing and \
+         data back. While the member is responding, abandon this run, which changes nothing and \
          records the loss",
         member.name
     );

@@ -38,13 +38,13 @@ macro_rules! faults {
     ($($(#[$doc:meta])* $name:ident,)*) => {
         /// A kind of fault that occurred during a simulation.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub enum Fault {
+        pub(crate) enum Fault {
             $($(#[$doc])* $name,)*
         }
 
         impl Fault {
             /// Every kind.
-            pub const ALL: &[Self] = &[$(Self::$name),*];
+            pub(crate) const ALL: &[Self] = &[$(Self::$name),*];
         }
     };
 }

@@ -9,7 +9,7 @@ use quorate_domain::rules::action::ErrorKind;
 
 /// The clusters and events of one simulation.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Script {
+pub(crate) struct Script {
     /// The seed for everything that is not scripted, such as call durations and operator commands.
     pub seed: u64,
     /// The settings of each cluster.
@@ -24,7 +24,7 @@ pub struct Script {
 
 /// The settings of one simulated cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SimClusterSettings {
+pub(crate) struct SimClusterSettings {
     /// Whether the cluster is in `propose` mode rather than `auto`.
     pub asks: bool,
     /// The loss budget, in revisions.
@@ -37,7 +37,7 @@ pub struct SimClusterSettings {
 
 /// A scripted event, with its time and cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ScheduledScriptEvent {
+pub(crate) struct ScheduledScriptEvent {
     /// The time since the start of the simulation.
     pub at: Duration,
     /// The index of the affected cluster.
@@ -48,7 +48,7 @@ pub struct ScheduledScriptEvent {
 
 /// An event that a script can contain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum ScriptEvent {
+pub(crate) enum ScriptEvent {
     /// The member with this index changes state.
     Member(usize, SimulatedMemberState),
     /// Two members lose their machines at once: the majority.
@@ -97,7 +97,7 @@ pub enum ScriptEvent {
 
 /// A burst of alerts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AlertStormSize {
+pub(crate) struct AlertStormSize {
     /// The number of alerts.
     pub count: u64,
     /// How many of them are about a node that is not ready, and may open an incident each.
@@ -106,7 +106,7 @@ pub struct AlertStormSize {
 
 /// How a commit fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum CommitFailureMode {
+pub(crate) enum CommitFailureMode {
     /// The commit fails, and nothing is written.
     NotDurable,
     /// The outcome is reported as unknown, and the commit is written.
@@ -117,7 +117,7 @@ pub enum CommitFailureMode {
 
 /// The kind of request that a fault applies to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum SimRequestKind {
+pub(crate) enum SimRequestKind {
     /// A periodic probe of the cluster.
     Look,
     /// A probe that a run requests.
@@ -132,7 +132,7 @@ pub enum SimRequestKind {
 
 /// How a request misbehaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum SimRequestFault {
+pub(crate) enum SimRequestFault {
     /// The request fails with this error. An action has no effect.
     Fails(ErrorKind),
     /// The action takes effect, but returns this error.

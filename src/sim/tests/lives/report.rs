@@ -6,7 +6,7 @@ use super::faults::Fault;
 
 /// The statistics of one or more simulations.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Report {
+pub(crate) struct Report {
     /// Cluster-hours in which a fault occurred in that cluster.
     pub hours: u64,
     /// Cluster-hours in which an incident or a run was open.
@@ -43,7 +43,7 @@ pub struct Report {
 
 impl Report {
     /// Adds another report's counts to this one.
-    pub fn add(&mut self, other: &Self) {
+    pub(crate) fn add(&mut self, other: &Self) {
         for (mine, theirs) in [
             (&mut self.hours, other.hours),
             (&mut self.urgent_hours, other.urgent_hours),
@@ -73,7 +73,7 @@ impl Report {
 
 /// A deliberate engine bug, used to show that the invariants detect it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum InjectedEngineBug {
+pub(crate) enum InjectedEngineBug {
     /// No bug.
     #[default]
     None,

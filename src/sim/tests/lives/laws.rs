@@ -91,7 +91,7 @@ impl InvariantChecker {
         // Next steps are costly, so check them only when something has changed.
         if !step.records.is_empty()
             && first.kind != ProblemKind::RecoveryCheck
-            && cell.next_step(first, now).instructions.is_empty()
+            && quorate_explain::next::next_step(cell, first, now).instructions.is_empty()
         {
             return Err(format!("a problem has no next step: {}", first.summary));
         }

@@ -33,7 +33,7 @@ const ATTEMPT_WINDOW: Duration = Duration::from_hours(24);
 const WRITE_RATE_MAX: u64 = 1000;
 
 /// Runs a simulation script. An error says which invariant was violated, when and how.
-pub fn run_simulation(
+pub(crate) fn run_simulation(
     script: &Script,
     rules: &Arc<Rules>,
     sabotage: InjectedEngineBug,

@@ -9,7 +9,7 @@ const MIN_DURATION_CUT: Duration = Duration::from_mins(5);
 
 /// Shortens the script, then removes events in ever smaller chunks, as long as `fails` still holds. Runs at most
 /// `lives` simulations.
-pub fn shrink(script: Script, mut lives: u32, fails: impl Fn(&Script) -> bool) -> Script {
+pub(crate) fn shrink(script: Script, mut lives: u32, fails: impl Fn(&Script) -> bool) -> Script {
     let mut best = script;
     // First cut time off the end, which makes the later simulations cheaper. Up to the cut, the shorter script behaves
     // exactly like the original.

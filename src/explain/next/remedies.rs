@@ -1,13 +1,14 @@
 //! What an operator can do about each reason that holds a repair back.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
-use super::{
-    Command, Handling, Instruction, Problem, ProblemKind, ProblemSubject, manual::ManualRepair,
-};
-use crate::{
+use super::{Advisor, Handling, Instruction};
+use quorate_domain::{
     base::{id::MemberName, text, time::Time},
-    cell::{Cell, admission::Waiter, guards::IncidentGuards},
+    cell::{
+        admission::Waiter,
+        problems::{Command, ManualRepair, ManualStart, Problem, ProblemKind, ProblemSubject},
+    },
     etcd::{
         probe::evidence::{DataState, Permanence},
         recovery::manual::ManualRecovery,
@@ -17,20 +18,20 @@ use crate::{
     incident::{Incident, reason::Reason},
     inventory::Mode,
     rules::response::Response,
-    run::{event::Outcome, state::Run},
+    run::event::Outcome,
 };
 
-impl Cell {
+impl Advisor<'_> {
     /// The remedy for a guard that also refuses a manual run. `None` for any other reason.
     pub(super) fn remedy_for(
-        &self,
+        self,
         reason: Reason,
         problem: &Problem,
         now: Time,
     ) -> Option<Vec<Instruction>> {
-        let name = self.name().clone();
+        let name = self.cell.name().clone();
         let instruction = match reason {
-            Reason::Observe if self.inventory().mode != Mode::Observe => return None,
+            Reason::Observe if self.cell.inventory().mode != Mode::Observe => return None,
             Reason::Observe => Instruction::say(format!(
                 "To allow repairs, set `mode: propose` (with approval) or `mode: auto` for {name} in the \
                  configuration. quorate reloads it within seconds."
@@ -44,7 +45,7 @@ impl Cell {
             }
             Reason::LossOpen => Instruction::with(
                 "Acknowledge the earlier data loss",
-                Command::Acknowledge(self.state.oldest_unacknowledged_loss()?.id),
+                Command::Acknowledge(self.cell.state.oldest_unacknowledged_loss()?.id),
             ),
             Reason::NoSurvivor => {
                 let lead = "Look for data that an earlier repair moved aside (`.quorate/*/old` in the data directories).";
@@ -86,13 +87,13 @@ impl Cell {
     /// Says why an incident's repair waits, and gives the manual run that does not. `None` if the decision says it all.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the decision explains any other reason")]
     pub(super) fn held_repair_instructions(
-        &self,
+        self,
         problem: &Problem,
         (incident, response): (&Incident, &Response),
         (reason, handling): (Reason, Handling),
         now: Time,
     ) -> Option<Vec<Instruction>> {
-        let name = || self.name().clone();
+        let name = || self.cell.name().clone();
         let until = incident.standing.as_ref()?.until.map(text::time);
         let last_run = incident.runs.last().map(|(run, ..)| *run);
         let mut all = Vec::new();
@@ -128,23 +129,23 @@ impl Cell {
                 None => return None,
             },
             Reason::Budget if handling != Handling::Operator => return None,
-            Reason::Budget if self.is_held_by_unhealthy_limit(incident) => {
+            Reason::Budget if self.cell.is_held_by_unhealthy_limit(incident) => {
                 let text = "Look for a common cause of the failures. To request approval for these nodes' repairs anyway";
                 return Some(vec![Instruction::with(text, Command::Retry(incident.id))]);
             }
-            Reason::Budget if self.queue_entry(Waiter::Incident(incident.id)).is_some() => (
+            Reason::Budget if self.cell.queue_entry(Waiter::Incident(incident.id)).is_some() => (
                 "Uncordon or delete the nodes that use the disruption budget, or raise `disruption_budget`.".into(),
                 "To repair this node anyway",
             ),
             Reason::Budget => ("Look for a common cause of the failures.".into(), "To repair this node anyway"),
             _ => return None,
         };
-        all.push(match self.manual_repair(problem, response, now) {
-            ManualRepair::Ready(command) if reason == Reason::Cooldown && overrides_attempts(&command) => {
+        all.push(match self.cell.manual_repair(problem, response, now) {
+            ManualRepair::Ready(start) if reason == Reason::Cooldown && start.overrides.contains(&Reason::Attempts) => {
                 let lead = "The limit of `guards.attempts` is reached, so no repair starts after the cooldown.";
-                Instruction::with(format!("{lead} {offer}"), command)
+                self.offer(lead, offer, start)
             }
-            ManualRepair::Ready(command) => Instruction::with(format!("{lead} {offer}"), command),
+            ManualRepair::Ready(start) => self.offer(&lead, offer, start),
             ManualRepair::NeedsAlert
                 if matches!(reason, Reason::Cooldown | Reason::Backoff | Reason::Attempts) =>
             {
@@ -162,31 +163,32 @@ impl Cell {
         Some(all)
     }
 
-    /// Whether an incident that is held back continues without an operator. A limit on unhealthy nodes does not lift by
-    /// itself, but a place in the queue does.
-    pub(super) fn is_queued_or_waiting(&self, incident: &Incident, reason: Reason) -> bool {
-        reason != Reason::Budget || self.queue_entry(Waiter::Incident(incident.id)).is_some()
+    /// Offers a manual run after `lead`. A playbook that only reads is not called a repair.
+    pub(super) fn offer(self, lead: &str, offer: &str, start: ManualStart) -> Instruction {
+        let playbook = self.cell.setup.rules.playbooks.get(&start.playbook);
+        let offer = if playbook.is_some_and(|it| it.only_reads()) {
+            "To diagnose the fault now"
+        } else {
+            offer
+        };
+        Instruction::start(format!("{lead} {offer}"), start)
     }
 
-    /// The open run that keeps an incident's next rung from starting.
-    pub(super) fn run_in_the_way(
-        &self,
-        incident: &Incident,
-        response: &Arc<Response>,
-        now: Time,
-    ) -> Option<&Run> {
-        let (_, rung) = IncidentGuards::new(self, incident, response, now).rung()?;
-        self.blocking_run(&self.rung_request(incident.id, response, rung)?).map(|(run, _)| run)
+    /// Whether an incident that is held back continues without an operator. A limit on unhealthy nodes does not lift by
+    /// itself, but a place in the queue does.
+    pub(super) fn is_queued_or_waiting(self, incident: &Incident, reason: Reason) -> bool {
+        reason != Reason::Budget || self.cell.queue_entry(Waiter::Incident(incident.id)).is_some()
     }
 
     /// Advice for a problem whose cause may lie in quorate's own view of etcd. `None` for any other.
     #[expect(clippy::wildcard_enum_match_arm, reason = "the other kinds have readings")]
     pub(super) fn unreadable_etcd_instructions(
-        &self,
+        self,
         problem: &Problem,
     ) -> Option<Vec<Instruction>> {
-        let name = self.name().clone();
+        let name = self.cell.name().clone();
         let reason = self
+            .cell
             .last_observation()
             .map(|look| text::capitalize(&text::sentence(&look.judgement.reason)));
         Some(match problem.kind {
@@ -195,16 +197,21 @@ impl Cell {
                     "Check quorate's own network. It cannot reach enough of its `control_targets`.",
                 )]
             }
-            ProblemKind::Forming => vec![
-                Instruction::with(
+            ProblemKind::Forming => {
+                let lead = "If all its data is lost, prepare a restore. Attest each member";
+                let members = self.cell.inventory().etcd.members.iter().map(|member| {
+                    let (cluster, member) = (name.clone(), member.name.clone());
+                    Command::Attest { cluster, member, despite_data: true }.line()
+                });
+                let members: Vec<_> = members.collect();
+                let attest = (!members.is_empty())
+                    .then(|| Instruction::with(format!("{lead}:"), Command::Shell(members)));
+                let check = Instruction::with(
                     "Check that quorate can read the cluster",
-                    Command::Doctor(name.clone()),
-                ),
-                Instruction::say(format!(
-                    "If all its data is lost, prepare a restore by attesting every member with `quorate attest {name} \
-                     MEMBER --gone --despite-data --reason '…'`."
-                )),
-            ],
+                    Command::Doctor(name),
+                );
+                [check].into_iter().chain(attest).collect()
+            }
             ProblemKind::EtcdUnknown => {
                 vec![Instruction::with(
                     "Find out which probes fail, and why",
@@ -223,13 +230,13 @@ impl Cell {
 
     /// Advice for a problem whose incident is not confirmed, or has no playbook.
     fn unconfirmed_instructions(
-        &self,
+        self,
         problem: &Problem,
         reason: Reason,
         now: Time,
     ) -> Vec<Instruction> {
-        let incident = problem.incident.and_then(|id| self.state.incidents.get(&id));
-        let response = incident.and_then(|one| self.response(one.subject.response.as_str()));
+        let incident = problem.incident.and_then(|id| self.cell.state.incidents.get(&id));
+        let response = incident.and_then(|one| self.cell.response(one.subject.response.as_str()));
         if response.is_some_and(|response| response.about.uses_custom_evidence()) {
             return vec![Instruction::say(if reason == Reason::Unknown {
                 "Check the alert's labels, and try the response's queries in Prometheus."
@@ -240,35 +247,35 @@ impl Cell {
             })];
         }
         if problem.kind == ProblemKind::AlertUnchecked {
-            let command = Command::InspectCluster(self.name().clone());
+            let command = Command::InspectCluster(self.cell.name().clone());
             return vec![Instruction::with("Find out which probes fail, and why", command)];
         }
         let is_majority_alive =
-            self.last_observation().is_some_and(|look| look.judgement.is_majority_alive());
+            self.cell.last_observation().is_some_and(|look| look.judgement.is_majority_alive());
         if problem.kind == ProblemKind::NoLeader
             && is_majority_alive
-            && let ManualRepair::Ready(command) =
-                self.checked_manual_run("etcd-leaderless", BTreeMap::new(), now)
+            && let ManualRepair::Ready(start) =
+                self.cell.checked_manual_run("etcd-leaderless", BTreeMap::new(), now)
         {
-            return vec![Instruction::with("Find out why there is no leader", command)];
+            return vec![Instruction::start("Find out why there is no leader", start)];
         }
         self.unrepairable_instructions(problem, now)
     }
 
     /// Advice for a problem that no playbook can repair now.
     pub(super) fn unrepairable_instructions(
-        &self,
+        self,
         problem: &Problem,
         now: Time,
     ) -> Vec<Instruction> {
-        let inspect = Command::InspectCluster(self.name().clone());
+        let inspect = Command::InspectCluster(self.cell.name().clone());
         if let Some(node) = problem.node() {
             return self.unrepairable_node_instructions(node, now);
         }
         if problem.kind.is_without_quorum() {
-            let look = self.last_observation();
+            let look = self.cell.last_observation();
             if look.is_some_and(|look| {
-                ManualRecovery::for_probe(&self.inventory().etcd, look).is_some()
+                ManualRecovery::for_probe(&self.cell.inventory().etcd, look).is_some()
             }) {
                 return Vec::new(); // The manual recovery follows.
             }
@@ -277,7 +284,7 @@ impl Cell {
         }
         if let ProblemSubject::Member(name) = &problem.subject
             && let Some(member) =
-                self.last_observation().and_then(|look| look.judgement.members.get(name))
+                self.cell.last_observation().and_then(|look| look.judgement.members.get(name))
             && member.permanence == Some(Permanence::Attested)
             && !member.host.as_str().is_empty()
         {
@@ -294,12 +301,12 @@ impl Cell {
     }
 
     /// `lead`, followed by the restore of a backup on the cluster's platform.
-    pub(super) fn restore_instruction(&self, lead: &str, now: Time) -> Instruction {
-        let has_pods = self.inventory().etcd.stateful_set().is_some();
+    pub(super) fn restore_instruction(self, lead: &str, now: Time) -> Instruction {
+        let has_pods = self.cell.inventory().etcd.stateful_set().is_some();
         let playbook = if has_pods { "etcd-restore-statefulset" } else { "etcd-restore-backup" };
-        match self.checked_manual_run(playbook, BTreeMap::new(), now) {
-            ManualRepair::Ready(command) => {
-                Instruction::with(format!("{lead} Otherwise, restore a backup"), command)
+        match self.cell.checked_manual_run(playbook, BTreeMap::new(), now) {
+            ManualRepair::Ready(start) => {
+                Instruction::start(format!("{lead} Otherwise, restore a backup"), start)
             }
             ManualRepair::Refused(decision) => Instruction::say(format!(
                 "{lead} {playbook} cannot restore a backup yet: {}",
@@ -312,9 +319,9 @@ impl Cell {
     }
 
     /// The step for an incident whose last run has failed, and will be repeated.
-    fn retry_instruction(&self, problem: &Problem) -> Option<Instruction> {
-        let incident = self.state.incidents.get(&problem.incident?)?;
-        let response = self.response(incident.subject.response.as_str())?;
+    fn retry_instruction(self, problem: &Problem) -> Option<Instruction> {
+        let incident = self.cell.state.incidents.get(&problem.incident?)?;
+        let response = self.cell.response(incident.subject.response.as_str())?;
         let (run, playbook, outcome) = incident.runs.last()?;
         let has_failed = matches!(outcome, Some(Outcome::Failed | Outcome::Undone));
         let text = format!(
@@ -325,24 +332,20 @@ impl Cell {
     }
 
     /// The start of the members that have exited and still have their data, if there are any.
-    fn start_instruction(&self, now: Time) -> Option<Instruction> {
-        let mut members = self.last_observation()?.judgement.members.values();
-        members.find(|one| {
-            one.voter && one.alive == Some(false) && one.data == Some(DataState::Present)
-        })?;
-        let ManualRepair::Ready(command) =
-            self.checked_manual_run("etcd-start-members", BTreeMap::new(), now)
+    fn start_instruction(self, now: Time) -> Option<Instruction> {
+        let mut members = self.cell.last_observation()?.judgement.members.values();
+        members.find(|one| one.voter && one.is_stopped_intact())?;
+        let ManualRepair::Ready(start) =
+            self.cell.checked_manual_run("etcd-start-members", BTreeMap::new(), now)
         else {
             return None;
         };
-        Some(Instruction::with(
-            "Some stopped members still have their data. To start them",
-            command,
-        ))
+        Some(Instruction::start("Some stopped members still have their data. To start them", start))
     }
 
-    fn attestation_instructions(&self, now: Time) -> Vec<Instruction> {
-        let members = self.last_observation().into_iter().flat_map(|look| &look.judgement.members);
+    fn attestation_instructions(self, now: Time) -> Vec<Instruction> {
+        let members =
+            self.cell.last_observation().into_iter().flat_map(|look| &look.judgement.members);
         let down = members.filter(|(_, one)| {
             one.voter && one.alive != Some(true) && one.permanence != Some(Permanence::Attested)
         });
@@ -351,8 +354,20 @@ impl Cell {
         // List the members whose permanent loss is not established. If there are none, list those whose data is missing:
         // missing data proves the loss only if the host also reports whether the member runs.
         let unsettled = if others.is_empty() { without_data } else { others };
+        let damaged = self.cell.damaged_members();
+        let (intact, unsettled): (Vec<_>, Vec<_>) = unsettled
+            .into_iter()
+            .partition(|(name, one)| one.is_stopped_intact() && !damaged.contains_key(*name));
+        let intact = intact.iter().map(|(name, member)| {
+            let host = &member.host;
+            format!("{name} still has its data. If it does not start, check its log and its disk space on {host}.")
+        });
+        if unsettled.is_empty() {
+            return intact.map(Instruction::say).collect();
+        }
         let is_off = |member: &MemberState| {
-            self.power_reading(&member.host, now)
+            self.cell
+                .power_reading(&member.host, now)
                 .is_some_and(|(_, reading)| reading.state() == Some(PowerState::Off))
         };
         let off = unsettled.iter().filter(|(_, member)| is_off(member));
@@ -372,17 +387,13 @@ impl Cell {
                 && member.data != Some(DataState::Present);
             let despite_data = !is_proven || member.host.as_str().is_empty();
             let command = Command::Attest {
-                cluster: self.name().clone(),
+                cluster: self.cell.name().clone(),
                 member: (*name).clone(),
                 despite_data,
             };
             Instruction::with(format!("For {name}"), command)
         };
-        let said = off.chain(advice.map(str::to_owned)).map(Instruction::say);
+        let said = intact.chain(off).chain(advice.map(str::to_owned)).map(Instruction::say);
         said.chain(unsettled.iter().map(attest)).collect()
     }
-}
-
-fn overrides_attempts(command: &Command) -> bool {
-    matches!(command, Command::Run { overrides, .. } if overrides.contains(&Reason::Attempts))
 }

@@ -1,15 +1,15 @@
 //! What an operator can do about a node that is down or out of service.
 
-use super::{Command, Handling, Instruction, NextStep};
-use crate::{
+use super::{Advisor, Handling, Instruction, NextStep};
+use quorate_domain::{
     base::{id::NodeName, text, time::Time},
-    cell::Cell,
+    cell::problems::Command,
     node::verdict::NodeVerdict,
 };
 
-impl Cell {
-    pub(super) fn step_for_node_out_of_service(&self, node: &NodeName, now: Time) -> NextStep {
-        let Some(Some(at)) = self.planned_return(node.as_str(), now) else {
+impl Advisor<'_> {
+    pub(super) fn step_for_node_out_of_service(self, node: &NodeName, now: Time) -> NextStep {
+        let Some(Some(at)) = self.cell.planned_return(node.as_str(), now) else {
             let steps = self.release_instruction(node).into_iter();
             return NextStep::operator(
                 steps.chain([self.return_to_service_instruction(node)]).collect::<Vec<_>>(),
@@ -17,7 +17,7 @@ impl Cell {
         };
         let text = if at > now {
             format!("quorate returns it to service at {} if it stays healthy.", text::time(at))
-        } else if self.is_paused_or_in_maintenance(now) {
+        } else if self.cell.is_paused_or_in_maintenance(now) {
             "quorate returns it to service when the pause or maintenance window ends.".to_owned()
         } else {
             "quorate is returning it to service. If that does not happen, see quorate's log."
@@ -28,12 +28,12 @@ impl Cell {
 
     /// Advice for a node to which no playbook applies.
     pub(super) fn unrepairable_node_instructions(
-        &self,
+        self,
         node: &NodeName,
         now: Time,
     ) -> Vec<Instruction> {
         let mut all = Vec::from_iter(self.release_instruction(node));
-        let text = if self.planned_return(node.as_str(), now).is_some() {
+        let text = if self.cell.planned_return(node.as_str(), now).is_some() {
             "It stays cordoned until it is healthy, and quorate then returns it to service. Repair its machine, or \
              delete the node:"
         } else {
@@ -47,25 +47,25 @@ impl Cell {
     }
 
     /// How to free the pods that are stuck on a node, if there are any.
-    fn release_instruction(&self, node: &NodeName) -> Option<Instruction> {
-        self.node(node.as_str())?.describe_stuck_pods(node)?;
-        let attest = Command::AttestOff(self.name().clone(), node.clone());
+    fn release_instruction(self, node: &NodeName) -> Option<Instruction> {
+        self.cell.node(node.as_str())?.describe_stuck_pods(node)?;
+        let attest = Command::AttestOff(self.cell.name().clone(), node.clone());
         Some(Instruction::with("Switch its machine off. Then release its pods", attest))
     }
 
-    fn return_to_service_instruction(&self, node: &NodeName) -> Instruction {
+    fn return_to_service_instruction(self, node: &NodeName) -> Instruction {
         let is_ready =
-            self.node(node.as_str()).is_some_and(|state| state.verdict == NodeVerdict::Ready);
-        let disruption = self.state.disruptions.nodes.get(node);
-        // A taint may guard volumes that are in use elsewhere. The run that set it says when it can go.
-        if let Some(one) = disruption
-            .filter(|one| !one.taints.is_empty() && self.state.runs.contains_key(&one.run))
-        {
+            self.cell.node(node.as_str()).is_some_and(|state| state.verdict == NodeVerdict::Ready);
+        let disruption = self.cell.state.disruptions.nodes.get(node);
+        // A taint may guard volumes that are in use elsewhere.
+        if let Some(one) = disruption.filter(|one| !one.taints.is_empty()) {
             let text = format!(
-                "It still has the taint {}. See how to finish its repair",
+                "It still has the taint {}. Once it is repaired, and no pod or volume is left on it, return it to service:",
                 text::list(&one.taints)
             );
-            return Instruction::with(text, Command::ReviewRun(one.run));
+            let untaint = one.taints.iter().map(|key| format!("kubectl taint node {node} {key}-"));
+            let lines = untaint.chain([format!("kubectl uncordon {node}")]).collect();
+            return Instruction::with(text, Command::Shell(lines));
         }
         let first = if is_ready {
             "If it is fit for work"

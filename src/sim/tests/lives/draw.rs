@@ -32,7 +32,7 @@ const INJECTED_ERROR_KINDS: [ErrorKind; 5] = [
 
 impl Script {
     /// A script with random faults in every cluster in each of `hours` hours, followed by a fault-free period.
-    pub fn with_random_faults(seed: u64, clusters: usize, hours: u64) -> Self {
+    pub(crate) fn with_random_faults(seed: u64, clusters: usize, hours: u64) -> Self {
         let mut dice = SimRng::new(seed);
         let clusters =
             (0..clusters).map(|_| random_cluster_settings(&mut dice, 600)).collect::<Vec<_>>();
@@ -59,7 +59,7 @@ impl Script {
 
     /// A script in which each cluster permanently loses its majority once. The other faults are those that a repair
     /// must tolerate: quorate is killed, commits fail, and replies arrive late or twice.
-    pub fn with_majority_losses(seed: u64, clusters: usize) -> Self {
+    pub(crate) fn with_majority_losses(seed: u64, clusters: usize) -> Self {
         let mut dice = SimRng::new(seed);
         let budget = 1_000_000;
         let clusters: Vec<SimClusterSettings> = (0..clusters)

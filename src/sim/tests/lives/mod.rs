@@ -19,16 +19,14 @@ mod people;
 mod process;
 mod report;
 mod rest;
-pub mod script;
+pub(crate) mod script;
 mod shrink;
+mod tests;
 
-pub use self::{
+pub(crate) use self::{
     driver::run_simulation,
     faults::Fault,
     report::{InjectedEngineBug, Report},
     script::Script,
     shrink::shrink,
 };
-
-#[cfg(test)]
-mod tests;

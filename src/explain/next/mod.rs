@@ -2,21 +2,33 @@
 //!
 //! While a repair works on the control plane, advice that would have the operator change the cluster is withheld.
 
+mod instruction;
+mod node_advice;
+mod remedies;
+
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::{
-    Command, Instruction, Problem, ProblemKind, ProblemSubject, decision_reason,
-    manual::ManualRepair,
-};
-use crate::{
-    base::{id::RunId, text, time::Time},
-    cell::Cell,
-    etcd::recovery::manual::ManualRecovery,
+pub use self::instruction::Instruction;
+use crate::{RunView, status};
+use quorate_domain::{
+    base::{
+        id::{MemberName, RunId},
+        text,
+        time::Time,
+    },
+    cell::{
+        Cell,
+        problems::{Command, ManualRepair, Problem, ProblemKind, ProblemSubject},
+    },
+    etcd::{probe::evidence::DataState, recovery::manual::ManualRecovery},
     incident::{Incident, reason::Reason},
     journal::record::FollowUpKind,
     rules::{expr::Value, response::Response},
     run::state::Run,
 };
+
+/// How many runs are searched for a diagnosis or a failure.
+const RECENT_RUNS_MAX: usize = 3;
 
 /// Who acts next on a problem.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,23 +70,71 @@ impl NextStep {
     }
 }
 
-impl Cell {
-    /// The next step for one of [`Cell::problems`]. A [`Command::Run`] in it would be accepted now.
-    pub fn next_step(&self, problem: &Problem, now: Time) -> NextStep {
-        if let Some(run) = problem.run.and_then(|id| self.state.runs.get(&id)) {
+/// The next step for one of a cluster's problems. A [`Command::Run`] in it would be accepted now.
+///
+/// This evaluates rules and guards, so call it only for the problems that are shown.
+pub fn next_step(cell: &Cell, problem: &Problem, now: Time) -> NextStep {
+    Advisor { cell }.next_step(problem, now)
+}
+
+/// What a message says after a problem's summary: its latest diagnosis, and the beginning of its next step.
+pub fn describe_next_step(cell: &Cell, problem: &Problem, now: Time) -> String {
+    let mut runs = Advisor { cell }.runs_since(problem).filter(|run| run.finished.is_some());
+    let finding =
+        runs.find_map(|run| status::diagnosis_headline(&RunView::detailed(cell, run, now)));
+    let finding = finding.map(|line| format!("Diagnosis: {}", text::sentence(&line)));
+    let instructions = next_step(cell, problem, now).instructions;
+    let first = instructions.first().map(Instruction::lines).unwrap_or_default();
+    finding.into_iter().chain(first).collect::<Vec<_>>().join(" ")
+}
+
+#[derive(Clone, Copy)]
+struct Advisor<'c> {
+    cell: &'c Cell,
+}
+
+impl<'c> Advisor<'c> {
+    /// The latest few repairs and diagnoses of etcd since it has had a problem, newest first.
+    fn runs_since(self, problem: &Problem) -> impl Iterator<Item = &'c Run> {
+        let runs = self
+            .cell
+            .state
+            .runs
+            .values()
+            .rev()
+            .take_while(|run| problem.kind.stops_etcd() && run.started_at >= problem.since);
+        runs.filter(|run| !run.plan.is_routine() && run.plan.nodes.is_empty()).take(RECENT_RUNS_MAX)
+    }
+
+    /// Points to the failure of the last repair, if an operator started it. No incident reports that.
+    fn manual_failure_instruction(self, problem: &Problem) -> Option<Instruction> {
+        let run = self.runs_since(problem).next().filter(|run| run.incident.is_none())?;
+        let (_, failure, _) = run.finished.as_ref().filter(|_| run.state() == "failed")?;
+        let text = format!(
+            "{} has failed: {} See every step",
+            run.plan.playbook,
+            text::sentence(&failure.as_ref()?.message)
+        );
+        Some(Instruction::with(text, Command::InspectRun(run.id)))
+    }
+
+    fn next_step(self, problem: &Problem, now: Time) -> NextStep {
+        if let Some(run) = problem.run.and_then(|id| self.cell.state.runs.get(&id)) {
             return self.step_for_run(run);
         }
         if let Some(step) = self.step_without_repair(problem, now) {
             return step;
         }
-        if let Some(run) = self.active_repair_run().filter(|run| run.plan.scope.is_wide()) {
+        if let Some(run) = self.cell.active_repair_run().filter(|run| run.plan.scope.is_wide()) {
             return self.step_for_run(run);
         }
-        let mut step = match problem.incident.and_then(|id| self.state.incidents.get(&id)) {
+        let mut step = match problem.incident.and_then(|id| self.cell.state.incidents.get(&id)) {
             Some(incident) => self.step_for_incident(problem, incident, now),
             None => self.step_without_incident(problem, now),
         };
-        if problem.kind == ProblemKind::HistoryChanged && self.describe_new_history().is_some() {
+        step.instructions.splice(..0, self.manual_failure_instruction(problem));
+        if problem.kind == ProblemKind::HistoryChanged && self.cell.describe_new_history().is_some()
+        {
             return self.step_for_new_history(step);
         }
         if problem.kind.is_without_quorum() {
@@ -89,10 +149,10 @@ impl Cell {
     }
 
     /// Puts the acceptance of a new history before `repair`, which would replace that history.
-    fn step_for_new_history(&self, repair: NextStep) -> NextStep {
+    fn step_for_new_history(self, repair: NextStep) -> NextStep {
         let accept = Instruction::with(
             "Backups and repairs have stopped. If the cluster was restored or recreated on purpose, accept it",
-            Command::AcceptHistory(self.name().clone()),
+            Command::AcceptHistory(self.cell.name().clone()),
         );
         let otherwise = Instruction::say(
             "If it was not, find out who started it. The last backup of the previous history is kept, so you can restore that.",
@@ -101,14 +161,14 @@ impl Cell {
         NextStep { handling: repair.handling, instructions }
     }
 
-    pub(super) fn step_for_run(&self, run: &Run) -> NextStep {
+    pub(super) fn step_for_run(self, run: &Run) -> NextStep {
         let (id, playbook) = (run.id, &run.plan.playbook);
         if let Some(node) = run.attested_node().filter(|_| run.is_awaiting_approval()) {
             let text = format!(
                 "quorate cannot switch {node} off, and it may only be cut off from the network. Switch its machine \
                  off. Then release its pods"
             );
-            let attest = Command::AttestOff(self.name().clone(), node.clone());
+            let attest = Command::AttestOff(self.cell.name().clone(), node.clone());
             return NextStep::operator([
                 Instruction::with(text, attest),
                 Instruction::with("To see the request", Command::ReviewRun(id)),
@@ -122,7 +182,7 @@ impl Cell {
             };
             return NextStep::operator([Instruction::with(text, Command::ReviewRun(id))]);
         }
-        let (handling, text) = if self.needs_admission(run) {
+        let (handling, text) = if self.cell.needs_admission(run) {
             (Handling::Due(None), "A repair is queued, and starts by itself. Follow it")
         } else {
             (Handling::Repairing(id), "A repair is in progress. Follow it")
@@ -131,12 +191,12 @@ impl Cell {
     }
 
     /// The step for a problem that no response repairs. `None` for any other.
-    fn step_without_repair(&self, problem: &Problem, now: Time) -> Option<NextStep> {
-        let name = || self.name().clone();
+    fn step_without_repair(self, problem: &Problem, now: Time) -> Option<NextStep> {
+        let name = || self.cell.name().clone();
         let instruction = match (problem.kind, &problem.subject) {
             (ProblemKind::Split, _) => Instruction::say(format!(
                 "Urgent: {}",
-                text::sentence(self.split_brain_description()?)
+                text::sentence(self.cell.split_brain_description()?)
             )),
             (ProblemKind::Paused, _) => {
                 let unpause = Instruction::with("To allow repairs again", Command::Unpause(name()));
@@ -157,15 +217,29 @@ impl Cell {
                 "Find out from the members' logs why they keep exiting. List the repairs",
                 Command::ListRuns(name()),
             ),
+            (ProblemKind::MemberDown, ProblemSubject::Member(member))
+                if self.has_foreign_data(member) =>
+            {
+                Instruction::with(
+                    format!(
+                        "The data of {member} is not this cluster's. Do not start it, which could form a second cluster. Move its data aside, so that it can be replaced. See every probe"
+                    ),
+                    Command::InspectCluster(name()),
+                )
+            }
             (ProblemKind::MemberFlapping, _) => Instruction::with(
                 "Find the cause in the member's log, its disk or its network. See every probe",
                 Command::InspectCluster(name()),
             ),
+            (ProblemKind::ApiDown | ProblemKind::ApiDegraded, _) if problem.is_symptom => {
+                let instructions = vec![Instruction::say("etcd must recover first.")];
+                return Some(NextStep { handling: Handling::Due(None), instructions });
+            }
             (ProblemKind::KubernetesUnknown, _) => {
                 Instruction::with("Check quorate's access to Kubernetes", Command::Doctor(name()))
             }
             (ProblemKind::Overdue, ProblemSubject::Playbook(playbook)) => {
-                let mut runs = self.state.runs.values().rev();
+                let mut runs = self.cell.state.runs.values().rev();
                 let last =
                     runs.find(|run| run.plan.playbook == *playbook && run.finished.is_some());
                 match last.filter(|run| run.state() == "failed") {
@@ -190,31 +264,69 @@ impl Cell {
             (ProblemKind::Warning | ProblemKind::RecoveryCheck, _) => {
                 return Some(NextStep::operator([]));
             }
-            _ => return None,
+            _ => self.server_instruction(problem.kind)?,
         };
         Some(NextStep::operator([instruction]))
     }
 
-    /// The shipped response whose ladder repairs a problem that has no incident.
-    fn response_for_problem(&self, problem: &Problem) -> Option<&Arc<Response>> {
-        let look = self.last_observation();
-        if problem.kind == ProblemKind::NoLeader && look?.judgement.is_leaderless_alive() {
-            return self.response("etcd-leaderless");
-        }
-        self.response(problem.kind.responses().first()?)
+    /// What to do about a problem of quorate's own. `None` for any other.
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the other kinds concern a cluster")]
+    fn server_instruction(self, kind: ProblemKind) -> Option<Instruction> {
+        Some(match kind {
+            ProblemKind::StoreFailing => Instruction::say(
+                "Check the disk of quorate's store, which is failing or hanging. Until it accepts writes again, nothing \
+                 is repaired and this status may be out of date.",
+            ),
+            ProblemKind::Unmanaged => {
+                Instruction::say("Restart quorate. It has stopped managing this cluster.")
+            }
+            ProblemKind::ChannelFailing => Instruction::say(
+                "You may have missed a page. Correct the channel, and try it with `quorate notify --test`.",
+            ),
+            ProblemKind::NoChannel => {
+                Instruction::say("To be paged, add one under `notify` in the configuration.")
+            }
+            ProblemKind::CheckFailed | ProblemKind::HeartbeatMissing => {
+                Instruction::with("See every check", Command::Doctor(self.cell.name().clone()))
+            }
+            _ => return None,
+        })
     }
 
-    fn step_without_incident(&self, problem: &Problem, now: Time) -> NextStep {
+    /// Whether a member that is down has data that it did not serve with.
+    fn has_foreign_data(self, member: &MemberName) -> bool {
+        self.cell.last_observation().is_some_and(|probe| {
+            let (state, readings) =
+                (probe.judgement.members.get(member), probe.evidence.members.get(member));
+            state.is_some_and(|it| {
+                let is_replaced = it.replaced.is_some() && it.data == Some(DataState::Present);
+                it.alive == Some(false)
+                    && it.permanence.is_none()
+                    && (is_replaced || readings.is_some_and(|it| it.data.is_foreign_data))
+            })
+        })
+    }
+
+    /// The shipped response whose ladder repairs a problem that has no incident.
+    fn response_for_problem(self, problem: &Problem) -> Option<&'c Arc<Response>> {
+        let look = self.cell.last_observation();
+        if problem.kind == ProblemKind::NoLeader && look?.judgement.is_leaderless_alive() {
+            return self.cell.response("etcd-leaderless");
+        }
+        self.cell.response(problem.kind.responses().first()?)
+    }
+
+    fn step_without_incident(self, problem: &Problem, now: Time) -> NextStep {
         if let Some(instructions) = self.unreadable_etcd_instructions(problem) {
             return NextStep::operator(instructions);
         }
         // An abandoned run knows better than a ladder what each member needs.
         let abandoned =
-            self.state.follow_ups.iter().find(|one| one.kind == FollowUpKind::Leftovers);
+            self.cell.state.follow_ups.iter().find(|one| one.kind == FollowUpKind::Leftovers);
         if let (Some(abandoned), ProblemSubject::Member(_)) = (abandoned, &problem.subject) {
             return NextStep::operator([manual_work_instruction(abandoned.run)]);
         }
-        if problem.kind == ProblemKind::QuorumLost && self.sight.observed.is_none() {
+        if problem.kind == ProblemKind::QuorumLost && self.cell.sight.observed.is_none() {
             return NextStep::operator([
                 self.restore_instruction("Bring a member's data back if you can.", now)
             ]);
@@ -222,8 +334,8 @@ impl Cell {
         let Some(response) = self.response_for_problem(problem) else {
             return NextStep::operator(self.unrepairable_instructions(problem, now));
         };
-        let subject = self.subject_for_problem(problem, response);
-        let (mut handling, lead) = if self.are_alerts_silenced(response, &subject, now) {
+        let subject = self.cell.subject_for_problem(problem, response);
+        let (mut handling, lead) = if self.cell.are_alerts_silenced(response, &subject, now) {
             (Handling::Held(Reason::Silenced), "Its alert is silenced, so no repair starts.")
         } else {
             (
@@ -231,14 +343,14 @@ impl Cell {
                 "No repair starts by itself, because no alert has opened an incident.",
             )
         };
-        let instructions = match self.manual_repair(problem, response, now) {
-            ManualRepair::Ready(command) => {
-                if let Command::Run { overrides, .. } = &command {
-                    let holds = [Reason::Paused, Reason::Maintenance];
-                    let hold = holds.into_iter().find(|hold| overrides.contains(hold));
-                    handling = hold.map_or(handling, Handling::Held);
-                }
-                vec![Instruction::with(format!("{lead} To start one now"), command)]
+        let instructions = match self.cell.manual_repair(problem, response, now) {
+            ManualRepair::Ready(start) => {
+                let holds = [Reason::Paused, Reason::Maintenance];
+                handling = holds
+                    .into_iter()
+                    .find(|hold| start.overrides.contains(hold))
+                    .map_or(handling, Handling::Held);
+                vec![self.offer(lead, "To start one now", start)]
             }
             ManualRepair::Refused(decision) => {
                 if decision.reason == Some(Reason::Observe) {
@@ -257,8 +369,8 @@ impl Cell {
         NextStep { handling, instructions: self.with_removal_note(problem, instructions, now) }
     }
 
-    fn step_for_incident(&self, problem: &Problem, incident: &Incident, now: Time) -> NextStep {
-        let response = self.response(incident.subject.response.as_str());
+    fn step_for_incident(self, problem: &Problem, incident: &Incident, now: Time) -> NextStep {
+        let response = self.cell.response(incident.subject.response.as_str());
         if let Some(snooze) = incident.snooze_at(now) {
             let text = format!("{} To end the snooze", snooze.describe());
             let instructions = vec![Instruction::with(text, Command::Retry(incident.id))];
@@ -266,7 +378,7 @@ impl Cell {
         }
         let decision = incident.standing.as_ref();
         let (Some(response), Some(decision), Some(reason)) =
-            (response, decision, decision_reason(incident))
+            (response, decision, incident.decision_reason())
         else {
             let wait = Instruction::say("quorate is checking it, and continues by itself.");
             return NextStep { handling: Handling::Due(None), instructions: vec![wait] };
@@ -305,7 +417,7 @@ impl Cell {
             | Reason::Removed => Handling::Operator,
         };
         if reason == Reason::Conflict
-            && let Some(run) = self.run_in_the_way(incident, response, now)
+            && let Some(run) = self.cell.run_in_the_way(incident, response, now)
         {
             return self.step_for_run(run);
         }
@@ -325,21 +437,21 @@ impl Cell {
 
     /// How to deal with a member that may have been removed on purpose. Any other problem keeps its `instructions`.
     fn with_removal_note(
-        &self,
+        self,
         problem: &Problem,
         instructions: Vec<Instruction>,
         now: Time,
     ) -> Vec<Instruction> {
         let ProblemSubject::Member(member) = &problem.subject else { return instructions };
-        let Some((cause, playbook)) = self.removal_cause_and_remedy(member) else {
+        let Some((cause, playbook)) = self.cell.removal_cause_and_remedy(member) else {
             return instructions;
         };
         let lead =
             format!("{cause} If {member} is no longer wanted, delete it from `etcd.members`.");
         let params = BTreeMap::from([("member".to_owned(), Value::str(member.as_str()))]);
-        match self.checked_manual_run(playbook, params, now) {
-            ManualRepair::Ready(command) => {
-                vec![Instruction::with(format!("{lead} To add it"), command)]
+        match self.cell.checked_manual_run(playbook, params, now) {
+            ManualRepair::Ready(start) => {
+                vec![Instruction::start(format!("{lead} To add it"), start)]
             }
             ManualRepair::Refused(decision) => {
                 vec![Instruction::say(lead), Instruction::say(decision.text)]
@@ -349,10 +461,11 @@ impl Cell {
     }
 
     /// Advice for a cluster without a quorum that quorate cannot rebuild, because it has only `etcd.endpoints`.
-    fn manual_recovery_instructions(&self, now: Time) -> Vec<Instruction> {
+    fn manual_recovery_instructions(self, now: Time) -> Vec<Instruction> {
         let recovery = self
+            .cell
             .last_observation()
-            .and_then(|look| ManualRecovery::for_probe(&self.inventory().etcd, look));
+            .and_then(|look| ManualRecovery::for_probe(&self.cell.inventory().etcd, look));
         let Some(ManualRecovery { survivor, procedure }) = recovery else { return Vec::new() };
         let save = survivor.map(|(name, revision)| {
             let lead = format!(
@@ -360,9 +473,9 @@ impl Cell {
                  have newer data."
             );
             let params = BTreeMap::from([("member".to_owned(), Value::str(name.as_str()))]);
-            match self.checked_manual_run("etcd-save-survivor", params, now) {
+            match self.cell.checked_manual_run("etcd-save-survivor", params, now) {
                 _ if self.has_saved_survivor() => Instruction::say(format!("{lead} A survivor's data has been saved.")),
-                ManualRepair::Ready(command) => Instruction::with(format!("{lead} Save the survivor's data"), command),
+                ManualRepair::Ready(start) => Instruction::start(format!("{lead} Save the survivor's data"), start),
                 ManualRepair::Refused(_) | ManualRepair::NeedsAlert | ManualRepair::None => Instruction::say(lead),
             }
         });
@@ -381,10 +494,15 @@ impl Cell {
     }
 
     /// Whether a survivor was saved since the cluster last had a quorum.
-    fn has_saved_survivor(&self) -> bool {
-        let last_quorum = self.sight.observed.as_ref().map(|row| row.voters.began);
-        let mut since =
-            self.state.runs.values().rev().take_while(|run| Some(run.started_at) > last_quorum);
+    fn has_saved_survivor(self) -> bool {
+        let last_quorum = self.cell.sight.observed.as_ref().map(|row| row.voters.began);
+        let mut since = self
+            .cell
+            .state
+            .runs
+            .values()
+            .rev()
+            .take_while(|run| Some(run.started_at) > last_quorum);
         since.any(|run| {
             run.plan.playbook.as_str() == "etcd-save-survivor" && run.state() == "succeeded"
         })

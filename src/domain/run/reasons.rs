@@ -1,0 +1,54 @@
+//! Why a run requests approval.
+
+use serde::{Deserialize, Serialize};
+
+use crate::base::text;
+
+/// What makes an approval necessary.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ApprovalCause {
+    /// A guard objects, such as the loss budget.
+    Guard,
+    /// The disruption budget has no room, or the circuit breaker is open.
+    Budget,
+    /// A power action may reach the wrong machine, or one that is off on purpose.
+    Power,
+    /// A defragmentation is risky.
+    Defragmentation,
+    /// The members may have been stopped on purpose.
+    Stopped,
+    /// The monitoring is down.
+    Monitoring,
+    /// A silence may hold the incident.
+    Silence,
+    /// The alert may be about another cluster.
+    AlertOrigin,
+    /// A backup has newer data than the survivor.
+    NewerBackup,
+    /// An operator has denied an earlier request.
+    Denial,
+    /// An earlier release stored only the explanation.
+    Unrecorded,
+}
+
+/// One reason for an approval request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ApprovalReason {
+    /// Its kind.
+    pub cause: ApprovalCause,
+    /// The explanation.
+    pub text: String,
+}
+
+impl ApprovalReason {
+    /// The reasons among these checks that have an explanation.
+    pub fn collect(checks: impl IntoIterator<Item = (ApprovalCause, Option<String>)>) -> Vec<Self> {
+        checks.into_iter().filter_map(|(cause, text)| Some(Self { cause, text: text? })).collect()
+    }
+
+    /// The explanations as one paragraph. `None` if there are no reasons.
+    pub fn describe_all(reasons: &[Self]) -> Option<String> {
+        text::paragraph(reasons.iter().map(|reason| &reason.text))
+    }
+}
