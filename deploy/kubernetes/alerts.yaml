@@ -183,10 +183,14 @@ spec:
             description: >-
               Route this alert to quorate's webhook with a repeat_interval of 5m or less, and never to a pager.
 
+        # The rules with `quorate_paged` are quiet while quorate's own page is open. Their `for` leaves it time to open.
         - alert: QuorateRunParked
-          expr: quorate_runs_waiting{state="parked"} > 0
+          expr: |
+            (quorate_runs_waiting{state="parked"} > 0)
+            * ignoring (state, severity) group_left (severity) quorate_cluster_severity
+            unless on (cluster, severity) quorate_paged
           for: 1m
-          labels: {severity: critical}
+          labels: {severity: '{{ $labels.severity }}'}
           annotations:
             runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoraterunparked
             summary: A repair stopped partway and needs an operator.
@@ -199,7 +203,8 @@ spec:
               old data away first, or the old members will start beside the new cluster.
 
         - alert: QuorateRepairHeld
-          expr: quorate_cluster_warnings{about="held"} > 0
+          expr: quorate_cluster_warnings{about="held"} > 0 unless on (cluster) quorate_paged{severity="critical"}
+          for: 1m
           labels: {severity: critical}
           annotations:
             runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoraterepairheld
@@ -210,8 +215,12 @@ spec:
               The quorum repair then starts automatically.
 
         - alert: QuorateApprovalWaiting
-          expr: quorate_runs_waiting{state="awaiting_approval"} > 0
-          labels: {severity: critical}
+          expr: |
+            (quorate_runs_waiting{state="awaiting_approval"} > 0)
+            * ignoring (state, severity) group_left (severity) quorate_cluster_severity
+            unless on (cluster, severity) quorate_paged
+          for: 1m
+          labels: {severity: '{{ $labels.severity }}'}
           annotations:
             runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quorateapprovalwaiting
             summary: A repair is waiting for approval.
@@ -222,7 +231,8 @@ spec:
               `quorate deny RUN --reason '…'` before the request expires.
 
         - alert: QuorateCircuitBreakerOpen
-          expr: quorate_circuit_breaker_open > 0
+          expr: quorate_circuit_breaker_open > 0 unless on (cluster) quorate_paged{severity="warning"}
+          for: 1m
           labels: {severity: critical}
           annotations:
             runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratecircuitbreakeropen
@@ -234,9 +244,12 @@ spec:
 
         # No run has started yet, so QuorateApprovalWaiting does not fire.
         - alert: QuorateAsks
-          expr: quorate_incidents_blocked{reason!~"capability|version|own_store"} > 0
+          expr: |
+            (quorate_incidents_blocked{reason!~"capability|version|own_store"} > 0)
+            * ignoring (response, reason, severity) group_left (severity) quorate_cluster_severity
+            unless on (cluster, severity) quorate_paged
           for: 1m
-          labels: {severity: critical}
+          labels: {severity: '{{ $labels.severity }}'}
           annotations:
             runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quorateasks
             summary: A fault is confirmed, but its repair needs an operator's decision.
@@ -245,9 +258,12 @@ spec:
               {{ $labels.reason }}). Run `quorate why {{ $labels.cluster }}` for the details and the next command.
 
         - alert: QuorateCannotRepair
-          expr: quorate_incidents_blocked{reason=~"capability|version|own_store"} > 0
+          expr: |
+            (quorate_incidents_blocked{reason=~"capability|version|own_store"} > 0)
+            * ignoring (response, reason, severity) group_left (severity) quorate_cluster_severity
+            unless on (cluster, severity) quorate_paged
           for: 2m
-          labels: {severity: critical}
+          labels: {severity: '{{ $labels.severity }}'}
           annotations:
             runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratecannotrepair
             summary: A fault is confirmed, but a prerequisite for its repair is missing.
@@ -280,8 +296,12 @@ spec:
               `external_labels` in Prometheus, or remove it from the cluster's `match`.
 
         - alert: QuorateEscalated
-          expr: quorate_incidents_escalated > 0
-          labels: {severity: critical}
+          expr: |
+            (quorate_incidents_escalated > 0)
+            * ignoring (response, severity) group_left (severity) quorate_cluster_severity
+            unless on (cluster, severity) quorate_paged
+          for: 1m
+          labels: {severity: '{{ $labels.severity }}'}
           annotations:
             runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quorateescalated
             summary: quorate has stopped trying to repair an incident and needs an operator.
@@ -290,7 +310,8 @@ spec:
               `quorate why {{ $labels.cluster }}` to see what was tried and what is blocking the repair.
 
         - alert: QuorateDataLossOpen
-          expr: quorate_data_loss_possible > 0
+          expr: quorate_data_loss_possible > 0 unless on (cluster) quorate_paged{severity="warning"}
+          for: 1m
           labels: {severity: warning}
           annotations:
             runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratedatalossopen
@@ -367,7 +388,7 @@ spec:
 
         # Only `quorate doctor` reports the `alerts` check. A cluster that was always healthy has never sent an alert.
         - alert: QuorateNotCapable
-          expr: quorate_capability_ok{what!="alerts"} == 0
+          expr: quorate_capability_ok{what!="alerts"} == 0 unless on (cluster) quorate_paged{severity="warning"}
           for: 2h
           labels: {severity: warning}
           annotations:
@@ -378,7 +399,7 @@ spec:
               `quorate doctor {{ $labels.cluster }}` to repeat the checks and see how to fix each problem.
 
         - alert: QuorateSplit
-          expr: quorate_cluster_warnings{about="split"} > 0
+          expr: quorate_cluster_warnings{about="split"} > 0 unless on (cluster) quorate_paged{severity="critical"}
           labels: {severity: critical}
           annotations:
             runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratesplit
@@ -458,7 +479,7 @@ spec:
               kubeadm, approve the renewal that `quorate runs` shows. Otherwise, renew them with your own tools.
 
         - alert: QuorateRepairLeftovers
-          expr: quorate_repair_leftovers > 0
+          expr: quorate_repair_leftovers > 0 unless on (cluster) quorate_paged{severity="warning"}
           for: 5m
           labels: {severity: critical}
           annotations:
@@ -473,6 +494,7 @@ spec:
           expr: |
             time() - quorate_schedule_last_success_timestamp_seconds{playbook="etcd-backup"}
             > 2 * quorate_schedule_interval_seconds
+            unless on (cluster) quorate_paged{severity="warning"}
           for: 30m
           labels: {severity: warning}
           annotations:

@@ -185,10 +185,14 @@ groups:
           description: >-
             Route this alert to quorate's webhook with a repeat_interval of 5m or less, and never to a pager.
 
+      # The rules with `quorate_paged` are quiet while quorate's own page is open. Their `for` leaves it time to open.
       - alert: QuorateRunParked
-        expr: quorate_runs_waiting{state="parked"} > 0
+        expr: |
+          (quorate_runs_waiting{state="parked"} > 0)
+          * ignoring (state, severity) group_left (severity) quorate_cluster_severity
+          unless on (cluster, severity) quorate_paged
         for: 1m
-        labels: {severity: critical}
+        labels: {severity: '{{ $labels.severity }}'}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoraterunparked
           summary: A repair stopped partway and needs an operator.
@@ -201,7 +205,8 @@ groups:
             old data away first, or the old members will start beside the new cluster.
 
       - alert: QuorateRepairHeld
-        expr: quorate_cluster_warnings{about="held"} > 0
+        expr: quorate_cluster_warnings{about="held"} > 0 unless on (cluster) quorate_paged{severity="critical"}
+        for: 1m
         labels: {severity: critical}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoraterepairheld
@@ -212,8 +217,12 @@ groups:
             The quorum repair then starts automatically.
 
       - alert: QuorateApprovalWaiting
-        expr: quorate_runs_waiting{state="awaiting_approval"} > 0
-        labels: {severity: critical}
+        expr: |
+          (quorate_runs_waiting{state="awaiting_approval"} > 0)
+          * ignoring (state, severity) group_left (severity) quorate_cluster_severity
+          unless on (cluster, severity) quorate_paged
+        for: 1m
+        labels: {severity: '{{ $labels.severity }}'}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quorateapprovalwaiting
           summary: A repair is waiting for approval.
@@ -224,7 +233,8 @@ groups:
             `quorate deny RUN --reason '…'` before the request expires.
 
       - alert: QuorateCircuitBreakerOpen
-        expr: quorate_circuit_breaker_open > 0
+        expr: quorate_circuit_breaker_open > 0 unless on (cluster) quorate_paged{severity="warning"}
+        for: 1m
         labels: {severity: critical}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratecircuitbreakeropen
@@ -236,9 +246,12 @@ groups:
 
       # No run has started yet, so QuorateApprovalWaiting does not fire.
       - alert: QuorateAsks
-        expr: quorate_incidents_blocked{reason!~"capability|version|own_store"} > 0
+        expr: |
+          (quorate_incidents_blocked{reason!~"capability|version|own_store"} > 0)
+          * ignoring (response, reason, severity) group_left (severity) quorate_cluster_severity
+          unless on (cluster, severity) quorate_paged
         for: 1m
-        labels: {severity: critical}
+        labels: {severity: '{{ $labels.severity }}'}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quorateasks
           summary: A fault is confirmed, but its repair needs an operator's decision.
@@ -247,9 +260,12 @@ groups:
             {{ $labels.reason }}). Run `quorate why {{ $labels.cluster }}` for the details and the next command.
 
       - alert: QuorateCannotRepair
-        expr: quorate_incidents_blocked{reason=~"capability|version|own_store"} > 0
+        expr: |
+          (quorate_incidents_blocked{reason=~"capability|version|own_store"} > 0)
+          * ignoring (response, reason, severity) group_left (severity) quorate_cluster_severity
+          unless on (cluster, severity) quorate_paged
         for: 2m
-        labels: {severity: critical}
+        labels: {severity: '{{ $labels.severity }}'}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratecannotrepair
           summary: A fault is confirmed, but a prerequisite for its repair is missing.
@@ -282,8 +298,12 @@ groups:
             `external_labels` in Prometheus, or remove it from the cluster's `match`.
 
       - alert: QuorateEscalated
-        expr: quorate_incidents_escalated > 0
-        labels: {severity: critical}
+        expr: |
+          (quorate_incidents_escalated > 0)
+          * ignoring (response, severity) group_left (severity) quorate_cluster_severity
+          unless on (cluster, severity) quorate_paged
+        for: 1m
+        labels: {severity: '{{ $labels.severity }}'}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quorateescalated
           summary: quorate has stopped trying to repair an incident and needs an operator.
@@ -292,7 +312,8 @@ groups:
             `quorate why {{ $labels.cluster }}` to see what was tried and what is blocking the repair.
 
       - alert: QuorateDataLossOpen
-        expr: quorate_data_loss_possible > 0
+        expr: quorate_data_loss_possible > 0 unless on (cluster) quorate_paged{severity="warning"}
+        for: 1m
         labels: {severity: warning}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratedatalossopen
@@ -369,7 +390,7 @@ groups:
 
       # Only `quorate doctor` reports the `alerts` check. A cluster that was always healthy has never sent an alert.
       - alert: QuorateNotCapable
-        expr: quorate_capability_ok{what!="alerts"} == 0
+        expr: quorate_capability_ok{what!="alerts"} == 0 unless on (cluster) quorate_paged{severity="warning"}
         for: 2h
         labels: {severity: warning}
         annotations:
@@ -380,7 +401,7 @@ groups:
             `quorate doctor {{ $labels.cluster }}` to repeat the checks and see how to fix each problem.
 
       - alert: QuorateSplit
-        expr: quorate_cluster_warnings{about="split"} > 0
+        expr: quorate_cluster_warnings{about="split"} > 0 unless on (cluster) quorate_paged{severity="critical"}
         labels: {severity: critical}
         annotations:
           runbook_url: file:///usr/share/doc/quorate/docs/runbooks.md#quoratesplit
@@ -460,7 +481,7 @@ groups:
             kubeadm, approve the renewal that `quorate runs` shows. Otherwise, renew them with your own tools.
 
       - alert: QuorateRepairLeftovers
-        expr: quorate_repair_leftovers > 0
+        expr: quorate_repair_leftovers > 0 unless on (cluster) quorate_paged{severity="warning"}
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -475,6 +496,7 @@ groups:
         expr: |
           time() - quorate_schedule_last_success_timestamp_seconds{playbook="etcd-backup"}
           > 2 * quorate_schedule_interval_seconds
+          unless on (cluster) quorate_paged{severity="warning"}
         for: 30m
         labels: {severity: warning}
         annotations:

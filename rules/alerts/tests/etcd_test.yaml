@@ -212,6 +212,7 @@ tests:
     input_series:
       - {series: 'quorate_runs_waiting{instance="q", cluster="prod", state="parked"}', values: '0x4 1x16'}
       - {series: 'quorate_runs_waiting{instance="q", cluster="prod", state="awaiting_approval"}', values: '0x4 1x16'}
+      - {series: 'quorate_cluster_severity{instance="q", cluster="prod", severity="critical"}', values: '1x20'}
       - {series: 'quorate_runs_in_state{instance="q", state="running"}', values: '1x20'}
       - {series: 'quorate_data_loss_possible{instance="q", cluster="prod"}', values: '0x4 1x16'}
       - {series: 'quorate_last_alert_timestamp_seconds{instance="q"}', values: '0+30x20'}
@@ -228,6 +229,27 @@ tests:
             value: 1
           - labels: 'ALERTS{alertname="QuorateDataLossOpen", alertstate="firing", instance="q", cluster="prod", severity="warning"}'
             value: 1
+
+  - name: A request has the severity of its cluster, and is quiet only while a page of that severity is open
+    interval: 30s
+    input_series:
+      - {series: 'quorate_runs_waiting{cluster="upkeep", state="awaiting_approval"}', values: '1x20'}
+      - {series: 'quorate_cluster_severity{cluster="upkeep", severity="info"}', values: '1x20'}
+      - {series: 'quorate_runs_waiting{cluster="paged", state="awaiting_approval"}', values: '1x20'}
+      - {series: 'quorate_cluster_severity{cluster="paged", severity="critical"}', values: '1x20'}
+      - {series: 'quorate_runs_waiting{cluster="milder", state="awaiting_approval"}', values: '1x20'}
+      - {series: 'quorate_cluster_severity{cluster="milder", severity="critical"}', values: '1x20'}
+      - {series: 'quorate_paged{cluster="paged", severity="critical"}', values: '1x8 stale'}
+      - {series: 'quorate_paged{cluster="milder", severity="warning"}', values: '1x20'}
+    promql_expr_test:
+      - expr: count by (cluster, severity) (ALERTS{alertname="QuorateApprovalWaiting", alertstate="firing"})
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{cluster="upkeep", severity="info"}', value: 1}
+          - {labels: '{cluster="milder", severity="critical"}', value: 1}
+      - expr: count(ALERTS{alertname="QuorateApprovalWaiting", alertstate="firing", cluster="paged"})
+        eval_time: 8m
+        exp_samples: [{labels: '{}', value: 1}]
 
   - name: QuorateCircuitBreakerOpen fires until the breaker is reset and its series disappears
     interval: 30s
@@ -256,7 +278,7 @@ tests:
         eval_time: 1m
         exp_samples: []
       - expr: ALERTS{alertname="QuorateRepairHeld", alertstate="firing"}
-        eval_time: 3m
+        eval_time: 4m
         exp_samples:
           - labels: 'ALERTS{alertname="QuorateRepairHeld", alertstate="firing", instance="q", cluster="prod", about="held", severity="critical"}'
             value: 1
@@ -467,6 +489,7 @@ tests:
       - {series: 'quorate_cluster_verdict{cluster="deaf"}', values: '1x40'}
       - {series: 'quorate_incidents_escalated{cluster="heard", response="a"}', values: '1x40'}
       - {series: 'quorate_incidents_escalated{cluster="deaf", response="a"}', values: '0x40'}
+      - {series: 'quorate_cluster_severity{cluster="heard", severity="critical"}', values: '1x40'}
     promql_expr_test:
       - expr: ALERTS{alertname=~"QuorateClusterDeaf|QuorateEscalated", alertstate="firing"}
         eval_time: 35m
@@ -479,6 +502,8 @@ tests:
     input_series:
       - {series: 'quorate_incidents_blocked{cluster="prod", instance="q", response="etcd-quorum-lost", reason="permanence"}', values: '1x10 stale'}
       - {series: 'quorate_incidents_blocked{cluster="test", instance="q", response="etcd-quorum-lost", reason="capability"}', values: '1x10 stale'}
+      - {series: 'quorate_cluster_severity{instance="q", cluster="prod", severity="critical"}', values: '1x10 stale'}
+      - {series: 'quorate_cluster_severity{instance="q", cluster="test", severity="critical"}', values: '1x10 stale'}
     promql_expr_test:
       - expr: count by (cluster, reason) (ALERTS{alertname="QuorateAsks", alertstate="firing"})
         eval_time: 30s

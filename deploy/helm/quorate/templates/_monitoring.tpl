@@ -70,11 +70,6 @@
 {{- $omitted := list -}}
 {{- if .Values.monitoring.release -}}
   {{- if (.Values.cluster.alertmanager).poll_only }}{{ $omitted = list "QuorateHeartbeat" "QuorateClusterDeaf" "KubeNodeHeartbeatLost" }}{{ end -}}
-  {{- /* The outage's own page says the same. A chat message pages nobody, so it replaces no alert. */ -}}
-  {{- $notify := .Values.config.notify -}}
-  {{- if and (or $notify.alertmanager $notify.pagerduty) (eq $notify.group_by "outage") -}}
-    {{- $omitted = concat $omitted (list "QuorateApprovalWaiting" "QuorateAsks" "QuorateCannotRepair" "QuorateCircuitBreakerOpen" "QuorateDataLossOpen" "QuorateEscalated" "QuorateNotCapable" "QuorateRunParked" "QuorateSplit") -}}
-  {{- end -}}
 {{- end -}}
 {{- toYaml $omitted -}}
 {{- end }}

@@ -117,7 +117,7 @@ fn stack_gets_only_the_alerts_that_it_lacks() {
     assert!(chart.only_of_kind("NetworkPolicy")["spec"]["ingress"].to_string().contains("obs"));
     let names = alert_names(&chart.only_of_kind("PrometheusRule")["spec"]["groups"]);
     assert!(STACK_ALERTS.iter().all(|(name, _)| !names.contains(name)), "{names:?}");
-    for needless in ["QuorateHeartbeat", "KubeNodeHeartbeatLost", "QuorateApprovalWaiting"] {
+    for needless in ["QuorateHeartbeat", "KubeNodeHeartbeatLost"] {
         assert!(!names.contains(&needless), "{needless}");
     }
 
