@@ -10,6 +10,7 @@
 //! fleet storm DIR CLUSTERS INCIDENTS           simultaneous incidents, and the latency of other webhooks meanwhile
 //! fleet served DIR PROGRAM CLUSTERS            the real server: as `clusters`, plus probe gaps and CPU per probe kind
 //! fleet pages DIR PROGRAM CLUSTERS             the real server: the fleet page, and webhooks while pages are open
+//! fleet paging DIR PROGRAM CLUSTERS            the real server: all clusters fail together, and each is paged
 //! fleet failover DIR PROGRAM URL CLUSTERS      replicas: seconds until intake resumes
 //! fleet shards DIR PROGRAM URL CLUSTERS SHARDS replicas: CPU per probe round
 //! fleet history DIR CLUSTERS INCIDENTS RUNS    fills a store with copies of one finished, simulated repair
@@ -28,6 +29,7 @@ mod history;
 mod house;
 mod member;
 mod pages;
+mod paging;
 mod replicas;
 mod report;
 mod served;
@@ -59,6 +61,9 @@ fn main() -> Result<()> {
         )),
         ["pages", dir, program, clusters] => {
             runtime()?.block_on(pages::bench_ui_pages(Path::new(dir), program, clusters.parse()?))
+        }
+        ["paging", dir, program, clusters] => {
+            runtime()?.block_on(paging::bench_paging(Path::new(dir), program, clusters.parse()?))
         }
         ["failover", dir, program, url, clusters] => runtime()?.block_on(replicas::bench_failover(
             Path::new(dir),

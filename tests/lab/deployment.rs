@@ -1,7 +1,14 @@
 //! A quorate server as `init` configures it, with a pager and optionally a monitoring stack. The incident benchmark and
 //! the tests of the shipped set-ups share it.
 
-use std::{cell::Cell, collections::BTreeMap, fs, process::Command, thread, time::Duration};
+use std::{
+    cell::Cell,
+    collections::{BTreeMap, BTreeSet},
+    fs,
+    process::Command,
+    thread,
+    time::Duration,
+};
 
 use serde_json::{Value, json};
 
@@ -41,8 +48,13 @@ impl MonitoringStack {
     }
 
     /// Like `start`, with the documented routes to the webhook, and a scrape of the server.
-    fn start_with_routes(jobs: &[(&str, &[String])], webhook: &str) -> Self {
+    fn start_with_routes(
+        jobs: &[(&str, &[String])],
+        webhook: &str,
+        on_call: &RecordingRelay,
+    ) -> Self {
         let mut config = stock_monitoring::alertmanager_config(webhook);
+        config["receivers"][0]["webhook_configs"] = json!([{"url": on_call.url()}]);
         let own_route = json!({"receiver": "quorate", "matchers": ["alertname=QueueBacklog"]});
         config["route"]["routes"].as_array_mut().unwrap().insert(0, own_route);
         let server = [webhook.replace("/api/v1/webhook", "")];
@@ -54,6 +66,8 @@ pub(crate) struct Deployment {
     pub(crate) quorate: LabQuorate,
     monitoring: Option<MonitoringStack>,
     pub(crate) pager: RecordingRelay,
+    /// The receiver that Alertmanager pages.
+    on_call: RecordingRelay,
     /// How many commands the operator has needed to approve.
     pub(crate) decisions: Cell<usize>,
 }
@@ -68,8 +82,9 @@ impl Deployment {
         complete: impl FnOnce(&mut Value),
     ) -> Self {
         let setup = QuorateSetup::for_cluster(etcd, CLUSTER).without_rule_files().unset("/watch");
+        let on_call = RecordingRelay::start();
         let monitoring = (!jobs.is_empty())
-            .then(|| MonitoringStack::start_with_routes(jobs, &setup.webhook_url()));
+            .then(|| MonitoringStack::start_with_routes(jobs, &setup.webhook_url(), &on_call));
 
         let mut init = Command::new(setup.server_binary());
         init.args(["init", "--name", CLUSTER, "--mode", "propose"]).args(flags);
@@ -90,7 +105,7 @@ impl Deployment {
             .fold(setup, |setup, (key, value)| setup.set(&format!("/{key}"), value))
             .set("/notify/pagerduty", json!({"routing_key_file": key, "url": pager.url()}))
             .start();
-        Self { quorate, monitoring, pager, decisions: Cell::new(0) }
+        Self { quorate, monitoring, pager, on_call, decisions: Cell::new(0) }
     }
 
     /// Waits until every target has been scraped more than once, and the heartbeat has reached quorate.
@@ -159,7 +174,18 @@ impl Deployment {
         triggers.map(|it| (text_of(&it["dedup_key"]).to_owned(), it["payload"].clone())).collect()
     }
 
+    /// The names of quorate's own alert rules that Alertmanager has sent to the on-call, except mere information.
+    pub(crate) fn rule_pages(&self) -> BTreeSet<String> {
+        let groups = self.on_call.received_requests().into_iter().map(|request| request.body);
+        let labels = groups
+            .map(|mut group| group["commonLabels"].take())
+            .filter(|it| it["severity"] != "info");
+        let names = labels.map(|it| text_of(&it["alertname"]).to_owned());
+        names.filter(|name| name.starts_with("Quorate")).collect()
+    }
+
     pub(crate) fn print_state(&self) {
+        eprintln!("alert rules: {:?}", self.rule_pages());
         for page in self.pages().values() {
             eprintln!("page: {} {}", page["class"], page["summary"]);
         }

@@ -23,8 +23,8 @@ mod policy;
 mod rack;
 
 const TEST: &str = "benchmarks::incidents::of_one_case";
-/// Pages are counted this long after the end of a case, because notifications about several nodes are batched.
-const PAGE_DELAY: Duration = Duration::from_secs(35);
+/// Pages are counted this long after the end of a case: a scrape, an evaluation, a rule's `for` and the group wait.
+const PAGE_DELAY: Duration = Duration::from_secs(150);
 
 /// Times each approval request until the pager next announces one, or it is answered.
 #[derive(Default)]
@@ -86,7 +86,8 @@ impl Case {
         deployment.await_monitoring();
         report_figure("ready", "1");
         await_start_signal();
-        let earlier_pages = deployment.pages().len();
+        let count_pages = |it: &Deployment| it.pages().len() + it.rule_pages().len();
+        let earlier_pages = count_pages(deployment);
         if self.stops_monitoring {
             deployment.stop_monitoring();
         }
@@ -111,7 +112,7 @@ impl Case {
         }
         report_figure("decisions", &deployment.decisions.get().to_string());
         report_duration("announced_ms", timer.longest_wait());
-        report_figure("pages", &(deployment.pages().len() - earlier_pages).to_string());
+        report_figure("pages", &(count_pages(deployment) - earlier_pages).to_string());
         deployment.print_state();
         assert!(took.is_some(), "not finished within {:?}", self.limit);
     }
