@@ -21,6 +21,11 @@ route:
     - receiver: oncall                 # one page for a failure of quorate itself, not one per cluster
       matchers: ['alertname=~"QuorateDeaf|QuorateStoreFails"']
       group_by: [alertname]
+    - receiver: oncall                 # each of quorate's pages is a group, so none waits behind an earlier one
+      matchers: ['alertname="QuorateNotice"']
+      group_by: [cluster, id]
+      group_wait: 5s
+      group_interval: 1m
     # Keep this route last. After a match, `continue` tries only sibling routes, never the top-level `receiver`.
     - receiver: oncall
 receivers:

@@ -150,9 +150,9 @@ pub(crate) enum CliSubcommand {
         /// Send the test message.
         #[arg(long, required = true)]
         test: bool,
-        /// The configuration file. Defaults to ./quorate.yaml.
-        #[arg(long, value_name = "FILE")]
-        config: Option<PathBuf>,
+        /// The configuration file.
+        #[arg(long, value_name = "FILE", default_value = "quorate.yaml")]
+        config: PathBuf,
     },
     /// List the replicas, and check their database, leases and configuration.
     ///

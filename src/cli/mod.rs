@@ -149,7 +149,7 @@ fn run(cli: Cli, out: &mut CliOutput) -> Result<(), CliError> {
         CliSubcommand::Policy(ref args @ args::PolicyArgs { config: Some(ref file), .. }) => {
             policy::print_from_file(file, args, out)
         }
-        CliSubcommand::Notify { config, .. } => notify::send_test(config.as_deref(), out),
+        CliSubcommand::Notify { config, .. } => notify::send_test(&config, out),
         CliSubcommand::Test(test) => trial::run_scenarios(&test, out),
         CliSubcommand::Simulate(simulate) => trial::simulate(&simulate, out),
         CliSubcommand::Backtest(backtest) => trial::backtest(&backtest, out),

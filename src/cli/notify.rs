@@ -11,8 +11,8 @@ use crate::{app::notify_settings, config};
 use quorate_domain::rules::diagnostic::Severity;
 use quorate_targets::dispatch::catalogue::catalogue;
 
-pub(super) fn send_test(file: Option<&Path>, out: &mut CliOutput) -> Result<(), CliError> {
-    let mut opened = config::open(file, Path::new("."), &catalogue());
+pub(super) fn send_test(file: &Path, out: &mut CliOutput) -> Result<(), CliError> {
+    let mut opened = config::open(Some(file), Path::new("."), &catalogue());
     opened.checked.found.retain(|one| one.severity == Severity::Error); // `check` shows the warnings
     let (config, _) = require_valid_config(opened)?;
     block_on(async {

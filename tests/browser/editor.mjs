@@ -272,7 +272,7 @@ await step("leaving asks only if the draft cannot be stored", async () => {
 });
 
 await step("viewers cannot use the editor", async () => {
-  await see(await logIn(await newPage(), "viewer", "/ui/playbooks"), "needs the role operator");
+  await see(await logIn(await newPage(), "viewer", "/ui/playbooks"), "You need the operator role");
 });
 
 await finish();

@@ -24,7 +24,7 @@ const approval = page.locator("#approval");
 await step("the notification leads through login to the approval", async () => {
   await lab("destroy two members");
   await logIn(page, "approver", await notifiedLink);
-  for (const text of ["has lost quorum", /m1 at revision 101/, "Data loss", "Duration", "If m2 or m3 can be brought back"]) {
+  for (const text of ["has lost quorum", "m1, at revision 101", "Data loss", "Duration", "If m2 or m3 can be brought back"]) {
     await see(approval, text);
   }
   await inspect(page, "approval");

@@ -33,7 +33,7 @@ await step("an edited parameter needs a new preview", async () => {
   await link(operator, "failing-script").click();
   await operator.getByLabel("fixed").fill("/first");
   await preview(operator);
-  await see(operator, "failing-script is blocked.");
+  await see(operator, "failing-script starts only with an override.");
   await operator.getByLabel("fixed").fill(MARKUP);
   await see(operator, "The parameters have changed.");
   assert.ok(await button(operator, "Start").isDisabled());
@@ -45,10 +45,10 @@ await step("a guard refuses the run until it is overridden", async () => {
   await operator.getByLabel("Reason").fill("from the form");
   await assertEnterSendsNothing(operator);
   await button(operator, "Start").click();
-  await see(operator, 'select "paused" under "Override guards"');
+  const override = operator.getByLabel("Run although repairs are paused");
+  assert.ok(await override.evaluate((box) => box.matches(":focus:invalid")));
   assert.deepEqual((await api("runs")).items, []);
-  await operator.getByText("Override guards", { exact: true }).click();
-  await operator.getByLabel("(paused)").check();
+  await override.check();
   await inspect(operator, "run-form-preview");
   await button(operator, "Start").click();
   await operator.waitForURL("**/ui/runs/run_*");

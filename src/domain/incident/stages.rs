@@ -11,6 +11,7 @@ use super::{
 use crate::{
     base::time::Time,
     journal::cluster::ClusterState,
+    rules::playbook::model::only_backs_up,
     run::{event::Outcome, state::Run},
 };
 
@@ -128,7 +129,7 @@ impl IncidentMilestones {
 
 /// The time that an incident has spent in each stage. The incident and its runs must not be summaries.
 ///
-/// The last stage ends with a successful last run. Without one, it ends when the subject became healthy, or else when
+/// The last stage ends with a successful last repair. Without one, it ends when the subject became healthy, or else when
 /// the incident closed, or else `now`. Detection is omitted if no failed probe was recorded.
 pub fn stage_durations(
     state: &ClusterState,
@@ -140,7 +141,12 @@ pub fn stage_durations(
     let end_of = |run: &Run| run.finished.as_ref().map_or(now, |(.., at)| *at);
     let recovered = milestones.healthy_since().or(incident.closed.map(|(_, at)| at)).unwrap_or(now);
     let end = match runs.last() {
-        Some(run) if matches!(run.finished, Some((Outcome::Succeeded, ..))) => end_of(run),
+        Some(run)
+            if matches!(run.finished, Some((Outcome::Succeeded, ..)))
+                && !only_backs_up(&run.plan.steps) =>
+        {
+            end_of(run)
+        }
         Some(run) => end_of(run).max(recovered),
         None => recovered,
     };

@@ -421,8 +421,13 @@ impl<'c> Advisor<'c> {
         {
             return self.step_for_run(run);
         }
+        // A restart begins the grace period again, but gives a fault no repair that it lacked before.
+        let is_unrepairable = reason == Reason::Grace
+            && incident.was_confirmed
+            && incident.runs.is_empty()
+            && matches!(self.cell.manual_repair(problem, response, now), ManualRepair::None);
         let instructions = self
-            .remedy_for(reason, problem, now)
+            .remedy_for(if is_unrepairable { Reason::NoPlaybook } else { reason }, problem, now)
             .or_else(|| {
                 self.held_repair_instructions(
                     problem,

@@ -34,6 +34,8 @@ async fn trial_message_reports_each_channel() {
     let send = async || {
         run_quorate(&["notify", "--test", "--config", config.to_str().unwrap()], &[]).await
     };
+    let missing = run_quorate(&["notify", "--test"], &[]).await;
+    assert!(missing.code != 0 && missing.stderr.contains("quorate.yaml"), "{missing:?}");
     let none = send().await;
     assert!(none.code == 1 && none.stderr.contains("No notification channel"), "{none:?}");
 

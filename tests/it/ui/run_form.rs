@@ -71,7 +71,7 @@ async fn offered_overrides_start_blocked_run() {
     let params: Value = serde_json::from_str(&params).unwrap();
     let mut body =
         json!({"playbook": "etcd-compact", "cluster": "c1", "params": params, "reason": "a test"});
-    // `commands.js` shows the option in this advice as its checkbox.
+    assert!(page.contains("value=\"paused\" required"), "{page}");
     let refused = app.post("/api/v1/runs", &body).await;
     assert!(refused.error_message().contains("add `--override paused`"), "{refused:?}");
     let offered = page.split("name=\"override\" value=\"").skip(1);

@@ -109,6 +109,8 @@ pub struct Problem {
     pub need: Option<OperatorNeed>,
     /// Whether another problem explains it, or says the same.
     pub is_symptom: bool,
+    /// Whether it has an incident that has not run out of playbooks.
+    pub may_be_repaired: bool,
 }
 
 impl Problem {
@@ -125,6 +127,7 @@ impl Problem {
             run,
             need,
             is_symptom: false,
+            may_be_repaired: false,
         }
     }
 
@@ -141,7 +144,7 @@ impl Problem {
     /// Whether it is an outage, or stays as it is until an operator acts.
     pub fn is_pressing(&self) -> bool {
         let is_unhandled =
-            self.incident.is_none() && self.run.is_none() && self.impact == Impact::AtRisk;
+            !self.may_be_repaired && self.run.is_none() && self.impact == Impact::AtRisk;
         let is_urgent = self.impact == Impact::Outage || self.kind == ProblemKind::BreakerOpen;
         self.need.is_some() || (!self.is_symptom && (is_urgent || is_unhandled))
     }
@@ -192,6 +195,9 @@ impl Cell {
         let is_etcd_down = all.iter().any(|it| it.kind.stops_etcd() && it.impact == Impact::Outage);
         for problem in &mut all {
             problem.need = self.operator_need(problem);
+            let incident = problem.incident.and_then(|id| self.state.incidents.get(&id));
+            problem.may_be_repaired =
+                incident.is_some_and(|it| it.decision_reason() != Some(Reason::NoPlaybook));
             problem.is_symptom |=
                 is_etcd_down && problem.kind.component() == Some(RepairComponent::Api);
             if problem.need == Some(OperatorNeed::Parked) {

@@ -2,11 +2,14 @@
 
 use std::time::Duration;
 
-use super::{break_action, cell, cluster, has_succeeded, start, wait_for_request, wait_for_run};
-use crate::harness::{EngineHarness, sample_attribution, three_member_cluster};
+use super::{
+    break_action, cell, cluster, config, has_succeeded, start, wait_for_request, wait_for_run,
+};
+use crate::harness::{EngineHarness, HarnessConfig, sample_attribution, three_member_cluster};
 use quorate_domain::{
     base::id::RunId,
     cell::commands::types::ManualRunRequest,
+    incident::stages::stage_durations,
     inventory::Mode,
     rules::{action::ErrorKind, scenario::state::SimulatedChange},
 };
@@ -141,4 +144,35 @@ async fn manual_repair_is_no_recovery_by_itself() {
     };
     bed.wait_until(600, "the incident closes", async |bed| outcome(bed).is_some()).await;
     assert!(!outcome(&bed).unwrap().to_lowercase().contains("itself"), "{:?}", outcome(&bed));
+}
+
+async fn start_without_host_access(stopped: &[&str]) -> EngineHarness {
+    let config = HarnessConfig { endpoints_only: true, ..config(Mode::Propose) };
+    let bed = EngineHarness::start_probed(three_member_cluster(), config).await;
+    for name in stopped {
+        bed.target.set_member_state(name, Member::Stopped);
+    }
+    bed.advance_secs(300).await;
+    bed
+}
+
+#[tokio::test(start_paused = true)]
+async fn restart_promises_no_repair_that_is_lacking() {
+    let bed = start_without_host_access(&["m3"]).await;
+    assert!(cell(&bed).problems(bed.now())[0].is_pressing());
+    let before = statements(&bed);
+    let bed = bed.crash_and_restart().await;
+    bed.advance_secs(20).await;
+    assert_eq!(statements(&bed), before);
+}
+
+#[tokio::test(start_paused = true)]
+async fn saved_survivor_does_not_end_the_stages() {
+    let bed = start_without_host_access(&["m2", "m3"]).await;
+    wait_for_run(&bed, "etcd-save-survivor", has_succeeded).await;
+    let cell = cell(&bed);
+    let incident = cell.state.open_incidents().find(|it| !it.runs.is_empty()).unwrap();
+    let stages = stage_durations(&cell.state, incident, bed.now());
+    let total: Duration = stages.iter().map(|(_, span)| *span).sum();
+    assert!(total > Duration::from_mins(4), "{stages:?}");
 }

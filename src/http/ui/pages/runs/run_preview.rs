@@ -103,7 +103,7 @@ fn render_start_form(plan: &PlanView, params: &BTreeMap<String, Json>) -> Markup
                     @for (guard, effect) in OVERRIDES {
                         @let is_needed = plan.overrides.iter().any(|it| it == guard.label());
                         label.check {
-                            input type="checkbox" name="override" value=(guard.label()) data-list;
+                            input type="checkbox" name="override" value=(guard.label()) required[is_needed] data-list;
                             span { (effect) " " @if is_needed { span.badge.warn { "Needed" } } }
                         }
                     }
