@@ -8,14 +8,14 @@ use serde_json::{Map, Value as Json, json};
 use super::{
     CliError,
     args::{
-        AttestArgs, CliSubcommand, ListOrShowArgs, OutputArgs, OutputFormat, PagingArgs, PauseArgs,
-        PlanArgs, ReasonArgs, RunArgs, RunCommandArgs, ServerArgs,
+        AttestArgs, CliSubcommand, ListOrShowArgs, OutputArgs, OutputFormat, PagingArgs, PlanArgs,
+        ReasonArgs, RunArgs, ServerArgs,
     },
     client::BlockingApiClient,
     contexts::ServerContext,
     lists,
     out::{CliOutput, escape_control_chars, print_error},
-    output,
+    output::{self, cluster::render_cluster, incident::render_incident, loss::render_loss_record},
     why::run_why,
 };
 use quorate_explain::{AlertView, CommandResultView, DoctorReport, Page, PlanView, RunView};
@@ -90,8 +90,14 @@ fn run_subcommand_once(
     asker: &BlockingApiClient,
     out: &mut CliOutput,
 ) -> Result<(), CliError> {
+    if let Some(([collection, item, command], body)) = command_request(verb) {
+        let item = if collection == "clusters" { item.into() } else { expand_id(asker, item)? };
+        return post_command(asker, &[collection, &item, command], &body, out);
+    }
     match verb {
-        CliSubcommand::Clusters(one) => print_clusters(asker, one, out),
+        CliSubcommand::Clusters(one) => {
+            print_item_or_list(asker, "clusters", one, out, lists::clusters_table, render_cluster)
+        }
         CliSubcommand::Replicas(shown) => check_replicas(asker, shown, out),
         CliSubcommand::Alerts(ListOrShowArgs { id: Some(id), shown, .. }) => {
             let alert = asker.get(&["alerts", id], &[])?;
@@ -100,15 +106,19 @@ fn run_subcommand_once(
         CliSubcommand::Alerts(ListOrShowArgs { page, shown, .. }) => {
             print_list::<AlertView>(asker, "alerts", page, shown, out, lists::alerts_table)
         }
-        CliSubcommand::Incidents(one) => print_incidents(asker, one, out),
-        CliSubcommand::Runs {
-            one: ListOrShowArgs { id: Some(run), .. },
-            clean: true,
-            reason,
-            ..
-        } => clean_run(asker, run, reason.as_deref(), out),
+        CliSubcommand::Incidents(one) => print_item_or_list(
+            asker,
+            "incidents",
+            one,
+            out,
+            lists::incidents_table,
+            render_incident,
+        ),
+
         CliSubcommand::Runs { one, full, .. } => print_runs(asker, one, *full, out).map(drop),
-        CliSubcommand::Losses(one) => print_losses(asker, one, out),
+        CliSubcommand::Losses(one) => {
+            print_item_or_list(asker, "losses", one, out, lists::losses_table, render_loss_record)
+        }
         CliSubcommand::Why { id, shown, full, .. } => run_why(asker, id, shown, *full, out),
         CliSubcommand::Report(args) => super::report::print_report(asker, args, out),
         CliSubcommand::Plan(plan) => print_plan(asker, plan, out),
@@ -118,102 +128,65 @@ fn run_subcommand_once(
         CliSubcommand::Run(run) => start_run(asker, run, out),
         CliSubcommand::Approve(approve) => super::decide::approve(asker, approve, out),
         CliSubcommand::Deny(deny) => super::decide::deny(asker, deny, out),
-        CliSubcommand::Retry { incident, because } => retry(asker, incident, because, out),
+
         CliSubcommand::Policy(args) => super::policy::print_from_server(asker, args, out),
-        CliSubcommand::Stop(of) => post_run_command(asker, "stop", of, out),
-        CliSubcommand::Resume(of) => post_run_command(asker, "resume", of, out),
-        CliSubcommand::Abandon(of) => post_run_command(asker, "abandon", of, out),
-        CliSubcommand::Ack { loss, because } => {
-            let loss = expand_id(asker, loss)?;
-            post_command(asker, &["losses", &loss, "ack"], &reason_body(because), out)
-        }
-        CliSubcommand::Attest(attest) => self::attest(asker, attest, out),
-        CliSubcommand::Pause(pause) => self::pause(asker, pause, out),
-        CliSubcommand::Unpause { cluster, because } => {
-            post_command(asker, &["clusters", cluster, "unpause"], &reason_body(because), out)
-        }
-        CliSubcommand::AcceptHistory { cluster, others_off, because } => {
-            accept_history(asker, (cluster, *others_off), reason_body(because), out)
-        }
-        CliSubcommand::ResetBreaker { cluster, because } => {
-            post_command(asker, &["clusters", cluster, "reset-breaker"], &reason_body(because), out)
-        }
-        CliSubcommand::Explain { .. }
-        | CliSubcommand::Audit(_)
-        | CliSubcommand::Man { .. }
-        | CliSubcommand::Init(_)
-        | CliSubcommand::Serve(_)
-        | CliSubcommand::Notify { .. }
-        | CliSubcommand::Check(_)
-        | CliSubcommand::Test(_)
-        | CliSubcommand::Simulate(_)
-        | CliSubcommand::Backtest(_)
-        | CliSubcommand::Rbac(_)
-        | CliSubcommand::Schema(_)
-        | CliSubcommand::Store(_)
-        | CliSubcommand::Agent(_)
-        | CliSubcommand::Version
-        | CliSubcommand::Completions { .. }
-        | CliSubcommand::Child(_)
-        | CliSubcommand::Pod(_)
-        | CliSubcommand::Rules(_)
-        | CliSubcommand::Openapi
-        | CliSubcommand::Idle => Ok(()),
+        _ => Err(CliError::Usage("this subcommand does not use a server".into())),
     }
 }
 
-fn retry(
-    asker: &BlockingApiClient,
-    incident: &str,
-    because: &ReasonArgs,
-    out: &mut CliOutput,
-) -> Result<(), CliError> {
-    post_command(
-        asker,
-        &["incidents", &expand_id(asker, incident)?, "retry"],
-        &reason_body(because),
-        out,
-    )
+/// The request of a subcommand that sends one operator command: the collection, the item, the command and the body.
+fn command_request(verb: &CliSubcommand) -> Option<([&str; 3], Json)> {
+    Some(match verb {
+        CliSubcommand::Runs {
+            one: ListOrShowArgs { id: Some(run), .. },
+            clean: true,
+            reason,
+            ..
+        } => (["runs", run, "clean"], json!({ "reason": reason })),
+        CliSubcommand::Retry { incident, because } => {
+            (["incidents", incident, "retry"], reason_body(because))
+        }
+        CliSubcommand::Stop(of) => (["runs", &of.run, "stop"], reason_body(&of.because)),
+        CliSubcommand::Resume(of) => (["runs", &of.run, "resume"], reason_body(&of.because)),
+        CliSubcommand::Abandon(of) => (["runs", &of.run, "abandon"], reason_body(&of.because)),
+        CliSubcommand::Ack { loss, because } => (["losses", loss, "ack"], reason_body(because)),
+        CliSubcommand::Attest(args) => {
+            (["clusters", &args.cluster, "attest"], attestation_body(args))
+        }
+        CliSubcommand::Pause(args) => {
+            let mut body = reason_body(&args.because);
+            if let Some(lasts) = &args.lasts {
+                body["for"] = json!(lasts);
+            }
+            (["clusters", &args.cluster, "pause"], body)
+        }
+        CliSubcommand::Unpause { cluster, because } => {
+            (["clusters", cluster, "unpause"], reason_body(because))
+        }
+        CliSubcommand::AcceptHistory { cluster, others_off, because } => {
+            let body = json!({ "reason": because.reason, "others_off": others_off });
+            (["clusters", cluster, "accept-history"], body)
+        }
+        CliSubcommand::ResetBreaker { cluster, because } => {
+            (["clusters", cluster, "reset-breaker"], reason_body(because))
+        }
+        _ => return None,
+    })
 }
 
-fn accept_history(
-    asker: &BlockingApiClient,
-    (cluster, are_others_off): (&str, bool),
-    mut body: Json,
-    out: &mut CliOutput,
-) -> Result<(), CliError> {
-    body["others_off"] = json!(are_others_off);
-    post_command(asker, &["clusters", cluster, "accept-history"], &body, out)
-}
-
-fn print_clusters(
-    asker: &BlockingApiClient,
-    one: &ListOrShowArgs,
-    out: &mut CliOutput,
-) -> Result<(), CliError> {
-    print_item_or_list(
-        asker,
-        "clusters",
-        one,
-        out,
-        lists::clusters_table,
-        output::cluster::render_cluster,
-    )
-}
-
-fn print_incidents(
-    asker: &BlockingApiClient,
-    one: &ListOrShowArgs,
-    out: &mut CliOutput,
-) -> Result<(), CliError> {
-    print_item_or_list(
-        asker,
-        "incidents",
-        one,
-        out,
-        lists::incidents_table,
-        output::incident::render_incident,
-    )
+fn attestation_body(attest: &AttestArgs) -> Json {
+    let mut body = json!({ "reason": attest.because.reason, "member": attest.member });
+    if attest.revoke || attest.off {
+        body[if attest.off { "off" } else { "revoke" }] = json!(true);
+        return body;
+    }
+    body["for"] = json!(attest.lasts);
+    body["despite_data"] = json!(attest.despite_data);
+    body["new_machine"] = json!(attest.new_machine);
+    if let Some(since) = &attest.since {
+        body["since"] = json!(since);
+    }
+    body
 }
 
 /// Prints one run or the list. Returns whether it printed one run that has finished.
@@ -231,36 +204,6 @@ fn print_runs(
     let is_finished = !json["finished_at"].is_null();
     print_if_changed::<RunView>(json, &one.shown, out, |run| output::run::render_run(&run, full))?;
     Ok(is_finished)
-}
-
-fn print_losses(
-    asker: &BlockingApiClient,
-    one: &ListOrShowArgs,
-    out: &mut CliOutput,
-) -> Result<(), CliError> {
-    print_item_or_list(
-        asker,
-        "losses",
-        one,
-        out,
-        lists::losses_table,
-        output::loss::render_loss_record,
-    )
-}
-
-/// Deletes the old data, copies and snapshots that a run keeps on the hosts.
-fn clean_run(
-    asker: &BlockingApiClient,
-    run: &str,
-    reason: Option<&str>,
-    out: &mut CliOutput,
-) -> Result<(), CliError> {
-    post_command(
-        asker,
-        &["runs", &expand_id(asker, run)?, "clean"],
-        &json!({ "reason": reason }),
-        out,
-    )
 }
 
 /// The API collection that an id belongs to, judging by its prefix.
@@ -397,52 +340,6 @@ pub(super) fn post_command(
     })?;
     out.line(escape_control_chars(&done.message));
     Ok(())
-}
-
-fn post_run_command(
-    asker: &BlockingApiClient,
-    verb: &str,
-    of: &RunCommandArgs,
-    out: &mut CliOutput,
-) -> Result<(), CliError> {
-    post_command(
-        asker,
-        &["runs", &expand_id(asker, &of.run)?, verb],
-        &reason_body(&of.because),
-        out,
-    )
-}
-
-fn attest(
-    asker: &BlockingApiClient,
-    attest: &AttestArgs,
-    out: &mut CliOutput,
-) -> Result<(), CliError> {
-    let mut body = reason_body(&attest.because);
-    body["member"] = json!(attest.member);
-    if attest.revoke || attest.off {
-        body[if attest.off { "off" } else { "revoke" }] = json!(true);
-        return post_command(asker, &["clusters", &attest.cluster, "attest"], &body, out);
-    }
-    body["for"] = json!(attest.lasts);
-    body["despite_data"] = json!(attest.despite_data);
-    body["new_machine"] = json!(attest.new_machine);
-    if let Some(since) = &attest.since {
-        body["since"] = json!(since);
-    }
-    post_command(asker, &["clusters", &attest.cluster, "attest"], &body, out)
-}
-
-fn pause(
-    asker: &BlockingApiClient,
-    pause: &PauseArgs,
-    out: &mut CliOutput,
-) -> Result<(), CliError> {
-    let mut body = reason_body(&pause.because);
-    if let Some(lasts) = &pause.lasts {
-        body["for"] = json!(lasts);
-    }
-    post_command(asker, &["clusters", &pause.cluster, "pause"], &body, out)
 }
 
 /// Prints the server's preflight checks for one cluster, or for all of them.

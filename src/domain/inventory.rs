@@ -33,7 +33,8 @@ use super::{
 };
 
 /// How much quorate may do to a cluster without approval.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Mode {
     /// Probe and report decisions, but repair nothing.
     Observe,
@@ -50,11 +51,7 @@ impl Mode {
 
     /// The name used in YAML, JSON and expressions.
     pub fn label(self) -> &'static str {
-        match self {
-            Self::Observe => "observe",
-            Self::Propose => "propose",
-            Self::Auto => "auto",
-        }
+        self.into()
     }
 
     /// Parses a mode's name.

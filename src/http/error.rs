@@ -93,7 +93,7 @@ impl Refusal {
 
     /// The human-readable message, truncated to `MESSAGE_MAX`.
     pub fn message(&self) -> Cow<'_, str> {
-        truncate_chars(self.full_message(), MESSAGE_MAX)
+        quorate_domain::base::text::truncate(self.full_message(), MESSAGE_MAX)
     }
 
     fn full_message(&self) -> &str {
@@ -118,22 +118,12 @@ impl Refusal {
 /// Truncates an untrusted value for use in a message. Call it before quoting, because escaping can turn one byte into
 /// seven.
 pub(super) fn truncate_value(value: &str) -> Cow<'_, str> {
-    truncate_chars(value, QUOTED_VALUE_CHARS_MAX)
+    quorate_domain::base::text::truncate(value, QUOTED_VALUE_CHARS_MAX)
 }
 
 /// Truncates untrusted text to the maximum length of a message.
 pub(super) fn truncate_message(text: &str) -> Cow<'_, str> {
-    truncate_chars(text, MESSAGE_MAX)
-}
-
-fn truncate_chars(text: &str, most: usize) -> Cow<'_, str> {
-    if text.len() <= most {
-        return Cow::Borrowed(text);
-    }
-    match text.char_indices().nth(most) {
-        Some((end, _)) => Cow::Owned(format!("{}…", &text[..end])),
-        None => Cow::Borrowed(text),
-    }
+    quorate_domain::base::text::truncate(text, MESSAGE_MAX)
 }
 
 /// A response extension that passes a refusal's message to the audit middleware.

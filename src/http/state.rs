@@ -43,7 +43,7 @@ use quorate_domain::{
 };
 use quorate_engine::{Handle, clock::Clock, format_error_chain, state::EngineState};
 use quorate_explain::PreflightCheckView;
-use quorate_telemetry::metrics::{Metrics, Scrape};
+use quorate_telemetry::{labels, metrics::Metrics};
 
 /// The result of a reload: one line for each change, or the error.
 pub type ReloadOutcome = Result<Vec<String>, String>;
@@ -150,11 +150,16 @@ impl ApiState {
             tasks: TaskTracker::new(),
         });
         let source = Arc::downgrade(&api);
-        api.metrics.set_scrape(Box::new(move || {
-            let Some(api) = source.upgrade() else { return Scrape::default() };
-            let heartbeats = api.heartbeats().into_iter().collect();
-            let replica = api.replica().map(Replica::scrape);
-            Scrape { heartbeats, replica, ..api.handle.state().scrape(store_bytes()) }
+        api.metrics.set_scrape(Box::new(move |to| {
+            let Some(api) = source.upgrade() else { return };
+            api.handle.state().scrape(to);
+            to.store_bytes.set(labels!(), store_bytes());
+            for (cluster, at) in api.heartbeats() {
+                to.last_heartbeat_timestamp_seconds.set(labels!(cluster: cluster), at);
+            }
+            if let Some(replica) = api.replica() {
+                replica.scrape(to);
+            }
         }));
         api
     }

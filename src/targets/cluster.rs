@@ -245,7 +245,7 @@ impl InventoryTarget {
         call: &Call,
         is_before: bool,
     ) -> Result<Arc<Cluster>, Failure> {
-        let may_be_down = match route::find_action(call)?.spec().role {
+        let may_be_down = match route::find_spec(call)?.role {
             Some(Role::ReadPower | Role::ReadProtection | Role::PowerOff | Role::PowerOn) => true,
             // The boot ID in `before` ties every attempt to the machine that was checked.
             Some(Role::Reboot) => !is_before,
@@ -309,7 +309,7 @@ impl InventoryTarget {
         before: &Value,
         deadline: &Deadline,
     ) -> Result<CallSuccess, Failure> {
-        let spec = route::find_action(call)?.spec();
+        let spec = route::find_spec(call)?;
         // Refuse to change a cluster that another run has claimed. Skip this check for an urgent action, which is one
         // whose preconditions, including the claims, were just read. It must start before those readings go stale.
         let (changes, _) = spec.scope_and_resume_policy(|name| call.text(name));

@@ -247,8 +247,11 @@ impl TrialHarness {
         );
         let (engine, handle) = started.await.map_err(|error| engine_error(&error))?;
         let state = Arc::downgrade(handle.state());
-        let scrape = move || state.upgrade().map(|state| state.scrape(0)).unwrap_or_default();
-        metrics.set_scrape(Box::new(scrape));
+        metrics.set_scrape(Box::new(move |to| {
+            if let Some(state) = state.upgrade() {
+                state.scrape(to);
+            }
+        }));
         let cancel = CancellationToken::new();
         let task = tokio::spawn(engine.run(cancel.clone()));
         self.process = Some(TrialEngineProcess { handle, metrics, cancel, task, began });

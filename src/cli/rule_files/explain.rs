@@ -1,6 +1,8 @@
 //! `quorate explain`: describes a diagnostic, reason, action, key or variable. The text comes from the tables that the
 //! program itself uses.
 
+use strum::IntoEnumIterator;
+
 use crate::cli::{
     CliError,
     args::FileKind,
@@ -65,7 +67,7 @@ fn reference_sections() -> Vec<(&'static str, Vec<KeyDoc>)> {
         ),
         (
             "Reasons for not acting",
-            Reason::ALL.map(|one| entry(one.label(), reason_help(one))).into(),
+            Reason::iter().map(|one| entry(one.label(), reason_help(one))).collect(),
         ),
         (
             "Notification kinds",

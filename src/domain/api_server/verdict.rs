@@ -23,7 +23,8 @@ use crate::{
 };
 
 /// The overall health of a cluster's API servers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum ApiServerVerdict {
     /// Every endpoint is ready.
     Up,
@@ -38,12 +39,7 @@ pub enum ApiServerVerdict {
 impl ApiServerVerdict {
     /// The name used in expressions, JSON and metrics.
     pub fn label(self) -> &'static str {
-        match self {
-            Self::Up => "up",
-            Self::Degraded => "degraded",
-            Self::Down => "down",
-            Self::Unknown => "unknown",
-        }
+        self.into()
     }
 }
 

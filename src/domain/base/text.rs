@@ -1,6 +1,6 @@
 //! The formats of times, durations, sizes and lists in text that people read.
 
-use std::{fmt::Display, time::Duration};
+use std::{borrow::Cow, fmt::Display, time::Duration};
 
 use super::time::{Time, format_duration};
 
@@ -69,6 +69,14 @@ pub fn capitalize(text: &str) -> String {
         first.make_ascii_uppercase();
     }
     text
+}
+
+/// Cuts a text after `chars_max` characters, and marks the cut.
+pub fn truncate(text: &str, chars_max: usize) -> Cow<'_, str> {
+    match text.char_indices().nth(chars_max) {
+        Some((end, _)) => format!("{}…", &text[..end]).into(),
+        None => text.into(),
+    }
 }
 
 /// Joins sentences. `None` if there are none.

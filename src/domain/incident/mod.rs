@@ -38,8 +38,21 @@ use super::{
 };
 
 /// How an incident ended.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Serialize,
+    Deserialize,
+    strum::IntoStaticStr,
+    strum::VariantNames,
+)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum IncidentOutcome {
     /// A run repaired it.
     Recovered,
@@ -56,26 +69,9 @@ pub enum IncidentOutcome {
 }
 
 impl IncidentOutcome {
-    /// Every outcome.
-    pub const ALL: [Self; 6] = [
-        Self::Recovered,
-        Self::RecoveredByItself,
-        Self::NotConfirmed,
-        Self::Escalated,
-        Self::Abandoned,
-        Self::Deleted,
-    ];
-
     /// The name used in metric labels and JSON.
     pub fn label(self) -> &'static str {
-        match self {
-            Self::Recovered => "recovered",
-            Self::RecoveredByItself => "recovered_by_itself",
-            Self::NotConfirmed => "not_confirmed",
-            Self::Escalated => "escalated",
-            Self::Abandoned => "abandoned",
-            Self::Deleted => "deleted",
-        }
+        self.into()
     }
 }
 

@@ -14,8 +14,9 @@ pub const OWN_ALERT_CONFIRMED: &str = "confirmed";
 pub(crate) const WRITES_BLOCKED: &str = "writes_blocked";
 
 /// How badly an incident's subject is affected.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum SubjectCondition {
     /// etcd has no quorum or rejects all writes, or the Kubernetes API is down.
     Down,
@@ -28,11 +29,7 @@ pub enum SubjectCondition {
 impl SubjectCondition {
     /// The name used in JSON.
     pub fn label(self) -> &'static str {
-        match self {
-            Self::Down => "down",
-            Self::Unhealthy => "unhealthy",
-            Self::Healthy => "healthy",
-        }
+        self.into()
     }
 
     /// Names the change from `before` to this condition, for a timeline.

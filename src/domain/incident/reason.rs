@@ -5,7 +5,20 @@ use std::fmt;
 use crate::base::time::Time;
 
 /// Why quorate does not act. The values are the label `reason` of `quorate_repair_skips_total`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    strum::IntoStaticStr,
+    strum::EnumIter,
+    strum::EnumString,
+    strum::VariantNames,
+)]
+#[strum(serialize_all = "snake_case")]
 pub enum Reason {
     /// The mode is `observe`.
     Observe,
@@ -77,68 +90,9 @@ impl Reason {
         )
     }
 
-    /// Every reason.
-    pub const ALL: [Self; 27] = [
-        Self::Observe,
-        Self::Forming,
-        Self::Grace,
-        Self::NotConfirmed,
-        Self::Unknown,
-        Self::Blind,
-        Self::Inhibited,
-        Self::Paused,
-        Self::Maintenance,
-        Self::Silenced,
-        Self::Conflict,
-        Self::Cooldown,
-        Self::Tolerance,
-        Self::Backoff,
-        Self::Attempts,
-        Self::Budget,
-        Self::Version,
-        Self::Capability,
-        Self::Permanence,
-        Self::NoSurvivor,
-        Self::LossBudget,
-        Self::LossOpen,
-        Self::DailyLimit,
-        Self::Approval,
-        Self::OwnStore,
-        Self::NoPlaybook,
-        Self::Removed,
-    ];
-
     /// The name used in metric labels, JSON and scenarios.
     pub fn label(self) -> &'static str {
-        match self {
-            Self::Observe => "observe",
-            Self::Forming => "forming",
-            Self::Grace => "grace",
-            Self::NotConfirmed => "not_confirmed",
-            Self::Unknown => "unknown",
-            Self::Blind => "blind",
-            Self::Inhibited => "inhibited",
-            Self::Paused => "paused",
-            Self::Maintenance => "maintenance",
-            Self::Silenced => "silenced",
-            Self::Conflict => "conflict",
-            Self::Cooldown => "cooldown",
-            Self::Tolerance => "tolerance",
-            Self::Backoff => "backoff",
-            Self::Attempts => "attempts",
-            Self::Budget => "budget",
-            Self::Version => "version",
-            Self::Capability => "capability",
-            Self::Permanence => "permanence",
-            Self::NoSurvivor => "no_survivor",
-            Self::LossBudget => "loss_budget",
-            Self::LossOpen => "loss_open",
-            Self::DailyLimit => "daily_limit",
-            Self::Approval => "approval",
-            Self::OwnStore => "own_store",
-            Self::NoPlaybook => "no_playbook",
-            Self::Removed => "removed",
-        }
+        self.into()
     }
 
     /// Whether the reason comes from a playbook's own guards, and so applies to one rung only.
@@ -149,7 +103,7 @@ impl Reason {
 
     /// The reason with this label.
     pub fn parse(word: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|reason| reason.label() == word)
+        word.parse().ok()
     }
 }
 
@@ -160,7 +114,8 @@ impl fmt::Display for Reason {
 }
 
 /// What to do now.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum DecisionAction {
     /// Dispatch the rung.
     Run,
@@ -177,13 +132,7 @@ pub enum DecisionAction {
 impl DecisionAction {
     /// The name used in JSON and scenarios.
     pub fn label(self) -> &'static str {
-        match self {
-            Self::Run => "run",
-            Self::Wait(_) => "wait",
-            Self::Skip => "skip",
-            Self::Ask => "ask",
-            Self::Escalate => "escalate",
-        }
+        self.into()
     }
 }
 

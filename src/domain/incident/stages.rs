@@ -16,7 +16,8 @@ use crate::{
 };
 
 /// A stage between a failure and its repair. Stages do not overlap.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum RepairStage {
     /// From the first probe that showed the failure until the incident opened.
     Detection,
@@ -33,13 +34,7 @@ pub enum RepairStage {
 impl RepairStage {
     /// The name used in metric labels and JSON.
     pub fn label(self) -> &'static str {
-        match self {
-            Self::Detection => "detection",
-            Self::Grace => "grace",
-            Self::Waiting => "waiting",
-            Self::Approval => "approval",
-            Self::Repair => "repair",
-        }
+        self.into()
     }
 
     /// The stage's definition, for reports.

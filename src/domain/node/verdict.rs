@@ -56,7 +56,8 @@ const SHARED_FAULT_MIN_PERCENT: usize = 55;
 const LISTED_PODS_MAX: usize = 20;
 
 /// The health of one node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum NodeVerdict {
     /// The node can run pods.
     Ready,
@@ -77,13 +78,7 @@ impl NodeVerdict {
 
     /// The name used in expressions, JSON and metrics.
     pub fn label(self) -> &'static str {
-        match self {
-            Self::Ready => "ready",
-            Self::NotReady => "not_ready",
-            Self::Unreachable => "unreachable",
-            Self::Excluded => "excluded",
-            Self::Unknown => "unknown",
-        }
+        self.into()
     }
 }
 

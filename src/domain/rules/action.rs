@@ -22,12 +22,14 @@ use crate::{
 };
 
 /// The part of the cluster that an action changes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum ChangeScope {
     /// The action only reads.
     Nothing,
     /// Only quorate's own files and processes, such as copies, snapshots and restored directories.
+    #[strum(serialize = "own files")]
     OwnFiles,
     /// Whether and how a service runs.
     Service,
@@ -52,15 +54,7 @@ impl ChangeScope {
 
     /// The name shown in the catalogue.
     pub fn label(self) -> &'static str {
-        match self {
-            Self::Nothing => "nothing",
-            Self::OwnFiles => "own files",
-            Self::Service => "service",
-            Self::Membership => "membership",
-            Self::Data => "data",
-            Self::Store => "store",
-            Self::Nodes => "nodes",
-        }
+        self.into()
     }
 
     /// The values by which a playbook step can declare what its call changes, in the argument that
@@ -422,8 +416,23 @@ impl InterruptedCallStatus {
 }
 
 /// The kinds of error that `retry.on` can select.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Serialize,
+    Deserialize,
+    strum::IntoStaticStr,
+    strum::EnumIter,
+    strum::EnumString,
+    strum::VariantNames,
+)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum ErrorKind {
     /// The call timed out.
     Timeout,
@@ -456,47 +465,14 @@ pub enum ErrorKind {
 }
 
 impl ErrorKind {
-    /// All error kinds.
-    pub const ALL: [Self; 14] = [
-        Self::Timeout,
-        Self::Unavailable,
-        Self::UnhealthyCluster,
-        Self::TooManyLearners,
-        Self::NotInSync,
-        Self::Conflict,
-        Self::Moved,
-        Self::Denied,
-        Self::NotFound,
-        Self::Invalid,
-        Self::RefusedByGuard,
-        Self::Tool,
-        Self::DiskFull,
-        Self::Other,
-    ];
-
     /// The name used in YAML, JSON and messages.
     pub fn label(self) -> &'static str {
-        match self {
-            Self::Timeout => "timeout",
-            Self::Unavailable => "unavailable",
-            Self::UnhealthyCluster => "unhealthy_cluster",
-            Self::TooManyLearners => "too_many_learners",
-            Self::NotInSync => "not_in_sync",
-            Self::Conflict => "conflict",
-            Self::Moved => "moved",
-            Self::Denied => "denied",
-            Self::NotFound => "not_found",
-            Self::Invalid => "invalid",
-            Self::RefusedByGuard => "refused_by_guard",
-            Self::Tool => "tool",
-            Self::DiskFull => "disk_full",
-            Self::Other => "other",
-        }
+        self.into()
     }
 
     /// Parses an error kind's name.
     pub fn parse(word: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|kind| kind.label() == word)
+        word.parse().ok()
     }
 }
 

@@ -21,7 +21,8 @@ pub mod parse;
 
 /// The component that a response repairs. It determines which verdict is used, what cancels a run, and which guards
 /// apply.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum RepairComponent {
     /// The cluster's etcd.
     Etcd,
@@ -44,14 +45,7 @@ impl RepairComponent {
 
     /// The name used in YAML.
     pub fn label(self) -> &'static str {
-        match self {
-            Self::Etcd => "etcd",
-            Self::Node => "node",
-            Self::Api => "api",
-            Self::Network => "network",
-            Self::Host => "host",
-            Self::Custom => "custom",
-        }
+        self.into()
     }
 
     /// Whether repairs go through Kubernetes, and therefore end if etcd or the API servers fail.
@@ -431,7 +425,8 @@ impl Rung {
 }
 
 /// A user's role, in order of increasing privilege.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Role {
     /// Has read-only access.
     Viewer,
@@ -447,11 +442,7 @@ impl Role {
 
     /// The name used in YAML and JSON.
     pub fn label(self) -> &'static str {
-        match self {
-            Self::Viewer => "viewer",
-            Self::Operator => "operator",
-            Self::Approver => "approver",
-        }
+        self.into()
     }
 
     /// Parses a role's name.

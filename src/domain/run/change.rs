@@ -104,10 +104,7 @@ fn shown_value(json: Option<&str>) -> String {
     let plain = serde_json::from_str::<String>(json).ok();
     let plain = plain.filter(|text| !text.is_empty() && !text.contains(char::is_control));
     let whole = plain.unwrap_or_else(|| json.to_owned());
-    match whole.char_indices().nth(VALUE_CHARS_MAX) {
-        Some((end, _)) => format!("{}…", &whole[..end]),
-        None => whole,
-    }
+    text::truncate(&whole, VALUE_CHARS_MAX).into_owned()
 }
 
 impl ObjectChange {

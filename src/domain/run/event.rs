@@ -30,8 +30,11 @@ use crate::{
 };
 
 /// How a run ended, also the `outcome` of an attempt.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::IntoStaticStr,
+)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum Outcome {
     /// All steps finished and the result was verified.
     Succeeded,
@@ -52,13 +55,7 @@ impl Outcome {
 
     /// The outcome's name in labels and JSON.
     pub fn label(self) -> &'static str {
-        match self {
-            Self::Succeeded => "succeeded",
-            Self::Failed => "failed",
-            Self::Undone => "undone",
-            Self::Cancelled => "cancelled",
-            Self::Parked => "parked",
-        }
+        self.into()
     }
 
     /// The display name for an outcome label. `parked` is shown as "abandoned", because a finished run no longer waits

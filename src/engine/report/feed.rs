@@ -26,7 +26,8 @@ const BUFFERED_EVENTS_MAX: usize = 4096;
 const ALERTS_NAMED_MAX: usize = 20;
 
 /// The subject of a feed event.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Topic {
     /// Alerts of a cluster fired, resolved or were resent to its cell.
     Alert,
@@ -49,16 +50,7 @@ pub enum Topic {
 impl Topic {
     /// The topic's name in the API.
     pub fn label(self) -> &'static str {
-        match self {
-            Self::Alert => "alert",
-            Self::Incident => "incident",
-            Self::Decision => "decision",
-            Self::Run => "run",
-            Self::Step => "step",
-            Self::Loss => "loss",
-            Self::Cluster => "cluster",
-            Self::Config => "config",
-        }
+        self.into()
     }
 }
 

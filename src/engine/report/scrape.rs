@@ -1,139 +1,127 @@
 //! Computes the gauges of `/metrics` from the current state, so that they cannot drift.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{collections::BTreeSet, time::Duration};
+
+use strum::IntoEnumIterator;
 
 use crate::state::EngineState;
 use quorate_domain::{
-    base::{id::ClusterName, time::Time},
+    base::time::Time,
     cell::{Cell, problems::Problem},
     etcd::{
-        health::{
-            certificate::renewal_due_by_member, preflight::Capability, warnings::WarningKind,
-        },
+        health::{certificate::renewal_due_by_member, preflight::Capability},
         probe::reading::UnknownReadingCause,
         recovery::loss::{LossRecord, LossState},
     },
     host::power::PowerState,
     journal::record::FollowUpKind,
     node::verdict::Judgement,
-    run::event::Outcome,
 };
 use quorate_targets::monitoring::notify::Severity;
-use quorate_telemetry::metrics::{ConcurrencyScrape, Scrape};
+use quorate_telemetry::{
+    labels,
+    metrics::{Sample, Scrape},
+};
 
 impl EngineState {
-    /// Collects the current values of all gauges.
-    pub fn scrape(&self, store_bytes: u64) -> Scrape {
-        let now = self.now();
-        let cells = self.cells();
-        let mut scrape = Scrape {
-            alerts_active: self.alerts.counts().firing as u64,
-            last_alert: self.alerts.last_arrival(),
-            store_healthy: self.is_journal_healthy(),
-            store_bytes,
-            store_owned_clusters: cells.len() as u64,
-            ..Scrape::default()
-        };
-        let unlabelled = self.alerts.alerts_missing_label(&self.settings().rules).into_iter();
-        scrape.alerts_missing_label =
-            unlabelled.filter(|one| one.is_firing).map(|one| (one.name, one.label)).collect();
-        let mut runs = BTreeMap::<_, u64>::new();
+    /// Writes the current values of the engine's gauges.
+    pub fn scrape(&self, to: &mut Scrape) {
+        let (now, cells) = (self.now(), self.cells());
+        to.alerts_active.set(labels!(), self.alerts.counts().firing);
+        if let Some(at) = self.alerts.last_arrival() {
+            to.last_alert_timestamp_seconds.set(labels!(), at);
+        }
+        to.store_healthy.set(labels!(), self.is_journal_healthy());
+        to.store_owned_clusters.set(labels!(), cells.len());
+        let unlabelled = self.alerts.alerts_missing_label(&self.settings().rules);
+        for alert in unlabelled.into_iter().filter(|alert| alert.is_firing) {
+            to.alerts_missing_label.set(labels!(alert: alert.name, label: alert.label), true);
+        }
         for cell in &cells {
-            let (name, state) = (cell.name(), &cell.state);
-            let mut incidents = BTreeMap::<_, u64>::new();
-            for incident in state.open_incidents() {
-                let response = incident.subject.response.clone();
-                *incidents.entry((response, incident.phase())).or_default() += 1;
-            }
-            let incidents = incidents.into_iter();
-            scrape.incidents_open.extend(
-                incidents.map(|((response, phase), count)| (name.clone(), response, phase, count)),
-            );
-            for run in state.runs.values() {
-                *runs.entry(run.state()).or_default() += 1;
-            }
-            if self.why_stopped(name).is_some() {
-                scrape.cluster_stopped.push(name.clone());
-            }
-            scrape_paging_gauges(cell, &mut scrape);
-            let left = cell.manual_work_count(now);
-            if left > 0 {
-                scrape.repair_leftovers.push((name.clone(), left as u64));
-            }
-            scrape_problems(cell, &self.problems(cell), &mut scrape);
-            scrape_losses(cell, &mut scrape);
-            scrape_ledgers(cell, now, &mut scrape);
+            let cluster = cell.name();
+            to.cluster_stopped.add(labels!(cluster: cluster), self.why_stopped(cluster).is_some());
+            to.repair_leftovers.add(labels!(cluster: cluster), cell.manual_work_count(now));
+            scrape_problems(cell, &self.problems(cell), to);
+            scrape_incidents(cell, now, to);
+            scrape_runs(cell, now, to);
+            scrape_failed_probes(cell, to);
+            scrape_losses(cell, to);
+            // A removed cluster is no longer probed, so these would keep their last values forever.
             if !cell.setup.is_retired {
-                scrape_inventory_gauges(cell, &mut scrape);
-                scrape_power(cell, now, &mut scrape);
-                scrape.concurrency.push(concurrency_gauges(cell, now));
+                scrape_etcd(cell, to);
+                scrape_nodes(cell, to);
+                scrape_power(cell, now, to);
+                scrape_checks(cell, to);
+                scrape_schedule(cell, to);
+                scrape_concurrency(cell, now, to);
             }
         }
         for (cluster, worst) in &self.notifier_status().pages {
-            let covered = Severity::ALL.into_iter().filter(|it| it >= worst);
-            scrape.paged.extend(covered.map(|it| (cluster.clone(), it.label())));
-        }
-        scrape.runs_in_state = runs.into_iter().collect();
-        scrape
-    }
-}
-
-/// Collects the gauges that are reported only while a cluster is in the inventory. A removed cluster is no longer
-/// probed, so these gauges would keep their last values forever.
-fn scrape_inventory_gauges(cell: &Cell, scrape: &mut Scrape) {
-    let (name, state) = (cell.name(), &cell.state);
-    if let Some(look) = cell.last_observation() {
-        scrape.cluster_verdict.push((name.clone(), "etcd", look.judgement.quorum.label()));
-        if look.judgement.is_only_voter_down() {
-            scrape.sole_voter_down.push(name.clone());
-        }
-        scrape.databases.extend(look.judgement.members.iter().filter_map(|(member, one)| {
-            let storage = one.storage?;
-            let sizes = [Some(storage.size_bytes), storage.used_bytes, storage.quota_bytes];
-            Some((name.clone(), member.clone(), sizes))
-        }));
-        let members = renewal_due_by_member(&look.evidence.certificates, look.evidence.at);
-        let due = members.values().filter(|is_due| **is_due).count();
-        scrape.certificates_due.extend((due > 0).then(|| (name.clone(), due as u64)));
-    }
-    scrape_nodes(cell, scrape);
-    if let Some(found) = cell.preflight_outcomes() {
-        for what in Capability::ALL {
-            let mut tried = found.iter().filter(|(of, _)| *of == what).peekable();
-            if tried.peek().is_some() {
-                let ok = tried.all(|(_, ok)| *ok);
-                scrape.capability_ok.push((name.clone(), what.label(), ok));
+            for severity in Severity::ALL.into_iter().filter(|it| it >= worst) {
+                to.paged.set(labels!(cluster: cluster, severity: severity.label()), true);
             }
         }
     }
-    let unless_none = |label, count| (count > 0).then(|| (name.clone(), label, count as u64));
-    for about in WarningKind::ALL {
-        let warnings = cell.sight.warnings.iter().filter(|one| one.about == about);
-        scrape.cluster_warnings.extend(unless_none(about.label(), warnings.count()));
+}
+
+fn scrape_problems(cell: &Cell, problems: &[Problem], to: &mut Scrape) {
+    let cluster = cell.name();
+    // An incident can need an operator although its fault is not seen now.
+    let unseen = cell.state.open_incidents().next().map(|_| Severity::Warning);
+    if let Some(worst) = problems.iter().map(Severity::of).min().or(unseen) {
+        to.cluster_severity.set(labels!(cluster: cluster, severity: worst.label()), true);
     }
-    scrape.schedule.extend(cell.inventory().schedule.iter().map(|(playbook, every)| {
-        let last = state.routines.get(playbook).cloned().unwrap_or_default();
-        (name.clone(), playbook.clone(), *every, last)
-    }));
-    for kind in [FollowUpKind::Proof, FollowUpKind::OldMembers, FollowUpKind::Marks] {
-        let found = cell.current_findings().filter(|it| it.kind == kind).count();
-        scrape.watch_findings.extend(unless_none(follow_up_label(kind), found));
+    for problem in problems {
+        let (kind, impact) = (problem.kind.label(), problem.impact.label());
+        to.problems.increment(labels!(cluster: cluster, kind: kind, impact: impact));
     }
 }
 
-/// Collects the gauges that page an operator (waiting runs, escalated and blocked incidents), and the failed probes.
-fn scrape_paging_gauges(cell: &Cell, scrape: &mut Scrape) {
-    let (name, state) = (cell.name(), &cell.state);
-    let waits = state.open_runs().filter(|run| run.waits_for_operator());
-    scrape.runs_waiting.extend(waits.map(|run| (name.clone(), run.state())));
-    let escalated = state.open_incidents().filter(|incident| incident.is_escalated());
-    scrape.escalated.extend(escalated.map(|one| (name.clone(), one.subject.response.clone())));
-    scrape.blocked.extend(state.open_incidents().filter_map(|one| {
-        Some((name.clone(), one.subject.response.clone(), one.operator_blocking_reason()?.label()))
-    }));
-    for (member, read) in
-        cell.last_observation().into_iter().flat_map(|look| look.evidence.members.iter())
-    {
+fn scrape_incidents(cell: &Cell, now: Time, to: &mut Scrape) {
+    let cluster = cell.name();
+    for incident in cell.state.open_incidents() {
+        let response = &incident.subject.response;
+        let labels = labels!(cluster: cluster, response: response);
+        let with = |more| [labels.clone(), more].concat();
+        to.incidents_open.increment(with(labels!(phase: incident.phase())));
+        to.incidents_escalated.add(labels.clone(), incident.is_escalated());
+        if let Some(reason) = incident.operator_blocking_reason() {
+            to.incidents_blocked.increment(with(labels!(reason: reason.label())));
+        }
+        if incident.confirmed_at.is_none()
+            && let Some(response) = cell.response(response.as_str())
+            && let Some(due) = cell.streaks_of(incident.id).confirming.grace_end(&response.grace)
+        {
+            to.grace_remaining_seconds.set(labels, due.since(now));
+        }
+    }
+}
+
+fn scrape_runs(cell: &Cell, now: Time, to: &mut Scrape) {
+    let cluster = cell.name();
+    for run in cell.state.runs.values() {
+        to.runs_in_state.increment(labels!(state: run.state()));
+    }
+    for run in cell.state.open_runs().filter(|run| run.waits_for_operator()) {
+        to.runs_waiting.increment(labels!(cluster: cluster, state: run.state()));
+    }
+    for (subject, ledger) in &cell.state.ledgers {
+        for ((playbook, outcome), count) in &ledger.total {
+            let labels = labels!(cluster: cluster, playbook: playbook, outcome: outcome.label());
+            to.repair_attempts.add(labels, *count);
+        }
+        let response = cell.response(subject.response.as_str());
+        let until = response.and_then(|it| ledger.backoff_until(&it.guards.backoff));
+        if let Some(until) = until.filter(|until| *until > now) {
+            let labels = labels!(cluster: cluster, response: subject.response);
+            to.repair_backoff_until_timestamp_seconds.set(labels, until);
+        }
+    }
+}
+
+fn scrape_failed_probes(cell: &Cell, to: &mut Scrape) {
+    let Some(observation) = cell.last_observation() else { return };
+    for (member, read) in &observation.evidence.members {
         let probes = [
             ("client", read.client.cause()),
             ("peer", read.peer.cause()),
@@ -141,141 +129,152 @@ fn scrape_paging_gauges(cell: &Cell, scrape: &mut Scrape) {
             ("process", read.process.cause()),
             ("data", read.data.cause()),
         ];
-        let failed = probes.into_iter().filter_map(|(probe, cause)| {
-            let cause = cause.filter(|cause| *cause != UnknownReadingCause::NotConfigured)?;
-            Some((name.clone(), member.clone(), probe, cause.label()))
-        });
-        scrape.probes_failed.extend(failed);
+        let (cluster, member) = (cell.name().clone(), member.clone());
+        to.probe_failed.add_lazily(probes.into_iter().filter_map(move |(probe, cause)| {
+            let cause = cause.filter(|it| *it != UnknownReadingCause::NotConfigured)?.label();
+            Some((labels!(cluster: cluster, member: member, probe: probe, cause: cause), true))
+        }));
     }
 }
 
-fn concurrency_gauges(cell: &Cell, now: Time) -> ConcurrencyScrape {
-    let (mut runs_open, mut queued) = (BTreeMap::<_, usize>::new(), BTreeMap::<_, usize>::new());
-    for run in cell.state.open_runs() {
-        *runs_open.entry(run.state()).or_default() += 1;
-    }
-    for entry in cell.queue() {
-        *queued.entry((entry.response.clone(), entry.reason().label())).or_default() += 1;
-    }
-    let disruption = cell.disruption_status(now);
-    let has_nodes = cell.last_nodes_observation().is_some_and(|seen| seen.nodes.is_some());
-    ConcurrencyScrape {
-        cluster: cell.name().clone(),
-        runs_open,
-        queued,
-        oldest_queued: cell.queue().iter().map(|entry| now.since(entry.since)).max(),
-        disrupted_nodes: disruption.nodes.len(),
-        budget_nodes: if has_nodes { disruption.limit } else { 0 },
-        is_breaker_open: disruption.breaker.is_some(),
+/// A bound or a window that is unknown is exposed as `+Inf`.
+fn scrape_losses(cell: &Cell, to: &mut Scrape) {
+    let (cluster, losses) = (cell.name(), &cell.state.losses);
+    let events = losses.values().filter(|loss| loss.state != LossState::Nothing).count();
+    to.data_loss_events.add(labels!(cluster: cluster), events);
+    let open = || losses.values().filter(|loss| loss.needs_acknowledgement());
+    let Some((lower, upper)) = total_loss_bounds(open()) else { return };
+    let upper = upper.map_or(f64::INFINITY, Sample::value);
+    let window: Option<Duration> = open().map(|loss| loss.loss.window.span()).sum();
+    to.data_loss_possible.set(labels!(cluster: cluster), true);
+    to.data_loss_revisions.set(labels!(cluster: cluster, bound: "lower"), lower);
+    to.data_loss_revisions.set(labels!(cluster: cluster, bound: "upper"), upper);
+    let window = window.map_or(f64::INFINITY, Sample::value);
+    to.data_loss_window_seconds.set(labels!(cluster: cluster), window);
+}
+
+fn scrape_etcd(cell: &Cell, to: &mut Scrape) {
+    let Some(observation) = cell.last_observation() else { return };
+    let (cluster, judgement, evidence) =
+        (cell.name(), &observation.judgement, &observation.evidence);
+    let verdict = judgement.quorum.label();
+    to.cluster_verdict.set(labels!(cluster: cluster, subject: "etcd", verdict: verdict), true);
+    to.sole_voter_down.add(labels!(cluster: cluster), judgement.is_only_voter_down());
+    let renewals = renewal_due_by_member(&evidence.certificates, evidence.at);
+    let due = renewals.values().filter(|is_due| **is_due).count();
+    to.certificates_due.add(labels!(cluster: cluster), due);
+    for (member, state) in &judgement.members {
+        let Some(storage) = state.storage else { continue };
+        for (series, bytes) in [
+            (&mut to.member_database_size_bytes, Some(storage.size_bytes)),
+            (&mut to.member_database_used_bytes, storage.used_bytes),
+            (&mut to.member_database_quota_bytes, storage.quota_bytes),
+        ] {
+            let (cluster, member) = (cluster.clone(), member.clone());
+            series.add_lazily(bytes.into_iter().map(move |bytes| {
+                (labels!(cluster: cluster, member: member), bytes.unsigned_abs())
+            }));
+        }
     }
 }
 
-fn scrape_nodes(cell: &Cell, scrape: &mut Scrape) {
+fn scrape_nodes(cell: &Cell, to: &mut Scrape) {
     let Some(seen) = cell.last_nodes_observation() else { return };
-    let name = cell.name();
-    scrape.cluster_verdict.push((name.clone(), "api", seen.servers.verdict.label()));
-    let counts =
-        seen.nodes.as_ref().map(Judgement::counts_by_verdict).unwrap_or_default().into_iter();
-    scrape
-        .nodes
-        .extend(counts.map(|(verdict, count)| (name.clone(), verdict.label(), count as u64)));
+    let (cluster, verdict) = (cell.name(), seen.servers.verdict.label());
+    to.cluster_verdict.set(labels!(cluster: cluster, subject: "api", verdict: verdict), true);
+    for (verdict, count) in seen.nodes.iter().flat_map(Judgement::counts_by_verdict) {
+        to.nodes.set(labels!(cluster: cluster, verdict: verdict.label()), count);
+    }
     let nodes = seen.nodes.iter().flat_map(|judgement| judgement.nodes.values());
-    let remedies = nodes.flat_map(|node| &node.problems).map(|problem| problem.remedy.label());
-    scrape.node_problems.extend(count_labels(name, remedies));
+    for problem in nodes.flat_map(|node| &node.problems) {
+        to.node_problems.increment(labels!(cluster: cluster, remedy: problem.remedy.label()));
+    }
 }
 
 /// Counts the hosts that do not answer and whose controller was asked recently. A healthy host has a reading too, for a
 /// short time after its mapping check.
-fn scrape_power(cell: &Cell, now: Time, scrape: &mut Scrape) {
-    let of_members = cell.last_observation().into_iter().flat_map(|look| &look.evidence.hosts);
+fn scrape_power(cell: &Cell, now: Time, to: &mut Scrape) {
+    let of_members = cell.last_observation().into_iter().flat_map(|seen| &seen.evidence.hosts);
     let of_members = of_members.filter(|(_, host)| !host.reachable).map(|(name, _)| name);
     let of_nodes = cell.last_nodes_observation().into_iter().flat_map(|seen| &seen.hosts);
     let of_nodes = of_nodes.filter(|(_, reading)| !reading.has_answered()).map(|(name, _)| name);
     let hosts: BTreeSet<_> = of_members.chain(of_nodes).collect();
-    let readings = hosts.into_iter().filter_map(|host| cell.power_reading(host, now));
-    let states = readings.map(|(_, reading)| reading.state().map_or("unknown", PowerState::label));
-    scrape.unreachable_hosts_power.extend(count_labels(cell.name(), states));
-}
-
-/// One row for each label value that occurs, with its count.
-fn count_labels(
-    cluster: &ClusterName,
-    labels: impl Iterator<Item = &'static str>,
-) -> Vec<(ClusterName, &'static str, u64)> {
-    let mut counts = BTreeMap::<_, u64>::new();
-    for label in labels {
-        *counts.entry(label).or_default() += 1;
-    }
-    counts.into_iter().map(|(label, count)| (cluster.clone(), label, count)).collect()
-}
-
-fn scrape_problems(cell: &Cell, problems: &[Problem], scrape: &mut Scrape) {
-    // An incident can need an operator although its fault is not seen now.
-    let unseen = cell.state.open_incidents().next().map(|_| Severity::Warning);
-    let worst = problems.iter().map(Severity::of).min().or(unseen);
-    scrape.cluster_severity.extend(worst.map(|it| (cell.name().clone(), it.label())));
-    let mut counts = BTreeMap::<_, u64>::new();
-    for problem in problems {
-        *counts.entry((problem.kind.label(), problem.impact.label())).or_default() += 1;
-    }
-    let rows = counts
-        .into_iter()
-        .map(|((kind, impact), count)| (cell.name().clone(), kind, impact, count));
-    scrape.problems.extend(rows);
-}
-
-fn scrape_losses(cell: &Cell, scrape: &mut Scrape) {
-    let (name, losses) = (cell.name(), &cell.state.losses);
-    let events = losses.values().filter(|loss| loss.state != LossState::Nothing).count();
-    if events > 0 {
-        scrape.data_loss_events.push((name.clone(), events as u64));
-    }
-    let bounds = total_loss_bounds(losses.values().filter(|loss| loss.needs_acknowledgement()));
-    if let Some((lower, upper)) = bounds {
-        scrape.data_loss_possible.push(name.clone());
-        scrape.data_loss_revisions.push((name.clone(), "lower", Some(lower)));
-        scrape.data_loss_revisions.push((name.clone(), "upper", upper));
-        let open = losses.values().filter(|loss| loss.needs_acknowledgement());
-        let window = open.map(|loss| loss.loss.window.span()).sum();
-        scrape.data_loss_window.push((name.clone(), window));
+    for (_, reading) in hosts.into_iter().filter_map(|host| cell.power_reading(host, now)) {
+        let state = reading.state().map_or("unknown", PowerState::label);
+        to.unreachable_hosts_power.increment(labels!(cluster: cell.name(), state: state));
     }
 }
 
-fn scrape_ledgers(cell: &Cell, now: Time, scrape: &mut Scrape) {
-    let name = cell.name();
-    let mut attempts = BTreeMap::<_, u64>::new();
-    for (subject, ledger) in &cell.state.ledgers {
-        for ((playbook, outcome), count) in &ledger.total {
-            *attempts.entry((playbook.clone(), *outcome)).or_default() += count;
+/// The preflight checks, the warnings, and the checks that continue after a run.
+fn scrape_checks(cell: &Cell, to: &mut Scrape) {
+    let cluster = cell.name();
+    if let Some(found) = cell.preflight_outcomes() {
+        let results: Vec<_> = Capability::iter()
+            .filter_map(|what| {
+                let tried = found.iter().filter(|(of, _)| *of == what).map(|(_, ok)| *ok);
+                Some((what, tried.reduce(|all, ok| all && ok)?))
+            })
+            .collect();
+        let cluster = cluster.clone();
+        let series = move |(what, ok): (Capability, bool)| {
+            (labels!(cluster: cluster, what: what.label()), ok)
+        };
+        to.capability_ok.add_lazily(results.into_iter().map(series));
+    }
+    for warning in &cell.sight.warnings {
+        to.cluster_warnings.increment(labels!(cluster: cluster, about: warning.about.label()));
+    }
+    for finding in cell.current_findings() {
+        let kind = match finding.kind {
+            FollowUpKind::Proof => "proof",
+            FollowUpKind::OldMembers => "zombies",
+            FollowUpKind::Marks => "marks",
+            FollowUpKind::Leftovers | FollowUpKind::ReturnToService => continue,
+        };
+        to.watch_findings.increment(labels!(cluster: cluster, kind: kind));
+    }
+}
+
+fn scrape_schedule(cell: &Cell, to: &mut Scrape) {
+    let cluster = cell.name();
+    for (playbook, every) in &cell.inventory().schedule {
+        let last = cell.state.routines.get(playbook).cloned().unwrap_or_default();
+        let labels = labels!(cluster: cluster, playbook: playbook);
+        to.schedule_interval_seconds.set(labels.clone(), *every);
+        let succeeded_at = last.succeeded_at.map_or(0.0, Sample::value);
+        to.schedule_last_success_timestamp_seconds.set(labels, succeeded_at);
+        if let Some(step) = &last.failed_at {
+            to.schedule_failed.set(labels!(cluster: cluster, playbook: playbook, step: step), true);
         }
-        let response = cell.response(subject.response.as_str());
-        let until = response.and_then(|r| ledger.backoff_until(&r.guards.backoff));
-        if let Some(until) = until.filter(|until| *until > now) {
-            scrape.backoff_until.push((name.clone(), subject.response.clone(), until));
+        if let Some(bytes) = last.figures.backup_bytes {
+            to.backup_bytes.set(labels!(cluster: cluster), bytes);
         }
-    }
-    let rows = attempts.into_iter();
-    scrape.repair_attempts.extend(rows.map(|((playbook, outcome), count)| {
-        (name.clone(), playbook, Outcome::label(outcome), count)
-    }));
-    for incident in cell.state.open_incidents() {
-        let Some(response) = cell.response(incident.subject.response.as_str()) else { continue };
-        if incident.confirmed_at.is_none()
-            && let Some(due) = cell.streaks_of(incident.id).confirming.grace_end(&response.grace)
-        {
-            let left = due.since(now);
-            scrape.grace_remaining.push((name.clone(), response.name.clone(), left));
+        if let Some(millis) = last.figures.recovery_ms {
+            to.drill_recovery_seconds.set(labels!(cluster: cluster), Duration::from_millis(millis));
+        }
+        if let Some(revisions) = last.figures.loss_revisions {
+            to.drill_loss_revisions.set(labels!(cluster: cluster), revisions);
         }
     }
 }
 
-fn follow_up_label(kind: FollowUpKind) -> &'static str {
-    match kind {
-        FollowUpKind::Proof => "proof",
-        FollowUpKind::OldMembers => "zombies",
-        FollowUpKind::Leftovers => "leftovers",
-        FollowUpKind::Marks => "marks",
-        FollowUpKind::ReturnToService => "return_to_service",
+/// Open runs, the queue and the disruption budget. Their series exist only while they are not zero.
+fn scrape_concurrency(cell: &Cell, now: Time, to: &mut Scrape) {
+    let cluster = cell.name();
+    for run in cell.state.open_runs() {
+        to.runs_open.increment(labels!(cluster: cluster, state: run.state()));
+    }
+    for entry in cell.queue() {
+        let (response, reason) = (&entry.response, entry.reason().label());
+        to.queue_length.increment(labels!(cluster: cluster, response: response, reason: reason));
+    }
+    let oldest = cell.queue().iter().map(|entry| now.since(entry.since)).max();
+    to.queue_oldest_seconds.add(labels!(cluster: cluster), oldest.unwrap_or_default());
+    let disruption = cell.disruption_status(now);
+    to.disrupted_nodes.add(labels!(cluster: cluster), disruption.nodes.len());
+    to.circuit_breaker_open.add(labels!(cluster: cluster), disruption.breaker.is_some());
+    if cell.last_nodes_observation().is_some_and(|seen| seen.nodes.is_some()) {
+        to.disruption_budget_nodes.add(labels!(cluster: cluster), disruption.limit);
     }
 }
 

@@ -274,7 +274,7 @@ fn describe_incident_event(event: &IncidentEvent) -> Option<String> {
             "Confirmed: Probes showed the fault for the whole grace period.".into()
         }
         IncidentEvent::IncidentContradicted { .. } => {
-            "Probes no longer confirmed the fault.".into()
+            "The fault had to be confirmed again, as after a probe without it or a restart of quorate.".into()
         }
         IncidentEvent::Decided { action, text, .. } => {
             let decision = match action.as_str() {

@@ -12,7 +12,7 @@ pub use self::instruction::Instruction;
 use crate::{RunView, status};
 use quorate_domain::{
     base::{
-        id::{MemberName, RunId},
+        id::{MemberName, PlaybookName, RunId},
         text,
         time::Time,
     },
@@ -31,7 +31,8 @@ use quorate_domain::{
 const RECENT_RUNS_MAX: usize = 3;
 
 /// Who acts next on a problem.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Handling {
     /// This run is working on it, or on something that must be repaired first.
     Repairing(RunId),
@@ -46,12 +47,7 @@ pub enum Handling {
 impl Handling {
     /// The name used in JSON.
     pub fn label(self) -> &'static str {
-        match self {
-            Self::Repairing(_) => "repairing",
-            Self::Due(_) => "due",
-            Self::Held(_) => "held",
-            Self::Operator => "operator",
-        }
+        self.into()
     }
 }
 
@@ -239,19 +235,7 @@ impl<'c> Advisor<'c> {
                 Instruction::with("Check quorate's access to Kubernetes", Command::Doctor(name()))
             }
             (ProblemKind::Overdue, ProblemSubject::Playbook(playbook)) => {
-                let mut runs = self.cell.state.runs.values().rev();
-                let last =
-                    runs.find(|run| run.plan.playbook == *playbook && run.finished.is_some());
-                match last.filter(|run| run.state() == "failed") {
-                    Some(run) => Instruction::with(
-                        "Find out why its last run failed",
-                        Command::InspectRun(run.id),
-                    ),
-                    None => Instruction::with(
-                        "It runs only while etcd has a trusted quorum. A pause stops all but backups. See the cluster's state",
-                        Command::InspectCluster(name()),
-                    ),
-                }
+                self.overdue_instruction(playbook)
             }
             (ProblemKind::ManualWork, ProblemSubject::Run(run)) => manual_work_instruction(*run),
             (ProblemKind::NodeOutOfService, ProblemSubject::Node(node)) => {
@@ -267,6 +251,20 @@ impl<'c> Advisor<'c> {
             _ => self.server_instruction(problem.kind)?,
         };
         Some(NextStep::operator([instruction]))
+    }
+
+    fn overdue_instruction(self, playbook: &PlaybookName) -> Instruction {
+        let mut runs = self.cell.state.runs.values().rev();
+        let last = runs.find(|run| run.plan.playbook == *playbook && run.finished.is_some());
+        match last.filter(|run| run.state() == "failed") {
+            Some(run) => {
+                Instruction::with("Find out why its last run failed", Command::InspectRun(run.id))
+            }
+            None => Instruction::with(
+                "It runs only while etcd has a trusted quorum. A pause stops all but backups. See the cluster's state",
+                Command::InspectCluster(self.cell.name().clone()),
+            ),
+        }
     }
 
     /// What to do about a problem of quorate's own. `None` for any other.

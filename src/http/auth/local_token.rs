@@ -116,7 +116,7 @@ pub fn proof(digest: &[u8; 32], nonce: &str, port: u16) -> String {
     hash.update(b"quorate local token\n");
     hash.update(digest);
     hash.update(format!("{port}\n{nonce}"));
-    encode_hex(&hash.finalize())
+    hex::encode(hash.finalize())
 }
 
 /// The proof that the CLI expects for this nonce from a server that knows `token`.
@@ -131,11 +131,7 @@ pub fn random_hex<const BYTES: usize>() -> io::Result<String> {
     while filled < BYTES {
         filled += getrandom(&mut bytes[filled..], GetRandomFlags::empty())?;
     }
-    Ok(encode_hex(&bytes))
-}
-
-fn encode_hex(bytes: &[u8]) -> String {
-    bytes.iter().fold(String::new(), |hex, byte| hex + &format!("{byte:02x}"))
+    Ok(hex::encode(bytes))
 }
 
 #[cfg(test)]

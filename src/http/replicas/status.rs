@@ -7,7 +7,7 @@ use axum::{Json, extract::State};
 use super::{Fleet, Replica, Roster};
 use crate::{ApiState, auth::Caller};
 use quorate_explain::{PreflightCheckView, ReplicaView, ReplicasView};
-use quorate_telemetry::metrics::ReplicaScrape;
+use quorate_telemetry::{labels, metrics::Scrape};
 
 /// List the replicas and check their health.
 ///
@@ -96,17 +96,24 @@ impl Fleet {
 }
 
 impl Replica {
-    pub(crate) fn scrape(&self) -> ReplicaScrape {
+    /// Writes the metrics of a replica. They do not exist with the embedded store.
+    pub(crate) fn scrape(&self, to: &mut Scrape) {
         let (roster, placement) = (self.fleet.roster(), self.fleet.placement());
-        let epoch =
-            |shard| roster.leader(shard).and(roster.leases.get(shard)).map(|(_, epoch)| *epoch);
-        ReplicaScrape {
-            leads: self.shard.clone(),
-            epochs: placement.shards().map(|shard| (shard.to_owned(), epoch(shard))).collect(),
-            standbys: roster.standbys().count(),
-            drifted: self.fleet.replicas_with_config_drift(&roster).len(),
-            is_connected: roster.error.is_none(),
-            durability: (self.fleet.durability, roster.durability_error.is_none()),
+        to.database_up.set(labels!(), roster.error.is_none());
+        to.replica_leader.set(labels!(), self.shard.is_some());
+        if roster.error.is_some() {
+            return;
+        }
+        let is_durable = roster.durability_error.is_none();
+        to.database_durable.set(labels!(mode: self.fleet.durability), is_durable);
+        to.replicas_standby.set(labels!(), roster.standbys().count());
+        to.replicas_drifted.set(labels!(), self.fleet.replicas_with_config_drift(&roster).len());
+        for shard in placement.shards() {
+            let lease = roster.leader(shard).and(roster.leases.get(shard));
+            to.shard_has_leader.set(labels!(shard: shard.to_owned()), lease.is_some());
+            if let Some((_, epoch)) = lease {
+                to.shard_epoch.set(labels!(shard: shard.to_owned()), *epoch);
+            }
         }
     }
 }

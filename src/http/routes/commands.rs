@@ -35,7 +35,10 @@ use quorate_domain::{
     journal::record::Attribution,
     rules::response::Role,
 };
-use quorate_engine::{commands, state::EngineState};
+use quorate_engine::{
+    commands::{CommandError, OperatorCommand, OperatorCommandError},
+    state::EngineState,
+};
 use quorate_explain::CommandResultView;
 
 /// Longest reason, in characters.
@@ -175,7 +178,7 @@ impl Caller {
 }
 
 impl ApiState {
-    pub(crate) async fn send_command(&self, command: commands::OperatorCommand) -> CommandResponse {
+    pub(crate) async fn send_command(&self, command: OperatorCommand) -> CommandResponse {
         let reply =
             tokio::time::timeout(crate::RESPONSE_TIMEOUT, self.handle.command(command)).await;
         let late = |_| {
@@ -229,7 +232,7 @@ pub(crate) async fn approve(
     }
     let said = caller.into_attribution(order.reason)?;
     let (digest, max_loss) = (order.digest, order.max_loss);
-    api.send_command(commands::OperatorCommand::Approve { run, said, digest, max_loss }).await
+    api.send_command(OperatorCommand::Approve { run, said, digest, max_loss }).await
 }
 
 /// The minimum role for approving a run: its response's `approval.role`, or else approver.
@@ -256,8 +259,8 @@ pub(crate) async fn deny(
     caller.require(Role::Operator)?;
     let (run, said) = (parse_run_id(&id)?, caller.into_attribution(order.reason)?);
     let command = match parse_duration_field("snooze", order.snooze.as_deref())? {
-        Some(lasts) => commands::OperatorCommand::Snooze(run, said, lasts),
-        None => commands::OperatorCommand::Deny(run, said),
+        Some(lasts) => OperatorCommand::Snooze(run, said, lasts),
+        None => OperatorCommand::Deny(run, said),
     };
     api.send_command(command).await
 }
@@ -277,11 +280,7 @@ pub(crate) async fn retry(
     let incident = IncidentId::parse(&id);
     let incident =
         incident.ok_or_else(|| Refusal::NotFound(format!("there is no incident {id}")))?;
-    api.send_command(commands::OperatorCommand::Retry(
-        incident,
-        caller.into_attribution(order.reason)?,
-    ))
-    .await
+    api.send_command(OperatorCommand::Retry(incident, caller.into_attribution(order.reason)?)).await
 }
 
 /// Stop a run before its point of no return, and roll it back.
@@ -296,11 +295,8 @@ pub(crate) async fn stop(
     AuditedJson(order): AuditedJson<CommandRequest>,
 ) -> CommandResponse {
     caller.require(Role::Operator)?;
-    api.send_command(commands::OperatorCommand::Stop(
-        parse_run_id(&id)?,
-        caller.into_attribution(order.reason)?,
-    ))
-    .await
+    let (run, said) = (parse_run_id(&id)?, caller.into_attribution(order.reason)?);
+    api.send_command(OperatorCommand::Stop(run, said)).await
 }
 
 /// Resume a parked run.
@@ -315,11 +311,8 @@ pub(crate) async fn resume(
     AuditedJson(order): AuditedJson<CommandRequest>,
 ) -> CommandResponse {
     caller.require(Role::Operator)?;
-    api.send_command(commands::OperatorCommand::Resume(
-        parse_run_id(&id)?,
-        caller.into_attribution(order.reason)?,
-    ))
-    .await
+    let (run, said) = (parse_run_id(&id)?, caller.into_attribution(order.reason)?);
+    api.send_command(OperatorCommand::Resume(run, said)).await
 }
 
 /// Abandon a parked run.
@@ -334,11 +327,8 @@ pub(crate) async fn abandon(
     AuditedJson(order): AuditedJson<CommandRequest>,
 ) -> CommandResponse {
     caller.require(Role::Operator)?;
-    api.send_command(commands::OperatorCommand::Abandon(
-        parse_run_id(&id)?,
-        caller.into_attribution(order.reason)?,
-    ))
-    .await
+    let (run, said) = (parse_run_id(&id)?, caller.into_attribution(order.reason)?);
+    api.send_command(OperatorCommand::Abandon(run, said)).await
 }
 
 /// Delete the old data, copies and snapshots that a run kept.
@@ -353,11 +343,8 @@ pub(crate) async fn clean(
     AuditedJson(order): AuditedJson<CommandRequest>,
 ) -> CommandResponse {
     caller.require(Role::Approver)?;
-    api.send_command(commands::OperatorCommand::Clean(
-        parse_run_id(&id)?,
-        caller.into_attribution(order.reason)?,
-    ))
-    .await
+    let (run, said) = (parse_run_id(&id)?, caller.into_attribution(order.reason)?);
+    api.send_command(OperatorCommand::Clean(run, said)).await
 }
 
 /// Acknowledge possible data loss.
@@ -374,8 +361,7 @@ pub(crate) async fn ack(
     caller.require(Role::Operator)?;
     let loss = LossId::parse(&id);
     let loss = loss.ok_or_else(|| Refusal::NotFound(format!("there is no loss {id}")))?;
-    api.send_command(commands::OperatorCommand::Ack(loss, caller.into_attribution(order.reason)?))
-        .await
+    api.send_command(OperatorCommand::Ack(loss, caller.into_attribution(order.reason)?)).await
 }
 
 /// Attest that a member is permanently lost or that a node is off, or revoke a member's attestation.
@@ -396,21 +382,18 @@ pub(crate) async fn attest(
     let said = caller.into_attribution(order.reason)?;
     if order.off && order.revoke {
         let why = "A node's attestation cannot be revoked. Stop its run instead.";
-        return Err(commands::CommandError::from(commands::OperatorCommandError::Invalid(
-            why.into(),
-        ))
-        .into());
+        return Err(CommandError::from(OperatorCommandError::Invalid(why.into())).into());
     }
     if order.off {
-        let command = commands::OperatorCommand::AttestOff(cluster, member.as_str().into(), said);
+        let command = OperatorCommand::AttestOff(cluster, member.as_str().into(), said);
         return api.send_command(command).await;
     }
     if order.revoke {
-        return api.send_command(commands::OperatorCommand::Revoke(cluster, member, said)).await;
+        return api.send_command(OperatorCommand::Revoke(cluster, member, said)).await;
     }
     let AttestRequest { since, despite_data, new_machine, .. } = order;
     let terms = AttestationOptions { lasts, since, despite_data, new_machine };
-    api.send_command(commands::OperatorCommand::Attest { cluster, member, said, terms }).await
+    api.send_command(OperatorCommand::Attest { cluster, member, said, terms }).await
 }
 
 /// Accept a cluster that was restored or recreated outside quorate. Refused while the previous cluster answers.
@@ -431,8 +414,7 @@ pub(crate) async fn accept_history(
     let probed = api.handle.probe_now(cluster.clone());
     tokio::time::timeout(FRESH_PROBE_TIMEOUT, probed).await.unwrap_or_default();
     let are_others_off = order.others_off;
-    api.send_command(commands::OperatorCommand::AcceptHistory { cluster, said, are_others_off })
-        .await
+    api.send_command(OperatorCommand::AcceptHistory { cluster, said, are_others_off }).await
 }
 
 /// Pause repairs of a cluster. The response says which open runs this cancels.
@@ -449,12 +431,7 @@ pub(crate) async fn pause(
     caller.require(Role::Operator)?;
     let lasts = parse_duration_field("for", order.r#for.as_deref())?;
     let said = caller.into_attribution(order.reason)?;
-    api.send_command(commands::OperatorCommand::Pause {
-        cluster: ClusterName::from(name),
-        said,
-        lasts,
-    })
-    .await
+    api.send_command(OperatorCommand::Pause { cluster: ClusterName::from(name), said, lasts }).await
 }
 
 /// End a pause.
@@ -470,7 +447,7 @@ pub(crate) async fn unpause(
 ) -> CommandResponse {
     caller.require(Role::Operator)?;
     let said = caller.into_attribution(order.reason)?;
-    api.send_command(commands::OperatorCommand::Unpause(ClusterName::from(name), said)).await
+    api.send_command(OperatorCommand::Unpause(ClusterName::from(name), said)).await
 }
 
 /// Reset an open circuit breaker, so that repairs may disrupt nodes without approval again.
@@ -486,5 +463,5 @@ pub(crate) async fn reset_breaker(
 ) -> CommandResponse {
     caller.require(Role::Approver)?;
     let said = caller.into_attribution(order.reason)?;
-    api.send_command(commands::OperatorCommand::ResetBreaker(ClusterName::from(name), said)).await
+    api.send_command(OperatorCommand::ResetBreaker(ClusterName::from(name), said)).await
 }

@@ -12,6 +12,7 @@ use axum::{
     extract::{Path, Query, State},
 };
 use serde::Deserialize;
+use strum::VariantNames;
 
 pub(crate) use self::search::Search;
 use super::{ids, period::parse_since};
@@ -27,6 +28,7 @@ use quorate_domain::{
     },
     cell::{Cell, admission::Waiter},
     etcd::recovery::loss::LossRecord,
+    incident::IncidentOutcome,
     incident::{Incident, backoff::Subject},
     rules::vocabulary::QUORUM_VERDICTS,
     run::state::Run,
@@ -38,7 +40,7 @@ use quorate_engine::{
 use quorate_explain::{
     AlertView, ClusterView, IncidentView, LossView, Page, RunView, queue::QUEUED_STATE,
 };
-use quorate_telemetry::metrics::lists::{INCIDENT_OUTCOMES, INCIDENT_PHASES, RUN_STATES};
+use quorate_telemetry::metrics::lists::{INCIDENT_PHASES, RUN_STATES};
 
 pub(crate) const LIMIT_DEFAULT: usize = 100;
 
@@ -301,7 +303,7 @@ pub(crate) async fn list_incidents(
 ) -> ListResponse<IncidentView> {
     let paging = ListQuery::from_query_with_states(
         asked,
-        &[&["open", "closed"], INCIDENT_PHASES, INCIDENT_OUTCOMES],
+        &[&["open", "closed"], INCIDENT_PHASES, IncidentOutcome::VARIANTS],
     )?;
     let after = paging.parse_cursor(IncidentId::parse)?;
     let since = paging.since(api)?;

@@ -105,12 +105,7 @@ pub(super) fn message_fields(title: &str, body: &str, requests: &[Json]) -> Json
 
 /// Escapes `text`, and cuts it to about `bytes_max`.
 pub(super) fn shorten(text: &str, bytes_max: usize) -> String {
-    let mut escaped = escape_for_slack(text);
-    if escaped.len() > bytes_max {
-        escaped.truncate(escaped.floor_char_boundary(bytes_max));
-        escaped.push('…');
-    }
-    escaped
+    crate::notification::clip(&escape_for_slack(text), bytes_max)
 }
 
 fn plain_text(text: &str, bytes_max: usize) -> Json {

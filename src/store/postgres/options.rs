@@ -58,7 +58,8 @@ impl Options {
 }
 
 /// How the database protects commits against the loss of its primary.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Durability {
     /// A standby flushes each commit before it is confirmed.
     #[default]
@@ -74,11 +75,7 @@ impl Durability {
 
     /// The name in the configuration.
     pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Synchronous => "synchronous",
-            Self::Single => "single",
-            Self::External => "external",
-        }
+        self.into()
     }
 }
 

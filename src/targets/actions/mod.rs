@@ -10,10 +10,10 @@ use super::dispatch::action::Action;
 /// All actions of this module.
 pub(crate) fn all() -> Vec<Box<dyn Action>> {
     vec![
-        Box::new(request::HttpRequestAction::new()),
-        Box::new(notify::NotifyAction::new()),
-        Box::new(query::QueryAction::new()),
-        Box::new(silence::CreateSilence::new()),
-        Box::new(silence::ExpireSilences::new()),
+        Box::new(request::HttpRequestAction),
+        Box::new(notify::NotifyAction),
+        Box::new(query::QueryAction),
+        Box::new(silence::CreateSilence),
+        Box::new(silence::ExpireSilences),
     ]
 }

@@ -3,52 +3,43 @@
 //! The action itself sends nothing. The notifier finds the completed step in the journal, so a run never waits for a
 //! receiver.
 
+use async_trait::async_trait;
+
 use crate::dispatch::action::{
-    Action, ActionContext, ActionFuture, done_without_output, optional_arg, required_arg,
+    Action, ActionContext, done_without_output, optional_arg, required_arg,
 };
 use quorate_domain::rules::{
-    action::{ActionSpec, ArgType, CallSuccess, ChangeScope, OnResume},
+    action::{ActionSpec, ArgType, CallSuccess, ChangeScope, Failure, OnResume},
     expr::Value,
 };
 
 /// The `notify` action.
 #[derive(Debug)]
-pub(super) struct NotifyAction(ActionSpec);
+pub(super) struct NotifyAction;
 
-impl NotifyAction {
-    pub(super) fn new() -> Self {
+#[async_trait]
+impl Action for NotifyAction {
+    fn spec(&self) -> ActionSpec {
         let severity = ArgType::Word(&["warning", "critical"]);
         let channel = ArgType::Word(&["alertmanager", "webhook", "pagerduty", "slack"]);
-        Self(
-            ActionSpec::new(
-                "notify",
-                ChangeScope::Nothing,
-                OnResume::Rerun,
-                "Sends a notification to the channels configured under `notify`. The run does not wait for delivery, \
-                 and continues if delivery fails.",
-            )
-            .with_args(vec![
-                required_arg("text", ArgType::Text, "The notification text. Do not include secrets."),
-                optional_arg("severity", severity, "The severity: `warning` (default) or `critical`."),
-                optional_arg("channel", channel, "The only channel to send to. By default, all configured channels."),
-            ])
-            .titled("Send a message")
-            .affects_only_notifications()
-            .sends_text_to_channels(),
+        ActionSpec::new(
+            "notify",
+            ChangeScope::Nothing,
+            OnResume::Rerun,
+            "Sends a notification to the channels configured under `notify`. The run does not wait for delivery, \
+             and continues if delivery fails.",
         )
+        .with_args(vec![
+            required_arg("text", ArgType::Text, "The notification text. Do not include secrets."),
+            optional_arg("severity", severity, "The severity: `warning` (default) or `critical`."),
+            optional_arg("channel", channel, "The only channel to send to. By default, all configured channels."),
+        ])
+        .titled("Send a message")
+        .affects_only_notifications()
+        .sends_text_to_channels()
     }
-}
 
-impl Action for NotifyAction {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
-    }
-
-    fn act<'a>(
-        &'a self,
-        _on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async { Ok(done_without_output(false)) })
+    async fn act(&self, _on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        Ok(done_without_output(false))
     }
 }

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use async_trait::async_trait;
+
 use crate::{
-    dispatch::action::{Action, ActionContext, ActionFuture, empty_output, required_arg},
+    dispatch::action::{Action, ActionContext, empty_output, required_arg},
     monitoring::query::{QueryError, Sample, fetch_samples},
 };
 use quorate_domain::rules::{
@@ -18,46 +20,32 @@ const REQUEST_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// The `prometheus.query` action.
 #[derive(Debug)]
-pub(super) struct QueryAction(ActionSpec);
+pub(super) struct QueryAction;
 
-impl QueryAction {
-    pub(super) fn new() -> Self {
+#[async_trait]
+impl Action for QueryAction {
+    fn spec(&self) -> ActionSpec {
         let series = Type::record([("labels", Type::map(Type::Str)), ("value", Type::Double)]);
         let help =
             "The PromQL query. `${…}` is allowed only inside quotes, and its value is escaped.";
-        Self(
-            ActionSpec::new(
-                "prometheus.query",
-                ChangeScope::Nothing,
-                OnResume::Rerun,
-                "Runs an instant query on the cluster's Prometheus. `series` lists the result, and may be empty. \
-                 `value` is known only if there is exactly one series with a finite value. A partial result, or one \
-                 of more than 64 KiB, is an error.",
-            )
-            .with_args(vec![required_arg("query", ArgType::Text, help)])
-            .with_output(Type::record([("value", Type::Double), ("series", Type::list(series))]))
-            .runs_query_in("query"),
+        ActionSpec::new(
+            "prometheus.query",
+            ChangeScope::Nothing,
+            OnResume::Rerun,
+            "Runs an instant query on the cluster's Prometheus. `series` lists the result, and may be empty. \
+             `value` is known only if there is exactly one series with a finite value. A partial result, or one \
+             of more than 64 KiB, is an error.",
         )
-    }
-}
-
-impl Action for QueryAction {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+        .with_args(vec![required_arg("query", ArgType::Text, help)])
+        .with_output(Type::record([("value", Type::Double), ("series", Type::list(series))]))
+        .runs_query_in("query")
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let promql = on.call.text("query").unwrap_or_default().trim();
-            let samples =
-                fetch_samples(on.cluster, promql, REQUEST_TIMEOUT, RESULT_BYTES_MAX).await;
-            let samples = samples.map_err(|error| query_failure(&error))?;
-            Ok(CallSuccess { output: query_output(&samples), changed: false })
-        })
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let promql = on.call.text("query").unwrap_or_default().trim();
+        let samples = fetch_samples(on.cluster, promql, REQUEST_TIMEOUT, RESULT_BYTES_MAX).await;
+        let samples = samples.map_err(|error| query_failure(&error))?;
+        Ok(CallSuccess { output: query_output(&samples), changed: false })
     }
 }
 

@@ -5,6 +5,7 @@
 
 use std::{path::Path, time::Duration};
 
+use async_trait::async_trait;
 use reqwest::{
     Method, RequestBuilder, Url,
     header::{CONTENT_TYPE, HeaderName, HeaderValue},
@@ -12,7 +13,7 @@ use reqwest::{
 
 use crate::{
     dispatch::{
-        action::{Action, ActionContext, ActionFuture, optional_arg, required_arg},
+        action::{Action, ActionContext, optional_arg, required_arg},
         deadline,
     },
     host::process::command::format_shell_command,
@@ -45,81 +46,68 @@ const DEADLINE_MARGIN: Duration = Duration::from_secs(1);
 
 /// The `http.request` action.
 #[derive(Debug)]
-pub(super) struct HttpRequestAction(ActionSpec);
+pub(super) struct HttpRequestAction;
 
-impl HttpRequestAction {
-    pub(super) fn new() -> Self {
+#[async_trait]
+impl Action for HttpRequestAction {
+    fn spec(&self) -> ActionSpec {
         let texts = || ArgType::Map(Box::new(ArgType::Text));
         let files = ArgType::Map(Box::new(ArgType::ServerFile));
         let changes = "What the request may change. `nothing` declares it safe to repeat, so it is sent again if its \
                        result is lost.";
-        Self(
-            ActionSpec::new(
-                "http.request",
-                ChangeScope::Data,
-                OnResume::Park,
-                "Sends one HTTP request to your own API. Up to 16 KiB of the response body is stored with the run, and \
-                 the output `json` is that body parsed as JSON.",
-            )
-            .with_args(vec![
-                required_arg("method", ArgType::Word(METHODS), "The HTTP method."),
-                required_arg("url", ArgType::Text, "The `http://` or `https://` URL, without credentials."),
-                optional_arg("query", texts(), "Query parameters. quorate URL-encodes them."),
-                optional_arg("headers", texts(), "Request headers. Use `headers_from` for secrets."),
-                optional_arg("headers_from", files, "Headers whose values are read from these files. Relative paths start at the directory of `quorate.yaml`."),
-                optional_arg("body", ArgType::Text, "The request body."),
-                optional_arg(
-                    "body_from",
-                    ArgType::ServerFile,
-                    "A file to send as the request body, instead of `body`.",
-                ),
-                optional_arg(
-                    "json",
-                    ArgType::Any,
-                    "A value to send as a JSON body, instead of `body`.",
-                ),
-                required_arg("changes", ArgType::Word(ChangeScope::DECLARABLE_LABELS), changes),
-                optional_arg(
-                    "expect",
-                    ArgType::List(Box::new(ArgType::Int)),
-                    "The status codes that count as success. Defaults to 200 to 299.",
-                ),
-                optional_arg("ca_file", ArgType::ServerFile, "A PEM file with the CAs to trust instead of the system's."),
-                optional_arg("cert_file", ArgType::ServerFile, "A PEM client certificate. It needs `key_file` and `ca_file`."),
-                optional_arg("key_file", ArgType::ServerFile, "The client certificate's private key."),
-            ])
-            .with_output(Type::record([("code", Type::Int), ("body", Type::Str), (JSON_FIELD, Type::Any), (JSON_ERROR_FIELD, Type::Str)]))
-            .replies_with_json_in("body")
-            .changes_declared_in("changes"),
+        ActionSpec::new(
+            "http.request",
+            ChangeScope::Data,
+            OnResume::Park,
+            "Sends one HTTP request to your own API. Up to 16 KiB of the response body is stored with the run, and \
+             the output `json` is that body parsed as JSON.",
         )
+        .with_args(vec![
+            required_arg("method", ArgType::Word(METHODS), "The HTTP method."),
+            required_arg("url", ArgType::Text, "The `http://` or `https://` URL, without credentials."),
+            optional_arg("query", texts(), "Query parameters. quorate URL-encodes them."),
+            optional_arg("headers", texts(), "Request headers. Use `headers_from` for secrets."),
+            optional_arg("headers_from", files, "Headers whose values are read from these files. Relative paths start at the directory of `quorate.yaml`."),
+            optional_arg("body", ArgType::Text, "The request body."),
+            optional_arg(
+                "body_from",
+                ArgType::ServerFile,
+                "A file to send as the request body, instead of `body`.",
+            ),
+            optional_arg(
+                "json",
+                ArgType::Any,
+                "A value to send as a JSON body, instead of `body`.",
+            ),
+            required_arg("changes", ArgType::Word(ChangeScope::DECLARABLE_LABELS), changes),
+            optional_arg(
+                "expect",
+                ArgType::List(Box::new(ArgType::Int)),
+                "The status codes that count as success. Defaults to 200 to 299.",
+            ),
+            optional_arg("ca_file", ArgType::ServerFile, "A PEM file with the CAs to trust instead of the system's."),
+            optional_arg("cert_file", ArgType::ServerFile, "A PEM client certificate. It needs `key_file` and `ca_file`."),
+            optional_arg("key_file", ArgType::ServerFile, "The client certificate's private key."),
+        ])
+        .with_output(Type::record([("code", Type::Int), ("body", Type::Str), (JSON_FIELD, Type::Any), (JSON_ERROR_FIELD, Type::Str)]))
+        .replies_with_json_in("body")
+        .changes_declared_in("changes")
     }
-}
 
-impl Action for HttpRequestAction {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let (changes, _) = self.spec().scope_and_resume_policy(|name| on.call.text(name));
+        send_request(on.call, &on.cluster.config_dir, changes != ChangeScope::Nothing).await
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        let (changes, _) = self.0.scope_and_resume_policy(|name| on.call.text(name));
-        Box::pin(send_request(on.call, &on.cluster.config_dir, changes != ChangeScope::Nothing))
-    }
-
-    fn probe_effect<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, InterruptedCallStatus> {
+    async fn probe_effect(
+        &self,
+        on: ActionContext<'_>,
+        _before: &Value,
+    ) -> Result<InterruptedCallStatus, Failure> {
         let url = on.call.text("url").unwrap_or_default().to_owned();
-        Box::pin(async move {
-            Ok(InterruptedCallStatus::Unknown(format!(
-                "the response from {url} was lost, and quorate cannot check whether the request took effect"
-            )))
-        })
+        Ok(InterruptedCallStatus::Unknown(format!(
+            "the response from {url} was lost, and quorate cannot check whether the request took effect"
+        )))
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {

@@ -5,13 +5,12 @@
 
 use std::time::Duration;
 
+use async_trait::async_trait;
 use reqwest::{Method, Url};
 use serde_json::{Value as Json, json};
 
 use crate::{
-    dispatch::action::{
-        Action, ActionContext, ActionFuture, done_without_output, optional_arg, required_arg,
-    },
+    dispatch::action::{Action, ActionContext, done_without_output, optional_arg, required_arg},
     host::process::command::format_shell_command,
     net::http,
 };
@@ -39,62 +38,49 @@ const OWN_ALERT_PREFIX: &str = "Quorate";
 
 /// The `alertmanager.silence` action.
 #[derive(Debug)]
-pub(super) struct CreateSilence(ActionSpec);
+pub(super) struct CreateSilence;
 
-impl CreateSilence {
-    pub(super) fn new() -> Self {
+#[async_trait]
+impl Action for CreateSilence {
+    fn spec(&self) -> ActionSpec {
         let names = "Exact alert names. quorate's own alerts, and alerts that a response matches, are never silenced.";
         let lasts = "The duration of the silence in minutes, from 1 to 240. Defaults to 30.";
-        Self(
-            ActionSpec::new(
-                "alertmanager.silence",
-                ChangeScope::OwnFiles,
-                OnResume::Rerun,
-                "Silences the given alerts in the cluster's Alertmanager. The cluster must have a `match`, and \
-                 Alertmanager must respond within 3s. The run continues even if no silence is created.",
-            )
-            .with_args(vec![
-                required_arg("alerts", ArgType::List(Box::new(ArgType::Text)), names),
-                optional_arg("minutes", ArgType::Int, lasts),
-            ])
-            .with_output(Type::record([("id", Type::Str), ("why_not", Type::Str)]))
-            .undone_by("alertmanager.expire")
-            .affects_only_notifications()
-            .silences_alerts(),
+        ActionSpec::new(
+            "alertmanager.silence",
+            ChangeScope::OwnFiles,
+            OnResume::Rerun,
+            "Silences the given alerts in the cluster's Alertmanager. The cluster must have a `match`, and \
+             Alertmanager must respond within 3s. The run continues even if no silence is created.",
         )
+        .with_args(vec![
+            required_arg("alerts", ArgType::List(Box::new(ArgType::Text)), names),
+            optional_arg("minutes", ArgType::Int, lasts),
+        ])
+        .with_output(Type::record([("id", Type::Str), ("why_not", Type::Str)]))
+        .undone_by("alertmanager.expire")
+        .affects_only_notifications()
+        .silences_alerts()
     }
-}
 
-impl Action for CreateSilence {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
-    }
-
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let told = |field, text: String, changed| {
-                Ok(CallSuccess { output: Value::map([(field, Value::str(text))]), changed })
-            };
-            let Some(manager) = &on.cluster.alertmanager else {
-                return told("why_not", "the cluster has no Alertmanager configured".into(), false);
-            };
-            if !has_label_matchers(on) {
-                let why = "the cluster has no `match`, so the silence would also cover other clusters' alerts";
-                return told("why_not", why.into(), false);
-            }
-            let Some(wanted) = desired_silence(on) else {
-                return told("why_not", "none of these alerts may be silenced".into(), false);
-            };
-            match with_alertmanager_timeout(on, upsert_silence(manager, on.call, &wanted)).await {
-                Ok(id) => told("id", id, true),
-                // The silence may exist despite the error. Report a change, so that it is expired later.
-                Err(why) => told("why_not", why, true),
-            }
-        })
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let told = |field, text: String, changed| {
+            Ok(CallSuccess { output: Value::map([(field, Value::str(text))]), changed })
+        };
+        let Some(manager) = &on.cluster.alertmanager else {
+            return told("why_not", "the cluster has no Alertmanager configured".into(), false);
+        };
+        if !has_label_matchers(on) {
+            let why = "the cluster has no `match`, so the silence would also cover other clusters' alerts";
+            return told("why_not", why.into(), false);
+        }
+        let Some(wanted) = desired_silence(on) else {
+            return told("why_not", "none of these alerts may be silenced".into(), false);
+        };
+        match with_alertmanager_timeout(on, upsert_silence(manager, on.call, &wanted)).await {
+            Ok(id) => told("id", id, true),
+            // The silence may exist despite the error. Report a change, so that it is expired later.
+            Err(why) => told("why_not", why, true),
+        }
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
@@ -111,47 +97,33 @@ impl Action for CreateSilence {
 
 /// The `alertmanager.expire` action.
 #[derive(Debug)]
-pub(super) struct ExpireSilences(ActionSpec);
+pub(super) struct ExpireSilences;
 
-impl ExpireSilences {
-    pub(super) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "alertmanager.expire",
-                ChangeScope::OwnFiles,
-                OnResume::Rerun,
-                "Expires the silences that this run created, and no others. The run continues even if this fails.",
-            )
-            .affects_only_notifications(),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for ExpireSilences {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "alertmanager.expire",
+            ChangeScope::OwnFiles,
+            OnResume::Rerun,
+            "Expires the silences that this run created, and no others. The run continues even if this fails.",
+        )
+        .affects_only_notifications()
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let Some(manager) = &on.cluster.alertmanager else {
-                return Ok(done_without_output(false));
-            };
-            let stays = |why| {
-                let message = format!(
-                    "cannot expire the silence, so it stays active until its end time: {why}"
-                );
-                Failure::new(ErrorKind::Unavailable, message)
-            };
-            with_alertmanager_timeout(on, expire_run_silences(manager, on.call))
-                .await
-                .map(done_without_output)
-                .map_err(stays)
-        })
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let Some(manager) = &on.cluster.alertmanager else {
+            return Ok(done_without_output(false));
+        };
+        let stays = |why| {
+            let message =
+                format!("cannot expire the silence, so it stays active until its end time: {why}");
+            Failure::new(ErrorKind::Unavailable, message)
+        };
+        with_alertmanager_timeout(on, expire_run_silences(manager, on.call))
+            .await
+            .map(done_without_output)
+            .map_err(stays)
     }
 }
 
@@ -290,8 +262,7 @@ mod tests {
         let why = done.output.get("why_not").and_then(Value::as_str).unwrap();
         assert!(why.contains("no `match`") && !done.changed, "{why}");
         assert_eq!(
-            CreateSilence::new()
-                .equivalent_commands(ActionContext { cluster: &cluster, call: &call }),
+            CreateSilence.equivalent_commands(ActionContext { cluster: &cluster, call: &call }),
             [""; 0]
         );
     }

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, fmt::Debug, path::PathBuf, sync::Arc};
 
-use futures::future::BoxFuture;
+use async_trait::async_trait;
 
 use crate::host::storage::paths::{self, MemberRunPaths};
 use quorate_domain::{
@@ -19,9 +19,6 @@ use quorate_domain::{
         expr::{Type, Value},
     },
 };
-
-/// The future that an action's methods return.
-pub(crate) type ActionFuture<'a, T> = BoxFuture<'a, Result<T, Failure>>;
 
 /// A call and the cluster that it applies to.
 #[derive(Clone, Copy, Debug)]
@@ -59,13 +56,14 @@ impl<'a> ActionContext<'a> {
 ///
 /// *Assumptions*: the arguments match the spec. The caller journals before and after `act`, holds the member's lock if
 /// the spec declares a change to its host, and cancels `act` by dropping it.
+#[async_trait]
 pub(crate) trait Action: Send + Sync + Debug {
     /// The action's declaration in the catalogue.
-    fn spec(&self) -> &ActionSpec;
+    fn spec(&self) -> ActionSpec;
 
     /// Whether the action must run on the member's host, because it needs the files or processes there.
     fn runs_on_member_host(&self) -> bool {
-        needs_host_lock(self.spec())
+        needs_host_lock(&self.spec())
     }
 
     /// Whether the action only calls the API server that hosts a `StatefulSet`, and may be retried while that server is
@@ -81,7 +79,7 @@ pub(crate) trait Action: Send + Sync + Debug {
 
     /// The file to lock on the host while the action runs.
     fn lock_path(&self, on: ActionContext<'_>) -> Result<Option<PathBuf>, Failure> {
-        let is_locked = needs_host_lock(self.spec());
+        let is_locked = needs_host_lock(&self.spec());
         is_locked
             .then(|| on.data_paths().map(|places| places.lock_file().to_path_buf()))
             .transpose()
@@ -103,27 +101,24 @@ pub(crate) trait Action: Send + Sync + Debug {
     }
 
     /// Reads the state that `act` is about to change. The result is passed to `act` and `probe_effect`.
-    fn read_before_state<'a>(&'a self, _on: ActionContext<'a>) -> ActionFuture<'a, Value> {
-        Box::pin(async { Ok(empty_output()) })
+    async fn read_before_state(&self, _on: ActionContext<'_>) -> Result<Value, Failure> {
+        Ok(empty_output())
     }
 
     /// Performs the action.
-    fn act<'a>(&'a self, on: ActionContext<'a>, before: &'a Value)
-    -> ActionFuture<'a, CallSuccess>;
+    async fn act(&self, on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure>;
 
     /// Checks whether an earlier `act` with no recorded result took effect. Finding no trace of the effect does not by
     /// itself prove that `act` changed nothing.
-    fn probe_effect<'a>(
-        &'a self,
-        _on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, InterruptedCallStatus> {
+    async fn probe_effect(
+        &self,
+        _on: ActionContext<'_>,
+        _before: &Value,
+    ) -> Result<InterruptedCallStatus, Failure> {
         let name = self.spec().name;
-        Box::pin(async move {
-            Ok(InterruptedCallStatus::Unknown(format!(
-                "{name} cannot check whether an earlier attempt took effect"
-            )))
-        })
+        Ok(InterruptedCallStatus::Unknown(format!(
+            "{name} cannot check whether an earlier attempt took effect"
+        )))
     }
 
     /// The equivalent shell commands, for display. Read-only actions have none. Values from earlier steps appear as
@@ -180,13 +175,17 @@ impl ActionRegistry {
                 return Err(DuplicateActionError(name));
             }
         }
-        let rows = actions.iter().map(|(name, action)| (*name, action.spec().clone()));
+        let rows = actions.iter().map(|(name, action)| (*name, action.spec()));
         let catalogue = Arc::new(rows.collect());
         Ok(Self { actions, catalogue })
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<&dyn Action> {
         self.actions.get(name).map(|action| &**action)
+    }
+
+    pub(crate) fn spec(&self, name: &str) -> Option<&ActionSpec> {
+        self.catalogue.get(name)
     }
 
     /// The specs of all actions.
@@ -225,17 +224,18 @@ mod tests {
     #[derive(Debug)]
     struct StubAction(ActionSpec);
 
+    #[async_trait]
     impl Action for StubAction {
-        fn spec(&self) -> &ActionSpec {
-            &self.0
+        fn spec(&self) -> ActionSpec {
+            self.0.clone()
         }
 
-        fn act<'a>(
-            &'a self,
-            _on: ActionContext<'a>,
-            _before: &'a Value,
-        ) -> ActionFuture<'a, CallSuccess> {
-            Box::pin(async { Ok(done_without_output(false)) })
+        async fn act(
+            &self,
+            _on: ActionContext<'_>,
+            _before: &Value,
+        ) -> Result<CallSuccess, Failure> {
+            Ok(done_without_output(false))
         }
     }
 

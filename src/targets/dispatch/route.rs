@@ -37,7 +37,8 @@ use quorate_domain::{
     inventory::Cluster,
     rules::{
         action::{
-            Call, CallSuccess, ChangeScope, ErrorKind, Failure, InterruptedCallStatus, OnResume,
+            ActionSpec, Call, CallSuccess, ChangeScope, ErrorKind, Failure, InterruptedCallStatus,
+            OnResume,
         },
         expr::{Value, stored::exact},
     },
@@ -58,9 +59,16 @@ const DEADLINE_MARGIN: Duration = Duration::from_secs(1);
 
 /// Looks up a call's action. An unknown name means that another version of quorate made the plan.
 pub(crate) fn find_action(call: &Call) -> Result<&'static dyn Action, Failure> {
-    registry()
-        .get(&call.action)
-        .ok_or_else(|| Failure::new(ErrorKind::Invalid, format!("unknown action {}", call.action)))
+    registry().get(&call.action).ok_or_else(|| unknown_action(call))
+}
+
+/// Looks up the spec of a call's action.
+pub(crate) fn find_spec(call: &Call) -> Result<&'static ActionSpec, Failure> {
+    registry().spec(&call.action).ok_or_else(|| unknown_action(call))
+}
+
+fn unknown_action(call: &Call) -> Failure {
+    Failure::new(ErrorKind::Invalid, format!("unknown action {}", call.action))
 }
 
 /// Refuses to run an action on an agent if it is meant for the server, such as `http.request`. The restrictions in the
@@ -81,7 +89,7 @@ fn named_members(call: &Call) -> Vec<MemberName> {
 /// service is exempt from the restrictions on members and programs in the host's `agent.yaml`. The declaration is
 /// therefore checked, so that a sender cannot evade them by adding `service` to any call.
 fn named_services(call: &Call) -> Option<Vec<(HostName, String)>> {
-    find_action(call).ok()?.spec().args.iter().find(|arg| arg.name == "service")?;
+    find_spec(call).ok()?.args.iter().find(|arg| arg.name == "service")?;
     let (host, service) = (call.text("host")?, call.text("service")?);
     Some(vec![(HostName::from(host), service.to_owned())])
 }
@@ -93,8 +101,7 @@ fn named_programs(call: &Call) -> Vec<PathBuf> {
 
 /// The agent features that the call uses.
 fn required_features(call: &Call) -> Vec<String> {
-    let declared =
-        find_action(call).map(|action| remote::features::call_features(action.spec(), call));
+    let declared = find_spec(call).map(|spec| remote::features::call_features(spec, call));
     // An agent that predates pins would ignore them, and delete the pinned backups.
     let pins = call.args.contains_key("pins").then(|| PRUNE_BACKUPS.to_owned());
     declared.unwrap_or_default().into_iter().chain(pins).collect()
@@ -341,7 +348,7 @@ pub(crate) async fn perform_call(
     if let Some(done) = reopen_pod_volume(on).await? {
         return Ok(done);
     }
-    let (_, on_resume) = find_action(call)?.spec().scope_and_resume_policy(|name| call.text(name));
+    let (_, on_resume) = find_spec(call)?.scope_and_resume_policy(|name| call.text(name));
     let may_repeat = on_resume == OnResume::Rerun;
     // One `RunningWorkGuard` for each attempt whose connection broke. Such an attempt may continue on the host, so it
     // counts as still running until the outcome is known.

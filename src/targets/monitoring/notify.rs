@@ -68,13 +68,15 @@ pub struct Outgoing<'a> {
 }
 
 /// Where notifications go.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Channel {
     /// The cluster's Alertmanager, as alerts.
     Alertmanager,
     /// A Slack-compatible webhook, whose URL is in this file.
     Webhook(PathBuf),
     /// `PagerDuty`, through its Events API v2.
+    #[strum(serialize = "pagerduty")]
     PagerDuty {
         /// Where events are posted.
         url: String,
@@ -86,11 +88,7 @@ pub enum Channel {
 impl Channel {
     /// The channel's key in the configuration.
     pub fn label(&self) -> &'static str {
-        match self {
-            Self::Alertmanager => "alertmanager",
-            Self::Webhook(_) => "webhook",
-            Self::PagerDuty { .. } => "pagerduty",
-        }
+        self.into()
     }
 
     /// How often an active notification must be resent, if the channel needs that.

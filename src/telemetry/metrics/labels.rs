@@ -2,45 +2,43 @@
 
 use std::borrow::Cow;
 
-use quorate_domain::base::id::{ClusterName, PlaybookName, ResponseName};
+use quorate_domain::base::id::{ClusterName, MemberName, PlaybookName, ResponseName};
 
-/// Builds a label set from `name: value` pairs. Values must implement `MetricLabelValue`.
+/// The labels of one series. Values that are not from closed lists are escaped by the encoder.
+pub type SeriesLabels = Vec<(&'static str, Cow<'static, str>)>;
+
+/// Builds a label set from `name: value` pairs. Values must implement [`LabelValue`].
+#[macro_export]
 macro_rules! labels {
     ($($key:ident: $value:expr),*) => {
-        vec![$((stringify!($key), $crate::metrics::labels::MetricLabelValue::text(&$value))),*]
+        vec![$((stringify!($key), $crate::metrics::LabelValue::text(&$value))),*]
     };
 }
-pub(super) use labels;
 
 /// A type that can be used as a label value.
-pub(super) trait MetricLabelValue {
+pub trait LabelValue {
     fn text(&self) -> Cow<'static, str>;
 }
 
-impl MetricLabelValue for &'static str {
+impl LabelValue for &'static str {
     fn text(&self) -> Cow<'static, str> {
         Cow::Borrowed(self)
     }
 }
 
-impl MetricLabelValue for String {
+impl<T: LabelValue> LabelValue for &T {
     fn text(&self) -> Cow<'static, str> {
-        Cow::Owned(self.clone())
+        T::text(self)
     }
 }
 
-macro_rules! names {
+macro_rules! owned_values {
     ($($name:ident),*) => {$(
-        impl MetricLabelValue for $name {
-            fn text(&self) -> Cow<'static, str> {
-                Cow::Owned(self.as_str().into())
-            }
-        }
-        impl MetricLabelValue for &$name {
+        impl LabelValue for $name {
             fn text(&self) -> Cow<'static, str> {
                 Cow::Owned(self.as_str().into())
             }
         }
     )*};
 }
-names!(ClusterName, PlaybookName, ResponseName);
+owned_values!(String, ClusterName, MemberName, PlaybookName, ResponseName);

@@ -21,9 +21,7 @@ pub const WEBHOOK_STATUS_CODES: &[(u16, &str)] = &[
 pub const ALERT_STATUSES: &[&str] = &["firing", "resolved"];
 /// Phases of an open incident.
 pub const INCIDENT_PHASES: &[&str] = &["pending", "confirmed", "repairing", "quarantine"];
-/// How incidents end.
-pub const INCIDENT_OUTCOMES: &[&str] =
-    &["recovered", "recovered_by_itself", "not_confirmed", "escalated", "abandoned", "deleted"];
+
 /// How attempts end.
 pub const ATTEMPT_OUTCOMES: &[&str] = &["succeeded", "failed", "undone", "cancelled", "parked"];
 /// The reasons for delaying a repair that count as a backoff skip.

@@ -3,12 +3,11 @@
 //! This module duplicates no state. To bound cardinality, label values come from fixed lists, the inventory and the
 //! loaded rules. The only values taken from alerts are the few alert names in `alerts_missing_label`.
 
-mod concurrency;
 mod labels;
 pub mod lists;
 mod process;
-mod replicas;
 mod scrape;
+mod series;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -20,29 +19,31 @@ use std::{
 };
 
 use prometheus_client::{encoding::text, registry::Registry};
+use strum::VariantNames;
 
-pub use self::{concurrency::ConcurrencyScrape, replicas::ReplicaScrape, scrape::WithoutEtcd};
 use self::{
-    labels::labels,
     lists::{
-        ALERT_STATUSES, ATTEMPT_OUTCOMES, BACKOFFS, INCIDENT_OUTCOMES, UNDO_OUTCOMES,
-        WEBHOOK_SOURCES, WEBHOOK_STATUS_CODES,
+        ALERT_STATUSES, ATTEMPT_OUTCOMES, BACKOFFS, UNDO_OUTCOMES, WEBHOOK_SOURCES,
+        WEBHOOK_STATUS_CODES,
     },
     process::ProcessCollector,
     scrape::{DeclaredSeries, ScrapeCollector, SharedScrapeCollector},
     table::Events,
 };
+use crate::labels;
 use quorate_domain::{
     base::{
         id::{ClusterName, PlaybookName, ResponseName},
         time::Time,
     },
-    incident::decision::Reason,
+    incident::{IncidentOutcome, decision::Reason},
 };
 
 pub use self::{
-    scrape::Scrape,
-    table::{MetricDescription, metric_descriptions},
+    labels::{LabelValue, SeriesLabels},
+    scrape::{ScrapeCallback, WithoutEtcd},
+    series::{Sample, Series},
+    table::{MetricDescription, Scrape, metric_descriptions},
 };
 
 /// The content type of [`Metrics::render`].
@@ -80,8 +81,8 @@ impl Metrics {
         metrics
     }
 
-    /// Sets the callback that supplies the current gauges. It runs at every scrape and must be quick.
-    pub fn set_scrape(&self, source: Box<dyn Fn() -> Scrape + Send + Sync>) {
+    /// Sets the callback that writes the current gauges. It runs at every scrape and must be quick.
+    pub fn set_scrape(&self, source: ScrapeCallback) {
         *self.counts.source.write().unwrap_or_else(PoisonError::into_inner) = Some(source);
     }
 
@@ -103,7 +104,7 @@ impl Metrics {
         *self.counts.declared.write().unwrap_or_else(PoisonError::into_inner) = declared;
         let events = &self.events;
         for (response, playbooks) in responses {
-            for outcome in INCIDENT_OUTCOMES {
+            for outcome in IncidentOutcome::VARIANTS {
                 let labels = labels!(response: response, outcome: *outcome);
                 drop(events.incidents_closed.get_or_create(&labels));
             }
@@ -122,7 +123,7 @@ impl Metrics {
                     let labels = labels!(cluster: cluster, response: response, kind: *kind);
                     drop(events.backoff_skips.get_or_create(&labels));
                 }
-                for reason in Reason::ALL.map(Reason::label) {
+                for reason in Reason::VARIANTS {
                     let labels = labels!(cluster: cluster, response: response, reason: reason);
                     drop(events.repair_skips.get_or_create(&labels));
                 }

@@ -4,10 +4,14 @@
 
 use std::{fmt, fs};
 
-use prometheus_client::{collector::Collector, encoding::DescriptorEncoder};
+use prometheus_client::{
+    collector::Collector,
+    encoding::DescriptorEncoder,
+    metrics::{counter::ConstCounter, gauge::ConstGauge},
+};
 use rustix::process;
 
-use super::table::{ScrapedSeries, counter, gauge};
+use super::series::Series;
 
 /// The unit of times in `/proc` (`USER_HZ`), which does not depend on the kernel's own tick rate.
 const TICKS_PER_SECOND: f64 = 100.0;
@@ -27,27 +31,31 @@ impl ProcessCollector {
 
 impl Collector for ProcessCollector {
     fn encode(&self, mut to: DescriptorEncoder<'_>) -> fmt::Result {
-        let to = &mut to;
         let help = "Total user and system CPU time spent in seconds";
-        counter(to, "process_cpu_seconds", help, unlabelled_series(cpu_seconds()))?;
-        let help = "Resident memory size in bytes";
-        gauge(
-            to,
-            "process_resident_memory_bytes",
+        unlabelled(cpu_seconds()).encode(
+            &mut to,
+            "process_cpu_seconds",
             help,
-            unlabelled_series(resident_memory_bytes()),
+            ConstCounter::new,
         )?;
-        let help = "Number of open file descriptors";
-        gauge(to, "process_open_fds", help, unlabelled_series(open_fds()))?;
-        let help = "Maximum number of open file descriptors";
-        gauge(to, "process_max_fds", help, unlabelled_series(max_fds()))?;
+        let mut gauge =
+            |name, help, value| unlabelled(value).encode(&mut to, name, help, ConstGauge::new);
+        gauge(
+            "process_resident_memory_bytes",
+            "Resident memory size in bytes",
+            resident_memory_bytes(),
+        )?;
+        gauge("process_open_fds", "Number of open file descriptors", open_fds())?;
+        gauge("process_max_fds", "Maximum number of open file descriptors", max_fds())?;
         let help = "Start time of the process since the Unix epoch in seconds";
-        gauge(to, "process_start_time_seconds", help, unlabelled_series(self.started))
+        gauge("process_start_time_seconds", help, self.started)
     }
 }
 
-fn unlabelled_series(value: Option<f64>) -> ScrapedSeries {
-    value.map(|value| (Vec::new(), value)).into_iter().collect()
+fn unlabelled(value: Option<f64>) -> Series {
+    let mut series = Series::default();
+    series.add_lazily(value.into_iter().map(|value| (Vec::new(), value)));
+    series
 }
 
 /// Reads a numeric field of `/proc/self/stat`, numbered from 1. `field` must be at least 3: the second field is the

@@ -4,10 +4,10 @@
 //! at scrape. Names carry neither the prefix `quorate_` nor a counter's `_total`; those are added
 //! when they are printed.
 
-use std::{borrow::Cow, collections::BTreeMap, fmt};
+use std::fmt;
 
 use prometheus_client::{
-    encoding::{DescriptorEncoder, EncodeMetric},
+    encoding::DescriptorEncoder,
     metrics::{
         counter::{ConstCounter, Counter},
         family::Family,
@@ -17,49 +17,12 @@ use prometheus_client::{
     registry::Registry,
 };
 
-/// The labels of one series. Values that are not from closed lists are escaped by the encoder.
-pub(super) type SeriesLabels = Vec<(&'static str, Cow<'static, str>)>;
+use super::{labels::SeriesLabels, series::Series};
+
 /// One counter per label set.
 pub(super) type Counters = Family<SeriesLabels, Counter>;
 /// One histogram per label set.
 pub(super) type Histograms = Family<SeriesLabels, Histogram, fn() -> Histogram>;
-
-/// Values read at scrape.
-#[derive(Default)]
-pub(super) struct ScrapedSeries {
-    kept: BTreeMap<SeriesLabels, f64>,
-    streamed: Option<Box<dyn Iterator<Item = (SeriesLabels, f64)>>>,
-}
-
-impl FromIterator<(SeriesLabels, f64)> for ScrapedSeries {
-    fn from_iter<I: IntoIterator<Item = (SeriesLabels, f64)>>(all: I) -> Self {
-        Self { kept: all.into_iter().collect(), streamed: None }
-    }
-}
-
-impl Extend<(SeriesLabels, f64)> for ScrapedSeries {
-    fn extend<I: IntoIterator<Item = (SeriesLabels, f64)>>(&mut self, all: I) {
-        self.kept.extend(all);
-    }
-}
-
-impl ScrapedSeries {
-    /// Sets a series' value, replacing its default of zero.
-    pub(super) fn insert(&mut self, labels: SeriesLabels, value: f64) {
-        self.kept.insert(labels, value);
-    }
-
-    /// Increments a series.
-    pub(super) fn increment(&mut self, labels: SeriesLabels) {
-        *self.kept.entry(labels).or_default() += 1.0;
-    }
-
-    /// Adds series whose labels are built lazily during encoding. Meant for families with a dozen series per cluster
-    /// and no default zeros.
-    pub(super) fn add_lazily(&mut self, all: impl Iterator<Item = (SeriesLabels, f64)> + 'static) {
-        self.streamed = Some(Box::new(all));
-    }
-}
 
 /// A row of the table, for tests and documentation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,6 +71,15 @@ macro_rules! new {
     };
 }
 
+macro_rules! constant {
+    (counter) => {
+        ConstCounter::new
+    };
+    (gauge) => {
+        ConstGauge::new
+    };
+}
+
 macro_rules! printed {
     (counter) => {
         "counter"
@@ -137,7 +109,7 @@ macro_rules! events {
         impl Events {
             pub(super) fn register(registry: &mut Registry) -> Self {
                 let events = Self { $($name: new!($kind $($bounds)?),)* };
-                $(registry.register(stringify!($name), help_from_doc($help), events.$name.clone());)*
+                $(registry.register(stringify!($name), $help.trim(), events.$name.clone());)*
                 events
             }
         }
@@ -153,14 +125,19 @@ macro_rules! events {
 macro_rules! scraped {
     ($(#[doc = $help:literal] $name:ident: $kind:ident;)*) => {
         /// The metrics that are read at scrape time.
-        #[derive(Default)]
-        pub(super) struct Scraped {
-            $(#[doc = $help] pub(super) $name: ScrapedSeries,)*
+        #[derive(Debug, Default)]
+        pub struct Scrape {
+            $(#[doc = $help] pub $name: Series,)*
         }
 
-        impl Scraped {
+        impl Scrape {
+            #[cfg(test)]
+            pub(super) fn every_series(&mut self) -> Vec<&mut Series> {
+                vec![$(&mut self.$name),*]
+            }
+
             pub(super) fn encode(self, to: &mut DescriptorEncoder<'_>) -> fmt::Result {
-                $($kind(to, stringify!($name), &help_from_doc($help), self.$name)?;)*
+                $(self.$name.encode(to, stringify!($name), $help.trim(), constant!($kind))?;)*
                 Ok(())
             }
         }
@@ -361,49 +338,4 @@ scraped! {
 pub fn metric_descriptions() -> impl Iterator<Item = MetricDescription> {
     let trimmed = |row: &MetricDescription| MetricDescription { help: row.help.trim(), ..*row };
     EVENTS.iter().chain(SCRAPED).map(trimmed)
-}
-
-fn help_from_doc(doc: &str) -> String {
-    doc.trim().into()
-}
-
-/// Prints a gauge family; nothing where it is empty.
-pub(super) fn gauge(
-    to: &mut DescriptorEncoder<'_>,
-    name: &str,
-    help: &str,
-    series: ScrapedSeries,
-) -> fmt::Result {
-    encode_metric_family(to, name, help, series, ConstGauge::new)
-}
-
-/// Prints a counter family; nothing where it is empty.
-pub(super) fn counter(
-    to: &mut DescriptorEncoder<'_>,
-    name: &str,
-    help: &str,
-    series: ScrapedSeries,
-) -> fmt::Result {
-    encode_metric_family(to, name, help, series, ConstCounter::new)
-}
-
-fn encode_metric_family<M: EncodeMetric>(
-    to: &mut DescriptorEncoder<'_>,
-    name: &str,
-    help: &str,
-    series: ScrapedSeries,
-    metric: impl Fn(f64) -> M,
-) -> fmt::Result {
-    let mut series =
-        series.kept.into_iter().chain(series.streamed.into_iter().flatten()).peekable();
-    let Some((_, first)) = series.peek() else { return Ok(()) };
-    let kind = metric(*first).metric_type();
-    let mut family = to.encode_descriptor(name, help, None, kind)?;
-    for (labels, value) in series {
-        if labels.is_empty() {
-            return metric(value).encode(family);
-        }
-        metric(value).encode(family.encode_family(&labels)?)?;
-    }
-    Ok(())
 }

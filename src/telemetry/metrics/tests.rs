@@ -8,7 +8,6 @@ use std::{
 };
 
 use super::*;
-use quorate_domain::journal::routine::{PlaybookRunHistory, RunMeasurements};
 
 fn prod_cluster() -> ClusterName {
     "prod".into()
@@ -20,7 +19,7 @@ fn quorum_lost_response() -> ResponseName {
 
 fn metrics() -> Metrics {
     let metrics = Metrics::new("1.2.3", "abc");
-    metrics.set_scrape(Box::new(Scrape::default));
+    metrics.set_scrape(Box::new(|_| ()));
     metrics.declare(
         &[prod_cluster()],
         &[(quorum_lost_response(), vec!["etcd-rebuild-hosts".into()])],
@@ -93,10 +92,7 @@ fn many_clusters_omit_zero_series() {
     metrics.declare(&clusters, &responses, &WithoutEtcd::default());
     assert!(lines(&metrics).is_empty());
     metrics.repair_skip(&clusters[7], &quorum_lost_response(), "grace");
-    metrics.set_scrape(Box::new(|| Scrape {
-        data_loss_possible: vec!["c9".into()],
-        ..Scrape::default()
-    }));
+    metrics.set_scrape(Box::new(|to| to.data_loss_possible.set(labels!(cluster: "c9"), true)));
     let skipped = r#"{cluster="c7",response="etcd-quorum-lost",reason="grace"}"#;
     let told = [
         format!("quorate_repair_skips_total{skipped} 1"),
@@ -119,9 +115,9 @@ fn families_without_series_are_not_printed() {
 #[test]
 fn attempts_come_from_ledger() {
     let metrics = metrics();
-    metrics.set_scrape(Box::new(|| Scrape {
-        repair_attempts: vec![(prod_cluster(), "etcd-rebuild-hosts".into(), "succeeded", 7)],
-        ..Scrape::default()
+    metrics.set_scrape(Box::new(|to| {
+        let labels = labels!(cluster: "prod", playbook: "etcd-rebuild-hosts", outcome: "succeeded");
+        to.repair_attempts.add(labels, 7_u64);
     }));
     let labels = r#"{cluster="prod",playbook="etcd-rebuild-hosts",outcome="succeeded"}"#;
     assert_has_line(&metrics.render(), &format!("quorate_repair_attempts_total{labels} 7.0"));
@@ -130,14 +126,9 @@ fn attempts_come_from_ledger() {
 #[test]
 fn unbounded_loss_is_infinite() {
     let metrics = metrics();
-    metrics.set_scrape(Box::new(|| Scrape {
-        data_loss_possible: vec![prod_cluster()],
-        data_loss_revisions: vec![
-            (prod_cluster(), "lower", Some(0)),
-            (prod_cluster(), "upper", None),
-        ],
-        data_loss_window: vec![(prod_cluster(), None)],
-        ..Scrape::default()
+    metrics.set_scrape(Box::new(|to| {
+        to.data_loss_revisions.set(labels!(cluster: "prod", bound: "upper"), f64::INFINITY);
+        to.data_loss_window_seconds.set(labels!(cluster: "prod"), f64::INFINITY);
     }));
     let page = metrics.render();
     assert_has_line(&page, r#"quorate_data_loss_window_seconds{cluster="prod"} +Inf"#);
@@ -146,28 +137,30 @@ fn unbounded_loss_is_infinite() {
 }
 
 #[test]
-fn database_sizes_are_reported_by_member() {
+fn lazy_series_are_printed() {
     let metrics = metrics();
-    record_every_metric(&metrics);
+    metrics.set_scrape(Box::new(|to| {
+        for member in ["m1", "m2"] {
+            to.member_database_size_bytes
+                .add_lazily([(labels!(member: member), 30_u64)].into_iter());
+        }
+    }));
     let page = metrics.render();
-    for line in [
-        r#"quorate_member_database_size_bytes{cluster="prod",member="m1"} 30.0"#,
-        r#"quorate_member_database_used_bytes{cluster="prod",member="m1"} 20.0"#,
-        r#"quorate_member_database_quota_bytes{cluster="prod",member="m1"} 40.0"#,
-    ] {
-        assert_has_line(&page, line);
-    }
+    assert_has_line(&page, r#"quorate_member_database_size_bytes{member="m1"} 30.0"#);
+    assert_has_line(&page, r#"quorate_member_database_size_bytes{member="m2"} 30.0"#);
 }
 
 #[test]
 fn problems_and_power_omit_zero_series() {
     let metrics = metrics();
-    let page = metrics.render();
-    assert!(!page.contains("node_problems") && !page.contains("hosts_power"), "{page}");
-    record_every_metric(&metrics);
+    metrics.set_scrape(Box::new(|to| {
+        to.node_problems.increment(labels!(cluster: "prod", remedy: "reboot"));
+        to.node_problems.increment(labels!(cluster: "prod", remedy: "reboot"));
+        to.unreachable_hosts_power.add(labels!(cluster: "prod", state: "off"), 0_u64);
+    }));
     let page = metrics.render();
     assert_has_line(&page, r#"quorate_node_problems{cluster="prod",remedy="reboot"} 2.0"#);
-    assert_has_line(&page, r#"quorate_unreachable_hosts_power{cluster="prod",state="off"} 1.0"#);
+    assert!(!page.contains("hosts_power"), "{page}");
 }
 
 #[test]
@@ -216,28 +209,6 @@ fn output_passes_promtool_check() {
     assert!(said.status.success(), "{}", String::from_utf8_lossy(&text));
 }
 
-fn sample_routine() -> PlaybookRunHistory {
-    let figures =
-        RunMeasurements { backup_bytes: Some(1), recovery_ms: Some(1), loss_revisions: Some(1) };
-    PlaybookRunHistory {
-        figures,
-        failed_at: Some("rebuild".into()),
-        ..PlaybookRunHistory::default()
-    }
-}
-
-fn sample_concurrency() -> ConcurrencyScrape {
-    ConcurrencyScrape {
-        cluster: prod_cluster(),
-        runs_open: [("running", 2)].into(),
-        queued: [((quorum_lost_response(), "lock"), 1)].into(),
-        oldest_queued: Some(Duration::from_secs(1)),
-        disrupted_nodes: 1,
-        budget_nodes: 2,
-        is_breaker_open: true,
-    }
-}
-
 fn record_every_metric(metrics: &Metrics) {
     let second = Duration::from_secs(1);
     metrics.webhook("prometheus", 200, second, 1000);
@@ -259,37 +230,9 @@ fn record_every_metric(metrics: &Metrics) {
     metrics.record_decision_latency(second);
     metrics.store_append(second);
     metrics.config_loaded(Some(Time(1_700_000_000_123)));
-    metrics.set_scrape(Box::new(|| Scrape {
-        last_alert: Some(Time(1)),
-        alerts_missing_label: vec![("KubeNodeNotReady".into(), "cluster".into())],
-        heartbeats: vec![(prod_cluster(), Time(1))],
-        sole_voter_down: vec![prod_cluster()],
-        databases: vec![(prod_cluster(), "m1".into(), [Some(30), Some(20), Some(40)])],
-        certificates_due: vec![(prod_cluster(), 3)],
-        cluster_severity: vec![(prod_cluster(), "warning")],
-        paged: vec![(prod_cluster(), "warning")],
-        problems: vec![(prod_cluster(), "member_down", "at_risk", 1)],
-        node_problems: vec![(prod_cluster(), "reboot", 2)],
-        unreachable_hosts_power: vec![(prod_cluster(), "off", 1)],
-        replica: Some(ReplicaScrape {
-            leads: None,
-            epochs: vec![("main".into(), Some(1))],
-            standbys: 1,
-            drifted: 0,
-            is_connected: true,
-            durability: ("single", true),
-        }),
-        concurrency: vec![sample_concurrency()],
-        blocked: vec![(prod_cluster(), quorum_lost_response(), "permanence")],
-        probes_failed: vec![(prod_cluster(), "m1".into(), "client", "timeout")],
-        capability_ok: vec![(prod_cluster(), "tools", false)],
-        data_loss_revisions: vec![(prod_cluster(), "upper", None)],
-        schedule: vec![(
-            prod_cluster(),
-            "etcd-drill".into(),
-            Duration::from_hours(1),
-            sample_routine(),
-        )],
-        ..Scrape::default()
+    metrics.set_scrape(Box::new(|to| {
+        for series in to.every_series() {
+            series.set(labels!(cluster: "other"), true);
+        }
     }));
 }

@@ -33,7 +33,8 @@ impl Waiter {
 }
 
 /// The kind of limit that keeps a repair in the queue.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum QueueReason {
     /// Another run holds a lock or the subject, or is ahead in the queue for it.
     Lock,
@@ -49,11 +50,7 @@ impl QueueReason {
 
     /// The name used in JSON and metric labels.
     pub fn label(self) -> &'static str {
-        match self {
-            Self::Lock => "lock",
-            Self::Concurrency => "concurrency",
-            Self::Budget => "budget",
-        }
+        self.into()
     }
 }
 

@@ -49,11 +49,11 @@ impl RunExecutor<'_> {
             return None;
         }
         let failure_with_output = |kind: ErrorKind, message: String| Failure {
-            output: shorten(&stored.to_string(), OUTPUT_CHARS_MAX),
+            output: text::truncate(&stored.to_string(), OUTPUT_CHARS_MAX).into_owned(),
             ..Failure::new(kind, message)
         };
         if let Err(EvalError::Reply { message, .. }) = &result {
-            let cause = shorten(message, MESSAGE_CHARS_MAX);
+            let cause = text::truncate(message, MESSAGE_CHARS_MAX);
             let failure = failure_with_output(
                 ErrorKind::Invalid,
                 format!("cannot evaluate `until`: {cause}. {}", self.where_to_see_outputs()),
@@ -85,9 +85,9 @@ fn describe_unmet(
     variables: &Bindings,
 ) -> String {
     let own = until.message.as_ref().and_then(|message| message.fill(variables).ok()?.to_text());
-    let own = own.map(|message| text::sentence(&shorten(&message, MESSAGE_CHARS_MAX)));
-    let cause =
-        error.map(|error| format!(": {}", shorten(&no_value_reason(error), MESSAGE_CHARS_MAX)));
+    let own = own.map(|message| text::sentence(&text::truncate(&message, MESSAGE_CHARS_MAX)));
+    let cause = error
+        .map(|error| format!(": {}", text::truncate(&no_value_reason(error), MESSAGE_CHARS_MAX)));
     let unmet = format!(
         "`{}` is not true after {}{}.",
         until.that.source().split_whitespace().collect::<Vec<_>>().join(" "),
@@ -97,16 +97,13 @@ fn describe_unmet(
     let readings = until.that.trace(variables, &|_| false).readings.into_iter();
     let known = readings.filter_map(|(name, value)| {
         let json = value?.to_json().to_string();
-        Some(format!("{} = {}", shorten(&name, VALUE_CHARS_MAX), shorten(&json, VALUE_CHARS_MAX)))
+        Some(format!(
+            "{} = {}",
+            text::truncate(&name, VALUE_CHARS_MAX),
+            text::truncate(&json, VALUE_CHARS_MAX)
+        ))
     });
     let known: Vec<String> = known.take(SHOWN_VALUES_MAX).collect();
     let seen = (!known.is_empty()).then(|| format!("Last seen: {}.", known.join(", ")));
     [own, Some(unmet), seen].into_iter().flatten().collect::<Vec<_>>().join(" ")
-}
-
-fn shorten(whole: &str, chars_max: usize) -> String {
-    match whole.char_indices().nth(chars_max) {
-        Some((end, _)) => format!("{}…", &whole[..end]),
-        None => whole.to_owned(),
-    }
 }

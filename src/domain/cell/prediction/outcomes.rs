@@ -27,8 +27,11 @@ const NO_ALERT_MESSAGE: &str =
     "it reads `alert`, which a manual run does not have. Use a parameter instead";
 
 /// What would become of a step.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr,
+)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum StepOutcome {
     /// It would run.
     #[default]
@@ -44,12 +47,7 @@ pub enum StepOutcome {
 impl StepOutcome {
     /// The name used in JSON.
     pub fn label(self) -> &'static str {
-        match self {
-            Self::Runs => "runs",
-            Self::Skipped => "skipped",
-            Self::Fails => "fails",
-            Self::Open => "open",
-        }
+        self.into()
     }
 }
 

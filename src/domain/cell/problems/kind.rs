@@ -3,7 +3,8 @@
 use crate::{base::id::ResponseName, rules::response::RepairComponent};
 
 /// How much a problem matters, worst first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Impact {
     /// Clients of etcd or the Kubernetes API are failing.
     Outage,
@@ -28,11 +29,7 @@ impl Impact {
 
     /// The name used in JSON and metric labels.
     pub fn label(self) -> &'static str {
-        match self {
-            Self::Outage => "outage",
-            Self::AtRisk => "at_risk",
-            Self::Upkeep => "upkeep",
-        }
+        self.into()
     }
 }
 

@@ -3,8 +3,21 @@
 use serde::{Deserialize, Serialize};
 
 /// A prerequisite of a repair. The values are the label `what` of `quorate_capability_ok`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Serialize,
+    Deserialize,
+    strum::IntoStaticStr,
+    strum::EnumIter,
+)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum Capability {
     /// The hosts are reachable, and their agents support what this server may request.
     Host,
@@ -43,48 +56,9 @@ pub enum Capability {
 }
 
 impl Capability {
-    /// Every capability, in display order.
-    pub const ALL: [Self; 17] = [
-        Self::Host,
-        Self::Clock,
-        Self::Service,
-        Self::Tools,
-        Self::Data,
-        Self::Backups,
-        Self::Client,
-        Self::Read,
-        Self::Rights,
-        Self::Certificates,
-        Self::Kubernetes,
-        Self::Prometheus,
-        Self::Alertmanager,
-        Self::Alerts,
-        Self::Inventory,
-        Self::Rules,
-        Self::Power,
-    ];
-
     /// The name used in metric labels and JSON.
     pub fn label(self) -> &'static str {
-        match self {
-            Self::Host => "host",
-            Self::Clock => "clock",
-            Self::Service => "service",
-            Self::Tools => "tools",
-            Self::Data => "data",
-            Self::Backups => "backups",
-            Self::Client => "client",
-            Self::Read => "read",
-            Self::Rights => "rights",
-            Self::Certificates => "certificates",
-            Self::Kubernetes => "kubernetes",
-            Self::Prometheus => "prometheus",
-            Self::Alertmanager => "alertmanager",
-            Self::Alerts => "alerts",
-            Self::Inventory => "inventory",
-            Self::Rules => "rules",
-            Self::Power => "power",
-        }
+        self.into()
     }
 }
 

@@ -19,7 +19,10 @@ use crate::{
 };
 
 /// The kind of a warning. The values are a label of `quorate_cluster_warnings`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr, strum::VariantNames,
+)]
+#[strum(serialize_all = "snake_case")]
 pub enum WarningKind {
     /// The members form two clusters, each with a leader.
     Split,
@@ -41,6 +44,7 @@ pub enum WarningKind {
     /// Another quorate server is repairing the cluster.
     Claimed,
     /// A parked run keeps a cluster without a quorum from being repaired.
+    #[strum(serialize = "held")]
     Blocked,
     /// An inventory member is not in the cluster, and only a manual run adds it.
     Removed,
@@ -49,38 +53,9 @@ pub enum WarningKind {
 }
 
 impl WarningKind {
-    /// Every kind of warning.
-    pub const ALL: [Self; 12] = [
-        Self::Split,
-        Self::Diverged,
-        Self::Unread,
-        Self::Refused,
-        Self::Members,
-        Self::Vantage,
-        Self::ForceNewCluster,
-        Self::Certificate,
-        Self::Claimed,
-        Self::Blocked,
-        Self::Removed,
-        Self::DiskSpace,
-    ];
-
     /// The name used in metric labels and JSON.
     pub fn label(self) -> &'static str {
-        match self {
-            Self::Split => "split",
-            Self::Diverged => "diverged",
-            Self::Unread => "unread",
-            Self::Refused => "refused",
-            Self::Members => "members",
-            Self::Vantage => "vantage",
-            Self::ForceNewCluster => "force_new_cluster",
-            Self::Certificate => "certificate",
-            Self::Claimed => "claimed",
-            Self::Blocked => "held",
-            Self::Removed => "removed",
-            Self::DiskSpace => "disk_space",
-        }
+        self.into()
     }
 }
 

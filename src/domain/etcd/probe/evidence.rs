@@ -143,8 +143,11 @@ pub struct Process {
 }
 
 /// The state of a member's data directory.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::IntoStaticStr,
+)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum DataState {
     /// A WAL is there.
     Present,
@@ -157,11 +160,7 @@ pub enum DataState {
 impl DataState {
     /// The name used in expressions and JSON.
     pub fn label(self) -> &'static str {
-        match self {
-            Self::Present => "present",
-            Self::Empty => "empty",
-            Self::Missing => "missing",
-        }
+        self.into()
     }
 }
 

@@ -3,8 +3,11 @@
 use serde::{Deserialize, Serialize};
 
 /// Why a dead member will not come back.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::IntoStaticStr,
+)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum Permanence {
     /// Its disk (the whole data directory) is gone.
     DiskGone,
@@ -17,10 +20,6 @@ pub enum Permanence {
 impl Permanence {
     /// The name used in expressions and JSON.
     pub fn label(self) -> &'static str {
-        match self {
-            Self::DiskGone => "disk_gone",
-            Self::DataGone => "data_gone",
-            Self::Attested => "attested",
-        }
+        self.into()
     }
 }

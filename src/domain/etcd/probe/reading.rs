@@ -9,8 +9,11 @@ use serde::{Deserialize, Serialize};
 use crate::base::time::Time;
 
 /// Why a reading is unknown. The values are a label of `quorate_evidence_unknown_total`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::IntoStaticStr,
+)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum UnknownReadingCause {
     /// No answer in time.
     Timeout,
@@ -40,44 +43,18 @@ pub enum UnknownReadingCause {
 }
 
 impl UnknownReadingCause {
-    /// Every cause.
-    pub const ALL: [Self; 12] = [
-        Self::Timeout,
-        Self::Refused,
-        Self::Tls,
-        Self::Auth,
-        Self::Stale,
-        Self::Vanished,
-        Self::Conflicting,
-        Self::Blind,
-        Self::Unsupported,
-        Self::Unmounted,
-        Self::Unearned,
-        Self::NotConfigured,
-    ];
-
     /// The name used in metric labels, JSON and messages.
     pub fn label(self) -> &'static str {
-        match self {
-            Self::Timeout => "timeout",
-            Self::Refused => "refused",
-            Self::Tls => "tls",
-            Self::Auth => "auth",
-            Self::Stale => "stale",
-            Self::Vanished => "vanished",
-            Self::Conflicting => "conflicting",
-            Self::Blind => "blind",
-            Self::Unsupported => "unsupported",
-            Self::Unmounted => "unmounted",
-            Self::Unearned => "unearned",
-            Self::NotConfigured => "not_configured",
-        }
+        self.into()
     }
 }
 
 /// A kind of source. Readings from the same kind tend to fail together.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::IntoStaticStr,
+)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum SourceKind {
     /// Requests from quorate to the client port, peer port and metrics listener.
     Network,
@@ -94,13 +71,7 @@ pub enum SourceKind {
 impl SourceKind {
     /// The name used in metric labels, JSON and messages.
     pub fn label(self) -> &'static str {
-        match self {
-            Self::Network => "network",
-            Self::Host => "host",
-            Self::Prometheus => "prometheus",
-            Self::Kubernetes => "kubernetes",
-            Self::Peers => "peers",
-        }
+        self.into()
     }
 }
 

@@ -4,7 +4,7 @@
 //! reasons, and the method. It omits ages, latencies, terms and loss estimates, which change by themselves. The loss is
 //! checked against a limit separately.
 
-use std::{collections::BTreeMap, fmt::Write};
+use std::collections::BTreeMap;
 
 use serde::Serialize;
 use sha2::{Digest, Sha256};
@@ -68,11 +68,7 @@ pub fn approval_digest(
         voters,
     };
     let json = serde_json::to_vec(&canonical).expect("plain values with text keys are JSON");
-    let mut hex = String::with_capacity(64);
-    for byte in Sha256::digest(&json) {
-        write!(hex, "{byte:02x}").expect("a string takes all");
-    }
-    hex
+    hex::encode(Sha256::digest(json))
 }
 
 #[cfg(test)]

@@ -314,11 +314,13 @@ fn revisions_between(to: i64, from: i64) -> u64 {
 }
 
 /// Whether a loss record needs acknowledgement.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum LossState {
     /// Nothing was lost, by proof, so no acknowledgement is needed.
     #[serde(rename = "none")]
+    #[strum(serialize = "none")]
     Nothing,
     /// Writes may be lost and no operator has acknowledged that. This blocks further automatic destructive runs.
     Possible,
@@ -336,11 +338,7 @@ pub enum LossState {
 impl LossState {
     /// The name used in JSON and the UI.
     pub fn label(&self) -> &'static str {
-        match self {
-            Self::Nothing => "none",
-            Self::Possible => "possible",
-            Self::Acknowledged { .. } => "acknowledged",
-        }
+        self.into()
     }
 }
 

@@ -87,8 +87,9 @@ pub use quorum::judge;
 pub(super) use words::describe_never_started;
 
 /// The verdict on a cluster's quorum, from one probe.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum Quorum {
     /// quorate has never read the cluster's voter list, and does not repair it.
     Forming,
@@ -122,16 +123,7 @@ pub enum Quorum {
 impl Quorum {
     /// The name used in metric labels, JSON and expressions.
     pub fn label(&self) -> &'static str {
-        match self {
-            Self::Forming => "forming",
-            Self::Single => "single",
-            Self::Healthy => "healthy",
-            Self::Degraded { .. } => "degraded",
-            Self::LeaderlessAlive => "leaderless_alive",
-            Self::Lost { .. } => "lost",
-            Self::Unknown => "unknown",
-            Self::NotConfigured => "not_configured",
-        }
+        self.into()
     }
 }
 

@@ -8,7 +8,8 @@ use std::{cmp::Ordering, collections::BTreeMap, sync::Arc, time::Duration};
 use crate::base::time::{Time, format_duration};
 
 /// The value of an expression. Cloning is cheap.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub enum Value {
     /// The literal `null`.
     Null,
@@ -19,6 +20,7 @@ pub enum Value {
     /// A floating-point number.
     Double(f64),
     /// A string.
+    #[strum(serialize = "string")]
     Str(Arc<str>),
     /// A duration in milliseconds, which may be negative.
     Duration(i64),
@@ -123,17 +125,7 @@ impl Value {
 
     /// The name of the value's type, for messages.
     pub fn type_name(&self) -> &'static str {
-        match self {
-            Self::Null => "null",
-            Self::Bool(_) => "bool",
-            Self::Int(_) => "int",
-            Self::Double(_) => "double",
-            Self::Str(_) => "string",
-            Self::Duration(_) => "duration",
-            Self::Time(_) => "time",
-            Self::List(_) => "list",
-            Self::Map(_) => "map",
-        }
+        self.into()
     }
 
     /// The string, if the value is one.

@@ -24,8 +24,11 @@ use crate::{
 pub const VERIFY_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// What a playbook may destroy. This determines the guards that apply.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::IntoStaticStr,
+)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum DestructionLevel {
     /// Nothing that cannot be recreated.
     Nothing,
@@ -310,11 +313,7 @@ impl DestructionLevel {
 
     /// The name used in YAML.
     pub fn label(self) -> &'static str {
-        match self {
-            Self::Nothing => "nothing",
-            Self::Member => "member",
-            Self::Data => "data",
-        }
+        self.into()
     }
 }
 

@@ -8,13 +8,27 @@ use crate::{
 };
 
 /// The type of a parameter.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(
+    Clone,
+    Copy,
+    Debug,
+    PartialEq,
+    Eq,
+    Serialize,
+    Deserialize,
+    strum::IntoStaticStr,
+    strum::EnumString,
+    strum::VariantNames,
+)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum ParamType {
     /// A string.
     String,
     /// An integer.
     Int,
+    /// A finite floating-point number.
+    Float,
     /// True or false.
     Bool,
     /// A duration, such as `5m`.
@@ -31,8 +45,6 @@ pub enum ParamType {
     Host,
     /// The name of a node in the run's plan.
     Node,
-    /// A finite floating-point number.
-    Float,
 }
 
 /// A declared parameter.
@@ -126,41 +138,14 @@ mod maybe_exact {
 }
 
 impl ParamType {
-    /// All parameter types.
-    pub const ALL: [Self; 11] = [
-        Self::String,
-        Self::Int,
-        Self::Float,
-        Self::Bool,
-        Self::Duration,
-        Self::List,
-        Self::Member,
-        Self::Voter,
-        Self::Voters,
-        Self::Host,
-        Self::Node,
-    ];
-
     /// The name used in YAML.
     pub fn label(self) -> &'static str {
-        match self {
-            Self::String => "string",
-            Self::Int => "int",
-            Self::Float => "float",
-            Self::Bool => "bool",
-            Self::Duration => "duration",
-            Self::List => "list",
-            Self::Member => "member",
-            Self::Voter => "voter",
-            Self::Voters => "voters",
-            Self::Host => "host",
-            Self::Node => "node",
-        }
+        self.into()
     }
 
     /// Parses a parameter type's name.
     pub fn parse(word: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|ty| ty.label() == word)
+        word.parse().ok()
     }
 
     /// Whether a parameter of this type names members that a `destroys: member` playbook may destroy. A guard requires

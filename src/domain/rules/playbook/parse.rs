@@ -178,11 +178,7 @@ fn read_line(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<String> {
 
 /// The SHA-256 digest of `text`, in hex.
 pub fn sha256_hex(text: &str) -> String {
-    Sha256::digest(text.as_bytes()).iter().fold(String::new(), |mut hex, byte| {
-        let digit = |half: u8| char::from_digit(u32::from(half), 16).unwrap_or('0');
-        hex.extend([digit(byte >> 4), digit(byte & 15)]);
-        hex
-    })
+    hex::encode(Sha256::digest(text))
 }
 
 /// Compiles a condition, written as a string or as a YAML boolean.

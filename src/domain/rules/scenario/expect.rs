@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use strum::VariantNames;
+
 use super::{
     Expectation, ExpectedFact, SampledValue, ScenarioCluster, Series,
     names::{
@@ -35,10 +37,10 @@ use crate::{
 #[expect(clippy::type_complexity, reason = "a table")]
 pub(super) const ENUM_FACTS: [(&str, fn() -> Vec<&'static str>, fn(String) -> ExpectedFact); 5] = [
     ("decision", || vec!["run", "wait", "skip", "ask", "escalate", "none"], ExpectedFact::Decision),
-    ("reason", || Reason::ALL.map(Reason::label).into(), ExpectedFact::Reason),
+    ("reason", || Reason::VARIANTS.into(), ExpectedFact::Reason),
     ("run", || [RUN_STATES, &["undone"]].concat(), ExpectedFact::Run),
     ("incident", || INCIDENT_PHASES.into(), ExpectedFact::Incident),
-    ("outcome", || IncidentOutcome::ALL.map(IncidentOutcome::label).into(), ExpectedFact::Outcome),
+    ("outcome", || IncidentOutcome::VARIANTS.into(), ExpectedFact::Outcome),
 ];
 
 /// The allowed range of a metric's expected value. quorate's metrics are never negative.

@@ -1,5 +1,7 @@
 //! The schema and documentation of a scenario's keys.
 
+use strum::VariantNames;
+
 use super::{
     ReplySource, ScenarioAlertStatus, ScenarioCluster, ScenarioCommand,
     expect::{ENUM_FACTS, METRIC_VALUE_RANGE},
@@ -122,7 +124,7 @@ fn event_keys() -> Vec<KeySchema> {
     let query = query_keys();
     let fail = vec![
         required_key("action", ValueSchema::TEXT, "The action that fails."),
-        optional_key("error", ValueSchema::one_of_strings(&ErrorKind::ALL.map(ErrorKind::label)), "The kind of error.")
+        optional_key("error", ValueSchema::one_of_strings(ErrorKind::VARIANTS), "The kind of error.")
             .with_default(ErrorKind::Other.label()),
         optional_key("times", ValueSchema::unsigned_int(FAIL_TIMES_RANGE), "The number of calls that fail. By default, all of them."),
     ];

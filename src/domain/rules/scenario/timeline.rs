@@ -1,5 +1,7 @@
 //! Parses the entries of a scenario's timeline.
 
+use strum::IntoEnumIterator;
+
 use super::{
     Event, ReplySource, ScenarioAlertStatus, ScenarioCluster, ScenarioCommand, ScenarioEventKind,
     names::{SCENARIO_TIME_RANGE, check_known_name, read_keyword_value, read_known_name},
@@ -282,7 +284,7 @@ fn parse_fail_event(
     let action = fields
         .require("action", sink)
         .and_then(|node| read_known_name(node, "action", &actions, sink));
-    let kinds = ErrorKind::ALL.map(|kind| (kind.label(), kind));
+    let kinds: Vec<_> = ErrorKind::iter().map(|kind| (kind.label(), kind)).collect();
     let error = fields.get("error").and_then(|node| read_keyword_value(node, &kinds, sink));
     let times = fields.get("times").and_then(|node| count(node, &FAIL_TIMES_RANGE, sink));
     fields.finish(sink);

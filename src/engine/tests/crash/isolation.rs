@@ -214,8 +214,7 @@ async fn cell_panic_is_isolated_and_visible() {
     assert!(refused.to_string().contains("restart quorate"), "{refused}");
     bed.handle.probe_now("c1".into()).await;
     bed.send_alert("etcdNoLeader", &[], true).await;
-    let scrape = bed.handle.state().scrape(0);
-    assert_eq!(scrape.cluster_stopped, ["c1".into()]);
+    assert_eq!(bed.gauge(|all| all.cluster_stopped), [("c1".into(), 1)]);
     let view = quorate_explain::ClusterView::summary(
         bed.handle.state(),
         &bed.handle.state().cell("c1").unwrap(),
@@ -520,7 +519,7 @@ async fn short_retention_keeps_active_alerts() {
     let bed = EngineHarness::start_probed(three_member_cluster(), setup).await;
     bed.send_alert("Other", &[], true).await;
     bed.advance_secs(7300).await;
-    assert_eq!(bed.handle.state().scrape(0).alerts_active, 1);
+    assert_eq!(bed.gauge(|all| all.alerts_active), [(String::new(), 1)]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -279,20 +279,15 @@ async fn failing_follow_up_shows_in_metrics() {
     let bed =
         EngineHarness::start_probed(target, HarnessConfig::with_small_loss_budget(Mode::Auto))
             .await;
-    let findings =
-        async |bed: &EngineHarness| bed.handle.read(|s| s.scrape(0).watch_findings).await.unwrap();
-    assert_eq!(findings(&bed).await, []);
-    assert_eq!(
-        bed.handle.state().scrape(0).cluster_warnings,
-        [],
-        "zeros are for few clusters only"
-    );
+    let findings = |bed: &EngineHarness| bed.gauge(|all| all.watch_findings);
+    assert_eq!(findings(&bed), []);
+    assert_eq!(bed.gauge(|all| all.cluster_warnings), [], "zeros are for few clusters only");
     bed.lose_majority().await;
     assert_eq!(wait_for_run_outcome(&bed).await, Some(Outcome::Succeeded));
     bed.advance_secs(1300).await;
-    assert_eq!(findings(&bed).await, [("c1".into(), "proof", 1)]);
+    assert_eq!(findings(&bed), [("c1 proof".into(), 1)]);
     bed.target.clear_action_faults("etcd.compare");
-    bed.wait_until(3600, "it is over", async |bed| findings(bed).await.is_empty()).await;
+    bed.wait_until(3600, "it is over", async |bed| findings(bed).is_empty()).await;
 }
 
 /// An old member that returns after a rebuild must be reported until it stops answering, even after the follow-up

@@ -24,8 +24,7 @@ async fn preflight_runs_at_startup_and_hourly() {
 async fn preflight_fails_without_responses() {
     let bed =
         EngineHarness::start_probed(three_member_cluster(), HarnessConfig::new(Mode::Auto)).await;
-    let lacks =
-        || bed.handle.state().scrape(0).capability_ok.contains(&("c1".into(), "rules", false));
+    let lacks = || bed.gauge(|all| all.capability_ok).contains(&("c1 rules".into(), 0));
     assert!(!lacks());
     bed.reload_rules(&[]).await;
     bed.advance_secs(1).await;

@@ -109,10 +109,10 @@ async fn removed_cluster_has_no_schedule_metrics() {
     let bed =
         EngineHarness::start_probed(three_member_cluster(), HarnessConfig::new(Mode::Auto)).await;
     schedule_hourly_backup(&bed).await;
-    assert_eq!(bed.handle.state().scrape(0).schedule.len(), 1);
+    assert_eq!(bed.gauge(|all| all.schedule_interval_seconds).len(), 1);
     bed.reload_clusters(Vec::new()).await;
     bed.advance_secs(5).await;
-    assert_eq!(bed.handle.state().scrape(0).schedule.len(), 0);
+    assert_eq!(bed.gauge(|all| all.schedule_interval_seconds).len(), 0);
 }
 
 /// Schedules a daily backup to a bucket whose uploads fail in this way. Returns how many runs took a snapshot within

@@ -33,7 +33,7 @@ use quorate_engine::{
 use quorate_sim::{FakeTarget, SimulatedMemberState};
 use quorate_store::{MemoryStore, memory};
 use quorate_targets::{AlertState, Target};
-use quorate_telemetry::metrics::Metrics;
+use quorate_telemetry::metrics::{Metrics, Scrape, Series};
 
 /// The rule files that are sorted first, so that tests can edit them by index.
 const FIRST_RULE_FILES: [&str; 3] = [
@@ -385,6 +385,18 @@ impl EngineHarness {
             .handle
             .read(|state| state.cell("c1").unwrap().state.incidents.values().cloned().collect());
         incidents.await.unwrap()
+    }
+
+    /// The series of one gauge: the label values, joined by spaces, and the value.
+    #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "these are counts")]
+    pub(super) fn gauge(&self, select: impl FnOnce(Scrape) -> Series) -> Vec<(String, u64)> {
+        let mut all = Scrape::default();
+        self.handle.state().scrape(&mut all);
+        let series = select(all).into_samples().map(|(labels, value)| {
+            let values: Vec<_> = labels.into_iter().map(|(_, value)| value).collect();
+            (values.join(" "), value as u64)
+        });
+        series.collect()
     }
 
     /// All runs, oldest first.

@@ -35,8 +35,8 @@ async fn lose_quorum_while_parked() -> EngineHarness {
 }
 
 fn held_warning_count(bed: &EngineHarness) -> u64 {
-    let warnings = bed.handle.state().scrape(0).cluster_warnings;
-    warnings.into_iter().filter(|(_, about, _)| *about == "held").map(|(.., count)| count).sum()
+    let warnings = bed.gauge(|all| all.cluster_warnings).into_iter();
+    warnings.filter(|(labels, _)| labels == "c1 held").map(|(_, count)| count).sum()
 }
 
 async fn wait_for_rebuild(bed: &EngineHarness) {

@@ -37,7 +37,7 @@ async fn failed_start_is_retried_and_counted() {
     bed.advance_secs(1200).await;
     // After the grace period, then after 1, 2, 4 and 8 minutes.
     assert_eq!(runs_of(&bed, START).len(), 5);
-    let attempts = bed.handle.state().scrape(0).repair_attempts;
+    let attempts = bed.gauge(|all| all.repair_attempts);
     assert_eq!(attempts.iter().map(|(.., count)| count).sum::<u64>(), 5, "{attempts:?}");
     let page = bed.metrics.render();
     let skips = page.lines().filter(|line| line.contains(r#"response="etcd-quorum-lost""#));

@@ -537,7 +537,10 @@ async fn simulate_all(seeds: Range<u64>) {
     for seed in seeds {
         let life = Box::pin(Simulation::start(Script::draw(seed)).await.live());
 
-        failures.extend(life.await.err().map(|why| format!("seed {seed}: {why}")));
+        let life = tokio::time::timeout(Duration::from_secs(2 * LIFE_MAX), life).await;
+        let result =
+            life.unwrap_or_else(|_| Err(format!("a call hangs: {:?}", Script::draw(seed))));
+        failures.extend(result.err().map(|why| format!("seed {seed}: {why}")));
     }
     assert!(failures.is_empty(), "{}", failures.join("\n\n"));
 }

@@ -40,8 +40,7 @@ async fn abandon_parked_rebuild_on(target: FakeTarget) -> (EngineHarness, Run) {
 }
 
 fn leftover_counts(bed: &EngineHarness) -> Vec<(String, u64)> {
-    let left = bed.handle.state().scrape(0).repair_leftovers;
-    left.into_iter().map(|(cluster, count)| (cluster.to_string(), count)).collect()
+    bed.gauge(|all| all.repair_leftovers)
 }
 
 fn run_view(bed: &EngineHarness, run: &Run) -> RunView {
@@ -243,7 +242,7 @@ async fn closed_incident_leaves_open_gauge() {
     bed.lose_majority().await;
     bed.wait_until(1200, "it closes", async |bed| bed.first_incident_outcome().await.is_some())
         .await;
-    assert_eq!(bed.handle.state().scrape(0).incidents_open, []);
+    assert_eq!(bed.gauge(|all| all.incidents_open), []);
 }
 
 #[tokio::test(start_paused = true)]
@@ -267,6 +266,6 @@ async fn removed_cluster_keeps_open_loss() {
     for _ in 0..2 {
         bed = bed.crash_and_restart().await;
         bed.advance_secs(60).await;
-        assert_eq!(bed.handle.state().scrape(0).data_loss_possible.len(), 1);
+        assert_eq!(bed.gauge(|all| all.data_loss_possible).len(), 1);
     }
 }

@@ -130,9 +130,10 @@ async fn live_keys_are_named_not_compacted() {
 async fn database_sizes_are_scraped() {
     let bed =
         EngineHarness::start_probed(three_member_cluster(), HarnessConfig::new(Mode::Auto)).await;
-    let databases = bed.handle.state().scrape(0).databases;
-    let sizes: Vec<_> = databases.into_iter().map(|(.., sizes)| sizes).collect();
-    assert_eq!(sizes, [[Some(20_480), Some(20_480), Some(1 << 31)]; 3]);
+    let each_member = |bytes| ["c1 m1", "c1 m2", "c1 m3"].map(|labels| (labels.to_owned(), bytes));
+    assert_eq!(bed.gauge(|all| all.member_database_size_bytes), each_member(20_480));
+    assert_eq!(bed.gauge(|all| all.member_database_used_bytes), each_member(20_480));
+    assert_eq!(bed.gauge(|all| all.member_database_quota_bytes), each_member(1 << 31));
 }
 
 #[tokio::test(start_paused = true)]

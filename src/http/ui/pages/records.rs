@@ -7,6 +7,7 @@ use axum::{
     extract::{Query, State},
 };
 use maud::{Markup, html};
+use strum::VariantNames;
 
 use super::{
     ListFilters, PageResult,
@@ -24,9 +25,12 @@ use crate::{
         widgets::{badge, cluster_link, link, relative_time, render_labels},
     },
 };
-use quorate_domain::base::{text, time::Time};
+use quorate_domain::{
+    base::{text, time::Time},
+    incident::IncidentOutcome,
+};
 use quorate_explain::{IncidentView, RunView, queue::QUEUED_STATE};
-use quorate_telemetry::metrics::lists::{INCIDENT_OUTCOMES, INCIDENT_PHASES, RUN_STATES};
+use quorate_telemetry::metrics::lists::{INCIDENT_PHASES, RUN_STATES};
 
 const RETENTION_HINT: &str = "Finished ones are listed until their retention ends.";
 
@@ -41,7 +45,7 @@ pub(super) async fn incidents_page(
     let settings = api.handle.state().settings();
     let names = settings.rules.responses.keys().map(|name| (name.as_str(), name.to_string()));
     let responses = select("response", "Response", "Any response", &filters.response, names);
-    let states = [&["open"][..], INCIDENT_PHASES, &["closed"], INCIDENT_OUTCOMES].concat();
+    let states = [&["open"][..], INCIDENT_PHASES, &["closed"], IncidentOutcome::VARIANTS].concat();
     let headings = ["Incident", "Cluster", "State", "Opened", "Duration"];
     let body = html! {
         header.title { h1 { "Incidents" } p { "The incidents of all clusters, newest first." } }

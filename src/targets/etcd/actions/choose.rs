@@ -12,6 +12,7 @@ use std::{
     time::Duration,
 };
 
+use async_trait::async_trait;
 use etcd_client::CompactionOptions;
 use futures::future::{join, join_all};
 use serde::{Deserialize, Serialize};
@@ -20,7 +21,7 @@ use tokio::time::timeout;
 use super::restore;
 use crate::{
     dispatch::{
-        action::{Action, ActionContext, ActionFuture, ETCD_ID_TYPE, optional_arg, required_arg},
+        action::{Action, ActionContext, ETCD_ID_TYPE, optional_arg, required_arg},
         deadline,
     },
     etcd::{
@@ -62,50 +63,39 @@ use quorate_domain::{
 
 /// The `etcd.choose_survivor` action.
 #[derive(Debug)]
-pub(super) struct ChooseSurvivor(ActionSpec);
+pub(super) struct ChooseSurvivor;
 
-impl ChooseSurvivor {
-    pub(super) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "etcd.choose_survivor",
-                ChangeScope::Nothing,
-                OnResume::Rerun,
-                "Chooses the survivor to rebuild from: checks that the candidates share one history, then picks the \
-                 highest revision.",
-            )
-            .with_args(vec![
-                required_arg(
-                    "among",
-                    ArgType::Any,
-                    "A map from each member to the outputs of its `etcd.snapshot` and, if it was read from a copy, \
-                     `etcd.scratch_start`. Given a list of maps, the last entry for a member is used.",
-                ),
-                optional_arg(
-                    "unread",
-                    ArgType::Any,
-                    "A map from each member whose data could not be read to the reason. These members are skipped and \
-                     reported. A list of maps is read as for `among`.",
-                ),
-            ])
-            .with_output(output_type())
-            .chooses_survivor()
-            .with_timeout(DATA_DIR_TIMEOUT),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for ChooseSurvivor {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "etcd.choose_survivor",
+            ChangeScope::Nothing,
+            OnResume::Rerun,
+            "Chooses the survivor to rebuild from: checks that the candidates share one history, then picks the \
+             highest revision.",
+        )
+        .with_args(vec![
+            required_arg(
+                "among",
+                ArgType::Any,
+                "A map from each member to the outputs of its `etcd.snapshot` and, if it was read from a copy, \
+                 `etcd.scratch_start`. Given a list of maps, the last entry for a member is used.",
+            ),
+            optional_arg(
+                "unread",
+                ArgType::Any,
+                "A map from each member whose data could not be read to the reason. These members are skipped and \
+                 reported. A list of maps is read as for `among`.",
+            ),
+        ])
+        .with_output(output_type())
+        .chooses_survivor()
+        .with_timeout(DATA_DIR_TIMEOUT)
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(choose_survivor(on))
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        choose_survivor(on).await
     }
 }
 

@@ -15,8 +15,10 @@ use std::{
     sync::atomic::AtomicBool,
 };
 
+use async_trait::async_trait;
+
 use crate::{
-    dispatch::action::{Action, ActionContext, ActionFuture, done_without_output, member_arg},
+    dispatch::action::{Action, ActionContext, done_without_output, member_arg},
     etcd::{
         client::{EtcdConnection, RAFT_CALL_TIMEOUT},
         snapshot::{etcdutl, scratch::ScratchCopy},
@@ -44,51 +46,38 @@ use quorate_domain::{
 
 /// The `etcd.may_force` action.
 #[derive(Debug)]
-pub(super) struct CheckMayForce(ActionSpec);
+pub(super) struct CheckMayForce;
 
-impl CheckMayForce {
-    pub(super) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "etcd.may_force",
-                ChangeScope::Nothing,
-                OnResume::Rerun,
-                "Fails if the etcd version on the member's host has a known --force-new-cluster bug, or if the member \
-                 itself is started with that flag.",
-            )
-            .needs_capabilities(&[PlatformCapability::ReadData])
-            .with_args(vec![member_arg()]),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for CheckMayForce {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "etcd.may_force",
+            ChangeScope::Nothing,
+            OnResume::Rerun,
+            "Fails if the etcd version on the member's host has a known --force-new-cluster bug, or if the member \
+             itself is started with that flag.",
+        )
+        .needs_capabilities(&[PlatformCapability::ReadData])
+        .with_args(vec![member_arg()])
     }
 
     fn runs_on_member_host(&self) -> bool {
         true
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            etcdutl::ensure_force_allowed(on.cluster).await?;
-            let process =
-                service::running_process(on.member()?, etcdutl::VERSION_QUERY_TIMEOUT).await?;
-            let forces = match process {
-                Some(process) => {
-                    run_blocking(move |_| Ok(flag::with_force_source(process).forces)).await?
-                }
-                None => None,
-            };
-            reject_force_new_cluster_flag(on.call, forces)?;
-            Ok(done_without_output(false))
-        })
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        etcdutl::ensure_force_allowed(on.cluster).await?;
+        let process =
+            service::running_process(on.member()?, etcdutl::VERSION_QUERY_TIMEOUT).await?;
+        let forces = match process {
+            Some(process) => {
+                run_blocking(move |_| Ok(flag::with_force_source(process).forces)).await?
+            }
+            None => None,
+        };
+        reject_force_new_cluster_flag(on.call, forces)?;
+        Ok(done_without_output(false))
     }
 }
 

@@ -3,9 +3,11 @@
 //! An election would stall writes for about a second. A transfer drops only those that arrive during it, which usually
 //! takes a few milliseconds.
 
+use async_trait::async_trait;
+
 use super::in_sync::{ensure_voters_in_sync, wait_for_arg};
 use crate::{
-    dispatch::action::{Action, ActionContext, ActionFuture, member_arg, optional_arg},
+    dispatch::action::{Action, ActionContext, member_arg, optional_arg},
     etcd::{
         client::{
             RAFT_CALL_TIMEOUT, call_with_timeout, endpoint_choice::connect_to_leader_or_voter,
@@ -23,40 +25,29 @@ use quorate_domain::{
 
 /// The `etcd.move_leader` action.
 #[derive(Debug)]
-pub(super) struct MoveLeader(ActionSpec);
+pub(super) struct MoveLeader;
 
-impl MoveLeader {
-    pub(super) fn new() -> Self {
+#[async_trait]
+impl Action for MoveLeader {
+    fn spec(&self) -> ActionSpec {
         let among = optional_arg(
             "among",
             ArgType::List(Box::new(ArgType::Member)),
             "The members that may become the leader. Defaults to all voters.",
         );
-        Self(
-            ActionSpec::new(
-                "etcd.move_leader",
-                ChangeScope::Store,
-                OnResume::Rerun,
-                "If the member is the leader, transfers leadership to the most up-to-date other voter. Otherwise does \
-                 nothing.",
-            )
-            .with_args(vec![member_arg(), among, wait_for_arg()])
-            .with_output(Type::record([("leader", Type::Str)])),
+        ActionSpec::new(
+            "etcd.move_leader",
+            ChangeScope::Store,
+            OnResume::Rerun,
+            "If the member is the leader, transfers leadership to the most up-to-date other voter. Otherwise does \
+             nothing.",
         )
-    }
-}
-
-impl Action for MoveLeader {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+        .with_args(vec![member_arg(), among, wait_for_arg()])
+        .with_output(Type::record([("leader", Type::Str)]))
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(move_leader(on))
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        move_leader(on).await
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {

@@ -7,6 +7,7 @@ mod learner;
 
 use std::collections::BTreeSet;
 
+use async_trait::async_trait;
 use etcd_client::MemberAddOptions;
 use futures::future::join_all;
 
@@ -14,8 +15,8 @@ use self::learner::is_member_live;
 use super::{peer_urls_for, peers_arg};
 use crate::{
     dispatch::action::{
-        Action, ActionContext, ActionFuture, ETCD_ID_TYPE, done_without_output, member_arg,
-        optional_arg, required_arg,
+        Action, ActionContext, ETCD_ID_TYPE, done_without_output, member_arg, optional_arg,
+        required_arg,
     },
     etcd::client::{
         EtcdCallError, NOT_LEARNER_MESSAGE, RAFT_CALL_TIMEOUT, call_with_timeout,
@@ -40,63 +41,47 @@ use quorate_domain::{
 
 /// The `etcd.member_add_learner` action.
 #[derive(Debug)]
-pub(super) struct AddLearner(ActionSpec);
+pub(super) struct AddLearner;
 
-impl AddLearner {
-    pub(super) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "etcd.member_add_learner",
-                ChangeScope::Membership,
-                OnResume::Probe,
-                "Adds the member to the cluster as a learner. It does not vote until it is promoted.",
-            )
-            .with_args(vec![member_arg(), peers_arg()])
-            .with_output(Type::record([("id", ETCD_ID_TYPE), ("initial_cluster", Type::Str)]))
-            .undone_by("etcd.member_remove")
-            .with_role(Role::AddLearner),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for AddLearner {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "etcd.member_add_learner",
+            ChangeScope::Membership,
+            OnResume::Probe,
+            "Adds the member to the cluster as a learner. It does not vote until it is promoted.",
+        )
+        .with_args(vec![member_arg(), peers_arg()])
+        .with_output(Type::record([("id", ETCD_ID_TYPE), ("initial_cluster", Type::Str)]))
+        .undone_by("etcd.member_remove")
+        .with_role(Role::AddLearner)
     }
 
-    fn read_before_state<'a>(&'a self, on: ActionContext<'a>) -> ActionFuture<'a, Value> {
-        Box::pin(async move {
-            let own = on.member()?;
-            Ok(ClusterMemberList::read(on)
-                .await?
-                .before_reading(|names, listed| names.name_or_peer_url(listed) == own.name))
-        })
+    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
+        let own = on.member()?;
+        Ok(ClusterMemberList::read(on)
+            .await?
+            .before_reading(|names, listed| names.name_or_peer_url(listed) == own.name))
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(add_learner(on))
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        add_learner(on).await
     }
 
-    fn probe_effect<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        before: &'a Value,
-    ) -> ActionFuture<'a, InterruptedCallStatus> {
-        Box::pin(async move {
-            let own = on.member()?;
-            let list = ClusterMemberList::read(on).await?;
-            let is_added =
-                |one: &&ListedMember| one.learner && list.names.name_or_peer_url(one) == own.name;
-            if let Some(added) = list.members.iter().find(is_added) {
-                learner::await_learner_listed(on.cluster, &list.names, &list.members, added.id)
-                    .await;
-            }
-            Ok(list.probe_change(before, || probe_add_learner(own, before, &list)))
-        })
+    async fn probe_effect(
+        &self,
+        on: ActionContext<'_>,
+        before: &Value,
+    ) -> Result<InterruptedCallStatus, Failure> {
+        let own = on.member()?;
+        let list = ClusterMemberList::read(on).await?;
+        let is_added =
+            |one: &&ListedMember| one.learner && list.names.name_or_peer_url(one) == own.name;
+        if let Some(added) = list.members.iter().find(is_added) {
+            learner::await_learner_listed(on.cluster, &list.names, &list.members, added.id).await;
+        }
+        Ok(list.probe_change(before, || probe_add_learner(own, before, &list)))
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
@@ -112,68 +97,51 @@ fn id_argument() -> Vec<quorate_domain::rules::action::ArgSpec> {
 
 /// The `etcd.member_promote` action.
 #[derive(Debug)]
-pub(super) struct PromoteLearner(ActionSpec);
+pub(super) struct PromoteLearner;
 
-impl PromoteLearner {
-    pub(super) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "etcd.member_promote",
-                ChangeScope::Membership,
-                OnResume::Probe,
-                "Promotes a learner to voter. Refuses a learner that is unresponsive, or that lacks writes its WAL \
-                 shows as applied. `voters` is the number of voters after the promotion.",
-            )
-            .with_args(id_argument())
-            .with_output(Type::record([("voters", Type::Int)]))
-            .promotes_learner()
-            .undone_by("etcd.member_remove")
-            .with_role(Role::Promote),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for PromoteLearner {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "etcd.member_promote",
+            ChangeScope::Membership,
+            OnResume::Probe,
+            "Promotes a learner to voter. Refuses a learner that is unresponsive, or that lacks writes its WAL \
+             shows as applied. `voters` is the number of voters after the promotion.",
+        )
+        .with_args(id_argument())
+        .with_output(Type::record([("voters", Type::Int)]))
+        .promotes_learner()
+        .undone_by("etcd.member_remove")
+        .with_role(Role::Promote)
     }
 
-    fn read_before_state<'a>(&'a self, on: ActionContext<'a>) -> ActionFuture<'a, Value> {
-        Box::pin(async move {
-            let id = member_id_from_call(on.call)?;
-            Ok(ClusterMemberList::read_for_promotion(on, id)
-                .await?
-                .before_reading(|_, listed| listed.id == id))
-        })
+    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
+        let id = member_id_from_call(on.call)?;
+        Ok(ClusterMemberList::read_for_promotion(on, id)
+            .await?
+            .before_reading(|_, listed| listed.id == id))
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let id = member_id_from_call(on.call)?;
-            match promote(on, id, before).await {
-                Err(failure) => {
-                    let list = ClusterMemberList::read_without_quorum(on, id, failure).await?;
-                    Ok(promote_output(id, &list.members, was_learner(before)))
-                }
-                done => done,
+    async fn act(&self, on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
+        let id = member_id_from_call(on.call)?;
+        match promote(on, id, before).await {
+            Err(failure) => {
+                let list = ClusterMemberList::read_without_quorum(on, id, failure).await?;
+                Ok(promote_output(id, &list.members, was_learner(before)))
             }
-        })
+            done => done,
+        }
     }
 
-    fn probe_effect<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        before: &'a Value,
-    ) -> ActionFuture<'a, InterruptedCallStatus> {
-        Box::pin(async move {
-            let id = member_id_from_call(on.call)?;
-            let list = ClusterMemberList::read_for_promotion(on, id).await?;
-            Ok(list.probe_change(before, || probe_promote(id, before, &list)))
-        })
+    async fn probe_effect(
+        &self,
+        on: ActionContext<'_>,
+        before: &Value,
+    ) -> Result<InterruptedCallStatus, Failure> {
+        let id = member_id_from_call(on.call)?;
+        let list = ClusterMemberList::read_for_promotion(on, id).await?;
+        Ok(list.probe_change(before, || probe_promote(id, before, &list)))
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
@@ -183,57 +151,42 @@ impl Action for PromoteLearner {
 
 /// The `etcd.member_remove` action.
 #[derive(Debug)]
-pub(super) struct RemoveMember(ActionSpec);
+pub(super) struct RemoveMember;
 
 const LIVE_ARG_HELP: &str = "How to treat a voter that follows the leader: `remove` (default) or `refuse`. Checked on every attempt.";
 
-impl RemoveMember {
-    pub(super) fn new() -> Self {
-        let live = ArgType::Word(&["remove", "refuse"]);
-        Self(
-            ActionSpec::new(
-                "etcd.member_remove",
-                ChangeScope::Membership,
-                OnResume::Probe,
-                "Removes a member by ID. Refuses to remove a voter if that would break quorum.",
-            )
-            .with_args([id_argument(), vec![optional_arg("live", live, LIVE_ARG_HELP)]].concat())
-            .cannot_be_undone()
-            .with_role(Role::RemoveMember),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for RemoveMember {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        let live = ArgType::Word(&["remove", "refuse"]);
+        ActionSpec::new(
+            "etcd.member_remove",
+            ChangeScope::Membership,
+            OnResume::Probe,
+            "Removes a member by ID. Refuses to remove a voter if that would break quorum.",
+        )
+        .with_args([id_argument(), vec![optional_arg("live", live, LIVE_ARG_HELP)]].concat())
+        .cannot_be_undone()
+        .with_role(Role::RemoveMember)
     }
 
-    fn read_before_state<'a>(&'a self, on: ActionContext<'a>) -> ActionFuture<'a, Value> {
-        Box::pin(async move {
-            let id = member_id_from_call(on.call)?;
-            Ok(ClusterMemberList::read(on).await?.before_reading(|_, listed| listed.id == id))
-        })
+    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
+        let id = member_id_from_call(on.call)?;
+        Ok(ClusterMemberList::read(on).await?.before_reading(|_, listed| listed.id == id))
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(remove(on))
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        remove(on).await
     }
 
-    fn probe_effect<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        before: &'a Value,
-    ) -> ActionFuture<'a, InterruptedCallStatus> {
-        Box::pin(async move {
-            let id = member_id_from_call(on.call)?;
-            let list = ClusterMemberList::read(on).await?;
-            Ok(list.probe_change(before, || probe_remove(id, before, &list)))
-        })
+    async fn probe_effect(
+        &self,
+        on: ActionContext<'_>,
+        before: &Value,
+    ) -> Result<InterruptedCallStatus, Failure> {
+        let id = member_id_from_call(on.call)?;
+        let list = ClusterMemberList::read(on).await?;
+        Ok(list.probe_change(before, || probe_remove(id, before, &list)))
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {

@@ -9,6 +9,7 @@
 
 use std::{fs, os::unix::fs::MetadataExt as _, path::PathBuf, time::Duration};
 
+use async_trait::async_trait;
 use serde_json::json;
 
 use super::{
@@ -17,7 +18,7 @@ use super::{
 };
 use crate::{
     dispatch::{
-        action::{Action, ActionContext, ActionFuture, member_arg},
+        action::{Action, ActionContext, member_arg},
         deadline::{self, Deadline},
     },
     host::{
@@ -53,82 +54,56 @@ fn prepared_file_path(places: &MemberRunPaths, kind: &str) -> PathBuf {
 
 /// The `etcd.prepare_restore` action.
 #[derive(Debug)]
-pub(super) struct PrepareRestore(ActionSpec);
+pub(super) struct PrepareRestore;
 
-impl PrepareRestore {
-    pub(super) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "etcd.prepare_restore",
-                ChangeScope::OwnFiles,
-                OnResume::Rerun,
-                "Starts restoring a snapshot in the background at low priority, if that leaves `etcd.backups.min_free` available. A later `etcd.restore` with the same arguments uses the result. It never fails a run.",
-            )
-            .needs_capabilities(&[PlatformCapability::ReadData])
-            .with_args(vec![member_arg(), snapshot_arg(), bump_arg(), peers_arg()])
-            .with_output(Type::record([("started", Type::Bool)]))
-            .undone_by("etcd.discard_prepared")
-            .leaves_files(RetainedFileKind::Data)
-            .affects_only_notifications()
-            .with_role(Role::PrepareRestore),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for PrepareRestore {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "etcd.prepare_restore",
+            ChangeScope::OwnFiles,
+            OnResume::Rerun,
+            "Starts restoring a snapshot in the background at low priority, if that leaves `etcd.backups.min_free` available. A later `etcd.restore` with the same arguments uses the result. It never fails a run.",
+        )
+        .needs_capabilities(&[PlatformCapability::ReadData])
+        .with_args(vec![member_arg(), snapshot_arg(), bump_arg(), peers_arg()])
+        .with_output(Type::record([("started", Type::Bool)]))
+        .undone_by("etcd.discard_prepared")
+        .leaves_files(RetainedFileKind::Data)
+        .affects_only_notifications()
+        .with_role(Role::PrepareRestore)
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let started = start_background_restore(on).await?;
-            Ok(CallSuccess {
-                output: Value::map([("started", Value::Bool(started))]),
-                changed: started,
-            })
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let started = start_background_restore(on).await?;
+        Ok(CallSuccess {
+            output: Value::map([("started", Value::Bool(started))]),
+            changed: started,
         })
     }
 }
 
 /// The `etcd.discard_prepared` action.
 #[derive(Debug)]
-pub(super) struct DiscardPreparedRestore(ActionSpec);
+pub(super) struct DiscardPreparedRestore;
 
-impl DiscardPreparedRestore {
-    pub(super) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "etcd.discard_prepared",
-                ChangeScope::OwnFiles,
-                OnResume::Rerun,
-                "Stops the work of `etcd.prepare_restore` and removes its files, unless a restore has used them. It never fails a run.",
-            )
-            .needs_capabilities(&[PlatformCapability::ReadData])
-            .with_args(vec![member_arg()])
-            .affects_only_notifications(),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for DiscardPreparedRestore {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "etcd.discard_prepared",
+            ChangeScope::OwnFiles,
+            OnResume::Rerun,
+            "Stops the work of `etcd.prepare_restore` and removes its files, unless a restore has used them. It never fails a run.",
+        )
+        .needs_capabilities(&[PlatformCapability::ReadData])
+        .with_args(vec![member_arg()])
+        .affects_only_notifications()
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let changed = discard_prepared_restore(&on.data_paths()?).await?;
-            Ok(CallSuccess { output: Value::map::<&str>([]), changed })
-        })
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let changed = discard_prepared_restore(&on.data_paths()?).await?;
+        Ok(CallSuccess { output: Value::map::<&str>([]), changed })
     }
 }
 

@@ -2,12 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
+use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 
 use super::{force, peer_urls_for, peers_arg, prepare};
 use crate::{
     dispatch::action::{
-        Action, ActionContext, ActionFuture, ETCD_ID_TYPE, member_arg, optional_arg, required_arg,
+        Action, ActionContext, ETCD_ID_TYPE, member_arg, optional_arg, required_arg,
     },
     etcd::{
         built::record_cluster_id,
@@ -40,57 +41,46 @@ use quorate_domain::{
 
 /// The `etcd.restore` action.
 #[derive(Debug)]
-pub(super) struct RestoreSnapshot(ActionSpec);
+pub(super) struct RestoreSnapshot;
 
-impl RestoreSnapshot {
-    pub(super) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "etcd.restore",
-                ChangeScope::OwnFiles,
-                OnResume::Rerun,
-                "Builds a single-member data directory next to the old one, from a snapshot or from the member's data. \
-                 The cluster token is the run ID.",
-            )
-            .needs_capabilities(&[PlatformCapability::ReadData])
-            .with_args(vec![
-                member_arg(),
-                snapshot_arg(),
-                required_arg("to", ArgType::Place, "The destination. Must be `new`."),
-                bump_arg(),
-                peers_arg(),
-                optional_arg(
-                    "by",
-                    ArgType::Word(&["snapshot", "force"]),
-                    "`snapshot` (default) restores the snapshot with new cluster and member IDs. `force` runs \
-                     --force-new-cluster on the member's own data, which keeps its IDs and its revision.",
-                ),
-            ])
-            .with_output(Type::record([
-                ("path", Type::Str),
-                ("member_id", ETCD_ID_TYPE),
-                ("cluster_id", ETCD_ID_TYPE),
-                ("revision", Type::Int),
-            ]))
-            .builds_new_cluster()
-            .with_timeout(DATA_DIR_TIMEOUT)
-            .leaves_files(RetainedFileKind::Data)
-            .with_role(Role::Restore),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for RestoreSnapshot {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "etcd.restore",
+            ChangeScope::OwnFiles,
+            OnResume::Rerun,
+            "Builds a single-member data directory next to the old one, from a snapshot or from the member's data. \
+             The cluster token is the run ID.",
+        )
+        .needs_capabilities(&[PlatformCapability::ReadData])
+        .with_args(vec![
+            member_arg(),
+            snapshot_arg(),
+            required_arg("to", ArgType::Place, "The destination. Must be `new`."),
+            bump_arg(),
+            peers_arg(),
+            optional_arg(
+                "by",
+                ArgType::Word(&["snapshot", "force"]),
+                "`snapshot` (default) restores the snapshot with new cluster and member IDs. `force` runs \
+                 --force-new-cluster on the member's own data, which keeps its IDs and its revision.",
+            ),
+        ])
+        .with_output(Type::record([
+            ("path", Type::Str),
+            ("member_id", ETCD_ID_TYPE),
+            ("cluster_id", ETCD_ID_TYPE),
+            ("revision", Type::Int),
+        ]))
+        .builds_new_cluster()
+        .with_timeout(DATA_DIR_TIMEOUT)
+        .leaves_files(RetainedFileKind::Data)
+        .with_role(Role::Restore)
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(restore(on))
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        restore(on).await
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {

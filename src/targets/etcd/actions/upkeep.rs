@@ -6,13 +6,13 @@
 
 use std::time::{Duration, Instant};
 
+use async_trait::async_trait;
 use etcd_client::{AlarmAction, AlarmOptions, AlarmType, CompactionOptions};
 
 use super::in_sync::{ensure_voters_in_sync, wait_for_arg};
 use crate::{
     dispatch::action::{
-        Action, ActionContext, ActionFuture, done_without_output, member_arg, optional_arg,
-        required_arg,
+        Action, ActionContext, done_without_output, member_arg, optional_arg, required_arg,
     },
     etcd::client::{
         EtcdCallError, EtcdConnection, RAFT_CALL_TIMEOUT, call_with_timeout,
@@ -45,38 +45,27 @@ const MAX_LEADERLESS_TIME: Duration = Duration::from_secs(20);
 
 /// The `etcd.compact` action.
 #[derive(Debug)]
-pub(super) struct CompactHistory(ActionSpec);
+pub(super) struct CompactHistory;
 
-impl CompactHistory {
-    pub(super) fn new() -> Self {
+#[async_trait]
+impl Action for CompactHistory {
+    fn spec(&self) -> ActionSpec {
         let keep = "The number of recent revisions to keep, for clients that read or watch slightly behind. Defaults \
             to 0.";
-        Self(
-            ActionSpec::new(
-                "etcd.compact",
-                ChangeScope::Store,
-                OnResume::Rerun,
-                "Compacts the key history, except for the last `keep` revisions, and waits for the compaction to \
-                 finish.",
-            )
-            .with_args(vec![optional_arg("keep", ArgType::Int, keep)])
-            .with_output(Type::record([("revision", Type::Int)]))
-            .with_timeout(DATA_DIR_TIMEOUT),
+        ActionSpec::new(
+            "etcd.compact",
+            ChangeScope::Store,
+            OnResume::Rerun,
+            "Compacts the key history, except for the last `keep` revisions, and waits for the compaction to \
+             finish.",
         )
-    }
-}
-
-impl Action for CompactHistory {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+        .with_args(vec![optional_arg("keep", ArgType::Int, keep)])
+        .with_output(Type::record([("revision", Type::Int)]))
+        .with_timeout(DATA_DIR_TIMEOUT)
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(compact(on))
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        compact(on).await
     }
 
     fn equivalent_commands(&self, _on: ActionContext<'_>) -> Vec<String> {
@@ -132,65 +121,52 @@ async fn wait_for_compaction(api: &mut EtcdConnection, revision: i64) -> Result<
 
 /// The `etcd.defragment` action.
 #[derive(Debug)]
-pub(super) struct Defragment(ActionSpec);
+pub(super) struct Defragment;
 
-impl Defragment {
-    pub(super) fn new() -> Self {
-        let id = "The member's ID. The action fails if another member answers, as can happen behind a load balancer.";
-        Self(
-            ActionSpec::new(
-                "etcd.defragment",
-                ChangeScope::Store,
-                OnResume::Rerun,
-                "Waits for the member to catch up, then defragments its database to release free space. The member \
-                 does not respond during defragmentation.",
-            )
-            .with_args(vec![member_arg(), optional_arg("id", ArgType::Id, id), wait_for_arg()])
-            .with_output(Type::record([("bytes", Type::Int), ("freed", Type::Int)]))
-            .with_role(Role::Defragment)
-            .with_timeout(DATA_DIR_TIMEOUT),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for Defragment {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        let id = "The member's ID. The action fails if another member answers, as can happen behind a load balancer.";
+        ActionSpec::new(
+            "etcd.defragment",
+            ChangeScope::Store,
+            OnResume::Rerun,
+            "Waits for the member to catch up, then defragments its database to release free space. The member \
+             does not respond during defragmentation.",
+        )
+        .with_args(vec![member_arg(), optional_arg("id", ArgType::Id, id), wait_for_arg()])
+        .with_output(Type::record([("bytes", Type::Int), ("freed", Type::Int)]))
+        .with_role(Role::Defragment)
+        .with_timeout(DATA_DIR_TIMEOUT)
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let member = on.member()?;
-            let what = format!("defragmenting {}", member.name);
-            let failed = |trouble: EtcdCallError| trouble.to_failure(&what);
-            let api =
-                EtcdConnection::connect(&on.cluster.etcd, &member.client, true, RAFT_CALL_TIMEOUT)
-                    .await;
-            let mut api = api.map_err(failed)?;
-            Box::pin(ensure_voters_in_sync(on)).await?;
-            ensure_caught_up(on, &mut api, &member.name).await?;
-            let before = api.status().await.map_err(failed)?;
-            ensure_expected_member(on, &member.name, before.member_id)?;
-            let is_led = before.leader.is_some_and(|leader| leader != before.member_id);
-            tokio::select! {
-                answer = call_with_timeout(DATA_DIR_TIMEOUT, api.client().defragment()) => answer.map(drop).map_err(failed)?,
-                () = Box::pin(wait_for_leader_loss(on, &member.name, is_led)) => {
-                    let message = format!(
-                        "{what}: the member does not respond, and the other members have lost their leader. \
-                         Defragmentation may still be running"
-                    );
-                    return Err(Failure::new(ErrorKind::Unavailable, message));
-                }
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let member = on.member()?;
+        let what = format!("defragmenting {}", member.name);
+        let failed = |trouble: EtcdCallError| trouble.to_failure(&what);
+        let api =
+            EtcdConnection::connect(&on.cluster.etcd, &member.client, true, RAFT_CALL_TIMEOUT)
+                .await;
+        let mut api = api.map_err(failed)?;
+        Box::pin(ensure_voters_in_sync(on)).await?;
+        ensure_caught_up(on, &mut api, &member.name).await?;
+        let before = api.status().await.map_err(failed)?;
+        ensure_expected_member(on, &member.name, before.member_id)?;
+        let is_led = before.leader.is_some_and(|leader| leader != before.member_id);
+        tokio::select! {
+            answer = call_with_timeout(DATA_DIR_TIMEOUT, api.client().defragment()) => answer.map(drop).map_err(failed)?,
+            () = Box::pin(wait_for_leader_loss(on, &member.name, is_led)) => {
+                let message = format!(
+                    "{what}: the member does not respond, and the other members have lost their leader. \
+                     Defragmentation may still be running"
+                );
+                return Err(Failure::new(ErrorKind::Unavailable, message));
             }
-            let after = api.status().await.map_err(failed)?.db_size;
-            let freed = Value::Int((before.db_size - after).max(0));
-            let output = Value::map([("bytes", Value::Int(after)), ("freed", freed)]);
-            Ok(CallSuccess { output, changed: after < before.db_size })
-        })
+        }
+        let after = api.status().await.map_err(failed)?.db_size;
+        let freed = Value::Int((before.db_size - after).max(0));
+        let output = Value::map([("bytes", Value::Int(after)), ("freed", freed)]);
+        Ok(CallSuccess { output, changed: after < before.db_size })
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
@@ -269,38 +245,27 @@ async fn ensure_caught_up(
 
 /// The `etcd.disarm_alarm` action.
 #[derive(Debug)]
-pub(super) struct DisarmAlarm(ActionSpec);
+pub(super) struct DisarmAlarm;
 
-impl DisarmAlarm {
-    pub(super) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "etcd.disarm_alarm",
-                ChangeScope::Store,
-                OnResume::Rerun,
-                "Disarms all alarms of the given kind, on every member.",
-            )
-            .with_args(vec![required_arg(
-                "alarm",
-                ArgType::Word(&[NOSPACE, CORRUPT]),
-                "The kind of alarm.",
-            )])
-            .with_role(Role::DisarmAlarm),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for DisarmAlarm {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "etcd.disarm_alarm",
+            ChangeScope::Store,
+            OnResume::Rerun,
+            "Disarms all alarms of the given kind, on every member.",
+        )
+        .with_args(vec![required_arg(
+            "alarm",
+            ArgType::Word(&[NOSPACE, CORRUPT]),
+            "The kind of alarm.",
+        )])
+        .with_role(Role::DisarmAlarm)
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(disarm(on))
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        disarm(on).await
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {

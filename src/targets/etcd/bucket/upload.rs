@@ -15,7 +15,6 @@ use super::{
 use crate::{
     dispatch::progress::ByteProgress,
     etcd::snapshot::transfer::{CHUNK_BYTES, HostBackups},
-    host::storage::copy::hex,
 };
 use quorate_domain::{
     base::id::RunId,
@@ -99,7 +98,7 @@ async fn send_snapshot(
         ((), part) = try_join(sent, read_part(host, manifest, offset)).await?;
         ByteProgress::current().set(offset.min(manifest.bytes()));
     }
-    if manifest.note.snapshot["sha256"] != hex(checksum.finish().as_ref()) {
+    if manifest.note.snapshot["sha256"] != hex::encode(checksum.finish()) {
         return Err(missing_or_corrupt_failure(host));
     }
     bucket.await_request("write to", upload.complete()).await?;

@@ -24,12 +24,9 @@ use crate::dispatch::action::ActionContext;
 use crate::host::{
     questions::find_member,
     remote::HostRequest,
-    storage::{
-        copy::hex,
-        files::{
-            blocking_read_with_timeout, exists, io_failure, remove_created_path, rename,
-            sorted_dir_entries, write_atomic,
-        },
+    storage::files::{
+        blocking_read_with_timeout, exists, io_failure, remove_created_path, rename,
+        sorted_dir_entries, write_atomic,
     },
 };
 use quorate_domain::{
@@ -216,7 +213,7 @@ pub(super) fn matches_checksum(
     let (mut sum, mut chunk) = (Context::new(&SHA256), vec![0; 1 << 20]);
     while !stop.load(Ordering::Relaxed) {
         match file.read(&mut chunk) {
-            Ok(0) => return Ok(note.snapshot["sha256"] == hex(sum.finish().as_ref())),
+            Ok(0) => return Ok(note.snapshot["sha256"] == hex::encode(sum.finish())),
             Ok(count) => sum.update(&chunk[..count]),
             Err(_) => return Ok(false), // Perhaps a bad sector. An older backup may be intact.
         }

@@ -6,11 +6,11 @@
 
 use std::{collections::BTreeMap, path::Path};
 
+use async_trait::async_trait;
+
 use super::fencing::mask;
 use crate::{
-    dispatch::action::{
-        Action, ActionContext, ActionFuture, done_without_output, member_arg, required_arg,
-    },
+    dispatch::action::{Action, ActionContext, done_without_output, member_arg, required_arg},
     host::{
         service::{self, ServiceOperation},
         storage::{
@@ -34,38 +34,28 @@ const FORCE_NEW_CLUSTER_FLAG: &str = "force-new-cluster";
 
 /// `host.service.set_args`.
 #[derive(Debug)]
-pub(super) struct SetArgs(ActionSpec);
+pub(super) struct SetArgs;
 
-impl SetArgs {
-    pub(super) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "host.service.set_args",
-                ChangeScope::Service,
-                OnResume::Rerun,
-                "Overrides the member's etcd arguments for future starts, until they are reset.",
-            )
-            .needs_capabilities(&[
-                PlatformCapability::ControlMembers,
-                PlatformCapability::HostAccess,
-            ])
-            .with_args(vec![
-                member_arg(),
-                required_arg(
-                    "args",
-                    ArgType::Map(Box::new(ArgType::Text)),
-                    "A map from etcd flag names, without leading dashes, to their values.",
-                ),
-            ])
-            .with_output(Type::record([("residue", Type::list(Type::Str))]))
-            .undone_by("host.service.reset_args"),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for SetArgs {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "host.service.set_args",
+            ChangeScope::Service,
+            OnResume::Rerun,
+            "Overrides the member's etcd arguments for future starts, until they are reset.",
+        )
+        .needs_capabilities(&[PlatformCapability::ControlMembers, PlatformCapability::HostAccess])
+        .with_args(vec![
+            member_arg(),
+            required_arg(
+                "args",
+                ArgType::Map(Box::new(ArgType::Text)),
+                "A map from etcd flag names, without leading dashes, to their values.",
+            ),
+        ])
+        .with_output(Type::record([("residue", Type::list(Type::Str))]))
+        .undone_by("host.service.reset_args")
     }
 
     fn etcd_setting_names(&self, call: &Call) -> Vec<String> {
@@ -73,23 +63,17 @@ impl Action for SetArgs {
         args.map(|(name, _)| name.to_string()).collect()
     }
 
-    fn read_before_state<'a>(&'a self, on: ActionContext<'a>) -> ActionFuture<'a, Value> {
-        Box::pin(overrides_before_step(on))
+    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
+        overrides_before_step(on).await
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let (call, places, before) = (on.call.clone(), on.data_paths()?, before.clone());
-            service::make_data_dir(on.member()?).await?;
-            let done = run_blocking(move |_| set_args(&call, &places, &before)).await?;
-            mask::replace_operator_mask(on).await?;
-            apply_overrides_to_service(on).await?;
-            Ok(done)
-        })
+    async fn act(&self, on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
+        let (call, places, before) = (on.call.clone(), on.data_paths()?, before.clone());
+        service::make_data_dir(on.member()?).await?;
+        let done = run_blocking(move |_| set_args(&call, &places, &before)).await?;
+        mask::replace_operator_mask(on).await?;
+        apply_overrides_to_service(on).await?;
+        Ok(done)
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
@@ -105,45 +89,32 @@ impl Action for SetArgs {
 
 /// `host.service.reset_args`.
 #[derive(Debug)]
-pub(super) struct ResetArgs(ActionSpec);
+pub(super) struct ResetArgs;
 
-impl ResetArgs {
-    pub(super) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "host.service.reset_args",
-                ChangeScope::Service,
-                OnResume::Rerun,
-                "Restores the member's original etcd arguments. A static pod that is running with overrides is \
-                 restarted.",
-            )
-            .needs_capabilities(&[PlatformCapability::ControlMembers, PlatformCapability::HostAccess])
-            .with_args(vec![member_arg()]),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for ResetArgs {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "host.service.reset_args",
+            ChangeScope::Service,
+            OnResume::Rerun,
+            "Restores the member's original etcd arguments. A static pod that is running with overrides is \
+             restarted.",
+        )
+        .needs_capabilities(&[PlatformCapability::ControlMembers, PlatformCapability::HostAccess])
+        .with_args(vec![member_arg()])
     }
 
-    fn read_before_state<'a>(&'a self, on: ActionContext<'a>) -> ActionFuture<'a, Value> {
-        Box::pin(overrides_before_step(on))
+    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
+        overrides_before_step(on).await
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let places = on.data_paths()?;
-            let changed = run_blocking(move |_| reset_args(&places)).await?;
-            let changed = apply_overrides_to_service(on).await? || changed;
-            mask::restore_operator_mask_if_unstarted(on).await?;
-            Ok(done_without_output(changed))
-        })
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let places = on.data_paths()?;
+        let changed = run_blocking(move |_| reset_args(&places)).await?;
+        let changed = apply_overrides_to_service(on).await? || changed;
+        mask::restore_operator_mask_if_unstarted(on).await?;
+        Ok(done_without_output(changed))
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {

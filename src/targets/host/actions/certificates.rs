@@ -7,8 +7,10 @@ use std::{
     time::Duration,
 };
 
+use async_trait::async_trait;
+
 use crate::{
-    dispatch::action::{Action, ActionContext, ActionFuture, member_arg},
+    dispatch::action::{Action, ActionContext, member_arg},
     host::{
         kubeadm_pki::{self, KUBERNETES_DIR},
         node::pod,
@@ -35,34 +37,27 @@ const CONTROL_PLANE_PODS: [&str; 3] =
 
 /// `host.certificates.inspect`.
 #[derive(Debug)]
-pub(super) struct InspectCertificates(ActionSpec);
+pub(super) struct InspectCertificates;
 
-impl InspectCertificates {
-    pub(super) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "host.certificates.inspect",
-                ChangeScope::Nothing,
-                OnResume::Rerun,
-                "Reads when the first of kubeadm's certificates on the member's host expires, which services must \
-                 restart after a renewal, and whether a kubelet runs. Fails if kubeadm is missing, or a CA has expired \
-                 or is external.",
-            )
-            .with_args(vec![member_arg()])
-            .needs_capabilities(&[PlatformCapability::HostAccess])
-            .with_output(Type::record([
-                ("expires", Type::Time),
-                ("summary", Type::Str),
-                ("services", Type::list(Type::Str)),
-                ("kubelet", Type::Bool),
-            ])),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for InspectCertificates {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "host.certificates.inspect",
+            ChangeScope::Nothing,
+            OnResume::Rerun,
+            "Reads when the first of kubeadm's certificates on the member's host expires, which services must \
+             restart after a renewal, and whether a kubelet runs. Fails if kubeadm is missing, or a CA has expired \
+             or is external.",
+        )
+        .with_args(vec![member_arg()])
+        .needs_capabilities(&[PlatformCapability::HostAccess])
+        .with_output(Type::record([
+            ("expires", Type::Time),
+            ("summary", Type::Str),
+            ("services", Type::list(Type::Str)),
+            ("kubelet", Type::Bool),
+        ]))
     }
 
     fn runs_on_member_host(&self) -> bool {
@@ -78,12 +73,8 @@ impl Action for InspectCertificates {
         vec![KUBERNETES_DIR.into()]
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(inspect(on))
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        inspect(on).await
     }
 }
 
@@ -144,31 +135,24 @@ async fn services_to_restart(
 
 /// `host.certificates.renew`.
 #[derive(Debug)]
-pub(super) struct RenewCertificates(ActionSpec);
+pub(super) struct RenewCertificates;
 
-impl RenewCertificates {
-    pub(super) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "host.certificates.renew",
-                ChangeScope::Service,
-                OnResume::Rerun,
-                "Copies kubeadm's certificates on the member's host, runs `kubeadm certs renew all`, and checks that \
-                 each was renewed. If not, it puts the old files back, unless one has expired. It refuses an expired \
-                 or external CA, and restarts nothing.",
-            )
-            .with_args(vec![member_arg()])
-            .needs_capabilities(&[PlatformCapability::HostAccess])
-            .with_output(Type::record([("old_files", Type::Str)]))
-            .with_timeout(Duration::from_mins(5))
-            .writes_survive_rollback(),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for RenewCertificates {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "host.certificates.renew",
+            ChangeScope::Service,
+            OnResume::Rerun,
+            "Copies kubeadm's certificates on the member's host, runs `kubeadm certs renew all`, and checks that \
+             each was renewed. If not, it puts the old files back, unless one has expired. It refuses an expired \
+             or external CA, and restarts nothing.",
+        )
+        .with_args(vec![member_arg()])
+        .needs_capabilities(&[PlatformCapability::HostAccess])
+        .with_output(Type::record([("old_files", Type::Str)]))
+        .with_timeout(Duration::from_mins(5))
+        .writes_survive_rollback()
     }
 
     fn named_programs(&self, _: &Call) -> Vec<PathBuf> {
@@ -179,21 +163,15 @@ impl Action for RenewCertificates {
         vec![KUBERNETES_DIR.into()]
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let host = on.host()?;
-            let renewed = async {
-                let command = renew_command(&run_blocking(|_| find_kubeadm()).await?);
-                kubeadm_pki::renew(Path::new(KUBERNETES_DIR), &command, on.call.run).await
-            };
-            let kept = renewed.await.map_err(|failure| with_host_name(host, failure))?;
-            let output = Value::map([("old_files", Value::str(kept.display().to_string()))]);
-            Ok(CallSuccess { output, changed: true })
-        })
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let host = on.host()?;
+        let renewed = async {
+            let command = renew_command(&run_blocking(|_| find_kubeadm()).await?);
+            kubeadm_pki::renew(Path::new(KUBERNETES_DIR), &command, on.call.run).await
+        };
+        let kept = renewed.await.map_err(|failure| with_host_name(host, failure))?;
+        let output = Value::map([("old_files", Value::str(kept.display().to_string()))]);
+        Ok(CallSuccess { output, changed: true })
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {

@@ -1,7 +1,9 @@
 //! `host.service.diagnose` reports why a host service is failing, and whether a restart would help.
 
+use async_trait::async_trait;
+
 use crate::{
-    dispatch::action::{Action, ActionContext, ActionFuture, required_arg},
+    dispatch::action::{Action, ActionContext, required_arg},
     host::{
         node::{
             self,
@@ -21,51 +23,40 @@ use quorate_domain::{
 
 /// `host.service.diagnose`.
 #[derive(Debug)]
-pub(super) struct DiagnoseService(ActionSpec);
+pub(super) struct DiagnoseService;
 
-impl DiagnoseService {
-    pub(super) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "host.service.diagnose",
-                ChangeScope::Nothing,
-                OnResume::Rerun,
-                "Diagnoses why a host service is not working: a full disk, an expired certificate, a failed \
-                 dependency, or a fault in the service itself.",
-            )
-            .with_args(vec![
-                required_arg("host", ArgType::Host, "The host."),
-                required_arg(
-                    "service",
-                    ArgType::Text,
-                    "The service's name in the inventory: kubelet, runtime or api_server.",
-                ),
-            ])
-            .with_output(Type::record([
-                ("trouble", Type::Word(ServiceFailureCause::LABELS)),
-                ("why", Type::Str),
-                ("running", Type::Bool),
-                ("pod", Type::Bool),
-            ])),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for DiagnoseService {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "host.service.diagnose",
+            ChangeScope::Nothing,
+            OnResume::Rerun,
+            "Diagnoses why a host service is not working: a full disk, an expired certificate, a failed \
+             dependency, or a fault in the service itself.",
+        )
+        .with_args(vec![
+            required_arg("host", ArgType::Host, "The host."),
+            required_arg(
+                "service",
+                ArgType::Text,
+                "The service's name in the inventory: kubelet, runtime or api_server.",
+            ),
+        ])
+        .with_output(Type::record([
+            ("trouble", Type::Word(ServiceFailureCause::LABELS)),
+            ("why", Type::Str),
+            ("running", Type::Bool),
+            ("pod", Type::Bool),
+        ]))
     }
 
     fn runs_on_member_host(&self) -> bool {
         true
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(diagnose(on))
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        diagnose(on).await
     }
 }
 

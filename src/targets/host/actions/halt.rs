@@ -2,69 +2,58 @@
 
 use std::time::Duration;
 
+use async_trait::async_trait;
+
 use super::restart::{ensure_unit_affects_no_member, service_args, unit_of};
 use crate::{
-    dispatch::action::{Action, ActionContext, ActionFuture, done_without_output},
+    dispatch::action::{Action, ActionContext, done_without_output},
     host::{
         node::unit,
         service::{POLL_INTERVAL, STATUS_TIMEOUT, systemd::systemctl},
     },
 };
 use quorate_domain::rules::{
-    action::{ActionSpec, CallSuccess, ChangeScope, OnResume},
+    action::{ActionSpec, CallSuccess, ChangeScope, Failure, OnResume},
     expr::Value,
 };
 
 /// `host.service.halt`.
 #[derive(Debug)]
-pub(super) struct HaltService(ActionSpec);
+pub(super) struct HaltService;
 
-impl HaltService {
-    pub(super) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "host.service.halt",
-                ChangeScope::Service,
-                OnResume::Rerun,
-                "Stops a systemd unit other than etcd and waits for its process to exit.",
-            )
-            .with_args(service_args())
-            .with_timeout(Duration::from_mins(2))
-            .affects_only_stateless_service(),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for HaltService {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "host.service.halt",
+            ChangeScope::Service,
+            OnResume::Rerun,
+            "Stops a systemd unit other than etcd and waits for its process to exit.",
+        )
+        .with_args(service_args())
+        .with_timeout(Duration::from_mins(2))
+        .affects_only_stateless_service()
     }
 
     fn runs_on_member_host(&self) -> bool {
         true
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let (name, mut changed) = (unit_of(on)?, false);
-            loop {
-                let shown = unit::unit_properties(name, STATUS_TIMEOUT).await?;
-                let rests = matches!(shown.get("ActiveState"), "inactive" | "failed");
-                if rests && !shown.has_job() {
-                    return Ok(done_without_output(changed));
-                }
-                if !changed {
-                    ensure_unit_affects_no_member(on, &shown).await?;
-                    systemctl(&["stop", "--no-block", "--", name], STATUS_TIMEOUT).await?;
-                    changed = true;
-                }
-                tokio::time::sleep(POLL_INTERVAL).await;
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let (name, mut changed) = (unit_of(on)?, false);
+        loop {
+            let shown = unit::unit_properties(name, STATUS_TIMEOUT).await?;
+            let rests = matches!(shown.get("ActiveState"), "inactive" | "failed");
+            if rests && !shown.has_job() {
+                return Ok(done_without_output(changed));
             }
-        })
+            if !changed {
+                ensure_unit_affects_no_member(on, &shown).await?;
+                systemctl(&["stop", "--no-block", "--", name], STATUS_TIMEOUT).await?;
+                changed = true;
+            }
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {

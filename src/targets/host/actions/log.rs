@@ -1,7 +1,9 @@
 //! `etcd.log` reads the end of a member's WAL, so that later writes can be detected.
 
+use async_trait::async_trait;
+
 use crate::{
-    dispatch::action::{Action, ActionContext, ActionFuture, member_arg},
+    dispatch::action::{Action, ActionContext, member_arg},
     host::storage::{
         files::{exists, run_blocking},
         paths::MemberRunPaths,
@@ -20,61 +22,47 @@ use quorate_domain::{
 
 /// `etcd.log`.
 #[derive(Debug)]
-pub(super) struct ReadMemberWal(ActionSpec);
+pub(super) struct ReadMemberWal;
 
-impl ReadMemberWal {
-    pub(super) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "etcd.log",
-                ChangeScope::Nothing,
-                OnResume::Rerun,
-                "Reads the index and term of the last entry in the member's WAL, and the ID of the member that wrote \
-                 the WAL. Also finds a WAL that this run moved to `old`.",
-            )
-            .needs_capabilities(&[PlatformCapability::ReadData])
-            .with_args(vec![member_arg()])
-            .with_output(Type::record([
-                ("index", Type::Int),
-                ("term", Type::Int),
-                ("member_id", Type::Str),
-            ]))
-            .with_role(Role::ReadWal),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for ReadMemberWal {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "etcd.log",
+            ChangeScope::Nothing,
+            OnResume::Rerun,
+            "Reads the index and term of the last entry in the member's WAL, and the ID of the member that wrote \
+             the WAL. Also finds a WAL that this run moved to `old`.",
+        )
+        .needs_capabilities(&[PlatformCapability::ReadData])
+        .with_args(vec![member_arg()])
+        .with_output(Type::record([
+            ("index", Type::Int),
+            ("term", Type::Int),
+            ("member_id", Type::Str),
+        ]))
+        .with_role(Role::ReadWal)
     }
 
     fn runs_on_member_host(&self) -> bool {
         true
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let places = on.data_paths()?;
-            let last = run_blocking(move |stop| {
-                let dir = current_wal_dir(&places)?;
-                let last = wal_tail::last_position(&dir, stop)?.ok_or_else(|| {
-                    let message = format!("the WAL in {} has no entries", dir.display());
-                    Failure::new(ErrorKind::NotFound, message)
-                })?;
-                Ok((last, wal::member_id(&dir)))
-            });
-            let (WalPosition { index, term }, owner) = last.await?;
-            let id = Value::str(owner.map(|id| id.to_string()).unwrap_or_default());
-            let int = |number: u64| Value::Int(i64::try_from(number).unwrap_or(i64::MAX));
-            let output =
-                Value::map([("index", int(index)), ("term", int(term)), ("member_id", id)]);
-            Ok(CallSuccess { output, changed: false })
-        })
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let places = on.data_paths()?;
+        let last = run_blocking(move |stop| {
+            let dir = current_wal_dir(&places)?;
+            let last = wal_tail::last_position(&dir, stop)?.ok_or_else(|| {
+                let message = format!("the WAL in {} has no entries", dir.display());
+                Failure::new(ErrorKind::NotFound, message)
+            })?;
+            Ok((last, wal::member_id(&dir)))
+        });
+        let (WalPosition { index, term }, owner) = last.await?;
+        let id = Value::str(owner.map(|id| id.to_string()).unwrap_or_default());
+        let int = |number: u64| Value::Int(i64::try_from(number).unwrap_or(i64::MAX));
+        let output = Value::map([("index", int(index)), ("term", int(term)), ("member_id", id)]);
+        Ok(CallSuccess { output, changed: false })
     }
 }
 

@@ -8,10 +8,11 @@
 
 use std::{path::Path, time::Duration};
 
+use async_trait::async_trait;
 use tokio::{net::TcpStream, time::timeout};
 
 use crate::{
-    dispatch::action::{Action, ActionContext, ActionFuture, ETCD_ID_TYPE, member_arg},
+    dispatch::action::{Action, ActionContext, ETCD_ID_TYPE, member_arg},
     host::{
         process::{self, HangCause, member_flags},
         service::{
@@ -51,80 +52,69 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// `host.service.look`.
 #[derive(Debug)]
-pub(super) struct ProbeMemberService(ActionSpec);
+pub(super) struct ProbeMemberService;
 
-impl ProbeMemberService {
-    pub(super) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "host.service.look",
-                ChangeScope::Nothing,
-                OnResume::Rerun,
-                "Reads the state of the member's process, service and data on its host. Process: `running`, `pid`, \
-                 `crashing`, and `hangs` with the cause in `hangs_on` and `why`. `answers` is true if etcd appears to \
-                 be listening on the peer port; `elsewhere` is true if it is not, although a process has been running \
-                 on the data for some time. Service: `masked`, `disabled`, `stopped` (cleanly, as by an operator), `concealed` (a mask hides the unit's \
-                 settings), `left_by` (the earlier run that blocked it), `on_demand` (an unmasked unit, which other \
-                 units can start), `maskable` (such a unit, or custom commands that report it unmasked) and `quota` \
-                 (in bytes, at the next start). Data: `data` (whether it is present), `database` (a database exists \
-                 that may hold writes), `owner` (the member ID in the WAL), `keys_of` (the cluster whose keys it \
-                 holds) and `lists` (that cluster's members). These outputs describe a problem and are otherwise \
-                 absent: `unstartable`, `unjoinable`, `unwritable`, `failed` (the last exit was an error), `exit_error` \
-                 (what etcd logged then), `forces` \
-                 (where --force-new-cluster is set) and `repointed` (the service would use a different directory).",
-            )
-            .needs_capabilities(&[PlatformCapability::ReadData])
-            .with_args(vec![member_arg()])
-            .with_output(Type::record([
-                ("running", Type::Bool),
-                ("pid", Type::Int),
-                ("answers", Type::Bool),
-                ("hangs", Type::Bool),
-                ("hangs_on", Type::Word(&["signal", "disk"])),
-                ("why", Type::Str),
-                ("crashing", Type::Bool),
-                ("concealed", Type::Bool),
-                ("elsewhere", Type::Bool),
-                ("forces", Type::Str),
-                ("masked", Type::Bool),
-                ("left_by", Type::Str),
-                ("disabled", Type::Bool),
-                ("data", Type::Word(DATA_STATES)),
-                ("owner", ETCD_ID_TYPE),
-                ("database", Type::Bool),
-                ("keys_of", ETCD_ID_TYPE),
-                ("lists", Type::list(ETCD_ID_TYPE)),
-                ("unwritable", Type::Str),
-                ("unstartable", Type::Str),
-                ("unjoinable", Type::Str),
-                ("quota", Type::Int),
-                ("on_demand", Type::Bool),
-                ("maskable", Type::Bool),
-                ("repointed", Type::Str),
-                ("failed", Type::Str),
-                ("exit_error", Type::Str),
-                ("stopped", Type::Bool),
-            ]))
-            .with_role(Role::ReadService),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for ProbeMemberService {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "host.service.look",
+            ChangeScope::Nothing,
+            OnResume::Rerun,
+            "Reads the state of the member's process, service and data on its host. Process: `running`, `pid`, \
+             `crashing`, and `hangs` with the cause in `hangs_on` and `why`. `answers` is true if etcd appears to \
+             be listening on the peer port; `elsewhere` is true if it is not, although a process has been running \
+             on the data for some time. Service: `masked`, `disabled`, `stopped` (cleanly, as by an operator), `concealed` (a mask hides the unit's \
+             settings), `left_by` (the earlier run that blocked it), `on_demand` (an unmasked unit, which other \
+             units can start), `maskable` (such a unit, or custom commands that report it unmasked) and `quota` \
+             (in bytes, at the next start). Data: `data` (whether it is present), `database` (a database exists \
+             that may hold writes), `owner` (the member ID in the WAL), `keys_of` (the cluster whose keys it \
+             holds) and `lists` (that cluster's members). These outputs describe a problem and are otherwise \
+             absent: `unstartable`, `unjoinable`, `unwritable`, `failed` (the last exit was an error), `exit_error` \
+             (what etcd logged then), `forces` \
+             (where --force-new-cluster is set) and `repointed` (the service would use a different directory).",
+        )
+        .needs_capabilities(&[PlatformCapability::ReadData])
+        .with_args(vec![member_arg()])
+        .with_output(Type::record([
+            ("running", Type::Bool),
+            ("pid", Type::Int),
+            ("answers", Type::Bool),
+            ("hangs", Type::Bool),
+            ("hangs_on", Type::Word(&["signal", "disk"])),
+            ("why", Type::Str),
+            ("crashing", Type::Bool),
+            ("concealed", Type::Bool),
+            ("elsewhere", Type::Bool),
+            ("forces", Type::Str),
+            ("masked", Type::Bool),
+            ("left_by", Type::Str),
+            ("disabled", Type::Bool),
+            ("data", Type::Word(DATA_STATES)),
+            ("owner", ETCD_ID_TYPE),
+            ("database", Type::Bool),
+            ("keys_of", ETCD_ID_TYPE),
+            ("lists", Type::list(ETCD_ID_TYPE)),
+            ("unwritable", Type::Str),
+            ("unstartable", Type::Str),
+            ("unjoinable", Type::Str),
+            ("quota", Type::Int),
+            ("on_demand", Type::Bool),
+            ("maskable", Type::Bool),
+            ("repointed", Type::Str),
+            ("failed", Type::Str),
+            ("exit_error", Type::Str),
+            ("stopped", Type::Bool),
+        ]))
+        .with_role(Role::ReadService)
     }
 
     fn runs_on_member_host(&self) -> bool {
         true
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(probe_member_service(on))
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        probe_member_service(on).await
     }
 }
 

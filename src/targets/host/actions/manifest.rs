@@ -2,8 +2,10 @@
 
 use std::{path::Path, time::Duration};
 
+use async_trait::async_trait;
+
 use crate::{
-    dispatch::action::{Action, ActionContext, ActionFuture, done_without_output, required_arg},
+    dispatch::action::{Action, ActionContext, done_without_output, required_arg},
     host::{
         node::{self, manifests::moved_out_path, pod},
         process::command::format_shell_command,
@@ -56,73 +58,62 @@ impl MoveStaticPodManifest {
     }
 }
 
+#[async_trait]
 impl Action for MoveStaticPodManifest {
-    fn spec(&self) -> &ActionSpec {
-        &self.spec
+    fn spec(&self) -> ActionSpec {
+        self.spec.clone()
     }
 
     fn runs_on_member_host(&self) -> bool {
         true
     }
 
-    fn read_before_state<'a>(&'a self, on: ActionContext<'a>) -> ActionFuture<'a, Value> {
-        Box::pin(async move {
-            let (in_use, kept) = pod::manifest_presence(manifest_path(on)?).await?;
-            Ok(Value::map([("in_use", Value::Bool(in_use)), ("kept", Value::Bool(kept))]))
-        })
+    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
+        let (in_use, kept) = pod::manifest_presence(manifest_path(on)?).await?;
+        Ok(Value::map([("in_use", Value::Bool(in_use)), ("kept", Value::Bool(kept))]))
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let manifest = manifest_path(on)?;
-            if self.is_out {
-                pod::move_out(manifest).await.map(|()| done_without_output(true))
-            } else {
-                pod::move_in(manifest, on.call.run).await.map(done_without_output)
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let manifest = manifest_path(on)?;
+        if self.is_out {
+            pod::move_out(manifest).await.map(|()| done_without_output(true))
+        } else {
+            pod::move_in(manifest, on.call.run).await.map(done_without_output)
+        }
+    }
+
+    async fn probe_effect(
+        &self,
+        on: ActionContext<'_>,
+        before: &Value,
+    ) -> Result<InterruptedCallStatus, Failure> {
+        let manifest = manifest_path(on)?;
+        let [was_in_use, was_kept] = ["in_use", "kept"]
+            .map(|key| before.get(key).and_then(Value::as_bool).unwrap_or_default());
+        Ok(match pod::manifest_presence(manifest).await? {
+            (true, false) if !self.is_out => {
+                InterruptedCallStatus::Done(done_without_output(!was_in_use))
             }
-        })
-    }
-
-    fn probe_effect<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        before: &'a Value,
-    ) -> ActionFuture<'a, InterruptedCallStatus> {
-        Box::pin(async move {
-            let manifest = manifest_path(on)?;
-            let [was_in_use, was_kept] = ["in_use", "kept"]
-                .map(|key| before.get(key).and_then(Value::as_bool).unwrap_or_default());
-            Ok(match pod::manifest_presence(manifest).await? {
-                (true, false) if !self.is_out => {
-                    InterruptedCallStatus::Done(done_without_output(!was_in_use))
-                }
-                (true, false) => InterruptedCallStatus::not_done("the manifest has not been moved"),
-                // The move is complete only once the process has exited.
-                (false, true)
-                    if self.is_out && pod::find_pod_process(manifest).await?.is_none() =>
-                {
-                    InterruptedCallStatus::Done(done_without_output(true))
-                }
-                (false, true) => InterruptedCallStatus::not_done(
-                    "the manifest is outside the kubelet's manifest directory",
-                ),
-                (true, true) if !self.is_out => {
-                    InterruptedCallStatus::not_done("the old manifest is still set aside")
-                }
-                // The manifest was moved out, and someone has written a new one since.
-                (true, true) if !(was_in_use && was_kept) => {
-                    InterruptedCallStatus::Done(done_without_output(true))
-                }
-                (true, true) | (false, false) => InterruptedCallStatus::Unknown(format!(
-                    "{} and {} both exist or are both missing. Check both paths",
-                    manifest.display(),
-                    moved_out_path(manifest).display()
-                )),
-            })
+            (true, false) => InterruptedCallStatus::not_done("the manifest has not been moved"),
+            // The move is complete only once the process has exited.
+            (false, true) if self.is_out && pod::find_pod_process(manifest).await?.is_none() => {
+                InterruptedCallStatus::Done(done_without_output(true))
+            }
+            (false, true) => InterruptedCallStatus::not_done(
+                "the manifest is outside the kubelet's manifest directory",
+            ),
+            (true, true) if !self.is_out => {
+                InterruptedCallStatus::not_done("the old manifest is still set aside")
+            }
+            // The manifest was moved out, and someone has written a new one since.
+            (true, true) if !(was_in_use && was_kept) => {
+                InterruptedCallStatus::Done(done_without_output(true))
+            }
+            (true, true) | (false, false) => InterruptedCallStatus::Unknown(format!(
+                "{} and {} both exist or are both missing. Check both paths",
+                manifest.display(),
+                moved_out_path(manifest).display()
+            )),
         })
     }
 

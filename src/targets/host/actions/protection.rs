@@ -4,11 +4,12 @@
 
 use std::{net::IpAddr, sync::OnceLock, time::Duration};
 
+use async_trait::async_trait;
 use futures::future::{join, join_all};
 use tokio::time::timeout;
 
 use crate::{
-    dispatch::action::{Action, ActionContext, ActionFuture, required_arg},
+    dispatch::action::{Action, ActionContext, required_arg},
     host::{identity::own_boot_id, remote},
     net::dns,
 };
@@ -39,42 +40,29 @@ pub fn set_database_hosts(hosts: impl IntoIterator<Item = String>) {
 
 /// `host.protection`.
 #[derive(Debug)]
-pub(super) struct ReadProtection(ActionSpec);
+pub(super) struct ReadProtection;
 
-impl ReadProtection {
-    pub(super) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "host.protection",
-                ChangeScope::Nothing,
-                OnResume::Rerun,
-                "Reports whether quorate or its database runs on a host. Such a host is never switched off or \
-                 rebooted. The host need not answer.",
-            )
-            .with_args(vec![required_arg("host", ArgType::Host, "The host.")])
-            .with_output(Type::record([("reason", Type::Str), ("own_boot_id", Type::Str)]))
-            .with_role(Role::ReadProtection),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for ReadProtection {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "host.protection",
+            ChangeScope::Nothing,
+            OnResume::Rerun,
+            "Reports whether quorate or its database runs on a host. Such a host is never switched off or \
+             rebooted. The host need not answer.",
+        )
+        .with_args(vec![required_arg("host", ArgType::Host, "The host.")])
+        .with_output(Type::record([("reason", Type::Str), ("own_boot_id", Type::Str)]))
+        .with_role(Role::ReadProtection)
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let reason = find_reason(on.cluster, on.host()?).await?;
-            let own_boot = own_boot_id().map(|id| id.to_string()).unwrap_or_default();
-            let reason = reason.map(|reason| ("reason", Value::str(reason)));
-            let fields = reason.into_iter().chain([("own_boot_id", Value::str(own_boot))]);
-            Ok(CallSuccess { output: Value::map(fields), changed: false })
-        })
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let reason = find_reason(on.cluster, on.host()?).await?;
+        let own_boot = own_boot_id().map(|id| id.to_string()).unwrap_or_default();
+        let reason = reason.map(|reason| ("reason", Value::str(reason)));
+        let fields = reason.into_iter().chain([("own_boot_id", Value::str(own_boot))]);
+        Ok(CallSuccess { output: Value::map(fields), changed: false })
     }
 }
 

@@ -4,11 +4,12 @@
 
 use std::time::Duration;
 
+use async_trait::async_trait;
 use tokio::time::{Instant, sleep};
 
 use super::restart::service_args;
 use crate::{
-    dispatch::action::{Action, ActionContext, ActionFuture, done_without_output},
+    dispatch::action::{Action, ActionContext, done_without_output},
     host::{
         node::{self, look::probe_service},
         service::STATUS_TIMEOUT,
@@ -30,39 +31,28 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// `host.service.await_ready`.
 #[derive(Debug)]
-pub(super) struct AwaitServiceReady(ActionSpec);
+pub(super) struct AwaitServiceReady;
 
-impl AwaitServiceReady {
-    pub(super) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "host.service.await_ready",
-                ChangeScope::Nothing,
-                OnResume::Rerun,
-                "Waits up to four minutes until a host service keeps running and, if it is the API server, passes \
-                 its readiness checks. It needs no Kubernetes credentials.",
-            )
-            .with_args(service_args())
-            .with_timeout(Duration::from_mins(5)),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for AwaitServiceReady {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "host.service.await_ready",
+            ChangeScope::Nothing,
+            OnResume::Rerun,
+            "Waits up to four minutes until a host service keeps running and, if it is the API server, passes \
+             its readiness checks. It needs no Kubernetes credentials.",
+        )
+        .with_args(service_args())
+        .with_timeout(Duration::from_mins(5))
     }
 
     fn runs_on_member_host(&self) -> bool {
         true
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(await_ready(on))
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        await_ready(on).await
     }
 }
 

@@ -5,13 +5,14 @@
 
 use std::time::Duration;
 
+use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep, timeout_at};
 use uuid::Uuid;
 
 use crate::{
     dispatch::{
-        action::{Action, ActionContext, ActionFuture, required_arg},
+        action::{Action, ActionContext, required_arg},
         deadline,
     },
     host::{
@@ -46,57 +47,42 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// `host.reboot`.
 #[derive(Debug)]
-pub(super) struct RebootHost(ActionSpec);
+pub(super) struct RebootHost;
 
-impl RebootHost {
-    pub(super) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "host.reboot",
-                ChangeScope::Service,
-                OnResume::Rerun,
-                "Reboots a host through its agent, and waits until it answers with a new boot ID. If the host has an \
-                 `agent.yaml`, that must set `reboot: true`.",
-            )
-            .with_args(vec![required_arg("host", ArgType::Host, "The host.")])
-            .with_output(Type::record([("at", Type::Time), ("boot_id", Type::Str)]))
-            .with_timeout(DEFAULT_TIMEOUT)
-            .with_role(Role::Reboot)
-            .disrupts_node()
-            .affects_only_stateless_service(),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for RebootHost {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "host.reboot",
+            ChangeScope::Service,
+            OnResume::Rerun,
+            "Reboots a host through its agent, and waits until it answers with a new boot ID. If the host has an \
+             `agent.yaml`, that must set `reboot: true`.",
+        )
+        .with_args(vec![required_arg("host", ArgType::Host, "The host.")])
+        .with_output(Type::record([("at", Type::Time), ("boot_id", Type::Str)]))
+        .with_timeout(DEFAULT_TIMEOUT)
+        .with_role(Role::Reboot)
+        .disrupts_node()
+        .affects_only_stateless_service()
     }
 
-    fn read_before_state<'a>(&'a self, on: ActionContext<'a>) -> ActionFuture<'a, Value> {
-        Box::pin(async move {
-            let boot = read_boot_id(on.cluster, remote_host(on)?, REQUEST_TIMEOUT).await?;
-            Ok(Value::map([("boot_id", Value::str(boot.to_string()))]))
-        })
+    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
+        let boot = read_boot_id(on.cluster, remote_host(on)?, REQUEST_TIMEOUT).await?;
+        Ok(Value::map([("boot_id", Value::str(boot.to_string()))]))
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let host = remote_host(on)?;
-            let old = before.get("boot_id").and_then(Value::as_str).and_then(parse_id);
-            let old = old.ok_or_else(|| refusal("its boot ID was not recorded"))?;
-            let left = deadline::effect_time_remaining().unwrap_or(DEFAULT_TIMEOUT);
-            let until = Instant::now() + left.saturating_sub(DEADLINE_MARGIN);
-            request_reboot(on.cluster, host, old, until).await?;
-            let new = wait_for_new_boot(on.cluster, host, old, until).await?;
-            let at = Value::Time(jiff::Timestamp::now().as_millisecond());
-            let output = Value::map([("at", at), ("boot_id", Value::str(new.to_string()))]);
-            Ok(CallSuccess { output, changed: true })
-        })
+    async fn act(&self, on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
+        let host = remote_host(on)?;
+        let old = before.get("boot_id").and_then(Value::as_str).and_then(parse_id);
+        let old = old.ok_or_else(|| refusal("its boot ID was not recorded"))?;
+        let left = deadline::effect_time_remaining().unwrap_or(DEFAULT_TIMEOUT);
+        let until = Instant::now() + left.saturating_sub(DEADLINE_MARGIN);
+        request_reboot(on.cluster, host, old, until).await?;
+        let new = wait_for_new_boot(on.cluster, host, old, until).await?;
+        let at = Value::Time(jiff::Timestamp::now().as_millisecond());
+        let output = Value::map([("at", at), ("boot_id", Value::str(new.to_string()))]);
+        Ok(CallSuccess { output, changed: true })
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {

@@ -3,8 +3,10 @@
 //! systemd reports success before the restart has happened, so the action waits for a new main process that stays
 //! alive. It also starts a stopped service: a kubelet that exits with 0 stays down under `Restart=on-failure`.
 
+use async_trait::async_trait;
+
 use crate::{
-    dispatch::action::{Action, ActionContext, ActionFuture, required_arg},
+    dispatch::action::{Action, ActionContext, required_arg},
     host::{
         node::{
             self, api_server, pod,
@@ -37,85 +39,68 @@ pub(super) fn service_args() -> Vec<ArgSpec> {
 
 /// `host.service.restart`.
 #[derive(Debug)]
-pub(super) struct RestartService(ActionSpec);
+pub(super) struct RestartService;
 
-impl RestartService {
-    pub(super) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "host.service.restart",
-                ChangeScope::Service,
-                OnResume::Probe,
-                "Restarts a host service other than etcd, or starts it if it is down, and checks that a new process is \
-                 running. Refuses a unit that is masked, or that is down and disabled.",
-            )
-            .with_args(service_args())
-            .with_output(Type::record([("pid", Type::Int), ("at", Type::Time)]))
-            .with_timeout(std::time::Duration::from_mins(3))
-            .affects_only_stateless_service(),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for RestartService {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "host.service.restart",
+            ChangeScope::Service,
+            OnResume::Probe,
+            "Restarts a host service other than etcd, or starts it if it is down, and checks that a new process is \
+             running. Refuses a unit that is masked, or that is down and disabled.",
+        )
+        .with_args(service_args())
+        .with_output(Type::record([("pid", Type::Int), ("at", Type::Time)]))
+        .with_timeout(std::time::Duration::from_mins(3))
+        .affects_only_stateless_service()
     }
 
     fn runs_on_member_host(&self) -> bool {
         true
     }
 
-    fn read_before_state<'a>(&'a self, on: ActionContext<'a>) -> ActionFuture<'a, Value> {
-        Box::pin(async move {
-            let shown = unit::unit_properties(unit_of(on)?, STATUS_TIMEOUT).await?;
-            Ok(process_identity_value(unit::main(&shown, STATUS_TIMEOUT).await?))
-        })
+    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
+        let shown = unit::unit_properties(unit_of(on)?, STATUS_TIMEOUT).await?;
+        Ok(process_identity_value(unit::main(&shown, STATUS_TIMEOUT).await?))
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let name = unit_of(on)?;
-            let shown = unit::unit_properties(name, STATUS_TIMEOUT).await?;
-            let old = unit::main(&shown, STATUS_TIMEOUT).await?;
-            ensure_unit_enabled(on.host()?, &shown, old)?;
-            ensure_unit_affects_no_member(on, &shown).await?;
-            if old.is_some() {
-                ensure_kubelet_restart_safe(on).await?;
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let name = unit_of(on)?;
+        let shown = unit::unit_properties(name, STATUS_TIMEOUT).await?;
+        let old = unit::main(&shown, STATUS_TIMEOUT).await?;
+        ensure_unit_enabled(on.host()?, &shown, old)?;
+        ensure_unit_affects_no_member(on, &shown).await?;
+        if old.is_some() {
+            ensure_kubelet_restart_safe(on).await?;
+        }
+        Ok(restart_output(on, unit::restart(name, old).await?))
+    }
+
+    async fn probe_effect(
+        &self,
+        on: ActionContext<'_>,
+        before: &Value,
+    ) -> Result<InterruptedCallStatus, Failure> {
+        let name = unit_of(on)?;
+        let shown = unit::unit_properties(name, STATUS_TIMEOUT).await?;
+        let now = unit::main(&shown, STATUS_TIMEOUT).await?;
+        Ok(match now {
+            Some(now) if process_identity_value(Some(now)) != *before => {
+                InterruptedCallStatus::Done(restart_output(on, now))
             }
-            Ok(restart_output(on, unit::restart(name, old).await?))
-        })
-    }
-
-    fn probe_effect<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        before: &'a Value,
-    ) -> ActionFuture<'a, InterruptedCallStatus> {
-        Box::pin(async move {
-            let name = unit_of(on)?;
-            let shown = unit::unit_properties(name, STATUS_TIMEOUT).await?;
-            let now = unit::main(&shown, STATUS_TIMEOUT).await?;
-            Ok(match now {
-                Some(now) if process_identity_value(Some(now)) != *before => {
-                    InterruptedCallStatus::Done(restart_output(on, now))
-                }
-                Some(now) if !shown.has_job() => InterruptedCallStatus::not_done(format!(
-                    "{name} is still running as process {}",
-                    now.pid
-                )),
-                // Starting the unit again is harmless, whatever happened to the interrupted restart.
-                None if shown.get("ActiveState") != "activating" => {
-                    InterruptedCallStatus::not_done(format!("{name} is not running"))
-                }
-                Some(_) | None => InterruptedCallStatus::Unknown(format!(
-                    "systemd is still starting or stopping {name}"
-                )),
-            })
+            Some(now) if !shown.has_job() => InterruptedCallStatus::not_done(format!(
+                "{name} is still running as process {}",
+                now.pid
+            )),
+            // Starting the unit again is harmless, whatever happened to the interrupted restart.
+            None if shown.get("ActiveState") != "activating" => {
+                InterruptedCallStatus::not_done(format!("{name} is not running"))
+            }
+            Some(_) | None => InterruptedCallStatus::Unknown(format!(
+                "systemd is still starting or stopping {name}"
+            )),
         })
     }
 

@@ -9,8 +9,10 @@ use std::{
     time::Duration,
 };
 
+use async_trait::async_trait;
+
 use crate::{
-    dispatch::action::{Action, ActionContext, ActionFuture, optional_arg, required_arg},
+    dispatch::action::{Action, ActionContext, optional_arg, required_arg},
     host::process::{
         child::{ChildLifetime, ChildSpawnOptions},
         command::{FinishedCommand, format_shell_command, run_with_options},
@@ -34,45 +36,38 @@ const UNBOUNDED_TIMEOUT: Duration = Duration::from_hours(48);
 
 /// `host.run`.
 #[derive(Debug)]
-pub(super) struct RunHostCommand(ActionSpec);
+pub(super) struct RunHostCommand;
 
-impl RunHostCommand {
-    pub(super) fn new() -> Self {
+#[async_trait]
+impl Action for RunHostCommand {
+    fn spec(&self) -> ActionSpec {
         let changes = "What the program may change. With `nothing`, it must be safe to run twice: it is run again if \
             its result is lost.";
-        Self(
-            ActionSpec::new(
-                "host.run",
-                ChangeScope::Data,
-                OnResume::Park,
-                "Runs your own program on a host. Up to 16 KiB each of stdout and stderr is stored with the run, and \
-                 `json` is stdout parsed as JSON. On timeout, the program and all processes that it started are killed.",
-            )
-            .with_args(vec![
-                required_arg("host", ArgType::Host, "The host to run the program on."),
-                required_arg(
-                    "argv",
-                    ArgType::Argv,
-                    "The absolute path of the program, followed by its arguments. No shell is used. Do not pass \
-                     secrets here; pass the path of a file that holds them.",
-                ),
-                required_arg("changes", ArgType::Word(ChangeScope::DECLARABLE_LABELS), changes),
-                optional_arg(
-                    "expect_code",
-                    ArgType::Int,
-                    "The exit code that means success. Defaults to 0.",
-                ),
-            ])
-            .with_output(Type::record([("stdout", Type::Str), ("stderr", Type::Str), (JSON_FIELD, Type::Any), (JSON_ERROR_FIELD, Type::Str)]))
-            .replies_with_json_in("stdout")
-            .changes_declared_in("changes"),
+        ActionSpec::new(
+            "host.run",
+            ChangeScope::Data,
+            OnResume::Park,
+            "Runs your own program on a host. Up to 16 KiB each of stdout and stderr is stored with the run, and \
+             `json` is stdout parsed as JSON. On timeout, the program and all processes that it started are killed.",
         )
-    }
-}
-
-impl Action for RunHostCommand {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+        .with_args(vec![
+            required_arg("host", ArgType::Host, "The host to run the program on."),
+            required_arg(
+                "argv",
+                ArgType::Argv,
+                "The absolute path of the program, followed by its arguments. No shell is used. Do not pass \
+                 secrets here; pass the path of a file that holds them.",
+            ),
+            required_arg("changes", ArgType::Word(ChangeScope::DECLARABLE_LABELS), changes),
+            optional_arg(
+                "expect_code",
+                ArgType::Int,
+                "The exit code that means success. Defaults to 0.",
+            ),
+        ])
+        .with_output(Type::record([("stdout", Type::Str), ("stderr", Type::Str), (JSON_FIELD, Type::Any), (JSON_ERROR_FIELD, Type::Str)]))
+        .replies_with_json_in("stdout")
+        .changes_declared_in("changes")
     }
 
     fn runs_on_member_host(&self) -> bool {
@@ -82,7 +77,7 @@ impl Action for RunHostCommand {
     /// Programs that make changes run one at a time per host. A retry first waits for any processes left by the last
     /// attempt.
     fn lock_path(&self, on: ActionContext<'_>) -> Result<Option<PathBuf>, Failure> {
-        let (changes, _) = self.0.scope_and_resume_policy(|name| on.call.text(name));
+        let (changes, _) = self.spec().scope_and_resume_policy(|name| on.call.text(name));
         if changes == ChangeScope::Nothing {
             return Ok(None);
         }
@@ -99,26 +94,20 @@ impl Action for RunHostCommand {
         argv(call).into_iter().take(1).map(PathBuf::from).collect()
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        let (changes, _) = self.0.scope_and_resume_policy(|name| on.call.text(name));
-        Box::pin(run(on.call, changes != ChangeScope::Nothing))
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let (changes, _) = self.spec().scope_and_resume_policy(|name| on.call.text(name));
+        run(on.call, changes != ChangeScope::Nothing).await
     }
 
-    fn probe_effect<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, InterruptedCallStatus> {
+    async fn probe_effect(
+        &self,
+        on: ActionContext<'_>,
+        _before: &Value,
+    ) -> Result<InterruptedCallStatus, Failure> {
         let program = argv(on.call).into_iter().next().unwrap_or_default();
-        Box::pin(async move {
-            Ok(InterruptedCallStatus::Unknown(format!(
-                "{program} was interrupted, and quorate cannot tell how far it got"
-            )))
-        })
+        Ok(InterruptedCallStatus::Unknown(format!(
+            "{program} was interrupted, and quorate cannot tell how far it got"
+        )))
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
@@ -309,7 +298,7 @@ mod tests {
 
     #[test]
     fn truncated_stdout_is_not_parsed() {
-        let traits = ActionTraits::from(RunHostCommand::new().spec());
+        let traits = ActionTraits::from(&RunHostCommand.spec());
         let decode = |stdout: &str| {
             let stored = serde_json::json!({"stdout": truncate_output(stdout), "stderr": ""});
             traits.decode_output(&stored).unwrap().to_json()

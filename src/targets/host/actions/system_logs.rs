@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use async_trait::async_trait;
 use futures::future::try_join;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    dispatch::action::{Action, ActionContext, ActionFuture, required_arg},
+    dispatch::action::{Action, ActionContext, required_arg},
     host::{
         node::{find_host_service, unit},
         remote::{self, HostRequest},
@@ -32,44 +33,31 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// `host.logs`.
 #[derive(Debug)]
-pub(super) struct ReadSystemLogs(ActionSpec);
+pub(super) struct ReadSystemLogs;
 
-impl ReadSystemLogs {
-    pub(super) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "host.logs",
-                ChangeScope::Nothing,
-                OnResume::Rerun,
-                "Reads the last 50 lines of a host's kernel log and of its kubelet's journal, at most 8 KiB of each.",
-            )
-            .with_args(vec![required_arg("host", ArgType::Host, "The host.")])
-            .with_output(Type::record([("kernel", Type::Str), ("kubelet", Type::Str)])),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for ReadSystemLogs {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "host.logs",
+            ChangeScope::Nothing,
+            OnResume::Rerun,
+            "Reads the last 50 lines of a host's kernel log and of its kubelet's journal, at most 8 KiB of each.",
+        )
+        .with_args(vec![required_arg("host", ArgType::Host, "The host.")])
+        .with_output(Type::record([("kernel", Type::Str), ("kubelet", Type::Str)]))
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let host = on.host()?;
-            let request = SystemLogsRequest(host.clone());
-            let SystemLogs { kernel, kubelet } =
-                remote::request_on_host(on.cluster, host, request, REQUEST_TIMEOUT).await?;
-            let output = Value::map([
-                ("kernel", Value::str(last_bytes(&kernel))),
-                ("kubelet", Value::str(last_bytes(&kubelet))),
-            ]);
-            Ok(CallSuccess { output, changed: false })
-        })
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let host = on.host()?;
+        let request = SystemLogsRequest(host.clone());
+        let SystemLogs { kernel, kubelet } =
+            remote::request_on_host(on.cluster, host, request, REQUEST_TIMEOUT).await?;
+        let output = Value::map([
+            ("kernel", Value::str(last_bytes(&kernel))),
+            ("kubelet", Value::str(last_bytes(&kubelet))),
+        ]);
+        Ok(CallSuccess { output, changed: false })
     }
 }
 

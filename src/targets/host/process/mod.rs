@@ -114,7 +114,8 @@ fn threads(pid: u32) -> impl Iterator<Item = ThreadSample> {
 }
 
 /// The reason why a process is hung.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::IntoStaticStr)]
+#[strum(serialize_all = "snake_case")]
 pub(crate) enum HangCause {
     /// The process is suspended by a signal or a debugger.
     Signal,
@@ -125,10 +126,7 @@ pub(crate) enum HangCause {
 impl HangCause {
     /// The value of the `hangs_on` output.
     pub(crate) fn label(self) -> &'static str {
-        match self {
-            Self::Signal => "signal",
-            Self::Disk => "disk",
-        }
+        self.into()
     }
 }
 

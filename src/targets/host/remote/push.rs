@@ -21,7 +21,7 @@ use super::{
     open::{AgentConnection, connect, drain},
     refusal,
 };
-use crate::host::{process::command::spawn_failure, storage::copy::hex};
+use crate::host::process::command::spawn_failure;
 use quorate_domain::{
     base::time::format_duration,
     rules::action::{ErrorKind, Failure},
@@ -60,7 +60,7 @@ async fn own_executable_digest() -> Result<&'static str, Failure> {
             while let count @ 1.. = own.read(&mut chunk)? {
                 sum.update(&chunk[..count]);
             }
-            Ok(hex(&sum.finalize()))
+            Ok(hex::encode(sum.finalize()))
         });
         read.await.unwrap_or_else(|error| Err(io::Error::other(error)))
     };

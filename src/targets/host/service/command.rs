@@ -2,16 +2,14 @@
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
+use async_trait::async_trait;
+
 use super::{
-    ReportedServiceState, START_STOP_TIMEOUT, STATUS_TIMEOUT, ServiceOperation,
-    platform::{Platform, ready},
+    ReportedServiceState, START_STOP_TIMEOUT, STATUS_TIMEOUT, ServiceOperation, platform::Platform,
 };
-use crate::{
-    dispatch::action::ActionFuture,
-    host::{
-        process::{self, PidState, child::ChildLifetime, command::run},
-        storage::files,
-    },
+use crate::host::{
+    process::{self, PidState, child::ChildLifetime, command::run},
+    storage::files,
 };
 use quorate_domain::{
     base::id::{MemberName, RunId},
@@ -19,6 +17,7 @@ use quorate_domain::{
     rules::action::{ErrorKind, Failure},
 };
 
+#[async_trait]
 impl Platform for Commands {
     fn enforces_masks(&self) -> bool {
         true
@@ -28,55 +27,55 @@ impl Platform for Commands {
         false
     }
 
-    fn query_status<'a>(
-        &'a self,
-        member: &'a Member,
+    async fn query_status(
+        &self,
+        member: &Member,
         limit: Duration,
-    ) -> ActionFuture<'a, ReportedServiceState> {
-        Box::pin(query_status(&member.name, self, limit))
+    ) -> Result<ReportedServiceState, Failure> {
+        query_status(&member.name, self, limit).await
     }
 
-    fn start<'a>(
-        &'a self,
-        _member: &'a Member,
-        args: &'a BTreeMap<String, String>,
+    async fn start(
+        &self,
+        _member: &Member,
+        args: &BTreeMap<String, String>,
         limit: Duration,
-    ) -> ActionFuture<'a, ()> {
+    ) -> Result<(), Failure> {
         let flags = args.iter().map(|(name, value)| format!("--{name}={value}"));
-        Box::pin(start(self, flags.collect(), limit))
+        start(self, flags.collect(), limit).await
     }
 
-    fn stop<'a>(&'a self, _member: &'a Member) -> ActionFuture<'a, bool> {
-        Box::pin(stop(self))
+    async fn stop(&self, _member: &Member) -> Result<bool, Failure> {
+        stop(self).await
     }
 
-    fn set_args<'a>(
-        &'a self,
-        _member: &'a Member,
-        _args: &'a BTreeMap<String, String>,
-    ) -> ActionFuture<'a, bool> {
-        ready(false)
+    async fn set_args(
+        &self,
+        _member: &Member,
+        _args: &BTreeMap<String, String>,
+    ) -> Result<bool, Failure> {
+        Ok(false)
     }
 
-    fn mask<'a>(
-        &'a self,
-        _member: &'a Member,
+    async fn mask(
+        &self,
+        _member: &Member,
         masked: Option<bool>,
         _run: RunId,
-    ) -> ActionFuture<'a, bool> {
-        if masked == Some(true) { ready(false) } else { Box::pin(mask(self.mask.as_ref())) }
+    ) -> Result<bool, Failure> {
+        if masked == Some(true) { Ok(false) } else { mask(self.mask.as_ref()).await }
     }
 
-    fn unmask<'a>(&'a self, _member: &'a Member, masked: Option<bool>) -> ActionFuture<'a, bool> {
-        if masked == Some(false) { ready(false) } else { Box::pin(mask(self.unmask.as_ref())) }
+    async fn unmask(&self, _member: &Member, masked: Option<bool>) -> Result<bool, Failure> {
+        if masked == Some(false) { Ok(false) } else { mask(self.unmask.as_ref()).await }
     }
 
-    fn is_masked_or_blocked(&self, limit: Duration) -> ActionFuture<'_, Option<bool>> {
-        Box::pin(is_masked(self, limit))
+    async fn is_masked_or_blocked(&self, limit: Duration) -> Result<Option<bool>, Failure> {
+        is_masked(self, limit).await
     }
 
-    fn is_blocked(&self) -> ActionFuture<'_, bool> {
-        Box::pin(async move { Ok(is_masked(self, STATUS_TIMEOUT).await? == Some(true)) })
+    async fn is_blocked(&self) -> Result<bool, Failure> {
+        Ok(is_masked(self, STATUS_TIMEOUT).await? == Some(true))
     }
 
     fn manual_command(&self, verb: ServiceOperation) -> Option<String> {

@@ -1,15 +1,18 @@
 //! The interface that each platform implements for a member's service.
 
-use std::{collections::BTreeMap, future, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
+
+use async_trait::async_trait;
 
 use super::{
     ReportedServiceState, ServiceOperation, ServiceStartSettings, read_mask_settings, uncontrolled,
 };
-use crate::dispatch::action::ActionFuture;
+
 use quorate_domain::{
     base::id::{MemberName, RunId},
     etcd::probe::exit::MemberExit,
     inventory::{Member, Service},
+    rules::action::Failure,
 };
 
 /// The implementation of a service's platform.
@@ -23,11 +26,6 @@ pub(in crate::host) fn platform_of(service: &Service) -> &dyn Platform {
     }
 }
 
-/// A future that succeeds at once.
-pub(super) fn ready<'a, T: Send + 'a>(value: T) -> ActionFuture<'a, T> {
-    Box::pin(future::ready(Ok(value)))
-}
-
 /// A client certificate and its key.
 pub(in crate::host) type CertAndKey = (Vec<u8>, Vec<u8>);
 
@@ -36,6 +34,7 @@ pub(in crate::host) type CertAndKey = (Vec<u8>, Vec<u8>);
 /// Where a method has a function of the same name in the parent module, that function states the contract. The
 /// defaults describe a platform that lacks the feature. Data directories are copied and moved by `host::storage`, in
 /// the same way on every platform.
+#[async_trait]
 pub(in crate::host) trait Platform: Sync {
     // Properties
 
@@ -67,155 +66,152 @@ pub(in crate::host) trait Platform: Sync {
     // Inspecting
 
     /// Asks once whether a process runs.
-    fn query_status<'a>(
-        &'a self,
-        member: &'a Member,
+    async fn query_status(
+        &self,
+        member: &Member,
         limit: Duration,
-    ) -> ActionFuture<'a, ReportedServiceState>;
+    ) -> Result<ReportedServiceState, Failure>;
 
     /// Like `query_status`, for periodic probes, which may use a cache.
-    fn query_status_cached<'a>(
-        &'a self,
-        member: &'a Member,
+    async fn query_status_cached(
+        &self,
+        member: &Member,
         limit: Duration,
-    ) -> ActionFuture<'a, ReportedServiceState> {
-        self.query_status(member, limit)
+    ) -> Result<ReportedServiceState, Failure> {
+        self.query_status(member, limit).await
     }
 
     /// The pids of all processes of the service, if the platform lists them.
-    fn processes(&self) -> ActionFuture<'_, Vec<u32>> {
-        ready(Vec::new())
+    async fn processes(&self) -> Result<Vec<u32>, Failure> {
+        Ok(Vec::new())
     }
 
     /// Whether the platform started the current process to replace one that exited.
-    fn was_restarted(&self) -> ActionFuture<'_, bool> {
-        ready(false)
+    async fn was_restarted(&self) -> Result<bool, Failure> {
+        Ok(false)
     }
 
     /// How the last process ended, if the platform has a record of it.
-    fn recorded_exit(&self, _limit: Duration) -> ActionFuture<'_, Option<MemberExit>> {
-        ready(None)
+    async fn recorded_exit(&self, _limit: Duration) -> Result<Option<MemberExit>, Failure> {
+        Ok(None)
     }
 
-    fn read_start_settings<'a>(
-        &'a self,
-        member: &'a Member,
+    async fn read_start_settings(
+        &self,
+        member: &Member,
         run: RunId,
-    ) -> ActionFuture<'a, ServiceStartSettings> {
-        Box::pin(read_mask_settings(member, run))
+    ) -> Result<ServiceStartSettings, Failure> {
+        read_mask_settings(member, run).await
     }
 
     /// Whether the next start has `initial-cluster-state=existing`. `None` if the settings do not show that.
-    fn joins_at_next_start(&self, _limit: Duration) -> ActionFuture<'_, Option<bool>> {
-        ready(None)
+    async fn joins_at_next_start(&self, _limit: Duration) -> Result<Option<bool>, Failure> {
+        Ok(None)
     }
 
-    fn force_new_cluster_source(&self) -> ActionFuture<'_, Option<String>> {
-        ready(None)
+    async fn force_new_cluster_source(&self) -> Result<Option<String>, Failure> {
+        Ok(None)
     }
 
     /// Like `force_new_cluster_source`, but only for changed settings that the platform has not loaded yet.
-    fn unloaded_force_source(&self) -> ActionFuture<'_, Option<String>> {
-        ready(None)
+    async fn unloaded_force_source(&self) -> Result<Option<String>, Failure> {
+        Ok(None)
     }
 
     /// The member's peer client certificate and key, if its settings name them.
-    fn peer_cert_and_key<'a>(
-        &'a self,
-        _member: &'a Member,
-    ) -> ActionFuture<'a, Option<CertAndKey>> {
-        ready(None)
+    async fn peer_cert_and_key(&self, _member: &Member) -> Result<Option<CertAndKey>, Failure> {
+        Ok(None)
     }
 
-    fn check_manageable<'a>(
-        &'a self,
-        _member: &'a Member,
+    async fn check_manageable(
+        &self,
+        _member: &Member,
         _limit: Duration,
-    ) -> ActionFuture<'a, String> {
-        ready(String::new())
+    ) -> Result<String, Failure> {
+        Ok(String::new())
     }
 
-    fn start_obstacle(&self) -> ActionFuture<'_, Option<String>> {
-        ready(None)
+    async fn start_obstacle(&self) -> Result<Option<String>, Failure> {
+        Ok(None)
     }
 
     // Starting and stopping
 
-    fn start<'a>(
-        &'a self,
-        member: &'a Member,
-        args: &'a BTreeMap<String, String>,
+    async fn start(
+        &self,
+        member: &Member,
+        args: &BTreeMap<String, String>,
         limit: Duration,
-    ) -> ActionFuture<'a, ()>;
+    ) -> Result<(), Failure>;
 
-    fn stop<'a>(&'a self, member: &'a Member) -> ActionFuture<'a, bool>;
+    async fn stop(&self, member: &Member) -> Result<bool, Failure>;
 
-    fn set_args<'a>(
-        &'a self,
-        member: &'a Member,
-        args: &'a BTreeMap<String, String>,
-    ) -> ActionFuture<'a, bool>;
+    async fn set_args(
+        &self,
+        member: &Member,
+        args: &BTreeMap<String, String>,
+    ) -> Result<bool, Failure>;
 
     // Blocking
 
-    fn mask<'a>(
-        &'a self,
-        member: &'a Member,
+    async fn mask(
+        &self,
+        member: &Member,
         masked: Option<bool>,
         run: RunId,
-    ) -> ActionFuture<'a, bool>;
+    ) -> Result<bool, Failure>;
 
-    fn unmask<'a>(&'a self, member: &'a Member, masked: Option<bool>) -> ActionFuture<'a, bool>;
+    async fn unmask(&self, member: &Member, masked: Option<bool>) -> Result<bool, Failure>;
 
-    fn is_masked_or_blocked(&self, _limit: Duration) -> ActionFuture<'_, Option<bool>> {
-        ready(None)
+    async fn is_masked_or_blocked(&self, _limit: Duration) -> Result<Option<bool>, Failure> {
+        Ok(None)
     }
 
     /// Whether the platform is known to refuse every start because of quorate's mask.
-    fn is_blocked(&self) -> ActionFuture<'_, bool> {
-        ready(false)
+    async fn is_blocked(&self) -> Result<bool, Failure> {
+        Ok(false)
     }
 
     /// Whether no process runs, and quorate's mask will refuse the start that is pending.
-    fn is_stopped_and_blocked(&self) -> ActionFuture<'_, bool> {
-        ready(false)
+    async fn is_stopped_and_blocked(&self) -> Result<bool, Failure> {
+        Ok(false)
     }
 
     /// The ID of the run that has masked the member, if the mask records it.
-    fn blocking_run(&self) -> ActionFuture<'_, Option<String>> {
-        ready(None)
+    async fn blocking_run(&self) -> Result<Option<String>, Failure> {
+        Ok(None)
     }
 
     /// Removes quorate's mask unless another run set it, and returns whether it did. An operator's mask stays.
-    fn remove_own_block(&self, _run: RunId) -> ActionFuture<'_, bool> {
-        ready(false)
+    async fn remove_own_block(&self, _run: RunId) -> Result<bool, Failure> {
+        Ok(false)
     }
 
-    fn remove_run_leftovers(&self) -> ActionFuture<'_, Option<String>> {
-        ready(None)
+    async fn remove_run_leftovers(&self) -> Result<Option<String>, Failure> {
+        Ok(None)
     }
 
-    fn is_manually_masked(&self) -> ActionFuture<'_, bool> {
-        ready(false)
+    async fn is_manually_masked(&self) -> Result<bool, Failure> {
+        Ok(false)
     }
 
-    fn replace_mask_with_block(&self, _run: RunId) -> ActionFuture<'_, ()> {
-        ready(())
+    async fn replace_mask_with_block(&self, _run: RunId) -> Result<(), Failure> {
+        Ok(())
     }
 
-    fn restore_manual_mask(&self, _and_ours: Option<RunId>) -> ActionFuture<'_, ()> {
-        ready(())
+    async fn restore_manual_mask(&self, _and_ours: Option<RunId>) -> Result<(), Failure> {
+        Ok(())
     }
 
     // Data directories
 
     /// A message if a start would use other directories than the inventory names.
-    fn data_dir_mismatch<'a>(&'a self, _member: &'a Member) -> ActionFuture<'a, Option<String>> {
-        ready(None)
+    async fn data_dir_mismatch(&self, _member: &Member) -> Result<Option<String>, Failure> {
+        Ok(None)
     }
 
-    fn make_data_dir<'a>(&'a self, _member: &'a Member) -> ActionFuture<'a, ()> {
-        ready(())
+    async fn make_data_dir(&self, _member: &Member) -> Result<(), Failure> {
+        Ok(())
     }
 
     // Messages. The default wording is for a pod.
@@ -227,8 +223,8 @@ pub(in crate::host) trait Platform: Sync {
         "in its start command".into()
     }
 
-    fn not_running_suffix(&self) -> ActionFuture<'_, String> {
-        ready(String::new())
+    async fn not_running_suffix(&self) -> Result<String, Failure> {
+        Ok(String::new())
     }
 
     /// What reports the member's pid, and a message suffix with advice in case that pid is stale.

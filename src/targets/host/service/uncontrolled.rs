@@ -1,12 +1,11 @@
 //! Members that have no service on a host, so that every service operation is refused.
 
-use std::{collections::BTreeMap, future, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
-use super::{
-    ReportedServiceState, ServiceOperation,
-    platform::{Platform, ready},
-};
-use crate::dispatch::action::ActionFuture;
+use async_trait::async_trait;
+
+use super::{ReportedServiceState, ServiceOperation, platform::Platform};
+
 use quorate_domain::{
     base::id::RunId,
     inventory::Member,
@@ -32,46 +31,47 @@ pub(super) const STATEFUL_SET: Uncontrolled = Uncontrolled {
     has_agent: true,
 };
 
+#[async_trait]
 impl Platform for Uncontrolled {
-    fn query_status<'a>(
-        &'a self,
-        member: &'a Member,
+    async fn query_status(
+        &self,
+        member: &Member,
         _limit: Duration,
-    ) -> ActionFuture<'a, ReportedServiceState> {
-        if self.has_agent { ready(ReportedServiceState::Nothing) } else { self.refuse(member) }
+    ) -> Result<ReportedServiceState, Failure> {
+        if self.has_agent { Ok(ReportedServiceState::Nothing) } else { self.refuse(member) }
     }
 
-    fn start<'a>(
-        &'a self,
-        member: &'a Member,
-        _args: &'a BTreeMap<String, String>,
+    async fn start(
+        &self,
+        member: &Member,
+        _args: &BTreeMap<String, String>,
         _limit: Duration,
-    ) -> ActionFuture<'a, ()> {
+    ) -> Result<(), Failure> {
         self.refuse(member)
     }
 
-    fn stop<'a>(&'a self, member: &'a Member) -> ActionFuture<'a, bool> {
+    async fn stop(&self, member: &Member) -> Result<bool, Failure> {
         self.refuse(member)
     }
 
-    fn set_args<'a>(
-        &'a self,
-        member: &'a Member,
-        _args: &'a BTreeMap<String, String>,
-    ) -> ActionFuture<'a, bool> {
+    async fn set_args(
+        &self,
+        member: &Member,
+        _args: &BTreeMap<String, String>,
+    ) -> Result<bool, Failure> {
         self.refuse(member)
     }
 
-    fn mask<'a>(
-        &'a self,
-        member: &'a Member,
+    async fn mask(
+        &self,
+        member: &Member,
         _masked: Option<bool>,
         _run: RunId,
-    ) -> ActionFuture<'a, bool> {
+    ) -> Result<bool, Failure> {
         self.refuse(member)
     }
 
-    fn unmask<'a>(&'a self, member: &'a Member, _masked: Option<bool>) -> ActionFuture<'a, bool> {
+    async fn unmask(&self, member: &Member, _masked: Option<bool>) -> Result<bool, Failure> {
         self.refuse(member)
     }
 
@@ -81,8 +81,8 @@ impl Platform for Uncontrolled {
 }
 
 impl Uncontrolled {
-    fn refuse<'a, T: Send + 'a>(&self, member: &Member) -> ActionFuture<'a, T> {
+    fn refuse<T>(&self, member: &Member) -> Result<T, Failure> {
         let message = format!("{} {}", member.name, self.reason);
-        Box::pin(future::ready(Err(Failure::new(ErrorKind::Invalid, message).before_any_change())))
+        Err(Failure::new(ErrorKind::Invalid, message).before_any_change())
     }
 }

@@ -191,7 +191,7 @@ fn verify_copy(
     Ok(CopySummary {
         files: count(source.len() as u64),
         bytes: count(source.iter().map(|sum| sum.bytes).sum()),
-        sha256: hex(all.finish().as_ref()),
+        sha256: hex::encode(all.finish()),
     })
 }
 
@@ -252,7 +252,7 @@ fn compare_file(
     if target.metadata().map_err(unreadable)?.len() != bytes {
         return Err(mismatch());
     }
-    Ok(FileChecksum { path: name.into(), bytes, sha256: hex(hash.finish().as_ref()) })
+    Ok(FileChecksum { path: name.into(), bytes, sha256: hex::encode(hash.finish()) })
 }
 
 fn count_files(path: &Path) -> Result<usize, Failure> {
@@ -273,13 +273,7 @@ pub(crate) fn sha256_file(path: &Path, stop: &AtomicBool) -> Result<(String, u64
         Ok(())
     };
     let bytes = read_all(&mut file, path, stop, &mut sink)?;
-    Ok((hex(hash.finish().as_ref()), bytes))
-}
-
-/// Lower-case hex.
-pub(crate) fn hex(bytes: &[u8]) -> String {
-    let digit = |nibble: u8| char::from_digit(nibble.into(), 16).unwrap_or('?');
-    bytes.iter().flat_map(|byte| [digit(byte >> 4), digit(byte & 15)]).collect()
+    Ok((hex::encode(hash.finish()), bytes))
 }
 
 #[cfg(test)]

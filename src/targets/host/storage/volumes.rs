@@ -14,7 +14,7 @@ use std::{
 
 use rustix::io::Errno;
 
-use super::{copy::hex, files::io_failure};
+use super::files::io_failure;
 use quorate_domain::{
     etcd::probe::source_history::{FileSystemId, Volume},
     rules::action::Failure,
@@ -203,7 +203,7 @@ fn read_device_content(device: &Path) -> Option<DeviceContent> {
 
 fn classify_device_header(head: &[u8]) -> DeviceContent {
     let has = |at: usize, magic: &[u8]| head[at..].starts_with(magic);
-    let uuid = |at: usize| hex(&head[at..at + 16]);
+    let uuid = |at: usize| hex::encode(&head[at..at + 16]);
     let named = |kind: &str, uuid: String| DeviceContent::FileSystem(format!("{kind}:{uuid}"));
     if has(0x438, &[0x53, 0xef]) {
         let half = |at: usize| head[at..].first_chunk().map_or(0, |half| u64::from_le_bytes(*half));

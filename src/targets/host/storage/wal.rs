@@ -10,7 +10,7 @@ use prost::Message as _;
 use sha2::{Digest, Sha256};
 
 use super::{
-    copy::{hex, sha256_file},
+    copy::sha256_file,
     files::{exists, io_failure, sorted_dir_entries},
     paths::MemberRunPaths,
     walpb::{self, Metadata, WalRecord},
@@ -44,7 +44,7 @@ pub(crate) fn fingerprint_of_dir(dir: &Path, stop: &AtomicBool) -> Result<Option
     }
     let Some(newest) = newest else { return Ok(None) };
     mark.update(sha256_file(&newest, stop)?.0);
-    Ok(Some(hex(&mark.finalize())))
+    Ok(Some(hex::encode(mark.finalize())))
 }
 
 /// The ID of the member that wrote a WAL; `None` if it is unreadable.

@@ -5,8 +5,11 @@ use serde::{Deserialize, Serialize};
 use quorate_domain::cell::problems::{Impact, Problem};
 
 /// The severity of a notification, worst first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, strum::IntoStaticStr,
+)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub enum Severity {
     /// It needs immediate attention.
     Critical,
@@ -27,11 +30,7 @@ impl Severity {
 
     /// The value of the label `severity`.
     pub fn label(self) -> &'static str {
-        match self {
-            Self::Critical => "critical",
-            Self::Warning => "warning",
-            Self::Info => "info",
-        }
+        self.into()
     }
 }
 

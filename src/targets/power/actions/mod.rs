@@ -4,12 +4,14 @@
 
 use std::time::Duration;
 
+use async_trait::async_trait;
+
 use super::{
     Switch,
     controller::{Controller, STATUS_TIMEOUT},
 };
 use crate::dispatch::{
-    action::{Action, ActionContext, ActionFuture, required_arg},
+    action::{Action, ActionContext, required_arg},
     deadline::effect_time_remaining,
 };
 use quorate_domain::{
@@ -30,7 +32,7 @@ const DEADLINE_MARGIN: Duration = Duration::from_secs(1);
 
 /// All actions of this module.
 pub(crate) fn all() -> Vec<Box<dyn Action>> {
-    vec![Box::new(ReadPower::new()), Box::new(SwitchPower::off()), Box::new(SwitchPower::on())]
+    vec![Box::new(ReadPower), Box::new(SwitchPower::off()), Box::new(SwitchPower::on())]
 }
 
 fn host_args() -> Vec<ArgSpec> {
@@ -43,49 +45,36 @@ fn controller_of(on: ActionContext<'_>) -> Result<Controller<'_>, Failure> {
 
 /// The `power.status` action.
 #[derive(Debug)]
-struct ReadPower(ActionSpec);
+struct ReadPower;
 
-impl ReadPower {
-    fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "power.status",
-                ChangeScope::Nothing,
-                OnResume::Rerun,
-                "Reads a host's power state from its controller, and the system UUID if the controller reports one. \
-                 Fails if there is no clear answer.",
-            )
-            .with_args(host_args())
-            .with_output(Type::record([
-                ("host", Type::Str),
-                ("state", Type::Word(PowerState::LABELS)),
-                ("system_uuid", Type::Str),
-            ]))
-            .with_timeout(STATUS_ACTION_TIMEOUT)
-            .with_role(Role::ReadPower),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for ReadPower {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "power.status",
+            ChangeScope::Nothing,
+            OnResume::Rerun,
+            "Reads a host's power state from its controller, and the system UUID if the controller reports one. \
+             Fails if there is no clear answer.",
+        )
+        .with_args(host_args())
+        .with_output(Type::record([
+            ("host", Type::Str),
+            ("state", Type::Word(PowerState::LABELS)),
+            ("system_uuid", Type::Str),
+        ]))
+        .with_timeout(STATUS_ACTION_TIMEOUT)
+        .with_role(Role::ReadPower)
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let status = controller_of(on)?.status(STATUS_TIMEOUT).await?;
-            let mut output = vec![
-                ("host", Value::str(on.host()?.as_str())),
-                ("state", Value::str(status.state.label())),
-            ];
-            output.extend(status.system_uuid.map(|id| ("system_uuid", Value::str(id.to_string()))));
-            Ok(CallSuccess { output: Value::map(output), changed: false })
-        })
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let status = controller_of(on)?.status(STATUS_TIMEOUT).await?;
+        let mut output = vec![
+            ("host", Value::str(on.host()?.as_str())),
+            ("state", Value::str(status.state.label())),
+        ];
+        output.extend(status.system_uuid.map(|id| ("system_uuid", Value::str(id.to_string()))));
+        Ok(CallSuccess { output: Value::map(output), changed: false })
     }
 }
 
@@ -117,36 +106,28 @@ fn switch_spec(name: &'static str, role: Role, help: &'static str) -> ActionSpec
         .with_role(role)
 }
 
+#[async_trait]
 impl Action for SwitchPower {
-    fn spec(&self) -> &ActionSpec {
-        &self.spec
+    fn spec(&self) -> ActionSpec {
+        self.spec.clone()
     }
 
-    fn read_before_state<'a>(&'a self, on: ActionContext<'a>) -> ActionFuture<'a, Value> {
-        Box::pin(async move {
-            let status = controller_of(on)?.status(STATUS_TIMEOUT).await?;
-            Ok(Value::map([("state", Value::str(status.state.label()))]))
-        })
+    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
+        let status = controller_of(on)?.status(STATUS_TIMEOUT).await?;
+        Ok(Value::map([("state", Value::str(status.state.label()))]))
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let mut controller = controller_of(on)?;
-            // `before` is from the first attempt and may be old, so it cannot replace a read.
-            let was_done = before.get("state").and_then(Value::as_str) == Some(self.to.label());
-            let is_done =
-                was_done && controller.status(STATUS_TIMEOUT).await?.state == self.to.state();
-            if !is_done {
-                let left = effect_time_remaining().unwrap_or(SWITCH_TIMEOUT);
-                controller.switch(self.to, left.saturating_sub(DEADLINE_MARGIN)).await?;
-            }
-            let at = Value::Time(jiff::Timestamp::now().as_millisecond());
-            Ok(CallSuccess { output: Value::map([("at", at)]), changed: !is_done })
-        })
+    async fn act(&self, on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
+        let mut controller = controller_of(on)?;
+        // `before` is from the first attempt and may be old, so it cannot replace a read.
+        let was_done = before.get("state").and_then(Value::as_str) == Some(self.to.label());
+        let is_done = was_done && controller.status(STATUS_TIMEOUT).await?.state == self.to.state();
+        if !is_done {
+            let left = effect_time_remaining().unwrap_or(SWITCH_TIMEOUT);
+            controller.switch(self.to, left.saturating_sub(DEADLINE_MARGIN)).await?;
+        }
+        let at = Value::Time(jiff::Timestamp::now().as_millisecond());
+        Ok(CallSuccess { output: Value::map([("at", at)]), changed: !is_done })
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {

@@ -23,8 +23,9 @@ use crate::{
 const NUMBER_TYPES: [Type; 2] = [Type::Int, Type::Double];
 
 /// A function that is called as `math.NAME(…)`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
 #[serde(rename_all = "snake_case")]
+#[strum(serialize_all = "snake_case")]
 pub(crate) enum MathFunction {
     Least,
     Greatest,
@@ -38,13 +39,7 @@ impl MathFunction {
         [Self::Least, Self::Greatest, Self::Ceil, Self::Floor, Self::Round];
 
     pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Least => "least",
-            Self::Greatest => "greatest",
-            Self::Ceil => "ceil",
-            Self::Floor => "floor",
-            Self::Round => "round",
-        }
+        self.into()
     }
 
     pub(crate) fn from_name(name: &str) -> Option<Self> {

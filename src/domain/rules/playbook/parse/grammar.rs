@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use strum::VariantNames;
+
 use super::{DEFAULT_RUN_TIMEOUT, STEPS_MAX, TIMEOUT_RANGE, control, steps};
 use crate::rules::{
     action::{ActionSpec, ArgType, Catalogue, ErrorKind},
@@ -91,7 +93,7 @@ pub(in crate::rules) fn step_list_schema() -> ValueSchema {
 fn param_keys() -> Vec<KeySchema> {
     let bound = || ValueSchema::Either(vec![ANY_INT_SCHEMA, ValueSchema::Number(super::params::FLOAT_BOUND_RANGE)]);
     vec![
-        required_key("type", ValueSchema::one_of_strings(&ParamType::ALL.map(ParamType::label)), "The type of the parameter. \
+        required_key("type", ValueSchema::one_of_strings(ParamType::VARIANTS), "The type of the parameter. \
             A `voter` is identified by its name, or by its peer URL if it is not in the inventory."),
         optional_key("description", ValueSchema::TEXT, "What the parameter means, in one line. The run form shows it."),
         optional_key("required", ValueSchema::Bool, "Whether the parameter is required.").with_default(false),
@@ -207,7 +209,7 @@ fn retry_keys() -> Vec<KeySchema> {
     vec![
         required_key("attempts", ValueSchema::unsigned_int(steps::RETRY_ATTEMPTS_RANGE), "The total number of attempts, including the first."),
         optional_key("delay", ValueSchema::Duration(steps::RETRY_DELAY_RANGE), "The delay between attempts.").with_default_duration(Duration::ZERO),
-        optional_key("on", ValueSchema::list(ValueSchema::one_of_strings(&ErrorKind::ALL.map(ErrorKind::label))), "The kinds of error to retry. \
+        optional_key("on", ValueSchema::list(ValueSchema::one_of_strings(ErrorKind::VARIANTS)), "The kinds of error to retry. \
             By default, all of them."),
     ]
 }

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use strum::VariantNames;
+
 use crate::rules::{
     codes,
     expr::{Type, Value},
@@ -42,8 +44,8 @@ pub(super) fn params_record_type(written: Option<&Node>, params: &[Param]) -> Ty
 fn parse_param(key: &Key, node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<Param> {
     NamingConvention::Snake.check(&key.name, &key.span, sink);
     let mut fields = MapReader::of(node, sink)?;
-    let words = ParamType::ALL.map(ParamType::label);
-    let ty = fields.require("type", sink).and_then(|node| read_keyword(node, &words, sink));
+    let words = ParamType::VARIANTS;
+    let ty = fields.require("type", sink).and_then(|node| read_keyword(node, words, sink));
     let ty = ty.and_then(ParamType::parse);
     let required = fields.get("required").and_then(|node| boolean(node, sink)).unwrap_or(false);
     let default = fields.get("default");

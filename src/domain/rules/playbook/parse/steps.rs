@@ -2,6 +2,8 @@
 
 use std::{collections::BTreeMap, ops::Range, time::Duration};
 
+use strum::VariantNames;
+
 use super::{
     EnclosingLoops, StepParser, TIMEOUT_RANGE, compile_condition, read_line,
     scope::VariableScope,
@@ -567,9 +569,9 @@ pub(super) fn parse_retry(node: &Node, sink: &mut DiagnosticSink<'_>) -> Retry {
     {
         retry.delay = delay;
     }
-    let words = ErrorKind::ALL.map(ErrorKind::label);
+    let words = ErrorKind::VARIANTS;
     for item in fields.get("on").and_then(|node| list(node, sink)).unwrap_or_default() {
-        retry.on.extend(read_keyword(item, &words, sink).and_then(ErrorKind::parse));
+        retry.on.extend(read_keyword(item, words, sink).and_then(ErrorKind::parse));
     }
     fields.finish(sink);
     retry

@@ -2,8 +2,10 @@
 
 use std::{path::PathBuf, time::Duration};
 
+use async_trait::async_trait;
+
 use crate::{
-    dispatch::action::{Action, ActionContext, ActionFuture, member_arg, optional_arg},
+    dispatch::action::{Action, ActionContext, member_arg, optional_arg},
     etcd::actions::backup::removed_runs_field,
     etcd::{
         bucket::{download::download, folder_url, upload::upload},
@@ -47,35 +49,28 @@ fn uploaded_run(on: ActionContext<'_>) -> Result<RunId, Failure> {
 
 /// The `etcd.upload_backup` action.
 #[derive(Debug)]
-pub(crate) struct UploadBackup(ActionSpec);
+pub(crate) struct UploadBackup;
 
-impl UploadBackup {
-    pub(crate) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "etcd.upload_backup",
-                ChangeScope::OwnFiles,
-                OnResume::Rerun,
-                "Uploads a backup that `etcd.keep_backup` or `etcd.save_backup` kept to the bucket in \
-                 `etcd.backups.s3`, then deletes the bucket's expired backups. An older backup that cannot be read or \
-                 deleted causes only a warning.",
-            )
-            .with_args(vec![member_arg(), optional_arg("backup", ArgType::Text, "The full ID of the run that took the backup. By default, this run.")])
-            .with_output(Type::record([
-                ("url", Type::Str),
-                ("removed_runs", Type::list(Type::Str)),
-                ("warnings", Type::list(Type::Str)),
-            ]))
-            .with_backup_role(BackupRole::Upload)
-            .reports_figures()
-            .with_timeout(TRANSFER_TIMEOUT),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for UploadBackup {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "etcd.upload_backup",
+            ChangeScope::OwnFiles,
+            OnResume::Rerun,
+            "Uploads a backup that `etcd.keep_backup` or `etcd.save_backup` kept to the bucket in \
+             `etcd.backups.s3`, then deletes the bucket's expired backups. An older backup that cannot be read or \
+             deleted causes only a warning.",
+        )
+        .with_args(vec![member_arg(), optional_arg("backup", ArgType::Text, "The full ID of the run that took the backup. By default, this run.")])
+        .with_output(Type::record([
+            ("url", Type::Str),
+            ("removed_runs", Type::list(Type::Str)),
+            ("warnings", Type::list(Type::Str)),
+        ]))
+        .with_backup_role(BackupRole::Upload)
+        .reports_figures()
+        .with_timeout(TRANSFER_TIMEOUT)
     }
 
     fn runs_on_member_host(&self) -> bool {
@@ -86,23 +81,16 @@ impl Action for UploadBackup {
         Ok(None)
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let run = uploaded_run(on)?;
-            let uploaded =
-                Box::pin(upload(host_backups(on).await?, run, retention_for(on))).await?;
-            let warnings = uploaded.warnings.into_iter().map(Value::str).collect();
-            let fields = [
-                ("url", Value::str(uploaded.url)),
-                removed_runs_field(&uploaded.removed),
-                ("warnings", Value::list(warnings)),
-            ];
-            Ok(CallSuccess { output: Value::map(fields), changed: true })
-        })
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let run = uploaded_run(on)?;
+        let uploaded = Box::pin(upload(host_backups(on).await?, run, retention_for(on))).await?;
+        let warnings = uploaded.warnings.into_iter().map(Value::str).collect();
+        let fields = [
+            ("url", Value::str(uploaded.url)),
+            removed_runs_field(&uploaded.removed),
+            ("warnings", Value::list(warnings)),
+        ];
+        Ok(CallSuccess { output: Value::map(fields), changed: true })
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
@@ -118,31 +106,24 @@ impl Action for UploadBackup {
 
 /// The `etcd.download_backup` action.
 #[derive(Debug)]
-pub(crate) struct DownloadBackup(ActionSpec);
+pub(crate) struct DownloadBackup;
 
-impl DownloadBackup {
-    pub(crate) fn new() -> Self {
+#[async_trait]
+impl Action for DownloadBackup {
+    fn spec(&self) -> ActionSpec {
         let help =
             "The ID of the run that took the backup. If empty, the newest intact backup is used.";
-        Self(
-            ActionSpec::new(
-                "etcd.download_backup",
-                ChangeScope::OwnFiles,
-                OnResume::Rerun,
-                "Copies a backup from the bucket in `etcd.backups.s3` to the member's host, where `etcd.take_backup` \
-                 finds it. Refuses an object with the wrong size or checksum.",
-            )
-            .needs_capabilities(&[PlatformCapability::ReadData])
-            .with_args(vec![member_arg(), optional_arg("backup", ArgType::Text, help)])
-            .with_output(Type::record([("url", Type::Str), ("warnings", Type::list(Type::Str))]))
-            .with_timeout(TRANSFER_TIMEOUT),
+        ActionSpec::new(
+            "etcd.download_backup",
+            ChangeScope::OwnFiles,
+            OnResume::Rerun,
+            "Copies a backup from the bucket in `etcd.backups.s3` to the member's host, where `etcd.take_backup` \
+             finds it. Refuses an object with the wrong size or checksum.",
         )
-    }
-}
-
-impl Action for DownloadBackup {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+        .needs_capabilities(&[PlatformCapability::ReadData])
+        .with_args(vec![member_arg(), optional_arg("backup", ArgType::Text, help)])
+        .with_output(Type::record([("url", Type::Str), ("warnings", Type::list(Type::Str))]))
+        .with_timeout(TRANSFER_TIMEOUT)
     }
 
     fn runs_on_member_host(&self) -> bool {
@@ -153,18 +134,12 @@ impl Action for DownloadBackup {
         Ok(None)
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let wanted = on.call.text("backup").unwrap_or_default();
-            let found = download(host_backups(on).await?, wanted).await?;
-            let warnings = Value::list(found.warnings.into_iter().map(Value::str).collect());
-            let output = Value::map([("url", Value::str(found.url)), ("warnings", warnings)]);
-            Ok(CallSuccess { output, changed: found.changed })
-        })
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let wanted = on.call.text("backup").unwrap_or_default();
+        let found = download(host_backups(on).await?, wanted).await?;
+        let warnings = Value::list(found.warnings.into_iter().map(Value::str).collect());
+        let output = Value::map([("url", Value::str(found.url)), ("warnings", warnings)]);
+        Ok(CallSuccess { output, changed: found.changed })
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {

@@ -10,13 +10,12 @@ use std::{
     time::{Duration, Instant},
 };
 
+use async_trait::async_trait;
 use etcd_client::MemberAddOptions;
 use futures::future::join_all;
 
 use crate::{
-    dispatch::action::{
-        Action, ActionContext, ActionFuture, done_without_output, member_arg, required_arg,
-    },
+    dispatch::action::{Action, ActionContext, done_without_output, member_arg, required_arg},
     etcd::actions::choose::hash_of_copy,
     etcd::{
         client::{EtcdCallError, EtcdConnection, RAFT_CALL_TIMEOUT, call_with_timeout},
@@ -141,45 +140,32 @@ impl Drop for RehearsalDir {
 
 /// The `etcd.verify_snapshot` action.
 #[derive(Debug)]
-pub(crate) struct VerifySnapshot(ActionSpec);
+pub(crate) struct VerifySnapshot;
 
-impl VerifySnapshot {
-    pub(crate) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "etcd.verify_snapshot",
-                ChangeScope::OwnFiles,
-                OnResume::Rerun,
-                "Restores this run's snapshot to a temporary directory on the member's host and starts etcd on it. \
-                 Fails if the restored data differs from the member's.",
-            )
-            .needs_capabilities(&[PlatformCapability::ReadData])
-            .with_args(vec![member_arg(), required_arg("snapshot", ArgType::Any, "The output of etcd.snapshot.")])
-            .with_timeout(DATA_DIR_TIMEOUT),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for VerifySnapshot {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "etcd.verify_snapshot",
+            ChangeScope::OwnFiles,
+            OnResume::Rerun,
+            "Restores this run's snapshot to a temporary directory on the member's host and starts etcd on it. \
+             Fails if the restored data differs from the member's.",
+        )
+        .needs_capabilities(&[PlatformCapability::ReadData])
+        .with_args(vec![member_arg(), required_arg("snapshot", ArgType::Any, "The output of etcd.snapshot.")])
+        .with_timeout(DATA_DIR_TIMEOUT)
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let stage = RehearsalDir::create(on).await?;
-            let verified = verify_snapshot(on, &stage).await;
-            stage.stop_copies_and_remove(1).await?;
-            if verified.is_err() {
-                let places = on.data_paths()?;
-                run_blocking(move |_| remove_run_files(&places)).await?;
-            }
-            verified.map(|()| done_without_output(false))
-        })
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let stage = RehearsalDir::create(on).await?;
+        let verified = verify_snapshot(on, &stage).await;
+        stage.stop_copies_and_remove(1).await?;
+        if verified.is_err() {
+            let places = on.data_paths()?;
+            run_blocking(move |_| remove_run_files(&places)).await?;
+        }
+        verified.map(|()| done_without_output(false))
     }
 }
 
@@ -205,56 +191,42 @@ async fn verify_snapshot(on: ActionContext<'_>, stage: &RehearsalDir) -> Result<
 
 /// The `etcd.drill` action.
 #[derive(Debug)]
-pub(crate) struct RunDrill(ActionSpec);
+pub(crate) struct RunDrill;
 
-impl RunDrill {
-    pub(crate) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "etcd.drill",
-                ChangeScope::OwnFiles,
-                OnResume::Rerun,
-                "Rehearses a rebuild: builds a disposable cluster from this run's snapshot on the member's host, \
-                 compares its members, and removes it.",
-            )
-            .needs_capabilities(&[PlatformCapability::ReadData])
-            .with_args(vec![
-                member_arg(),
-                required_arg("voters", ArgType::Int, "The number of voters in the test cluster."),
-            ])
-            .with_output(Type::record([("recovery_ms", Type::Int), ("loss_revisions", Type::Int)]))
-            .reports_figures()
-            .with_timeout(DATA_DIR_TIMEOUT),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for RunDrill {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "etcd.drill",
+            ChangeScope::OwnFiles,
+            OnResume::Rerun,
+            "Rehearses a rebuild: builds a disposable cluster from this run's snapshot on the member's host, \
+             compares its members, and removes it.",
+        )
+        .needs_capabilities(&[PlatformCapability::ReadData])
+        .with_args(vec![
+            member_arg(),
+            required_arg("voters", ArgType::Int, "The number of voters in the test cluster."),
+        ])
+        .with_output(Type::record([("recovery_ms", Type::Int), ("loss_revisions", Type::Int)]))
+        .reports_figures()
+        .with_timeout(DATA_DIR_TIMEOUT)
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let voters = on.call.int("voters").filter(|voters| (1..=9).contains(voters));
-            let voters = voters.ok_or_else(|| {
-                Failure::new(ErrorKind::Invalid, "`voters` must be between 1 and 9")
-            })?;
-            let (behind, stage) =
-                (voter_revision_gap(on.cluster).await, RehearsalDir::create(on).await?);
-            let took = Box::pin(rehearse_rebuild(on, &stage, voters)).await;
-            stage.stop_copies_and_remove(voters).await?;
-            let places = on.data_paths()?;
-            run_blocking(move |_| remove_run_files(&places)).await?;
-            let took = i64::try_from(took?.as_millis()).unwrap_or(i64::MAX);
-            let figures = [("recovery_ms", took), ("loss_revisions", behind)];
-            let output = Value::map(figures.map(|(name, figure)| (name, Value::Int(figure))));
-            Ok(CallSuccess { output, changed: false })
-        })
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let voters = on.call.int("voters").filter(|voters| (1..=9).contains(voters));
+        let voters = voters
+            .ok_or_else(|| Failure::new(ErrorKind::Invalid, "`voters` must be between 1 and 9"))?;
+        let (behind, stage) =
+            (voter_revision_gap(on.cluster).await, RehearsalDir::create(on).await?);
+        let took = Box::pin(rehearse_rebuild(on, &stage, voters)).await;
+        stage.stop_copies_and_remove(voters).await?;
+        let places = on.data_paths()?;
+        run_blocking(move |_| remove_run_files(&places)).await?;
+        let took = i64::try_from(took?.as_millis()).unwrap_or(i64::MAX);
+        let figures = [("recovery_ms", took), ("loss_revisions", behind)];
+        let output = Value::map(figures.map(|(name, figure)| (name, Value::Int(figure))));
+        Ok(CallSuccess { output, changed: false })
     }
 }
 

@@ -10,10 +10,11 @@ use std::{
     time::Duration,
 };
 
+use async_trait::async_trait;
 use serde_json::{Value as Json, json};
 
 use crate::{
-    dispatch::action::{Action, ActionContext, ActionFuture, member_arg, optional_arg},
+    dispatch::action::{Action, ActionContext, member_arg, optional_arg},
     etcd::actions::{
         backup::{removed_runs_field, scale_bytes},
         snapshot::{
@@ -55,38 +56,31 @@ const NO_TOKEN_ADVICE: &str = ". quorate's token has expired or was lost in a re
 
 /// The `etcd.save_backup` action.
 #[derive(Debug)]
-pub(crate) struct SaveBackup(ActionSpec);
+pub(crate) struct SaveBackup;
 
-impl SaveBackup {
-    pub(crate) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "etcd.save_backup",
-                ChangeScope::OwnFiles,
-                OnResume::Rerun,
-                "Streams a snapshot of the member to `etcd.backups.dir` on the quorate server, without needing a \
-                 leader. If the disk lacks space, first removes just enough backups, as `etcd.prune_backups` does. \
-                 Verifies the snapshot's checksum and structure, keeps it as a backup, and removes expired backups. \
-                 Only for clusters that lack the capability `read_data`.",
-            )
-            .with_args(vec![member_arg(), optional_arg("from", ArgType::Word(&["member", "endpoints"]), "Where the snapshot comes from: the `member` (default), or any voter with a leader that answers at `etcd.endpoints`, such as behind a load balancer.")])
-            .with_output(Type::record([
-                ("path", Type::Str),
-                ("revision", Type::Int),
-                ("backup_bytes", Type::Int),
-                ("removed_runs", Type::list(Type::Str)),
-                ("removed_for_space", Type::Int),
-            ]))
-            .with_backup_role(BackupRole::Store)
-            .reports_figures()
-            .with_timeout(SAVE_TIMEOUT),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for SaveBackup {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "etcd.save_backup",
+            ChangeScope::OwnFiles,
+            OnResume::Rerun,
+            "Streams a snapshot of the member to `etcd.backups.dir` on the quorate server, without needing a \
+             leader. If the disk lacks space, first removes just enough backups, as `etcd.prune_backups` does. \
+             Verifies the snapshot's checksum and structure, keeps it as a backup, and removes expired backups. \
+             Only for clusters that lack the capability `read_data`.",
+        )
+        .with_args(vec![member_arg(), optional_arg("from", ArgType::Word(&["member", "endpoints"]), "Where the snapshot comes from: the `member` (default), or any voter with a leader that answers at `etcd.endpoints`, such as behind a load balancer.")])
+        .with_output(Type::record([
+            ("path", Type::Str),
+            ("revision", Type::Int),
+            ("backup_bytes", Type::Int),
+            ("removed_runs", Type::list(Type::Str)),
+            ("removed_for_space", Type::Int),
+        ]))
+        .with_backup_role(BackupRole::Store)
+        .reports_figures()
+        .with_timeout(SAVE_TIMEOUT)
     }
 
     fn runs_on_member_host(&self) -> bool {
@@ -97,12 +91,8 @@ impl Action for SaveBackup {
         Ok(Some(server_store(on)?.dir.join(".lock")))
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(save_backup(on))
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        save_backup(on).await
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {

@@ -5,10 +5,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+use async_trait::async_trait;
+
 use crate::{
-    dispatch::action::{
-        Action, ActionContext, ActionFuture, ETCD_ID_TYPE, done_without_output, member_arg,
-    },
+    dispatch::action::{Action, ActionContext, ETCD_ID_TYPE, done_without_output, member_arg},
     etcd::actions::force,
     etcd::snapshot::scratch::{POLL_INTERVAL, ScratchCopy, parse_wal_state, status_if_leader},
     host::{
@@ -34,54 +34,43 @@ const COPY_RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The `etcd.scratch_start` action.
 #[derive(Debug)]
-pub(crate) struct ScratchStart(ActionSpec);
+pub(crate) struct ScratchStart;
 
-impl ScratchStart {
-    pub(crate) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "etcd.scratch_start",
-                ChangeScope::OwnFiles,
-                OnResume::Probe,
-                "Starts etcd on a disposable copy of the member's data, in an isolated network namespace, so that the \
-                 data can be read.",
-            )
-            .needs_capabilities(&[PlatformCapability::ReadData])
-            .with_args(vec![member_arg()])
-            .with_output(Type::record([
-                ("pid", Type::Int),
-                ("endpoint", Type::Str),
-                ("cluster_id", ETCD_ID_TYPE),
-                ("revision", Type::Int),
-                ("alone", Type::Bool),
-                ("commit_index", Type::Int),
-                ("discarded", Type::Int),
-            ]))
-            .undone_by("etcd.scratch_stop")
-            .with_timeout(DATA_DIR_TIMEOUT),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for ScratchStart {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "etcd.scratch_start",
+            ChangeScope::OwnFiles,
+            OnResume::Probe,
+            "Starts etcd on a disposable copy of the member's data, in an isolated network namespace, so that the \
+             data can be read.",
+        )
+        .needs_capabilities(&[PlatformCapability::ReadData])
+        .with_args(vec![member_arg()])
+        .with_output(Type::record([
+            ("pid", Type::Int),
+            ("endpoint", Type::Str),
+            ("cluster_id", ETCD_ID_TYPE),
+            ("revision", Type::Int),
+            ("alone", Type::Bool),
+            ("commit_index", Type::Int),
+            ("discarded", Type::Int),
+        ]))
+        .undone_by("etcd.scratch_stop")
+        .with_timeout(DATA_DIR_TIMEOUT)
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(start_scratch_copy(on))
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        start_scratch_copy(on).await
     }
 
-    fn probe_effect<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, InterruptedCallStatus> {
-        Box::pin(probe_earlier_start(on))
+    async fn probe_effect(
+        &self,
+        on: ActionContext<'_>,
+        _before: &Value,
+    ) -> Result<InterruptedCallStatus, Failure> {
+        probe_earlier_start(on).await
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
@@ -96,35 +85,24 @@ impl Action for ScratchStart {
 
 /// The `etcd.scratch_stop` action.
 #[derive(Debug)]
-pub(crate) struct ScratchStop(ActionSpec);
+pub(crate) struct ScratchStop;
 
-impl ScratchStop {
-    pub(crate) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "etcd.scratch_stop",
-                ChangeScope::OwnFiles,
-                OnResume::Rerun,
-                "Stops etcd processes that run on copies of the member's data, and removes the scratch copy unless its \
-                 disk has become read-only.",
-            )
-            .needs_capabilities(&[PlatformCapability::ReadData])
-            .with_args(vec![member_arg()]),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for ScratchStop {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "etcd.scratch_stop",
+            ChangeScope::OwnFiles,
+            OnResume::Rerun,
+            "Stops etcd processes that run on copies of the member's data, and removes the scratch copy unless its \
+             disk has become read-only.",
+        )
+        .needs_capabilities(&[PlatformCapability::ReadData])
+        .with_args(vec![member_arg()])
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(stop_scratch_copy(on))
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        stop_scratch_copy(on).await
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {

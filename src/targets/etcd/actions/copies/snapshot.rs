@@ -6,12 +6,13 @@
 
 use std::{path::Path, time::Duration};
 
+use async_trait::async_trait;
 use ring::digest::{Context, SHA256};
 use tokio::io::AsyncWriteExt as _;
 
 use crate::{
     dispatch::{
-        action::{Action, ActionContext, ActionFuture, ETCD_ID_TYPE, member_arg, optional_arg},
+        action::{Action, ActionContext, ETCD_ID_TYPE, member_arg, optional_arg},
         progress::ByteProgress,
     },
     etcd::{
@@ -21,7 +22,6 @@ use crate::{
     host::{
         process::command::DATA_DIR_TIMEOUT,
         storage::{
-            copy::hex,
             files::{self, run_blocking},
             paths::MemberRunPaths,
             v2_keys::has_v2_keys,
@@ -52,46 +52,35 @@ const CHECKSUM_BYTES: usize = 32;
 
 /// The `etcd.snapshot` action.
 #[derive(Debug)]
-pub(crate) struct TakeSnapshot(ActionSpec);
+pub(crate) struct TakeSnapshot;
 
-impl TakeSnapshot {
-    pub(crate) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "etcd.snapshot",
-                ChangeScope::OwnFiles,
-                OnResume::Rerun,
-                "Takes a snapshot through the member's API, without needing a leader, and verifies it.",
-            )
-            .needs_capabilities(&[PlatformCapability::ReadData])
-            .with_args(vec![
-                member_arg(),
-                optional_arg(
-                    "of",
-                    ArgType::Word(&["member", "scratch"]),
-                    "The source of the snapshot: `member` (default) or its `scratch` copy.",
-                ),
-            ])
-            .with_output(snapshot_output_type())
-            .with_timeout(DATA_DIR_TIMEOUT)
-            .leaves_files(RetainedFileKind::Copy)
-            .reports_data_size_in("bytes")
-            .with_role(Role::Snapshot),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for TakeSnapshot {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "etcd.snapshot",
+            ChangeScope::OwnFiles,
+            OnResume::Rerun,
+            "Takes a snapshot through the member's API, without needing a leader, and verifies it.",
+        )
+        .needs_capabilities(&[PlatformCapability::ReadData])
+        .with_args(vec![
+            member_arg(),
+            optional_arg(
+                "of",
+                ArgType::Word(&["member", "scratch"]),
+                "The source of the snapshot: `member` (default) or its `scratch` copy.",
+            ),
+        ])
+        .with_output(snapshot_output_type())
+        .with_timeout(DATA_DIR_TIMEOUT)
+        .leaves_files(RetainedFileKind::Copy)
+        .reports_data_size_in("bytes")
+        .with_role(Role::Snapshot)
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(take_snapshot(on))
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        take_snapshot(on).await
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
@@ -351,7 +340,7 @@ impl StreamChecksum {
     fn verify(self) -> Option<String> {
         let mut whole = self.body.clone();
         whole.update(&self.tail);
-        (self.body.finish().as_ref() == self.tail.as_slice()).then(|| hex(whole.finish().as_ref()))
+        (self.body.finish().as_ref() == self.tail.as_slice()).then(|| hex::encode(whole.finish()))
     }
 }
 
@@ -374,7 +363,7 @@ mod tests {
         let mut stream = vec![7_u8; 200];
         let trailer = Sha256::digest(&stream);
         stream.extend_from_slice(&trailer);
-        let whole = hex(&Sha256::digest(&stream));
+        let whole = hex::encode(Sha256::digest(&stream));
         for size in [1, 31, 32, 200, 1000] {
             assert_eq!(verify_in_chunks(&stream, size).as_ref(), Some(&whole), "{size}");
         }

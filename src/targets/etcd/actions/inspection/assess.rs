@@ -1,61 +1,50 @@
 //! `etcd.assess`, which probes the cluster and records the readings in the journal.
 
+use async_trait::async_trait;
+
 use crate::{
     Depth,
-    dispatch::action::{Action, ActionContext, ActionFuture, empty_output},
+    dispatch::action::{Action, ActionContext, empty_output},
     etcd::probe::{self, connections::ProbeConnections, unresponsive::UnresponsiveSet},
 };
 use quorate_domain::{
     base::time::Time,
     rules::{
-        action::{ActionSpec, CallSuccess, ChangeScope, OnResume},
+        action::{ActionSpec, CallSuccess, ChangeScope, Failure, OnResume},
         expr::{Type, Value},
     },
 };
 
 /// The `etcd.assess` action.
 #[derive(Debug)]
-pub(crate) struct AssessCluster(ActionSpec);
+pub(crate) struct AssessCluster;
 
-impl AssessCluster {
-    pub(crate) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "etcd.assess",
-                ChangeScope::Nothing,
-                OnResume::Rerun,
-                "Probes every member through every source and records the readings in the journal.",
-            )
-            // The output holds only the raw readings. Playbooks get the verdict from the engine's `etcd` variable.
-            .with_output(Type::Any),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for AssessCluster {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "etcd.assess",
+            ChangeScope::Nothing,
+            OnResume::Rerun,
+            "Probes every member through every source and records the readings in the journal.",
+        )
+        // The output holds only the raw readings. Playbooks get the verdict from the engine's `etcd` variable.
+        .with_output(Type::Any)
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let connections = ProbeConnections::new(&on.cluster.etcd);
-            let evidence = probe::probe_cluster(
-                on.cluster,
-                Depth::Full,
-                &UnresponsiveSet::default(),
-                &connections,
-                &wall_clock_now,
-            )
-            .await;
-            let json = serde_json::to_value(&evidence).unwrap_or_default();
-            let evidence = Value::from_json(&json).unwrap_or_else(empty_output);
-            Ok(CallSuccess { output: Value::map([("evidence", evidence)]), changed: false })
-        })
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let connections = ProbeConnections::new(&on.cluster.etcd);
+        let evidence = probe::probe_cluster(
+            on.cluster,
+            Depth::Full,
+            &UnresponsiveSet::default(),
+            &connections,
+            &wall_clock_now,
+        )
+        .await;
+        let json = serde_json::to_value(&evidence).unwrap_or_default();
+        let evidence = Value::from_json(&json).unwrap_or_else(empty_output);
+        Ok(CallSuccess { output: Value::map([("evidence", evidence)]), changed: false })
     }
 }
 

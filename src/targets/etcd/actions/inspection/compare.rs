@@ -6,11 +6,12 @@
 
 use std::collections::BTreeSet;
 
+use async_trait::async_trait;
 use etcd_client::{GetOptions, KeyValue, SortOrder, SortTarget};
 use futures::future::join_all;
 
 use crate::{
-    dispatch::action::{Action, ActionContext, ActionFuture, ETCD_ID_TYPE, optional_arg},
+    dispatch::action::{Action, ActionContext, ETCD_ID_TYPE, optional_arg},
     etcd::client::{
         EtcdCallError, EtcdConnection, RAFT_CALL_TIMEOUT, call_with_timeout,
         endpoint_choice::connect_to_leader_or_voter,
@@ -47,67 +48,56 @@ struct MemberHashResult {
 
 /// The `etcd.compare` action.
 #[derive(Debug)]
-pub(crate) struct CompareMembers(ActionSpec);
+pub(crate) struct CompareMembers;
 
-impl CompareMembers {
-    pub(crate) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "etcd.compare",
-                ChangeScope::Nothing,
-                OnResume::Rerun,
-                "Checks that the members hold the same data. Compares the hash of all keys at one revision, the \
-                 cluster and member IDs, and one key read from each member's local store.",
-            )
-            .with_args(vec![
-                optional_arg(
-                    "cluster_id",
-                    ArgType::Id,
-                    "The cluster ID that every member must report.",
-                ),
-                optional_arg(
-                    "ids",
-                    ArgType::List(Box::new(ArgType::Id)),
-                    "The expected member IDs of all voters.",
-                ),
-                optional_arg(
-                    "members",
-                    ArgType::List(Box::new(ArgType::Member)),
-                    "The members to compare. Defaults to all voters.",
-                ),
-                optional_arg(
-                    "sentinel_on",
-                    ArgType::Member,
-                    "The member that must serve a test key from its local store. Defaults to every voter except the \
-                     leader.",
-                ),
-            ])
-            .with_output(Type::record([
-                ("equal", Type::Bool),
-                ("revision", Type::Int),
-                ("hashes", Type::map(Type::Int)),
-                ("cluster_ids", Type::list(ETCD_ID_TYPE)),
-                ("ids", Type::list(ETCD_ID_TYPE)),
-                ("sentinel_read", Type::Bool),
-            ]))
-            .verifies_equal_data()
-            .with_timeout(DATA_DIR_TIMEOUT)
-            .with_role(Role::Compare),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for CompareMembers {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "etcd.compare",
+            ChangeScope::Nothing,
+            OnResume::Rerun,
+            "Checks that the members hold the same data. Compares the hash of all keys at one revision, the \
+             cluster and member IDs, and one key read from each member's local store.",
+        )
+        .with_args(vec![
+            optional_arg(
+                "cluster_id",
+                ArgType::Id,
+                "The cluster ID that every member must report.",
+            ),
+            optional_arg(
+                "ids",
+                ArgType::List(Box::new(ArgType::Id)),
+                "The expected member IDs of all voters.",
+            ),
+            optional_arg(
+                "members",
+                ArgType::List(Box::new(ArgType::Member)),
+                "The members to compare. Defaults to all voters.",
+            ),
+            optional_arg(
+                "sentinel_on",
+                ArgType::Member,
+                "The member that must serve a test key from its local store. Defaults to every voter except the \
+                 leader.",
+            ),
+        ])
+        .with_output(Type::record([
+            ("equal", Type::Bool),
+            ("revision", Type::Int),
+            ("hashes", Type::map(Type::Int)),
+            ("cluster_ids", Type::list(ETCD_ID_TYPE)),
+            ("ids", Type::list(ETCD_ID_TYPE)),
+            ("sentinel_read", Type::Bool),
+        ]))
+        .verifies_equal_data()
+        .with_timeout(DATA_DIR_TIMEOUT)
+        .with_role(Role::Compare)
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(compare_members(on))
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        compare_members(on).await
     }
 }
 

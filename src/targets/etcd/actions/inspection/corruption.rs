@@ -3,10 +3,11 @@
 //! `etcd.compare` hashes every member at the leader's revision. Here the leader may be the corrupt member, so each
 //! voter is hashed at its own latest revision. A `CORRUPT` alarm blocks writes and compactions, which keeps it stable.
 
+use async_trait::async_trait;
 use futures::future::join_all;
 
 use crate::{
-    dispatch::action::{Action, ActionContext, ActionFuture},
+    dispatch::action::{Action, ActionContext},
     etcd::actions::compare::member_client_url,
     etcd::client::{
         EtcdCallError, EtcdConnection, RAFT_CALL_TIMEOUT,
@@ -30,40 +31,27 @@ use quorate_domain::{
 
 /// The `etcd.find_corrupt` action.
 #[derive(Debug)]
-pub(crate) struct FindCorruptMember(ActionSpec);
+pub(crate) struct FindCorruptMember;
 
-impl FindCorruptMember {
-    pub(crate) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "etcd.find_corrupt",
-                ChangeScope::Nothing,
-                OnResume::Rerun,
-                "Hashes every voter's keys twice. `member` is the only voter that differs from a majority, or empty \
-                 if all agree. Fails if there is no majority, several voters differ, or the one that differs has a \
-                 higher revision. `hashes` describes the readings.",
-            )
-            .with_output(Type::record([("member", Type::Str), ("hashes", Type::Str)]))
-            .with_timeout(DATA_DIR_TIMEOUT)
-            .with_role(Role::FindCorrupt),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for FindCorruptMember {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "etcd.find_corrupt",
+            ChangeScope::Nothing,
+            OnResume::Rerun,
+            "Hashes every voter's keys twice. `member` is the only voter that differs from a majority, or empty \
+             if all agree. Fails if there is no majority, several voters differ, or the one that differs has a \
+             higher revision. `hashes` describes the readings.",
+        )
+        .with_output(Type::record([("member", Type::Str), ("hashes", Type::Str)]))
+        .with_timeout(DATA_DIR_TIMEOUT)
+        .with_role(Role::FindCorrupt)
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let first = hash_voters(on).await?;
-            judge_hashes(&first, &hash_voters(on).await?)
-        })
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let first = hash_voters(on).await?;
+        judge_hashes(&first, &hash_voters(on).await?)
     }
 
     fn equivalent_commands(&self, _on: ActionContext<'_>) -> Vec<String> {

@@ -1,10 +1,11 @@
 //! `etcd.compare_hashes`, which finds the voters that a backup must not come from.
 
+use async_trait::async_trait;
 use futures::future::join_all;
 
 use crate::{
     BRIEF_PROBE_TIMEOUT,
-    dispatch::action::{Action, ActionContext, ActionFuture, ETCD_ID_TYPE, optional_arg},
+    dispatch::action::{Action, ActionContext, ETCD_ID_TYPE, optional_arg},
     etcd::actions::compare::member_client_url,
     etcd::{
         client::{EtcdConnection, RAFT_CALL_TIMEOUT, endpoint_choice::connect_to_leader_or_voter},
@@ -33,47 +34,36 @@ use quorate_domain::{
 
 /// The `etcd.compare_hashes` action.
 #[derive(Debug)]
-pub(crate) struct CompareHashes(ActionSpec);
+pub(crate) struct CompareHashes;
 
-impl CompareHashes {
-    pub(crate) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "etcd.compare_hashes",
-                ChangeScope::Nothing,
-                OnResume::Rerun,
-                "Hashes the keys of every answering voter at one revision, also while clients write. If a majority \
-                 agrees, `excluded` lists the other voters, and those with different data raise the warning \
-                 `diverged`. Fails if the voters differ and no majority agrees. If too few answer, `compared` is false.",
-            )
-            .with_args(vec![optional_arg(
-                "ignore",
-                ArgType::List(Box::new(ArgType::Member)),
-                "Voters that are neither hashed nor counted, because their data is known to be wrong.",
-            )])
-            .with_output(Type::record([
-                ("compared", Type::Bool),
-                ("excluded", Type::list(Type::Str)),
-                ("divergent_ids", Type::list(ETCD_ID_TYPE)),
-                ("warning", Type::Str),
-            ]))
-            .with_timeout(DATA_DIR_TIMEOUT)
-.with_role(Role::FindDivergent),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for CompareHashes {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "etcd.compare_hashes",
+            ChangeScope::Nothing,
+            OnResume::Rerun,
+            "Hashes the keys of every answering voter at one revision, also while clients write. If a majority \
+             agrees, `excluded` lists the other voters, and those with different data raise the warning \
+             `diverged`. Fails if the voters differ and no majority agrees. If too few answer, `compared` is false.",
+        )
+        .with_args(vec![optional_arg(
+            "ignore",
+            ArgType::List(Box::new(ArgType::Member)),
+            "Voters that are neither hashed nor counted, because their data is known to be wrong.",
+        )])
+        .with_output(Type::record([
+            ("compared", Type::Bool),
+            ("excluded", Type::list(Type::Str)),
+            ("divergent_ids", Type::list(ETCD_ID_TYPE)),
+            ("warning", Type::Str),
+        ]))
+        .with_timeout(DATA_DIR_TIMEOUT)
+.with_role(Role::FindDivergent)
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(compare_hashes(on))
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        compare_hashes(on).await
     }
 
     fn equivalent_commands(&self, _on: ActionContext<'_>) -> Vec<String> {

@@ -2,10 +2,11 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
+use async_trait::async_trait;
 use etcd_client::GetOptions;
 
 use crate::{
-    dispatch::action::{Action, ActionContext, ActionFuture, member_arg},
+    dispatch::action::{Action, ActionContext, member_arg},
     etcd::client::{EtcdCallError, EtcdConnection, RAFT_CALL_TIMEOUT, call_with_timeout},
     host::process::command::DATA_DIR_TIMEOUT,
 };
@@ -43,36 +44,25 @@ const PREFIXES_SHOWN: usize = 5;
 
 /// The `etcd.key_usage` action.
 #[derive(Debug)]
-pub(crate) struct ReadKeyUsage(ActionSpec);
+pub(crate) struct ReadKeyUsage;
 
-impl ReadKeyUsage {
-    pub(crate) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "etcd.key_usage",
-                ChangeScope::Nothing,
-                OnResume::Rerun,
-                "Reads all live keys from the member, a page at a time. `bytes` estimates the space that they take without history, \
-                 and `largest` names the five largest prefixes. No value is kept.",
-            )
-            .with_args(vec![member_arg()])
-            .with_output(Type::record([("bytes", Type::Int), ("largest", Type::Str)]))
-            .with_timeout(DATA_DIR_TIMEOUT),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for ReadKeyUsage {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "etcd.key_usage",
+            ChangeScope::Nothing,
+            OnResume::Rerun,
+            "Reads all live keys from the member, a page at a time. `bytes` estimates the space that they take without history, \
+             and `largest` names the five largest prefixes. No value is kept.",
+        )
+        .with_args(vec![member_arg()])
+        .with_output(Type::record([("bytes", Type::Int), ("largest", Type::Str)]))
+        .with_timeout(DATA_DIR_TIMEOUT)
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(read_key_usage(on))
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        read_key_usage(on).await
     }
 }
 

@@ -6,10 +6,11 @@
 use quorate_domain::{inventory::platform::PlatformCapability, safety::Role};
 use std::time::{Duration, Instant};
 
+use async_trait::async_trait;
 use rustix::process::Signal;
 
 use crate::{
-    dispatch::action::{Action, ActionContext, ActionFuture, member_arg},
+    dispatch::action::{Action, ActionContext, member_arg},
     host::{
         process,
         service::{
@@ -29,48 +30,35 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// `host.service.kill`.
 #[derive(Debug)]
-pub(in crate::host::actions) struct KillMember(ActionSpec);
+pub(in crate::host::actions) struct KillMember;
 
-impl KillMember {
-    pub(in crate::host::actions) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "host.service.kill",
-                ChangeScope::Service,
-                OnResume::Rerun,
-                "Kills a hung member with SIGKILL. A member that is not hung is left for host.service.stop and \
-                 reported as `spared`.",
-            )
-            .needs_capabilities(&[PlatformCapability::ControlMembers, PlatformCapability::HostAccess])
-            .with_args(vec![member_arg()])
-            .with_output(Type::record([("spared", Type::Bool)]))
-            .undone_by("host.service.start")
-            .quiesces_member()
-            .fences_member()
-            .with_role(Role::Stop),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for KillMember {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "host.service.kill",
+            ChangeScope::Service,
+            OnResume::Rerun,
+            "Kills a hung member with SIGKILL. A member that is not hung is left for host.service.stop and \
+             reported as `spared`.",
+        )
+        .needs_capabilities(&[PlatformCapability::ControlMembers, PlatformCapability::HostAccess])
+        .with_args(vec![member_arg()])
+        .with_output(Type::record([("spared", Type::Bool)]))
+        .undone_by("host.service.start")
+        .quiesces_member()
+        .fences_member()
+        .with_role(Role::Stop)
     }
 
-    fn read_before_state<'a>(&'a self, on: ActionContext<'a>) -> ActionFuture<'a, Value> {
-        Box::pin(async move {
-            Ok(Value::map(process_journal_fields(
-                running_process(on.member()?, STATUS_TIMEOUT).await?.as_ref(),
-            )))
-        })
+    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
+        Ok(Value::map(process_journal_fields(
+            running_process(on.member()?, STATUS_TIMEOUT).await?.as_ref(),
+        )))
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(kill(on))
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        kill(on).await
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {

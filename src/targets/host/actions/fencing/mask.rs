@@ -4,8 +4,10 @@
 //! With custom commands, only the `is_masked` command can detect an operator's mask. If a run has to remove such a
 //! mask, as with systemd, it writes a marker file and restores the mask later.
 
+use async_trait::async_trait;
+
 use crate::{
-    dispatch::action::{Action, ActionContext, ActionFuture, member_arg, optional_arg},
+    dispatch::action::{Action, ActionContext, member_arg, optional_arg},
     host::{
         actions::data::restored,
         service::{
@@ -209,24 +211,19 @@ const PEER_RESPONSE_VALUES: [(&str, PeerResponseKind); 5] = [
 /// The key under which the state read before the action (`before`) says whether the member was masked.
 const MASKED_KEY: &str = "masked";
 
+#[async_trait]
 impl Action for MaskMember {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        self.0.clone()
     }
 
-    fn read_before_state<'a>(&'a self, on: ActionContext<'a>) -> ActionFuture<'a, Value> {
-        Box::pin(async move {
-            let masked = is_masked_or_blocked(&on.member()?.service, STATUS_TIMEOUT).await?;
-            Ok(Value::map(masked.map(|masked| (MASKED_KEY, Value::Bool(masked)))))
-        })
+    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
+        let masked = is_masked_or_blocked(&on.member()?.service, STATUS_TIMEOUT).await?;
+        Ok(Value::map(masked.map(|masked| (MASKED_KEY, Value::Bool(masked)))))
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(self.run(on, before))
+    async fn act(&self, on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
+        self.run(on, before).await
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {

@@ -6,8 +6,10 @@
 
 use std::time::{Duration, Instant};
 
+use async_trait::async_trait;
+
 use crate::{
-    dispatch::action::{Action, ActionContext, ActionFuture, member_arg},
+    dispatch::action::{Action, ActionContext, member_arg},
     host::{
         connections::close,
         process::{self, stop_marker},
@@ -40,59 +42,44 @@ pub(in crate::host::actions) const ENDED_BY_VALUES: &[&str] = &["term", "crash",
 
 /// `host.service.stop`.
 #[derive(Debug)]
-pub(in crate::host::actions) struct StopMember(ActionSpec);
+pub(in crate::host::actions) struct StopMember;
 
-impl StopMember {
-    pub(in crate::host::actions) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "host.service.stop",
-                ChangeScope::Service,
-                OnResume::Probe,
-                "Stops the member with SIGTERM, never SIGKILL. Closes connections that block its shutdown and verifies \
-                 that its process has exited.",
-            )
-            .needs_capabilities(&[PlatformCapability::ControlMembers, PlatformCapability::HostAccess])
-            .with_args(vec![member_arg()])
-            .with_output(Type::record([("pid", Type::Int), ("ended_by", Type::Word(ENDED_BY_VALUES))]))
-            .undone_by("host.service.start")
-            .quiesces_member()
-            .fences_member()
-            // A second stop request is harmless.
-            .safe_to_repeat()
-            .with_timeout(Duration::from_secs(90))
-            .with_role(Role::Stop),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for StopMember {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "host.service.stop",
+            ChangeScope::Service,
+            OnResume::Probe,
+            "Stops the member with SIGTERM, never SIGKILL. Closes connections that block its shutdown and verifies \
+             that its process has exited.",
+        )
+        .needs_capabilities(&[PlatformCapability::ControlMembers, PlatformCapability::HostAccess])
+        .with_args(vec![member_arg()])
+        .with_output(Type::record([("pid", Type::Int), ("ended_by", Type::Word(ENDED_BY_VALUES))]))
+        .undone_by("host.service.start")
+        .quiesces_member()
+        .fences_member()
+        // A second stop request is harmless.
+        .safe_to_repeat()
+        .with_timeout(Duration::from_secs(90))
+        .with_role(Role::Stop)
     }
 
-    fn read_before_state<'a>(&'a self, on: ActionContext<'a>) -> ActionFuture<'a, Value> {
-        Box::pin(async move {
-            Ok(Value::map(state_journal_fields(
-                &confirmed_state(on.member()?, STATUS_TIMEOUT).await?,
-            )))
-        })
+    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
+        Ok(Value::map(state_journal_fields(&confirmed_state(on.member()?, STATUS_TIMEOUT).await?)))
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(stop(on))
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        stop(on).await
     }
 
-    fn probe_effect<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        before: &'a Value,
-    ) -> ActionFuture<'a, InterruptedCallStatus> {
-        Box::pin(probe_earlier_stop(on, before, EXIT_TIMEOUT))
+    async fn probe_effect(
+        &self,
+        on: ActionContext<'_>,
+        before: &Value,
+    ) -> Result<InterruptedCallStatus, Failure> {
+        probe_earlier_stop(on, before, EXIT_TIMEOUT).await
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {

@@ -2,108 +2,104 @@
 
 use std::{collections::BTreeMap, path::PathBuf, time::Duration};
 
-use crate::{
-    dispatch::action::ActionFuture,
-    host::service::{
-        ReportedServiceState, ServiceOperation, ServiceStartSettings, platform::Platform,
-        read_mask_settings,
-    },
+use async_trait::async_trait;
+
+use crate::host::service::{
+    ReportedServiceState, ServiceOperation, ServiceStartSettings, platform::Platform,
+    read_mask_settings,
 };
-use quorate_domain::{base::id::RunId, etcd::probe::exit::MemberExit, inventory::Member};
+use quorate_domain::{
+    base::id::RunId, etcd::probe::exit::MemberExit, inventory::Member, rules::action::Failure,
+};
 
+#[async_trait]
 impl Platform for PathBuf {
-    fn query_status<'a>(
-        &'a self,
-        member: &'a Member,
+    async fn query_status(
+        &self,
+        member: &Member,
         limit: Duration,
-    ) -> ActionFuture<'a, ReportedServiceState> {
-        Box::pin(super::query_status(member, self, limit))
+    ) -> Result<ReportedServiceState, Failure> {
+        super::query_status(member, self, limit).await
     }
 
-    fn recorded_exit(&self, limit: Duration) -> ActionFuture<'_, Option<MemberExit>> {
-        Box::pin(super::recorded_exit(self, limit))
+    async fn recorded_exit(&self, limit: Duration) -> Result<Option<MemberExit>, Failure> {
+        super::recorded_exit(self, limit).await
     }
 
-    fn read_start_settings<'a>(
-        &'a self,
-        member: &'a Member,
+    async fn read_start_settings(
+        &self,
+        member: &Member,
         run: RunId,
-    ) -> ActionFuture<'a, ServiceStartSettings> {
-        Box::pin(async move {
-            let ServiceStartSettings { masked, left_by, .. } =
-                read_mask_settings(member, run).await?;
-            let own = super::read_start_settings(member, self).await.unwrap_or_default();
-            let exit_error = crate::host::node::pod::logged_etcd_exit_error().await;
-            Ok(ServiceStartSettings { masked, left_by, exit_error, ..own })
-        })
+    ) -> Result<ServiceStartSettings, Failure> {
+        let ServiceStartSettings { masked, left_by, .. } = read_mask_settings(member, run).await?;
+        let own = super::read_start_settings(member, self).await.unwrap_or_default();
+        let exit_error = crate::host::node::pod::logged_etcd_exit_error().await;
+        Ok(ServiceStartSettings { masked, left_by, exit_error, ..own })
     }
 
-    fn joins_at_next_start(&self, limit: Duration) -> ActionFuture<'_, Option<bool>> {
-        Box::pin(super::read_manifest_folder(self, limit, |folder| {
+    async fn joins_at_next_start(&self, limit: Duration) -> Result<Option<bool>, Failure> {
+        super::read_manifest_folder(self, limit, |folder| {
             Ok(folder.read_original()?.joins_cluster())
-        }))
+        })
+        .await
     }
 
-    fn force_new_cluster_source(&self) -> ActionFuture<'_, Option<String>> {
-        Box::pin(super::force_new_cluster_source(self))
+    async fn force_new_cluster_source(&self) -> Result<Option<String>, Failure> {
+        super::force_new_cluster_source(self).await
     }
 
-    fn check_manageable<'a>(
-        &'a self,
-        _member: &'a Member,
-        limit: Duration,
-    ) -> ActionFuture<'a, String> {
-        Box::pin(async move { super::check_manageable(self, limit).await.map(|()| String::new()) })
+    async fn check_manageable(&self, _member: &Member, limit: Duration) -> Result<String, Failure> {
+        super::check_manageable(self, limit).await.map(|()| String::new())
     }
 
-    fn start_obstacle(&self) -> ActionFuture<'_, Option<String>> {
-        Box::pin(async { Ok(super::start_obstacle().await) })
+    async fn start_obstacle(&self) -> Result<Option<String>, Failure> {
+        Ok(super::start_obstacle().await)
     }
 
-    fn start<'a>(
-        &'a self,
-        member: &'a Member,
-        args: &'a BTreeMap<String, String>,
+    async fn start(
+        &self,
+        member: &Member,
+        args: &BTreeMap<String, String>,
         _limit: Duration,
-    ) -> ActionFuture<'a, ()> {
-        Box::pin(super::start(member, self, args))
+    ) -> Result<(), Failure> {
+        super::start(member, self, args).await
     }
 
-    fn stop<'a>(&'a self, member: &'a Member) -> ActionFuture<'a, bool> {
-        Box::pin(async move { super::stop(member, self).await.map(|()| true) })
+    async fn stop(&self, member: &Member) -> Result<bool, Failure> {
+        super::stop(member, self).await.map(|()| true)
     }
 
-    fn set_args<'a>(
-        &'a self,
-        member: &'a Member,
-        args: &'a BTreeMap<String, String>,
-    ) -> ActionFuture<'a, bool> {
-        Box::pin(super::set_args(member, self, args))
+    async fn set_args(
+        &self,
+        member: &Member,
+        args: &BTreeMap<String, String>,
+    ) -> Result<bool, Failure> {
+        super::set_args(member, self, args).await
     }
 
-    fn mask<'a>(
-        &'a self,
-        _member: &'a Member,
+    async fn mask(
+        &self,
+        _member: &Member,
         masked: Option<bool>,
         run: RunId,
-    ) -> ActionFuture<'a, bool> {
-        Box::pin(async move { Ok(super::mask(self, run).await? && masked != Some(true)) })
+    ) -> Result<bool, Failure> {
+        Ok(super::mask(self, run).await? && masked != Some(true))
     }
 
-    fn unmask<'a>(&'a self, _member: &'a Member, _masked: Option<bool>) -> ActionFuture<'a, bool> {
-        Box::pin(super::unmask(self))
+    async fn unmask(&self, _member: &Member, _masked: Option<bool>) -> Result<bool, Failure> {
+        super::unmask(self).await
     }
 
-    fn is_masked_or_blocked(&self, limit: Duration) -> ActionFuture<'_, Option<bool>> {
-        Box::pin(async move { super::is_masked(self, limit).await.map(Some) })
+    async fn is_masked_or_blocked(&self, limit: Duration) -> Result<Option<bool>, Failure> {
+        super::is_masked(self, limit).await.map(Some)
     }
 
-    fn blocking_run(&self) -> ActionFuture<'_, Option<String>> {
-        Box::pin(super::blocking_run(self))
+    async fn blocking_run(&self) -> Result<Option<String>, Failure> {
+        super::blocking_run(self).await
     }
 
-    fn remove_run_leftovers(&self) -> ActionFuture<'_, Option<String>> {
-        Box::pin(super::remove_leftover_mask(self))
+    async fn remove_run_leftovers(&self) -> Result<Option<String>, Failure> {
+        super::remove_leftover_mask(self).await
     }
 
     fn manual_command(&self, verb: ServiceOperation) -> Option<String> {
@@ -114,7 +110,7 @@ impl Platform for PathBuf {
         format!("in the command in {} (this restarts the member)", self.display())
     }
 
-    fn not_running_suffix(&self) -> ActionFuture<'_, String> {
-        Box::pin(async { Ok(super::not_running_suffix().await) })
+    async fn not_running_suffix(&self) -> Result<String, Failure> {
+        Ok(super::not_running_suffix().await)
     }
 }

@@ -2,16 +2,15 @@
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
+use async_trait::async_trait;
+
 use super::next_start::UnitStartConfig;
-use crate::{
-    dispatch::action::ActionFuture,
-    host::{
-        service::{
-            ReportedServiceState, ServiceOperation, ServiceStartSettings,
-            platform::{CertAndKey, Platform},
-        },
-        storage::{files, mounts},
+use crate::host::{
+    service::{
+        ReportedServiceState, ServiceOperation, ServiceStartSettings,
+        platform::{CertAndKey, Platform},
     },
+    storage::{files, mounts},
 };
 use quorate_domain::{
     base::id::{MemberName, RunId},
@@ -20,6 +19,7 @@ use quorate_domain::{
     rules::action::Failure,
 };
 
+#[async_trait]
 impl Platform for SystemdUnit {
     fn tracks_processes(&self) -> bool {
         true
@@ -37,147 +37,141 @@ impl Platform for SystemdUnit {
         true
     }
 
-    fn query_status<'a>(
-        &'a self,
-        _member: &'a Member,
+    async fn query_status(
+        &self,
+        _member: &Member,
         limit: Duration,
-    ) -> ActionFuture<'a, ReportedServiceState> {
-        Box::pin(super::query_status(self, limit))
+    ) -> Result<ReportedServiceState, Failure> {
+        super::query_status(self, limit).await
     }
 
-    fn query_status_cached<'a>(
-        &'a self,
-        _member: &'a Member,
+    async fn query_status_cached(
+        &self,
+        _member: &Member,
         limit: Duration,
-    ) -> ActionFuture<'a, ReportedServiceState> {
-        Box::pin(super::query_status_cached(self, limit))
+    ) -> Result<ReportedServiceState, Failure> {
+        super::query_status_cached(self, limit).await
     }
 
-    fn processes(&self) -> ActionFuture<'_, Vec<u32>> {
-        Box::pin(super::processes(self))
+    async fn processes(&self) -> Result<Vec<u32>, Failure> {
+        super::processes(self).await
     }
 
-    fn was_restarted(&self) -> ActionFuture<'_, bool> {
-        Box::pin(async move { Ok(super::was_restarted(self).await) })
+    async fn was_restarted(&self) -> Result<bool, Failure> {
+        Ok(super::was_restarted(self).await)
     }
 
-    fn recorded_exit(&self, limit: Duration) -> ActionFuture<'_, Option<MemberExit>> {
-        Box::pin(async move { Ok(super::read_unit_properties(self, limit).await?.recorded_exit()) })
+    async fn recorded_exit(&self, limit: Duration) -> Result<Option<MemberExit>, Failure> {
+        Ok(super::read_unit_properties(self, limit).await?.recorded_exit())
     }
 
-    fn read_start_settings<'a>(
-        &'a self,
-        member: &'a Member,
+    async fn read_start_settings(
+        &self,
+        member: &Member,
         run: RunId,
-    ) -> ActionFuture<'a, ServiceStartSettings> {
-        Box::pin(super::read_start_settings(self, member, run))
+    ) -> Result<ServiceStartSettings, Failure> {
+        super::read_start_settings(self, member, run).await
     }
 
-    fn joins_at_next_start(&self, limit: Duration) -> ActionFuture<'_, Option<bool>> {
-        Box::pin(async move {
-            let shown = super::read_unit_properties(self, limit).await?;
-            let at = Path::new("/etc/systemd/system").join(shown.id());
-            let read = move |_: &_| Ok(UnitStartConfig::from_properties(shown, "").joins_cluster());
-            files::blocking_read_with_timeout(&at, limit, read).await
-        })
+    async fn joins_at_next_start(&self, limit: Duration) -> Result<Option<bool>, Failure> {
+        let shown = super::read_unit_properties(self, limit).await?;
+        let at = Path::new("/etc/systemd/system").join(shown.id());
+        let read = move |_: &_| Ok(UnitStartConfig::from_properties(shown, "").joins_cluster());
+        files::blocking_read_with_timeout(&at, limit, read).await
     }
 
-    fn force_new_cluster_source(&self) -> ActionFuture<'_, Option<String>> {
-        Box::pin(super::force_new_cluster_source(self))
+    async fn force_new_cluster_source(&self) -> Result<Option<String>, Failure> {
+        super::force_new_cluster_source(self).await
     }
 
-    fn unloaded_force_source(&self) -> ActionFuture<'_, Option<String>> {
-        Box::pin(super::unloaded_force_source(self))
+    async fn unloaded_force_source(&self) -> Result<Option<String>, Failure> {
+        super::unloaded_force_source(self).await
     }
 
-    fn peer_cert_and_key<'a>(&'a self, member: &'a Member) -> ActionFuture<'a, Option<CertAndKey>> {
-        Box::pin(super::peer_cert_and_key(self, member))
+    async fn peer_cert_and_key(&self, member: &Member) -> Result<Option<CertAndKey>, Failure> {
+        super::peer_cert_and_key(self, member).await
     }
 
-    fn check_manageable<'a>(
-        &'a self,
-        member: &'a Member,
+    async fn check_manageable(&self, member: &Member, limit: Duration) -> Result<String, Failure> {
+        super::check_manageable(self, member, limit).await
+    }
+
+    async fn start(
+        &self,
+        _member: &Member,
+        args: &BTreeMap<String, String>,
         limit: Duration,
-    ) -> ActionFuture<'a, String> {
-        Box::pin(super::check_manageable(self, member, limit))
+    ) -> Result<(), Failure> {
+        super::start(self, args, limit).await
     }
 
-    fn start<'a>(
-        &'a self,
-        _member: &'a Member,
-        args: &'a BTreeMap<String, String>,
-        limit: Duration,
-    ) -> ActionFuture<'a, ()> {
-        Box::pin(super::start(self, args, limit))
+    async fn stop(&self, _member: &Member) -> Result<bool, Failure> {
+        super::stop(self).await.map(|()| true)
     }
 
-    fn stop<'a>(&'a self, _member: &'a Member) -> ActionFuture<'a, bool> {
-        Box::pin(async move { super::stop(self).await.map(|()| true) })
+    async fn set_args(
+        &self,
+        _member: &Member,
+        args: &BTreeMap<String, String>,
+    ) -> Result<bool, Failure> {
+        super::set_args(self, args).await
     }
 
-    fn set_args<'a>(
-        &'a self,
-        _member: &'a Member,
-        args: &'a BTreeMap<String, String>,
-    ) -> ActionFuture<'a, bool> {
-        Box::pin(super::set_args(self, args))
-    }
-
-    fn mask<'a>(
-        &'a self,
-        _member: &'a Member,
+    async fn mask(
+        &self,
+        _member: &Member,
         masked: Option<bool>,
         run: RunId,
-    ) -> ActionFuture<'a, bool> {
-        Box::pin(async move { Ok(super::mask(self, run).await? && masked != Some(true)) })
+    ) -> Result<bool, Failure> {
+        Ok(super::mask(self, run).await? && masked != Some(true))
     }
 
-    fn unmask<'a>(&'a self, _member: &'a Member, _masked: Option<bool>) -> ActionFuture<'a, bool> {
-        Box::pin(super::unmask(self))
+    async fn unmask(&self, _member: &Member, _masked: Option<bool>) -> Result<bool, Failure> {
+        super::unmask(self).await
     }
 
-    fn is_masked_or_blocked(&self, limit: Duration) -> ActionFuture<'_, Option<bool>> {
-        Box::pin(async move { super::is_masked_or_blocked(self, limit).await.map(Some) })
+    async fn is_masked_or_blocked(&self, limit: Duration) -> Result<Option<bool>, Failure> {
+        super::is_masked_or_blocked(self, limit).await.map(Some)
     }
 
-    fn is_blocked(&self) -> ActionFuture<'_, bool> {
-        Box::pin(super::is_blocked(self))
+    async fn is_blocked(&self) -> Result<bool, Failure> {
+        super::is_blocked(self).await
     }
 
-    fn is_stopped_and_blocked(&self) -> ActionFuture<'_, bool> {
-        Box::pin(super::is_stopped_and_blocked(self))
+    async fn is_stopped_and_blocked(&self) -> Result<bool, Failure> {
+        super::is_stopped_and_blocked(self).await
     }
 
-    fn blocking_run(&self) -> ActionFuture<'_, Option<String>> {
-        Box::pin(super::blocking_run(self))
+    async fn blocking_run(&self) -> Result<Option<String>, Failure> {
+        super::blocking_run(self).await
     }
 
-    fn remove_own_block(&self, run: RunId) -> ActionFuture<'_, bool> {
-        Box::pin(super::remove_own_block(self, run))
+    async fn remove_own_block(&self, run: RunId) -> Result<bool, Failure> {
+        super::remove_own_block(self, run).await
     }
 
-    fn remove_run_leftovers(&self) -> ActionFuture<'_, Option<String>> {
-        Box::pin(super::remove_run_leftovers(self))
+    async fn remove_run_leftovers(&self) -> Result<Option<String>, Failure> {
+        super::remove_run_leftovers(self).await
     }
 
-    fn is_manually_masked(&self) -> ActionFuture<'_, bool> {
-        Box::pin(super::is_manually_masked(self))
+    async fn is_manually_masked(&self) -> Result<bool, Failure> {
+        super::is_manually_masked(self).await
     }
 
-    fn replace_mask_with_block(&self, run: RunId) -> ActionFuture<'_, ()> {
-        Box::pin(super::replace_mask_with_block(self, run))
+    async fn replace_mask_with_block(&self, run: RunId) -> Result<(), Failure> {
+        super::replace_mask_with_block(self, run).await
     }
 
-    fn restore_manual_mask(&self, and_ours: Option<RunId>) -> ActionFuture<'_, ()> {
-        Box::pin(super::mask_persistently(self, and_ours))
+    async fn restore_manual_mask(&self, and_ours: Option<RunId>) -> Result<(), Failure> {
+        super::mask_persistently(self, and_ours).await
     }
 
-    fn data_dir_mismatch<'a>(&'a self, member: &'a Member) -> ActionFuture<'a, Option<String>> {
-        Box::pin(super::data_dir_mismatch(self, member))
+    async fn data_dir_mismatch(&self, member: &Member) -> Result<Option<String>, Failure> {
+        super::data_dir_mismatch(self, member).await
     }
 
-    fn make_data_dir<'a>(&'a self, member: &'a Member) -> ActionFuture<'a, ()> {
-        Box::pin(create_member_dirs(self, member))
+    async fn make_data_dir(&self, member: &Member) -> Result<(), Failure> {
+        create_member_dirs(self, member).await
     }
 
     fn manual_command(&self, verb: ServiceOperation) -> Option<String> {
@@ -192,8 +186,8 @@ impl Platform for SystemdUnit {
         )
     }
 
-    fn not_running_suffix(&self) -> ActionFuture<'_, String> {
-        Box::pin(async move { Ok(super::not_running_suffix(self).await) })
+    async fn not_running_suffix(&self) -> Result<String, Failure> {
+        Ok(super::not_running_suffix(self).await)
     }
 
     fn pid_source(&self, name: &MemberName) -> (String, &'static str) {

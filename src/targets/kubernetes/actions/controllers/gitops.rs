@@ -4,11 +4,12 @@
 //! found, the run is refused. Argo CD before version 3 uses a label that Helm charts also set, so the label is trusted
 //! only if an application of that name lists the workload.
 
+use async_trait::async_trait;
 use serde_json::Value as Json;
 
 use super::marks::{SUSPEND_MARKER, remove_pause_markers, set_pause_markers};
 use crate::{
-    dispatch::action::{Action, ActionContext, ActionFuture, done_without_output},
+    dispatch::action::{Action, ActionContext, done_without_output},
     kubernetes::{
         actions::{
             nodes::subject::{FetchedObject, annotation},
@@ -200,52 +201,36 @@ impl GitOpsDeployerKind {
 
 /// The `kubernetes.pause_gitops` action.
 #[derive(Debug)]
-pub(in crate::kubernetes::actions) struct PauseGitOps(ActionSpec);
+pub(in crate::kubernetes::actions) struct PauseGitOps;
 
-impl PauseGitOps {
-    pub(in crate::kubernetes::actions) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "kubernetes.pause_gitops",
-                ChangeScope::Nodes,
-                OnResume::Rerun,
-                "Pauses the Argo CD or Flux object that deploys a workload. Fails if that object is currently \
-                 reconciling or cannot be found.",
-            )
-            .with_args(workload::workload_args())
-            .with_output(Type::record([("paused", Type::list(Type::Str))]))
-            .undone_by("kubernetes.resume_gitops")
-            .needs_permissions(REQUIRED_PERMISSIONS),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for PauseGitOps {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "kubernetes.pause_gitops",
+            ChangeScope::Nodes,
+            OnResume::Rerun,
+            "Pauses the Argo CD or Flux object that deploys a workload. Fails if that object is currently \
+             reconciling or cannot be found.",
+        )
+        .with_args(workload::workload_args())
+        .with_output(Type::record([("paused", Type::list(Type::Str))]))
+        .undone_by("kubernetes.resume_gitops")
+        .needs_permissions(REQUIRED_PERMISSIONS)
     }
 
     fn is_retried_during_api_outage(&self) -> bool {
         true
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let (_, workload) =
-                get_from_any_server(on.cluster, &workload::api_path(on.call)?).await?;
-            let mut paused = Vec::new();
-            for deployer in &DEPLOYERS {
-                paused.extend(
-                    deployer.pause(on, &workload).await?.then(|| Value::str(deployer.name)),
-                );
-            }
-            let changed = !paused.is_empty();
-            Ok(CallSuccess { output: Value::map([("paused", Value::list(paused))]), changed })
-        })
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let (_, workload) = get_from_any_server(on.cluster, &workload::api_path(on.call)?).await?;
+        let mut paused = Vec::new();
+        for deployer in &DEPLOYERS {
+            paused.extend(deployer.pause(on, &workload).await?.then(|| Value::str(deployer.name)));
+        }
+        let changed = !paused.is_empty();
+        Ok(CallSuccess { output: Value::map([("paused", Value::list(paused))]), changed })
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
@@ -258,38 +243,27 @@ impl Action for PauseGitOps {
 
 /// The `kubernetes.resume_gitops` action.
 #[derive(Debug)]
-pub(in crate::kubernetes::actions) struct ResumeGitOps(ActionSpec);
+pub(in crate::kubernetes::actions) struct ResumeGitOps;
 
-impl ResumeGitOps {
-    pub(in crate::kubernetes::actions) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "kubernetes.resume_gitops",
-                ChangeScope::Nodes,
-                OnResume::Rerun,
-                "Reverts every `kubernetes.pause_gitops` of this run, even if the workloads have changed or are gone. \
-                 Pauses set by others are kept.",
-            )
-            .needs_permissions(&REQUIRED_PERMISSIONS[3..]),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for ResumeGitOps {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "kubernetes.resume_gitops",
+            ChangeScope::Nodes,
+            OnResume::Rerun,
+            "Reverts every `kubernetes.pause_gitops` of this run, even if the workloads have changed or are gone. \
+             Pauses set by others are kept.",
+        )
+        .needs_permissions(&REQUIRED_PERMISSIONS[3..])
     }
 
     fn is_retried_during_api_outage(&self) -> bool {
         true
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move { resume(on, on.call.run).await.map(done_without_output) })
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        resume(on, on.call.run).await.map(done_without_output)
     }
 
     fn equivalent_commands(&self, _: ActionContext<'_>) -> Vec<String> {

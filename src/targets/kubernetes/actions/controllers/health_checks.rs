@@ -4,6 +4,7 @@
 //! A health check of Cluster API or medik8s replaces no nodes while too many are unhealthy. As the nodes recover one by
 //! one, their number falls below that limit, and an unpaused check would replace the last few.
 
+use async_trait::async_trait;
 use futures::future::try_join;
 
 use super::{
@@ -14,9 +15,7 @@ use super::{
     node_check::{self, RemediationPauseMethod},
 };
 use crate::{
-    dispatch::action::{
-        Action, ActionContext, ActionFuture, done_without_output, empty_output, optional_arg,
-    },
+    dispatch::action::{Action, ActionContext, done_without_output, empty_output, optional_arg},
     kubernetes::objects::get_from_any_server,
 };
 use quorate_domain::rules::{
@@ -33,57 +32,42 @@ const REQUIRED_PERMISSIONS: &[RequiredRbacRule] = &[
 
 /// The `kubernetes.pause_health_checks` action.
 #[derive(Debug)]
-pub(in crate::kubernetes::actions) struct PauseHealthChecks(ActionSpec);
+pub(in crate::kubernetes::actions) struct PauseHealthChecks;
 
-impl PauseHealthChecks {
-    pub(in crate::kubernetes::actions) fn new() -> Self {
+#[async_trait]
+impl Action for PauseHealthChecks {
+    fn spec(&self) -> ActionSpec {
         let healers = ArgType::List(Box::new(ArgType::Word(&["cluster-api", "medik8s"])));
         let help = "Remediation controllers to ignore, at your own risk, if their health checks are unreachable or do \
             not confirm the pause.";
-        Self(
-            ActionSpec::new(
-                "kubernetes.pause_health_checks",
-                ChangeScope::Nodes,
-                OnResume::Rerun,
-                "Pauses every MachineHealthCheck and NodeHealthCheck of the cluster, and waits for each to confirm. \
-                 Remediations in progress continue. `any` is true if there is at least one health check, including \
-                 those ignored with `despite`.",
-            )
-            .with_args(vec![optional_arg("despite", healers, help)])
-            .with_output(Type::record([("paused", Type::list(Type::Str)), ("any", Type::Bool)]))
-            .undone_by("kubernetes.resume_health_checks")
-            .needs_permissions(REQUIRED_PERMISSIONS),
+        ActionSpec::new(
+            "kubernetes.pause_health_checks",
+            ChangeScope::Nodes,
+            OnResume::Rerun,
+            "Pauses every MachineHealthCheck and NodeHealthCheck of the cluster, and waits for each to confirm. \
+             Remediations in progress continue. `any` is true if there is at least one health check, including \
+             those ignored with `despite`.",
         )
-    }
-}
-
-impl Action for PauseHealthChecks {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+        .with_args(vec![optional_arg("despite", healers, help)])
+        .with_output(Type::record([("paused", Type::list(Type::Str)), ("any", Type::Bool)]))
+        .undone_by("kubernetes.resume_health_checks")
+        .needs_permissions(REQUIRED_PERMISSIONS)
     }
 
     /// Lists the health checks, so that a missing permission fails the step before anything is paused. If it failed
     /// later, the rollback could not list them either, and could not confirm that no pause is left.
-    fn read_before_state<'a>(&'a self, on: ActionContext<'a>) -> ActionFuture<'a, Value> {
-        Box::pin(async move {
-            let (server, _) = get_from_any_server(on.cluster, "/version").await?;
-            try_join(node_check::list_checks(&server), machine_check::list_all_checks(on.cluster))
-                .await?;
-            Ok(empty_output())
-        })
+    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
+        let (server, _) = get_from_any_server(on.cluster, "/version").await?;
+        try_join(node_check::list_checks(&server), machine_check::list_all_checks(on.cluster))
+            .await?;
+        Ok(empty_output())
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            match pause(on).await {
-                Err(failure) => Err(append_resume_error(failure, resume(on).await)),
-                paused => paused,
-            }
-        })
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        match pause(on).await {
+            Err(failure) => Err(append_resume_error(failure, resume(on).await)),
+            paused => paused,
+        }
     }
 
     fn equivalent_commands(&self, _: ActionContext<'_>) -> Vec<String> {
@@ -123,33 +107,22 @@ pub(super) async fn resume(on: ActionContext<'_>) -> Result<bool, Failure> {
 
 /// The `kubernetes.resume_health_checks` action.
 #[derive(Debug)]
-pub(in crate::kubernetes::actions) struct ResumeHealthChecks(ActionSpec);
+pub(in crate::kubernetes::actions) struct ResumeHealthChecks;
 
-impl ResumeHealthChecks {
-    pub(in crate::kubernetes::actions) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "kubernetes.resume_health_checks",
-                ChangeScope::Nodes,
-                OnResume::Rerun,
-                "Reverts this run's `kubernetes.pause_health_checks`. Pauses set by others are kept.",
-            )
-            .needs_permissions(REQUIRED_PERMISSIONS),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for ResumeHealthChecks {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "kubernetes.resume_health_checks",
+            ChangeScope::Nodes,
+            OnResume::Rerun,
+            "Reverts this run's `kubernetes.pause_health_checks`. Pauses set by others are kept.",
+        )
+        .needs_permissions(REQUIRED_PERMISSIONS)
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move { resume(on).await.map(done_without_output) })
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        resume(on).await.map(done_without_output)
     }
 
     fn equivalent_commands(&self, _: ActionContext<'_>) -> Vec<String> {

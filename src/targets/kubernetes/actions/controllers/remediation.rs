@@ -7,6 +7,7 @@
 //!
 //! Runs on different nodes share kured's lock and the pauses of health checks. Each run releases only its own share.
 
+use async_trait::async_trait;
 use futures::future::try_join4;
 use jiff::Timestamp;
 
@@ -22,9 +23,7 @@ use super::{
     upgrade,
 };
 use crate::{
-    dispatch::action::{
-        Action, ActionContext, ActionFuture, done_without_output, empty_output, optional_arg,
-    },
+    dispatch::action::{Action, ActionContext, done_without_output, empty_output, optional_arg},
     kubernetes::{
         actions::nodes::subject::{FetchedObject, arg_or_placeholder, node_arg, uid_arg},
         node::RawNode,
@@ -60,41 +59,28 @@ fn despite_arg() -> ArgSpec {
 
 /// The `kubernetes.check_healers` action.
 #[derive(Debug)]
-pub(in crate::kubernetes::actions) struct CheckRemediationControllers(ActionSpec);
+pub(in crate::kubernetes::actions) struct CheckRemediationControllers;
 
-impl CheckRemediationControllers {
-    pub(in crate::kubernetes::actions) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "kubernetes.check_healers",
-                ChangeScope::Nothing,
-                OnResume::Rerun,
-                "Fails if `kubernetes.pause_healers` would be refused for a reason that is already visible. `has_machine` is true if Cluster API or Karpenter can replace the node's machine.",
-            )
-            .with_args(vec![node_arg(), despite_arg()])
-            .with_output(Type::record([("has_machine", Type::Bool)]))
-            .needs_permissions(CHECK_PERMISSIONS),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for CheckRemediationControllers {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "kubernetes.check_healers",
+            ChangeScope::Nothing,
+            OnResume::Rerun,
+            "Fails if `kubernetes.pause_healers` would be refused for a reason that is already visible. `has_machine` is true if Cluster API or Karpenter can replace the node's machine.",
+        )
+        .with_args(vec![node_arg(), despite_arg()])
+        .with_output(Type::record([("has_machine", Type::Bool)]))
+        .needs_permissions(CHECK_PERMISSIONS)
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let node = FetchedObject::read_node(on).await?;
-            let has_machine = check_pause_preconditions(on, &node).await?.is_some()
-                || is_terminated_by_karpenter(&node);
-            let output = Value::map([("has_machine", Value::Bool(has_machine))]);
-            Ok(CallSuccess { output, changed: false })
-        })
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let node = FetchedObject::read_node(on).await?;
+        let has_machine = check_pause_preconditions(on, &node).await?.is_some()
+            || is_terminated_by_karpenter(&node);
+        let output = Value::map([("has_machine", Value::Bool(has_machine))]);
+        Ok(CallSuccess { output, changed: false })
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
@@ -117,26 +103,7 @@ const CHECK_PERMISSIONS: &[RequiredRbacRule] = &[
 
 /// The `kubernetes.pause_healers` action.
 #[derive(Debug)]
-pub(in crate::kubernetes::actions) struct PauseRemediationControllers(ActionSpec);
-
-impl PauseRemediationControllers {
-    pub(in crate::kubernetes::actions) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "kubernetes.pause_healers",
-                ChangeScope::Nodes,
-                OnResume::Rerun,
-                "Stops other remediation controllers from acting on a node: medik8s, kured, the cluster autoscaler, \
-                 karpenter and Cluster API. Fails if one of them is already working on the node, or if the node is \
-                 being upgraded.",
-            )
-            .with_args(vec![node_arg(), uid_arg(), despite_arg()])
-            .with_output(Type::record([("paused", Type::list(Type::Str)), ("until", Type::Time)]))
-            .undone_by("kubernetes.resume_healers")
-            .needs_permissions(PAUSE_PERMISSIONS),
-        )
-    }
-}
+pub(in crate::kubernetes::actions) struct PauseRemediationControllers;
 
 const PAUSE_PERMISSIONS: &[RequiredRbacRule] = &[
     RequiredRbacRule { group: "", resource: "nodes", name: None, verbs: &["get", "patch"] },
@@ -166,56 +133,60 @@ const PAUSE_PERMISSIONS: &[RequiredRbacRule] = &[
     },
 ];
 
+#[async_trait]
 impl Action for PauseRemediationControllers {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "kubernetes.pause_healers",
+            ChangeScope::Nodes,
+            OnResume::Rerun,
+            "Stops other remediation controllers from acting on a node: medik8s, kured, the cluster autoscaler, \
+             karpenter and Cluster API. Fails if one of them is already working on the node, or if the node is \
+             being upgraded.",
+        )
+        .with_args(vec![node_arg(), uid_arg(), despite_arg()])
+        .with_output(Type::record([("paused", Type::list(Type::Str)), ("until", Type::Time)]))
+        .undone_by("kubernetes.resume_healers")
+        .needs_permissions(PAUSE_PERMISSIONS)
     }
 
     /// Tries every read that reverting the pauses needs, so that a missing permission fails the step before anything is
     /// paused. If it failed later, the rollback would be denied too, and could not confirm that no pause is left.
-    fn read_before_state<'a>(&'a self, on: ActionContext<'a>) -> ActionFuture<'a, Value> {
-        Box::pin(async move {
-            let node = FetchedObject::read_node(on).await?;
-            let (sets, checks) =
-                (kured::list_daemon_sets(&node.server), node_check::list_checks(&node.server));
-            try_join4(sets, checks, lease::read(&node), machine_check::list_all_checks(on.cluster))
-                .await?;
-            Ok(empty_output())
-        })
+    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
+        let node = FetchedObject::read_node(on).await?;
+        let (sets, checks) =
+            (kured::list_daemon_sets(&node.server), node_check::list_checks(&node.server));
+        try_join4(sets, checks, lease::read(&node), machine_check::list_all_checks(on.cluster))
+            .await?;
+        Ok(empty_output())
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let subject = FetchedObject::read_node(on).await?;
-            let hold = LockHoldTerms {
-                holder: holder_name(on.call.run),
-                now: Timestamp::now(),
-                lasts: HOLD_DURATION,
-            };
-            let paused = pause(on, &subject, &hold).await;
-            // Read the node again, to catch a controller that began work just as it was paused.
-            let paused = match paused {
-                Ok(paused) => {
-                    let again = FetchedObject::read_node(on).await;
-                    again.and_then(|subject| ensure_node_idle(&subject)).map(|()| paused)
-                }
-                Err(failure) => Err(failure),
-            };
-            let paused = match paused {
-                Ok(paused) => Value::list(paused.into_iter().map(Value::str).collect()),
-                Err(failure) => return Err(append_resume_error(failure, resume(on).await)),
-            };
-            let until = hold
-                .now
-                .saturating_add(jiff::SignedDuration::try_from(HOLD_DURATION).unwrap_or_default());
-            let until = until.map_or(0, Timestamp::as_millisecond);
-            let output = [("paused", paused), ("until", Value::Time(until))];
-            Ok(CallSuccess { output: Value::map(output), changed: true })
-        })
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let subject = FetchedObject::read_node(on).await?;
+        let hold = LockHoldTerms {
+            holder: holder_name(on.call.run),
+            now: Timestamp::now(),
+            lasts: HOLD_DURATION,
+        };
+        let paused = pause(on, &subject, &hold).await;
+        // Read the node again, to catch a controller that began work just as it was paused.
+        let paused = match paused {
+            Ok(paused) => {
+                let again = FetchedObject::read_node(on).await;
+                again.and_then(|subject| ensure_node_idle(&subject)).map(|()| paused)
+            }
+            Err(failure) => Err(failure),
+        };
+        let paused = match paused {
+            Ok(paused) => Value::list(paused.into_iter().map(Value::str).collect()),
+            Err(failure) => return Err(append_resume_error(failure, resume(on).await)),
+        };
+        let until = hold
+            .now
+            .saturating_add(jiff::SignedDuration::try_from(HOLD_DURATION).unwrap_or_default());
+        let until = until.map_or(0, Timestamp::as_millisecond);
+        let output = [("paused", paused), ("until", Value::Time(until))];
+        Ok(CallSuccess { output: Value::map(output), changed: true })
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
@@ -326,34 +297,23 @@ async fn resume(on: ActionContext<'_>) -> Result<bool, Failure> {
 
 /// The `kubernetes.resume_healers` action.
 #[derive(Debug)]
-pub(in crate::kubernetes::actions) struct ResumeRemediationControllers(ActionSpec);
+pub(in crate::kubernetes::actions) struct ResumeRemediationControllers;
 
-impl ResumeRemediationControllers {
-    pub(in crate::kubernetes::actions) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "kubernetes.resume_healers",
-                ChangeScope::Nodes,
-                OnResume::Rerun,
-                "Reverts this run's `kubernetes.pause_healers`. Pauses set by others are kept.",
-            )
-            .with_args(vec![node_arg()])
-            .needs_permissions(PAUSE_PERMISSIONS),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for ResumeRemediationControllers {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "kubernetes.resume_healers",
+            ChangeScope::Nodes,
+            OnResume::Rerun,
+            "Reverts this run's `kubernetes.pause_healers`. Pauses set by others are kept.",
+        )
+        .with_args(vec![node_arg()])
+        .needs_permissions(PAUSE_PERMISSIONS)
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move { resume(on).await.map(done_without_output) })
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        resume(on).await.map(done_without_output)
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {

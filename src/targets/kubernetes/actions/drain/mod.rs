@@ -17,6 +17,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use async_trait::async_trait;
 use futures::{StreamExt as _, stream};
 use jiff::Timestamp;
 use serde_json::json;
@@ -31,7 +32,7 @@ use super::nodes::{
 };
 use crate::{
     dispatch::{
-        action::{Action, ActionContext, ActionFuture, optional_arg},
+        action::{Action, ActionContext, optional_arg},
         deadline,
     },
     kubernetes::objects::{KubeObjectClient, KubeRequestError, validate_object_name},
@@ -73,79 +74,64 @@ pub(super) fn allow_arg() -> ArgSpec {
 
 /// The `kubernetes.drain` action.
 #[derive(Debug)]
-pub(super) struct DrainNode(ActionSpec);
+pub(super) struct DrainNode;
 
-impl DrainNode {
-    pub(super) fn new() -> Self {
+#[async_trait]
+impl Action for DrainNode {
+    fn spec(&self) -> ActionSpec {
         let approved = "UIDs of pods that are evicted even if `allow` does not cover them, as `kubernetes.check_drain` returns them.";
         let approved = optional_arg("approved", ArgType::List(Box::new(ArgType::Text)), approved);
         let overdue = "What a pod does that is still Terminating on a ready node two minutes after its grace period: \
             `fail` the drain (default), or count as `stuck`. A refused eviction always fails the drain.";
         let overdue = optional_arg("overdue", ArgType::Word(&["fail", "stuck"]), overdue);
-        Self(
-            ActionSpec::new(
-                "kubernetes.drain",
-                ChangeScope::Nodes,
-                OnResume::Rerun,
-                "Evicts a node's pods within their disruption budgets, and waits until they are gone. DaemonSet pods, \
-                 static pods and quorate's own pod are not evicted. `stuck` lists the pods that remain Terminating because the node's \
-                 kubelet is not working.",
-            )
-            .with_args(vec![node_arg(), uid_arg(), allow_arg(), approved, overdue])
-            .disrupts_node()
-            .with_output(Type::record([
-                ("uid", Type::Str),
-                ("evicted", Type::Int),
-                ("stuck", Type::list(Type::Str)),
-            ]))
-            .needs_permissions(REQUIRED_PERMISSIONS)
-            .with_timeout(Duration::from_mins(10))
-            .writes_survive_rollback(),
+        ActionSpec::new(
+            "kubernetes.drain",
+            ChangeScope::Nodes,
+            OnResume::Rerun,
+            "Evicts a node's pods within their disruption budgets, and waits until they are gone. DaemonSet pods, \
+             static pods and quorate's own pod are not evicted. `stuck` lists the pods that remain Terminating because the node's \
+             kubelet is not working.",
         )
-    }
-}
-
-impl Action for DrainNode {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
-    }
-
-    fn read_before_state<'a>(&'a self, on: ActionContext<'a>) -> ActionFuture<'a, Value> {
-        Box::pin(async move {
-            let cordoned = Value::Bool(is_cordoned(&FetchedObject::read_node(on).await?.object));
-            let began = Value::Int(Timestamp::now().as_millisecond());
-            Ok(Value::map([("cordoned", cordoned), ("began_ms", began)]))
-        })
+        .with_args(vec![node_arg(), uid_arg(), allow_arg(), approved, overdue])
+        .disrupts_node()
+        .with_output(Type::record([
+            ("uid", Type::Str),
+            ("evicted", Type::Int),
+            ("stuck", Type::list(Type::Str)),
+        ]))
+        .needs_permissions(REQUIRED_PERMISSIONS)
+        .with_timeout(Duration::from_mins(10))
+        .writes_survive_rollback()
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let spent = time_already_spent(before);
-            let subject = FetchedObject::read_node(on).await.map_err(Failure::before_any_change)?;
-            let drained = DrainProgress::select_pods(&subject, on.call).await;
-            let mut drained = drained.map_err(Failure::before_any_change)?;
-            drained.was_cordoned |= before.get("cordoned") == Some(&Value::Bool(true));
-            let (all, stuck) = (drained.left.len(), drained.evict_until_done(on, spent).await);
-            let stuck = stuck.map_err(|failure| match drained.evicted {
-                0 if drained.is_in_doubt => failure,
-                0 => failure.before_any_change(),
-                some => partial_work_failure(
-                    &format!("the drain evicted {}", text::count(some, "pod")),
-                    failure,
-                ),
-            })?;
-            let count = i64::try_from(all).unwrap_or(i64::MAX);
-            let output = Value::map([
-                ("uid", Value::str(subject.uid())),
-                ("evicted", Value::Int(count)),
-                ("stuck", Value::list(stuck.into_iter().map(Value::str).collect())),
-            ]);
-            Ok(CallSuccess { output, changed: all > 0 })
-        })
+    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
+        let cordoned = Value::Bool(is_cordoned(&FetchedObject::read_node(on).await?.object));
+        let began = Value::Int(Timestamp::now().as_millisecond());
+        Ok(Value::map([("cordoned", cordoned), ("began_ms", began)]))
+    }
+
+    async fn act(&self, on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
+        let spent = time_already_spent(before);
+        let subject = FetchedObject::read_node(on).await.map_err(Failure::before_any_change)?;
+        let drained = DrainProgress::select_pods(&subject, on.call).await;
+        let mut drained = drained.map_err(Failure::before_any_change)?;
+        drained.was_cordoned |= before.get("cordoned") == Some(&Value::Bool(true));
+        let (all, stuck) = (drained.left.len(), drained.evict_until_done(on, spent).await);
+        let stuck = stuck.map_err(|failure| match drained.evicted {
+            0 if drained.is_in_doubt => failure,
+            0 => failure.before_any_change(),
+            some => partial_work_failure(
+                &format!("the drain evicted {}", text::count(some, "pod")),
+                failure,
+            ),
+        })?;
+        let count = i64::try_from(all).unwrap_or(i64::MAX);
+        let output = Value::map([
+            ("uid", Value::str(subject.uid())),
+            ("evicted", Value::Int(count)),
+            ("stuck", Value::list(stuck.into_iter().map(Value::str).collect())),
+        ]);
+        Ok(CallSuccess { output, changed: all > 0 })
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {

@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use async_trait::async_trait;
 use serde::Deserialize as _;
 use serde_json::Value as Json;
 
@@ -15,7 +16,7 @@ use super::{
 };
 use crate::{
     dispatch::{
-        action::{Action, ActionContext, ActionFuture, done_without_output},
+        action::{Action, ActionContext, done_without_output},
         deadline,
     },
     kubernetes::{
@@ -38,53 +39,37 @@ use quorate_domain::rules::{
 
 /// The `kubernetes.evict` action.
 #[derive(Debug)]
-pub(in crate::kubernetes::actions) struct EvictPod(ActionSpec);
+pub(in crate::kubernetes::actions) struct EvictPod;
 
-impl EvictPod {
-    pub(in crate::kubernetes::actions) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "kubernetes.evict",
-                ChangeScope::Nodes,
-                OnResume::Rerun,
-                "Evicts one pod within its disruption budget, and waits until it is gone. Static pods and the pods of \
-                 a managed etcd are refused.",
-            )
-            .titled("Evict the pod {name}")
-            .with_args(pod_args([allow_arg()]))
-            .with_timeout(Duration::from_mins(2))
-            .writes_survive_rollback()
-            .needs_permissions(&[
-                RequiredRbacRule { group: "", resource: "pods", name: None, verbs: &["get"] },
-                RequiredRbacRule { group: "", resource: "pods/eviction", name: None, verbs: &["create"] },
-            ]),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for EvictPod {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "kubernetes.evict",
+            ChangeScope::Nodes,
+            OnResume::Rerun,
+            "Evicts one pod within its disruption budget, and waits until it is gone. Static pods and the pods of \
+             a managed etcd are refused.",
+        )
+        .titled("Evict the pod {name}")
+        .with_args(pod_args([allow_arg()]))
+        .with_timeout(Duration::from_mins(2))
+        .writes_survive_rollback()
+        .needs_permissions(&[
+            RequiredRbacRule { group: "", resource: "pods", name: None, verbs: &["get"] },
+            RequiredRbacRule { group: "", resource: "pods/eviction", name: None, verbs: &["create"] },
+        ])
     }
 
-    fn read_before_state<'a>(&'a self, on: ActionContext<'a>) -> ActionFuture<'a, Value> {
-        Box::pin(async move {
-            let (path, server) = (pod_path(on.call)?, connect(on).await?);
-            let pod = evictable_pod(on, &server, &server.get(&path).await?).await?;
-            Ok(Value::map([("uid", Value::str(pod.metadata.uid))]))
-        })
+    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
+        let (path, server) = (pod_path(on.call)?, connect(on).await?);
+        let pod = evictable_pod(on, &server, &server.get(&path).await?).await?;
+        Ok(Value::map([("uid", Value::str(pod.metadata.uid))]))
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            evict_and_wait(on, before.get("uid").and_then(Value::as_str).unwrap_or_default())
-                .await?;
-            Ok(done_without_output(true))
-        })
+    async fn act(&self, on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
+        evict_and_wait(on, before.get("uid").and_then(Value::as_str).unwrap_or_default()).await?;
+        Ok(done_without_output(true))
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {

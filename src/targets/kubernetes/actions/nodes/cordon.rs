@@ -3,12 +3,13 @@
 //! Kubernetes does not record who cordoned a node. quorate marks its own cordon in the same update, and never removes
 //! an operator's.
 
+use async_trait::async_trait;
 use serde_json::{Value as Json, json};
 
 use super::subject::{
     FetchedObject, annotation, arg_or_placeholder, format_kubectl_command, node_arg, uid_arg,
 };
-use crate::dispatch::action::{Action, ActionContext, ActionFuture, done_without_output};
+use crate::dispatch::action::{Action, ActionContext, done_without_output};
 use quorate_domain::rules::{
     action::{ActionSpec, CallSuccess, ChangeScope, Failure, OnResume, RequiredRbacRule},
     expr::{Type, Value},
@@ -21,57 +22,44 @@ const REQUIRED_PERMISSIONS: &[RequiredRbacRule] =
 
 /// The `kubernetes.cordon` action.
 #[derive(Debug)]
-pub(in crate::kubernetes::actions) struct Cordon(ActionSpec);
-
-impl Cordon {
-    pub(in crate::kubernetes::actions) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "kubernetes.cordon",
-                ChangeScope::Nodes,
-                OnResume::Rerun,
-                "Marks a node as unschedulable. A node that is already cordoned is left unchanged.",
-            )
-            .with_args(vec![node_arg(), uid_arg()])
-            .with_output(Type::record([("uid", Type::Str)]))
-            .undone_by("kubernetes.uncordon")
-            .with_role(quorate_domain::safety::Role::Cordon)
-            .disrupts_node()
-            .needs_permissions(REQUIRED_PERMISSIONS),
-        )
-    }
-}
+pub(in crate::kubernetes::actions) struct Cordon;
 
 pub(in crate::kubernetes::actions) fn is_cordoned(node: &Json) -> bool {
     node["spec"]["unschedulable"] == true
 }
 
+#[async_trait]
 impl Action for Cordon {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "kubernetes.cordon",
+            ChangeScope::Nodes,
+            OnResume::Rerun,
+            "Marks a node as unschedulable. A node that is already cordoned is left unchanged.",
+        )
+        .with_args(vec![node_arg(), uid_arg()])
+        .with_output(Type::record([("uid", Type::Str)]))
+        .undone_by("kubernetes.uncordon")
+        .with_role(quorate_domain::safety::Role::Cordon)
+        .disrupts_node()
+        .needs_permissions(REQUIRED_PERMISSIONS)
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let subject = FetchedObject::read_node(on).await?;
-            let run = on.call.run.to_string();
-            // An earlier attempt may have cordoned the node and lost the response.
-            let is_done = is_cordoned(&subject.object)
-                && annotation(&subject.object, CORDONED_BY_ANNOTATION) == Some(&run);
-            let change = |node: &Json| {
-                let patch = json!({
-                    "metadata": {"annotations": {CORDONED_BY_ANNOTATION: run}}, "spec": {"unschedulable": true},
-                });
-                Ok((!is_cordoned(node)).then_some(patch))
-            };
-            let object = subject.object.clone();
-            let changed = subject.server.patch_with_retry(&subject.path, object, change).await?;
-            Ok(CallSuccess { output: subject.uid_output(), changed: changed || is_done })
-        })
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let subject = FetchedObject::read_node(on).await?;
+        let run = on.call.run.to_string();
+        // An earlier attempt may have cordoned the node and lost the response.
+        let is_done = is_cordoned(&subject.object)
+            && annotation(&subject.object, CORDONED_BY_ANNOTATION) == Some(&run);
+        let change = |node: &Json| {
+            let patch = json!({
+                "metadata": {"annotations": {CORDONED_BY_ANNOTATION: run}}, "spec": {"unschedulable": true},
+            });
+            Ok((!is_cordoned(node)).then_some(patch))
+        };
+        let object = subject.object.clone();
+        let changed = subject.server.patch_with_retry(&subject.path, object, change).await?;
+        Ok(CallSuccess { output: subject.uid_output(), changed: changed || is_done })
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
@@ -81,40 +69,27 @@ impl Action for Cordon {
 
 /// The `kubernetes.uncordon` action.
 #[derive(Debug)]
-pub(in crate::kubernetes::actions) struct Uncordon(ActionSpec);
+pub(in crate::kubernetes::actions) struct Uncordon;
 
-impl Uncordon {
-    pub(in crate::kubernetes::actions) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "kubernetes.uncordon",
-                ChangeScope::Nodes,
-                OnResume::Rerun,
-                "Reverts this run's `kubernetes.cordon`. A cordon set by anyone else is kept.",
-            )
-            .with_args(vec![node_arg()])
-            .needs_permissions(REQUIRED_PERMISSIONS),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for Uncordon {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "kubernetes.uncordon",
+            ChangeScope::Nodes,
+            OnResume::Rerun,
+            "Reverts this run's `kubernetes.cordon`. A cordon set by anyone else is kept.",
+        )
+        .with_args(vec![node_arg()])
+        .needs_permissions(REQUIRED_PERMISSIONS)
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let Some(subject) = FetchedObject::read_node_if_exists(on).await? else {
-                return Ok(done_without_output(false));
-            };
-            let run = on.call.run.to_string();
-            Ok(done_without_output(uncordon_if_owned(&subject, &run).await?))
-        })
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let Some(subject) = FetchedObject::read_node_if_exists(on).await? else {
+            return Ok(done_without_output(false));
+        };
+        let run = on.call.run.to_string();
+        Ok(done_without_output(uncordon_if_owned(&subject, &run).await?))
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {

@@ -3,6 +3,7 @@
 //! If a controller manages the machine, it replaces the deleted one. Deleting a Node also removes its pods from the
 //! API, even those that still run. A new object with the same name is never deleted.
 
+use async_trait::async_trait;
 use quorate_domain::safety::Role;
 use serde_json::Value as Json;
 
@@ -10,7 +11,7 @@ use super::subject::{
     FetchedObject, arg_or_placeholder, format_kubectl_command, node_arg, uid_arg,
 };
 use crate::{
-    dispatch::action::{Action, ActionContext, ActionFuture, required_arg},
+    dispatch::action::{Action, ActionContext, required_arg},
     kubernetes::{
         actions::{
             controllers::machine::{MachineLookup, is_terminated_by_karpenter},
@@ -33,103 +34,86 @@ const DELETABLE_KINDS: &[&str] = &["node", "machine"];
 
 /// The `kubernetes.delete` action.
 #[derive(Debug)]
-pub(in crate::kubernetes::actions) struct DeleteNodeOrMachine(ActionSpec);
+pub(in crate::kubernetes::actions) struct DeleteNodeOrMachine;
 
-impl DeleteNodeOrMachine {
-    pub(in crate::kubernetes::actions) fn new() -> Self {
+#[async_trait]
+impl Action for DeleteNodeOrMachine {
+    fn spec(&self) -> ActionSpec {
         let what = "The object to delete. `machine` deletes the Cluster API Machine, which shuts down the host and has \
             it replaced if it belongs to a set. For a node of Karpenter it deletes the Node, and Karpenter ends the machine. \
             `node` deletes only the Node object.";
-        Self(
-            ActionSpec::new(
-                "kubernetes.delete",
-                ChangeScope::Nodes,
-                OnResume::Probe,
-                "Deletes a Node or its Cluster API Machine. This cannot be rolled back.",
-            )
-            .with_args(vec![
-                required_arg("what", ArgType::Word(DELETABLE_KINDS), what),
-                node_arg(),
-                uid_arg(),
-            ])
-            .disrupts_node()
-            .with_output(Type::record([("uid", Type::Str), ("path", Type::Str)]))
-            .cannot_be_undone()
-            .needs_permissions(&[
-                RequiredRbacRule {
-                    group: "",
-                    resource: "nodes",
-                    name: None,
-                    verbs: &["get", "delete"],
-                },
-                RequiredRbacRule { group: "", resource: "pods", name: None, verbs: &["list"] },
-                RequiredRbacRule {
-                    group: "cluster.x-k8s.io",
-                    resource: "machines",
-                    name: None,
-                    verbs: &["get", "delete"],
-                },
-            ])
-            .with_role(Role::DeleteNode),
+        ActionSpec::new(
+            "kubernetes.delete",
+            ChangeScope::Nodes,
+            OnResume::Probe,
+            "Deletes a Node or its Cluster API Machine. This cannot be rolled back.",
         )
-    }
-}
-
-impl Action for DeleteNodeOrMachine {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+        .with_args(vec![
+            required_arg("what", ArgType::Word(DELETABLE_KINDS), what),
+            node_arg(),
+            uid_arg(),
+        ])
+        .disrupts_node()
+        .with_output(Type::record([("uid", Type::Str), ("path", Type::Str)]))
+        .cannot_be_undone()
+        .needs_permissions(&[
+            RequiredRbacRule {
+                group: "",
+                resource: "nodes",
+                name: None,
+                verbs: &["get", "delete"],
+            },
+            RequiredRbacRule { group: "", resource: "pods", name: None, verbs: &["list"] },
+            RequiredRbacRule {
+                group: "cluster.x-k8s.io",
+                resource: "machines",
+                name: None,
+                verbs: &["get", "delete"],
+            },
+        ])
+        .with_role(Role::DeleteNode)
     }
 
     /// Records the path and UID of the object, so that no other object can be deleted.
-    fn read_before_state<'a>(&'a self, on: ActionContext<'a>) -> ActionFuture<'a, Value> {
-        Box::pin(async move {
-            let subject = FetchedObject::read_node(on).await?;
-            own_pod::ensure_absent_from(&subject).await?;
-            let (path, object) = match on.call.text("what") {
-                Some("machine") => find_node_machine(on, &subject).await?,
-                Some(_) | None => (subject.path.clone(), subject.object.clone()),
-            };
-            let uid = object["metadata"]["uid"].as_str().unwrap_or_default();
-            Ok(Value::map([("uid", Value::str(uid)), ("path", Value::str(path))]))
-        })
+    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
+        let subject = FetchedObject::read_node(on).await?;
+        own_pod::ensure_absent_from(&subject).await?;
+        let (path, object) = match on.call.text("what") {
+            Some("machine") => find_node_machine(on, &subject).await?,
+            Some(_) | None => (subject.path.clone(), subject.object.clone()),
+        };
+        let uid = object["metadata"]["uid"].as_str().unwrap_or_default();
+        Ok(Value::map([("uid", Value::str(uid)), ("path", Value::str(path))]))
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let (path, uid) = target_path_and_uid(before)?;
-            let (server, object) = match read_object_to_delete(on, path).await {
-                Err(refusal) if refusal.is_not_found() => return Ok(delete_output(before, false)),
-                found => found?,
-            };
-            if object["metadata"]["deletionTimestamp"].is_string() {
-                return Ok(delete_output(before, false));
+    async fn act(&self, on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
+        let (path, uid) = target_path_and_uid(before)?;
+        let (server, object) = match read_object_to_delete(on, path).await {
+            Err(refusal) if refusal.is_not_found() => return Ok(delete_output(before, false)),
+            found => found?,
+        };
+        if object["metadata"]["deletionTimestamp"].is_string() {
+            return Ok(delete_output(before, false));
+        }
+        server.delete(path, uid).await?;
+        Ok(delete_output(before, true))
+    }
+
+    async fn probe_effect(
+        &self,
+        on: ActionContext<'_>,
+        before: &Value,
+    ) -> Result<InterruptedCallStatus, Failure> {
+        let (path, uid) = target_path_and_uid(before)?;
+        Ok(match read_object_to_delete(on, path).await {
+            Ok((_, object)) if is_live_with_uid(&object, uid) => {
+                InterruptedCallStatus::not_done(format!("{path} still exists"))
             }
-            server.delete(path, uid).await?;
-            Ok(delete_output(before, true))
-        })
-    }
-
-    fn probe_effect<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        before: &'a Value,
-    ) -> ActionFuture<'a, InterruptedCallStatus> {
-        Box::pin(async move {
-            let (path, uid) = target_path_and_uid(before)?;
-            Ok(match read_object_to_delete(on, path).await {
-                Ok((_, object)) if is_live_with_uid(&object, uid) => {
-                    InterruptedCallStatus::not_done(format!("{path} still exists"))
-                }
-                Ok(_) => InterruptedCallStatus::Done(delete_output(before, true)),
-                Err(refusal) if refusal.is_not_found() => {
-                    InterruptedCallStatus::Done(delete_output(before, true))
-                }
-                Err(refusal) => InterruptedCallStatus::Unknown(refusal.failure.message),
-            })
+            Ok(_) => InterruptedCallStatus::Done(delete_output(before, true)),
+            Err(refusal) if refusal.is_not_found() => {
+                InterruptedCallStatus::Done(delete_output(before, true))
+            }
+            Err(refusal) => InterruptedCallStatus::Unknown(refusal.failure.message),
         })
     }
 

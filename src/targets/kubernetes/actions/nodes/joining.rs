@@ -5,13 +5,12 @@
 
 use std::time::Duration;
 
+use async_trait::async_trait;
 use serde_json::Value as Json;
 
 use super::subject::{annotation, arg_or_placeholder, format_kubectl_command};
 use crate::{
-    dispatch::action::{
-        Action, ActionContext, ActionFuture, done_without_output, optional_arg, required_arg,
-    },
+    dispatch::action::{Action, ActionContext, done_without_output, optional_arg, required_arg},
     host::remote::{connect, machine_identity},
     kubernetes::objects::{KubeObjectClient, get_from_any_server, validate_object_name},
 };
@@ -95,110 +94,83 @@ async fn is_on_host(on: ActionContext<'_>, node: &Json) -> Result<bool, Failure>
 
 /// The `kubernetes.node` action.
 #[derive(Debug)]
-pub(in crate::kubernetes::actions) struct ReadNode(ActionSpec);
+pub(in crate::kubernetes::actions) struct ReadNode;
 
-impl ReadNode {
-    pub(in crate::kubernetes::actions) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "kubernetes.node",
-                ChangeScope::Nothing,
-                OnResume::Rerun,
-                "Reads whether a node with this name exists, whether it belongs to the host, whether it is Ready, and \
-                 when it was created.",
-            )
-            .with_args(host_and_name_args())
-            .with_output(Type::record([
-                ("there", Type::Bool),
-                ("on_host", Type::Bool),
-                ("ready", Type::Bool),
-                ("keeps_services", Type::Bool),
-                ("made_at", Type::Time),
-            ]))
-            .needs_permissions(&[RequiredRbacRule { group: "", resource: "nodes", name: None, verbs: &["get"] }]),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for ReadNode {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "kubernetes.node",
+            ChangeScope::Nothing,
+            OnResume::Rerun,
+            "Reads whether a node with this name exists, whether it belongs to the host, whether it is Ready, and \
+             when it was created.",
+        )
+        .with_args(host_and_name_args())
+        .with_output(Type::record([
+            ("there", Type::Bool),
+            ("on_host", Type::Bool),
+            ("ready", Type::Bool),
+            ("keeps_services", Type::Bool),
+            ("made_at", Type::Time),
+        ]))
+        .needs_permissions(&[RequiredRbacRule { group: "", resource: "nodes", name: None, verbs: &["get"] }])
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let node = read_named_node(on).await?.map_or(Json::Null, |(.., node)| node);
-            let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
-            let facts = [
-                ("there", !node.is_null()),
-                ("on_host", is_on_host(on, &node).await?),
-                ("ready", conditions.any(|one| one["type"] == "Ready" && one["status"] == "True")),
-                ("keeps_services", annotation(&node, KEEP_SERVICES_ANNOTATION) == Some("true")),
-            ];
-            let made = creation_time(&node);
-            let facts = facts.map(|(name, is)| (name, Value::Bool(is))).into_iter();
-            let output = Value::map(facts.chain(made.map(|at| ("made_at", Value::Time(at.0)))));
-            Ok(CallSuccess { output, changed: false })
-        })
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let node = read_named_node(on).await?.map_or(Json::Null, |(.., node)| node);
+        let mut conditions = node["status"]["conditions"].as_array().into_iter().flatten();
+        let facts = [
+            ("there", !node.is_null()),
+            ("on_host", is_on_host(on, &node).await?),
+            ("ready", conditions.any(|one| one["type"] == "Ready" && one["status"] == "True")),
+            ("keeps_services", annotation(&node, KEEP_SERVICES_ANNOTATION) == Some("true")),
+        ];
+        let made = creation_time(&node);
+        let facts = facts.map(|(name, is)| (name, Value::Bool(is))).into_iter();
+        let output = Value::map(facts.chain(made.map(|at| ("made_at", Value::Time(at.0)))));
+        Ok(CallSuccess { output, changed: false })
     }
 }
 
 /// The `kubernetes.forget_node` action.
 #[derive(Debug)]
-pub(in crate::kubernetes::actions) struct ForgetNode(ActionSpec);
+pub(in crate::kubernetes::actions) struct ForgetNode;
 
-impl ForgetNode {
-    pub(in crate::kubernetes::actions) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "kubernetes.forget_node",
-                ChangeScope::Nodes,
-                OnResume::Rerun,
-                "Deletes the node that a host registered under this name, if it exists. Stop the kubelet first, or it \
-                 registers the node again.",
-            )
-            .with_args([host_and_name_args(), vec![optional_arg("only", ArgType::Word(&["new"]), PREEXISTING_NODE_MESSAGE)]].concat())
-            .cannot_be_undone()
-            .needs_permissions(&[RequiredRbacRule { group: "", resource: "nodes", name: None, verbs: &["get", "delete"] }]),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for ForgetNode {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "kubernetes.forget_node",
+            ChangeScope::Nodes,
+            OnResume::Rerun,
+            "Deletes the node that a host registered under this name, if it exists. Stop the kubelet first, or it \
+             registers the node again.",
+        )
+        .with_args([host_and_name_args(), vec![optional_arg("only", ArgType::Word(&["new"]), PREEXISTING_NODE_MESSAGE)]].concat())
+        .cannot_be_undone()
+        .needs_permissions(&[RequiredRbacRule { group: "", resource: "nodes", name: None, verbs: &["get", "delete"] }])
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let Some((server, path, node)) = read_named_node(on).await? else {
-                return Ok(done_without_output(false));
-            };
-            if !is_on_host(on, &node).await? {
-                let host = on.call.text("host").unwrap_or_default();
-                let message =
-                    format!("{path} does not belong to host {host}, so it was not deleted");
-                return Err(Failure::new(ErrorKind::RefusedByGuard, message).before_any_change());
-            }
-            if on.call.text("only").is_some() && may_predate_run(&node, on.call.run) {
-                let message = format!(
-                    "{path} existed before this run, so it was not deleted. Check which host it belongs to"
-                );
-                return Err(Failure::new(ErrorKind::RefusedByGuard, message).before_any_change());
-            }
-            match server.delete(&path, node["metadata"]["uid"].as_str().unwrap_or_default()).await {
-                Err(refusal) if !refusal.is_not_found() => Err(refusal.into()),
-                deleted => Ok(done_without_output(deleted.is_ok())),
-            }
-        })
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let Some((server, path, node)) = read_named_node(on).await? else {
+            return Ok(done_without_output(false));
+        };
+        if !is_on_host(on, &node).await? {
+            let host = on.call.text("host").unwrap_or_default();
+            let message = format!("{path} does not belong to host {host}, so it was not deleted");
+            return Err(Failure::new(ErrorKind::RefusedByGuard, message).before_any_change());
+        }
+        if on.call.text("only").is_some() && may_predate_run(&node, on.call.run) {
+            let message = format!(
+                "{path} existed before this run, so it was not deleted. Check which host it belongs to"
+            );
+            return Err(Failure::new(ErrorKind::RefusedByGuard, message).before_any_change());
+        }
+        match server.delete(&path, node["metadata"]["uid"].as_str().unwrap_or_default()).await {
+            Err(refusal) if !refusal.is_not_found() => Err(refusal.into()),
+            deleted => Ok(done_without_output(deleted.is_ok())),
+        }
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {

@@ -4,6 +4,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use async_trait::async_trait;
 use serde::Deserialize;
 use serde_json::{Value as Json, json};
 use tokio::time::{sleep, timeout};
@@ -13,7 +14,7 @@ use super::subject::{
 };
 use crate::{
     dispatch::{
-        action::{Action, ActionContext, ActionFuture, done_without_output},
+        action::{Action, ActionContext, done_without_output},
         deadline,
     },
     kubernetes::api::list_paginated,
@@ -53,48 +54,35 @@ const REQUIRED_PERMISSIONS: &[RequiredRbacRule] = &[
 
 /// The `kubernetes.await_pods_gone` action.
 #[derive(Debug)]
-pub(in crate::kubernetes::actions) struct AwaitPodsGone(ActionSpec);
+pub(in crate::kubernetes::actions) struct AwaitPodsGone;
 
-impl AwaitPodsGone {
-    pub(in crate::kubernetes::actions) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "kubernetes.await_pods_gone",
-                ChangeScope::Nothing,
-                OnResume::Rerun,
-                "Waits until the pods that do not tolerate a node's out-of-service taint are gone, and their volumes \
-                 are detached. Fails if any remain and the node does not have that taint.",
-            )
-            .with_args(vec![node_arg(), uid_arg()])
-            .with_timeout(DEFAULT_TIMEOUT)
-            .with_role(Role::AwaitPodsGone)
-            .needs_permissions(REQUIRED_PERMISSIONS),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for AwaitPodsGone {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "kubernetes.await_pods_gone",
+            ChangeScope::Nothing,
+            OnResume::Rerun,
+            "Waits until the pods that do not tolerate a node's out-of-service taint are gone, and their volumes \
+             are detached. Fails if any remain and the node does not have that taint.",
+        )
+        .with_args(vec![node_arg(), uid_arg()])
+        .with_timeout(DEFAULT_TIMEOUT)
+        .with_role(Role::AwaitPodsGone)
+        .needs_permissions(REQUIRED_PERMISSIONS)
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let left = deadline::effect_time_remaining().unwrap_or(DEFAULT_TIMEOUT);
-            let mut last_seen = "The API server did not answer.".to_owned();
-            let wait = wait_until_cleared(on, &mut last_seen);
-            let result = timeout(left.saturating_sub(DEADLINE_MARGIN), wait).await;
-            result.unwrap_or_else(|_| {
-                let node = on.call.text("node").unwrap_or_default();
-                let message = format!("Kubernetes did not clear {node} in time. {last_seen}");
-                Err(Failure::new(ErrorKind::Timeout, message))
-            })?;
-            Ok(done_without_output(false))
-        })
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let left = deadline::effect_time_remaining().unwrap_or(DEFAULT_TIMEOUT);
+        let mut last_seen = "The API server did not answer.".to_owned();
+        let wait = wait_until_cleared(on, &mut last_seen);
+        let result = timeout(left.saturating_sub(DEADLINE_MARGIN), wait).await;
+        result.unwrap_or_else(|_| {
+            let node = on.call.text("node").unwrap_or_default();
+            let message = format!("Kubernetes did not clear {node} in time. {last_seen}");
+            Err(Failure::new(ErrorKind::Timeout, message))
+        })?;
+        Ok(done_without_output(false))
     }
 }
 

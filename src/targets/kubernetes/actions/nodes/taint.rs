@@ -5,6 +5,7 @@
 
 use std::{collections::BTreeMap, io, net::IpAddr, time::Duration};
 
+use async_trait::async_trait;
 use futures::future::join_all;
 use serde_json::{Value as Json, json};
 use tokio::{net::TcpStream, time::timeout};
@@ -14,7 +15,7 @@ use super::subject::{
     parse_owner_annotation, uid_arg,
 };
 use crate::dispatch::action::{
-    Action, ActionContext, ActionFuture, done_without_output, optional_arg, required_arg,
+    Action, ActionContext, done_without_output, optional_arg, required_arg,
 };
 use quorate_domain::{
     host::machines::OUT_OF_SERVICE_TAINT,
@@ -99,58 +100,45 @@ fn taints_patch(taints: &[Json], ours: &BTreeMap<String, String>) -> Json {
 
 /// The `kubernetes.taint` action.
 #[derive(Debug)]
-pub(in crate::kubernetes::actions) struct TaintNode(ActionSpec);
+pub(in crate::kubernetes::actions) struct TaintNode;
 
-impl TaintNode {
-    pub(in crate::kubernetes::actions) fn new() -> Self {
+#[async_trait]
+impl Action for TaintNode {
+    fn spec(&self) -> ActionSpec {
         let off = "Who or what confirmed that the machine is powered off: a person, or its power controller. \
             Required for the out-of-service taint, unless the cloud provider reports the machine as shut down.";
         let mut args = taint_args();
         args.extend([uid_arg(), optional_arg("off", ArgType::Text, off)]);
-        Self(
-            ActionSpec::new(
-                "kubernetes.taint",
-                ChangeScope::Nodes,
-                OnResume::Rerun,
-                "Adds a taint to a node. Fails if the node has the same taint with a different value.",
-            )
-            .with_args(args)
-            .with_output(Type::record([("uid", Type::Str)]))
-            .undone_by("kubernetes.untaint")
-            .with_role(Role::Taint)
-            .disrupts_node()
-            .needs_permissions(REQUIRED_PERMISSIONS),
+        ActionSpec::new(
+            "kubernetes.taint",
+            ChangeScope::Nodes,
+            OnResume::Rerun,
+            "Adds a taint to a node. Fails if the node has the same taint with a different value.",
         )
+        .with_args(args)
+        .with_output(Type::record([("uid", Type::Str)]))
+        .undone_by("kubernetes.untaint")
+        .with_role(Role::Taint)
+        .disrupts_node()
+        .needs_permissions(REQUIRED_PERMISSIONS)
     }
-}
 
-impl Action for TaintNode {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
-    }
-
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let subject = FetchedObject::read_node(on).await?;
-            let taint = RequestedTaint::from_call(on.call);
-            if taint.key == OUT_OF_SERVICE_TAINT {
-                ensure_powered_off(&subject, on.call.text("off"))
-                    .await
-                    .map_err(Failure::before_any_change)?;
-            }
-            let run = on.call.run.to_string();
-            let is_done = parse_owner_annotation(&subject.object, TAINTED_BY_ANNOTATION)
-                .get(&taint.ownership_key())
-                == Some(&run);
-            let put = |node: &Json| add_taint_patch(node, &taint, &run);
-            let changed =
-                subject.server.patch_with_retry(&subject.path, subject.object.clone(), put).await?;
-            Ok(CallSuccess { output: subject.uid_output(), changed: changed || is_done })
-        })
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let subject = FetchedObject::read_node(on).await?;
+        let taint = RequestedTaint::from_call(on.call);
+        if taint.key == OUT_OF_SERVICE_TAINT {
+            ensure_powered_off(&subject, on.call.text("off"))
+                .await
+                .map_err(Failure::before_any_change)?;
+        }
+        let run = on.call.run.to_string();
+        let is_done = parse_owner_annotation(&subject.object, TAINTED_BY_ANNOTATION)
+            .get(&taint.ownership_key())
+            == Some(&run);
+        let put = |node: &Json| add_taint_patch(node, &taint, &run);
+        let changed =
+            subject.server.patch_with_retry(&subject.path, subject.object.clone(), put).await?;
+        Ok(CallSuccess { output: subject.uid_output(), changed: changed || is_done })
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
@@ -241,44 +229,31 @@ async fn address_if_responding((address, port): (IpAddr, u16)) -> Option<IpAddr>
 
 /// The `kubernetes.untaint` action.
 #[derive(Debug)]
-pub(in crate::kubernetes::actions) struct UntaintNode(ActionSpec);
+pub(in crate::kubernetes::actions) struct UntaintNode;
 
-impl UntaintNode {
-    pub(in crate::kubernetes::actions) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "kubernetes.untaint",
-                ChangeScope::Nodes,
-                OnResume::Rerun,
-                "Removes a taint that this run added to a node. Taints added by anyone else are kept.",
-            )
-            .with_args(taint_args())
-            .needs_permissions(REQUIRED_PERMISSIONS),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for UntaintNode {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "kubernetes.untaint",
+            ChangeScope::Nodes,
+            OnResume::Rerun,
+            "Removes a taint that this run added to a node. Taints added by anyone else are kept.",
+        )
+        .with_args(taint_args())
+        .needs_permissions(REQUIRED_PERMISSIONS)
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let Some(subject) = FetchedObject::read_node_if_exists(on).await? else {
-                return Ok(done_without_output(false));
-            };
-            let (taint, run) = (RequestedTaint::from_call(on.call), on.call.run.to_string());
-            let take_off = |node: &Json| Ok(remove_taint_patch(node, &taint, &run));
-            let object = subject.object.clone();
-            Ok(done_without_output(
-                subject.server.patch_with_retry(&subject.path, object, take_off).await?,
-            ))
-        })
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let Some(subject) = FetchedObject::read_node_if_exists(on).await? else {
+            return Ok(done_without_output(false));
+        };
+        let (taint, run) = (RequestedTaint::from_call(on.call), on.call.run.to_string());
+        let take_off = |node: &Json| Ok(remove_taint_patch(node, &taint, &run));
+        let object = subject.object.clone();
+        Ok(done_without_output(
+            subject.server.patch_with_retry(&subject.path, object, take_off).await?,
+        ))
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {

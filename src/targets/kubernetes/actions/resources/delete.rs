@@ -5,6 +5,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use async_trait::async_trait;
 use futures::{StreamExt as _, stream};
 use serde_json::json;
 
@@ -14,7 +15,7 @@ use super::{
     subject::{connect, invalid},
 };
 use crate::{
-    dispatch::action::{Action, ActionContext, ActionFuture, required_arg},
+    dispatch::action::{Action, ActionContext, required_arg},
     kubernetes::{
         actions::nodes::subject::{MIRROR_ANNOTATION, arg_or_placeholder, format_kubectl_command},
         objects::{KubeObjectClient, validate_object_name},
@@ -167,25 +168,20 @@ pub fn deletion_result(names: Vec<String>) -> CallSuccess {
     CallSuccess { output: Value::map([(DELETED_FIELD, names), ("count", count)]), changed }
 }
 
+#[async_trait]
 impl Action for DeleteObjects {
-    fn spec(&self) -> &ActionSpec {
-        &self.spec
+    fn spec(&self) -> ActionSpec {
+        self.spec.clone()
     }
 
-    fn read_before_state<'a>(&'a self, on: ActionContext<'a>) -> ActionFuture<'a, Value> {
-        Box::pin(async move {
-            let (_, objects) = self.select(on, &connect(on).await?, None).await?;
-            let namespace = on.call.text("namespace").unwrap_or_default();
-            Ok(Value::map([ObjectChange::deletion(self.kind, namespace, objects).to_entry()]))
-        })
+    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
+        let (_, objects) = self.select(on, &connect(on).await?, None).await?;
+        let namespace = on.call.text("namespace").unwrap_or_default();
+        Ok(Value::map([ObjectChange::deletion(self.kind, namespace, objects).to_entry()]))
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(self.delete(on, before))
+    async fn act(&self, on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
+        self.delete(on, before).await
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {

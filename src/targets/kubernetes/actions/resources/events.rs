@@ -1,5 +1,6 @@
 //! `kubernetes.events` reads the latest events of one object.
 
+use async_trait::async_trait;
 use serde_json::Value as Json;
 
 use super::{
@@ -7,7 +8,7 @@ use super::{
     subject::{connect, discover, invalid, name_arg, object_args},
 };
 use crate::{
-    dispatch::action::{Action, ActionContext, ActionFuture},
+    dispatch::action::{Action, ActionContext},
     kubernetes::objects::{KubeObjectClient, validate_object_name},
 };
 use quorate_domain::rules::{
@@ -24,10 +25,11 @@ pub(super) const LIST_EVENTS: RequiredRbacRule =
 
 /// The `kubernetes.events` action.
 #[derive(Debug)]
-pub(in crate::kubernetes::actions) struct ReadEvents(ActionSpec);
+pub(in crate::kubernetes::actions) struct ReadEvents;
 
-impl ReadEvents {
-    pub(in crate::kubernetes::actions) fn new() -> Self {
+#[async_trait]
+impl Action for ReadEvents {
+    fn spec(&self) -> ActionSpec {
         let event = Type::record([
             ("type", Type::Str),
             ("reason", Type::Str),
@@ -35,43 +37,29 @@ impl ReadEvents {
             ("count", Type::Int),
             ("last_seen", Type::Str),
         ]);
-        Self(
-            ActionSpec::new(
-                "kubernetes.events",
-                ChangeScope::Nothing,
-                OnResume::Rerun,
-                "Reads an object's last 20 events, oldest first. `text` has one line for each. The object need not exist \
-                 any more.",
-            )
-            .titled("Read the events of the {kind} {name}")
-            .with_args(object_args([]))
-            .needs_literal("kind", |kind| Resource::parse(kind).map(drop))
-            .with_output(Type::record([("events", Type::list(event)), ("text", Type::Str)]))
-            .needs_permissions(&[LIST_EVENTS]),
+        ActionSpec::new(
+            "kubernetes.events",
+            ChangeScope::Nothing,
+            OnResume::Rerun,
+            "Reads an object's last 20 events, oldest first. `text` has one line for each. The object need not exist \
+             any more.",
         )
+        .titled("Read the events of the {kind} {name}")
+        .with_args(object_args([]))
+        .needs_literal("kind", |kind| Resource::parse(kind).map(drop))
+        .with_output(Type::record([("events", Type::list(event)), ("text", Type::Str)]))
+        .needs_permissions(&[LIST_EVENTS])
     }
-}
 
-impl Action for ReadEvents {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
-    }
-
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let resource =
-                Resource::parse(on.call.text("kind").unwrap_or_default()).map_err(invalid)?;
-            let (namespace, server) = (on.call.text("namespace"), connect(on).await?);
-            let kind = discover(&server, resource).await?;
-            kind.collection_path(resource, namespace)?;
-            let events =
-                latest_events(&server, namespace, &kind.kind, name_arg(on.call, "name")?).await?;
-            Ok(events_result(&events))
-        })
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let resource =
+            Resource::parse(on.call.text("kind").unwrap_or_default()).map_err(invalid)?;
+        let (namespace, server) = (on.call.text("namespace"), connect(on).await?);
+        let kind = discover(&server, resource).await?;
+        kind.collection_path(resource, namespace)?;
+        let events =
+            latest_events(&server, namespace, &kind.kind, name_arg(on.call, "name")?).await?;
+        Ok(events_result(&events))
     }
 }
 

@@ -1,12 +1,13 @@
 //! `kubernetes.get` reads one object.
 
+use async_trait::async_trait;
 use serde_json::Value as Json;
 
 use super::{
     kind::{NAMED_KIND, Resource},
     subject::{fetch, invalid, object_args},
 };
-use crate::dispatch::action::{Action, ActionContext, ActionFuture};
+use crate::dispatch::action::{Action, ActionContext};
 use quorate_domain::{
     base::text,
     rules::{
@@ -25,37 +26,31 @@ const OMITTED_FIELDS: [(&str, &str); 2] = [
 
 /// The `kubernetes.get` action.
 #[derive(Debug)]
-pub(in crate::kubernetes::actions) struct GetObject(ActionSpec);
+pub(in crate::kubernetes::actions) struct GetObject;
 
-impl GetObject {
-    pub(in crate::kubernetes::actions) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "kubernetes.get",
-                ChangeScope::Nothing,
-                OnResume::Rerun,
-                "Reads one object of up to 64 KiB, which is stored with the run. Secrets are refused.",
-            )
-            .titled("Read the {kind} {name}")
-            .with_args(object_args([]))
-            .needs_literal("kind", |kind| Resource::parse(kind).map(drop))
-            .with_output(Type::record([("object", Type::Any)]))
-            .needs_permissions(&[RequiredRbacRule { group: NAMED_KIND, resource: NAMED_KIND, name: None, verbs: &["get"] }]),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for GetObject {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "kubernetes.get",
+            ChangeScope::Nothing,
+            OnResume::Rerun,
+            "Reads one object of up to 64 KiB, which is stored with the run. Secrets are refused.",
+        )
+        .titled("Read the {kind} {name}")
+        .with_args(object_args([]))
+        .needs_literal("kind", |kind| Resource::parse(kind).map(drop))
+        .with_output(Type::record([("object", Type::Any)]))
+        .needs_permissions(&[RequiredRbacRule {
+            group: NAMED_KIND,
+            resource: NAMED_KIND,
+            name: None,
+            verbs: &["get"],
+        }])
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(get(on))
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        get(on).await
     }
 }
 

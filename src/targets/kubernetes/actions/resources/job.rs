@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use async_trait::async_trait;
 use serde_json::{Value as Json, json};
 
 use super::{
@@ -15,7 +16,7 @@ use super::{
 };
 use crate::{
     dispatch::{
-        action::{Action, ActionContext, ActionFuture, optional_arg, required_arg},
+        action::{Action, ActionContext, optional_arg, required_arg},
         deadline,
     },
     kubernetes::{
@@ -63,10 +64,11 @@ const RESERVED_POD_FIELDS: &[&str] = &["containers", "initContainers", "restartP
 
 /// The `kubernetes.run_job` action.
 #[derive(Debug)]
-pub(in crate::kubernetes::actions) struct RunJob(ActionSpec);
+pub(in crate::kubernetes::actions) struct RunJob;
 
-impl RunJob {
-    pub(in crate::kubernetes::actions) fn new() -> Self {
+#[async_trait]
+impl Action for RunJob {
+    fn spec(&self) -> ActionSpec {
         let fields = || ArgType::Map(Box::new(ArgType::Any));
         let argv = "The absolute path of the program in the image, followed by its arguments. No shell is used. \
             Defaults to the image's own command.";
@@ -76,67 +78,49 @@ impl RunJob {
             "More fields of the container, such as `resources`, `envFrom` or `volumeMounts`.";
         let pod =
             "More fields of the pod's spec, such as `serviceAccountName`, `nodeName` or `volumes`.";
-        Self(
-            ActionSpec::new(
-                "kubernetes.run_job",
-                ChangeScope::Data,
-                OnResume::Park,
-                "Runs your own program as a Job, outside the safety checks, and waits for it to succeed. Up to 16 KiB \
-                 of its log is stored with the run. Kubernetes stops the Job before the step's timeout.",
-            )
-            .with_args(vec![
-                required_arg("namespace", ArgType::Text, "The namespace to create the Job in."),
-                required_arg("image", ArgType::Text, "The container image, as a literal."),
-                optional_arg("argv", ArgType::Argv, argv),
-                optional_arg("env", ArgType::Map(Box::new(ArgType::Text)), env),
-                required_arg("changes", ArgType::Word(ChangeScope::DECLARABLE_LABELS), changes),
-                optional_arg("container", fields(), container),
-                optional_arg("pod", fields(), pod),
-            ])
-            .needs_literal("image", |_| Ok(()))
-            .titled("Run a Job {place}")
-            .may_use_permissions(&[LIST_EVENTS])
-            .changes_declared_in("changes")
-            .with_output(Type::record([("name", Type::Str), ("log", Type::Str)]))
-            .with_timeout(DEFAULT_TIMEOUT)
-            .needs_permissions(&[
-                RequiredRbacRule { group: "batch", resource: "jobs", name: None, verbs: &["create", "get"] },
-                RequiredRbacRule { group: "", resource: "pods", name: None, verbs: &["list"] },
-                READ_LOG,
-            ]),
+        ActionSpec::new(
+            "kubernetes.run_job",
+            ChangeScope::Data,
+            OnResume::Park,
+            "Runs your own program as a Job, outside the safety checks, and waits for it to succeed. Up to 16 KiB \
+             of its log is stored with the run. Kubernetes stops the Job before the step's timeout.",
         )
+        .with_args(vec![
+            required_arg("namespace", ArgType::Text, "The namespace to create the Job in."),
+            required_arg("image", ArgType::Text, "The container image, as a literal."),
+            optional_arg("argv", ArgType::Argv, argv),
+            optional_arg("env", ArgType::Map(Box::new(ArgType::Text)), env),
+            required_arg("changes", ArgType::Word(ChangeScope::DECLARABLE_LABELS), changes),
+            optional_arg("container", fields(), container),
+            optional_arg("pod", fields(), pod),
+        ])
+        .needs_literal("image", |_| Ok(()))
+        .titled("Run a Job {place}")
+        .may_use_permissions(&[LIST_EVENTS])
+        .changes_declared_in("changes")
+        .with_output(Type::record([("name", Type::Str), ("log", Type::Str)]))
+        .with_timeout(DEFAULT_TIMEOUT)
+        .needs_permissions(&[
+            RequiredRbacRule { group: "batch", resource: "jobs", name: None, verbs: &["create", "get"] },
+            RequiredRbacRule { group: "", resource: "pods", name: None, verbs: &["list"] },
+            READ_LOG,
+        ])
     }
-}
 
-impl Action for RunJob {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
+        name_arg(on.call, "namespace")?;
+        pod_spec(on.call)?;
+        let prefix = format!("quorate-{:012x}", uuid::Uuid::now_v7().as_u128() & 0xffff_ffff_ffff);
+        Ok(Value::map([("prefix", Value::str(prefix))]))
     }
 
-    fn read_before_state<'a>(&'a self, on: ActionContext<'a>) -> ActionFuture<'a, Value> {
-        Box::pin(async move {
-            name_arg(on.call, "namespace")?;
-            pod_spec(on.call)?;
-            let prefix =
-                format!("quorate-{:012x}", uuid::Uuid::now_v7().as_u128() & 0xffff_ffff_ffff);
-            Ok(Value::map([("prefix", Value::str(prefix))]))
-        })
-    }
-
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let prefix = validate_object_name(
-                before.get("prefix").and_then(Value::as_str).unwrap_or_default(),
-            )?;
-            let job = StartedJob::find_or_create(on, prefix).await?;
-            let output = job.wait_for_output().await?;
-            let (changes, _) = self.0.scope_and_resume_policy(|name| on.call.text(name));
-            Ok(CallSuccess { output, changed: changes != ChangeScope::Nothing })
-        })
+    async fn act(&self, on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
+        let prefix =
+            validate_object_name(before.get("prefix").and_then(Value::as_str).unwrap_or_default())?;
+        let job = StartedJob::find_or_create(on, prefix).await?;
+        let output = job.wait_for_output().await?;
+        let (changes, _) = self.spec().scope_and_resume_policy(|name| on.call.text(name));
+        Ok(CallSuccess { output, changed: changes != ChangeScope::Nothing })
     }
 
     /// Shows the whole pod, because its volumes and service account matter as much as its command.

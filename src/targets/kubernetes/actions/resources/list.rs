@@ -1,5 +1,6 @@
 //! `kubernetes.list` lists the objects that match a selection, with a few fields of each.
 
+use async_trait::async_trait;
 use serde_json::{Value as Json, json};
 
 use super::{
@@ -7,7 +8,7 @@ use super::{
     selection::{Selection, selection_args},
     subject::{connect, invalid, kind_arg},
 };
-use crate::dispatch::action::{Action, ActionContext, ActionFuture, optional_arg};
+use crate::dispatch::action::{Action, ActionContext, optional_arg};
 use quorate_domain::{
     base::text,
     rules::{
@@ -32,10 +33,11 @@ const DEFAULT_FIELDS: [&str; 5] = [
 
 /// The `kubernetes.list` action.
 #[derive(Debug)]
-pub(in crate::kubernetes::actions) struct ListObjects(ActionSpec);
+pub(in crate::kubernetes::actions) struct ListObjects;
 
-impl ListObjects {
-    pub(in crate::kubernetes::actions) fn new() -> Self {
+#[async_trait]
+impl Action for ListObjects {
+    fn spec(&self) -> ActionSpec {
         let fields = "More fields to keep of each item, such as `metadata.labels` or `spec.nodeName`. An item always has \
             its name, namespace, UID, creation time and `status.phase`.";
         let own = [
@@ -43,45 +45,30 @@ impl ListObjects {
             optional_arg("namespace", ArgType::Text, "The namespace. By default, all."),
         ];
         let args = own.into_iter().chain(selection_args());
-        Self(
-            ActionSpec::new(
-                "kubernetes.list",
-                ChangeScope::Nothing,
-                OnResume::Rerun,
-                "Lists up to 5,000 objects with up to 2 MiB of their fields, which are stored with the run. Secrets are \
-                 refused.",
-            )
-            .titled("List the {kind} objects {place}")
-            .with_args(args.chain([optional_arg("fields", ArgType::List(Box::new(ArgType::Text)), fields)]).collect())
-            .needs_literal("kind", |kind| Resource::parse(kind).map(drop))
-            .with_output(Type::record([
-                ("items", Type::list(Type::Any)),
-                ("names", Type::list(Type::Str)),
-                ("count", Type::Int),
-            ]))
-            .with_timeout(std::time::Duration::from_mins(2))
-            .needs_permissions(&[RequiredRbacRule { group: NAMED_KIND, resource: NAMED_KIND, name: None, verbs: &["list"] }]),
+        ActionSpec::new(
+            "kubernetes.list",
+            ChangeScope::Nothing,
+            OnResume::Rerun,
+            "Lists up to 5,000 objects with up to 2 MiB of their fields, which are stored with the run. Secrets are \
+             refused.",
         )
+        .titled("List the {kind} objects {place}")
+        .with_args(args.chain([optional_arg("fields", ArgType::List(Box::new(ArgType::Text)), fields)]).collect())
+        .needs_literal("kind", |kind| Resource::parse(kind).map(drop))
+        .with_output(Type::record([
+            ("items", Type::list(Type::Any)),
+            ("names", Type::list(Type::Str)),
+            ("count", Type::Int),
+        ]))
+        .with_timeout(std::time::Duration::from_mins(2))
+        .needs_permissions(&[RequiredRbacRule { group: NAMED_KIND, resource: NAMED_KIND, name: None, verbs: &["list"] }])
     }
-}
 
-impl Action for ListObjects {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
-    }
-
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let selection =
-                Selection::from_call(on.call.text("kind").unwrap_or_default(), on.call)?;
-            let mut listing = Listing::new(on.call);
-            selection.for_each(&connect(on).await?, |object| listing.add(&object)).await?;
-            Ok(listing.finish())
-        })
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let selection = Selection::from_call(on.call.text("kind").unwrap_or_default(), on.call)?;
+        let mut listing = Listing::new(on.call);
+        selection.for_each(&connect(on).await?, |object| listing.add(&object)).await?;
+        Ok(listing.finish())
     }
 }
 

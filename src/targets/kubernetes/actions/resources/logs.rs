@@ -1,8 +1,10 @@
 //! `kubernetes.logs` reads the end of a container's log.
 
+use async_trait::async_trait;
+
 use super::subject::{connect, invalid, pod_args, pod_path};
 use crate::{
-    dispatch::action::{Action, ActionContext, ActionFuture, optional_arg},
+    dispatch::action::{Action, ActionContext, optional_arg},
     kubernetes::{
         actions::nodes::subject::annotation,
         objects::{KubeObjectClient, validate_object_name},
@@ -27,68 +29,55 @@ pub(super) const READ_LOG: RequiredRbacRule =
 
 /// The `kubernetes.logs` action.
 #[derive(Debug)]
-pub(in crate::kubernetes::actions) struct ReadPodLog(ActionSpec);
+pub(in crate::kubernetes::actions) struct ReadPodLog;
 
-impl ReadPodLog {
-    pub(in crate::kubernetes::actions) fn new() -> Self {
-        let instance = "`previous` reads the log from before the container's last restart. Defaults to `current`.";
-        Self(
-            ActionSpec::new(
-                "kubernetes.logs",
-                ChangeScope::Nothing,
-                OnResume::Rerun,
-                "Reads the end of a pod's log. Up to 16 KiB is stored with the run.",
-            )
-            .titled("Read the log of the pod {name}")
-            .with_args(pod_args([
-                optional_arg(
-                    "container",
-                    ArgType::Text,
-                    "The container's name, if the pod has several. Defaults to the pod's `default-container` annotation.",
-                ),
-                optional_arg(
-                    "lines",
-                    ArgType::Int,
-                    "The number of lines, from 1 to 1000. Defaults to 200.",
-                ),
-                optional_arg("instance", ArgType::Word(&["current", "previous"]), instance),
-            ]))
-            .with_output(Type::record([("log", Type::Str)]))
-            .needs_permissions(&[READ_LOG])
-            .may_use_permissions(&[RequiredRbacRule { group: "", resource: "pods", name: None, verbs: &["get"] }]),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for ReadPodLog {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        let instance = "`previous` reads the log from before the container's last restart. Defaults to `current`.";
+        ActionSpec::new(
+            "kubernetes.logs",
+            ChangeScope::Nothing,
+            OnResume::Rerun,
+            "Reads the end of a pod's log. Up to 16 KiB is stored with the run.",
+        )
+        .titled("Read the log of the pod {name}")
+        .with_args(pod_args([
+            optional_arg(
+                "container",
+                ArgType::Text,
+                "The container's name, if the pod has several. Defaults to the pod's `default-container` annotation.",
+            ),
+            optional_arg(
+                "lines",
+                ArgType::Int,
+                "The number of lines, from 1 to 1000. Defaults to 200.",
+            ),
+            optional_arg("instance", ArgType::Word(&["current", "previous"]), instance),
+        ]))
+        .with_output(Type::record([("log", Type::Str)]))
+        .needs_permissions(&[READ_LOG])
+        .may_use_permissions(&[RequiredRbacRule { group: "", resource: "pods", name: None, verbs: &["get"] }])
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let lines = on.call.int("lines").unwrap_or(DEFAULT_LINES);
-            if !(1..=LINES_MAX).contains(&lines) {
-                return Err(invalid(format!("`lines` must be from 1 to {LINES_MAX}, not {lines}")));
-            }
-            let (pod, server) = (pod_path(on.call)?, connect(on).await?);
-            let container = match on.call.text("container") {
-                Some(name) => Some(name.to_owned()),
-                None => default_container(&server, &pod).await,
-            };
-            let container = container.as_deref().map(validate_object_name).transpose()?;
-            let query = format!(
-                "tailLines={lines}&container={}&previous={}",
-                container.unwrap_or_default(),
-                on.call.text("instance") == Some("previous")
-            );
-            let log = read_log(&server, &pod, &query).await?;
-            Ok(CallSuccess { output: Value::map([("log", Value::str(log))]), changed: false })
-        })
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let lines = on.call.int("lines").unwrap_or(DEFAULT_LINES);
+        if !(1..=LINES_MAX).contains(&lines) {
+            return Err(invalid(format!("`lines` must be from 1 to {LINES_MAX}, not {lines}")));
+        }
+        let (pod, server) = (pod_path(on.call)?, connect(on).await?);
+        let container = match on.call.text("container") {
+            Some(name) => Some(name.to_owned()),
+            None => default_container(&server, &pod).await,
+        };
+        let container = container.as_deref().map(validate_object_name).transpose()?;
+        let query = format!(
+            "tailLines={lines}&container={}&previous={}",
+            container.unwrap_or_default(),
+            on.call.text("instance") == Some("previous")
+        );
+        let log = read_log(&server, &pod, &query).await?;
+        Ok(CallSuccess { output: Value::map([("log", Value::str(log))]), changed: false })
     }
 }
 

@@ -1,6 +1,7 @@
 //! `kubernetes.scale` sets the number of replicas through the `scale` subresource, which needs no permission to change
 //! anything else.
 
+use async_trait::async_trait;
 use serde_json::{Value as Json, json};
 
 use super::{
@@ -12,7 +13,7 @@ use super::{
     },
 };
 use crate::{
-    dispatch::action::{Action, ActionContext, ActionFuture, required_arg},
+    dispatch::action::{Action, ActionContext, required_arg},
     kubernetes::actions::nodes::subject::FetchedObject,
 };
 use quorate_domain::rules::{
@@ -29,31 +30,7 @@ const SCALABLE_KINDS: [&str; 3] = ["deployment", "replicaset", "statefulset"];
 
 /// The `kubernetes.scale` action.
 #[derive(Debug)]
-pub(in crate::kubernetes::actions) struct ScaleObject(ActionSpec);
-
-impl ScaleObject {
-    pub(in crate::kubernetes::actions) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "kubernetes.scale",
-                ChangeScope::Nodes,
-                OnResume::Rerun,
-                "Sets a workload's number of replicas, without waiting for its pods. `previous` is the old number, \
-                 for `undo`. Machines and a managed etcd are refused.",
-            )
-            .with_args(object_args([required_arg("replicas", ArgType::Int, "The new number of replicas.")]))
-            .needs_literal("kind", check_kind)
-            .with_output(Type::record([("previous", Type::Int)]))
-            .titled("Scale the {kind} {name}")
-            .describes_its_change()
-            .change_lasts_without_undo()
-            .needs_permissions(&[
-                RequiredRbacRule { group: NAMED_KIND, resource: "*/scale", name: None, verbs: &["get", "patch"] },
-                READ_ETCD_SET,
-            ]),
-        )
-    }
-}
+pub(in crate::kubernetes::actions) struct ScaleObject;
 
 fn check_kind(kind: &str) -> Result<(), String> {
     Resource::parse_changeable(kind)?;
@@ -63,41 +40,49 @@ fn check_kind(kind: &str) -> Result<(), String> {
     Err(format!("{kind} cannot be scaled. Use {} or a custom resource", SCALABLE_KINDS.join(", ")))
 }
 
+#[async_trait]
 impl Action for ScaleObject {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "kubernetes.scale",
+            ChangeScope::Nodes,
+            OnResume::Rerun,
+            "Sets a workload's number of replicas, without waiting for its pods. `previous` is the old number, \
+             for `undo`. Machines and a managed etcd are refused.",
+        )
+        .with_args(object_args([required_arg("replicas", ArgType::Int, "The new number of replicas.")]))
+        .needs_literal("kind", check_kind)
+        .with_output(Type::record([("previous", Type::Int)]))
+        .titled("Scale the {kind} {name}")
+        .describes_its_change()
+        .change_lasts_without_undo()
+        .needs_permissions(&[
+            RequiredRbacRule { group: NAMED_KIND, resource: "*/scale", name: None, verbs: &["get", "patch"] },
+            READ_ETCD_SET,
+        ])
     }
 
-    fn read_before_state<'a>(&'a self, on: ActionContext<'a>) -> ActionFuture<'a, Value> {
-        Box::pin(async move {
-            let wanted = wanted_replicas(on.call)?;
-            let scale = fetch_changeable(on, SUBRESOURCE).await?;
-            // With a dry run, a refusal fails the step before it starts, so that nothing needs a rollback.
-            set_replicas(&scale, wanted, "&dryRun=All").await?;
-            let (kind, current) =
-                (on.call.text("kind").unwrap_or_default(), current_replicas(&scale));
-            Ok(record_previous(
-                &scale_change(kind, &scale.object, current, wanted),
-                Value::Int(current),
-            ))
-        })
+    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
+        let wanted = wanted_replicas(on.call)?;
+        let scale = fetch_changeable(on, SUBRESOURCE).await?;
+        // With a dry run, a refusal fails the step before it starts, so that nothing needs a rollback.
+        set_replicas(&scale, wanted, "&dryRun=All").await?;
+        let (kind, current) = (on.call.text("kind").unwrap_or_default(), current_replicas(&scale));
+        Ok(record_previous(
+            &scale_change(kind, &scale.object, current, wanted),
+            Value::Int(current),
+        ))
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let (wanted, output) = (wanted_replicas(on.call)?, recorded_output(before)?.clone());
-            let scale = fetch_recorded(on, SUBRESOURCE, before).await?;
-            ensure_unedited(before, &json!({"spec": {"replicas": current_replicas(&scale)}}))?;
-            set_replicas(&scale, wanted, "").await?;
-            // An interrupted attempt may already have made the change.
-            let changed = current_replicas(&scale) != wanted
-                || output.get("previous") != Some(&Value::Int(wanted));
-            Ok(CallSuccess { output, changed })
-        })
+    async fn act(&self, on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
+        let (wanted, output) = (wanted_replicas(on.call)?, recorded_output(before)?.clone());
+        let scale = fetch_recorded(on, SUBRESOURCE, before).await?;
+        ensure_unedited(before, &json!({"spec": {"replicas": current_replicas(&scale)}}))?;
+        set_replicas(&scale, wanted, "").await?;
+        // An interrupted attempt may already have made the change.
+        let changed = current_replicas(&scale) != wanted
+            || output.get("previous") != Some(&Value::Int(wanted));
+        Ok(CallSuccess { output, changed })
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {

@@ -4,11 +4,12 @@
 //! repeats the dry run for each object, and writes the object only if it has not changed since. Fewer changes than
 //! approved are accepted, so that a retry can finish the first try's work.
 
+use async_trait::async_trait;
 use serde_json::Value as Json;
 
 use super::manifest::{self, ManifestObject};
 use crate::{
-    dispatch::action::{Action, ActionContext, ActionFuture, optional_arg, required_arg},
+    dispatch::action::{Action, ActionContext, optional_arg, required_arg},
     kubernetes::{
         actions::nodes::subject::{
             arg_or_placeholder, format_kubectl_command, partial_work_failure,
@@ -62,115 +63,87 @@ fn overwrites_conflicts(call: &Call) -> bool {
 
 /// The `kubernetes.diff` action.
 #[derive(Debug)]
-pub(in crate::kubernetes::actions) struct DiffManifest(ActionSpec);
+pub(in crate::kubernetes::actions) struct DiffManifest;
 
-impl DiffManifest {
-    pub(in crate::kubernetes::actions) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "kubernetes.diff",
-                ChangeScope::Nothing,
-                OnResume::Rerun,
-                "Shows what a pinned local manifest would change, using a server-side dry run, with one line per \
-                 value. `namespaces` maps the name of each of its existing DaemonSets to the namespace.",
-            )
-            .with_args(manifest_args())
-            .with_output(Type::record([("diff", Type::Str), ("namespaces", Type::map(Type::Str))]))
-            .needs_permissions(REQUIRED_PERMISSIONS),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for DiffManifest {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "kubernetes.diff",
+            ChangeScope::Nothing,
+            OnResume::Rerun,
+            "Shows what a pinned local manifest would change, using a server-side dry run, with one line per \
+             value. `namespaces` maps the name of each of its existing DaemonSets to the namespace.",
+        )
+        .with_args(manifest_args())
+        .with_output(Type::record([("diff", Type::Str), ("namespaces", Type::map(Type::Str))]))
+        .needs_permissions(REQUIRED_PERMISSIONS)
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let all = manifest::read(on.call).await?;
-            let (server, _) = get_from_any_server(on.cluster, "/version").await?;
-            let (mut lines, mut sets) = (Vec::new(), Vec::new());
-            for wanted in &all {
-                let tried = retry_on_conflict(|| dry_run(&server, on.call, wanted)).await?;
-                lines.extend(tried.lines);
-                if wanted.is_daemon_set && tried.version.is_some() {
-                    sets.push((wanted.name.as_str(), Value::str(wanted.namespace.as_str())));
-                }
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let all = manifest::read(on.call).await?;
+        let (server, _) = get_from_any_server(on.cluster, "/version").await?;
+        let (mut lines, mut sets) = (Vec::new(), Vec::new());
+        for wanted in &all {
+            let tried = retry_on_conflict(|| dry_run(&server, on.call, wanted)).await?;
+            lines.extend(tried.lines);
+            if wanted.is_daemon_set && tried.version.is_some() {
+                sets.push((wanted.name.as_str(), Value::str(wanted.namespace.as_str())));
             }
-            let diff = lines.join("\n");
-            if diff.len() > DIFF_BYTES_MAX {
-                let message = format!(
-                    "the diff ({}) is too long to show for approval. Apply the manifest manually",
-                    text::bytes(diff.len() as u64)
-                );
-                return Err(Failure::new(ErrorKind::RefusedByGuard, message));
-            }
-            let output = Value::map([("diff", Value::str(diff)), ("namespaces", Value::map(sets))]);
-            Ok(CallSuccess { output, changed: false })
-        })
+        }
+        let diff = lines.join("\n");
+        if diff.len() > DIFF_BYTES_MAX {
+            let message = format!(
+                "the diff ({}) is too long to show for approval. Apply the manifest manually",
+                text::bytes(diff.len() as u64)
+            );
+            return Err(Failure::new(ErrorKind::RefusedByGuard, message));
+        }
+        let output = Value::map([("diff", Value::str(diff)), ("namespaces", Value::map(sets))]);
+        Ok(CallSuccess { output, changed: false })
     }
 }
 
 /// The `kubernetes.apply` action.
 #[derive(Debug)]
-pub(in crate::kubernetes::actions) struct ApplyManifest(ActionSpec);
+pub(in crate::kubernetes::actions) struct ApplyManifest;
 
-impl ApplyManifest {
-    pub(in crate::kubernetes::actions) fn new() -> Self {
+#[async_trait]
+impl Action for ApplyManifest {
+    fn spec(&self) -> ActionSpec {
         let diff = required_arg(
             "diff",
             ArgType::Text,
             "The permitted changes, as returned by `kubernetes.diff`.",
         );
-        Self(
-            ActionSpec::new(
-                "kubernetes.apply",
-                ChangeScope::Nodes,
-                OnResume::Rerun,
-                "Applies a pinned local manifest. Fails if that would change anything not shown in `diff`. This cannot \
-                 be rolled back.",
-            )
-            .with_args(manifest_args().into_iter().chain([diff]).collect())
-            .with_output(Type::record([("at", Type::Time)]))
-            .always_needs_approval()
-            .writes_survive_rollback()
-            .needs_permissions(REQUIRED_PERMISSIONS),
+        ActionSpec::new(
+            "kubernetes.apply",
+            ChangeScope::Nodes,
+            OnResume::Rerun,
+            "Applies a pinned local manifest. Fails if that would change anything not shown in `diff`. This cannot \
+             be rolled back.",
         )
+        .with_args(manifest_args().into_iter().chain([diff]).collect())
+        .with_output(Type::record([("at", Type::Time)]))
+        .always_needs_approval()
+        .writes_survive_rollback()
+        .needs_permissions(REQUIRED_PERMISSIONS)
     }
-}
 
-impl Action for ApplyManifest {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
-    }
-
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let all = manifest::read(on.call).await?;
-            let (server, _) = get_from_any_server(on.cluster, "/version").await?;
-            // Check every object before writing any.
-            for wanted in &all {
-                let shown =
-                    retry_on_conflict(|| dry_run_matching_diff(&server, on.call, wanted)).await;
-                shown.map_err(Failure::before_any_change)?;
-            }
-            for (nth, wanted) in all.iter().enumerate() {
-                let written =
-                    retry_on_conflict(|| apply_if_changed(&server, on.call, wanted)).await;
-                written.map_err(|failure| partial_apply_failure(&all[..nth], failure))?;
-            }
-            let output = Value::map([("at", Value::Time(on.call.started_at.0))]);
-            Ok(CallSuccess { output, changed: !arg_or_placeholder(on.call, "diff", "").is_empty() })
-        })
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let all = manifest::read(on.call).await?;
+        let (server, _) = get_from_any_server(on.cluster, "/version").await?;
+        // Check every object before writing any.
+        for wanted in &all {
+            let shown = retry_on_conflict(|| dry_run_matching_diff(&server, on.call, wanted)).await;
+            shown.map_err(Failure::before_any_change)?;
+        }
+        for (nth, wanted) in all.iter().enumerate() {
+            let written = retry_on_conflict(|| apply_if_changed(&server, on.call, wanted)).await;
+            written.map_err(|failure| partial_apply_failure(&all[..nth], failure))?;
+        }
+        let output = Value::map([("at", Value::Time(on.call.started_at.0))]);
+        Ok(CallSuccess { output, changed: !arg_or_placeholder(on.call, "diff", "").is_empty() })
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {

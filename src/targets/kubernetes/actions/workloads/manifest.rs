@@ -76,7 +76,7 @@ pub(in crate::kubernetes::actions) async fn read(
 }
 
 fn sha256(bytes: &[u8]) -> String {
-    Sha256::digest(bytes).iter().fold(String::new(), |hex, byte| hex + &format!("{byte:02x}"))
+    hex::encode(Sha256::digest(bytes))
 }
 
 fn parse(bytes: &[u8]) -> Result<Vec<ManifestObject>, Failure> {

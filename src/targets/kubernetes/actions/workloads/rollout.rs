@@ -3,11 +3,12 @@
 //! Workloads are restarted without changing their version. Another version of the network plugin could disconnect more
 //! nodes than the original fault did.
 
+use async_trait::async_trait;
 use serde_json::{Value as Json, json};
 
 use super::workload;
 use crate::{
-    dispatch::action::{Action, ActionContext, ActionFuture, optional_arg},
+    dispatch::action::{Action, ActionContext, optional_arg},
     kubernetes::{
         actions::nodes::subject::{arg_or_placeholder, format_kubectl_command},
         objects::get_from_any_server,
@@ -29,56 +30,45 @@ const RESTARTED_AT_ANNOTATION: &str = "kubectl.kubernetes.io/restartedAt";
 
 /// The `kubernetes.rollout_restart` action.
 #[derive(Debug)]
-pub(in crate::kubernetes::actions) struct RolloutRestart(ActionSpec);
+pub(in crate::kubernetes::actions) struct RolloutRestart;
 
-impl RolloutRestart {
-    pub(in crate::kubernetes::actions) fn new() -> Self {
-        Self(
-            ActionSpec::new(
-                "kubernetes.rollout_restart",
-                ChangeScope::Nodes,
-                OnResume::Rerun,
-                "Performs a rolling restart of a DaemonSet, Deployment or StatefulSet, without changing its \
-                 configuration.",
-            )
-            .titled("Restart the {kind} {name}")
-            .with_args(workload::workload_args())
-            .writes_survive_rollback()
-            .needs_permissions(&[
-                RequiredRbacRule {
-                    group: "apps",
-                    resource: "daemonsets",
-                    name: None,
-                    verbs: &["get", "patch"],
-                },
-                RequiredRbacRule {
-                    group: "apps",
-                    resource: "deployments",
-                    name: None,
-                    verbs: &["get", "patch"],
-                },
-                RequiredRbacRule {
-                    group: "apps",
-                    resource: "statefulsets",
-                    name: None,
-                    verbs: &["get", "patch"],
-                },
-            ]),
-        )
-    }
-}
-
+#[async_trait]
 impl Action for RolloutRestart {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "kubernetes.rollout_restart",
+            ChangeScope::Nodes,
+            OnResume::Rerun,
+            "Performs a rolling restart of a DaemonSet, Deployment or StatefulSet, without changing its \
+             configuration.",
+        )
+        .titled("Restart the {kind} {name}")
+        .with_args(workload::workload_args())
+        .writes_survive_rollback()
+        .needs_permissions(&[
+            RequiredRbacRule {
+                group: "apps",
+                resource: "daemonsets",
+                name: None,
+                verbs: &["get", "patch"],
+            },
+            RequiredRbacRule {
+                group: "apps",
+                resource: "deployments",
+                name: None,
+                verbs: &["get", "patch"],
+            },
+            RequiredRbacRule {
+                group: "apps",
+                resource: "statefulsets",
+                name: None,
+                verbs: &["get", "patch"],
+            },
+        ])
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(restart(on))
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        restart(on).await
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
@@ -153,51 +143,38 @@ const KUBE_PROXY_NAME: &str = "kube-proxy";
 
 /// The `kubernetes.network` action.
 #[derive(Debug)]
-pub(in crate::kubernetes::actions) struct FindNetworkDaemonSets(ActionSpec);
+pub(in crate::kubernetes::actions) struct FindNetworkDaemonSets;
 
-impl FindNetworkDaemonSets {
-    pub(in crate::kubernetes::actions) fn new() -> Self {
+#[async_trait]
+impl Action for FindNetworkDaemonSets {
+    fn spec(&self) -> ActionSpec {
         let also =
             "The names of additional DaemonSets that belong to the pod network, in any namespace.";
-        Self(
-            ActionSpec::new(
-                "kubernetes.network",
-                ChangeScope::Nothing,
-                OnResume::Rerun,
-                "Finds the DaemonSets of the pod network: those of well-known CNI plugins, followed by kube-proxy.",
-            )
-            .with_args(vec![optional_arg("also", ArgType::List(Box::new(ArgType::Text)), also)])
-            .with_output(Type::record([
-                ("names", Type::list(Type::Str)),
-                ("namespaces", Type::map(Type::Str)),
-                ("at", Type::Time),
-            ]))
-            .needs_permissions(&[RequiredRbacRule { group: "apps", resource: "daemonsets", name: None, verbs: &["list"] }]),
+        ActionSpec::new(
+            "kubernetes.network",
+            ChangeScope::Nothing,
+            OnResume::Rerun,
+            "Finds the DaemonSets of the pod network: those of well-known CNI plugins, followed by kube-proxy.",
         )
+        .with_args(vec![optional_arg("also", ArgType::List(Box::new(ArgType::Text)), also)])
+        .with_output(Type::record([
+            ("names", Type::list(Type::Str)),
+            ("namespaces", Type::map(Type::Str)),
+            ("at", Type::Time),
+        ]))
+        .needs_permissions(&[RequiredRbacRule { group: "apps", resource: "daemonsets", name: None, verbs: &["list"] }])
     }
-}
 
-impl Action for FindNetworkDaemonSets {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
-    }
-
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let (_, mut sets) = get_from_any_server(on.cluster, "/apis/apps/v1/daemonsets").await?;
-            let sets = sets["items"].as_array_mut().map(std::mem::take).unwrap_or_default();
-            Ok(CallSuccess {
-                output: select_network_daemon_sets(
-                    &sets,
-                    &extra_daemon_set_names(on.call),
-                    on.call.started_at,
-                )?,
-                changed: false,
-            })
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        let (_, mut sets) = get_from_any_server(on.cluster, "/apis/apps/v1/daemonsets").await?;
+        let sets = sets["items"].as_array_mut().map(std::mem::take).unwrap_or_default();
+        Ok(CallSuccess {
+            output: select_network_daemon_sets(
+                &sets,
+                &extra_daemon_set_names(on.call),
+                on.call.started_at,
+            )?,
+            changed: false,
         })
     }
 }

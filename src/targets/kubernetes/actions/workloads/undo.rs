@@ -5,13 +5,14 @@
 
 use std::time::Duration;
 
+use async_trait::async_trait;
 use serde_json::{Value as Json, json};
 use tokio::time::{Instant, sleep};
 
 use super::workload;
 use crate::{
     dispatch::{
-        action::{Action, ActionContext, ActionFuture, optional_arg},
+        action::{Action, ActionContext, optional_arg},
         deadline::effect_time_remaining,
     },
     kubernetes::{
@@ -64,59 +65,44 @@ const PERMISSIONS: [RequiredRbacRule; 7] = [
 
 /// The `kubernetes.rollout_undo` action.
 #[derive(Debug)]
-pub(in crate::kubernetes::actions) struct RolloutUndo(ActionSpec);
+pub(in crate::kubernetes::actions) struct RolloutUndo;
 
-impl RolloutUndo {
-    pub(in crate::kubernetes::actions) fn new() -> Self {
+#[async_trait]
+impl Action for RolloutUndo {
+    fn spec(&self) -> ActionSpec {
         let revision = optional_arg(
             "to_revision",
             ArgType::Int,
             "The revision to return to. By default, the previous one.",
         );
-        Self(
-            ActionSpec::new(
-                "kubernetes.rollout_undo",
-                ChangeScope::Nodes,
-                OnResume::Rerun,
-                "Returns the pod template of a Deployment, DaemonSet or StatefulSet to an earlier revision, without waiting \
-                 for its pods. It fails if an unready pod keeps a StatefulSet from rolling back. It does not undo its own \
-                 rollback. A managed etcd is refused.",
-            )
-            .titled("Roll back the {kind} {name}")
-            .with_args(workload::workload_args().into_iter().chain([revision]).collect())
-            .with_output(Type::record([("from_revision", Type::Int), ("to_revision", Type::Int)]))
-            .describes_its_change()
-            .change_lasts_without_undo()
-            .needs_permissions(&PERMISSIONS),
+        ActionSpec::new(
+            "kubernetes.rollout_undo",
+            ChangeScope::Nodes,
+            OnResume::Rerun,
+            "Returns the pod template of a Deployment, DaemonSet or StatefulSet to an earlier revision, without waiting \
+             for its pods. It fails if an unready pod keeps a StatefulSet from rolling back. It does not undo its own \
+             rollback. A managed etcd is refused.",
         )
-    }
-}
-
-impl Action for RolloutUndo {
-    fn spec(&self) -> &ActionSpec {
-        &self.0
-    }
-
-    fn read_before_state<'a>(&'a self, on: ActionContext<'a>) -> ActionFuture<'a, Value> {
-        Box::pin(async move {
-            let (server, _, object) = fetch(on).await?;
-            plan_rollback(on.call, &object, &read_revisions(on.call, &server, &object).await?)
-        })
+        .titled("Roll back the {kind} {name}")
+        .with_args(workload::workload_args().into_iter().chain([revision]).collect())
+        .with_output(Type::record([("from_revision", Type::Int), ("to_revision", Type::Int)]))
+        .describes_its_change()
+        .change_lasts_without_undo()
+        .needs_permissions(&PERMISSIONS)
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        Box::pin(async move {
-            let (server, path, object) = fetch(on).await.map_err(Failure::before_any_change)?;
-            server.patch_with_retry(&path, object, |object| rollback_patch(object, before)).await?;
-            if on.call.text("kind") == Some("statefulset") {
-                ensure_rollout_unblocked(on.call, &server, &path).await?;
-            }
-            Ok(rollback_result(before))
-        })
+    async fn read_before_state(&self, on: ActionContext<'_>) -> Result<Value, Failure> {
+        let (server, _, object) = fetch(on).await?;
+        plan_rollback(on.call, &object, &read_revisions(on.call, &server, &object).await?)
+    }
+
+    async fn act(&self, on: ActionContext<'_>, before: &Value) -> Result<CallSuccess, Failure> {
+        let (server, path, object) = fetch(on).await.map_err(Failure::before_any_change)?;
+        server.patch_with_retry(&path, object, |object| rollback_patch(object, before)).await?;
+        if on.call.text("kind") == Some("statefulset") {
+            ensure_rollout_unblocked(on.call, &server, &path).await?;
+        }
+        Ok(rollback_result(before))
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {

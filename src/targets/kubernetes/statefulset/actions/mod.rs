@@ -8,8 +8,11 @@ mod whole;
 
 use std::{fmt, path::PathBuf, time::Duration};
 
+use async_trait::async_trait;
+use futures::future::BoxFuture;
+
 use crate::{
-    dispatch::action::{Action, ActionContext, ActionFuture},
+    dispatch::action::{Action, ActionContext},
     kubernetes::actions::nodes::subject::format_kubectl_command,
 };
 use quorate_domain::{
@@ -29,7 +32,7 @@ pub(crate) fn all_actions() -> Vec<Box<dyn Action>> {
 /// One `statefulset.*` action.
 struct StatefulSetAction {
     spec: ActionSpec,
-    act: for<'a> fn(ActionContext<'a>) -> ActionFuture<'a, CallSuccess>,
+    act: for<'a> fn(ActionContext<'a>) -> BoxFuture<'a, Result<CallSuccess, Failure>>,
     /// The equivalent `kubectl` arguments, for display. `SET` and `POD` are placeholders for the `StatefulSet` and the
     /// pod.
     typed: &'static [&'static str],
@@ -55,9 +58,10 @@ impl fmt::Debug for StatefulSetAction {
     }
 }
 
+#[async_trait]
 impl Action for StatefulSetAction {
-    fn spec(&self) -> &ActionSpec {
-        &self.spec
+    fn spec(&self) -> ActionSpec {
+        self.spec.clone()
     }
 
     fn runs_on_member_host(&self) -> bool {
@@ -72,12 +76,8 @@ impl Action for StatefulSetAction {
         Ok(None)
     }
 
-    fn act<'a>(
-        &'a self,
-        on: ActionContext<'a>,
-        _before: &'a Value,
-    ) -> ActionFuture<'a, CallSuccess> {
-        (self.act)(on)
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        (self.act)(on).await
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
