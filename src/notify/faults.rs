@@ -2,7 +2,10 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::notification::{Notification, Subject};
+use crate::{
+    notification::{Notification, Subject},
+    outcome::has_outlived_its_faults,
+};
 use quorate_domain::{
     base::{
         id::{IncidentId, PlaybookName, ResponseName, RunId},
@@ -130,7 +133,9 @@ impl OutageItem {
         };
         let severity = fault.severity(problems).unwrap_or(usual);
         let cause = incident.and_then(|one| one.cause).map(Fault::Incident);
-        let is_settled = kind == Kind::Failed && incident.is_some_and(|it| it.closed.is_some());
+        let is_settled = kind == Kind::Failed
+            && (incident.is_some_and(|it| it.closed.is_some())
+                || run.is_some_and(|it| has_outlived_its_faults(cell, it)));
         Some(Self {
             notification: notification.clone(),
             severity: match kind {

@@ -54,7 +54,7 @@ pub(crate) fn recent_outcome_notifications(
         };
         now.since(run.at) >= ANNOUNCED_AT_LEAST
             && incident.map_or_else(
-                || is_superseded(cell, run),
+                || is_superseded(cell, run) || has_outlived_its_faults(cell, run),
                 |one| one.closed.is_some() || is_repaired(one),
             )
     };
@@ -72,6 +72,18 @@ fn is_superseded(cell: &Cell, run: &Run) -> bool {
             other.plan.playbook == run.plan.playbook
                 && matches!(other.finished, Some((Outcome::Succeeded, ..)))
         })
+}
+
+/// Whether an operator started the run while incidents were open, and all of those have closed since it ended.
+pub(crate) fn has_outlived_its_faults(cell: &Cell, run: &Run) -> bool {
+    let was_open = |incident: &&Incident| {
+        incident.opened_at <= run.started_at && incident.closed.is_none_or(|(_, at)| at > run.at)
+    };
+    let mut incidents = cell.state.incidents.values().filter(was_open).peekable();
+    run.incident.is_none()
+        && !run.plan.is_routine()
+        && incidents.peek().is_some()
+        && incidents.all(|incident| incident.closed.is_some())
 }
 
 fn outcome_notification(source: Source<'_>, run: &Run) -> Option<Notification> {

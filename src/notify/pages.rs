@@ -159,13 +159,12 @@ impl<'a> OutageReport<'a> {
         // An item does not always say what to do, as when a guard holds the repairs back.
         let is_blocked = others.iter().any(|item| item.kind() == Kind::Ask);
         if is_blocked || (requests.is_empty() && others.is_empty() && snoozes.is_empty()) {
-            lines.push(own.first().map_or_else(
-                || {
-                    "Probes no longer show the fault. quorate is checking that it is over."
-                        .to_owned()
-                },
-                |first| describe_next_step(self.cell, first, self.now),
-            ));
+            let is_snoozed =
+                |problem: &Problem| self.snoozes().any(|(id, _)| problem.incident == Some(id));
+            let first = own.iter().find(|problem| !is_snoozed(problem));
+            lines.extend(first.map(|first| describe_next_step(self.cell, first, self.now)));
+            let checking = "Probes no longer show the fault. quorate is checking that it is over.";
+            lines.extend(own.is_empty().then(|| checking.to_owned()));
         }
         lines.extend(quote(snoozes.into_iter(), "more snooze"));
         // Events of one kind mostly repeat each other, so only a few that have different causes are quoted.
@@ -185,7 +184,7 @@ impl<'a> OutageReport<'a> {
         lines.extend(first.iter().map(|item| item.notification.text.clone()));
         let more = others.len() - first.len();
         lines.extend((more > 0).then(|| format!("And {}.", text::count(more, "similar event"))));
-        lines
+        without_repeats(&lines)
     }
 
     /// The runs that await approval.
@@ -221,6 +220,13 @@ impl<'a> OutageReport<'a> {
 fn describe_request(run: &Run) -> String {
     let node = run.plan.nodes.keys().next().map(|node| format!(" of {node}")).unwrap_or_default();
     format!("{}{node} ({})", run.plan.playbook, run.id.short())
+}
+
+/// Leaves out each line that a longer one quotes, as a request quotes its problem.
+fn without_repeats(lines: &[String]) -> Vec<String> {
+    let is_quoted =
+        |line: &str| lines.iter().any(|other| other.len() > line.len() && other.contains(line));
+    lines.iter().filter(|line| !is_quoted(line)).cloned().collect()
 }
 
 /// The first few lines, and a count of the rest.

@@ -177,7 +177,10 @@ async fn relapse_opens_a_new_page() {
     let output = app.cli(&["retry", incident.as_str().unwrap(), "--reason=x"]).await;
     assert_eq!(output.code, 0, "{output:?}");
     await_first_request(&app).await;
-    pager.await_event("Survivor: m1. Data loss: ").await;
+    let request = pager.await_event("Survivor: m1, at revision ").await;
+    let summary = request["payload"]["summary"].as_str().unwrap();
+    assert!(summary.contains(". Data loss: "), "{summary}");
+    assert_eq!(summary.matches("has lost quorum").count(), 1, "{summary}");
     let why = app.cli(&["why", incident.as_str().unwrap()]).await.stdout;
     assert!(why.contains("decision. An earlier run may have lost data: "), "{why}");
     app.stop().await;

@@ -38,6 +38,9 @@ const NODE_GRACE: u64 = 600;
 const PROGRESS_SPAN: u64 = 300;
 /// The seconds after the end of every problem within which its pages must be resolved.
 const RESOLUTION_SPAN: u64 = 420;
+/// The seconds after an operator's command within which the next request must be paged. The command answers the
+/// previous one, and a group's page first waits for its other nodes.
+const HANDOVER_SPAN: u64 = 20;
 const LIFE_MAX: u64 = 3600;
 
 /// What `init` and the chart's presets write.
@@ -164,6 +167,8 @@ struct Simulation {
     faulty_since: Option<u64>,
     /// Since when nothing has kept quorate from paging.
     undisturbed_since: u64,
+    /// When the operator last gave a command.
+    acted_at: Option<u64>,
     /// The number of calls that repairs have made, and when it last grew.
     progress: (usize, Option<u64>),
     /// How many more outage pages are justified.
@@ -200,6 +205,7 @@ impl Simulation {
             pages: BTreeMap::new(),
             faulty_since: None,
             undisturbed_since: 0,
+            acted_at: None,
             progress: (0, None),
             allowance: 0,
             log: Vec::new(),
@@ -350,6 +356,7 @@ impl Simulation {
         let store_recovered = if second < store_fails.end { 0 } else { store_fails.end };
         if second < since.max(self.undisturbed_since).max(store_recovered) + fault.grace()
             || has_page(severity)
+            || self.acted_at.is_some_and(|at| second < at + HANDOVER_SPAN)
         {
             return Ok(());
         }
@@ -436,6 +443,7 @@ impl Simulation {
                 self.note(&format!("{command:?}"));
                 // If the repair fails or parks, the operator is needed again.
                 self.allowance += 1;
+                self.acted_at = Some(self.second());
                 self.bed
                     .command(command)
                     .await
@@ -532,7 +540,7 @@ impl Simulation {
     }
 }
 
-async fn simulate_all(seeds: Range<u64>) {
+async fn simulate_all(seeds: impl IntoIterator<Item = u64>) {
     let mut failures = Vec::new();
     for seed in seeds {
         let life = Box::pin(Simulation::start(Script::draw(seed)).await.live());
@@ -573,6 +581,12 @@ async fn faults_are_owned_for_seeds_to_374() {
 #[ignore = "tier: full"]
 async fn faults_are_owned_for_seeds_to_499() {
     simulate_all(375..500).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[ignore = "tier: ci"]
+async fn failed_manual_repair_pages_no_longer_than_its_fault() {
+    simulate_all([437]).await;
 }
 
 #[tokio::test(start_paused = true)]
