@@ -82,8 +82,10 @@ fn action_names_are_not_hardcoded() {
         }
         let text = fs::read_to_string(&path).unwrap();
         let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-        // The configuration also has a key named `notify`.
-        let is_key = |name: &str| name == "notify" && relative.starts_with("config/");
+        // A configuration key, a subcommand and a warning of `doctor` are also named `notify`.
+        let namesakes = ["config/", "cli/help.rs", "explain/clusters/doctor.rs"];
+        let is_key =
+            |name: &str| name == "notify" && namesakes.iter().any(|it| relative.starts_with(it));
         let found = names.keys().filter(|name| code.contains(&format!("\"{name}\"")));
         for name in found.filter(|name| !is_key(name)) {
             offences.push(format!("{relative}: \"{name}\": put what you ask into its row"));

@@ -36,6 +36,7 @@ pub struct Diagnostic {
     /// A suggested fix.
     pub help: Option<String>,
     /// For an unknown key, the known one that it resembles.
+    #[serde(skip)]
     pub meant_key: Option<String>,
 }
 

@@ -41,8 +41,8 @@ impl CommandHandler<'_> {
         let earlier = self.find_idle_incident(incident, Some(id))?.snooze_at(now);
         // Only its author can extend a snooze, and nobody shortens one by accident.
         if let Some(earlier) = earlier.filter(|it| it.by != said.by || it.until > until) {
-            let retry = Command::Retry(incident).line();
-            let message = format!("{} To end that snooze, run `{retry}`.", earlier.describe());
+            let message =
+                format!("{} To end that snooze, retry {}.", earlier.describe(), incident.short());
             return Err(OperatorCommandError::Conflict { message, run: Some(id) });
         }
         if !is_refused {

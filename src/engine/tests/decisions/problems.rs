@@ -90,15 +90,14 @@ async fn advised_run_repairs_member_without_alert() {
 #[tokio::test(start_paused = true)]
 async fn cooldown_promises_no_repair_beyond_the_attempt_limit() {
     for (max, expected) in [("max: 3", "continues by itself"), ("max: 1", "no repair starts")] {
-        let bed = start(Mode::Propose).await;
+        let config = HarnessConfig::with_small_loss_budget(Mode::Auto);
+        let bed = EngineHarness::start_probed(three_member_cluster(), config).await;
         let mut rules = shipped_rules();
         for (_, text) in &mut rules {
             *text = text.replace("attempts: {max: 3", &format!("attempts: {{{max}"));
         }
         bed.reload_rules(&rules).await;
         bed.lose_majority().await;
-        let run = bed.wait_for_approval_request().await;
-        bed.approve(&run, None).await.unwrap();
         assert_eq!(bed.wait_until_finished_or_parked(600).await.state(), "succeeded");
         bed.advance_secs(20).await;
         bed.lose_majority().await;

@@ -63,7 +63,7 @@ async fn outage_asks_at_once_during_a_cooldown() {
         bed.wait_until(120, "the repair", async |bed| cell(bed).state.open_runs().next().is_none())
             .await;
         assert!(bed.target.write_as_client(1));
-        tokio::time::sleep(Duration::from_secs(30)).await;
+        bed.advance_secs(30).await;
     }
 }
 
@@ -76,7 +76,7 @@ async fn failed_start_gives_up_no_intact_data() {
         let advice = advice(&bed);
         let gives_up = |it: &Instruction| it.lines().concat().contains("--despite-data");
         assert!(!advice.is_empty() && !advice.iter().any(gives_up), "{advice:#?}");
-        tokio::time::sleep(Duration::from_secs(30)).await;
+        bed.advance_secs(30).await;
     }
 }
 
@@ -91,7 +91,7 @@ async fn hung_majority_is_paged_with_its_diagnosis() {
 #[tokio::test(start_paused = true)]
 async fn advice_for_lost_data_has_no_placeholder() {
     let bed = start_with_members(Mode::Propose, &["m1", "m2", "m3"], Member::Gone).await;
-    tokio::time::sleep(Duration::from_mins(5)).await;
+    bed.advance_secs(300).await;
     let text = advice(&bed).iter().flat_map(Instruction::lines).collect::<Vec<_>>().join("\n");
     assert!(text.contains("restore") && !text.contains("CLUSTER"), "{text}");
 }
@@ -104,6 +104,7 @@ async fn rebuilt_cluster_is_not_called_lost() {
     bed.target.add_fault(Fault::new(FaultedRequestKind::Act, "etcd.member_add_learner", hangs));
     approve(&bed, run.id).await;
     bed.target.wait_for_hung_call().await;
+    bed.command(OperatorCommand::Look("c1".into())).await.unwrap();
     let text = statements(&bed);
     assert!(bed.target.write_as_client(1) && !text.contains("has lost quorum"), "{text}");
 }
@@ -114,7 +115,7 @@ async fn only_failed_nodes_count_as_unhealthy() {
     for nth in 4..12 {
         bed.target.set_node(&format!("n{nth}"), SimulatedNodeState::NotReady);
     }
-    tokio::time::sleep(Duration::from_mins(6)).await;
+    bed.advance_secs(360).await;
     let cell = cell(&bed);
     let decisions = cell.state.open_incidents().filter_map(|it| it.standing.as_ref());
     let text = decisions.map(|it| it.text.as_str()).collect::<Vec<_>>().join("\n");

@@ -47,6 +47,7 @@ pub(crate) async fn page(
         let replicas = api.replica().map(|replica| replica.fleet.findings()).unwrap_or_default();
         html! {
             (missing)
+            @for problem in api.handle.state().server_problems() { p.notice.bad { (problem.summary) } }
             @for check in replicas.iter().filter(|check| !check.ok) { p.notice.bad { strong { (check.of) } ": " (check.text) } }
             (render_overview(&part.rows, offset))
         }

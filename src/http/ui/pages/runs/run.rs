@@ -64,7 +64,6 @@ pub(crate) async fn page(
             }))
             h1 { (run.playbook) } (badge(run.badge_label()))
             @if stored.can_stop() && !stored.is_awaiting_approval() { div #stop .actions { (commands::stop_run_control(&identity, run)) } }
-            (commands::snooze_control(&identity, &cell, run))
         }
         @if let Some(split) = cell.split_brain_description() { p.notice.bad { (text_with_code_spans(split)) } }
         @if approval.is_none() { (outcome_notice(&identity, run, words)) }
@@ -73,6 +72,7 @@ pub(crate) async fn page(
         div #overview .columns {
             div.stack {
                 @if let Some(approval) = &approval { (approval.render(&identity)) }
+                (commands::snooze_control(&identity, &cell, run))
                 (progress::render_phases(run, words, state.now()))
                 (progress::render_rollback(run, words))
                 (progress::render_steps(run, words))
