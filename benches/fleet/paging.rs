@@ -2,8 +2,8 @@
 
 use std::{
     collections::BTreeMap,
-    fmt::Write as _,
     fs,
+    mem::ManuallyDrop,
     path::Path,
     sync::{Arc, Mutex, PoisonError},
     time::{Duration, Instant},
@@ -48,27 +48,31 @@ async fn start_pager(arrivals: Arrivals) -> Result<String> {
 
 /// Writes clusters as `init --endpoints-only` does.
 fn write_config(dir: &Path, clusters: usize, port: u16, pager: &str) -> Result<()> {
-    let mut text = format!(
+    let head = format!(
         "listen: 127.0.0.1:0\nstore: {{embedded: {{path: journal}}}}\n\
-         notify: {{group_by: outage, pagerduty: {{routing_key_file: key, url: '{pager}'}}}}\nclusters:\n"
+         notify: {{group_by: outage, pagerduty: {{routing_key_file: key, url: '{pager}'}}}}\nclusters: [clusters.d]\n"
     );
+    let (at, url) = (dir.display(), member_url(0, 1, port));
+    fs::create_dir_all(dir.join("clusters.d"))?;
     for name in (0..clusters).map(cluster_name) {
-        writeln!(
-            text,
-            "  - {{name: {name}, mode: propose, triggers: [alerts, probes], match: '{{cluster=\"{name}\"}}', \
-             etcd: {{endpoints: ['{}'], tls: {{ca_file: ca.crt, cert_file: client.crt, key_file: client.key}}}}}}",
-            member_url(0, 1, port)
-        )?;
+        let text = format!(
+            "clusters:\n  - {{name: {name}, mode: propose, triggers: [alerts, probes], match: '{{cluster=\"{name}\"}}', \
+             etcd: {{endpoints: ['{url}'], \
+             tls: {{ca_file: {at}/ca.crt, cert_file: {at}/client.crt, key_file: {at}/client.key}}}}}}\n"
+        );
+        fs::write(dir.join(format!("clusters.d/{name}.yaml")), text)?;
     }
     fs::write(dir.join("key"), "benchmark")?;
-    Ok(fs::write(dir.join(CONFIG), text)?)
+    Ok(fs::write(dir.join(CONFIG), head)?)
 }
 
 pub(crate) async fn bench_paging(dir: &Path, program: &str, clusters: usize) -> Result<()> {
     fs::create_dir_all(dir)?;
     let (dir, arrivals) = (dir.canonicalize()?, Arrivals::default());
     // Ending this runtime closes every member's sockets at once.
-    let members = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    // Dropping it here would panic, and hide the error that led to that.
+    let members =
+        ManuallyDrop::new(tokio::runtime::Builder::new_multi_thread().enable_all().build()?);
     let at = dir.clone();
     let ports = members.spawn(async move { start_mock_members(&at).await }).await??;
     write_config(&dir, clusters, ports.answers, &start_pager(arrivals.clone()).await?)?;
@@ -78,7 +82,7 @@ pub(crate) async fn bench_paging(dir: &Path, program: &str, clusters: usize) -> 
     let paged = || arrivals.lock().unwrap_or_else(PoisonError::into_inner).clone();
     ensure!(paged().is_empty(), "healthy clusters have paged");
 
-    members.shutdown_background();
+    ManuallyDrop::into_inner(members).shutdown_background();
     let (began, mut whys, mut webhooks) = (Instant::now(), Vec::new(), Vec::new());
     while paged().len() < clusters {
         ensure!(began.elapsed() < PATIENCE, "only {} clusters have paged", paged().len());
