@@ -182,7 +182,7 @@ impl App {
         let rules = Arc::new(rules);
         let settings = engine_settings(&config, rules.clone(), catalogue.clone());
         let (bytes, kept, named) = (store.clone(), store.clone(), clusters.clone());
-        let foreign = role.as_ref().map(|role| role.foreign_clusters(&config)).unwrap_or_default();
+        let foreign = role.as_ref().map_or_default(|role| role.foreign_clusters(&config));
         let (counted, ticking) = (metrics.clone(), clock.clone());
         let started = Engine::start(settings, named, foreign, store, counted, ticking).await;
         let (mut engine, handle) = started.context("the journal could not be replayed")?;

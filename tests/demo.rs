@@ -1,7 +1,6 @@
 //! Checks that the demo's rules differ from the shipped ones only in their wait times.
 //!
 //! `tests/run demo` runs the demo itself. These tests only use its `--print-copies` option.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
 
 use std::{
     fs,

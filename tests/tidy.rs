@@ -2,7 +2,6 @@
 //!
 //! They cover properties that neither crate boundaries nor lints enforce. A failure prints every offence, so one run is
 //! enough to fix them all. Banned strings are built with `concat!`, because this file is checked too.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
 
 use std::{
     collections::BTreeSet,

@@ -18,7 +18,7 @@ jobs:
     timeout-minutes: 120
     # The scripts need Debian and root. The tests create namespaces and mounts.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v6
@@ -27,7 +27,7 @@ jobs:
       - uses: ./.github/actions/setup
       - uses: actions/setup-go@v6
         with:
-          go-version: "1.26"
+          go-version: "1.27"
           cache: false
       - run: rustup component add clippy rustfmt
       - run: .ci/run

@@ -14,7 +14,7 @@ jobs:
       contents: read
     # The scripts need Debian and root. Building the image needs mounts.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v6

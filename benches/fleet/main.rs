@@ -44,7 +44,7 @@ fn main() -> Result<()> {
     let args: Vec<String> = std::env::args().skip(1).filter(|arg| arg != "--bench").collect();
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     // This cannot fail, because no other provider has been installed yet.
-    rustls::crypto::ring::default_provider().install_default().ok();
+    quorate_targets::net::crypto::install_provider();
     let runtime = || tokio::runtime::Builder::new_multi_thread().enable_all().build();
     match args.as_slice() {
         ["clusters", dir, clusters] => {

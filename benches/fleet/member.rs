@@ -8,6 +8,7 @@ use axum::{
     body::Bytes,
     http::{HeaderMap, HeaderValue, Response},
 };
+use quorate_targets::net::crypto::provider;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, SanType};
 use rustls::{
     ServerConfig,
@@ -66,9 +67,13 @@ fn generate_tls_config(dir: &Path) -> Result<ServerConfig> {
     fs::write(dir.join("client.key"), client.serialize_pem())?;
     let mut roots = rustls::RootCertStore::empty();
     roots.add(issuer.der().clone())?;
-    let clients = rustls::server::WebPkiClientVerifier::builder(Arc::new(roots)).build()?;
+    let clients =
+        rustls::server::WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider())
+            .build()?;
     let key = PrivateKeyDer::from(PrivatePkcs8KeyDer::from(key.serialize_der()));
-    let config = ServerConfig::builder().with_client_cert_verifier(clients);
+    let config = ServerConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()?
+        .with_client_cert_verifier(clients);
     let mut config = config.with_single_cert(vec![own.der().clone()], key)?;
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
     Ok(config)

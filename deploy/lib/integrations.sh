@@ -39,12 +39,12 @@ find_chromium() {
     found_tools+=("CHROMIUM=$(command -v chromium)")
 }
 
-# ESLint needs Node.js 20.19, and Debian 12 has 18.
+# The browser tests need Node.js 26, and Debian 12 has 18.
 find_node() {
     local version
     version=$(node --version 2>/dev/null) || version=v0
-    if ! command -v npm >/dev/null || dpkg --compare-versions "${version#v}" lt 20.19; then
-        conda_package nodejs=22
+    if ! command -v npm >/dev/null || dpkg --compare-versions "${version#v}" lt 26; then
+        conda_package nodejs=26
         PATH=$conda_bin:$PATH
     fi
     found_tools+=("NODE=$(command -v node)")

@@ -12,7 +12,7 @@ has_kubernetes() {
 }
 
 need_go() {
-    command -v go >/dev/null || die "building $1 needs Go ≥ 1.26 on PATH (https://go.dev/dl)"
+    command -v go >/dev/null || die "building $1 needs Go ≥ 1.27 on PATH (https://go.dev/dl)"
 }
 
 # build_go MODULE DIR FLAGS PACKAGE…: programs of one of the modules beside this file.

@@ -286,8 +286,7 @@ impl Reloader {
                 .await
                 .map_err(|error| rejection_with_message(error.to_string()))?;
         }
-        let foreign =
-            self.role.as_ref().map(|role| role.foreign_clusters(&config)).unwrap_or_default();
+        let foreign = self.role.as_ref().map_or_default(|role| role.foreign_clusters(&config));
         let clusters = self.clusters_with_targets(&config, &changed);
         let rules = settings.rules.clone();
         let reload = quorate_engine::EngineReload { settings, clusters: clusters.clone() };

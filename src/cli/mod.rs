@@ -102,8 +102,7 @@ fn parse_args_and_run<Args: FromArgMatches>(
     command: fn() -> Command,
     then: impl FnOnce(Args) -> ExitCode,
 ) -> ExitCode {
-    let installed = rustls::crypto::ring::default_provider().install_default();
-    installed.expect("nothing ran before that could have installed another one");
+    quorate_targets::net::crypto::install_provider();
     // Every host starts the agent this way. Skip building the argument parser to save time and memory.
     if env::args_os().skip(1).eq(["agent"]) {
         return report_exit_code(local::run_agent(&AgentArgs { config: None }));

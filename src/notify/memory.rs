@@ -159,7 +159,7 @@ impl NotificationTracker {
     pub(crate) fn inherited_message(&self, notification: &Notification) -> Message {
         let announced = self.saved.announcements.get(&notification.key);
         Message {
-            outage: announced.map(|it| it.outage.clone()).unwrap_or_default(),
+            outage: announced.map_or_default(|it| it.outage.clone()),
             updates: announced.map_or(0, |it| it.updates),
             ..notification.clone().into()
         }

@@ -218,7 +218,7 @@ impl<'a> OutageReport<'a> {
 }
 
 fn describe_request(run: &Run) -> String {
-    let node = run.plan.nodes.keys().next().map(|node| format!(" of {node}")).unwrap_or_default();
+    let node = run.plan.nodes.keys().next().map_or_default(|node| format!(" of {node}"));
     format!("{}{node} ({})", run.plan.playbook, run.id.short())
 }
 

@@ -67,7 +67,7 @@ impl SimClusterModel {
     }
 
     pub(super) fn machine_state(&self, machine: &NodeName) -> SimulatedMachineState {
-        self.hardware(machine).map(|hardware| hardware.state).unwrap_or_default()
+        self.hardware(machine).map_or_default(|hardware| hardware.state)
     }
 
     /// Whether the agent on a machine answers.

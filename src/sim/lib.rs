@@ -409,7 +409,7 @@ impl FakeTarget {
     /// The names of the voters of the cluster that has a leader.
     pub fn voters(&self) -> Vec<MemberName> {
         let world = self.lock_model();
-        world.cluster_with_leader().map(|id| world.voters(id)).unwrap_or_default()
+        world.cluster_with_leader().map_or_default(|id| world.voters(id))
     }
 
     /// Whether a member's process runs, and does not hang.

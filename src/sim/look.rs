@@ -112,7 +112,7 @@ pub(super) fn listed_members(
             let started = (!world.unstarted.contains(id)).then_some(&entry.name);
             let listed = ListedMember {
                 id: *id,
-                name: started.map(ToString::to_string).unwrap_or_default(),
+                name: started.map_or_default(ToString::to_string),
                 peer_urls: vec![peer_url(&entry.name)],
                 client_urls: started.iter().map(|name| format!("http://{name}:2379")).collect(),
                 learner: entry.learner,

@@ -65,7 +65,7 @@ pub(super) struct SimDatabaseSizes {
 
 impl SimClusterModel {
     pub(super) fn database_sizes(&self, cluster: EtcdId, member: &str) -> SimDatabaseSizes {
-        let full = self.rooms.get(&cluster).map(|room| room.filled).unwrap_or_default();
+        let full = self.rooms.get(&cluster).map_or_default(|room| room.filled);
         let (cause, large) = if full != QuotaFullCause::No {
             (full, DB_QUOTA_BYTES)
         } else if self.storage.defragmented.contains(member) {

@@ -214,7 +214,7 @@ impl AssumedCondition {
     /// The value of `--assume`.
     pub(crate) fn flag_value(self) -> String {
         let value = clap::ValueEnum::to_possible_value(&self);
-        value.map(|value| value.get_name().to_owned()).unwrap_or_default()
+        value.map_or_default(|value| value.get_name().to_owned())
     }
 
     /// The changes to apply to the model when the first alert fires (`begins`) or the last one resolves. Lost disks and

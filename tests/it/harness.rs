@@ -147,7 +147,7 @@ impl TestApp {
         rule_files: &[(String, String)],
         change: impl FnOnce(&mut Config),
     ) -> Self {
-        drop(rustls::crypto::ring::default_provider().install_default());
+        quorate_targets::net::crypto::install_provider();
         let folder = tempfile::tempdir().unwrap();
         let mut config = Config::without_file(folder.path());
         config.listen.set_port(0);
@@ -165,7 +165,7 @@ impl TestApp {
     /// Starts a server from files that a test can edit and reload: `quorate.yaml`, `clusters.d/c1.yaml` and `rules`.
     /// The rules are the shipped ones with a grace period of one second.
     pub(crate) async fn start_from_files() -> Self {
-        drop(rustls::crypto::ring::default_provider().install_default());
+        quorate_targets::net::crypto::install_provider();
         let folder = tempfile::tempdir().unwrap();
         for (name, text) in short_grace_rules() {
             let path = Path::new(&name).strip_prefix(repo_path("rules")).unwrap().to_owned();
@@ -188,7 +188,7 @@ impl TestApp {
 
     /// Starts a server from the `quorate.yaml` in `folder` and the store that it names, with the clock set to `now`.
     pub(crate) async fn start_from_folder(folder: TempDir, now: Time, patient: FakeTarget) -> Self {
-        drop(rustls::crypto::ring::default_provider().install_default());
+        quorate_targets::net::crypto::install_provider();
         let file = folder.path().join("quorate.yaml");
         let opened = config::open(Some(&file), folder.path(), &catalogue());
         let mut valid = opened.valid.unwrap_or_else(|| panic!("{:#?}", opened.checked.found));

@@ -1,5 +1,4 @@
 //! Tests of the server and the command line in one process, with a memory store and a modelled cluster.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
 
 mod api;
 mod cli;

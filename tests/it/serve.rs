@@ -154,7 +154,7 @@ async fn invalid_configuration_is_refused_with_position() {
 /// The CLI, run by the same user, finds the server's local token without a flag. The token survives a restart.
 #[tokio::test]
 async fn cli_finds_local_token_on_loopback() {
-    drop(rustls::crypto::ring::default_provider().install_default());
+    quorate_targets::net::crypto::install_provider();
     let dir = tempfile::tempdir().unwrap();
     let config = write_minimal_config(dir.path());
     let file = dir.path().join("data/local.token");

@@ -1,8 +1,6 @@
 //! Tests of quorate on real components, such as etcd, Prometheus, Alertmanager and Kubernetes.
 //!
 //! `tests/run` installs the components, and `harness` starts and stops them.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking, in its helpers too")]
-#![expect(clippy::print_stderr, reason = "what a failed test kept on disk has to be found")]
 #![expect(clippy::float_cmp, reason = "what counters hold are whole numbers")]
 
 mod assumptions;

@@ -27,11 +27,8 @@ pub(super) async fn monitor_isolation(process: Arc<ReplicaProcess>) {
     let mut failures = 0_u32;
     loop {
         let config = process.config();
-        let targets = config
-            .clusters
-            .first()
-            .map(|cluster| cluster.control_targets.clone())
-            .unwrap_or_default();
+        let targets =
+            config.clusters.first().map_or_default(|cluster| cluster.control_targets.clone());
         let reached = join_all(targets.into_iter().map(connect)).await;
         let has_failed =
             !reached.is_empty() && reached.into_iter().all(|connection| connection.is_none());

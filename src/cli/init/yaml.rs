@@ -27,7 +27,7 @@ impl YamlWriter {
         guess: Option<&str>,
     ) {
         self.marks += usize::from(guess.is_some());
-        let mark = guess.map(|reason| format!("  # GUESS: {reason}")).unwrap_or_default();
+        let mark = guess.map_or_default(|reason| format!("  # GUESS: {reason}"));
         self.line(indent, format!("{}{mark}", text.as_ref()));
     }
 

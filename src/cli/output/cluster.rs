@@ -131,6 +131,6 @@ pub(super) fn write_members(view: &ClusterView, page: &mut TextPage) {
 
 fn format_member_role(member: &MemberView) -> String {
     let leader = if member.leader == Some(true) { ", leader" } else { "" };
-    let id = member.id.as_ref().map(|id| format!(", ID {id}")).unwrap_or_default();
+    let id = member.id.as_ref().map_or_default(|id| format!(", ID {id}"));
     format!("{}{leader}{id}", member.role)
 }

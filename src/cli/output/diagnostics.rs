@@ -15,7 +15,7 @@ pub(super) fn write_diagnostics(
 ) {
     let shown = if full { usize::MAX } else { LINES_MAX };
     for one in diagnostics {
-        let run = one.run.map(|run| format!(" ({})", run.short())).unwrap_or_default();
+        let run = one.run.map_or_default(|run| format!(" ({})", run.short()));
         let (status, at) = (one.status_label(), text::time(one.at));
         page.heading(&format!("Diagnostic {}{run}: {status}, {at}", one.playbook));
         for line in one.output.lines().take(shown) {

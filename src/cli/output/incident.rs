@@ -33,7 +33,7 @@ pub(super) fn write_fields(view: &IncidentView, page: &mut TextPage) {
         page.field("Symptom", symptom.short());
     }
     page.note_omitted_items(view.symptoms.len(), SYMPTOMS_MAX, "-o json");
-    let outcome = view.outcome.as_ref().map(|outcome| format!(" ({outcome})")).unwrap_or_default();
+    let outcome = view.outcome.as_ref().map_or_default(|outcome| format!(" ({outcome})"));
     page.field("Phase", format!("{}{outcome}", view.phase));
     let cause = if view.alert.is_empty() { "a probe".into() } else { format_labels(&view.alert) };
     page.field("Opened", format!("{} by {cause}", time(view.opened_at)));

@@ -88,7 +88,7 @@ fn format_problem(node: &NodeView, problem: &NodeProblemView) -> String {
     } else {
         format!(" ({})", condition.reason)
     };
-    let since = condition.since.map(|since| format!(" since {}", at(since))).unwrap_or_default();
+    let since = condition.since.map_or_default(|since| format!(" since {}", at(since)));
     format!("{} is {}{reason}{since}", condition.name, condition.status)
 }
 

@@ -48,7 +48,7 @@ fn write_phase(phase: &PhaseView, run: Option<&RunView>, page: &mut TextPage) {
     };
     let took = phase.started_at.zip(phase.updated_at).map(|(from, until)| until.since(from));
     let took = took.filter(|took| state == "done" && took.as_secs() > 0);
-    let took = took.map(|took| format!(" ({})", text::duration(took))).unwrap_or_default();
+    let took = took.map_or_default(|took| format!(" ({})", text::duration(took)));
     page.toned_line(tone, format!("{state:<12} {}{took}{mark}", phase.title));
     let step = run.steps.iter().find(|step| Some(&step.path) == phase.step.as_ref());
     // Show the phase's current step, unless it is a `foreach` or `call` without an error of its own. That would tell no
@@ -81,7 +81,7 @@ fn write_phase(phase: &PhaseView, run: Option<&RunView>, page: &mut TextPage) {
 }
 
 fn transfer_line(transfer: &TransferView) -> String {
-    let member = transfer.member.as_ref().map(|member| format!("{member}: ")).unwrap_or_default();
+    let member = transfer.member.as_ref().map_or_default(|member| format!("{member}: "));
     let total = transfer.total_bytes.map(|total| format!(" of about {}", text::bytes(total)));
     let left =
         transfer.remaining_seconds.map(|seconds| format!(", {}", format_time_remaining(seconds)));

@@ -72,7 +72,7 @@ pub(super) fn write_fields(view: &RunView, page: &mut TextPage) {
 
 pub(super) fn format_approval(view: &RunView) -> Option<String> {
     let approval = view.approval.as_ref()?;
-    let at = approval.at.map(|at| format!("{} ", text::time(at))).unwrap_or_default();
+    let at = approval.at.map_or_default(|at| format!("{} ", text::time(at)));
     let limit = approval
         .max_loss
         .map(|most| format!(", accepting a loss of up to {}", text::count(most, "revision")));

@@ -41,7 +41,7 @@ fn write_step(view: &StepView, page: &mut TextPage) {
         notes.push(format!("{} attempts", view.attempts));
     }
     let notes = if notes.is_empty() { String::new() } else { format!(" ({})", notes.join(", ")) };
-    let time = view.at.map(|time| format!("  {}", text::time(time))).unwrap_or_default();
+    let time = view.at.map_or_default(|time| format!("  {}", text::time(time)));
     let StepView { path, does, state, .. } = view;
     page.line(format!("{indent}{} {path}: {does}: {state}{notes}{time}", state_symbol(state)));
     if let Some(failure) = &view.failure {

@@ -30,7 +30,7 @@ pub(in crate::cli) fn render_why(view: &WhyView, is_cluster: bool, full: bool) -
     {
         page.status_line(
             Tone::Attention,
-            &status::current_decision_status(incident).map(|it| it.to_string()).unwrap_or_default(),
+            &status::current_decision_status(incident).map_or_default(|it| it.to_string()),
         );
     }
     let mut notes: Vec<&str> = view.runs.iter().flat_map(advice::operator_notes).collect();

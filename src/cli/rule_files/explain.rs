@@ -137,7 +137,7 @@ fn action_help(spec: &ActionSpec) -> String {
         OnResume::Probe => "quorate first checks whether the action took effect",
         OnResume::Park => "the run is parked",
     };
-    let undo = spec.undo.map(|undo| format!(" Rolled back by `{undo}`.")).unwrap_or_default();
+    let undo = spec.undo.map_or_default(|undo| format!(" Rolled back by `{undo}`."));
     lines.push(format!("Changes: {}. If interrupted, {resumed}.{undo}", spec.changes.label()));
     format!("{}\n  - {}", spec.help, lines.join("\n  - "))
 }

@@ -62,7 +62,7 @@ fn read_entry(
         Some(node) => matchers(node, sink),
         None => Matchers::parse("{}").ok(),
     };
-    let labels = fields.get("labels").map(|node| labels(node, sink)).unwrap_or_default();
+    let labels = fields.get("labels").map_or_default(|node| labels(node, sink));
     let infrastructure = read_infrastructure(node, &mut fields, shared, sink);
     let schedule = schedule::read(fields.get("schedule"), sink);
     let prometheus =
@@ -76,7 +76,7 @@ fn read_entry(
     let words = Mode::ALL.map(Mode::label);
     let mode =
         fields.get("mode").and_then(|node| read_keyword(node, &words, sink)).and_then(Mode::parse);
-    let policy = fields.get("policy").map(|node| policy(node, sink)).unwrap_or_default();
+    let policy = fields.get("policy").map_or_default(|node| policy(node, sink));
     let triggers = fields.get("triggers").and_then(|node| triggers(node, sink));
     let budget_at = fields.get("loss_budget");
     let budget = budget_at.and_then(|node| loss_budget(node, sink));
@@ -199,7 +199,7 @@ fn read_infrastructure(
     let (mut node_template, node_power) =
         template_at.and_then(|node| hosts::read_node_template(node, &ways, sink)).unzip();
     let errors = sink.error_count();
-    let mut hosts = hosts_at.map(|node| hosts::read(node, &ways, sink)).unwrap_or_default();
+    let mut hosts = hosts_at.map_or_default(|node| hosts::read(node, &ways, sink));
     if let Some(node) = hosts_at.filter(|_| sink.error_count() > errors) {
         hosts::add_invalid_host_placeholders(node, &mut hosts);
     }

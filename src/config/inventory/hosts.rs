@@ -199,10 +199,8 @@ pub(super) fn read_node_template(
 ) -> Option<(Host, BTreeMap<String, Power>)> {
     let mut fields = MapReader::of(node, sink)?;
     let access = HostAccessKeys::from_fields(&mut fields, node.get("power").is_some(), sink);
-    let (power, by_node) = fields
-        .get("power")
-        .map(|node| power::by_node::read(node, ways.folder, sink))
-        .unwrap_or_default();
+    let (power, by_node) =
+        fields.get("power").map_or_default(|node| power::by_node::read(node, ways.folder, sink));
     fields.finish(sink);
     if let Some(node) = access.transport.filter(|node| node.as_str().is_some()) {
         read_keyword(node, &["ssh"], sink)?;

@@ -274,9 +274,7 @@ pub(super) fn check_standalone_file(
     let mut sink = DiagnosticSink::new(name, text);
     let mut inventory = ParsedInventory::default();
     let root = files::parse_single_document(&mut sink, "a cluster file");
-    for cluster in
-        root.map(|root| read_cluster_entries(&root, &shared, &mut sink)).unwrap_or_default()
-    {
+    for cluster in root.map_or_default(|root| read_cluster_entries(&root, &shared, &mut sink)) {
         inventory.add_cluster(cluster, Some(0), &mut sink);
     }
     sink.finish()

@@ -87,7 +87,7 @@ impl<'i> InventoryLinter<'i> {
                 } else {
                     named_in_template
                 };
-                for (kind, name, span) in node.as_str().map(find).unwrap_or_default() {
+                for (kind, name, span) in node.as_str().map_or_default(find) {
                     self.report_if_unknown(kind, &name, &locate(sink.text(), node, &span), sink);
                 }
             }

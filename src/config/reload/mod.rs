@@ -316,10 +316,7 @@ fn server_settings(config: &Config) -> Vec<(&'static str, String)> {
         ("tls", paths(&tls.cloned().collect::<Vec<_>>())),
         (
             "tls.self_signed.names",
-            format!(
-                "[{}]",
-                self_signed.as_ref().map(|own| own.names.join(", ")).unwrap_or_default()
-            ),
+            format!("[{}]", self_signed.as_ref().map_or_default(|own| own.names.join(", "))),
         ),
         ("webhook.auth", auth),
         ("webhook.max_body", format_size(*max_body)),

@@ -31,7 +31,7 @@ pub(in crate::config) fn read(
     let listed =
         if section.is_some() { fields.get("tokens") } else { fields.require("tokens", sink) };
     fields.finish(sink);
-    config.tokens = listed.map(|node| read_tokens(node, folder, sink)).unwrap_or_default();
+    config.tokens = listed.map_or_default(|node| read_tokens(node, folder, sink));
     config.proxy = section.and_then(|node| read_proxy(node, folder, sink));
 }
 

@@ -25,7 +25,7 @@ pub(in crate::config) fn read(
         fields.require("workspace", sink).and_then(|node| read_id(node, ("workspace", "T"), sink));
     let channel =
         fields.require("channel", sink).and_then(|node| read_id(node, ("channel", "CG"), sink));
-    let users = fields.get("users").map(|node| read_users(node, sink)).unwrap_or_default();
+    let users = fields.get("users").map_or_default(|node| read_users(node, sink));
     let url = fields.get("url").and_then(|node| read_url(node, false, sink));
     fields.finish(sink);
     Some(SlackSettings {

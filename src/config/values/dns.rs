@@ -39,7 +39,7 @@ impl DnsResolver {
     pub(in crate::config) fn system() -> Self {
         Self::with_lookup(|name| {
             let found = (name, 0).to_socket_addrs();
-            found.map(|all| all.map(|one| one.ip()).collect()).unwrap_or_default()
+            found.map_or_default(|all| all.map(|one| one.ip()).collect())
         })
     }
 

@@ -14,7 +14,7 @@ impl Cell {
             .catalogue
             .get(action)
             .map_or_else(|| format!("Runs {action}"), |spec| first_sentence(spec.help).to_owned());
-        let member = member.map(|member| format!(" ({member})")).unwrap_or_default();
+        let member = member.map_or_default(|member| format!(" ({member})"));
         format!("{what}{member}")
     }
 

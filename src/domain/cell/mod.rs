@@ -396,7 +396,7 @@ impl Cell {
 
     /// The members that an open run has taken down, with their earlier readings.
     pub fn quiesced_members(&self) -> QuiescedMembers {
-        self.state.control_plane_run().map(|run| run.quiesced.clone()).unwrap_or_default()
+        self.state.control_plane_run().map_or_default(|run| run.quiesced.clone())
     }
 
     /// The most important open run that is a repair, and is neither waiting for an operator nor queued.

@@ -197,7 +197,7 @@ impl Cell {
     pub(super) fn subject_name(&self, about: RepairComponent, subject: &Subject) -> String {
         let host =
             (about == RepairComponent::Host).then(|| self.host_of_subject(subject).ok()).flatten();
-        let host = host.map(|host| format!("host {host} in ")).unwrap_or_default();
+        let host = host.map_or_default(|host| format!("host {host} in "));
         let labels: Vec<_> =
             subject.labels.iter().map(|(name, value)| format!("{name}={value:?}")).collect();
         let labels =

@@ -198,7 +198,7 @@ fn diagnose_process(
     answer: Option<(ApiServerStatus, String)>,
     now: Time,
 ) -> (ServiceFailureCause, String) {
-    let words = seen.said.last().map(|line| format!("; last log line: {line}")).unwrap_or_default();
+    let words = seen.said.last().map_or_default(|line| format!("; last log line: {line}"));
     let again = format!("{service} has restarted {}{words}", text::count(seen.restarts, "time"));
     let Some(process) = seen.process else {
         return if seen.restarts >= CRASH_LOOP_RESTARTS {

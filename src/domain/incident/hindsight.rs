@@ -135,7 +135,7 @@ impl Basis {
             action: decision.action.label().into(),
             reason: decision.reason.map(|reason| reason.label().into()),
             until: match decision.action {
-                DecisionAction::Wait(until) => Some(until).filter(|_| complete),
+                DecisionAction::Wait(until) => complete.then_some(until),
                 DecisionAction::Run
                 | DecisionAction::Skip
                 | DecisionAction::Ask

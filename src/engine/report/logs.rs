@@ -361,10 +361,8 @@ impl RecordReporter {
 fn log_cluster_record(cluster: &ClusterName, record: &Record) {
     match record {
         Record::LossRecorded(loss) => {
-            let restart = loss
-                .client_restart_advice()
-                .map(|restart| format!(" {restart}"))
-                .unwrap_or_default();
+            let restart =
+                loss.client_restart_advice().map_or_default(|restart| format!(" {restart}"));
             let (level, label, next) = if loss.needs_acknowledgement() {
                 let next = format!(" Review it with `quorate why {}`.", loss.id.short());
                 (Level::WARN, "possible data loss", next)

@@ -386,7 +386,7 @@ impl ClusterView {
             kept_by: Vec::new(),
             open_loss: cell.state.oldest_unacknowledged_loss().map(|loss| loss.id),
             api: cell.last_nodes_observation().map(ApiServersView::new),
-            node_counts: nodes.map(nodes::count_by_verdict).unwrap_or_default(),
+            node_counts: nodes.map_or_default(nodes::count_by_verdict),
             nodes_reason: nodes
                 .and_then(|nodes| nodes.unread.as_deref().or(nodes.together.as_deref()))
                 .map(str::to_owned),
@@ -431,7 +431,7 @@ impl ClusterView {
                 hosts.filter_map(|(name, host)| Some((name.clone(), host.free_bytes?))).collect();
         }
         let nodes = cell.last_nodes_observation().and_then(|seen| seen.nodes.as_ref());
-        view.nodes = nodes.map(NodeView::all).unwrap_or_default();
+        view.nodes = nodes.map_or_default(NodeView::all);
         for node in view.nodes.values_mut() {
             node.power = node.host.as_ref().and_then(|host| PowerView::of_host(cell, host, now));
         }
@@ -497,7 +497,7 @@ impl MemberView {
             permanence: member.permanence.map(|class| class.label().into()),
             quiesced: member.quiesced,
             why: member.why.clone(),
-            readings: evidence.map(member_reading_views).unwrap_or_default(),
+            readings: evidence.map_or_default(member_reading_views),
             power: None,
         }
     }

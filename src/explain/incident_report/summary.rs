@@ -166,9 +166,9 @@ fn describe_run(run: &RunView) -> String {
         None => "has not finished",
     };
     let kind = if run.incident.is_some() { "playbook" } else { "manually started playbook" };
-    let at = run.finished_at.map(|at| format!(" at {}", text::time(at))).unwrap_or_default();
+    let at = run.finished_at.map_or_default(|at| format!(" at {}", text::time(at)));
     let purpose = Some(sentence(&run.description)).filter(|purpose| !purpose.is_empty());
-    let purpose = purpose.map(|purpose| format!(" Its purpose: {purpose}")).unwrap_or_default();
+    let purpose = purpose.map_or_default(|purpose| format!(" Its purpose: {purpose}"));
     let lead = format!("The {kind} {} ({}) {result}{at}.{purpose}", run.playbook, run.id.short());
     let lines = [lead]
         .into_iter()

@@ -80,7 +80,7 @@ pub fn describe_next_step(cell: &Cell, problem: &Problem, now: Time) -> String {
         runs.find_map(|run| status::diagnosis_headline(&RunView::detailed(cell, run, now)));
     let finding = finding.map(|line| format!("Diagnosis: {}", text::sentence(&line)));
     let instructions = next_step(cell, problem, now).instructions;
-    let first = instructions.first().map(Instruction::lines).unwrap_or_default();
+    let first = instructions.first().map_or_default(Instruction::lines);
     finding.into_iter().chain(first).collect::<Vec<_>>().join(" ")
 }
 

@@ -124,9 +124,9 @@ impl Advisor<'_> {
                 (format!("{} has reached its limit of `guards.attempts`.", response.name), "To repair now")
             }
             Reason::Silenced => ("Expire the silence in Alertmanager to allow the repair.".into(), "To start it manually"),
-            Reason::Maintenance => match until {
-                Some(until) => (format!("The maintenance window ends at {until}."), "To repair now"),
-                None => return None,
+            Reason::Maintenance => {
+                let until = until?;
+                (format!("The maintenance window ends at {until}."), "To repair now")
             },
             Reason::Budget if handling != Handling::Operator => return None,
             Reason::Budget if self.cell.is_held_by_unhealthy_limit(incident) => {

@@ -73,7 +73,7 @@ impl ApprovalRequestView {
         }
         add(FactKind::Verdict, vec![gist.verdict], &[]);
         add(FactKind::NotServing, vec![gist.away.join("; ")], &[]);
-        let revision = gist.kept.map(|it| format!(", at revision {it}")).unwrap_or_default();
+        let revision = gist.kept.map_or_default(|it| format!(", at revision {it}"));
         let member = self.survivor.iter().map(|name| format!("{name}{revision}")).collect();
         add(
             if self.restores_backup { FactKind::RestoredOn } else { FactKind::Survivor },

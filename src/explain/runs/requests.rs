@@ -88,7 +88,7 @@ impl RequestGroupView {
             let playbook = cell.setup.rules.playbooks.get(name);
             Self {
                 playbook: name.clone(),
-                description: playbook.map(|it| it.description.clone()).unwrap_or_default(),
+                description: playbook.map_or_default(|it| it.description.clone()),
                 requests: shown.filter_map(|run| GroupedRequestView::new(cell, run, now)).collect(),
                 total: runs.len(),
             }

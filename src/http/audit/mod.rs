@@ -110,10 +110,10 @@ impl Entry {
         }
         let mut file =
             OpenOptions::new().read(true).append(true).create(true).mode(0o600).open(path)?;
-        let mut last = [b'\n'];
+        let mut last = *b"\n";
         file.read_at(&mut last, file.metadata()?.len().saturating_sub(1))?;
         // Start a new line if a crash left a partial one, so that this entry stays readable.
-        let apart = if last == [b'\n'] { "" } else { "\n" };
+        let apart = if last == *b"\n" { "" } else { "\n" };
         file.write_all(format!("{apart}{}\n", serde_json::to_string(self)?).as_bytes())?;
         drop(alone);
         file.sync_data()

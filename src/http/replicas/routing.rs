@@ -97,7 +97,7 @@ pub(crate) async fn route(
 
 /// The query parameters. The handler reports a malformed query.
 pub(super) fn query_params(request: &Parts) -> BTreeMap<String, String> {
-    Query::try_from_uri(&request.uri).map(|Query(query)| query).unwrap_or_default()
+    Query::try_from_uri(&request.uri).map_or_default(|Query(query)| query)
 }
 
 fn routing_scope(request: &Parts, body: &Bytes) -> RoutingScope {

@@ -12,7 +12,7 @@ use rustls::{
 };
 use sha2::{Digest as _, Sha256};
 
-use crate::server::tls::read_certificates;
+use crate::server::tls::{crypto_provider, read_certificates};
 
 fn digest(certificate: &CertificateDer<'_>) -> String {
     STANDARD.encode(Sha256::digest(certificate))
@@ -24,7 +24,7 @@ pub fn certificate_digest(path: &Path) -> Option<String> {
 }
 
 pub(super) fn pinned_client_config(digest: Option<String>) -> Result<ClientConfig, Error> {
-    let provider = Arc::new(crypto::ring::default_provider());
+    let provider = crypto_provider();
     let verifier = Arc::new(PinnedCertVerifier {
         digest,
         algorithms: provider.signature_verification_algorithms,

@@ -101,7 +101,7 @@ impl BodyBudget {
     fn reserve_bytes(&self, more: u64) -> Result<(), Refusal> {
         let max = self.0.max.load(Ordering::Acquire);
         let fits = |taken: u64| taken.checked_add(more).filter(|sum| *sum <= max);
-        let done = self.0.taken.fetch_update(Ordering::AcqRel, Ordering::Acquire, fits);
+        let done = self.0.taken.try_update(Ordering::AcqRel, Ordering::Acquire, fits);
         done.map(drop).map_err(|_| {
             Refusal::Unavailable(format!(
                 "Webhook requests in progress have reached webhook.bodies_max ({}). Try again later.",

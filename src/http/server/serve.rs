@@ -234,7 +234,7 @@ fn without_spare_slashes(uri: &Uri) -> Option<Uri> {
         return None;
     }
     let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
-    let query = uri.query().map(|query| format!("?{query}")).unwrap_or_default();
+    let query = uri.query().map_or_default(|query| format!("?{query}"));
     format!("/{}{query}", parts.join("/")).parse().ok()
 }
 

@@ -11,7 +11,7 @@ use std::{
 
 use rustls::{
     RootCertStore, ServerConfig,
-    crypto::ring::default_provider,
+    crypto::{CryptoProvider, ring},
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
     server::{NoServerSessionStorage, ResolvesServerCert, WebPkiClientVerifier},
     sign::{CertifiedKey, SingleCertAndKey},
@@ -142,6 +142,11 @@ pub(super) fn read_pem(path: &Path) -> Result<String, TlsError> {
     read_regular(path, PEM_BYTES_MAX).map_err(tls_error_for(path))
 }
 
+#[expect(deprecated, reason = "ring has no post-quantum key exchange")]
+pub(crate) fn crypto_provider() -> Arc<CryptoProvider> {
+    Arc::new(ring::default_provider())
+}
+
 pub(crate) fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let text = read_pem(path)?;
     let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(text.as_bytes()).collect();
@@ -162,7 +167,7 @@ impl Files {
         let key = read_pem(&self.key)?;
         let key = PrivateKeyDer::from_pem_slice(key.as_bytes());
         let key = key.map_err(|_| tls_error_for(&self.key)("no private key found"))?;
-        let own = CertifiedKey::from_der(read_certificates(&self.cert)?, key, &default_provider());
+        let own = CertifiedKey::from_der(read_certificates(&self.cert)?, key, &crypto_provider());
         self.build_server_config(Arc::new(SingleCertAndKey::from(
             own.map_err(tls_error_for(&self.key))?,
         )))
@@ -173,7 +178,7 @@ impl Files {
         &self,
         own: Arc<dyn ResolvesServerCert>,
     ) -> Result<Arc<ServerConfig>, TlsError> {
-        let provider = Arc::new(default_provider());
+        let provider = crypto_provider();
         let mut clients = WebPkiClientVerifier::no_client_auth();
         if let Some(path) = &self.client_ca {
             let mut roots = RootCertStore::empty();

@@ -126,8 +126,7 @@ async fn watch_bot_token(slack: &SlackSettings, status: &SlackStatus) {
     loop {
         let error = slack.check_bot_token().await.err();
         status.report(Part::BotToken, error.as_ref());
-        sleep(error.as_ref().map(requested_pause).unwrap_or_default().max(TOKEN_CHECK_INTERVAL))
-            .await;
+        sleep(error.as_ref().map_or_default(requested_pause).max(TOKEN_CHECK_INTERVAL)).await;
     }
 }
 

@@ -45,7 +45,7 @@ pub(super) fn compare_hashes(world: &SimClusterModel, call: &Call) -> Result<Cal
             continue;
         }
         let data = world.machines.get(&name).and_then(|machine| machine.data.as_ref());
-        voters.insert(name.clone(), data.map(|data| data.id).unwrap_or_default());
+        voters.insert(name.clone(), data.map_or_default(|data| data.id));
         if let Some(data) = data.filter(|_| world.is_member_serving(&name, cluster)) {
             let hash = served_hash(world, data);
             hashes.insert(name, StoreHash { revision: data.revision, compact_revision: -1, hash });

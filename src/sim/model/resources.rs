@@ -42,7 +42,7 @@ pub(super) fn list(world: &SimClusterModel, call: &Call) -> Result<CallSuccess, 
 
 pub(super) fn read_events(world: &SimClusterModel, call: &Call) -> Result<CallSuccess, Failure> {
     require_api_server(world)?;
-    let events = world.objects.read(call).map(|object| object.events).unwrap_or_default();
+    let events = world.objects.read(call).map_or_default(|object| object.events);
     Ok(events_result(&events.iter().map(ObjectEvent::from_json).collect::<Vec<_>>()))
 }
 

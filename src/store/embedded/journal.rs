@@ -375,6 +375,6 @@ impl SqliteJournal {
 
 /// Whether the error is a failed sync of the WAL, the database or their directory.
 fn is_fsync_error(error: &rusqlite::Error) -> bool {
-    let code = error.sqlite_error().map(|error| error.extended_code);
+    let code = error.sqlite_extended_error_code();
     matches!(code, Some(ffi::SQLITE_IOERR_FSYNC | ffi::SQLITE_IOERR_DIR_FSYNC))
 }

@@ -128,7 +128,7 @@ pub(super) fn check_reached_marker(
 /// an exclusive lock, so other processes cannot read the database then.
 pub(super) fn connect(path: &Path, pages_max: Option<u32>) -> rusqlite::Result<Connection> {
     connect_with_locking(path, "normal", pages_max).or_else(|error| {
-        if error.sqlite_error().is_none_or(|it| it.extended_code != ffi::SQLITE_IOERR_SHMSIZE) {
+        if error.sqlite_extended_error_code() != Some(ffi::SQLITE_IOERR_SHMSIZE) {
             return Err(error);
         }
         connect_with_locking(path, "exclusive", pages_max)

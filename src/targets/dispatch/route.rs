@@ -96,7 +96,7 @@ fn named_services(call: &Call) -> Option<Vec<(HostName, String)>> {
 
 /// The programs that the call names.
 fn named_programs(call: &Call) -> Vec<PathBuf> {
-    find_action(call).map(|action| action.named_programs(call)).unwrap_or_default()
+    find_action(call).map_or_default(|action| action.named_programs(call))
 }
 
 /// The agent features that the call uses.
@@ -180,11 +180,11 @@ impl HostRequest for ActRequest {
     }
 
     fn paths_to_use(&self) -> Vec<PathBuf> {
-        find_action(&self.0).map(Action::named_paths).unwrap_or_default()
+        find_action(&self.0).map_or_default(Action::named_paths)
     }
 
     fn etcd_flags_to_set(&self) -> Vec<String> {
-        find_action(&self.0).map(|action| action.etcd_setting_names(&self.0)).unwrap_or_default()
+        find_action(&self.0).map_or_default(|action| action.etcd_setting_names(&self.0))
     }
 
     async fn execute_locally(

@@ -201,7 +201,7 @@ pub(crate) async fn acquire_on_all_members(
             }
             Err(failure) => {
                 silent.push(member);
-                untold = Some(failure).filter(|_| !is_given_up(member)).or(untold);
+                untold = (!is_given_up(member)).then_some(failure).or(untold);
             }
         }
     }

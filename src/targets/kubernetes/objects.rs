@@ -307,7 +307,7 @@ impl KubeObjectClient {
     /// Reads a short list, without pagination.
     pub(super) async fn list(&self, path: &str) -> Result<Vec<Json>, KubeRequestError> {
         let mut list = self.get(path).await?;
-        Ok(list["items"].as_array_mut().map(std::mem::take).unwrap_or_default())
+        Ok(list["items"].as_array_mut().map_or_default(std::mem::take))
     }
 
     /// Passes each object of a list to `take`, until that fails. Only one page is in memory at a time.
@@ -324,7 +324,7 @@ impl KubeObjectClient {
             let mut url = reqwest::Url::parse("http://server/").expect("a valid URL");
             url.query_pairs_mut().extend_pairs(pairs);
             let mut page = self.get(&format!("{path}?{}", url.query().unwrap_or_default())).await?;
-            let items = page["items"].as_array_mut().map(std::mem::take).unwrap_or_default();
+            let items = page["items"].as_array_mut().map_or_default(std::mem::take);
             items.into_iter().try_for_each(&mut take)?;
             page["metadata"]["continue"].as_str().unwrap_or_default().clone_into(&mut next);
             if next.is_empty() {

@@ -40,7 +40,7 @@ impl KubeProxySettings {
         let from_env = if server.scheme_str() == Some("http") { &self.http } else { &self.https };
         let from_env = from_env.as_ref().filter(|_| !self.is_exempt(server));
         let Some(url) = self.explicit.as_ref().or(from_env) else { return Ok(None) };
-        let proxy = Matcher::builder().all(url.clone()).build().intercept(server);
+        let proxy = Matcher::builder().all(url.clone()).build_lossy().intercept(server);
         // The Kubernetes client cannot use an `https://` proxy.
         let is_supported = |proxy: &Intercept| {
             matches!(proxy.uri().scheme_str(), Some("http" | "socks5" | "socks5h"))
@@ -65,7 +65,8 @@ impl KubeProxySettings {
             let entry = entry.strip_suffix(&port).unwrap_or(entry);
             hosts.push(entry.trim_start_matches('*').trim_matches(['[', ']']));
         }
-        let matcher = Matcher::builder().all("http://proxy.invalid").no(hosts.join(",")).build();
+        let matcher =
+            Matcher::builder().all("http://proxy.invalid").no(hosts.join(",")).build_lossy();
         matcher.intercept(server).is_none()
     }
 }

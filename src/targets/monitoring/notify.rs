@@ -122,7 +122,7 @@ impl Channel {
             Self::PagerDuty { .. } if is_change_event && !is_active => Ok(()),
             Self::Webhook(file) => {
                 let url = read_secret(file, SecretFormat::Tokens).await?;
-                let path = Url::parse(&url).map(|url| url.path().to_owned()).unwrap_or_default();
+                let path = Url::parse(&url).map_or_default(|url| url.path().to_owned());
                 post_to_external_service(&url, &outgoing.webhook_message(), &path).await
             }
             Self::PagerDuty { url, key_file } => {
@@ -351,7 +351,7 @@ mod tests {
 
     #[tokio::test]
     async fn sends_tenant_and_credentials() {
-        drop(rustls::crypto::ring::default_provider().install_default());
+        crate::net::crypto::install_provider();
         let password = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&password, "the old one\n#open sesame\n").unwrap();
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -410,7 +410,7 @@ mod tests {
     }
 
     async fn call_and_ask() {
-        drop(rustls::crypto::ring::default_provider().install_default());
+        crate::net::crypto::install_provider();
         let key = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&key, "routing-key").unwrap();
         let (cluster, endpoint) = ("c1".into(), Endpoint::unauthenticated("https://127.0.0.4:1"));

@@ -13,7 +13,6 @@ use futures::future::join_all;
 use rustls::{
     ClientConfig, DigitallySignedStruct, Error, SignatureScheme,
     client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-    crypto::ring,
     pki_types::{CertificateDer, ServerName, UnixTime},
 };
 use tokio::time::timeout;
@@ -172,7 +171,7 @@ impl ServerCertVerifier for RecordingCertVerifier {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         let mut all =
-            ring::default_provider().signature_verification_algorithms.supported_schemes();
+            super::crypto::provider().signature_verification_algorithms.supported_schemes();
         // The key type that etcd generates with `--peer-auto-tls`.
         all.push(SignatureScheme::ECDSA_NISTP521_SHA512);
         all
@@ -213,7 +212,7 @@ mod tests {
         let mut params = CertificateParams::default();
         params.not_after = date_time_ymd(2020, 1, 2);
         let cert = params.self_signed(&key).unwrap().der().clone();
-        let provider = Arc::new(ring::default_provider());
+        let provider = crate::net::crypto::provider();
         let mut roots = RootCertStore::empty();
         roots.add(cert.clone()).unwrap();
         let clients = WebPkiClientVerifier::builder_with_provider(roots.into(), provider.clone());

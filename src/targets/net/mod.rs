@@ -2,6 +2,7 @@
 
 pub(crate) mod certificate;
 pub mod connection_runtime;
+pub mod crypto;
 pub(crate) mod dns;
 pub(crate) mod error_chain;
 pub mod expiry;

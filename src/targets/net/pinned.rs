@@ -83,7 +83,7 @@ mod tests {
     async fn only_the_pinned_certificate_may_have_another_name() {
         let factory = || rcgen::generate_simple_self_signed(["idrac-factory".to_owned()]).unwrap();
         let (own, other) = (factory(), factory());
-        let ring = Arc::new(rustls::crypto::ring::default_provider());
+        let ring = crate::net::crypto::provider();
         let key = PrivateKeyDer::try_from(own.signing_key.serialize_der()).unwrap();
         let server = ServerConfig::builder_with_provider(ring)
             .with_safe_default_protocol_versions()

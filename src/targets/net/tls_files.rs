@@ -178,7 +178,7 @@ pub fn build_client_config(
     authorities: Option<&Vec<u8>>,
     own: Option<&(Vec<u8>, Vec<u8>)>,
 ) -> Result<ClientConfig, CredentialError> {
-    let ring = Arc::new(rustls::crypto::ring::default_provider());
+    let ring = crate::net::crypto::provider();
     let builder = ClientConfig::builder_with_provider(ring).with_safe_default_protocol_versions();
     let mut roots = RootCertStore::empty();
     let pem = authorities.into_iter().flat_map(|pem| CertificateDer::pem_slice_iter(pem));

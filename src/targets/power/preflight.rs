@@ -50,8 +50,7 @@ type HostsByEntry<'a> = BTreeMap<String, Vec<&'a HostName>>;
 /// Checks the controllers of all listed hosts, and of the `nodes` that get theirs from the template.
 pub(crate) async fn check_controllers(cluster: &Cluster, nodes: Option<&Nodes>) -> Vec<Finding> {
     let listed = listed_hosts(cluster, nodes);
-    let (discovered, unpowered) =
-        nodes.map(|nodes| discovered_hosts(cluster, nodes)).unwrap_or_default();
+    let (discovered, unpowered) = nodes.map_or_default(|nodes| discovered_hosts(cluster, nodes));
     let mut by_entry = HostsByEntry::new();
     for host in listed.iter().chain(&discovered) {
         by_entry.entry(host.power.controller_entry()).or_default().push(&host.name);

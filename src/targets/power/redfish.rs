@@ -226,14 +226,13 @@ fn require_success(reply: &HttpReply, what: &str) -> Result<(), Failure> {
         404 => (ErrorKind::NotFound, "Check `url` and `system`"),
         _ => (ErrorKind::Unavailable, "Check the controller's log"),
     };
-    let quoted =
-        error_message(&reply.body).map(|message| format!(" ({message:?})")).unwrap_or_default();
+    let quoted = error_message(&reply.body).map_or_default(|message| format!(" ({message:?})"));
     Err(Failure::new(kind, format!("{what} returned HTTP {status}{quoted}. {advice}")))
 }
 
 /// The link to the collection's only system. Guessing among several could switch off the wrong machine.
 fn only_system(collection: &Json) -> Result<String, Failure> {
-    let members = collection["Members"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let members = collection["Members"].as_array().map_or_default(Vec::as_slice);
     if members.len() > 1 || collection["Members@odata.nextLink"].is_string() {
         let message = format!(
             "the service has several systems. Set `system` to one of those listed at {SYSTEMS_PATH}"

@@ -133,7 +133,7 @@ impl Deployment {
 
 /// The elements of a JSON array, or none for any other value.
 pub(super) fn items(list: &Value) -> &[Value] {
-    list.as_array().map(Vec::as_slice).unwrap_or_default()
+    list.as_array().map_or_default(Vec::as_slice)
 }
 
 /// Shortens the waits from minutes to seconds. Attempts then follow each other quickly, so more are allowed.

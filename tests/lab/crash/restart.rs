@@ -209,5 +209,5 @@ fn clock_step_never_shortens_grace_period() {
 fn last_log_timestamp(log: &str) -> SystemTime {
     let mut times = log.lines().rev().filter_map(|line| line.split_once(' ')?.0.parse().ok());
     let last: jiff::Timestamp = times.next().expect("a line with a time");
-    last.into()
+    last.try_into().unwrap()
 }

@@ -118,7 +118,7 @@ pub(crate) fn block_on_shared_runtime<T>(future: impl Future<Output = T>) -> T {
 pub(crate) fn install_crypto_provider() {
     static PROVIDER_INSTALLED: Once = Once::new();
     PROVIDER_INSTALLED.call_once(|| {
-        rustls::crypto::ring::default_provider().install_default().expect("installed only here");
+        quorate_targets::net::crypto::install_provider();
     });
 }
 

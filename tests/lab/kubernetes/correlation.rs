@@ -461,7 +461,7 @@ fn skew_and_zone_outage_are_isolated() {
         let all = incidents(&quorate, "node-not-ready");
         ["n2", "n3", "n4", "n5", "n6"].map(|node| {
             let of = all.iter().rfind(|one| one["subject"].to_string().contains(node));
-            of.map(|one| one["decision"]["reason"].clone()).unwrap_or_default()
+            of.map_or_default(|one| one["decision"]["reason"].clone())
         })
     };
     eventually(GENEROUS_TIMEOUT, "only n4 would be repaired", || {

@@ -23,7 +23,7 @@ const PODS: [(&str, &str); 2] = [("kube-apiserver", "api_server"), ("kube-schedu
 
 /// Three static pod members whose certificates expire in a week.
 fn start_expiring_members(machines: &Machines<'_>) -> LabEtcd {
-    let today = Timestamp::now().to_zoned(TimeZone::UTC).date();
+    let today = Timestamp::now().to_zoned_datetime(TimeZone::UTC).date();
     let etcd = LabEtcdBuilder::with_members(3)
         .with_tls_until(today.saturating_add(Span::new().days(7)))
         .by_systemd(EtcdInstallKind::Kubeadm, machines)

@@ -93,7 +93,7 @@ pub(crate) fn await_passing_check(quorate: &LabQuorate, check: &str) {
 #[test]
 #[ignore = "tier: full"]
 fn reports_certificate_backup_and_monitoring_problems() {
-    let soon = jiff::Zoned::now().date() + jiff::Span::new().days(3);
+    let soon = jiff::ZonedDateTime::now().date() + jiff::Span::new().days(3);
     let etcd = LabEtcdBuilder::with_members(1).with_tls_until(soon).start();
     let nobody = json!({"url": "http://127.0.0.1:1"});
     let quorate = auto_mode_setup(&etcd)

@@ -176,7 +176,7 @@ fn restart_with_original_certs(etcd: &LabEtcd) {
 #[test]
 #[ignore = "tier: full"]
 fn skewed_clock_rejecting_certificates_is_diagnosed() {
-    let today = Timestamp::now().to_zoned(TimeZone::UTC).date();
+    let today = Timestamp::now().to_zoned_datetime(TimeZone::UTC).date();
     let etcd = LabEtcdBuilder::with_members(3)
         .with_tls_until(today.saturating_add(Span::new().days(20)))
         .start();

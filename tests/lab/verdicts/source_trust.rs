@@ -294,7 +294,7 @@ fn stale_data_under_mount_blocks_start() {
 #[test]
 #[ignore = "tier: full"]
 fn force_flag_and_expiry_raise_warnings() {
-    let today = Timestamp::now().to_zoned(TimeZone::UTC).date();
+    let today = Timestamp::now().to_zoned_datetime(TimeZone::UTC).date();
     let etcd = LabEtcdBuilder::with_members(1)
         .with_tls_until(today.saturating_add(Span::new().days(7)))
         .start();

@@ -29,7 +29,7 @@ pub(in crate::config::inventory) fn read(
         pairs.retain(|(key, _)| key.name != NODES_KEY);
     }
     let entries = node.get(NODES_KEY).and_then(|nodes| MapReader::of(nodes, sink));
-    let entries = entries.map(|mut fields| fields.take_remaining()).unwrap_or_default();
+    let entries = entries.map_or_default(|mut fields| fields.take_remaining());
     if entries.is_empty() {
         return (read_template(&shared, folder, sink), BTreeMap::new());
     }

@@ -187,7 +187,7 @@ impl RunCleaner<'_> {
         let node = cell.returning_node(run).map(|(node, _)| node.as_str());
         let node = node.filter(|node| cell.node_replaced_reason(&run.plan, node).is_none());
         let state = node.and_then(|node| cell.node(node));
-        let calls = state.map(|state| cell.return_calls(run, state, now)).unwrap_or_default();
+        let calls = state.map_or_default(|state| cell.return_calls(run, state, now));
         if calls.is_empty() {
             let text = format!("quorate no longer tracks the node of {}.", run.id.short());
             let (run, kind) = (follow_up.run, follow_up.kind);

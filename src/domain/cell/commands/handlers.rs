@@ -119,7 +119,7 @@ impl CommandHandler<'_> {
                 let text =
                     until.map_or(String::new(), |until| format!(" until {}", text::time(until)));
                 let effect = self.draft.cell.describe_pause_effect();
-                let effect = effect.map(|effect| format!(" {effect}")).unwrap_or_default();
+                let effect = effect.map_or_default(|effect| format!(" {effect}"));
                 let cluster = self.draft.cell.name().clone();
                 let reply = CommandReply::from(format!("{cluster} is paused{text}.{effect}"));
                 Ok(reply.then("To end the pause, run", Command::Unpause(cluster)))

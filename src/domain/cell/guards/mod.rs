@@ -374,7 +374,7 @@ fn permanence_guard(
         let ReadingValue::Unknown { detail, .. } = &readings.process.answer else { return None };
         member.permanence.map(|_| format!("; its process state is unknown: {detail}"))
     };
-    let unstarted = look.map(|look| look.judgement.unstarted_voters()).unwrap_or_default();
+    let unstarted = look.map_or_default(|look| look.judgement.unstarted_voters());
     let is_asked = |name: &MemberName, member: &MemberState| match declares.destroys {
         DestructionLevel::Member if !declares.destroyed.is_empty() => {
             declares.destroyed.contains(name)
@@ -442,7 +442,7 @@ pub(super) fn judge_manual_run<T>(
         // Playbooks without a response share one attempt history but are unrelated, so that history is ignored.
         let attempts =
             |response| cell.attempts_for((response, &aim.subject), Some(&plan.playbook), now);
-        ledger = aim.response.map(AsRef::as_ref).map(attempts).unwrap_or_default();
+        ledger = aim.response.map(AsRef::as_ref).map_or_default(attempts);
         ledger.unhealthy_since = ledger.unhealthy_since.or_else(|| aim.unhealthy_since(cell));
     }
     let ignores = |reason| passed_over.contains(&reason);

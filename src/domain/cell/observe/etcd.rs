@@ -433,8 +433,7 @@ impl Observer<'_> {
                 quiesced: &self.draft.cell.quiesced_members(),
                 attested: &self.draft.cell.state.attested,
             };
-            let promoted =
-                self.draft.cell.state.control_plane_run().map(Run::promoted).unwrap_or_default();
+            let promoted = self.draft.cell.state.control_plane_run().map_or_default(Run::promoted);
             let inventory = &self.draft.cell.inventory().etcd.members;
             row.clone()
                 .update_without_quorum(unled)

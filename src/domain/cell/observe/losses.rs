@@ -158,7 +158,7 @@ impl Observer<'_> {
             cluster: cell.name().clone(),
             run: RunId(uuid::Uuid::nil()),
             survivor: survivor.clone(),
-            survivor_id: read.members.get(survivor).map(|listed| listed.id).unwrap_or_default(),
+            survivor_id: read.members.get(survivor).map_or_default(|listed| listed.id),
             retained_revision: first,
             restored_revision: (read.revision < last).then_some(read.revision),
             retained_term: None,
@@ -169,7 +169,7 @@ impl Observer<'_> {
             discarded_entries: None,
             rebuilt: Vec::new(),
             at: self.draft.now,
-            version: status.map(|status| status.version.clone()).unwrap_or_default(),
+            version: status.map_or_default(|status| status.version.clone()),
             state: LossState::Possible,
         };
         self.draft.apply_record(Record::LossRecorded(record));

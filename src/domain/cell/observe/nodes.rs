@@ -190,12 +190,11 @@ impl Observer<'_> {
         let nodes = self.assess_nodes(&servers, looked.map(|looked| &looked.nodes), began);
         let mut nodes = nodes.map(|nodes| self.draft.cell.backdate_node_verdicts(nodes));
         if let Some(nodes) = &mut nodes {
-            let pods = looked.map(|looked| looked.pods.as_slice()).unwrap_or_default();
+            let pods = looked.map_or_default(|looked| looked.pods.as_slice());
             self.draft.cell.sight.nodes.pods.update(pods, nodes, now);
         }
-        let hosts = looked
-            .map(|looked| self.merge_host_readings(looked.hosts.clone(), began))
-            .unwrap_or_default();
+        let hosts =
+            looked.map_or_default(|looked| self.merge_host_readings(looked.hosts.clone(), began));
         let seen =
             NodesObservation { began, at: now, servers, nodes, hosts, values: OnceLock::new() };
         let sight = &mut self.draft.cell.sight.nodes;
@@ -221,7 +220,7 @@ impl Observer<'_> {
         let look = self.draft.cell.last_observation();
         let recent =
             look.filter(|look| self.draft.now.since(look.evidence.at) < HOST_READING_AGE_MAX);
-        let reachable = recent.map(|look| responding_hosts(&look.evidence)).unwrap_or_default();
+        let reachable = recent.map_or_default(|look| responding_hosts(&look.evidence));
         let blind = look.and_then(|look| look.judgement.blind.as_deref());
         let judge = |blind| servers::judge(&looked.servers, blind, &reachable, &looked.hosts);
         // Without etcd, only the API servers can show that quorate reaches the cluster.

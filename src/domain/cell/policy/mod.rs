@@ -269,7 +269,7 @@ impl Cell {
             return false;
         }
         let playbook = self.setup.rules.playbooks.get(&plan.playbook);
-        let calls = playbook.map(|playbook| playbook.action_calls()).unwrap_or_default();
+        let calls = playbook.map_or_default(|playbook| playbook.action_calls());
         let specs: Vec<_> = calls
             .iter()
             .filter_map(|call| self.setup.catalogue.get(call.action.as_str()))

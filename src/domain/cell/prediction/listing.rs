@@ -133,7 +133,7 @@ impl<'a> Lister<'a> {
 }
 
 fn describe_condition(when: Option<&Expr>) -> String {
-    when.map(|when| format!(" (when {})", one_line(when.source()))).unwrap_or_default()
+    when.map_or_default(|when| format!(" (when {})", one_line(when.source())))
 }
 
 /// Whether a condition is false if `steps` promote the learner `params.member`, but not if it stays a learner.

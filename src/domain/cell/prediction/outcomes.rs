@@ -319,9 +319,5 @@ fn format_truncated(value: &Value) -> String {
     let text = value.to_json().to_string();
     let Some((end, _)) = text.char_indices().nth(VALUE_CHARS_MAX) else { return text };
     let count = value.as_list().map(<[Value]>::len).or_else(|| value.as_map().map(BTreeMap::len));
-    format!(
-        "{}…{}",
-        &text[..end],
-        count.map(|count| format!(" ({count} in total)")).unwrap_or_default()
-    )
+    format!("{}…{}", &text[..end], count.map_or_default(|count| format!(" ({count} in total)")))
 }

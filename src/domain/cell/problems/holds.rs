@@ -16,7 +16,7 @@ impl Cell {
     /// How long a problem's response lets it last before a repair.
     pub fn grace_period_of(&self, problem: &Problem) -> Duration {
         let response = self.responsible_response(problem);
-        response.map(|it| it.grace.r#for + it.guards.tolerance).unwrap_or_default()
+        response.map_or_default(|it| it.grace.r#for + it.guards.tolerance)
     }
 
     /// Whether `observe` mode, a pause, maintenance or a silence holds a problem, even one that no playbook repairs.

@@ -203,6 +203,6 @@ impl ProblemKind {
 
     /// The shipped responses that repair it, the most specific first.
     pub fn responses(self) -> &'static [&'static str] {
-        self.repair().map(|(_, responses)| responses).unwrap_or_default()
+        self.repair().map_or_default(|(_, responses)| responses)
     }
 }

@@ -56,7 +56,7 @@ impl MemberStorage {
     /// Routine probes read no metrics, so values that come from there are kept from `previous`.
     fn new(status: &MemberStatus, metrics: Option<&MetricsView>, previous: Option<Self>) -> Self {
         let quota = status.db_quota.or_else(|| metrics?.quota).or_else(|| previous?.quota_bytes);
-        let (fsync, commit) = previous.map(|old| (old.fsync, old.commit)).unwrap_or_default();
+        let (fsync, commit) = previous.map_or_default(|old| (old.fsync, old.commit));
         Self {
             size_bytes: status.db_size,
             used_bytes: status.db_used,

@@ -100,8 +100,7 @@ impl Observation {
             observed.and_then(|row| row.marks.get(name)).is_none_or(|known| known == mark)
                 || verdict::is_in_sync_with_leader(&evidence, name, judgement.leader.as_ref())
         });
-        let aside =
-            observed.map(|row| members_with_quarantined_wal(&evidence, row)).unwrap_or_default();
+        let aside = observed.map_or_default(|row| members_with_quarantined_wal(&evidence, row));
         let (survivor, loss) = (None, None);
         let mut seen = Self { evidence: heard, remembered, judgement, survivor, loss, aside };
         seen.update_survivor_and_loss(known);

@@ -67,9 +67,8 @@ impl LastKnownState {
     ) -> Self {
         let epoch = Epoch { cluster_id: voters.cluster_id, recoveries };
         let recovered = previous.as_ref().is_some_and(|row| row.epoch.recoveries != recoveries);
-        let busiest = previous.as_ref().map(|row| row.busiest).unwrap_or_default();
-        let former =
-            previous.as_ref().map(|row| row.former_member_volumes(&voters)).unwrap_or_default();
+        let busiest = previous.as_ref().map_or_default(|row| row.busiest);
+        let former = previous.as_ref().map_or_default(|row| row.former_member_volumes(&voters));
         let replaced = previous.as_ref().and_then(|row| {
             Some(row.epoch.cluster_id).filter(|id| *id != epoch.cluster_id).or(row.replaced)
         });

@@ -163,7 +163,7 @@ impl Loss {
         let is_measured =
             row.timing.is_measured_since(held.map_or(row.voters.began, |(at, _)| *at));
         let until = row.ended.as_ref().map(|ended| ended.at).filter(|_| is_measured);
-        let closed = row.ended.as_ref().map(|ended| ended.closed.clone()).unwrap_or_default();
+        let closed = row.ended.as_ref().map_or_default(|ended| ended.closed.clone());
         let window = LossWindow { from: held.map(|(began, _)| *began), until };
         let lower = revisions_between(highest, kept.revision);
         let capped =

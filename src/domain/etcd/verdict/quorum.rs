@@ -106,7 +106,7 @@ pub fn judge(
     Judgement {
         committed: set.map(|set| (set.revision, set.index, set.term)),
         cluster_id: set.map(|set| set.cluster_id),
-        given_up: observed.map(|last_known| last_known.given_up.clone()).unwrap_or_default(),
+        given_up: observed.map_or_default(|last_known| last_known.given_up.clone()),
         quorum,
         reason,
         leader: members.iter().find(|(_, member)| is_leader(member)).map(|(name, _)| name.clone()),

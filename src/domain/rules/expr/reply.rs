@@ -69,7 +69,7 @@ pub(in crate::rules) fn add_json_fields(output: &mut Value, source: &str) {
     let parsed = parse(output.get(source).and_then(Value::as_str).unwrap_or_default());
     let Value::Map(fields) = output else { return };
     let fields = Arc::make_mut(fields);
-    let error = parsed.as_ref().err().map(ToString::to_string).unwrap_or_default();
+    let error = parsed.as_ref().err().map_or_default(ToString::to_string);
     fields.insert(JSON_ERROR_FIELD.into(), Value::str(error));
     if let Ok(json) = parsed {
         fields.insert(JSON_FIELD.into(), json);

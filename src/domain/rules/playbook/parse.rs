@@ -93,7 +93,7 @@ pub(crate) fn parse_with_hooks(
 
     let destroys = destroys.map(|node| (read_destruction_level(node, sink), node.span.clone()));
     let kind = destroys.as_ref().map_or(DestructionLevel::Nothing, |(kind, _)| *kind);
-    let params = declared.map(|node| params::parse_params(node, sink)).unwrap_or_default();
+    let params = declared.map_or_default(|node| params::parse_params(node, sink));
     let params_type = params::params_record_type(declared, &params);
     let outer = VariableScope::new(variables(params_type));
     let mut scope = outer.clone();

@@ -143,8 +143,7 @@ fn read_response_spec(
         })
         .and_then(RepairComponent::parse);
     let subject = read_subject(&mut fields, about, sink);
-    let signals =
-        fields.require("signals", sink).map(|node| parse_signals(node, sink)).unwrap_or_default();
+    let signals = fields.require("signals", sink).map_or_default(|node| parse_signals(node, sink));
     let when = fields.require("when", sink);
     let _applied_by_caller = ["watch", "impact"].map(|key| fields.get(key));
     let mut read_duration = |key| duration(fields.get(key)?, &DURATION_RANGE, sink);
@@ -172,7 +171,7 @@ fn read_response_spec(
     if about.is_none_or(|about| about == RepairComponent::Host) {
         schema = schema.with("host", Type::Str);
     }
-    let queries = queries.map(|node| queries::read(node, &mut schema, sink)).unwrap_or_default();
+    let queries = queries.map_or_default(|node| queries::read(node, &mut schema, sink));
     let is_own = about.is_none_or(RepairComponent::uses_custom_evidence);
     let when = when.and_then(|node| compile_condition(node, &trigger, sink));
     let shared = SharedDefinitions::read(definitions, schema, sink);

@@ -81,8 +81,7 @@ fn parse_expectation(
     let about =
         fields.get("node").and_then(|node| read_known_name(node, "node", &cluster.nodes, sink));
     let facts = parse_facts(&mut fields, loaded, sink);
-    let mut readings =
-        fields.get("state").map(|node| parse_expected_state(node, sink)).unwrap_or_default();
+    let mut readings = fields.get("state").map_or_default(|node| parse_expected_state(node, sink));
     readings.extend(parse_expected_metric(&mut fields, sink));
     fields.finish(sink);
     if facts.is_empty() && readings.is_empty() && sink.error_count() == errors {
@@ -190,9 +189,7 @@ fn parse_facts(
     let by_step: [(&str, StepFact); 2] =
         [("args", ExpectedFact::Args), ("outputs", ExpectedFact::Output)];
     for (key, fact) in by_step {
-        facts.extend(
-            fields.get(key).map(|node| parse_step_values(node, fact, sink)).unwrap_or_default(),
-        );
+        facts.extend(fields.get(key).map_or_default(|node| parse_step_values(node, fact, sink)));
     }
     let mut many = |key| {
         let got = fields.get(key).and_then(|node| count(node, &(0..=u32::MAX), sink));

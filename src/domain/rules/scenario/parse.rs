@@ -79,10 +79,10 @@ fn parse_cluster(node: &Node, sink: &mut DiagnosticSink<'_>) -> Option<ScenarioC
     let modes = Mode::ALL.map(|mode| (mode.label(), mode));
     let mode = fields.get("mode").and_then(|node| read_keyword_value(node, &modes, sink));
     cluster.mode = mode.unwrap_or(cluster.mode);
-    cluster.policy = fields.get("policy").map(|node| policy(node, sink)).unwrap_or_default();
+    cluster.policy = fields.get("policy").map_or_default(|node| policy(node, sink));
     cluster.triggers =
         fields.get("triggers").and_then(|node| triggers(node, sink)).unwrap_or_default();
-    cluster.labels = fields.get("labels").map(|node| labels(node, sink)).unwrap_or_default();
+    cluster.labels = fields.get("labels").map_or_default(|node| labels(node, sink));
     cluster.loss_budget = fields.get("loss_budget").and_then(|node| loss_budget(node, sink));
     if let Some(node) = fields.get("disruption_budget") {
         cluster.disruption_budget = disruption_budget(node, sink);

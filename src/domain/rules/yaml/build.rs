@@ -133,17 +133,17 @@ impl YamlTreeBuilder<'_> {
         }
         let mut depth = 0;
         match event {
-            Event::Scalar(value, style, anchor, ..) => {
+            Event::Scalar { value, style, anchor_id: anchor, .. } => {
                 let node = self.scalar_node(&value, style, range.clone());
                 self.record_anchor(anchor, &node);
                 self.attach_node(node);
             }
-            Event::Alias(anchor) => depth = self.expand_alias(anchor, range.clone()),
-            Event::SequenceStart(_, anchor, ..) => {
+            Event::Alias { anchor_id, .. } => depth = self.expand_alias(anchor_id, range.clone()),
+            Event::SequenceStart { anchor_id: anchor, .. } => {
                 self.open_anchors.push(anchor);
                 self.open.push(OpenCollection::Seq(range.start, Vec::new()));
             }
-            Event::MappingStart(_, anchor, ..) => {
+            Event::MappingStart { anchor_id: anchor, .. } => {
                 self.open_anchors.push(anchor);
                 self.open.push(OpenCollection::Map {
                     start: range.start,
@@ -151,8 +151,10 @@ impl YamlTreeBuilder<'_> {
                     next: NextMapNode::Key,
                 });
             }
-            Event::SequenceEnd | Event::MappingEnd => self.close_collection(range.end),
-            Event::DocumentEnd => {
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => {
+                self.close_collection(range.end);
+            }
+            Event::DocumentEnd { .. } => {
                 let end = range.end.max(self.document_start);
                 if let Some(root) = self.root.take().filter(|root| !root.is_null()) {
                     self.documents.push(Document { span: self.document_start..end, root });
@@ -201,12 +203,14 @@ impl YamlTreeBuilder<'_> {
         size.depth
     }
 
+    #[expect(clippy::wildcard_enum_match_arm, reason = "the parser's styles are non-exhaustive")]
     fn scalar_node(&self, value: &str, style: ScalarStyle, span: Range<usize>) -> Node {
         let style = match style {
-            ScalarStyle::Plain => Style::Plain,
-            ScalarStyle::SingleQuoted => Style::Single,
-            ScalarStyle::DoubleQuoted => Style::Double,
-            ScalarStyle::Literal | ScalarStyle::Folded => Style::Block,
+            ScalarStyle::Plain { .. } => Style::Plain,
+            ScalarStyle::SingleQuoted { .. } => Style::Single,
+            ScalarStyle::DoubleQuoted { .. } => Style::Double,
+            // Literal and folded.
+            _ => Style::Block,
         };
         let source = self.text.get(span.clone()).unwrap_or("");
         // A block scalar is always a string, and its span excludes its header.

@@ -182,7 +182,7 @@ async fn panicked_action_parks_run() {
             bed.lose_majority().await;
             let run = bed.wait_until_finished_or_parked(3 * 3600).await;
             assert!(bed.target.was_fault_triggered(&panics), "{action}");
-            let why = run.parked.map(|parked| parked.why).unwrap_or_default();
+            let why = run.parked.map_or_default(|parked| parked.why);
             assert!(why.contains("panicked"), "{action} {moment:?}: {why}");
             assert!(run.unwind.is_none(), "{action} {moment:?}");
             let calls = bed.target.calls().into_iter().filter(|call| call.0 == action).count();

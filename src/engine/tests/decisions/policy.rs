@@ -198,8 +198,8 @@ fn any_entry(own: &'static str) -> impl Strategy<Value = String> {
     let mode = select(vec!["auto", "auto", "propose", "observe"]);
     (playbooks, prop::option::of(nodes), mode).prop_map(move |(playbook, nodes, mode)| {
         let playbook = playbook.or((mode == "auto").then_some(own));
-        let playbook = playbook.map(|name| format!("playbooks: [{name}], ")).unwrap_or_default();
-        let nodes = nodes.map(|selector| format!("nodes: '{selector}', ")).unwrap_or_default();
+        let playbook = playbook.map_or_default(|name| format!("playbooks: [{name}], "));
+        let nodes = nodes.map_or_default(|selector| format!("nodes: '{selector}', "));
         format!("{{{playbook}{nodes}mode: {mode}}}")
     })
 }

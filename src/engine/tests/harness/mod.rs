@@ -242,7 +242,7 @@ impl EngineHarness {
             let cluster = Cluster { loss_budget, ..other.inventory() };
             (Arc::new(cluster), Arc::new(other.clone()) as Arc<dyn Target>)
         });
-        let clusters = Some(first).filter(|_| setup.names_first).into_iter().chain(others);
+        let clusters = setup.names_first.then_some(first).into_iter().chain(others);
         let clusters: Vec<(Arc<Cluster>, Arc<dyn Target>)> = clusters.collect();
         let (kept, named) = (settings.clone(), clusters.clone());
         let clock = Clock::at(epoch);

@@ -60,7 +60,7 @@ async fn start_hanging_drain() -> EngineHarness {
 async fn wait_for_run_outcome(bed: &EngineHarness, nth: usize) -> (Outcome, String) {
     bed.wait_until(120, "it ends", async |bed| bed.runs().await[nth].finished.is_some()).await;
     let (outcome, failure, ..) = bed.runs().await.swap_remove(nth).finished.unwrap();
-    (outcome, failure.map(|failure| failure.message).unwrap_or_default())
+    (outcome, failure.map_or_default(|failure| failure.message))
 }
 
 #[tokio::test(start_paused = true)]

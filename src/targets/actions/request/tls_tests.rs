@@ -45,7 +45,7 @@ fn write_certificates(dir: &Path, name: &str) {
 async fn start_server(dir: &Path) -> String {
     write_certificates(dir, "server");
     write_certificates(dir, "client");
-    let ring = Arc::new(rustls::crypto::ring::default_provider());
+    let ring = crate::net::crypto::provider();
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(dir.join("client-ca.crt")).unwrap()).unwrap();
     let clients = WebPkiClientVerifier::builder_with_provider(roots.into(), ring.clone());

@@ -41,7 +41,7 @@ pub(super) fn describe(error: &(dyn Error + 'static)) -> (ErrorKind, String) {
         None => (ErrorKind::Unavailable, "Check `endpoint` and `region`"),
     };
     let status = status.map_or("unexpected response".to_owned(), |status| format!("HTTP {status}"));
-    let code = code.map(|code| format!(" ({code})")).unwrap_or_default();
+    let code = code.map_or_default(|code| format!(" ({code})"));
     (kind, format!("{status}{code}. {advice}"))
 }
 

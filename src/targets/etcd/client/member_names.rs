@@ -112,7 +112,7 @@ async fn resolve_addresses(urls: impl IntoIterator<Item = &String>) -> BTreeSet<
     let places = urls.into_iter().filter_map(|url| host_and_port(url)).map(async |(host, port)| {
         let asked =
             tokio::time::timeout(DNS_TIMEOUT, crate::net::dns::resolve((&host, port))).await;
-        asked.ok().and_then(Result::ok).map(Iterator::collect::<Vec<_>>).unwrap_or_default()
+        asked.ok().and_then(Result::ok).map_or_default(Iterator::collect::<Vec<_>>)
     });
     join_all(places).await.into_iter().flatten().collect()
 }

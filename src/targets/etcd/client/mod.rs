@@ -296,11 +296,9 @@ impl EtcdConnection {
         let user = EtcdUser::for_member(etcd, url);
         let channel = match &user {
             Some(user) if signed_in => user.clone().with_token_renewal(channel),
-            Some(_) | None => user
-                .as_ref()
-                .map(EtcdUser::token_injector)
-                .unwrap_or_default()
-                .wrap_channel(channel),
+            Some(_) | None => {
+                user.as_ref().map_or_default(EtcdUser::token_injector).wrap_channel(channel)
+            }
         };
         // Always use our own channel, because each channel that the library creates reserves 20 kB for 32 endpoints.
         let client = call_with_timeout(limit, Client::from_channel(channel, None)).await?;

@@ -82,8 +82,7 @@ impl KeptConnections {
         let follows_shallow = idle.as_ref().is_some_and(|idle| idle.depth == Depth::Shallow);
         let keep_as = (is_shallow || (depth == Depth::Full && follows_shallow)).then_some(depth);
         let usable = idle.filter(|idle| is_shallow && idle.probes < PROBES_PER_CONNECTION);
-        let (channels, earlier_probes) =
-            usable.map(|idle| (idle.channels, idle.probes)).unwrap_or_default();
+        let (channels, earlier_probes) = usable.map_or_default(|idle| (idle.channels, idle.probes));
         let (kept, answered) = (Mutex::new(channels), Mutex::default());
         ProbeConnections { etcd, kept, answered, earlier_probes, keep_as }
     }

@@ -89,7 +89,7 @@ mod tests {
     #[tokio::test]
     async fn fail_fast_shortens_only_known_timeouts() {
         // Ignore the error, because another test in this process may already have installed a rustls crypto provider.
-        drop(rustls::crypto::ring::default_provider().install_default());
+        crate::net::crypto::install_provider();
         let (dir, port) = (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
         let mut cluster =
             mk_cluster(dir.path(), &[port.local_addr().unwrap().port(); 3], missing_tools());

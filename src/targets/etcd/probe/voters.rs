@@ -132,7 +132,7 @@ async fn read_cluster_voters(
     });
     // Pick the error deterministically, because a different message in the next probe would count as a change.
     let told = unread.min_by_key(|(name, unread)| (!unread.refused, *name));
-    Err(told.map(|(_, unread)| unread).unwrap_or_default())
+    Err(told.map_or_default(|(_, unread)| unread))
 }
 
 fn is_leader(status: &MemberStatus) -> bool {

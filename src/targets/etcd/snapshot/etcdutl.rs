@@ -153,7 +153,7 @@ async fn etcdutl_version(cluster: &Cluster) -> Result<String, Failure> {
 /// The version that follows `label` in a tool's output.
 fn parse_labelled_version(printed: &str, label: &str) -> String {
     let version = printed.lines().find_map(|line| line.strip_prefix(label));
-    version.map(str::trim).unwrap_or_default().to_owned()
+    version.map_or_default(str::trim).to_owned()
 }
 
 fn unrecognized_version_failure(path: &Path, version: &str) -> Failure {

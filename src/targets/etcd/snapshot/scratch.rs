@@ -370,7 +370,7 @@ impl ScratchCopy {
         })
         .await;
         let said = said.ok().flatten();
-        let said = said.map(|said| format!(": {said}")).unwrap_or_default();
+        let said = said.map_or_default(|said| format!(": {said}"));
         let log = log.display();
         Failure::new(kind, format!("the copy of {} {what}{said} (log: {log})", self.name))
     }
@@ -464,7 +464,7 @@ fn exit_reason_from_log(log: &str) -> Option<String> {
         let line: Json = serde_json::from_str(line).ok()?;
         let field = |name: &str| line.get(name).and_then(Json::as_str);
         matches!(field("level")?, "error" | "dpanic" | "panic" | "fatal").then_some(())?;
-        let error = field("error").map(|error| format!(": {error}")).unwrap_or_default();
+        let error = field("error").map_or_default(|error| format!(": {error}"));
         Some(field("msg")?.to_owned() + &error)
     });
     let plain = || log.lines().rev().map(str::trim).filter(|line| !line.starts_with('{'));

@@ -64,7 +64,7 @@ async fn config(files: &Tls) -> io::Result<ClientConfig> {
     let (certs, key) = (read(cert).await?, read(key).await?);
     let own: Vec<_> = CertificateDer::pem_slice_iter(&certs).flatten().collect();
     let key = PrivateKeyDer::from_pem_slice(&key).map_err(io::Error::other)?;
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = crate::net::crypto::provider();
     let only = OwnCertificateVerifier { own: own.first().cloned(), provider: provider.clone() };
     let builder = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()

@@ -59,7 +59,7 @@ impl Action for ReadMemberWal {
             Ok((last, wal::member_id(&dir)))
         });
         let (WalPosition { index, term }, owner) = last.await?;
-        let id = Value::str(owner.map(|id| id.to_string()).unwrap_or_default());
+        let id = Value::str(owner.map_or_default(|id| id.to_string()));
         let int = |number: u64| Value::Int(i64::try_from(number).unwrap_or(i64::MAX));
         let output = Value::map([("index", int(index)), ("term", int(term)), ("member_id", id)]);
         Ok(CallSuccess { output, changed: false })

@@ -319,7 +319,7 @@ mod tests {
     #[tokio::test]
     async fn peer_check_tells_etcd_from_proxy() {
         // Ignore the error, because another test in this process may already have installed a rustls crypto provider.
-        drop(rustls::crypto::ring::default_provider().install_default());
+        crate::net::crypto::install_provider();
         let etcd = "200 OK\r\n\r\n{\"etcdserver\":\"3.5.16\",\"etcdcluster\":\"3.5.0\"}";
         for (says, expected) in [
             (Some(etcd), true),

@@ -59,7 +59,7 @@ impl Action for ReadProtection {
 
     async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
         let reason = find_reason(on.cluster, on.host()?).await?;
-        let own_boot = own_boot_id().map(|id| id.to_string()).unwrap_or_default();
+        let own_boot = own_boot_id().map_or_default(|id| id.to_string());
         let reason = reason.map(|reason| ("reason", Value::str(reason)));
         let fields = reason.into_iter().chain([("own_boot_id", Value::str(own_boot))]);
         Ok(CallSuccess { output: Value::map(fields), changed: false })
@@ -72,7 +72,7 @@ async fn find_reason(cluster: &Cluster, host: &HostName) -> Result<Option<&'stat
         return Ok(Some(RUNS_SERVER));
     }
     let address = cluster.hosts.get(host).and_then(|host| host.address.as_deref());
-    let database = DATABASE_HOSTS.get().map(Vec::as_slice).unwrap_or_default();
+    let database = DATABASE_HOSTS.get().map_or_default(Vec::as_slice);
     let by_address = async {
         match address {
             Some(address) => reason_by_address(address, &remote::all_addresses(), database).await,

@@ -51,7 +51,7 @@ impl FinishedCommand {
             |code| format!("exited with code {code}"),
         );
         let words = [&self.stderr, &self.stdout].into_iter().find_map(|text| last_line(text));
-        let words = words.map(|words| format!(": {words}")).unwrap_or_default();
+        let words = words.map_or_default(|words| format!(": {words}"));
         Err(Failure::new(ErrorKind::Tool, format!("{} {code}{words}", program_name(argv))))
     }
 }

@@ -83,7 +83,7 @@ pub(super) fn transport_failure(program: &str, code: Option<i32>, errors: &str) 
         Some(code) => format!("{program} exited with code {code} and no error message"),
         None => format!("{program} was terminated"),
     });
-    let todo = known.map(|(.., todo)| format!(": {todo}")).unwrap_or_default();
+    let todo = known.map_or_default(|(.., todo)| format!(": {todo}"));
     Failure::new(kind, format!("{}{todo}", said.trim_end_matches('.')))
 }
 

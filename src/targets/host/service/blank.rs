@@ -219,7 +219,7 @@ fn lists_member_as_started(told: &[u8], member: &Member) -> bool {
 mod tests {
     use std::sync::Arc;
 
-    use rustls::{ServerConfig, crypto::ring, pki_types::PrivateKeyDer};
+    use rustls::{ServerConfig, pki_types::PrivateKeyDer};
     use tokio::{
         io::{AsyncReadExt as _, AsyncWriteExt as _},
         net::TcpListener,
@@ -237,7 +237,7 @@ mod tests {
     async fn spawn_fake_peer(says: Option<&'static str>) -> String {
         let own = rcgen::generate_simple_self_signed(["peer".to_owned()]).unwrap();
         let key = PrivateKeyDer::try_from(own.signing_key.serialize_der()).unwrap();
-        let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()));
+        let config = ServerConfig::builder_with_provider(crate::net::crypto::provider());
         let config = config.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
         let config = config.with_single_cert(vec![own.cert.der().clone()], key).unwrap();
         let acceptor = TlsAcceptor::from(Arc::new(config));

@@ -340,7 +340,7 @@ impl LiveStatefulSet<'_> {
     pub(super) fn superseded_runs(&self, run: RunId) -> Vec<RunId> {
         let held = HoldAnnotation::from_object(&self.object);
         let held = held.filter(|held| held.run == run && held.has_all_pods_back(&self.object));
-        held.map(|held| held.earlier).unwrap_or_default()
+        held.map_or_default(|held| held.earlier)
     }
 
     pub(super) async fn resume_druid(&self, run: RunId) -> Result<bool, Failure> {

@@ -48,7 +48,7 @@ async fn serve_mutual_tls(
     versions: &[&'static SupportedProtocolVersion],
 ) -> SocketAddr {
     let (cert, key) = issue_certificate(dir, issuer, "server", 2090);
-    let ring = Arc::new(rustls::crypto::ring::default_provider());
+    let ring = crate::net::crypto::provider();
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(issuer.pem().as_bytes()).unwrap()).unwrap();
     let clients = WebPkiClientVerifier::builder_with_provider(roots.into(), ring.clone());

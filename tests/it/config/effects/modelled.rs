@@ -75,7 +75,7 @@ impl ModelledServer {
         entries: &[String],
         prepare: fn(FakeTarget) -> FakeTarget,
     ) -> Self {
-        drop(rustls::crypto::ring::default_provider().install_default());
+        quorate_targets::net::crypto::install_provider();
         let dir = ConfigDir::new();
         write_config(&dir, settings, entries);
         let (file, folder) = (dir.path("quorate.yaml"), dir.path(""));

@@ -90,7 +90,7 @@ async fn start_https_controller(dir: &ConfigDir) -> String {
     let certificate = CertificateParams::new(names).unwrap().self_signed(&key).unwrap();
     dir.write("controller.crt", &certificate.pem());
     let key = PrivateKeyDer::Pkcs8(key.serialize_der().into());
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = quorate_targets::net::crypto::provider();
     let builder = ServerConfig::builder_with_provider(provider);
     let builder = builder.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
     let config = builder.with_single_cert(vec![certificate.der().clone()], key).unwrap();

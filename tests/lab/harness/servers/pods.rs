@@ -96,7 +96,7 @@ impl LabEtcdPods {
         for document in serde_yaml::Deserializer::from_str(&text.unwrap()) {
             let object = Value::deserialize(document).unwrap();
             let within = object["metadata"]["namespace"].as_str();
-            let within = within.map(|name| format!("/namespaces/{name}")).unwrap_or_default();
+            let within = within.map_or_default(|name| format!("/namespaces/{name}"));
             let kind = object["kind"].as_str().unwrap().to_lowercase();
             let version = object["apiVersion"].as_str().unwrap();
             let path = format!("/apis/{version}{within}/{kind}s").replace("policys", "policies");

@@ -37,7 +37,11 @@ async fn serve_oidc_issuer(certs: &Certs, id_token: String) -> String {
     tokio::spawn(axum::serve(back, routes).into_future());
     let chain = vec![CertificateDer::from_pem_file(certs.file("server", "crt")).unwrap()];
     let key = PrivateKeyDer::from_pem_file(certs.file("server", "key")).unwrap();
-    let tls = rustls::ServerConfig::builder().with_no_client_auth().with_single_cert(chain, key);
+    let tls = rustls::ServerConfig::builder_with_provider(quorate_targets::net::crypto::provider())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_no_client_auth()
+        .with_single_cert(chain, key);
     let acceptor = TlsAcceptor::from(Arc::new(tls.unwrap()));
     tokio::spawn(async move {
         while let Ok((client, _)) = front.accept().await {

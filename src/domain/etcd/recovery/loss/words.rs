@@ -29,7 +29,7 @@ impl Loss {
         };
         let span = shown_span(self.window)
             .filter(|_| !matches!(self.upper, LossUpperBound::Estimated { .. }));
-        let span = span.map(|span| format!("{}, ", text::duration(span))).unwrap_or_default();
+        let span = span.map_or_default(|span| format!("{}, ", text::duration(span)));
         format!("{} ({span}{amount}){}", self.describe_window(), self.describe_other_data())
     }
 

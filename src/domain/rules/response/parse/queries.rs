@@ -20,8 +20,7 @@ pub(super) fn read(
     schema: &mut Schema,
     sink: &mut DiagnosticSink<'_>,
 ) -> BTreeMap<String, Template> {
-    let pairs =
-        MapReader::of(node, sink).map(|mut fields| fields.take_remaining()).unwrap_or_default();
+    let pairs = MapReader::of(node, sink).map_or_default(|mut fields| fields.take_remaining());
     if pairs.len() > QUERIES_MAX {
         let message = format!("a response can have at most {QUERIES_MAX} queries");
         sink.add(&codes::OUT_OF_RANGE, &node.span, message);

@@ -44,7 +44,7 @@ pub(crate) async fn page(
             shard_part(&api, filters.clone()),
         )
         .await?;
-        let replicas = api.replica().map(|replica| replica.fleet.findings()).unwrap_or_default();
+        let replicas = api.replica().map_or_default(|replica| replica.fleet.findings());
         html! {
             (missing)
             @for problem in api.handle.state().server_problems() { p.notice.bad { (problem.summary) } }
@@ -102,7 +102,7 @@ fn cluster_rows(state: &EngineState, window: Range<usize>) -> RenderedRows {
                 @for check in failed.iter().take(FAILURES_MAX) { p.wrap { strong { (check.of) } ": " (text_with_code_spans(&check.text)) } }
                 @if at.is_some() { small { (checks.len() - failed.len()) " of " (text::count(checks.len(), "check")) " passed" @if !warnings.is_empty() { ", " (text::count(warnings.len(), "warning")) } } }
             },
-            at.map(|at| relative_time(at, state.now())).unwrap_or_default(),
+            at.map_or_default(|at| relative_time(at, state.now())),
         ];
         (format!("{rank} {}", cell.name()), row)
     });
@@ -128,7 +128,7 @@ fn render_findings(state: &EngineState, name: &str) -> Result<Markup, Refusal> {
     let cell = state.cell(name).ok_or_else(|| not_found("cluster", name))?;
     let report = DoctorReport::for_cluster(state, cell.name());
     let at = report.as_ref().map(|report| report.checks.at);
-    let (checks, warnings) = report.map(|it| (it.checks.findings, it.warnings)).unwrap_or_default();
+    let (checks, warnings) = report.map_or_default(|it| (it.checks.findings, it.warnings));
     let row = |result, what: &str, of: &str, text: &str| {
         [
             what.render(),

@@ -141,7 +141,7 @@ fn alert_row(state: &EngineState, alert: &Alert) -> [Markup; 4] {
     [
         alert_name_and_labels(&view),
         firing_state_badge(&view, state.now()),
-        view.cluster.as_ref().map(cluster_link).unwrap_or_default(),
+        view.cluster.as_ref().map_or_default(cluster_link),
         result,
     ]
 }

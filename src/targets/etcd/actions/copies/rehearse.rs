@@ -284,8 +284,7 @@ async fn join_remaining_copies(
     let (wanted, _) = api.hash_kv(revision, &first.status).await.map_err(failed)?;
     for (child, copy) in &others {
         let hash = || async {
-            let endpoint =
-                copy.running_process_and_endpoint().await.map(|(_, at)| at).unwrap_or_default();
+            let endpoint = copy.running_process_and_endpoint().await.map_or_default(|(_, at)| at);
             let mut api =
                 EtcdConnection::connect(&cluster.etcd, &endpoint, true, RAFT_CALL_TIMEOUT).await?;
             api.linearizable_read().await?;

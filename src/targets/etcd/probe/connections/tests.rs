@@ -84,7 +84,7 @@ fn tls_acceptor(ca_file: &Path, ca_year: i32, member_year: i32) -> TlsAcceptor {
     params.subject_alt_names = vec![SanType::IpAddress("127.0.0.1".parse().unwrap())];
     params.not_after = date_time_ymd(member_year, 1, 1);
     let chain = vec![params.signed_by(&key, &issuer).unwrap().der().clone()];
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = crate::net::crypto::provider();
     let mut config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .unwrap()

@@ -141,7 +141,7 @@ impl GitOpsDeployerKind {
                 Err(refusal) if refusal.is_not_found() => continue,
                 list => list?,
             };
-            for object in list["items"].as_array_mut().map(std::mem::take).unwrap_or_default() {
+            for object in list["items"].as_array_mut().map_or_default(std::mem::take) {
                 all.push(FetchedObject::from_list_item(
                     &server,
                     self.group,

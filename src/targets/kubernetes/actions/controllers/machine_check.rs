@@ -106,7 +106,7 @@ async fn pause(checks: &[FetchedObject], run: RunId) -> Vec<HealthCheckPauseStat
         // Mention another party's pause, because they do not know of this run and may lift it at any time.
         let theirs = annotation(&check.object, CLUSTER_API_PAUSE_ANNOTATION)
             .filter(|_| !is_held_by_runs(&check.object, CLUSTER_API_PAUSE_ANNOTATION));
-        let by = theirs.map(|by| format!(" (paused by someone else: {by:?})")).unwrap_or_default();
+        let by = theirs.map_or_default(|by| format!(" (paused by someone else: {by:?})"));
         all.push(HealthCheckPauseStatus {
             name: display_name(check) + &by,
             healer: CONTROLLER_NAME,

@@ -196,7 +196,7 @@ async fn list_remains(
 }
 
 fn items(list: &Json) -> &[Json] {
-    list.as_array().map(Vec::as_slice).unwrap_or_default()
+    list.as_array().map_or_default(Vec::as_slice)
 }
 
 fn is_finished(pod: &Json) -> bool {

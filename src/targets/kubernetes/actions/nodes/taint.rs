@@ -146,7 +146,7 @@ impl Action for TaintNode {
             arg_or_placeholder(on.call, "node", "<node>"),
             RequestedTaint::from_call(on.call).to_kubectl_syntax(),
         );
-        let off = on.call.text("off").map(|off| format!(" [off: {off:?}]")).unwrap_or_default();
+        let off = on.call.text("off").map_or_default(|off| format!(" [off: {off:?}]"));
         vec![format!("{}{off}", format_kubectl_command(&["taint", "nodes", node, &taint]))]
     }
 }

@@ -268,7 +268,7 @@ impl<'c> StartedJob<'c> {
                 return Err(Failure { output, ..self.failure(kind, &what) });
             }
             if deadline::effect_time_remaining().is_some_and(|left| left < DEADLINE_MARGIN) {
-                let cause = obstacle.map(|why| format!(": {why}")).unwrap_or_default();
+                let cause = obstacle.map_or_default(|why| format!(": {why}"));
                 let failure = self.failure(
                     ErrorKind::Timeout,
                     &format!("has not ended, and may still be running{cause}"),
@@ -321,7 +321,7 @@ impl<'c> StartedJob<'c> {
 /// Explains a Job's `Failed` condition. `obstacle` is why its pod was refused, or last seen pending.
 fn describe_failure(condition: &Json, pod: &Json, obstacle: Option<&str>) -> (ErrorKind, String) {
     if condition["reason"] == "DeadlineExceeded" {
-        let cause = obstacle.map(|why| format!(": {why}")).unwrap_or_default();
+        let cause = obstacle.map_or_default(|why| format!(": {why}"));
         return (ErrorKind::Timeout, format!("did not finish in time and was stopped{cause}"));
     }
     let status =

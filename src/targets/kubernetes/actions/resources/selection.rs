@@ -143,7 +143,7 @@ impl<'c> Selection<'c> {
 
     /// The error for more than [`SELECTED_MAX`] objects.
     pub fn too_many_error(&self) -> Failure {
-        let place = self.namespace.map(|name| format!(" in {name}")).unwrap_or_default();
+        let place = self.namespace.map_or_default(|name| format!(" in {name}"));
         invalid(format!(
             "more than {SELECTED_MAX} objects of the kind {}{place} match. Narrow the selection, for example with \
              `selector` or `older_than`",
@@ -161,7 +161,7 @@ impl<'c> Selection<'c> {
             Some(_) => "status.phase!=Running,status.phase!=Pending",
             None => "",
         };
-        let name = name.map(|name| format!("metadata.name={name}")).unwrap_or_default();
+        let name = name.map_or_default(|name| format!("metadata.name={name}"));
         let parts = [self.fields, phase, &name].into_iter().filter(|part| !part.is_empty());
         parts.collect::<Vec<_>>().join(",")
     }

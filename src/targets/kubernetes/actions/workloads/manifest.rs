@@ -103,7 +103,7 @@ fn parse(bytes: &[u8]) -> Result<Vec<ManifestObject>, Failure> {
 /// Rejects YAML aliases. Each expands to a copy, so half a megabyte of them can take gigabytes.
 fn reject_yaml_aliases(text: &str) -> Result<(), Failure> {
     for event in Parser::new_from_str(text) {
-        if let (Event::Alias(..), span) = event.map_err(|error| invalid(error.to_string()))? {
+        if let (Event::Alias { .. }, span) = event.map_err(|error| invalid(error.to_string()))? {
             let line = span.start.line();
             return Err(invalid(format!(
                 "YAML aliases are not supported. Expand the alias on line {line}"

@@ -167,7 +167,7 @@ impl Action for FindNetworkDaemonSets {
 
     async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
         let (_, mut sets) = get_from_any_server(on.cluster, "/apis/apps/v1/daemonsets").await?;
-        let sets = sets["items"].as_array_mut().map(std::mem::take).unwrap_or_default();
+        let sets = sets["items"].as_array_mut().map_or_default(std::mem::take);
         Ok(CallSuccess {
             output: select_network_daemon_sets(
                 &sets,
