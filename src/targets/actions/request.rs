@@ -213,7 +213,7 @@ async fn add_headers_and_body(
             .map_err(|_| invalid_argument(format!("{name:?} is not a valid header name")))
     };
     for (name, value) in string_map_arg(call, "headers") {
-        let value = HeaderValue::from_str(value);
+        let value = HeaderValue::from_bytes(value.as_bytes());
         let value = value.map_err(|_| {
             invalid_argument(format!(
                 "invalid value for the header {name}: it must not contain a line break or another control character"
@@ -346,7 +346,7 @@ mod tests {
     async fn echo_request(asked: Asked) -> Response {
         let (parts, body) = asked.into_parts();
         let body = axum::body::to_bytes(body, 100).await.unwrap();
-        let header = |name| parts.headers.get(name).and_then(|value| value.to_str().ok());
+        let header = |name| str::from_utf8(parts.headers.get(name)?.as_bytes()).ok();
         let said = format!(
             "{} {} {:?} {:?} {}",
             parts.method,
@@ -423,6 +423,14 @@ mod tests {
         let (target, deadline) = (create_target(cluster.into()), Deadline::after(GENEROUS_TIMEOUT));
         let done = target.act(&call, &Value::Null, &deadline).await.unwrap();
         assert!(done.output.get("body").and_then(Value::as_str).unwrap().contains("s3cret"));
+    }
+
+    #[tokio::test]
+    async fn header_value_may_be_any_language() {
+        let headers = Value::map([("x-run", Value::str("nœud arrêté"))]);
+        let call = http_request_call(&start_test_server().await, &[("headers", headers)]);
+        let done = run_call(&call, GENEROUS_TIMEOUT).await.unwrap();
+        assert!(done.output.get("body").and_then(Value::as_str).unwrap().contains("nœud arrêté"));
     }
 
     #[tokio::test]

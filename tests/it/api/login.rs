@@ -89,7 +89,8 @@ impl LoginTestSession {
 
     fn request(&self, app: &TestApp, method: Method, path: &str) -> RequestBuilder {
         let cookie = self.set_cookie.split(';').next().unwrap();
-        request_without_redirects(app, method, path).header("cookie", format!("other=é; {cookie}"))
+        let cookies = format!("other=é; {cookie}").into_bytes();
+        request_without_redirects(app, method, path).header("cookie", cookies)
     }
 
     fn post(&self, app: &TestApp, path: &str) -> RequestBuilder {

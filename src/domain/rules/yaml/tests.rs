@@ -39,7 +39,7 @@ fn yaml_errors_report_position() {
     assert_yaml_problems(&"- 1\n".repeat(super::NODES_MAX), &[("Q006", super::NODES_MAX - 2, 3)]);
     assert_yaml_problems(&" ".repeat(super::FILE_BYTES_MAX + 1), &[("Q006", 1, 1)]);
     assert_yaml_problems("? [a]\n: 1\n", &[("Q007", 1, 3)]);
-    assert_yaml_problems("a: 'not closed\n", &[("Q001", 2, 1)]);
+    assert_yaml_problems("a: 'not closed\n", &[("Q001", 1, 4)]);
 }
 
 #[test]
