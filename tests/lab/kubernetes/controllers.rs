@@ -330,7 +330,7 @@ fn concurrent_runs_share_pauses() {
         kubernetes
             .create_object("/api/v1/nodes", &json!({"metadata": {"name": node}, "spec": spec}));
         create_machine(&kubernetes, &kubernetes, &node);
-        (ActionTestDriver::for_cluster(&kubernetes), node)
+        (ActionTestDriver::for_busy_cluster(&kubernetes), node)
     });
     let runs: Vec<_> = runs.collect();
     let pauses = || {

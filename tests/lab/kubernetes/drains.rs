@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use quorate::{
     domain::{
         base::{id::RunId, time::Time},
-        inventory::{Kubernetes as Way, sample},
+        inventory::{Cluster, Kubernetes as Way, sample},
         rules::{
             action::{Call, CallSuccess, ErrorKind, Failure, InterruptedCallStatus},
             expr::Value,
@@ -42,10 +42,19 @@ impl ActionTestDriver {
         kubernetes: &LabKubernetes,
         from: Option<&LabKubernetes>,
     ) -> Self {
+        Self::new(sample::cluster_with_members("c1", Vec::new()), kubernetes, from)
+    }
+
+    /// For a test that overloads the API server: a single request may take as long as the action.
+    pub(crate) fn for_busy_cluster(kubernetes: &LabKubernetes) -> Self {
+        let cluster = sample::cluster_with_members("c1", Vec::new());
+        Self::new(Cluster { probe_timeout: GENEROUS_TIMEOUT, ..cluster }, kubernetes, None)
+    }
+
+    fn new(mut cluster: Cluster, kubernetes: &LabKubernetes, from: Option<&LabKubernetes>) -> Self {
         install_crypto_provider();
         let way =
             |to: &LabKubernetes| Way::Kubeconfig { file: to.kubeconfig().clone(), context: None };
-        let mut cluster = sample::cluster_with_members("c1", Vec::new());
         (cluster.kubernetes, cluster.management) = (Some(way(kubernetes)), from.map(way));
         Self { cluster: create_target(Arc::new(cluster)), run: RunId(uuid::Uuid::now_v7()) }
     }
