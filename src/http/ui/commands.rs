@@ -61,8 +61,19 @@ pub(super) fn dialog(label: &str, content: impl Render) -> Markup {
 }
 
 fn command_form(label: &str, style: &str, path: &str, body: impl Render) -> Markup {
+    command_form_with_toast(label, style, path, None, body)
+}
+
+/// `toast` replaces the API's summary, for a command whose summary is worded for the CLI.
+fn command_form_with_toast(
+    label: &str,
+    style: &str,
+    path: &str,
+    toast: Option<&str>,
+    body: impl Render,
+) -> Markup {
     html! {
-        form method="dialog" data-command={ "/api/v1/" (path) } {
+        form method="dialog" data-command={ "/api/v1/" (path) } data-success=[toast] {
             (body)
             (reason_field())
             div.actions { button.(style) { (label) } button type="button" data-closes { "Cancel" } }
@@ -186,9 +197,11 @@ pub(super) fn snooze_control(identity: &CallerIdentity, cell: &Cell, run: &RunVi
         p { "Deny this repair. quorate then starts no repair for the incident, and requests none, until the snooze ends." }
         label { "Duration, such as 4h or 2d" input name="snooze" required value="4h"; }
     };
+    let path = format!("runs/{}/deny", run.id);
+    let form = command_form_with_toast("Snooze", "primary", &path, Some("Snoozed."), body);
     html! {
         @if is_current && is_refused && identity.caller.role >= Role::Operator {
-            div #snooze .actions { (button_with_dialog("Snooze", "primary", &format!("runs/{}/deny", run.id), body)) }
+            div #snooze .actions { (dialog_button("Snooze")) (dialog("Snooze", form)) }
         }
     }
 }
