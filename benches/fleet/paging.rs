@@ -87,7 +87,7 @@ pub(crate) async fn bench_paging(dir: &Path, program: &str, clusters: usize) -> 
     while paged().len() < clusters {
         ensure!(began.elapsed() < PATIENCE, "only {} clusters have paged", paged().len());
         let (name, asked) = (cluster_name(whys.len() % clusters), Instant::now());
-        server.get(&format!("/api/v1/why/{name}")).await?;
+        server.get(&format!("/api/v1/clusters/{name}")).await?;
         whys.push(asked.elapsed());
         webhooks.push(server.time_webhook(&name, "Other", whys.len()).await?);
         sleep(REQUEST_INTERVAL).await;
