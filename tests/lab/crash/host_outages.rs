@@ -15,7 +15,7 @@ use serde_json::{Value as Json, json};
 use crate::{
     harness::{
         EtcdInstallKind, GENEROUS_TIMEOUT, HostNamespaces, LabEtcd, LabEtcdBuilder, Machines,
-        TestDir, block_on_shared_runtime, eventually, install_crypto_provider,
+        TestDir, block_on_shared_runtime, eventually,
     },
     membership::replacement,
     rebuild::{abandoned::etcdctl, failures::start_holding_after_promotion},
@@ -32,7 +32,7 @@ use crate::{
 #[test]
 #[ignore = "tier: full"]
 fn briefly_unreachable_host_is_retried() {
-    install_crypto_provider();
+    quorate_targets::net::crypto::install_provider();
     let dir = TestDir::new("away");
     let [first, second] = ["first", "second"].map(|name| dir.join(name).display().to_string());
     let body = format!(

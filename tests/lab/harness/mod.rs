@@ -20,7 +20,7 @@
 
 use std::{
     future::Future,
-    sync::{LazyLock, Once},
+    sync::LazyLock,
     thread,
     time::{Duration, Instant},
 };
@@ -112,14 +112,6 @@ pub(crate) fn block_on_shared_runtime<T>(future: impl Future<Output = T>) -> T {
             .expect("a runtime needs nothing that a test machine lacks")
     });
     RUNTIME.block_on(future)
-}
-
-/// Installs the process-wide crypto provider that reqwest needs for TLS, as quorate's `main` does.
-pub(crate) fn install_crypto_provider() {
-    static PROVIDER_INSTALLED: Once = Once::new();
-    PROVIDER_INSTALLED.call_once(|| {
-        quorate_targets::net::crypto::install_provider();
-    });
 }
 
 /// The short form of a run, incident or loss id, as shown to users.

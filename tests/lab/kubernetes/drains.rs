@@ -22,7 +22,6 @@ use serde_json::{Value as Json, json};
 use crate::{
     harness::{
         GENEROUS_TIMEOUT, LabEtcdBuilder, LabKubernetes, block_on_shared_runtime, eventually,
-        install_crypto_provider,
     },
     steps::REPAIR_TIMEOUT,
 };
@@ -52,7 +51,7 @@ impl ActionTestDriver {
     }
 
     fn new(mut cluster: Cluster, kubernetes: &LabKubernetes, from: Option<&LabKubernetes>) -> Self {
-        install_crypto_provider();
+        quorate_targets::net::crypto::install_provider();
         let way =
             |to: &LabKubernetes| Way::Kubeconfig { file: to.kubeconfig().clone(), context: None };
         (cluster.kubernetes, cluster.management) = (Some(way(kubernetes)), from.map(way));

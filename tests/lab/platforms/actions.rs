@@ -20,7 +20,7 @@ use quorate::{
 
 use crate::harness::{
     GENEROUS_TIMEOUT, HostNamespaces, LabEtcd, LabEtcdBuilder, LabTools, block_on_shared_runtime,
-    eventually, eventually_some, install_crypto_provider,
+    eventually, eventually_some,
 };
 
 /// An etcd cluster on which tests perform actions directly, without a quorate server.
@@ -34,7 +34,7 @@ struct EtcdActionHarness {
 impl EtcdActionHarness {
     fn from_layout(layout: LabEtcdBuilder<'_>) -> Self {
         let etcd = layout.start();
-        install_crypto_provider();
+        quorate_targets::net::crypto::install_provider();
         set_supervisor_program(env!("CARGO_BIN_EXE_quorate").into());
         let patient = create_target(Arc::new(inventory(&etcd)));
         Self { etcd, patient, run: RunId(uuid::Uuid::now_v7()) }

@@ -20,7 +20,7 @@ use quorate::{
 
 use crate::harness::{
     EtcdInstallKind, GENEROUS_TIMEOUT, HostNamespaces, LabEtcd, LabEtcdBuilder, LabSshClient,
-    Machines, block_on_shared_runtime, eventually, install_crypto_provider,
+    Machines, block_on_shared_runtime, eventually,
 };
 
 mod flagged;
@@ -40,7 +40,7 @@ struct SystemdActionHarness {
 
 impl SystemdActionHarness {
     fn start(machines: &Machines<'_>, unit: EtcdInstallKind) -> Self {
-        install_crypto_provider();
+        quorate_targets::net::crypto::install_provider();
         let etcd = LabEtcdBuilder::with_members(machines.hosts().count())
             .by_systemd(unit, machines)
             .start();

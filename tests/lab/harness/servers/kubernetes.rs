@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use crate::harness::{
     GENEROUS_TIMEOUT, LabEtcd, LabTools, QUORATE_BINARY, TestDir, daemon::Daemon, eventually,
-    free_port, free_ports, install_crypto_provider, repo_path, traffic::http::LabHttpResponse,
+    free_port, free_ports, repo_path, traffic::http::LabHttpResponse,
 };
 
 pub(super) const ADMIN_TOKEN: &str = "admin-of-the-lab";
@@ -573,7 +573,7 @@ pub(in crate::harness) fn send_as_admin(
     path: &str,
     body: Option<&Value>,
 ) -> LabHttpResponse {
-    install_crypto_provider();
+    quorate_targets::net::crypto::install_provider();
     let client = reqwest::Client::builder().danger_accept_invalid_certs(true).no_proxy();
     let client = client.timeout(std::time::Duration::from_secs(10)).build().unwrap();
     let mut request =

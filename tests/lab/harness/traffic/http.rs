@@ -5,7 +5,7 @@ use std::{sync::LazyLock, time::Duration};
 use reqwest::{Client, Method, RequestBuilder};
 use serde_json::Value;
 
-use crate::harness::{block_on_shared_runtime, install_crypto_provider};
+use crate::harness::block_on_shared_runtime;
 
 const TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -39,7 +39,7 @@ pub(crate) fn post(url: &str, body: &Value) -> LabHttpResponse {
 /// A request builder, for requests that need headers or a body that is not JSON.
 pub(crate) fn request(method: Method, url: &str) -> RequestBuilder {
     static CLIENT: LazyLock<Client> = LazyLock::new(|| {
-        install_crypto_provider();
+        quorate_targets::net::crypto::install_provider();
         // No trust roots, because this client uses only plain HTTP. No connection pool, because tests kill the servers.
         let client = Client::builder().timeout(TIMEOUT).no_proxy().tls_certs_only([]);
         client.pool_max_idle_per_host(0).build().unwrap()

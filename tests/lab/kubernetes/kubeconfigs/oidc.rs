@@ -17,7 +17,6 @@ use tokio_rustls::TlsAcceptor;
 use super::{KubeconfigFixture, await_api_verdict};
 use crate::harness::{
     Certs, GENEROUS_TIMEOUT, LabKubernetes, block_on_shared_runtime, eventually_some,
-    install_crypto_provider,
 };
 
 /// A JWT whose claims are `{"exp":1}`.
@@ -57,7 +56,7 @@ async fn serve_oidc_issuer(certs: &Certs, id_token: String) -> String {
 #[test]
 #[ignore = "tier: full"]
 fn expired_oidc_token_is_refreshed() {
-    install_crypto_provider();
+    quorate_targets::net::crypto::install_provider();
     let mut api = KubeconfigFixture::start();
     let accounts = "/api/v1/namespaces/quorate/serviceaccounts";
     api.kubernetes.create_object("/api/v1/namespaces", &json!({"metadata": {"name": "quorate"}}));
