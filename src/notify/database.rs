@@ -2,16 +2,14 @@
 //!
 //! This has its own sender, which keeps no state in the database and also runs on standbys.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeSet, time::Duration};
 
 use tokio::time::{Instant, sleep};
 
 use crate::{
     CHECK_INTERVAL, NotifySettings,
     outbox::{Message, Outbox},
+    routing::{route, sync_outboxes},
     server::database_notification,
     slack::{Board, Post},
 };
@@ -37,7 +35,7 @@ pub async fn run_database_notifier(
     (id, address): (&str, &str),
     read_status: impl Fn() -> DatabaseStatus,
 ) {
-    let (clock, mut usable_at, mut outboxes) = (Clock::start(), Instant::now(), BTreeMap::new());
+    let (clock, mut usable_at, mut outboxes) = (Clock::start(), Instant::now(), Vec::new());
     let mut board = Board::default();
     let resolved =
         format!("Resolved: the quorate replica at {address} can use its database again.");
@@ -55,10 +53,9 @@ pub async fn run_database_notifier(
             let notification = database_notification(key, alertmanager, text, "quorate replicas");
             Message { outage: format!("database-{address}"), ..notification.into() }
         });
-        for channel in &settings.channels {
-            let outbox =
-                outboxes.entry(channel.label()).or_insert_with(|| Outbox::for_channel(channel));
-            outbox.set_active(active.as_slice(), Instant::now());
+        sync_outboxes(&mut outboxes, &settings.channels, Outbox::for_channel);
+        route(&active.iter(), &mut outboxes, &settings);
+        for (channel, outbox) in &mut outboxes {
             for (mut message, is_active) in
                 outbox.take_due(channel.repeat_interval(), Instant::now())
             {

@@ -7,7 +7,7 @@
 //!
 //! There is one pipeline, in `round`. `conditions` turns a cluster's problems and runs into notifications, and `outages`
 //! assigns them to outages. `group_by` chooses the messages: `pages` for `outage`, and `by_event` for `event`. Slack
-//! always gets the pages. An `outbox` for each channel delivers the result.
+//! always gets the pages. `routing` hands the messages to an `outbox` for each channel, which delivers them.
 
 mod announcements;
 mod by_event;
@@ -28,6 +28,7 @@ mod pages;
 mod relapses;
 mod resolution;
 mod round;
+mod routing;
 mod runs;
 mod saved;
 mod server;
@@ -52,14 +53,13 @@ pub use self::{
 };
 use self::{
     memory::NotificationTracker,
-    outbox::Message,
     slack::{Operation, SlackStatus},
 };
 use quorate_engine::{Handle, state::EngineState};
 use quorate_http::ApiState;
 use quorate_store::postgres::Lease;
 use quorate_targets::monitoring::{
-    notify::{Channel, DeliveryError, NotificationKind as Kind},
+    notify::{Channel, DeliveryError},
     slack::SlackSettings,
 };
 use quorate_telemetry::metrics::Metrics;
@@ -80,15 +80,6 @@ pub struct NotifySettings {
     pub runbook_url: String,
     /// The URL of the server, for links to its web UI.
     pub external_url: Option<String>,
-}
-
-impl NotifySettings {
-    /// Alertmanager would route a success like any other alert, so a page for each outage leaves that out.
-    fn is_for_channel(&self, message: &Message, channel: &Channel) -> bool {
-        let is_success = message.notification.kind == Kind::Finished && self.pages_by_outage;
-        message.notification.is_for_channel(channel.label())
-            && !(is_success && *channel == Channel::Alertmanager)
-    }
 }
 
 /// The result of one request.

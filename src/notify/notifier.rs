@@ -10,6 +10,7 @@ use crate::{
     outbox::{Message, Outbox},
     resolution::resolution_text,
     round::{Rounds, SEPARATE_KINDS},
+    routing::{route, sync_outboxes},
     slack::Board,
 };
 use quorate_domain::{
@@ -72,7 +73,15 @@ impl Notifier {
         heartbeats: &BTreeMap<ClusterName, Time>,
         settings: &NotifySettings,
     ) {
-        self.sync_outboxes(&settings.channels);
+        sync_outboxes(&mut self.outboxes, &settings.channels, |channel| {
+            let mut outbox = Outbox::for_channel(channel);
+            let inherited = self.memory.inherited.iter().filter(|(by, _)| by == channel.label());
+            for (_, notification) in inherited {
+                let message = self.memory.inherited_message(notification);
+                outbox.restore_after_restart(&message, Instant::now(), self.memory.settled);
+            }
+            outbox
+        });
         if settings.slack.is_none() {
             (self.board, self.slack_failure) = (Board::default(), None);
             if self.outboxes.is_empty() {
@@ -83,11 +92,7 @@ impl Notifier {
             }
         }
         let round = self.rounds.next((state, heartbeats), &mut self.memory, settings);
-        for (channel, outbox) in &mut self.outboxes {
-            let own =
-                self.rounds.messages.values().filter(|one| settings.is_for_channel(one, channel));
-            outbox.set_active(own, Instant::now());
-        }
+        route(&self.rounds.messages.values(), &mut self.outboxes, settings);
         self.board.set_posts(round.posts, &round.unprobed, |it| resolution_text(state, it));
         state.set_notifier_status(NotifierStatus {
             heartbeats: round.heartbeats,
@@ -188,26 +193,5 @@ impl Notifier {
             .iter()
             .map(|(channel, outbox)| repeat(channel.label()).zip(outbox.open_notifications()));
         self.memory.save_open(open.flatten());
-    }
-
-    /// Matches the outboxes to the configured channels. A channel that a reload did not change keeps its outbox, so
-    /// nothing is sent twice.
-    fn sync_outboxes(&mut self, channels: &[Channel]) {
-        self.outboxes.retain(|(channel, _)| channels.contains(channel));
-        for channel in channels {
-            if self.outboxes.iter().all(|(known, _)| known != channel) {
-                let mut outbox = Outbox::for_channel(channel);
-                for (_, notification) in
-                    self.memory.inherited.iter().filter(|(by, _)| by == channel.label())
-                {
-                    outbox.restore_after_restart(
-                        &self.memory.inherited_message(notification),
-                        Instant::now(),
-                        self.memory.settled,
-                    );
-                }
-                self.outboxes.push((channel.clone(), outbox));
-            }
-        }
     }
 }

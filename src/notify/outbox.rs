@@ -217,6 +217,11 @@ impl Outbox {
         items.filter(|it| matches!(it.known, Some((true, _)))).map(|it| &it.message.notification)
     }
 
+    /// Whether the notification with this key is active or open here.
+    pub(crate) fn contains(&self, key: &str) -> bool {
+        self.items.contains_key(key)
+    }
+
     /// When the current pause ends.
     pub(crate) fn resumes_at(&self, now: Instant) -> Option<Instant> {
         self.paused_until.filter(|until| *until > now)

@@ -127,6 +127,37 @@ fn failing_channels_are_not_flooded() {
     assert!(quorate.log().contains("the relay says 400"), "{}", quorate.log());
 }
 
+/// `init` and the chart enable Alertmanager, and the operator then adds `PagerDuty`.
+#[test]
+#[ignore = "tier: full"]
+fn alertmanager_pages_only_if_pagerduty_fails() {
+    let etcd = LabEtcdBuilder::with_members(1).start();
+    let playbook = NOTIFYING_PLAYBOOK.replace("third note}", "third note, channel: alertmanager}");
+    for (group_by, code, expected) in [("outage", 202, 0), ("outage", 503, 1), ("event", 202, 1)] {
+        let alertmanager = LabAlertmanager::builder_posting_to(UNREACHABLE_URL).start();
+        let pager = RecordingRelay::start();
+        pager.respond_with(code);
+        let setup = QuorateSetup::for_cluster(&etcd, CLUSTER).alertmanager(&alertmanager);
+        let key = setup.dir().join("routing-key");
+        fs::write(&key, "k".repeat(32)).unwrap();
+        let pagerduty = json!({"routing_key_file": key, "url": pager.url()});
+        let notify = json!({"group_by": group_by, "alertmanager": true, "pagerduty": pagerduty});
+        let quorate = setup.with_rule_file(&playbook).set("/notify", notify).start();
+        run_notifying_playbook(&quorate);
+        let alerts = |text: &str| {
+            let all = alertmanager.alerts().as_array().unwrap().clone().into_iter();
+            all.filter(|alert| alert["annotations"]["summary"].to_string().contains(text)).count()
+        };
+        eventually(GENEROUS_TIMEOUT, "PagerDuty is tried", || {
+            pager.received_requests().iter().any(|it| it.body.to_string().contains("first note"))
+        });
+        eventually(GENEROUS_TIMEOUT, "Alertmanager has its notes", || {
+            alerts("third note") == 1 && alerts("first note") >= expected
+        });
+        assert_eq!(alerts("first note"), expected, "{group_by} {code}");
+    }
+}
+
 #[test]
 #[ignore = "tier: full"]
 fn critical_notification_does_not_inhibit_another() {
