@@ -189,11 +189,13 @@ impl Definitions {
             if self.texts.is_empty() {
                 continue;
             }
+            let spent = &mut sink.substituted_bytes;
             let result: Result<(), CompileProblem> = match &mut expression {
-                ExpressionMut::Expr(expr) => self.texts.apply(expr).map(|new| **expr = new),
-                ExpressionMut::Template(template) => {
-                    self.texts.apply_to_template(template).map(|new: Template| **template = new)
-                }
+                ExpressionMut::Expr(expr) => self.texts.apply(expr, spent).map(|new| **expr = new),
+                ExpressionMut::Template(template) => self
+                    .texts
+                    .apply_to_template(template, spent)
+                    .map(|new: Template| **template = new),
             };
             if let Err(problem) = result {
                 sink.push(&codes::BAD_EXPRESSION, span, problem.message, problem.help);
@@ -203,7 +205,9 @@ impl Definitions {
 
     /// A condition's source with the names replaced, or as it is if it has errors.
     pub(super) fn substituted_source(&self, source: &str, schema: &Schema) -> String {
-        let expr = Expr::compile(source, schema).ok().and_then(|expr| self.texts.apply(&expr).ok());
+        let expr = Expr::compile(source, schema)
+            .ok()
+            .and_then(|expr| self.texts.apply(&expr, &mut 0).ok());
         expr.map_or_else(|| source.to_owned(), |expr| expr.source().to_owned())
     }
 }

@@ -6,7 +6,7 @@
 use std::{cmp::Reverse, collections::BTreeMap, ops::Range, sync::Arc};
 
 use super::{
-    CompileProblem, CompiledExpr, Expr, Template,
+    CompileProblem, CompiledExpr, Expr, MAX_SOURCE, Template,
     ast::AstKind,
     check,
     lex::{ExprToken, Lexer},
@@ -15,6 +15,9 @@ use super::{
     template::TemplatePiece,
 };
 use crate::rules::vocabulary::ALERT_VARIABLE;
+
+/// The most bytes that the expressions of one file may have once their names are replaced.
+const SUBSTITUTED_BYTES_MAX: usize = 1 << 20;
 
 /// The definition of each name.
 #[derive(Clone, Debug, Default)]
@@ -49,9 +52,12 @@ impl Definition {
         let mut uses = self.expr.variable_uses();
         uses.retain(|(used, _)| used == parameter);
         uses.sort_by_key(|(_, span)| Reverse(span.start));
-        let mut text = self.expr.source().to_owned();
+        let (mut text, argument) = (self.expr.source().to_owned(), as_operand(argument));
         for (_, span) in uses {
-            text.replace_range(span, &as_operand(argument));
+            text.replace_range(span, &argument);
+            if text.len() > MAX_SOURCE {
+                break; // The parser refuses it.
+            }
         }
         Ok((name.start..index.end + 1, as_operand(&text)))
     }
@@ -88,8 +94,9 @@ impl Substitutions {
         self.0.is_empty()
     }
 
-    /// Replaces the names in an expression that was checked with their types.
-    pub(crate) fn apply(&self, expr: &Expr) -> Result<Expr, CompileProblem> {
+    /// Replaces the names in an expression that was checked with their types. Adds the length of the result to
+    /// `spent`, which counts towards [`SUBSTITUTED_BYTES_MAX`].
+    pub(crate) fn apply(&self, expr: &Expr, spent: &mut usize) -> Result<Expr, CompileProblem> {
         let uses = expr.variable_uses().into_iter();
         let mut uses: Vec<_> =
             uses.filter_map(|(name, span)| Some((span, self.0.get(&name)?))).collect();
@@ -101,14 +108,24 @@ impl Substitutions {
             let message = "a loop variable named `alert` would hide the alert from a `let` name";
             return Err(CompileProblem::new(whole, message).with_help("rename the loop variable"));
         }
+        if *spent > SUBSTITUTED_BYTES_MAX {
+            let message =
+                "with their `let` names replaced, this file's expressions have more than 1 MiB";
+            return Err(CompileProblem::new(whole, message).with_help("split the file"));
+        }
         uses.sort_by_key(|(span, _)| Reverse(span.start));
         let mut source = expr.source().to_owned();
         for (span, definition) in uses {
             let (span, text) = definition
                 .replacement(&source, span)
                 .map_err(|message| CompileProblem::new(whole.clone(), message))?;
+            let start = span.start;
             source.replace_range(span, &text);
+            if source.len() - start > MAX_SOURCE {
+                break; // The parser refuses it.
+            }
         }
+        *spent += source.len();
         let checked = parse(&source).and_then(|ast| check::check_substituted(&ast));
         let checked = checked.map_err(|problem| {
             let message = format!("with its `let` names replaced, {}", problem.message);
@@ -123,6 +140,7 @@ impl Substitutions {
     pub(crate) fn apply_to_template(
         &self,
         template: &Template,
+        spent: &mut usize,
     ) -> Result<Template, CompileProblem> {
         let (mut source, mut copied, mut pieces) = (String::new(), 0, Vec::new());
         for piece in template.pieces() {
@@ -130,7 +148,7 @@ impl Substitutions {
                 pieces.push(piece.clone());
                 continue;
             };
-            let expr = self.apply(written)?;
+            let expr = self.apply(written, spent)?;
             source.push_str(&template.source()[copied..*at]);
             let start = source.len();
             source.push_str(expr.source());

@@ -84,3 +84,18 @@ fn playbook_name_ignores_later_loop_variables() {
                  - {name: b, when: done, etcd.look: {}}\n  let: {done: 'etcd.voters.all(x, x in steps.a.output)'}\n";
     assert_eq!(stored_condition(steps), "etcd.voters.all(x, x in steps.a.output)");
 }
+
+#[test]
+fn nested_uses_are_refused_before_they_grow() {
+    let when = format!("{}1{} > 0", "twice[".repeat(40), "]".repeat(40));
+    assert_refused(&step(&["twice[m]: m + m"], &when), "longer than 4096 bytes");
+}
+
+#[test]
+fn many_uses_of_a_long_name_are_refused() {
+    let (long, uses) = ("x".repeat(4000), "${long}".repeat(300));
+    let steps = format!(
+        "    - name: a\n      let: {{long: \"'{long}'\"}}\n      record: {{note: '{uses}'}}\n"
+    );
+    assert_refused(&steps, "more than 1 MiB");
+}

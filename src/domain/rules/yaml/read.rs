@@ -23,12 +23,14 @@ pub struct DiagnosticSink<'t> {
     text: &'t str,
     lines: OnceCell<LineIndex<'t>>,
     found: Vec<Diagnostic>,
+    /// The bytes that replacing `let` names has produced for this file.
+    pub(crate) substituted_bytes: usize,
 }
 
 impl<'t> DiagnosticSink<'t> {
     /// Creates a sink for a file, given its display name and contents.
     pub fn new(file: &'t str, text: &'t str) -> Self {
-        Self { file, text, lines: OnceCell::new(), found: Vec::new() }
+        Self { file, text, lines: OnceCell::new(), found: Vec::new(), substituted_bytes: 0 }
     }
 
     /// The file's text.
