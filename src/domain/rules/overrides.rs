@@ -9,7 +9,7 @@ use super::{
     form::{FileSchema, KeySchema, ValueSchema, optional_key, required_key},
     playbook::{
         model::{Arg, DestructionLevel, Playbook},
-        parse::{call::check_callee_param, literal_value, sha256_hex},
+        parse::{TIMEOUT_RANGE, call::check_callee_param, literal_value, sha256_hex},
     },
     response::{
         ModeOverride, Rung,
@@ -97,6 +97,7 @@ struct RungChange<'d> {
     after: Option<&'d Node>,
     mode: Option<&'d Node>,
     params: Option<&'d Node>,
+    timeout: Option<&'d Node>,
 }
 
 impl<'d> Override<'d> {
@@ -180,9 +181,9 @@ impl<'d> Override<'d> {
 
 impl<'d> RungChange<'d> {
     fn from_fields(fields: &mut MapReader<'d>) -> Self {
-        let [playbook, rung, after, mode, params] =
-            ["playbook", "rung", "after", "mode", "params"].map(|key| fields.get(key));
-        Self { playbook, rung, after, mode, params }
+        let [playbook, rung, after, mode, params, timeout] =
+            ["playbook", "rung", "after", "mode", "params", "timeout"].map(|key| fields.get(key));
+        Self { playbook, rung, after, mode, params, timeout }
     }
 
     /// Reads an entry of `ladder`, which must select its rungs.
@@ -217,6 +218,12 @@ impl<'d> RungChange<'d> {
         }
         self.set_mode(name, &mut rungs, &playbooks, sink);
         self.set_params(&mut rungs, &playbooks, &mut rules.overridden, sink);
+        if let Some(timeout) = self.timeout.and_then(|node| duration(node, &TIMEOUT_RANGE, sink)) {
+            for playbook in playbooks {
+                let playbook = Playbook { timeout, ..Arc::unwrap_or_clone(playbook) };
+                rules.playbooks.insert(playbook.name.clone(), Arc::new(playbook));
+            }
+        }
     }
 
     fn select_rungs<'r>(
@@ -381,11 +388,12 @@ pub fn override_schema() -> FileSchema {
     let name = || ValueSchema::name(NamingConvention::Kebab);
     let optional = |keys: Vec<KeySchema>| ValueSchema::Keys(keys.into_iter().map(|one| optional_key(one.name, one.form, one.about)).collect());
     let change = || vec![
-        optional_key("playbook", name(), "Limits `after`, `mode` and `params` to the rungs with this playbook. By default, they apply to all rungs."),
+        optional_key("playbook", name(), "Limits `after`, `mode`, `params` and `timeout` to the rungs with this playbook. By default, they apply to all rungs."),
         optional_key("rung", ValueSchema::unsigned_int(1..=u32::MAX), "Limits them to the rung at this position, counted from 1 without the `optional` rungs."),
         optional_key("after", ValueSchema::Duration(parse::DURATION_RANGE), "The minimum time between confirming the failure and running the rung."),
         optional_key("mode", ValueSchema::one_of_strings(&Mode::ALL.map(Mode::label)), "Replaces the cluster's mode, unless that is `observe`. `auto` is only for playbooks that destroy nothing, and applies to an `optional` rung only with `playbook`."),
         optional_key("params", ValueSchema::map(ValueSchema::Anything), "Parameter values. They also apply to `quorate plan` and `quorate run`."),
+        optional_key("timeout", ValueSchema::Duration(TIMEOUT_RANGE), "The time limit for every run of the rung's playbook, also one that is started by hand."),
     ];
     let mut spec = vec![
         required_key("response", name(), "The response to change. Settings that the override omits keep their values."),

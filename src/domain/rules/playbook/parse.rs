@@ -49,7 +49,8 @@ pub(crate) use steps::FenceCondition;
 use verify::read_verify;
 
 /// The allowed range for the timeout of an attempt, a wait or a whole run.
-const TIMEOUT_RANGE: Bounds<Duration> = Duration::from_millis(1)..=Duration::from_hours(24);
+pub(crate) const TIMEOUT_RANGE: Bounds<Duration> =
+    Duration::from_millis(1)..=Duration::from_hours(24);
 /// The default timeout of a run. It is generous: rebuilding three members by hand takes 14 s.
 const DEFAULT_RUN_TIMEOUT: Duration = Duration::from_hours(1);
 /// The maximum length of a list of steps, so that an approver can still read it. The shipped rebuild has 22 steps.

@@ -213,3 +213,9 @@ fn override_must_name_a_diagnostic() {
         assert_eq!(rules.responses["r"].ladder[0].mode, Some(mode), "{change}");
     }
 }
+
+#[test]
+fn override_sets_the_timeout_of_a_run() {
+    let (rules, found) = load_diagnostic("after: 3m", READING_STEP, "timeout: 3h");
+    assert_eq!((found, rules.playbooks["p"].timeout.as_secs()), (Vec::new(), 3 * 3600));
+}

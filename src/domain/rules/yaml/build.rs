@@ -331,12 +331,17 @@ impl YamlTreeBuilder<'_> {
     /// Reports a syntax error at byte `at`, or its likely cause if a known mistake is found.
     fn report_syntax_error(&mut self, at: usize, info: &str) {
         let known = self.problems.len();
-        for hint in hints::find_mistakes(self.text).into_iter().take(MISTAKES_MAX) {
+        for hint in hints::explain_syntax_error(self.text, at).into_iter().take(MISTAKES_MAX) {
             match hint {
                 SyntaxMistake::Tag(span) => {
                     if !self.problems.iter().any(|(_, seen, ..)| seen.start == span.start) {
                         self.report_tag(span);
                     }
+                }
+                SyntaxMistake::Unclosed(span) => {
+                    let bracket = &self.text[span.clone()];
+                    let message = format!("invalid YAML: this `{bracket}` is never closed");
+                    self.problems.push((&codes::NOT_YAML, span, message, None));
                 }
                 SyntaxMistake::Flow(span) => {
                     let message = "`${…}` is not quoted inside `{…}` or `[…]`".to_owned();

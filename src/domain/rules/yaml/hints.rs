@@ -1,4 +1,5 @@
-//! Detects common mistakes that break the YAML syntax: missing quotes, and characters that only look like a space.
+//! Detects common mistakes that break the YAML syntax: missing quotes or brackets, and characters that only look
+//! like a space.
 //!
 //! `when: !x` is a YAML tag, and `{a: ${b}}` opens a second map. The parser's own error mentions brackets, so these
 //! hints point to the missing quotes instead.
@@ -12,12 +13,35 @@ pub(super) enum SyntaxMistake {
     Tag(Range<usize>),
     /// `${…}` without quotes inside `{…}` or `[…]`.
     Flow(Range<usize>),
+    /// A `{` or `[` that is never closed.
+    Unclosed(Range<usize>),
+}
+
+impl SyntaxMistake {
+    fn start(&self) -> usize {
+        let (Self::Tag(span) | Self::Flow(span) | Self::Unclosed(span)) = self;
+        span.start
+    }
+}
+
+/// The likely causes of the syntax error at byte `at`. An unclosed bracket makes all later lines look wrong, so it is
+/// reported alone. The scan of a line ends at a tag, which can therefore hide a closing bracket.
+pub(super) fn explain_syntax_error(text: &str, at: usize) -> Vec<SyntaxMistake> {
+    let (unclosed, others): (Vec<_>, Vec<_>) =
+        find_mistakes(text).into_iter().partition(|it| matches!(it, SyntaxMistake::Unclosed(_)));
+    let is_before_error = |mistake: &SyntaxMistake| mistake.start() <= at;
+    let has_tag =
+        others.iter().any(|it| matches!(it, SyntaxMistake::Tag(_)) && is_before_error(it));
+    match unclosed.into_iter().filter(is_before_error).max_by_key(SyntaxMistake::start) {
+        Some(bracket) if !has_tag => vec![bracket],
+        Some(_) | None => others,
+    }
 }
 
 /// Finds all such mistakes in `text`, skipping block scalars and comments.
-pub(super) fn find_mistakes(text: &str) -> Vec<SyntaxMistake> {
+fn find_mistakes(text: &str) -> Vec<SyntaxMistake> {
     let mut found = Vec::new();
-    let mut depth = 0_usize;
+    let mut open = Vec::new();
     let mut block: Option<usize> = None;
     let mut offset = 0;
     for line in text.split_inclusive('\n') {
@@ -25,10 +49,10 @@ pub(super) fn find_mistakes(text: &str) -> Vec<SyntaxMistake> {
         let inside = block.is_some_and(|parent| line.trim().is_empty() || indent > parent);
         if !inside {
             block = None;
-            scan_line_for_mistakes(line, offset, &mut depth, &mut found);
+            scan_line_for_mistakes(line, offset, &mut open, &mut found);
             let code = line.trim_end();
             let header = [" |", " >", " |-", " >-", " |+", " >+"];
-            if depth == 0 && header.iter().any(|end| code.ends_with(end)) {
+            if open.is_empty() && header.iter().any(|end| code.ends_with(end)) {
                 // `- key: >-` nests below the key, not below the dash.
                 let dash =
                     code.trim_start().len() - code.trim_start().trim_start_matches("- ").len();
@@ -37,6 +61,7 @@ pub(super) fn find_mistakes(text: &str) -> Vec<SyntaxMistake> {
         }
         offset += line.len();
     }
+    found.extend(open.into_iter().map(|(_, at)| SyntaxMistake::Unclosed(at..at + 1)));
     found
 }
 
@@ -78,10 +103,11 @@ pub(super) fn suggest_syntax_fix(text: &str, at: usize, info: &str) -> Option<&'
     }
 }
 
+/// `open` has the closing character and the offset of each bracket that is open.
 fn scan_line_for_mistakes(
     line: &str,
     offset: usize,
-    depth: &mut usize,
+    open: &mut Vec<(char, usize)>,
     found: &mut Vec<SyntaxMistake>,
 ) {
     let mut quote: Option<char> = None;
@@ -90,10 +116,10 @@ fn scan_line_for_mistakes(
     let indent = line.len() - line.trim_start().len();
     let mut chars = line.char_indices().peekable();
     while let Some((at, c)) = chars.next() {
-        if let Some(open) = quote {
-            if c == '\\' && open == '"' {
+        if let Some(mark) = quote {
+            if c == '\\' && mark == '"' {
                 chars.next();
-            } else if c == open {
+            } else if c == mark {
                 quote = None;
             }
             before = c;
@@ -102,14 +128,20 @@ fn scan_line_for_mistakes(
         match c {
             '#' if before.is_whitespace() => return,
             '"' | '\'' if before.is_whitespace() || "[{,:(".contains(before) => quote = Some(c),
-            '$' if *depth > 0 && line[at + 1..].starts_with('{') => {
+            '$' if !open.is_empty() && line[at + 1..].starts_with('{') => {
                 let end =
                     line[at..].find('}').map_or(line.trim_end().len(), |length| at + length + 1);
                 found.push(SyntaxMistake::Flow(offset + at..offset + end));
                 while chars.next_if(|(next, _)| *next < end).is_some() {}
             }
-            '{' | '[' if *depth > 0 || value_next || at == indent => *depth += 1,
-            '}' | ']' => *depth = depth.saturating_sub(1),
+            '{' | '[' if !open.is_empty() || value_next || at == indent => {
+                open.push((if c == '{' { '}' } else { ']' }, offset + at));
+            }
+            '}' | ']' => {
+                while let Some((_, start)) = open.pop().filter(|(closing, _)| *closing != c) {
+                    found.push(SyntaxMistake::Unclosed(start..start + 1));
+                }
+            }
             '!' if value_next && line[at + 1..].starts_with(|c: char| !c.is_whitespace()) => {
                 let end = line.trim_end().len();
                 found.push(SyntaxMistake::Tag(offset + at..offset + end));
@@ -124,5 +156,8 @@ fn scan_line_for_mistakes(
             value_next = true;
         }
         before = c;
+    }
+    if quote.is_some() {
+        open.clear(); // The quote may hide their closing brackets.
     }
 }

@@ -24,7 +24,10 @@ fn assert_yaml_problems(text: &str, expected: &[(&str, usize, usize)]) {
 
 #[test]
 fn yaml_errors_report_position() {
-    assert_yaml_problems("a: 1\nb: [1, 2\nc: 3\n", &[("Q001", 3, 2)]);
+    assert_yaml_problems("a: 1\nb: [1, 2\nc: 3\n", &[("Q001", 2, 4)]);
+    assert_yaml_problems("a: {b: [1, 2}\nc: 3\n", &[("Q001", 1, 8)]);
+    assert_yaml_problems("a: {b: 1,\n\n  # x\nc: ${d}\ne: [1]\n", &[("Q001", 1, 4)]);
+    assert_yaml_problems("a: [1,\n  'x' 'y']\n", &[("Q001", 2, 7)]);
     assert_yaml_problems("a: 1\nb: 2\na: 3\nc: {x: 1, x: 2}\n", &[("Q002", 4, 11), ("Q002", 3, 1)]);
     assert_yaml_problems("a: &x [*x]\n", &[("Q003", 1, 8)]);
     assert_yaml_problems("a: &x 1\nc: {<<: *x}\n", &[("Q003", 2, 5)]);

@@ -4,6 +4,7 @@
 const LENGTH_MAX: usize = 32;
 const BINARY_SUFFIXES: [&str; 6] = ["Ki", "Mi", "Gi", "Ti", "Pi", "Ei"];
 const DECIMAL_SUFFIXES: [&str; 7] = ["", "k", "M", "G", "T", "P", "E"];
+const FRACTION_SUFFIXES: [&str; 3] = ["m", "u", "n"];
 
 /// A number counts as whole if it is this close to one, so that the error of `5Gi * 1.2` does not round it up.
 const WHOLE_TOLERANCE: f64 = 1e-9;
@@ -67,8 +68,8 @@ fn parse_ratio(text: &str) -> Option<(u128, u128)> {
 
 /// The multiplier that a suffix stands for, as a numerator and a denominator.
 fn suffix_ratio(suffix: &str) -> Option<(u128, u128)> {
-    if suffix == "m" {
-        return Some((1, 1000));
+    if let Some((_, power)) = FRACTION_SUFFIXES.into_iter().zip(1..).find(|(it, _)| *it == suffix) {
+        return Some((1, 1000_u128.pow(power)));
     }
     let binary = BINARY_SUFFIXES.into_iter().zip(1..).map(|(name, n)| (name, 1024_u128.pow(n)));
     let decimal = DECIMAL_SUFFIXES.into_iter().zip(0..).map(|(name, n)| (name, 1000_u128.pow(n)));

@@ -20,6 +20,7 @@ fn math_follows_cel() {
 fn quantities_compare_across_units() {
     check_cases(&[
         ("quantity('1Gi') > quantity('1G')", "true"),
+        ("quantity('250000000n') == 0.25 && quantity('250000u') == 0.25", "true"),
         ("quantity('500m').add(quantity('1.5')).asInteger()", "2"),
         ("quantity('1Ki').sub(24).isLessThan(quantity('1k'))", "false"),
         ("isQuantity('8Gi') && !isQuantity('8 GB')", "true"),
