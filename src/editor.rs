@@ -52,7 +52,7 @@ impl RuleEditor {
         store: Arc<dyn Store>,
     ) -> Self {
         Self {
-            files: RuleFiles::read(config, &loaded),
+            files: RuleFiles::read(config),
             texts: OnceLock::new(),
             origins: OnceLock::new(),
             loaded,

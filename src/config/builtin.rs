@@ -1,6 +1,8 @@
 //! The rules that are compiled into the program, and when they apply.
 
-use std::{collections::BTreeSet, fs::File, io, os::unix::fs::OpenOptionsExt as _, path::Path};
+use std::{
+    collections::BTreeSet, fs::File, io, os::unix::fs::OpenOptionsExt as _, path::Path, slice,
+};
 
 use include_dir::{Dir, include_dir};
 
@@ -10,11 +12,14 @@ use quorate_domain::{
     rules::{
         Rules, codes,
         diagnostic::Diagnostic,
-        yaml::{Node, documents, read::DiagnosticSink},
+        yaml::{Node, YamlValue, documents, read::DiagnosticSink},
     },
 };
 
 static RULES: Dir<'_> = include_dir!("$CARGO_MANIFEST_DIR/rules");
+
+/// The folders of the rules that a server loads. Each file there has the name of its rule.
+const RULE_FOLDERS: [&str; 2] = ["responses", "playbooks"];
 
 /// The value of `rules` that selects the built-in rules.
 pub(super) const BUILTIN_KEYWORD: &str = "builtin";
@@ -35,10 +40,10 @@ pub(crate) fn shipped_files() -> impl Iterator<Item = (&'static Path, &'static s
 
 /// The responses and playbooks, as the rule loader takes them.
 pub(crate) fn rule_files() -> Vec<(String, String)> {
-    [files_in("responses"), files_in("playbooks")].concat()
+    RULE_FOLDERS.map(files_in).concat()
 }
 
-pub(super) fn files_in(folder: &str) -> Vec<(String, String)> {
+fn files_in(folder: &str) -> Vec<(String, String)> {
     shipped_files()
         .filter(|(path, _)| path.starts_with(folder) && files::is_yaml(path))
         .map(|(path, text)| (format!("{DISPLAY_FOLDER}/{}", path.display()), text.to_owned()))
@@ -55,21 +60,66 @@ pub(super) fn add_rules(files: &mut Vec<(String, String)>) {
     files.extend(rule_files().into_iter().filter(|(_, text)| !is_replaced(text)));
 }
 
-/// Whether any of these files has a hook or an override.
-pub(super) fn has_hook_or_override(files: &[(String, String)]) -> bool {
-    const EXTENSION_KINDS: [&str; 2] = ["Hook", "Override"];
-    let candidates =
-        files.iter().filter(|(_, text)| EXTENSION_KINDS.iter().any(|kind| text.contains(kind)));
-    candidates
-        .flat_map(|(_, text)| document_kinds_and_names(text))
-        .any(|(kind, _)| EXTENSION_KINDS.contains(&kind.as_str()))
+/// Whether files that no configuration names depend on the built-in rules: they have a hook or an override, or name a
+/// built-in rule. The folders `responses` and `playbooks` together are a complete copy, which may use the same names.
+pub(super) fn are_extended_by(files: &[(String, String)]) -> bool {
+    let has_folder = |folder: &str| {
+        files
+            .iter()
+            .any(|(name, _)| Path::new(name).parent().is_some_and(|it| it.ends_with(folder)))
+    };
+    let is_copy = RULE_FOLDERS.into_iter().all(has_folder);
+    let shipped = shipped_files().map(|(path, _)| path);
+    let shipped = shipped.filter(|path| RULE_FOLDERS.iter().any(|it| path.starts_with(it)));
+    let names: BTreeSet<_> = shipped.filter_map(|path| path.file_stem()?.to_str()).collect();
+    parsed_documents(files).any(|root| {
+        matches!(text_at(&root, &["kind"]), Some("Hook" | "Override"))
+            || (!is_copy && has_any_value(&root, &names))
+    })
+}
+
+/// The built-in scenarios to run beside those in the user's files. They expect the default settings, so the user's
+/// scenarios stand in for those of overridden responses, and for those of the same name.
+pub(super) fn scenarios_beside(own: &[(String, String)]) -> Vec<(String, String)> {
+    let own: Vec<_> = parsed_documents(own).collect();
+    let values = |kind: &str, path: &[&str]| -> BTreeSet<&str> {
+        let of_kind = own.iter().filter(|root| text_at(root, &["kind"]) == Some(kind));
+        of_kind.filter_map(|root| text_at(root, path)).collect()
+    };
+    let (name, response) = (["metadata", "name"], ["spec", "response"]);
+    let (names, overridden) = (values("Scenario", &name), values("Override", &response));
+    let is_replaced = |root: Node| {
+        text_at(&root, &name).is_some_and(|it| names.contains(it))
+            || text_at(&root, &response).is_some_and(|it| overridden.contains(it))
+    };
+    let mut files = files_in("scenarios");
+    if !names.is_empty() {
+        files.retain(|file| !parsed_documents(slice::from_ref(file)).any(is_replaced));
+    }
+    files
+}
+
+fn parsed_documents(files: &[(String, String)]) -> impl Iterator<Item = Node> {
+    files.iter().flat_map(|(_, text)| documents(text).0).map(|document| document.root)
+}
+
+fn text_at<'n>(root: &'n Node, path: &[&str]) -> Option<&'n str> {
+    path.iter().try_fold(root, |node, key| node.get(key))?.as_str()
+}
+
+fn has_any_value(node: &Node, values: &BTreeSet<&str>) -> bool {
+    match &node.kind {
+        YamlValue::Scalar(..) => node.as_str().is_some_and(|text| values.contains(text)),
+        YamlValue::Seq(items) => items.iter().any(|item| has_any_value(item, values)),
+        YamlValue::Map(pairs) => pairs.iter().any(|(_, value)| has_any_value(value, values)),
+    }
 }
 
 /// The kind and name of each document.
 pub(crate) fn document_kinds_and_names(text: &str) -> Vec<(String, String)> {
     let head = |root: &Node| {
-        let (kind, name) = (root.get("kind")?, root.get("metadata")?.get("name")?);
-        Some((kind.as_str()?.to_owned(), name.as_str()?.to_owned()))
+        let (kind, name) = (text_at(root, &["kind"])?, text_at(root, &["metadata", "name"])?);
+        Some((kind.to_owned(), name.to_owned()))
     };
     documents(text).0.iter().filter_map(|document| head(&document.root)).collect()
 }

@@ -153,13 +153,16 @@ fn check_paths_with_resolver(
     checked
 }
 
-/// Checks folders and files together with the built-in scenarios.
+/// Checks folders and files together with the built-in scenarios. `checked` is their result without those.
 pub(crate) fn check_with_builtin_scenarios(
     paths: &[PathBuf],
+    checked: CheckResult,
     catalogue: &Catalogue,
 ) -> CheckResult {
     let (mut files, found) = rules_files(paths);
-    files.extend(builtin::files_in("scenarios"));
+    let own =
+        checked.files.into_iter().filter(|(name, _)| !name.starts_with(builtin::DISPLAY_FOLDER));
+    files.extend(builtin::scenarios_beside(&own.collect::<Vec<_>>()));
     check_files((files, found), catalogue, &DnsResolver::system())
 }
 
@@ -224,9 +227,8 @@ fn check_files(
     let mut configs_in_use = valid
         .iter()
         .filter(|(name, ..)| !part_of.contains(&canonicalize_existing(Path::new(name))));
-    // Without a configuration, hooks and overrides are taken to extend the built-in rules.
     if configs_in_use.any(|(.., config)| config.builtin_rules)
-        || (valid.is_empty() && builtin::has_hook_or_override(&rules))
+        || (valid.is_empty() && builtin::are_extended_by(&rules))
     {
         builtin::add_rules(&mut rules);
     }

@@ -19,16 +19,16 @@ pub(crate) struct RuleFiles {
 }
 
 impl RuleFiles {
-    /// Reads the configured rule files, and the `scenarios` folders beside them. If the user has no scenarios and the
-    /// built-in rules are in use, the built-in scenarios are taken instead.
-    pub(crate) fn read(config: &Config, rules: &Rules) -> Self {
+    /// Reads the configured rule files, and the `scenarios` folders beside them. The built-in rules come with their
+    /// scenarios.
+    pub(crate) fn read(config: &Config) -> Self {
         let (own, _) = rules_files(&config.rules);
         let beside = config.rules.iter().map(|path| path.with_file_name("scenarios"));
         let (mut scenarios, _) =
             rules_files(&beside.filter(|path| Path::is_dir(path)).collect::<Vec<_>>());
         scenarios.retain(|file| !own.contains(file));
-        if config.builtin_rules && scenarios.is_empty() && rules.scenarios.is_empty() {
-            scenarios = builtin::files_in("scenarios");
+        if config.builtin_rules {
+            scenarios.extend(builtin::scenarios_beside(&[own.as_slice(), &scenarios].concat()));
         }
         Self { own, uses_builtin: config.builtin_rules, scenarios }
     }

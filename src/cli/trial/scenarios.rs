@@ -29,15 +29,18 @@ pub(in crate::cli) fn run_scenarios(args: &TestArgs, out: &mut CliOutput) -> Res
     if let Some(path) = args.junit.as_ref().filter(|path| path.is_file()) {
         drop(fs::remove_file(path));
     }
-    let mut checked = load_rules(&args.paths)?;
-    if checked.rules.responses.is_empty() && !args.paths.is_empty() {
-        checked = load_rules(&with_sibling_rule_folders(&args.paths))?;
+    let is_builtin = |name: &String| name.starts_with(config::builtin::DISPLAY_FOLDER);
+    let (mut paths, mut checked) = (paths_or_default(&args.paths), load_rules(&args.paths)?);
+    let own = checked.files.iter().filter(|(name, _)| !is_builtin(name));
+    let mut heads = own.flat_map(|(_, text)| config::builtin::document_kinds_and_names(text));
+    if !args.paths.is_empty() && !heads.any(|(kind, _)| kind == "Response") {
+        paths = with_sibling_rule_folders(&args.paths);
     }
-    let uses_builtin =
-        checked.files.keys().any(|name| name.starts_with(config::builtin::DISPLAY_FOLDER));
-    if uses_builtin && checked.rules.scenarios.is_empty() && !has_errors(&checked.found) {
-        checked =
-            config::check_with_builtin_scenarios(&paths_or_default(&args.paths), &catalogue());
+    if paths.len() > args.paths.len().max(1) {
+        checked = load_rules(&paths)?;
+    }
+    if checked.files.keys().any(is_builtin) && !has_errors(&checked.found) {
+        checked = config::check_with_builtin_scenarios(&paths, checked, &catalogue());
     }
     let clusters = std::mem::take(&mut checked.clusters);
     let rules = require_valid_rules(checked)?;

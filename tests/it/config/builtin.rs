@@ -99,3 +99,28 @@ async fn omitting_builtin_rules_is_reported() {
         }
     }
 }
+
+#[tokio::test]
+#[ignore = "tier: ci"]
+async fn exported_file_is_checked_against_the_builtin_rules() {
+    for file in ["responses/etcd-quorum-lost.yaml", "responses/node-not-ready.yaml"] {
+        let path = repo_path("rules").join(file);
+        let output = run_quorate(&["check", path.to_str().unwrap()], &[]).await;
+        assert_eq!(output.stdout, "1 file and the built-in rules: no problems\n", "{output:?}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "tier: ci"]
+async fn builtin_scenarios_run_beside_own_ones() {
+    let dir = tempfile::tempdir().unwrap();
+    fs::copy(repo_path("rules/playbooks/node-drain.yaml"), dir.path().join("drain.yaml")).unwrap();
+    let builtin = fs::read_to_string(repo_path("rules/scenarios/node-problem.yaml")).unwrap();
+    let own = builtin.replace("name: node-problem-diagnoses", "name: node-problem-diagnoses-too");
+    let own =
+        own.split("\n---").find(|document| document.contains("node-problem-diagnoses")).unwrap();
+    fs::write(dir.path().join("scenario.yaml"), own).unwrap();
+    let test = ["test", dir.path().to_str().unwrap(), "--run", "node-problem-diagnoses"];
+    let output = run_quorate(&test, &[]).await;
+    assert!(output.stdout.contains("2 scenarios: 2 passed"), "{output:?}");
+}

@@ -248,7 +248,8 @@ async fn run_scenario_test(mode: &str, rules: &str, scenario: &str) -> CliTestOu
         mode,
         &format!("{rules}{}", rule_document("Scenario", "mine", scenario)),
     );
-    run_quorate(&["test", dir.path().join("quorate.yaml").to_str().unwrap()], &[]).await
+    let config = dir.path().join("quorate.yaml");
+    run_quorate(&["test", config.to_str().unwrap(), "--run", "mine"], &[]).await
 }
 
 /// A scenario in which the cluster loses its majority.
