@@ -347,17 +347,31 @@ pub struct Call {
     /// runs could not remove its claim from an unresponsive host, the leftover claim does not block this call.
     #[serde(skip)]
     pub finished: Vec<RunId>,
+    /// Whether the step has started before, so that an earlier call may have had an effect.
+    #[serde(skip)]
+    pub is_repeated: bool,
+    /// The objects that an approved request listed for this deletion. It selects no others.
+    #[serde(skip)]
+    pub approved_uids: Option<Vec<String>>,
 }
 
 impl Call {
-    /// Creates a call with an empty `finished` list.
+    /// Creates the first call of a step.
     pub fn new(
         action: impl Into<String>,
         args: BTreeMap<String, Value>,
         run: RunId,
         started_at: Time,
     ) -> Self {
-        Self { action: action.into(), args, run, started_at, finished: Vec::new() }
+        Self {
+            action: action.into(),
+            args,
+            run,
+            started_at,
+            finished: Vec::new(),
+            is_repeated: false,
+            approved_uids: None,
+        }
     }
 
     /// Whether a claim on the cluster by `run` blocks this call.
@@ -460,6 +474,8 @@ pub enum ErrorKind {
     Tool,
     /// A disk has too little free space.
     DiskFull,
+    /// An `escalate` step has handed the incident to an operator.
+    Escalated,
     /// Any other error.
     Other,
 }
@@ -502,6 +518,11 @@ pub struct Failure {
 }
 
 impl Failure {
+    /// The result of a call of `escalate`.
+    pub fn escalation(call: &Call) -> Self {
+        Self::new(ErrorKind::Escalated, call.text("text").unwrap_or_default()).before_any_change()
+    }
+
     /// A failure of this kind.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         let (message, output) = (message.into(), String::new());

@@ -278,6 +278,12 @@ impl StepRun {
 }
 
 impl Run {
+    /// The change that the approved request showed for a step.
+    pub(crate) fn approved_change(&self, step: &Path) -> Option<&ObjectChange> {
+        let (_, request) = self.ask.as_ref().filter(|_| self.approval.is_some())?;
+        request.changes.iter().find(|shown| shown.step == *step).map(|shown| &shown.change)
+    }
+
     /// The changes that the run's steps have made to objects, oldest first. Those that were rolled back are left out.
     pub fn object_changes(&self) -> Vec<StepChange> {
         let is_undone = |path: &Path| {

@@ -13,3 +13,15 @@ spec:
   expect:
     - {at: 3m, run: awaiting_approval}
     - {by: 6m, run: succeeded, outputs: {delete: {names: [old]}}}
+---
+apiVersion: quorate/v1
+kind: Scenario
+metadata: {name: nothing-to-delete-needs-no-approval}
+spec:
+  response: failed-pods
+  cluster: {mode: propose, nodes: [n1]}
+  timeline:
+    - {at: 0s, object: {kind: pod, namespace: shop, name: live, fields: {status: {phase: Running}}}}
+    - {at: 0s, alert: {labels: {alertname: TooManyFailedPods, namespace: shop}}}
+  expect:
+    - {by: 3m, run: succeeded, outputs: {delete: {count: 0}}}

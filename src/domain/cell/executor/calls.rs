@@ -31,6 +31,7 @@ impl RunExecutor<'_> {
         let started = row.filter(|row| row.started).map(|row| row.started_at);
         let started_at = started.unwrap_or(self.draft.now);
         let mut call = Call::new(action.action.clone(), args, run.id, started_at);
+        call.is_repeated = started.is_some();
         call.finished = self.draft.cell.recently_finished_runs(run);
         if action.traits.releases || action.traits.changes == ChangeScope::Nothing {
             self.add_force_new_cluster_arg(&mut call);

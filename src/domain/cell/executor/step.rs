@@ -182,6 +182,8 @@ impl RunExecutor<'_> {
         let row = run.steps.get(&at.path);
         let mut call = self.make_call(run, action, args, row);
         self.draft.cell.add_retention_args(&mut call, self.draft.now);
+        let approved = run.approved_change(&at.path).and_then(|change| change.deletes.as_ref());
+        call.approved_uids = approved.map(|all| all.iter().map(|(_, uid)| uid.clone()).collect());
         if action.traits.chooses {
             self.add_observed_state(&mut call);
         } else if action.traits.is_final && action.traits.changes == ChangeScope::Membership {

@@ -10,7 +10,7 @@ use crate::{
         expr::Value,
         playbook::model::ApprovalSection,
     },
-    run::change::ObjectChange,
+    run::change::{DELETED_FIELD, ObjectChange},
 };
 
 impl StepGates<'_, '_> {
@@ -26,8 +26,7 @@ impl StepGates<'_, '_> {
             return Ok(before.clone());
         };
         let request = run.ask.as_ref().filter(|_| run.approval.is_some());
-        let shown = request.and_then(|(_, ask)| ask.changes.iter().find(|one| one.step == at.path));
-        let shown = shown.map(|one| &one.change);
+        let shown = run.approved_change(&at.path);
         if change.deletes.is_none() {
             let shown = shown.filter(|_| run.last_own_change(&change.uid).is_none());
             let edit = run
@@ -40,11 +39,16 @@ impl StepGates<'_, '_> {
                 None => Ok(before.clone()),
             };
         }
+        let has_objects = change.deletes.as_ref().is_some_and(|all| !all.is_empty());
+        if has_objects && self.asks_after_listing() {
+            self.check_approval().inspect_err(|blocked| {
+                if *blocked == GateBlocked::Changed {
+                    self.drop_prepared_call();
+                }
+            })?;
+        }
         let Some((asking, _)) = request else { return Ok(before.clone()) };
-        if shown.is_none()
-            && *asking != at.path
-            && change.deletes.as_ref().is_some_and(|all| !all.is_empty())
-        {
+        if shown.is_none() && *asking != at.path && has_objects {
             return self.request_approval_of_deletion().map(|()| before.clone());
         }
         change.limit_deletions_to(shown);
@@ -52,6 +56,18 @@ impl StepGates<'_, '_> {
         let mut fields = before.as_map().cloned().unwrap_or_default();
         fields.insert(field.into(), limited);
         Ok(Value::Map(Arc::new(fields)))
+    }
+
+    /// Whether the step is a deletion that needs no approval if it selects nothing. Its start must then commit the run
+    /// to nothing else: no cleanup, and no point of no return.
+    pub(super) fn asks_after_listing(&self) -> bool {
+        let (run, step) = (self.run, self.at.step);
+        let spec = self.executor.draft.cell.setup.catalogue.get(self.action.action.as_str());
+        let is_deletion =
+            spec.is_some_and(|it| it.describes_change && it.output.field(DELETED_FIELD).is_some());
+        let has_asked = run.ask.as_ref().is_some_and(|(asking, _)| *asking == self.at.path);
+        let has_cleanup = !step.undo.is_empty() || !step.finally.is_empty();
+        is_deletion && !has_asked && !has_cleanup && !step.irreversible
     }
 
     /// Asks again for a deletion whose objects were not known when the run was approved.

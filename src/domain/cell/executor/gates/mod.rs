@@ -67,7 +67,9 @@ impl StepGates<'_, '_> {
         self.recheck_expectations()?;
         self.check_fenced_hosts()?;
         self.check_no_second_cluster()?;
-        self.check_approval()?;
+        if !self.asks_after_listing() {
+            self.check_approval()?;
+        }
         self.check_fence()
     }
 

@@ -3,7 +3,10 @@
 //! The objects are listed, and journalled with their UIDs, before any is deleted. One is deleted only if it is on that
 //! list and still matches, so neither a retry nor a late approval reaches an object that appeared since.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use async_trait::async_trait;
 use futures::{StreamExt as _, stream};
@@ -94,15 +97,14 @@ impl DeleteObjects {
         &self,
         on: ActionContext<'_>,
         server: &KubeObjectClient,
-        among: Option<&BTreeSet<&str>>,
+        among: Option<BTreeSet<&str>>,
     ) -> Result<(String, Vec<(String, String)>), Failure> {
         let mut found = Vec::new();
-        let selection = Selection::for_deletion(self.kind, on.call)?;
+        let mut selection = Selection::for_deletion(self.kind, on.call)?;
+        selection.uids = among.or(selection.uids);
         let keep = |object: serde_json::Value| {
             let metadata = &object["metadata"];
-            let is_listed = among
-                .is_none_or(|uids| uids.contains(metadata["uid"].as_str().unwrap_or_default()));
-            if is_listed && metadata["deletionTimestamp"].is_null() {
+            if metadata["deletionTimestamp"].is_null() {
                 let mirror = &metadata["annotations"][MIRROR_ANNOTATION];
                 let [name, namespace, uid] = ["name", "namespace", "uid"].map(|key| &metadata[key]);
                 found.push(json!({"metadata": {
@@ -129,15 +131,19 @@ impl DeleteObjects {
         let uids = listed.iter().map(|(_, uid)| uid.as_str()).collect();
         let server = connect(on).await.map_err(Failure::before_any_change)?;
         let (path, objects) =
-            self.select(on, &server, Some(&uids)).await.map_err(Failure::before_any_change)?;
-        let (total, server, path) = (objects.len(), &server, &path);
+            self.select(on, &server, Some(uids)).await.map_err(Failure::before_any_change)?;
+        let mut deleted = Vec::new();
+        if on.call.is_repeated && objects.len() < listed.len() {
+            deleted = find_deleted(&server, &path, listed).await?;
+        }
+        let (total, server, path) = (deleted.len() + objects.len(), &server, &path);
         let mut results = stream::iter(objects)
             .map(|(name, uid)| async move {
                 (server.delete(&format!("{path}/{name}"), &uid).await, name)
             })
             .buffered(CONCURRENCY);
         // One object that cannot be deleted must not keep the others.
-        let (mut deleted, mut failure) = (Vec::new(), None);
+        let mut failure = None;
         while let Some((result, name)) = results.next().await {
             match result {
                 Ok(()) => deleted.push(name),
@@ -160,8 +166,28 @@ impl DeleteObjects {
     }
 }
 
+/// The names of the `listed` objects that are gone or being deleted. An interrupted call has left no other record of
+/// them. The query has no selector, because an object that no longer matches one still exists.
+async fn find_deleted(
+    server: &KubeObjectClient,
+    path: &str,
+    listed: Vec<(String, String)>,
+) -> Result<Vec<String>, Failure> {
+    let mut deleted: BTreeMap<_, _> = listed.into_iter().map(|(name, uid)| (uid, name)).collect();
+    let keep_absent = |object: serde_json::Value| {
+        let metadata = &object["metadata"];
+        if metadata["deletionTimestamp"].is_null() {
+            deleted.remove(metadata["uid"].as_str().unwrap_or_default());
+        }
+        Ok(())
+    };
+    server.list_in_pages(path, &[], keep_absent).await?;
+    Ok(deleted.into_values().collect())
+}
+
 /// The result of deleting the objects with these names.
-pub fn deletion_result(names: Vec<String>) -> CallSuccess {
+pub fn deletion_result(mut names: Vec<String>) -> CallSuccess {
+    names.sort_unstable();
     let (count, changed) =
         (Value::Int(i64::try_from(names.len()).unwrap_or(i64::MAX)), !names.is_empty());
     let names = Value::list(names.into_iter().map(Value::str).collect());

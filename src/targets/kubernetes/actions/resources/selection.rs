@@ -64,6 +64,8 @@ pub struct Selection<'c> {
     /// The field selector. Empty if there is none.
     pub fields: &'c str,
     names: Option<BTreeSet<&'c str>>,
+    /// The only objects that can be selected, if they are known.
+    pub(super) uids: Option<BTreeSet<&'c str>>,
     state: Option<&'c str>,
     min_age: Option<Duration>,
     now: Time,
@@ -97,6 +99,7 @@ impl<'c> Selection<'c> {
             labels: selector("selector")?,
             fields: selector("field_selector")?,
             names: names.map(|names| names.iter().filter_map(Value::as_str).collect()),
+            uids: call.approved_uids.as_ref().map(|all| all.iter().map(String::as_str).collect()),
             state,
             min_age: min_age.transpose()?,
             now: call.started_at,
@@ -129,9 +132,13 @@ impl<'c> Selection<'c> {
                 || (self.kind == "job"
                     && conditions.any(|one| one["type"] == condition && one["status"] == "True"))
         };
-        self.names
-            .as_ref()
-            .is_none_or(|names| names.contains(metadata["name"].as_str().unwrap_or_default()))
+        let is_among = |allowed: &Option<BTreeSet<&str>>, key: &str| {
+            allowed
+                .as_ref()
+                .is_none_or(|it| it.contains(metadata[key].as_str().unwrap_or_default()))
+        };
+        is_among(&self.names, "name")
+            && is_among(&self.uids, "uid")
             && self.min_age.is_none_or(|age| created.is_some_and(|at| self.now.since(at) >= age))
             && match self.state {
                 None => true,

@@ -444,3 +444,45 @@ async fn job_refuses_unescaped_commands() {
         fake.assert_fails("run_job", &args, &format!("`{argument}` cannot set `{field}`")).await;
     }
 }
+
+fn failed_pods(numbers: impl Iterator<Item = usize>) -> Json {
+    let pod = |number| {
+        let name = format!("p{number}");
+        let metadata = json!({"name": name, "uid": name, "namespace": "db"});
+        json!({"metadata": metadata, "status": {"phase": "Failed"}})
+    };
+    json!({"items": numbers.map(pod).collect::<Vec<_>>()})
+}
+
+#[tokio::test]
+async fn approved_deletion_ignores_later_pods() {
+    let fake = FakeCluster::start().await;
+    fake.set(&format!("{CORE}/pods"), &failed_pods(0..5003));
+    fake.reply("DELETE", &format!("{CORE}/pods/p5001"), 200, "{}".to_owned());
+    let args = json!({"namespace": "db", "state": "failed"});
+    fake.assert_fails("delete_pods", &args, "more than 5000").await;
+
+    let call =
+        Call { approved_uids: Some(vec!["p5001".into()]), ..call_with("delete_pods", &args) };
+    let before = read_before_state(&fake.cluster, &call).await.unwrap();
+    let done = run_action_with_before(&fake.cluster, &call, &before).await.unwrap();
+    assert_eq!(done.output.to_json(), json!({"names": ["p5001"], "count": 1}));
+}
+
+#[tokio::test]
+async fn repeated_deletion_counts_the_first_attempt() {
+    let (fake, path) = (FakeCluster::start().await, format!("{CORE}/pods"));
+    fake.set(&path, &failed_pods(0..4));
+    let call = call_with("delete_pods", &json!({"namespace": "db", "state": "failed"}));
+    let before = read_before_state(&fake.cluster, &call).await.unwrap();
+
+    // p0 is gone, p1 is terminating, and p2 is no longer selected.
+    let mut pods = failed_pods(1..4);
+    pods["items"][0]["metadata"]["deletionTimestamp"] = json!("2026-01-02T03:00:00Z");
+    pods["items"][1]["status"]["phase"] = json!("Running");
+    fake.set(&path, &pods);
+    fake.reply("DELETE", &format!("{path}/p3"), 200, "{}".to_owned());
+    let call = Call { is_repeated: true, ..call };
+    let done = run_action_with_before(&fake.cluster, &call, &before).await.unwrap();
+    assert_eq!(done.output.to_json(), json!({"names": ["p0", "p1", "p3"], "count": 3}));
+}
