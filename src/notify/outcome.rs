@@ -95,7 +95,10 @@ fn outcome_notification(source: Source<'_>, run: &Run) -> Option<Notification> {
         _ if is_diagnostic => Kind::Finished,
         Outcome::Undone | Outcome::Failed | Outcome::Parked => Kind::Failed,
     };
-    if (kind == Kind::Finished && run.plan.is_routine())
+    // The incident's escalation carries the run's message.
+    let has_escalated = run.incident.is_some() && !is_diagnostic && run.escalation().is_some();
+    if has_escalated
+        || (kind == Kind::Finished && run.plan.is_routine())
         || (is_diagnostic && !failed_before_its_message(cell, run))
     {
         return None;

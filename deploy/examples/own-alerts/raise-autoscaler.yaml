@@ -23,8 +23,9 @@ spec:
   steps:
     - name: read
       kubernetes.get: {kind: horizontalpodautoscaler, namespace: "${ns}", name: "${hpa}"}
-    - name: below_cap
+    - name: at_cap
       title: Check the cap
-      expect: {that: raised > maximum, message: "The maximum of ${ns}/${hpa} is already ${maximum}."}
+      when: raised <= maximum
+      escalate: {text: "The maximum of ${ns}/${hpa} is already ${maximum}."}
     - name: raise
       kubernetes.patch: {kind: horizontalpodautoscaler, namespace: "${ns}", name: "${hpa}", patch: {spec: {maxReplicas: "${raised}"}}}

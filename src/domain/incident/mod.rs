@@ -34,6 +34,7 @@ use super::{
         time::Time,
     },
     rules::response::Grace,
+    rules::response::Rung,
     run::event::Outcome,
 };
 
@@ -575,6 +576,14 @@ impl Incident {
             closed: self.closed,
             timeline: Vec::new(),
         }
+    }
+
+    /// Whether the rung has `once`, and its playbook has had its run.
+    pub(crate) fn has_used_up(&self, rung: &Rung) -> bool {
+        rung.runs_once
+            && self.runs.iter().any(|(_, playbook, outcome)| {
+                *playbook == rung.playbook && outcome.is_some_and(|it| it != Outcome::Cancelled)
+            })
     }
 
     /// Whether one of its runs has not ended.

@@ -338,6 +338,7 @@ impl Default for AttemptLimit {
 
 /// One entry of a response's ladder of playbooks.
 #[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "each is an independent YAML key")]
 pub struct Rung {
     /// The playbook to run.
     pub playbook: PlaybookName,
@@ -358,6 +359,8 @@ pub struct Rung {
     pub is_diagnostic: bool,
     /// Whether the rung is tried again after a failure, also while later rungs have their turn (`retry` in YAML).
     pub is_retried: bool,
+    /// Whether the rung is passed over once its playbook has run in this incident.
+    pub(crate) runs_once: bool,
     /// The playbook's parameters.
     pub with: BTreeMap<String, Arg>,
     /// The named expressions that `when` and `with` can use, in order (`let` in YAML).

@@ -415,6 +415,18 @@ impl Run {
         digests.max_by_key(|(order, _)| *order).map(|(_, digest)| digest)
     }
 
+    /// The failure that began the run's rollback, or else the one that ended it.
+    pub(crate) fn first_failure(&self) -> Option<&Failure> {
+        let last = self.finished.as_ref().and_then(|(_, failure, _)| failure.as_ref());
+        self.unwind.as_ref().map(|unwind| &unwind.failure).or(last)
+    }
+
+    /// The message of the `escalate` step that stopped the run.
+    pub fn escalation(&self) -> Option<&str> {
+        let failure = self.first_failure().filter(|it| it.kind == ErrorKind::Escalated)?;
+        Some(&failure.message)
+    }
+
     /// The failure that stops the run if its last approval request was denied or expired.
     pub fn approval_failure(&self) -> Option<Failure> {
         if let Some((by, reason)) = &self.denied {

@@ -22,7 +22,7 @@ use quorate_domain::{
 };
 
 impl Advisor<'_> {
-    /// The remedy for a guard that also refuses a manual run. `None` for any other reason.
+    /// The remedy for a guard that also refuses a manual run, or for an `escalate` step. `None` for any other reason.
     pub(super) fn remedy_for(
         self,
         reason: Reason,
@@ -66,6 +66,12 @@ impl Advisor<'_> {
                         .unwrap_or_else(|| self.unconfirmed_instructions(problem, reason, now)),
                 );
             }
+            Reason::Attempts => {
+                let incident = self.cell.state.incidents.get(&problem.incident?)?;
+                self.cell.escalating_run(incident)?;
+                let text = "The playbook cannot repair this. After you have removed the cause, start again";
+                Instruction::with(text, Command::Retry(incident.id))
+            }
             Reason::Grace
             | Reason::Inhibited
             | Reason::Maintenance
@@ -74,7 +80,6 @@ impl Advisor<'_> {
             | Reason::Cooldown
             | Reason::Tolerance
             | Reason::Backoff
-            | Reason::Attempts
             | Reason::Budget
             | Reason::LossBudget
             | Reason::DailyLimit

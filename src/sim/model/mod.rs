@@ -177,6 +177,7 @@ pub(super) const ACTION_MODELS: &[ActionModel] = &[
     rerunnable_action("kubernetes.taint", nodes::taint),
     rerunnable_action("kubernetes.uncordon", nodes::uncordon),
     rerunnable_action("kubernetes.untaint", nodes::untaint),
+    rerunnable_action("escalate", |_, call| Err(Failure::escalation(call))),
     rerunnable_action("notify", |_, _| Ok(done_with_fields([], false))),
     rerunnable_action("power.off", power::switch_off),
     rerunnable_action("power.on", power::switch_on),

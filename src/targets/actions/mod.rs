@@ -12,6 +12,7 @@ pub(crate) fn all() -> Vec<Box<dyn Action>> {
     vec![
         Box::new(request::HttpRequestAction),
         Box::new(notify::NotifyAction),
+        Box::new(notify::EscalateAction),
         Box::new(query::QueryAction),
         Box::new(silence::CreateSilence),
         Box::new(silence::ExpireSilences),

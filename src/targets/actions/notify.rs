@@ -1,6 +1,6 @@
-//! The `notify` action, with which a playbook sends a message to operators.
+//! The actions `notify` and `escalate`, with which a playbook reaches operators.
 //!
-//! The action itself sends nothing. The notifier finds the completed step in the journal, so a run never waits for a
+//! The actions themselves send nothing. The notifier finds the step in the journal, so a run never waits for a
 //! receiver.
 
 use async_trait::async_trait;
@@ -41,5 +41,28 @@ impl Action for NotifyAction {
 
     async fn act(&self, _on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
         Ok(done_without_output(false))
+    }
+}
+
+/// The `escalate` action.
+#[derive(Debug)]
+pub(super) struct EscalateAction;
+
+#[async_trait]
+impl Action for EscalateAction {
+    fn spec(&self) -> ActionSpec {
+        ActionSpec::new(
+            "escalate",
+            ChangeScope::Nothing,
+            OnResume::Rerun,
+            "Fails the run and hands its incident to an operator, who gets one notification. No further attempt \
+             starts until `quorate retry`.",
+        )
+        .with_args(vec![required_arg("text", ArgType::Text, "What the operator must know. Do not include secrets.")])
+        .titled("Hand over to an operator")
+    }
+
+    async fn act(&self, on: ActionContext<'_>, _before: &Value) -> Result<CallSuccess, Failure> {
+        Err(Failure::escalation(on.call))
     }
 }

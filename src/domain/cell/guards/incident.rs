@@ -10,7 +10,7 @@ use super::{
     playbook_guards, rung_params,
 };
 use crate::{
-    base::{id::PlaybookName, time::Time},
+    base::{id::PlaybookName, text, time::Time},
     cell::{
         Cell,
         fault::domain_of,
@@ -31,6 +31,7 @@ use crate::{
         playbook::params::ParamType,
         response::{RepairComponent, Response, Rung},
     },
+    run::state::Run,
 };
 
 /// An incident, with the variables of its response as they are now.
@@ -104,6 +105,20 @@ impl<'a, 'r> IncidentGuards<'a, 'r> {
         Decision::blocked(DecisionAction::Wait(snooze.until), Reason::Approval, snooze.describe())
     }
 
+    /// Replaces a decision about the next attempt if a playbook has handed the incident to an operator.
+    fn apply_escalation(&self, decision: Decision) -> Decision {
+        use Reason::{Attempts, Backoff, Cooldown, NoPlaybook, Tolerance};
+        let is_about_attempt = decision.reason.is_none_or(|reason| {
+            reason.is_playbook_specific()
+                || matches!(reason, Attempts | Backoff | Cooldown | NoPlaybook | Tolerance)
+        });
+        let run = self.cell.escalating_run(self.incident).filter(|_| is_about_attempt);
+        let Some((run, message)) = run.zip(run.and_then(Run::escalation)) else { return decision };
+        let text =
+            format!("{} needs an operator at {}", run.plan.playbook, text::sentence(message));
+        Decision::blocked(DecisionAction::Escalate, Attempts, text)
+    }
+
     /// The decision about a rung. `conflict` is a run that is in its way.
     pub(super) fn decide(&self, rung: Option<&Rung>, conflict: Option<Conflict>) -> Decision {
         let Self { cell, incident, response, now, .. } = *self;
@@ -167,9 +182,9 @@ impl<'a, 'r> IncidentGuards<'a, 'r> {
         {
             decision.text = format!("{name} would be run now, but it is turned off by {}.", off.by);
         }
-        self.apply_snooze(match rung {
-            Some(rung) => escalate_repeated_failures(decision, (response, rung), &attempts),
-            None => decision,
-        })
+        if let Some(rung) = rung {
+            decision = escalate_repeated_failures(decision, (response, rung), &attempts);
+        }
+        self.apply_snooze(self.apply_escalation(decision))
     }
 }

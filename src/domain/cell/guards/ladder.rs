@@ -89,6 +89,7 @@ impl<'r> Ladder<'_, 'r> {
     fn applies(&self, rung: &Rung) -> bool {
         let cluster = self.cell.inventory();
         rung.applies(self.bindings)
+            && !self.incident.has_used_up(rung)
             && (cluster.policy.is_empty() || !(self.mode_of)(rung).is_turned_off_by_name(cluster))
     }
 
@@ -165,13 +166,17 @@ pub(in crate::cell) fn is_unanswered(response: &Response, run: &Run) -> bool {
 /// Whether a node's repair failed because something else was working on the node. Its rung has then not really been
 /// tried, so the ladder does not move on to a harsher one.
 pub(in crate::cell) fn was_node_busy(response: &Response, run: &Run) -> bool {
-    let failure = run.finished.as_ref().and_then(|(_, failure, _)| failure.as_ref());
-    let failure = run.unwind.as_ref().map(|unwind| &unwind.failure).or(failure);
     response.about == RepairComponent::Node
-        && failure.is_some_and(|failure| failure.kind == ErrorKind::Conflict)
+        && run.first_failure().is_some_and(|failure| failure.kind == ErrorKind::Conflict)
 }
 
 impl Cell {
+    /// The run whose `escalate` step holds an incident, until an operator retries it.
+    pub fn escalating_run(&self, incident: &Incident) -> Option<&Run> {
+        let (id, ..) = incident.runs.last().filter(|(.., outcome)| outcome.is_some())?;
+        self.state.runs.get(id).filter(|run| run.escalation().is_some() && !incident.is_retry_due)
+    }
+
     /// The attempt history that decides the cooldown, the backoff and the attempt limit of one playbook.
     ///
     /// For a rung with `retry`, only the failures of the present outage cause a backoff, and none counts towards the

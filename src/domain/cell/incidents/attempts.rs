@@ -73,9 +73,10 @@ impl IncidentHandler<'_> {
             rung.map_or((false, false), |(_, rung)| (rung.is_optional, rung.is_retried));
         let stays_on_offer = is_retried && response.is_some_and(|one| is_unanswered(one, run));
         let has_failed = matches!(outcome, Outcome::Failed | Outcome::Undone);
-        // The ladder stops after an abandoned run, or one that destroyed data. After a snooze, it starts again.
+        // The ladder stops after a run that was abandoned, destroyed data or escalated. After a snooze, it starts again.
         let is_over = run.unwind.as_ref().is_some_and(Unwind::is_abandoned)
             || is_destructive(run)
+            || run.escalation().is_some()
             || incident.snooze_at(self.draft.now).is_some();
         let moves_on = !is_over
             && response

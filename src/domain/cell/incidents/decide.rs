@@ -226,7 +226,12 @@ impl IncidentHandler<'_> {
         let bindings =
             response_bindings(&self.draft.cell, &incident.subject, &signals, self.draft.now);
         let mut earlier = response.ladder.iter().take(incident.rung);
-        earlier.any(|rung| !rung.is_diagnostic && !rung.is_retried && rung.applies(&bindings))
+        earlier.any(|rung| {
+            !rung.is_diagnostic
+                && !rung.is_retried
+                && !incident.has_used_up(rung)
+                && rung.applies(&bindings)
+        })
     }
 
     /// Journals a decision if it has changed.
@@ -281,8 +286,10 @@ impl IncidentHandler<'_> {
 
     /// The current inputs of an incident's decision, to journal with it.
     fn decision_basis(&self, id: IncidentId) -> Option<Box<Basis>> {
-        let incident =
-            self.draft.incident(id).filter(|one| one.snooze_at(self.draft.now).is_none())?;
+        let incident = self.draft.incident(id).filter(|incident| {
+            incident.snooze_at(self.draft.now).is_none()
+                && self.draft.cell.escalating_run(incident).is_none()
+        })?;
         let subject = &incident.subject;
         let response = self.draft.cell.response(subject.response.as_str())?;
         let signals = subject_signals(&self.draft.cell, subject, response, self.draft.now);

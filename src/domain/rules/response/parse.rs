@@ -502,6 +502,7 @@ fn parse_rung(
         sink.add_help(&codes::BAD_DIAGNOSTIC, &node.span, message, "remove `mode`");
     }
     let is_retried = fields.get("retry").and_then(|node| boolean(node, sink)).unwrap_or(false);
+    let runs_once = fields.get("once").and_then(|node| boolean(node, sink)).unwrap_or(false);
     let with = fields.get("with");
     fields.finish(sink);
     let playbook = playbook?;
@@ -533,6 +534,7 @@ fn parse_rung(
         is_optional,
         is_diagnostic,
         is_retried: is_retried && !is_diagnostic,
+        runs_once,
         with: params,
         definitions,
         needs: Vec::new(),

@@ -1,8 +1,9 @@
 //! Approval, rollback, limits and priority of the runs.
 
 use super::{RULES, send_disk_alert, set_query_result, start};
-use crate::harness::{EngineHarness, three_member_cluster};
+use crate::harness::{EngineHarness, sample_attribution, three_member_cluster};
 use quorate_domain::{inventory::Mode, rules::action::ErrorKind, run::state::Run};
+use quorate_engine::commands::OperatorCommand;
 use quorate_sim::{FaultTiming, SimulatedMemberState, SimulatedNodeState};
 
 #[tokio::test(start_paused = true)]
@@ -94,4 +95,32 @@ async fn request_yields_to_a_node_repair() {
     bed.send_alert("KubeNodeNotReady", &[("node", "n1")], true).await;
     wait_for_playbook_start(&bed, "node-restart-kubelet").await;
     assert_eq!(bed.runs().await[0].state(), "cancelled");
+}
+
+#[tokio::test(start_paused = true)]
+async fn rung_with_once_is_not_repeated() {
+    let rules = RULES.replace("{playbook: clean,", "{playbook: clean, once: true,");
+    let bed = start(three_member_cluster(), Mode::Auto, &rules).await;
+    send_disk_alert(&bed, "/var", true).await;
+    bed.wait_until_finished_or_parked(300).await;
+    let bed = bed.crash_and_restart().await;
+    bed.advance_secs(1200).await;
+    assert_eq!(bed.target.effect_count("host.run"), 1);
+    assert_eq!(bed.decision_reason("disk").await, "no_playbook");
+}
+
+#[tokio::test(start_paused = true)]
+async fn escalation_stops_the_ladder_until_a_retry() {
+    let rules = RULES.replace("ladder: [", "ladder: [{playbook: give-up}, ")
+        + "---\napiVersion: quorate/v1\nkind: Playbook\nmetadata: {name: give-up, description: For a test.}\n\
+           spec: {steps: [{name: stop, escalate: {text: The cap is reached.}}]}\n";
+    let bed = start(three_member_cluster(), Mode::Auto, &rules).await;
+    send_disk_alert(&bed, "/var", true).await;
+    bed.wait_until_finished_or_parked(300).await;
+    let bed = bed.crash_and_restart().await;
+    bed.advance_secs(600).await;
+    assert_eq!((bed.runs().await.len(), bed.decision_reason("disk").await), (1, "attempts".into()));
+    let incident = bed.runs().await[0].incident.unwrap();
+    bed.command(OperatorCommand::Retry(incident, sample_attribution())).await.unwrap();
+    bed.wait_until(60, "a second run", async |bed| bed.runs().await.len() == 2).await;
 }

@@ -26,6 +26,7 @@ fn format_spec(row: &ActionSpec) -> String {
 const EXPECTED_SPECS: &[&str] = &[
     "alertmanager.expire() own files; Rerun",
     "alertmanager.silence(alerts, minutes?) own files; Rerun",
+    "escalate(text) nothing; Rerun",
     "etcd.assess() nothing; Rerun",
     "etcd.choose_survivor(among, unread?) nothing; Rerun chooses",
     "etcd.claim(given_up?) own files; Rerun",

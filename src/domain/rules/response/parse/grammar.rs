@@ -150,6 +150,8 @@ fn rung_keys() -> Vec<KeySchema> {
         optional_key("retry", ValueSchema::Bool, "Whether this rung runs again with backoff after a failure, for as long as \
             it applies. It then runs beside a later rung's approval request, and has its own attempts. Its failures \
             escalate at `guards.attempts`, but do not stop it. Only for playbooks that destroy nothing.").with_default(false),
+        optional_key("once", ValueSchema::Bool, "Whether this rung is skipped after its playbook has run in this incident, \
+            whatever the result. A cancelled run does not count.").with_default(false),
         optional_key("diagnostic", ValueSchema::Bool, "Whether this rung only collects information. Its playbook must only read. It runs \
             once per incident, without approval, and counts as no attempt. Its output is attached to the incident.").with_default(false),
         optional_key("when", ValueSchema::Condition, "The rung is skipped if this condition is false or unknown."),
