@@ -18,7 +18,7 @@ use crate::{
     config::{self, Config, Postgres},
 };
 use quorate_domain::{
-    cell::coverage::MonitoringSurvey,
+    cell::admit::coverage::MonitoringSurvey,
     etcd::{
         health::{
             preflight::{Capability, Finding},

@@ -8,7 +8,7 @@ use include_dir::{Dir, include_dir};
 
 use super::{Config, files};
 use quorate_domain::{
-    cell::coverage::uncovered_components,
+    cell::admit::coverage::uncovered_components,
     rules::{
         Rules, codes,
         diagnostic::Diagnostic,

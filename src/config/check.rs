@@ -19,7 +19,7 @@ use super::{
     values::{dns::DnsResolver, field::canonicalize_existing},
 };
 use quorate_domain::{
-    cell::policy::lints::override_notes,
+    cell::admit::policy::lints::override_notes,
     inventory::Cluster,
     rules::{
         self, Rules,

@@ -7,8 +7,9 @@ use quorate_domain::{
     base::{id::ClusterName, text},
     cell::{
         Cell,
-        problems::{Impact, Problem, ProblemKind, ProblemSubject},
+        problems::{Problem, ProblemKind, ProblemSubject},
     },
+    rules::response::Impact,
 };
 use quorate_targets::monitoring::notify::Severity;
 

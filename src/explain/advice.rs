@@ -6,8 +6,9 @@ use super::{
 };
 use quorate_domain::{
     base::text::{self, sentence},
-    cell::problems::{Command, Impact, ProblemKind},
+    cell::problems::{Command, ProblemKind},
     host::machines::OUT_OF_SERVICE_TAINT,
+    rules::response::Impact,
 };
 
 /// The most problems whose steps a page shows beside those of its own subject.

@@ -4,8 +4,9 @@ use crate::WhySubject;
 use quorate_domain::{
     cell::{
         Cell,
-        problems::{Impact, Problem, ProblemKind, ProblemSubject},
+        problems::{Problem, ProblemKind, ProblemSubject},
     },
+    rules::response::Impact,
     run::state::Run,
 };
 

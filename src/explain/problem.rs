@@ -2,10 +2,10 @@
 
 use quorate_domain::{
     base::{id::NodeName, text},
-    cell::{Cell, problems::Impact},
+    cell::Cell,
     incident::backoff::Subject,
     node::verdict::NodeVerdict,
-    rules::response::RepairComponent,
+    rules::response::{Impact, RepairComponent},
     run::{event::Outcome, state::Run},
 };
 

@@ -21,7 +21,10 @@ use crate::{
     replicas::require_peer,
     routes::commands::required_approver_role,
 };
-use quorate_domain::{base::id::RunId, journal::record::Attribution, rules::response::Role};
+use quorate_domain::{
+    base::{attribution::Attribution, id::RunId},
+    rules::response::Role,
+};
 use quorate_engine::commands::OperatorCommand;
 use quorate_explain::{needs_full_review, request_token};
 

@@ -12,11 +12,11 @@ use quorate_domain::{
     base::text::{self, sentence},
     cell::{
         Cell,
-        problems::{Command, Impact, Problem, ProblemKind, ProblemSubject},
+        problems::{Command, Problem, ProblemKind, ProblemSubject},
     },
     etcd::recovery::loss::LossRecord,
     incident::Incident,
-    rules::response::RepairComponent,
+    rules::response::{Impact, RepairComponent},
 };
 use quorate_engine::state::EngineState;
 use quorate_explain::problem::describe_subject;

@@ -15,10 +15,13 @@ use quorate_domain::{
     base::{text::sentence, time::Time},
     cell::{
         Cell,
-        problems::{Command, Impact, Problem, ProblemKind},
+        problems::{Command, Problem, ProblemKind},
     },
     inventory::Mode,
-    rules::playbook::model::{DestructionLevel, collect_action_calls},
+    rules::{
+        playbook::model::{DestructionLevel, collect_action_calls},
+        response::Impact,
+    },
     run::{
         event::RunMode,
         state::{Run, StepRun, StepStatus},

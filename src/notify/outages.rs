@@ -22,7 +22,7 @@ use quorate_domain::{
         id::{ClusterName, IncidentId},
         time::Time,
     },
-    cell::{Cell, admission::Waiter, problems::Problem},
+    cell::{Cell, admit::queue::Waiter, problems::Problem},
     incident::Incident,
     rules::response::RepairComponent,
 };

@@ -12,9 +12,10 @@ use quorate_domain::{
     base::{id::IncidentId, text, time::Time},
     cell::{
         Cell,
-        problems::{Command, Impact, Problem},
+        problems::{Command, Problem},
     },
     incident::snooze::Snooze,
+    rules::response::Impact,
     run::state::Run,
 };
 use quorate_explain::{next::describe_next_step, problem};

@@ -10,7 +10,10 @@ use crate::{
     memory::NotificationTracker,
     notification::{Notification, Source, Subject},
 };
-use quorate_domain::cell::problems::{Impact, Problem, ProblemKind};
+use quorate_domain::{
+    cell::problems::{Problem, ProblemKind},
+    rules::response::Impact,
+};
 use quorate_explain::next::{Handling, describe_next_step, next_step};
 use quorate_targets::monitoring::notify::NotificationKind as Kind;
 

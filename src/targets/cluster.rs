@@ -43,7 +43,7 @@ use quorate_domain::{
         id::{HostName, MemberName, RunId},
         time::Time,
     },
-    cell::{coverage::MonitoringSurvey, effect::NamedPrometheusQuery},
+    cell::{admit::coverage::MonitoringSurvey, effect::NamedPrometheusQuery},
     etcd::{
         health::preflight::{Capability, Finding},
         probe::{checkpoint::HistoryHashes, evidence::EtcdEvidence},
@@ -58,10 +58,10 @@ use quorate_domain::{
     rules::{
         action::{
             ArgType, Call, CallSuccess, ChangeScope, ErrorKind, Failure, InterruptedCallStatus,
+            Role,
         },
         expr::Value,
     },
-    safety::Role,
 };
 
 /// The `Target` for one cluster of the inventory.

@@ -75,7 +75,7 @@ use quorate_domain::{
         id::{HostName, MemberName, RunId},
         time::Time,
     },
-    cell::{coverage::MonitoringSurvey, effect::NamedPrometheusQuery},
+    cell::{admit::coverage::MonitoringSurvey, effect::NamedPrometheusQuery},
     etcd::{health::preflight::Finding, probe::evidence::EtcdEvidence},
     host::evidence::HostReadings,
     inventory::discovery::DiscoveredMembers,

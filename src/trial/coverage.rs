@@ -10,13 +10,13 @@ use quorate_domain::{
     journal::{cluster::ClusterState, record::Record},
     rules::{
         Rules,
-        playbook::model::{Step, StepKind},
+        playbook::model::{Step, StepKind, nested_steps},
         response::{MaxUnhealthy, Response},
     },
     run::{
         event::{CleanupList, RunEvent},
         path::Path,
-        plan::{Plan, nested_steps},
+        plan::Plan,
     },
 };
 

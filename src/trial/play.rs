@@ -21,10 +21,10 @@ use super::{
 };
 use quorate_domain::{
     alert::{Incoming, labels::Labels},
-    base::time::Time,
+    base::{attribution::Attribution, time::Time},
     cell::commands::types::{AttestationOptions, OperatorCommand},
     inventory::Cluster,
-    journal::{cluster::ClusterState, record::Attribution},
+    journal::cluster::ClusterState,
     rules::{
         Rules,
         action::ErrorKind,

@@ -10,7 +10,10 @@ use std::{
 use futures::{StreamExt as _, future::BoxFuture, stream};
 use tokio::time::{Instant, sleep};
 
-use quorate_domain::{base::id::ClusterName, cell::Cell, journal::record::Attribution};
+use quorate_domain::{
+    base::{attribution::Attribution, id::ClusterName},
+    cell::Cell,
+};
 use quorate_engine::{
     Handle,
     commands::{CommandError, OperatorCommand},

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::{TextPage, Tone, cluster, commands::write_commands, loss, phases, write_next_steps};
 use quorate_domain::{
     base::text::sentence,
-    cell::prediction::{EvaluatedCondition, StepPrediction},
+    cell::plan::prediction::{EvaluatedCondition, StepPrediction},
 };
 use quorate_explain::{GuardView, NextStepView, PlanExplanation, PlanView};
 

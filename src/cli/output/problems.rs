@@ -1,10 +1,7 @@
 //! A cluster's current problems, and `why` for a cluster or node whose problem has no incident or run.
 
 use super::{TextPage, Tone, cluster, health, nodes, repairs, write_next_steps};
-use quorate_domain::{
-    base::text,
-    cell::problems::{Command, Impact},
-};
+use quorate_domain::{base::text, cell::problems::Command, rules::response::Impact};
 use quorate_explain::{ClusterView, NextStepView, ProblemView, advice};
 
 /// The most problems that are listed. `-o json` shows them all.

@@ -11,7 +11,7 @@ use crate::cli::{
     schema::grammar,
 };
 use quorate_domain::{
-    incident::decision::Reason,
+    incident::reason::Reason,
     inventory::platform::describe_capabilities,
     rules::{
         action::{ActionSpec, OnResume},

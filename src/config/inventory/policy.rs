@@ -5,7 +5,7 @@ use std::{ops::Range, sync::Arc};
 use crate::config::defaults::DEFAULTS_KEY;
 use quorate_domain::{
     base::id::PlaybookName,
-    cell::policy::lints::{PolicyWarning, policy_warnings},
+    cell::admit::policy::lints::{PolicyWarning, policy_warnings},
     inventory::Cluster,
     rules::{
         Rules,

@@ -7,7 +7,9 @@ use quorate_domain::{
     inventory::Cluster,
     maintenance::Window,
     rules::{
-        Rules, codes,
+        Rules,
+        action::Role,
+        codes,
         diagnostic::Diagnostic,
         playbook::model::Playbook,
         yaml::{
@@ -15,7 +17,6 @@ use quorate_domain::{
             read::{DiagnosticSink, MapReader, NamingConvention, duration},
         },
     },
-    safety::Role,
 };
 use quorate_targets::dispatch::catalogue::catalogue;
 

@@ -1,5 +1,6 @@
 //! Basic types used by all modules: names, IDs, time and specialised maps.
 
+pub mod attribution;
 pub mod id;
 pub mod ids;
 mod kinds;

@@ -8,9 +8,9 @@ use super::{
     commands::CommandHandler,
     effect::{Effect, TelemetryEvent},
     executor::RunExecutor,
-    incidents::IncidentHandler,
     input::Input,
     observe::Observer,
+    respond::IncidentHandler,
 };
 use crate::{
     base::{

@@ -10,7 +10,7 @@ use crate::{
         time::Time,
     },
     etcd::health::warnings::Warning,
-    incident::{backoff::Subject, decision::Reason},
+    incident::{backoff::Subject, reason::Reason},
     journal::{kept::RetainedMemberFiles, record::FollowUp},
     rules::{action::Call, expr::Value},
     run::{event::EntryKey, path::Path},

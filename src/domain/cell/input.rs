@@ -67,7 +67,7 @@ pub enum Input {
     /// The results of the preflight checks. Empty if they timed out.
     Examined(Vec<Finding>),
     /// What the preflight checks found out about the cluster's monitoring. It precedes their results.
-    MonitoringSurveyed(Box<super::coverage::MonitoringSurvey>),
+    MonitoringSurveyed(Box<super::admit::coverage::MonitoringSurvey>),
     /// The data comparison after a rebuild has finished. True if all members have the same data, false if they differ,
     /// `None` if they could not be compared.
     Proved(FollowUp, Option<bool>),

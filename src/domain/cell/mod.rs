@@ -8,48 +8,35 @@
 //! after a crash. A step works on a cheap copy, the `CellDraft`. The engine adopts the copy once its records are
 //! durable and drops it otherwise, so memory is never ahead of the disk and readers always see a consistent state.
 //!
-//! The draft hands each input to one component:
+//! The draft hands each input to one component. The modules follow a fault from its probe to its repair:
 //!
 //! | Module | Type | Responsibility |
 //! |---|---|---|
 //! | `observe` | `Observer` | Schedules probes and applies their results |
-//! | `incidents` | `IncidentHandler` | Opens and closes incidents, decides, and dispatches runs |
-//! | `admission` | `RunQueue` | Locks, budgets and the queue: which runs may work at the same time |
+//! | [`problems`] | | Lists what is wrong now |
+//! | [`respond`] | `IncidentHandler` | Opens and closes incidents, and dispatches their runs |
+//! | [`admit`] | `RunQueue` | Holds back a repair before it starts: guards, policy, locks and budgets |
+//! | [`plan`] | | Resolves a playbook for the cluster, and predicts what it would do |
 //! | [`executor`] | `RunExecutor`, `StepGates` | Executes one open run, including its approval and safety gates |
-//! | [`commands`] | `CommandHandler` | Executes operator commands |
 //! | `cleanup` | `RunCleaner` | Retention and follow-up checks |
-//!
-//! `problems` lists what is wrong now. [`guards`] evaluates what can hold back a repair. [`fault`]
-//! abstracts over etcd, API servers, nodes and the network.
+//! | [`commands`] | `CommandHandler` | Executes operator commands |
 
-pub mod admission;
-mod alert_origin;
+pub mod admit;
 mod cleanup;
 pub mod commands;
-pub mod coverage;
-mod descriptions;
-mod discovery;
 mod draft;
 pub mod effect;
 pub mod executor;
-pub mod fault;
-pub mod guards;
-mod incidents;
 pub mod input;
-mod instance;
 mod observe;
-mod own_alerts;
-mod planning;
-pub mod policy;
-pub mod prediction;
+pub mod plan;
 pub mod problems;
 mod reload;
+pub mod respond;
 mod setup;
 mod simulation;
-pub mod suitability;
 #[cfg(test)]
 mod tests;
-mod variables;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -57,7 +44,7 @@ use std::{
 };
 
 use self::{
-    admission::RunQueue,
+    admit::queue::RunQueue,
     commands::types::Ticket,
     draft::CellDraft,
     effect::{Effect, TelemetryEvent},
@@ -67,12 +54,14 @@ use self::{
 };
 pub use self::{
     cleanup::leftovers::ManualWorkItem,
-    incidents::outages::NodeGroup,
-    observe::nodes::{NodeProbeState, NodesObservation},
+    observe::{
+        instance::alerted_host,
+        nodes::{NodeProbeState, NodesObservation},
+    },
+    respond::{outages::NodeGroup, variables::response_bindings},
     setup::{CellConfig, CommandRenderer},
-    variables::response_bindings,
+    simulation::QueryLookup,
 };
-pub use self::{instance::alerted_host, simulation::QueryLookup};
 use crate::{
     alert::silence::UnreadableSilences,
     base::{
@@ -123,7 +112,7 @@ pub struct Cell {
     subjects_limit: CardinalityLimit,
     incidents_limit: CardinalityLimit,
     polls: QueryPolls,
-    alert_origins: alert_origin::AlertOrigins,
+    alert_origins: admit::alert_origin::AlertOrigins,
     queue: RunQueue,
     ids: IdGenerator,
 }
@@ -134,7 +123,7 @@ pub struct PreflightState {
     /// The time and the findings of the last checks.
     pub last: Option<(Time, Arc<Findings>)>,
     /// The gaps in monitoring that the last checks found.
-    gaps: Option<Arc<[coverage::CoverageGap]>>,
+    gaps: Option<Arc<[admit::coverage::CoverageGap]>>,
     /// When the checks in flight were requested.
     under_way: Option<Time>,
     /// Whether the last preflight checks ran during an incident. If so, they are repeated as soon as it ends, because
@@ -226,7 +215,7 @@ pub struct ProbeState {
     /// The runs whose marks are being removed.
     unmarking: BTreeSet<RunId>,
     /// The attestations that a node is off, each until the run that it is for requests approval.
-    attested_runs: BTreeMap<RunId, crate::journal::record::Attribution>,
+    attested_runs: BTreeMap<RunId, crate::base::attribution::Attribution>,
     /// The state of the preflight checks.
     pub examination: PreflightState,
     /// The probe state of the API servers and nodes.
@@ -319,7 +308,7 @@ impl Cell {
             subjects_limit: CardinalityLimit::default(),
             incidents_limit: CardinalityLimit::default(),
             polls: QueryPolls::new_sync(),
-            alert_origins: alert_origin::AlertOrigins::default(),
+            alert_origins: admit::alert_origin::AlertOrigins::default(),
             queue: RunQueue::default(),
             ids: IdGenerator::new(seed),
         };

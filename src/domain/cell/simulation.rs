@@ -4,15 +4,15 @@ use std::{ops::Range, sync::Arc};
 
 use super::{
     Cell, CellDraft, CellTransition,
-    guards::decision_with_conflict,
+    admit::guards::decision_with_conflict,
     input::Input,
     observe::queries::QuerySample,
-    variables::{cluster_variable, queries_variable, response_bindings, subject_signals},
+    respond::variables::{cluster_variable, queries_variable, response_bindings, subject_signals},
 };
 use crate::{
     base::time::Time,
     incident::{
-        Incident, IncidentEvent, IncidentRecord, Streaks, backoff::Subject, decision::Reason,
+        Incident, IncidentEvent, IncidentRecord, Streaks, backoff::Subject, reason::Reason,
     },
     journal::record::Record,
     rules::{bindings::Bindings, response::Response},

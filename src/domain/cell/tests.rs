@@ -10,6 +10,7 @@ use super::{
 };
 use crate::{
     base::{
+        attribution::Attribution,
         id::{EtcdId, RunId},
         time::Time,
     },
@@ -27,7 +28,7 @@ use crate::{
     inventory::{Cluster, sample},
     journal::{
         cluster::ClusterState,
-        record::{Attribution, FollowUp, FollowUpKind},
+        record::{FollowUp, FollowUpKind},
     },
     rules::{
         Rules,

@@ -19,7 +19,7 @@ use crate::{
 pub struct Basis {
     /// The variables of the response's expressions.
     #[serde(with = "exact_map")]
-    pub(super) values: BTreeMap<String, Value>,
+    pub(crate) values: BTreeMap<String, Value>,
     /// Whether nodes or hosts were left out of `values` to keep the record small.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_partial: bool,

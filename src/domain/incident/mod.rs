@@ -7,12 +7,8 @@ pub mod backoff;
 pub mod basis;
 pub mod bounds;
 pub mod correlation;
-pub mod decision;
 pub mod diagnostic;
 pub mod grace;
-pub mod guard;
-pub mod guard_report;
-mod hindsight;
 pub mod observation;
 mod operator_call;
 pub mod owners;
@@ -33,8 +29,7 @@ use super::{
         kinds,
         time::Time,
     },
-    rules::response::Grace,
-    rules::response::Rung,
+    rules::response::{Grace, Rung},
     run::event::Outcome,
 };
 

@@ -8,8 +8,8 @@ use std::{
 
 use serde::{Deserialize, Serialize};
 
-use super::record::Attribution;
 use crate::base::{
+    attribution::Attribution,
     id::{HostName, NodeName, RunId},
     time::Time,
 };

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::{cluster::ClusterState, record::Attribution};
+use super::cluster::ClusterState;
 use crate::{
-    base::{id::LossId, time::Time},
+    base::{attribution::Attribution, id::LossId, time::Time},
     etcd::{probe::doubt::HistoryDoubt, recovery::loss::LossState},
 };
 

@@ -6,8 +6,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer};
 
-use super::record::{Attribution, Record};
+use super::record::Record;
 use crate::{
+    base::attribution::Attribution,
     etcd::probe::{evidence::DataDirReading, reading::Reading},
     incident::{IncidentEvent, reason::Reason},
     run::{

@@ -12,6 +12,7 @@ use super::{
 };
 use crate::{
     base::{
+        attribution::Attribution,
         id::{EtcdId, LossId, MemberName, RunId},
         kinds,
         time::Time,
@@ -34,15 +35,6 @@ use crate::{
 /// snoozes and retries of incidents. Version 5 adds doubts about the history, the losses that accepting one records,
 /// and fields for what `legacy_text` recovers from the messages of earlier versions.
 pub const VERSION: u16 = 5;
-
-/// The author of an operator command, and their reason.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Attribution {
-    /// The operator's name.
-    pub by: String,
-    /// The reason that the operator gave.
-    pub reason: String,
-}
 
 /// A check that continues after its run has ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,11 +4,13 @@
 //! action has more than one effect.
 
 mod builder;
+mod role;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
+pub use self::role::Role;
 use super::expr::{
     Type, Value,
     stored::{exact, exact_map},
@@ -235,7 +237,7 @@ pub struct ActionSpec {
     /// The kind of files that the action leaves on its member's host.
     pub keeps: Option<RetainedFileKind>,
     /// The action's role in the safety checks.
-    pub role: Option<crate::safety::Role>,
+    pub role: Option<Role>,
     /// The Kubernetes permissions that the action may need. In a rule for the group `*`, the group and the `*` in the
     /// resource stand for those that a step's `kind` argument names.
     pub verbs: &'static [RequiredRbacRule],

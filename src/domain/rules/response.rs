@@ -17,7 +17,10 @@ use crate::{
 
 mod definitions;
 pub(in crate::rules) mod diagnostic;
+mod impact;
 pub mod parse;
+
+pub use self::impact::Impact;
 
 /// The component that a response repairs. It determines which verdict is used, what cancels a run, and which guards
 /// apply.
@@ -115,7 +118,7 @@ pub struct Response {
     /// How long a node must be healthy before the cordon and taint of its repair are removed. With `None`, they stay.
     pub return_to_service: Option<Duration>,
     /// How much its fault matters, unless a probe shows a problem of a known kind.
-    pub impact: crate::cell::problems::Impact,
+    pub impact: Impact,
     /// The response's YAML document.
     pub text: String,
     /// SHA-256 of [`Response::text`], hex.

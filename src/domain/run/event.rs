@@ -14,13 +14,14 @@ use serde_json::Value as Json;
 use super::{change::StepChange, path::Path, plan::Plan};
 use crate::{
     base::{
+        attribution::Attribution,
         id::{EtcdId, IncidentId, MemberName, RunId},
         kinds,
         time::Time,
     },
     etcd::{probe::evidence::MemberEvidence, recovery::loss::Loss},
     inventory::Mode,
-    journal::{legacy_text, record::Attribution},
+    journal::legacy_text,
     rules::{
         action::Failure,
         expr::{Value, stored::exact_map},

@@ -10,14 +10,14 @@ use super::{
     event::{CleanupList, EntryKey, Outcome, RunEvent},
     forward, lists, next,
     path::Path,
-    plan::{LOOP_ITEMS_MAX, nested_steps},
+    plan::LOOP_ITEMS_MAX,
     resume,
     state::{Run, StepRun, StepStatus},
     todo::{LocatedStep, WorkItem},
 };
 use crate::rules::{
     action::ErrorKind,
-    playbook::model::{Step, StepKind},
+    playbook::model::{Step, StepKind, nested_steps},
 };
 
 /// The error for a journal record that cannot be applied in the run's current state, such as a step out of order.

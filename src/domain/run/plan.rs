@@ -20,7 +20,9 @@ use crate::{
     rules::{
         expr::{Expr, Schema, Template, Value, stored::exact_map},
         playbook::{
-            model::{DestructionLevel, Playbook, Step, StepKind, collect_action_calls},
+            model::{
+                DestructionLevel, Playbook, Step, StepKind, collect_action_calls, nested_steps,
+            },
             params::{Param, ParamType},
         },
     },
@@ -35,7 +37,7 @@ pub const LOOP_ITEMS_MAX: usize = 500;
 pub struct RequestedRunSettings {
     /// The operator who started the run. `None` for a schedule.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub said: Option<crate::journal::record::Attribution>,
+    pub said: Option<crate::base::attribution::Attribution>,
     /// The response that would otherwise have started the run. Its attempt history and approval settings apply.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub response: Option<ResponseName>,
@@ -306,18 +308,4 @@ fn node_uids_in_params(
     let named = named.filter_map(|param| given.get(&param.name).or(param.default.as_ref()));
     let seen = named.filter_map(|name| nodes?.nodes.get_key_value(name.as_str()?));
     seen.map(|(name, state)| (name.clone(), state.node.uid.clone())).collect()
-}
-
-/// The steps inside a loop or a call.
-pub fn nested_steps(step: &Step) -> Option<&[Step]> {
-    match &step.kind {
-        StepKind::Foreach { steps, .. } | StepKind::Call { steps, .. } => Some(steps),
-        StepKind::Action(_)
-        | StepKind::Wait { .. }
-        | StepKind::Expect { .. }
-        | StepKind::Require { .. }
-        | StepKind::RecordLoss { .. }
-        | StepKind::RecordNote(_)
-        | StepKind::Approve(_) => None,
-    }
 }

@@ -7,13 +7,12 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use super::{
     path::Path,
-    plan::nested_steps,
     state::{Run, StepStatus},
 };
 use crate::rules::{
     action::Failure,
     expr::Value,
-    playbook::model::{OnError, Step, StepKind},
+    playbook::model::{OnError, Step, StepKind, nested_steps},
     vocabulary::ALERT_VARIABLE,
 };
 

@@ -1,9 +1,9 @@
 //! Checks that keep a repair from discarding good data, or spreading bad data, after a `CORRUPT` alarm.
 
-use super::{Role, SafetyCheckInput, SafetyCheckResult, SafetyRead, UnmetCheck, refuse};
+use super::{SafetyCheckInput, SafetyCheckResult, SafetyRead, UnmetCheck, refuse};
 use crate::{
     etcd::health::alarm::CORRUPT,
-    rules::action::{Call, Catalogue, ErrorKind},
+    rules::action::{Call, Catalogue, ErrorKind, Role},
 };
 
 /// Requires a voter that is removed for corruption to be the only one that differs from a majority.

@@ -1,13 +1,12 @@
 //! Checks that keep a repair from discarding writes unnoticed.
 
 use super::{
-    Role, SafetyCheckInput, SafetyCheckResult, SafetyRead, UnmetCheck, facts::ServiceReading,
-    refuse,
+    SafetyCheckInput, SafetyCheckResult, SafetyRead, UnmetCheck, facts::ServiceReading, refuse,
 };
 use crate::{
     base::id::MemberName,
     etcd::probe::evidence::Permanence,
-    rules::action::{ChangeScope, ErrorKind},
+    rules::action::{ChangeScope, ErrorKind, Role},
     run::state::StepStatus,
 };
 

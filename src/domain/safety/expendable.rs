@@ -6,8 +6,8 @@
 
 use serde_json::Value as Json;
 
-use super::{Role, SafetyCheckInput, SafetyCheckResult, facts::ServiceReading, refuse};
-use crate::{base::id::EtcdId, etcd::verdict::Judgement};
+use super::{SafetyCheckInput, SafetyCheckResult, facts::ServiceReading, refuse};
+use crate::{base::id::EtcdId, etcd::verdict::Judgement, rules::action::Role};
 
 /// True, false, or unknown because a reading is missing.
 type Truth = Option<bool>;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde_json::Value as Json;
 
-use super::{ActionHistory, Role};
+use super::ActionHistory;
 use crate::{
     api_server::verdict::Judgement as Servers,
     base::id::EtcdId,
@@ -18,7 +18,10 @@ use crate::{
     host::machines::Machines,
     inventory::Cluster,
     node::verdict::Judgement as Nodes,
-    rules::{action::Failure, expr::Value},
+    rules::{
+        action::{Failure, Role},
+        expr::Value,
+    },
     run::state::Run,
 };
 

@@ -1,8 +1,10 @@
 //! Checks that keep a rebuild from creating a second writable cluster.
 
-use super::{Role, SafetyCheckInput, SafetyCheckResult, SafetyRead, UnmetCheck, refuse};
+use super::{SafetyCheckInput, SafetyCheckResult, SafetyRead, UnmetCheck, refuse};
 use crate::{
-    base::id::MemberName, etcd::probe::evidence::Permanence, rules::playbook::model::StepKind,
+    base::id::MemberName,
+    etcd::probe::evidence::Permanence,
+    rules::{action::Role, playbook::model::StepKind},
 };
 
 pub(super) fn check_others_fenced(facts: &SafetyCheckInput<'_>) -> SafetyCheckResult {

@@ -2,10 +2,9 @@
 
 use serde_json::Value as Json;
 
-use super::Role;
 use crate::{
     rules::{
-        action::{Catalogue, ErrorKind},
+        action::{Catalogue, ErrorKind, Role},
         playbook::model::{ActionCall, StepKind, needs_no_survivor},
     },
     run::{

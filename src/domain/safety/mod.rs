@@ -13,13 +13,11 @@ mod history;
 mod membership;
 mod power;
 mod required;
-mod role;
 mod services;
 mod space;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::role::Role;
 pub(crate) use self::{
     corruption::cleanup_refusal,
     facts::{CheckSubject, SafetyCheckInput, SafetyRead, SafetyReadResults, UnmetCheck},

@@ -2,12 +2,13 @@
 
 use uuid::Uuid;
 
-use super::{Role, SafetyCheckInput, SafetyCheckResult, SafetyRead, UnmetCheck, refuse};
+use super::{SafetyCheckInput, SafetyCheckResult, SafetyRead, UnmetCheck, refuse};
 use crate::{
     base::{id::HostName, text},
     host::{machines::MappingTrust, power::PowerState},
     inventory::power::Power,
     node::verdict::NodeVerdict,
+    rules::action::Role,
 };
 
 impl<'a> SafetyCheckInput<'a> {

@@ -1,16 +1,15 @@
 //! Which checks an action requires.
 
-use super::{ActionHistory, Check, CheckSubject, Role};
+use super::{ActionHistory, Check, CheckSubject};
 use crate::{
     etcd::health::alarm::CORRUPT,
     host::machines::OUT_OF_SERVICE_TAINT,
     inventory::Cluster,
     rules::{
-        action::{Call, ChangeScope},
-        playbook::model::{ActionCall, Step, StepKind},
+        action::{Call, ChangeScope, Role},
+        playbook::model::{ActionCall, Step, StepKind, nested_steps},
     },
     run::{
-        plan::nested_steps,
         state::{Run, StepStatus},
         todo::LocatedStep,
     },

@@ -1,11 +1,12 @@
 //! Checks before a service is taken down.
 
 use super::{
-    Role, SafetyCheckInput, SafetyCheckResult, SafetyRead, UnmetCheck, facts::ServiceReading,
-    refuse,
+    SafetyCheckInput, SafetyCheckResult, SafetyRead, UnmetCheck, facts::ServiceReading, refuse,
 };
-use crate::node::conditions::Remedy;
-use crate::node::verdict::NodeVerdict;
+use crate::{
+    node::{conditions::Remedy, verdict::NodeVerdict},
+    rules::action::Role,
+};
 
 pub(super) fn check_restartable(facts: &SafetyCheckInput<'_>) -> SafetyCheckResult {
     let member = facts.subject_member();

@@ -32,7 +32,7 @@ use quorate_domain::{
     },
     cell::{
         Cell, CellConfig,
-        coverage::MonitoringSurvey,
+        admit::coverage::MonitoringSurvey,
         effect::{Effect, EtcdProbeRequest, ProbePace},
         input::{EtcdProbeResult, Input, RunProbeResult},
     },

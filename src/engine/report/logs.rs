@@ -30,7 +30,7 @@ use quorate_domain::{
     incident::{
         Incident, IncidentEvent, IncidentOutcome, IncidentRecord,
         bounds::{INCIDENTS_MAX, SUBJECTS_MAX},
-        decision::Reason,
+        reason::Reason,
         stages::stage_durations,
     },
     inventory::discovery::DiscoveredMembers,

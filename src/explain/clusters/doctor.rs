@@ -7,10 +7,12 @@ use quorate_domain::{
     base::{id::ClusterName, time::Time},
     cell::{
         Cell,
-        coverage::{CoverageGap, configuration_gaps},
-        policy::lints::override_notes,
+        admit::{
+            coverage::{CoverageGap, configuration_gaps},
+            policy::lints::override_notes,
+            suitability::describe_etcd_repairs,
+        },
         problems::{Command, ProblemKind},
-        suitability::describe_etcd_repairs,
     },
     etcd::{
         backups::unscheduled_warning,

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use quorate_domain::{
-    cell::{Cell, policy::table::policy_rows},
+    cell::{Cell, admit::policy::table::policy_rows},
     inventory::{Cluster, Mode},
     node::{labels::LabelSelector, verdict::Judgement},
     rules::{Rules, action::Catalogue},

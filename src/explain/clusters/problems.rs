@@ -17,8 +17,9 @@ use quorate_domain::{
     },
     cell::{
         Cell,
-        problems::{Command, Impact, Problem, ProblemKind},
+        problems::{Command, Problem, ProblemKind},
     },
+    rules::response::Impact,
 };
 
 /// The most problems of one cluster that get their next step, which takes an evaluation of rules and guards.

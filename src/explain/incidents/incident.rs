@@ -11,7 +11,7 @@ use quorate_domain::{
         id::{ClusterName, IncidentId, PlaybookName, ResponseName, RunId},
         time::Time,
     },
-    cell::{Cell, admission::Waiter},
+    cell::{Cell, admit::queue::Waiter},
     incident::{Incident, correlation::Signal},
     rules::response::RepairComponent,
 };

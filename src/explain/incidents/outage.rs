@@ -14,7 +14,7 @@ use quorate_domain::{
         id::{IncidentId, ResponseName, RunId},
         time::Time,
     },
-    cell::{Cell, admission::Waiter},
+    cell::{Cell, admit::queue::Waiter},
     incident::Incident,
 };
 

@@ -6,7 +6,7 @@ use super::{Advisor, Handling, Instruction};
 use quorate_domain::{
     base::{id::MemberName, text, time::Time},
     cell::{
-        admission::Waiter,
+        admit::queue::Waiter,
         problems::{Command, ManualRepair, ManualStart, Problem, ProblemKind, ProblemSubject},
     },
     etcd::{

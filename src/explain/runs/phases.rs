@@ -6,7 +6,7 @@ use utoipa::ToSchema;
 use crate::StepView;
 use quorate_domain::{
     base::time::Time,
-    cell::prediction::{StepOutcome, StepPrediction},
+    cell::plan::prediction::{StepOutcome, StepPrediction},
 };
 
 /// A built-in phase, a hook, or a top-level step outside both. Phases that are skipped entirely are omitted.

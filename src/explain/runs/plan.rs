@@ -15,11 +15,11 @@ use quorate_domain::{
     base::id::{ClusterName, PlaybookName},
     cell::{
         Cell,
-        guards::preview::ManualPlan,
-        prediction::{StepPrediction, predict},
+        admit::{guard_report::GuardResult, guards::preview::ManualPlan},
+        plan::prediction::{StepPrediction, predict},
         problems::{Command, ManualStart},
     },
-    incident::{decision::DecisionAction, guard_report::GuardResult},
+    incident::reason::DecisionAction,
     rules::{expr::Value, playbook::model::DestructionLevel},
 };
 use quorate_engine::state::EngineState;

@@ -13,7 +13,7 @@ use quorate_domain::{
     },
     cell::{
         Cell,
-        admission::{QueueEntry, Waiter},
+        admit::queue::{QueueEntry, Waiter},
     },
     run::{scope::Lock, state::Run},
 };

@@ -14,9 +14,11 @@ use quorate_domain::{
         time::Time,
     },
     cell::{Cell, problems::Command},
-    rules::playbook::model::{DestructionLevel, collect_action_calls},
+    rules::{
+        action::Role,
+        playbook::model::{DestructionLevel, collect_action_calls},
+    },
     run::state::Run,
-    safety::Role,
 };
 
 /// The most requests in a group. The rest are shown once these are decided.

@@ -20,7 +20,7 @@ use quorate_domain::{
         text,
         time::Time,
     },
-    cell::{Cell, ManualWorkItem, admission::Waiter, problems::Command},
+    cell::{Cell, ManualWorkItem, admit::queue::Waiter, problems::Command},
     inventory::Mode,
     rules::action::Failure,
     run::{event::Outcome, state::Run},

@@ -27,12 +27,12 @@ use crate::{
 };
 use quorate_domain::{
     base::{
+        attribution::Attribution,
         id::{ClusterName, IncidentId, LossId, MemberName, RunId},
         text,
         time::{Time, parse_duration},
     },
     cell::commands::types::AttestationOptions,
-    journal::record::Attribution,
     rules::response::Role,
 };
 use quorate_engine::{

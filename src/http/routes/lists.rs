@@ -26,10 +26,9 @@ use quorate_domain::{
         id::{ClusterName, IncidentId, LossId, RunId},
         time::Time,
     },
-    cell::{Cell, admission::Waiter},
+    cell::{Cell, admit::queue::Waiter},
     etcd::recovery::loss::LossRecord,
-    incident::IncidentOutcome,
-    incident::{Incident, backoff::Subject},
+    incident::{Incident, IncidentOutcome, backoff::Subject},
     rules::vocabulary::QUORUM_VERDICTS,
     run::state::Run,
 };

@@ -15,7 +15,7 @@ use crate::{ApiState, auth::Caller, error::Refusal, server::request_limits::Requ
 use quorate_domain::{
     base::id::ClusterName,
     cell::commands::types::{ManualRunRequest, OperatorCommandError},
-    incident::decision::Reason,
+    incident::reason::Reason,
     rules::{expr::Value, response::Role},
 };
 use quorate_engine::{commands, state::EngineState};

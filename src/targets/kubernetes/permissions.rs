@@ -17,7 +17,7 @@ use super::{
 };
 use crate::Target;
 use quorate_domain::{
-    cell::coverage::MonitoringSurvey,
+    cell::admit::coverage::MonitoringSurvey,
     etcd::health::preflight::{Capability, Finding},
     inventory::{Cluster, Mode},
     rules::{

@@ -4,7 +4,7 @@ use serde::Deserialize;
 
 use super::query_api;
 use crate::net::http::{RequestFailure, TimedHttpClient};
-use quorate_domain::{cell::coverage::LoadedAlertRule, inventory::Endpoint};
+use quorate_domain::{cell::admit::coverage::LoadedAlertRule, inventory::Endpoint};
 
 /// The most bytes of the list that are read.
 const BODY_MAX: usize = 32 << 20;

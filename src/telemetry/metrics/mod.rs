@@ -36,7 +36,7 @@ use quorate_domain::{
         id::{ClusterName, PlaybookName, ResponseName},
         time::Time,
     },
-    incident::{IncidentOutcome, decision::Reason},
+    incident::{IncidentOutcome, reason::Reason},
 };
 
 pub use self::{

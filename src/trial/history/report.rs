@@ -15,9 +15,7 @@ use quorate_domain::{
         time::{self, Time},
     },
     cell::effect::TelemetryEvent,
-    incident::{
-        IncidentEvent, IncidentOutcome, IncidentRecord, backoff::Subject, decision::Reason,
-    },
+    incident::{IncidentEvent, IncidentOutcome, IncidentRecord, backoff::Subject, reason::Reason},
     journal::record::Record,
     run::event::{RunEvent, RunMode, RunRecord},
 };

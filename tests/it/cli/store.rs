@@ -4,10 +4,10 @@ use std::{fs, path::Path};
 
 use quorate::{
     domain::{
-        base::time::Time,
+        base::{attribution::Attribution, time::Time},
         journal::{
             cluster::ClusterState,
-            record::{Attribution, Paused, Record},
+            record::{Paused, Record},
             snapshot::Snapshot,
         },
     },

@@ -15,7 +15,7 @@ use crate::{
     cell::{
         Cell,
         executor::RunExecutor,
-        prediction::{cleanup_entry_commands, member_join_commands, start_commands},
+        plan::prediction::{cleanup_entry_commands, member_join_commands, start_commands},
     },
     etcd::probe::{
         doubt::HistoryDoubt,

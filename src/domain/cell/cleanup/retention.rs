@@ -13,6 +13,7 @@ use std::{
 use super::RunCleaner;
 use crate::{
     base::{
+        attribution::Attribution,
         id::{MemberName, RunId},
         text,
         time::Time,
@@ -24,7 +25,7 @@ use crate::{
             RetainedFilesChanged, RetainedFilesEvent, RetainedMemberFiles, RetainedRunFiles,
             RetentionClass, retained_data_dirs,
         },
-        record::{Attribution, FollowUpKind, Record},
+        record::{FollowUpKind, Record},
     },
     rules::{
         action::{ChangeScope, RetainedFileKind},

@@ -17,7 +17,7 @@ use crate::{
     journal::record::{FollowUp, FollowUpKind, FollowUpReport, Record},
     node::verdict::NodeState,
     rules::{
-        action::{ActionSpec, Call, ErrorKind, Failure},
+        action::{ActionSpec, Call, ErrorKind, Failure, Role},
         expr::Value,
         playbook::model::StepKind,
     },
@@ -26,7 +26,7 @@ use crate::{
         path::Path,
         state::{Run, StepRun, StepStatus},
     },
-    safety::{ActionHistory, Role},
+    safety::ActionHistory,
 };
 
 /// How long the Kubernetes watch may take to show a run's last changes to a node.

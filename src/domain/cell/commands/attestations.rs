@@ -12,15 +12,15 @@ use super::{
     CommandHandler,
     types::{AttestationOptions, OperatorCommandError},
 };
-use crate::cell::{commands::types::CommandReply, problems::Command};
 use crate::{
     base::{
+        attribution::Attribution,
         id::{ClusterName, EtcdId, MemberName, RunId},
         small::SmallMap,
         text,
         time::Time,
     },
-    cell::{Cell, executor::RunExecutor},
+    cell::{Cell, commands::types::CommandReply, executor::RunExecutor, problems::Command},
     etcd::{
         probe::{
             evidence::{Attestation, DataState, ListedMember, Permanence, QuorumRead},
@@ -28,7 +28,7 @@ use crate::{
         },
         verdict::{Judgement, MemberState},
     },
-    journal::record::{AttestationEnded, AttestedRecord, Attribution, Record},
+    journal::record::{AttestationEnded, AttestedRecord, Record},
 };
 
 impl Cell {

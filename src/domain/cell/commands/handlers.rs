@@ -8,6 +8,7 @@ use super::{
 };
 use crate::{
     base::{
+        attribution::Attribution,
         id::{LossId, RunId},
         text,
     },
@@ -15,7 +16,7 @@ use crate::{
     etcd::recovery::loss::LossState,
     journal::{
         disruptions::DisruptionEvent,
-        record::{Attribution, LossAcknowledgedRecord, Paused, Record},
+        record::{LossAcknowledgedRecord, Paused, Record},
     },
     rules::{
         action::{ErrorKind, Failure},

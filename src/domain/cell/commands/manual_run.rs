@@ -10,18 +10,20 @@ use super::{
     types::{ManualRunRequest, OperatorCommandError},
 };
 use crate::{
-    base::{id::RunId, text},
+    base::{attribution::Attribution, id::RunId, text},
     cell::{
-        guards::{
-            self,
-            preview::{ManualPlan, OVERRIDABLE_GUARDS},
+        admit::{
+            guards::{
+                self,
+                preview::{ManualPlan, OVERRIDABLE_GUARDS},
+            },
+            policy::Trigger,
         },
-        incidents::subject::RunSubject,
-        policy::Trigger,
+        respond::subject::RunSubject,
     },
-    incident::decision::{Decision, DecisionAction, Reason},
+    incident::reason::{Decision, DecisionAction, Reason},
     inventory::Mode,
-    journal::record::{Attribution, Record},
+    journal::record::Record,
     rules::playbook::model::Playbook,
     run::{
         event::{RunEvent, RunRecord},

@@ -6,10 +6,9 @@
 use std::time::Duration;
 
 use super::{CommandHandler, types::OperatorCommandError};
-use crate::cell::{commands::types::CommandReply, problems::Command};
 use crate::{
-    base::{id::MemberName, text, time::Time},
-    cell::Cell,
+    base::{attribution::Attribution, id::MemberName, text, time::Time},
+    cell::{Cell, commands::types::CommandReply, problems::Command},
     etcd::{
         probe::{
             doubt::DoubtSign,
@@ -17,7 +16,7 @@ use crate::{
         },
         recovery::new_history::NewHistory,
     },
-    journal::record::{AttestedRecord, Attribution, Record},
+    journal::record::{AttestedRecord, Record},
 };
 
 /// How long the attestations last. The probe that uses them starts at once.

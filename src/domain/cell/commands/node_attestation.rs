@@ -10,17 +10,19 @@ use super::{
     CommandHandler,
     types::{ManualRunRequest, OperatorCommandError},
 };
-use crate::cell::commands::types::CommandReply;
 use crate::{
     base::{
+        attribution::Attribution,
         id::{NodeName, RunId},
         time::Time,
     },
-    cell::{Cell, CellDraft, guards::preview::OVERRIDABLE_GUARDS},
+    cell::{
+        Cell, CellDraft, admit::guards::preview::OVERRIDABLE_GUARDS, commands::types::CommandReply,
+    },
     etcd::probe::reading::Reading,
     host::power::PowerState,
-    incident::decision::Reason,
-    journal::record::{Attribution, Record},
+    incident::reason::Reason,
+    journal::record::Record,
     node::verdict::NodeVerdict,
     rules::expr::Value,
     run::{

@@ -3,15 +3,15 @@
 use std::time::Duration;
 
 use super::{CommandHandler, types::OperatorCommandError};
-use crate::cell::commands::types::CommandReply;
 use crate::{
     base::{
+        attribution::Attribution,
         id::{IncidentId, RunId},
         text,
     },
-    cell::problems::Command,
+    cell::{commands::types::CommandReply, problems::Command},
     incident::{Incident, IncidentEvent, IncidentRecord},
-    journal::record::{Attribution, Record},
+    journal::record::Record,
 };
 
 /// The longest snooze. A longer hold belongs in the configuration, where others can see it.

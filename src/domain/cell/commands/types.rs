@@ -4,14 +4,14 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use crate::cell::problems::Command;
 use crate::{
     base::{
+        attribution::Attribution,
         id::{ClusterName, IncidentId, LossId, MemberName, NodeName, RunId},
         time::Time,
     },
-    incident::decision::Reason,
-    journal::record::Attribution,
+    cell::problems::Command,
+    incident::reason::Reason,
     rules::expr::Value,
 };
 

@@ -8,10 +8,12 @@ use crate::{
     base::{id::RunId, text},
     cell::{
         Cell, CellDraft,
-        admission::{RepairPriority, RunRequest, Waiter},
+        admit::{
+            guards::pause_message,
+            queue::{RepairPriority, RunRequest, Waiter},
+        },
         effect::{CallKey, CallSite, Effect},
-        guards::pause_message,
-        incidents::{preemption::touches_etcd, quarantine::inhibition_reason},
+        respond::{preemption::touches_etcd, quarantine::inhibition_reason},
     },
     etcd::probe::observation::Observation,
     inventory::Mode,

@@ -15,7 +15,7 @@ use crate::{
         action::{ChangeScope, ErrorKind, Failure},
         expr::{EvalError, Expr, Template, Value},
         playbook::{
-            model::{Arg, DestructionLevel, StepKind},
+            model::{Arg, DestructionLevel, StepKind, nested_steps},
             params::Param,
         },
     },
@@ -23,7 +23,7 @@ use crate::{
         event::RunEvent,
         next::VERIFY_TIMEOUT,
         path::Path,
-        plan::{LOOP_ITEMS_MAX, Plan, nested_steps},
+        plan::{LOOP_ITEMS_MAX, Plan},
         state::{Run, Unwind},
         todo::LocatedStep,
     },

@@ -13,11 +13,10 @@ use crate::{
     cell::effect::CallSite,
     journal::record::{AttestationEnded, Record},
     rules::{
-        action::{CallSuccess, ErrorKind, Failure},
+        action::{CallSuccess, ErrorKind, Failure, Role},
         playbook::model::{Step, StepKind},
     },
     run::{event::RunEvent, path::Path, state::Run},
-    safety::Role,
 };
 
 /// The most attempts of a step that is retried automatically after its connection broke.

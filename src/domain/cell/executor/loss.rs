@@ -3,14 +3,14 @@
 use super::{MadeProgress, RunExecutor, step::find_cleanup_entry};
 use crate::{
     base::id::{EtcdId, LossId, RunId},
-    cell::{Cell, cleanup::follow_ups, variables::no_value_reason},
+    cell::{Cell, cleanup::follow_ups, respond::variables::no_value_reason},
     etcd::{
         probe::observation::Observation,
         recovery::loss::{Loss, LossRecord, LossState},
     },
     journal::record::{FollowUpKind, Record},
     rules::{
-        action::{ChangeScope, ErrorKind, Failure},
+        action::{ChangeScope, ErrorKind, Failure, Role},
         expr::{Template, Value},
         output::{RebuiltMember, SurvivorChoice},
         playbook::model::{ActionCall, DestructionLevel, StepKind},
@@ -20,7 +20,7 @@ use crate::{
         state::{Run, StepStatus},
         todo::LocatedStep,
     },
-    safety::{ActionHistory, Role},
+    safety::ActionHistory,
 };
 
 impl Cell {

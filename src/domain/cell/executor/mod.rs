@@ -33,8 +33,8 @@ use super::{
     CellDraft,
     cleanup::follow_ups,
     effect::{CallKey, CallSite},
-    incidents::decide::is_destructive,
     input::{ActionCallResult, ActionPhaseOutcome},
+    respond::decide::is_destructive,
 };
 use crate::{
     base::{

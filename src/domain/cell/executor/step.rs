@@ -16,7 +16,7 @@ use crate::{
     },
     cell::{
         effect::{ActionCallRequest, CallKey, CallPhase, CallSite, Effect},
-        variables::missing_reading_or_error,
+        respond::variables::missing_reading_or_error,
     },
     rules::{
         action::{

@@ -8,7 +8,7 @@ use crate::{
     base::id::RunId,
     cell::{
         effect::{ActionCallRequest, CallKey, CallPhase, CallSite},
-        variables::no_value_reason,
+        respond::variables::no_value_reason,
     },
     rules::{
         action::{Call, CallSuccess, ErrorKind, Failure, InterruptedCallStatus, OnResume},

@@ -6,7 +6,7 @@
 use super::RunExecutor;
 use crate::{
     base::{id::RunId, text},
-    cell::variables::no_value_reason,
+    cell::respond::variables::no_value_reason,
     rules::{
         action::{ErrorKind, Failure},
         bindings::{self, Bindings},

@@ -12,7 +12,7 @@ use crate::{
         CellDraft, NodesObservation,
         effect::{Effect, ProbePace},
         input::RunProbeResult,
-        variables::{
+        respond::variables::{
             add_etcd_variables, add_node_variables, add_power_variables, missing_reading_or_error,
         },
     },

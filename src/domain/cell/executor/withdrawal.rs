@@ -6,7 +6,7 @@ use crate::{
     base::{id::MemberName, time::Time},
     cell::{
         Cell, CellDraft,
-        guards::{IncidentGuards, pause_message},
+        admit::guards::{IncidentGuards, pause_message},
     },
     etcd::{probe::evidence::Permanence, verdict::MemberState},
     rules::{

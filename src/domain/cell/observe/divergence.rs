@@ -11,9 +11,8 @@ use crate::{
         health::warnings::{Warning, WarningKind},
         probe::observation::Observation,
     },
-    rules::playbook::model::StepKind,
+    rules::{action::Role, playbook::model::StepKind},
     run::{path::Path, state::Run},
-    safety::Role,
 };
 
 /// The IDs of the divergent voters, if this step has compared the voters' hashes.

@@ -3,7 +3,7 @@
 use super::Observer;
 use crate::{
     base::id::NodeName,
-    cell::{Cell, fault::domain_of},
+    cell::{Cell, respond::fault::domain_of},
     journal::{
         health::{ClusterComponent, ComponentHealthChange, HealthChanged, UnhealthyVerdict},
         record::Record,

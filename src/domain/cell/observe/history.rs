@@ -4,6 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use super::Observer;
 use crate::{
+    base::attribution::Attribution,
     cell::effect::HashRequest,
     etcd::{
         probe::{
@@ -12,10 +13,7 @@ use crate::{
         },
         verdict::Lineage,
     },
-    journal::{
-        doubts::DoubtEvent,
-        record::{Attribution, Record},
-    },
+    journal::{doubts::DoubtEvent, record::Record},
     rules::playbook::model::collect_action_calls,
     run::state::Run,
 };

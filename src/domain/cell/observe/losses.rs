@@ -7,7 +7,10 @@ use serde_json::Value as Json;
 
 use super::Observer;
 use crate::{
-    base::id::{EtcdId, LossId, RunId},
+    base::{
+        attribution::Attribution,
+        id::{EtcdId, LossId, RunId},
+    },
     etcd::{
         probe::{
             evidence::{DataState, LastKnownState, QuorumRead},
@@ -17,10 +20,7 @@ use crate::{
             Loss, LossRecord, LossState, LossUpperBound, LossWindow, SurvivingData, UnboundedReason,
         },
     },
-    journal::{
-        doubts::DoubtEvent,
-        record::{Attribution, Record},
-    },
+    journal::{doubts::DoubtEvent, record::Record},
 };
 
 impl Observer<'_> {

@@ -1,10 +1,12 @@
 //! Schedules probes and applies their results to the cell.
 
+mod discovery;
 mod divergence;
 mod etcd;
 mod health;
 mod history;
 mod hosts;
+pub(super) mod instance;
 mod losses;
 pub(super) mod nodes;
 mod pods;

@@ -7,8 +7,8 @@ use crate::{
     base::{id::MemberName, time::Time},
     cell::{
         Cell, PreflightState,
+        admit::coverage::{CoverageGap, MonitoringSurvey},
         commands::types::{CommandReply, OperatorCommandError, Ticket},
-        coverage::{CoverageGap, MonitoringSurvey},
         effect::Effect,
     },
     etcd::{

@@ -12,7 +12,7 @@ use crate::{
         Cell,
         effect::{Effect, NamedPrometheusQuery},
         input::QueryResult,
-        variables::{no_value_reason, response_bindings},
+        respond::variables::{no_value_reason, response_bindings},
     },
     etcd::health::preflight::{Capability, Finding},
     incident::backoff::Subject,

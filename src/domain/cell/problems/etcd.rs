@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Impact, Problem, ProblemKind, ProblemSubject};
+use super::{Problem, ProblemKind, ProblemSubject};
 use crate::{
     base::{text, time::Time},
     cell::Cell,
@@ -11,6 +11,7 @@ use crate::{
         probe::{observation::Observation, reading::UnknownReadingCause},
     },
     journal::health::ClusterComponent,
+    rules::response::Impact,
 };
 
 /// How long the first probe of a cluster may take before the lack of a result is a problem.

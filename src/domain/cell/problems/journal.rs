@@ -1,13 +1,13 @@
 //! The problems that the journal shows: open incidents and runs, what runs have left behind, and holds.
 
-use super::{Impact, Problem, ProblemKind, ProblemSubject};
+use super::{Problem, ProblemKind, ProblemSubject};
 use crate::{
     base::{text, time::Time},
     cell::Cell,
     etcd::backups::takes_backups,
     incident::{Incident, reason::Reason},
     journal::record::{FollowUpKind, FollowUpReport},
-    rules::response::{RepairComponent, Response},
+    rules::response::{Impact, RepairComponent, Response},
     run::{event::Outcome, state::Run},
 };
 

@@ -1,23 +1,11 @@
 //! The kinds of problem, and how much each matters.
 
-use crate::{base::id::ResponseName, rules::response::RepairComponent};
-
-/// How much a problem matters, worst first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::IntoStaticStr)]
-#[strum(serialize_all = "snake_case")]
-pub enum Impact {
-    /// Clients of etcd or the Kubernetes API are failing.
-    Outage,
-    /// The cluster has lost redundancy or capacity, or quorate cannot tell that it serves.
-    AtRisk,
-    /// Nothing is failing, but something needs an operator in time.
-    Upkeep,
-}
+use crate::{
+    base::id::ResponseName,
+    rules::response::{Impact, RepairComponent},
+};
 
 impl Impact {
-    /// Every impact, worst first.
-    pub const ALL: [Self; 3] = [Self::Outage, Self::AtRisk, Self::Upkeep];
-
     /// How much the fault matters that a response of etcd repairs.
     pub(in crate::cell) fn of_response(name: &ResponseName) -> Self {
         use ProblemKind::{Corrupt, MemberDown, NoLeader, NoSpace};
@@ -25,11 +13,6 @@ impl Impact {
         kinds
             .find(|kind| kind.responses().contains(&name.as_str()))
             .map_or(Self::Upkeep, ProblemKind::impact)
-    }
-
-    /// The name used in JSON and metric labels.
-    pub fn label(self) -> &'static str {
-        self.into()
     }
 }
 

@@ -1,12 +1,13 @@
 //! The problems that the last probe of the API servers and nodes shows.
 
-use super::{Impact, Problem, ProblemKind, ProblemSubject};
+use super::{Problem, ProblemKind, ProblemSubject};
 use crate::{
     api_server::verdict::ApiServerVerdict,
     base::{id::NodeName, text, time::Time},
     cell::Cell,
     journal::health::ClusterComponent,
     node::verdict::{NodeState, NodeVerdict},
+    rules::response::Impact,
 };
 
 impl Cell {

@@ -10,13 +10,13 @@ use crate::{
     },
     cell::{
         Cell,
-        guards::{IncidentGuards, rung_params},
-        variables::{response_bindings, subject_signals},
+        admit::guards::{IncidentGuards, rung_params},
+        respond::variables::{response_bindings, subject_signals},
     },
     incident::{
         Incident,
         backoff::Subject,
-        decision::{Decision, Reason},
+        reason::{Decision, Reason},
     },
     rules::{
         expr::Value,

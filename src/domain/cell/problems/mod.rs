@@ -17,11 +17,10 @@ use std::collections::BTreeSet;
 pub(super) use self::onsets::Onsets;
 pub use self::{
     command::Command,
-    kind::{Impact, ProblemKind},
+    kind::ProblemKind,
     manual::{ManualRepair, ManualStart},
 };
 use super::Cell;
-use crate::rules::response::Response;
 use crate::{
     base::{
         id::{IncidentId, LossId, MemberName, NodeName, PlaybookName, RunId},
@@ -31,6 +30,7 @@ use crate::{
     etcd::health::{preflight::Capability, warnings::WarningKind},
     incident::{Incident, reason::Reason},
     rules::response::RepairComponent,
+    rules::response::{Impact, Response},
     run::state::Run,
 };
 

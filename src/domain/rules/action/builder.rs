@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use super::{ActionSpec, ArgSpec, LiteralCheck, RequiredRbacRule, RetainedFileKind};
-use crate::{inventory::platform::PlatformCapability, rules::expr::Type, safety::Role};
+use crate::{
+    inventory::platform::PlatformCapability,
+    rules::{action::Role, expr::Type},
+};
 
 impl ActionSpec {
     /// Sets the arguments that the action accepts.

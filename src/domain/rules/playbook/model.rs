@@ -38,6 +38,20 @@ pub enum DestructionLevel {
     Data,
 }
 
+/// The steps inside a loop or a call.
+pub fn nested_steps(step: &Step) -> Option<&[Step]> {
+    match &step.kind {
+        StepKind::Foreach { steps, .. } | StepKind::Call { steps, .. } => Some(steps),
+        StepKind::Action(_)
+        | StepKind::Wait { .. }
+        | StepKind::Expect { .. }
+        | StepKind::Require { .. }
+        | StepKind::RecordLoss { .. }
+        | StepKind::RecordNote(_)
+        | StepKind::Approve(_) => None,
+    }
+}
+
 /// A validated playbook.
 #[derive(Clone, Debug)]
 pub struct Playbook {

@@ -5,8 +5,7 @@ use std::collections::BTreeSet;
 use super::model::{ActionCall, OnError, Playbook, Step, StepKind};
 use crate::{
     inventory::platform::PlatformCapability,
-    rules::{action::Catalogue, expr::Expr},
-    run::plan::nested_steps,
+    rules::{action::Catalogue, expr::Expr, playbook::model::nested_steps},
 };
 
 impl Playbook {

@@ -1,11 +1,8 @@
 //! Checks that the playbook of a diagnostic rung only reads.
 
-use crate::{
-    rules::{
-        action::ChangeScope,
-        playbook::model::{DestructionLevel, Playbook, Step, StepKind},
-    },
-    run::plan::nested_steps,
+use crate::rules::{
+    action::ChangeScope,
+    playbook::model::{DestructionLevel, Playbook, Step, StepKind, nested_steps},
 };
 
 /// Why a playbook cannot be a diagnostic, if it cannot.

@@ -6,7 +6,6 @@ use super::{Approval, Grace, Guards, RecoveryQuarantine, RepairComponent, Respon
 use crate::{
     alert::labels::Matchers,
     base::id::{PlaybookName, ResponseName},
-    cell::problems::Impact,
     inventory::Mode,
     rules::{
         codes,
@@ -19,6 +18,7 @@ use crate::{
             parse::{compile_condition, literal_value, sha256_hex},
             reads::ExpressionMut,
         },
+        response::Impact,
         vocabulary,
         yaml::{
             Node, YamlValue, locate,

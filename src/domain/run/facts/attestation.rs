@@ -2,11 +2,8 @@
 
 use crate::{
     base::id::NodeName,
-    rules::playbook::model::{Playbook, Step, StepKind},
-    run::{
-        plan::{Plan, nested_steps},
-        state::Run,
-    },
+    rules::playbook::model::{Playbook, Step, StepKind, nested_steps},
+    run::{plan::Plan, state::Run},
     safety::Check,
 };
 

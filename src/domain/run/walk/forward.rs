@@ -8,12 +8,11 @@ use crate::{
     rules::{
         action::Failure,
         expr::Expr,
-        playbook::model::{OnError, Step, StepKind},
+        playbook::model::{OnError, Step, StepKind, nested_steps},
     },
     run::{
         lists::{self, BrokenCleanupEntry, CleanupProgress},
         path::Path,
-        plan::nested_steps,
         state::{Run, StepStatus},
         todo::{LocatedStep, WorkItem},
     },

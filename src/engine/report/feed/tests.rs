@@ -1,7 +1,7 @@
 //! Which events a subscriber receives, and when it must resync.
 
 use super::*;
-use quorate_domain::journal::record::Attribution;
+use quorate_domain::base::attribution::Attribution;
 
 const EVENT_TIME: Time = Time(1_000);
 

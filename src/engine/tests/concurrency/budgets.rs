@@ -8,7 +8,7 @@ use crate::{
     harness::{EngineHarness, HarnessConfig, sample_attribution},
     playbooks::manual_runs::start_manual_run_with,
 };
-use quorate_domain::{cell::admission::QueueReason, inventory::Mode, run::state::Run};
+use quorate_domain::{cell::admit::queue::QueueReason, inventory::Mode, run::state::Run};
 use quorate_engine::commands::OperatorCommand;
 
 fn is_breaker_open(bed: &EngineHarness) -> bool {

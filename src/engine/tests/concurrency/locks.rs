@@ -10,10 +10,10 @@ use crate::{
 };
 use quorate_domain::{
     cell::{
-        admission::{QueueEntry, QueueReason, Waiter},
+        admit::queue::{QueueEntry, QueueReason, Waiter},
         commands::types::OperatorCommandError,
     },
-    incident::decision::Reason,
+    incident::reason::Reason,
     inventory::Mode,
     rules::action::ErrorKind,
     run::state::Run,

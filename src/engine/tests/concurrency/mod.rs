@@ -15,7 +15,7 @@ use quorate_domain::{
     base::time::Time,
     cell::{
         Cell,
-        admission::{QueueEntry, Waiter},
+        admit::queue::{QueueEntry, Waiter},
     },
     inventory::{DisruptionBudget, Mode},
     rules::{response::NodeLimit, scenario::ScriptedQuery},

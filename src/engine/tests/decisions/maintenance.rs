@@ -8,7 +8,7 @@ use crate::{
 };
 use quorate_domain::{
     base::{text, time::Time},
-    incident::{backoff::Ledger, decision::Reason},
+    incident::{backoff::Ledger, reason::Reason},
     inventory::{Cluster, Mode},
     maintenance::Window,
     run::{event::Outcome, state::Run},

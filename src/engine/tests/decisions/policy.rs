@@ -9,7 +9,7 @@ use crate::{
     playbooks::manual_runs::start_manual_run_with,
 };
 use quorate_domain::{
-    cell::policy::table::policy_rows,
+    cell::admit::policy::table::policy_rows,
     inventory::{Mode, PolicyEntry},
     node::labels::NodeLabels,
     rules::{

@@ -6,10 +6,10 @@ use crate::harness::{
 use quorate_domain::{
     cell::{
         commands::types::ManualRunRequest,
-        problems::{Command, Impact, ManualStart, Problem, ProblemKind, ProblemSubject},
+        problems::{Command, ManualStart, Problem, ProblemKind, ProblemSubject},
     },
     inventory::Mode,
-    rules::scenario::state::SimulatedChange,
+    rules::{response::Impact, scenario::state::SimulatedChange},
     run::state::Run,
 };
 use quorate_engine::commands::OperatorCommand;

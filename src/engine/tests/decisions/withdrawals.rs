@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::harness::{
     EngineHarness, HarnessConfig, QUORUM_ALERT, sample_attribution, three_member_cluster,
 };
-use quorate_domain::{inventory::Mode, journal::record::Attribution, run::state::Run};
+use quorate_domain::{base::attribution::Attribution, inventory::Mode, run::state::Run};
 use quorate_engine::commands::OperatorCommand;
 use quorate_sim::SimulatedMemberState;
 

@@ -14,14 +14,14 @@ use tokio_util::sync::CancellationToken;
 use self::crash_points::{CrashGate, GatedStore, GatedTarget};
 use quorate_domain::{
     alert::{Incoming, labels::Labels},
-    base::time::Time,
+    base::{attribution::Attribution, time::Time},
     cell::commands::types::AttestationOptions,
     incident::{Incident, IncidentOutcome},
     inventory::{
         Cluster, DisruptionBudget, Endpoint, Kubernetes, LossBudget, Mode, PolicyEntry, Service,
         StatefulSet, Triggers, sample,
     },
-    journal::{cluster::ClusterState, record::Attribution},
+    journal::cluster::ClusterState,
     rules::{self, Rules, playbook::phases},
     run::state::Run,
 };

@@ -3,7 +3,7 @@
 use super::manual_runs::start_manual_run_with;
 use crate::harness::{EngineHarness, HarnessConfig, shipped_rules, three_member_cluster};
 use quorate_domain::{
-    cell::suitability::{describe_etcd_repairs, second_source_warning},
+    cell::admit::suitability::{describe_etcd_repairs, second_source_warning},
     inventory::{Mode, Service, StatefulSet, sample},
     rules,
 };

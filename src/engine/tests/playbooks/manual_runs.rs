@@ -2,11 +2,12 @@
 
 use crate::harness::{EngineHarness, HarnessConfig, sample_attribution, three_member_cluster};
 use quorate_domain::{
+    base::attribution::Attribution,
     cell::commands::types::{ManualRunRequest, OperatorCommandError},
     etcd::verdict::Quorum,
-    incident::{backoff::Ledger, decision::Reason},
+    incident::{backoff::Ledger, reason::Reason},
     inventory::Mode,
-    journal::record::{Attribution, FollowUpKind},
+    journal::record::FollowUpKind,
     rules::{action::ErrorKind, expr::Value},
     run::{
         event::{Outcome, RunMode},

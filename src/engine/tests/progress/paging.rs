@@ -14,10 +14,10 @@ use crate::harness::{EngineHarness, HarnessConfig, sample_attribution, three_mem
 use quorate_domain::{
     cell::{
         commands::types::{AttestationOptions, ManualRunRequest},
-        problems::{Command, Impact, ManualStart},
+        problems::{Command, ManualStart},
     },
     inventory::Mode,
-    rules::{action::ErrorKind, scenario::state::SimulatedChange},
+    rules::{action::ErrorKind, response::Impact, scenario::state::SimulatedChange},
 };
 use quorate_engine::commands::OperatorCommand;
 use quorate_explain::next::{Handling, next_step};

@@ -15,8 +15,9 @@ use quorate_domain::{
     base::{id::IncidentId, text::sentence, time::Time},
     cell::{
         Cell,
-        problems::{Impact, OperatorNeed, Problem, ProblemKind, ProblemSubject},
+        problems::{OperatorNeed, Problem, ProblemKind, ProblemSubject},
     },
+    rules::response::Impact,
 };
 use quorate_engine::state::EngineState;
 use quorate_explain::{

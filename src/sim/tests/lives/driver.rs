@@ -14,7 +14,7 @@ use super::{
 use quorate_domain::{
     base::time::Time,
     cell::input::Input,
-    incident::decision::Reason,
+    incident::reason::Reason,
     inventory::{LossBudget, Mode, sample},
     rules::Rules,
 };

@@ -8,11 +8,14 @@ use quorate_domain::{
     cell::{
         CellTransition,
         effect::{ActionCallRequest, CallSite},
-        problems::{Impact, ProblemKind},
+        problems::ProblemKind,
     },
     incident::{IncidentEvent, IncidentOutcome, backoff::Ledger},
     journal::{cluster::ClusterState, record::Record},
-    rules::action::{ActionSpec, OnResume},
+    rules::{
+        action::{ActionSpec, OnResume},
+        response::Impact,
+    },
     run::{
         event::{CleanupList, Outcome, RunEvent},
         state::{Run, StepStatus},

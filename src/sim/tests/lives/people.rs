@@ -7,16 +7,18 @@ use super::{
     script::MEMBERS,
 };
 use quorate_domain::{
-    base::id::{EtcdId, MemberName},
+    base::{
+        attribution::Attribution,
+        id::{EtcdId, MemberName},
+    },
     cell::{
         CellConfig,
         commands::types::{AttestationOptions, ManualRunRequest, OperatorCommand},
         input::Input,
     },
     etcd::verdict::MemberState,
-    incident::decision::Reason,
+    incident::reason::Reason,
     inventory::{Cluster, Mode},
-    journal::record::Attribution,
 };
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

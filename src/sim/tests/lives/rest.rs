@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use super::life::{FaultSimulation, SimClusterSlot};
 use quorate_domain::{
     cell::Cell,
-    incident::{Incident, decision::Reason},
+    incident::{Incident, reason::Reason},
     run::state::Unwind,
 };
 

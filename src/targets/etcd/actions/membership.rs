@@ -32,11 +32,10 @@ use quorate_domain::{
     rules::{
         action::{
             ActionSpec, ArgType, Call, CallSuccess, ChangeScope, ErrorKind, Failure,
-            InterruptedCallStatus, OnResume,
+            InterruptedCallStatus, OnResume, Role,
         },
         expr::{Type, Value},
     },
-    safety::Role,
 };
 
 /// The `etcd.member_add_learner` action.

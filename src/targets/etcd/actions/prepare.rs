@@ -36,10 +36,10 @@ use quorate_domain::{
     rules::{
         action::{
             ActionSpec, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume, RetainedFileKind,
+            Role,
         },
         expr::{Type, Value},
     },
-    safety::Role,
 };
 
 const PREPARED_DIR_NAME: &str = "prepared";

@@ -32,11 +32,10 @@ use quorate_domain::{
     rules::{
         action::{
             ActionSpec, ArgSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume,
-            RetainedFileKind,
+            RetainedFileKind, Role,
         },
         expr::{Type, Value},
     },
-    safety::Role,
 };
 
 /// The `etcd.restore` action.

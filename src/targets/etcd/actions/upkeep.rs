@@ -24,10 +24,11 @@ use quorate_domain::{
     base::id::{EtcdId, MemberName},
     etcd::health::alarm::{CORRUPT, NOSPACE},
     rules::{
-        action::{ActionSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume},
+        action::{
+            ActionSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume, Role,
+        },
         expr::{Type, Value},
     },
-    safety::Role,
 };
 
 /// A background compaction counts as finished once the space in use has not fallen for this long. While it runs, etcd

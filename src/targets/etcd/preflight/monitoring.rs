@@ -18,7 +18,7 @@ use crate::{
 };
 use quorate_domain::{
     base::id::MemberName,
-    cell::coverage::MonitoringSurvey,
+    cell::admit::coverage::MonitoringSurvey,
     etcd::{
         health::preflight::{Capability, Finding},
         probe::evidence::MemberStatus,

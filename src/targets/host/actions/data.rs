@@ -27,11 +27,10 @@ use quorate_domain::{
     rules::{
         action::{
             ActionSpec, ArgSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure,
-            InterruptedCallStatus, OnResume, RetainedFileKind,
+            InterruptedCallStatus, OnResume, RetainedFileKind, Role,
         },
         expr::{Type, Value},
     },
-    safety::Role,
 };
 
 use self::restored::{ensure_wal_unchanged, mark_still_running, record_wal_fingerprint};

@@ -11,11 +11,10 @@ use crate::{
         wal_tail::{self, WalPosition},
     },
 };
-use quorate_domain::safety::Role;
 use quorate_domain::{
     inventory::platform::PlatformCapability,
     rules::{
-        action::{ActionSpec, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume},
+        action::{ActionSpec, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume, Role},
         expr::{Type, Value},
     },
 };

@@ -38,11 +38,10 @@ use quorate_domain::{
     etcd::probe::reading::UnknownReadingCause,
     inventory::{Member, Tls, platform::PlatformCapability},
     rules::{
-        action::{ActionSpec, CallSuccess, ChangeScope, Failure, OnResume},
+        action::{ActionSpec, CallSuccess, ChangeScope, Failure, OnResume, Role},
         expr::{Type, Value},
         vocabulary::DATA_STATES,
     },
-    safety::Role,
 };
 
 /// The connection timeout. A port that takes longer counts as closed.

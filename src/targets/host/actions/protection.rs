@@ -17,10 +17,11 @@ use quorate_domain::{
     base::id::HostName,
     inventory::Cluster,
     rules::{
-        action::{ActionSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume},
+        action::{
+            ActionSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume, Role,
+        },
         expr::{Type, Value},
     },
-    safety::Role,
 };
 
 /// The timeout for reaching the host's agent, and for resolving names.

@@ -29,10 +29,11 @@ use quorate_domain::{
     },
     inventory::Cluster,
     rules::{
-        action::{ActionSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume},
+        action::{
+            ActionSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume, Role,
+        },
         expr::{Type, Value},
     },
-    safety::Role,
 };
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_mins(10);

@@ -2,7 +2,14 @@
 
 use async_trait::async_trait;
 
-use quorate_domain::{base::text, inventory::platform::PlatformCapability, safety::Role};
+use quorate_domain::{
+    base::text,
+    inventory::platform::PlatformCapability,
+    rules::{
+        action::{ActionSpec, ArgType, CallSuccess, ChangeScope, Failure, OnResume, Role},
+        expr::{Type, Value},
+    },
+};
 use std::path::Path;
 
 use crate::{
@@ -12,10 +19,6 @@ use crate::{
         mounts::{NEW_WAL_MB, is_read_only},
         paths::MemberRunPaths,
     },
-};
-use quorate_domain::rules::{
-    action::{ActionSpec, ArgType, CallSuccess, ChangeScope, Failure, OnResume},
-    expr::{Type, Value},
 };
 
 const MB: u64 = 1_000_000;

@@ -45,11 +45,10 @@ use quorate_domain::{
     rules::{
         action::{
             ActionSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure,
-            InterruptedCallStatus, OnResume,
+            InterruptedCallStatus, OnResume, Role,
         },
         expr::{Type, Value},
     },
-    safety::Role,
 };
 
 /// How long a process may take to appear after its start command ended.

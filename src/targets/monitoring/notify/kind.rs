@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use quorate_domain::cell::problems::{Impact, Problem};
+use quorate_domain::{cell::problems::Problem, rules::response::Impact};
 
 /// The severity of a notification, worst first.
 #[derive(

@@ -17,10 +17,9 @@ use crate::dispatch::{
 use quorate_domain::{
     host::power::PowerState,
     rules::{
-        action::{ActionSpec, ArgSpec, ArgType, CallSuccess, ChangeScope, Failure, OnResume},
+        action::{ActionSpec, ArgSpec, ArgType, CallSuccess, ChangeScope, Failure, OnResume, Role},
         expr::{Type, Value},
     },
-    safety::Role,
 };
 
 /// The timeout of `power.status`: the driver's deadline, plus time to list the nodes after a restart.

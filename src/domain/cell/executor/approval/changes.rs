@@ -10,7 +10,7 @@ use crate::{
         effect::{ActionCallRequest, CallKey, CallPhase, CallSite, Effect},
         executor::RunExecutor,
         input::ActionPhaseOutcome,
-        prediction::predict_remaining,
+        plan::prediction::predict_remaining,
     },
     etcd::probe::observation::Observation,
     rules::{

@@ -4,13 +4,15 @@ use crate::{
     base::text,
     cell::{
         Cell,
-        policy::{Decider, ModeDecision},
+        admit::policy::{Decider, ModeDecision},
     },
     etcd::{health::alarm::NOSPACE, verdict::Judgement},
     inventory::{Cluster, Mode},
-    rules::playbook::model::{DestructionLevel, collect_action_calls},
+    rules::{
+        action::Role,
+        playbook::model::{DestructionLevel, collect_action_calls},
+    },
     run::state::Run,
-    safety::Role,
 };
 
 const UNKNOWN_SPACE_MESSAGE: &str = "The free space on the members' disks is unknown, because etcd's API does not report it. Defragmenting writes a \

@@ -21,8 +21,8 @@ use crate::{
         time::Time,
     },
     cell::{
+        admit::guards::{self, GuardInputs, LossEstimateSource},
         effect::TelemetryEvent,
-        guards::{self, GuardInputs, LossEstimateSource},
     },
     etcd::{
         probe::{
@@ -34,7 +34,7 @@ use crate::{
             loss::{Loss, LossUpperBound, UnboundedReason},
         },
     },
-    incident::decision::{Decision, Reason},
+    incident::reason::{Decision, Reason},
     inventory::Mode,
     rules::{
         action::{ChangeScope, ErrorKind, Failure},
@@ -43,7 +43,7 @@ use crate::{
         playbook::{
             model::{
                 ActionCall, ApprovalSection, DestructionLevel, OnError, Step, StepKind,
-                needs_no_survivor,
+                needs_no_survivor, nested_steps,
             },
             parse::sha256_hex,
         },
@@ -51,7 +51,6 @@ use crate::{
     run::{
         event::RunEvent,
         path::Path,
-        plan::nested_steps,
         reasons::{ApprovalCause, ApprovalReason},
         state::Run,
         todo::LocatedStep,

@@ -4,9 +4,8 @@ use crate::{
     base::{id::HostName, text, time::Time},
     cell::Cell,
     host::{machines::MappingTrust, power::PowerState},
-    rules::playbook::model::collect_action_calls,
+    rules::{action::Role, playbook::model::collect_action_calls},
     run::state::Run,
-    safety::Role,
 };
 
 impl Cell {

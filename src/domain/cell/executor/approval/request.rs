@@ -3,7 +3,9 @@
 use super::{members_on_reachable_hosts, summary};
 use crate::{
     base::text,
-    cell::{Cell, commands::attestations, executor::RunExecutor, prediction::predict_remaining},
+    cell::{
+        Cell, commands::attestations, executor::RunExecutor, plan::prediction::predict_remaining,
+    },
     etcd::{health::versions, probe::observation::Observation, verdict::Judgement},
     inventory::Mode,
     rules::{

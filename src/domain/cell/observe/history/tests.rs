@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::{
-    base::{id::EtcdId, time::Time},
+    base::{attribution::Attribution, id::EtcdId, time::Time},
     cell::{
         Cell,
         commands::types::OperatorCommand,
@@ -21,7 +21,7 @@ use crate::{
     },
     journal::{
         cluster::ClusterState,
-        record::{Attribution, LossAcknowledgedRecord, Record},
+        record::{LossAcknowledgedRecord, Record},
         snapshot::Snapshot,
     },
 };

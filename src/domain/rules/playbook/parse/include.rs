@@ -226,7 +226,8 @@ fn changes_before_approval(steps: &[Step]) -> bool {
     let mut unapproved = steps.iter().take_while(|step| !matches!(step.kind, StepKind::Approve(_)));
     unapproved.any(|step| {
         matches!(&step.kind, StepKind::Action(call) if call.traits.changes.affects_cluster())
-            || crate::run::plan::nested_steps(step).is_some_and(changes_before_approval)
+            || crate::rules::playbook::model::nested_steps(step)
+                .is_some_and(changes_before_approval)
     })
 }
 

@@ -279,7 +279,8 @@ impl StepParser<'_, '_> {
             self.sink.add_help(&codes::FINAL_FORWARD, &key.span, message, help);
         }
         self.laws.chose_survivor |= spec.chooses;
-        self.laws.finds_corrupt_member |= spec.role == Some(crate::safety::Role::FindCorrupt);
+        self.laws.finds_corrupt_member |=
+            spec.role == Some(crate::rules::action::Role::FindCorrupt);
         let fences = spec.fences && !self.laws.has_gap;
         if fences && self.laws.irreversible.is_empty() && beside.undo.is_none() {
             let message =
@@ -480,7 +481,7 @@ impl StepParser<'_, '_> {
         let (key, value) = self.take_kind_key(&mut fields, &[])?;
         let spec = self.catalogue.get(key.name.as_str())?;
         self.check_destroys_declared(key, spec);
-        if spec.role.is_some_and(crate::safety::Role::controls_power) {
+        if spec.role.is_some_and(crate::rules::action::Role::controls_power) {
             let message = format!("{} cannot be used in `undo` or `finally`", spec.name);
             let help = "make it a step, so that the engine's safety checks apply";
             self.sink.add_help(&codes::BAD_ARGUMENT, &key.span, message, help);

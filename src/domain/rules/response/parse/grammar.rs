@@ -67,7 +67,7 @@ pub fn grammar() -> FileSchema {
 
 #[rustfmt::skip]
 pub(in crate::rules) fn impact_key() -> KeySchema {
-    use crate::cell::problems::Impact;
+    use crate::rules::response::Impact;
     optional_key("impact", ValueSchema::one_of_strings(&Impact::ALL.map(Impact::label)), "How much the fault matters, which sets the \
         severity of its page. Faults that quorate's probes know, such as a lost quorum, keep their own impact.").with_default(Impact::AtRisk.label())
 }

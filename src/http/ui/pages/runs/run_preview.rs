@@ -13,7 +13,7 @@ use crate::{
         widgets::{card, definition_entry, text_with_code_spans, text_with_times},
     },
 };
-use quorate_domain::{base::text::sentence, incident::decision::Reason, rules::response::Role};
+use quorate_domain::{base::text::sentence, incident::reason::Reason, rules::response::Role};
 use quorate_explain::PlanView;
 
 /// The guards that `quorate run --override` accepts, each with the effect of overriding it.

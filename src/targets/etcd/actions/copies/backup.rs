@@ -24,11 +24,10 @@ use quorate_domain::{
     rules::{
         action::{
             ActionSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume,
-            RetainedFileKind,
+            RetainedFileKind, Role,
         },
         expr::{Type, Value},
     },
-    safety::Role,
 };
 
 /// The name of [`PruneBackups`]. An agent that has this action also spares pinned backups.

@@ -38,11 +38,10 @@ use quorate_domain::{
     rules::{
         action::{
             ActionSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume,
-            RetainedFileKind,
+            RetainedFileKind, Role,
         },
         expr::{Type, Value},
     },
-    safety::Role,
 };
 
 /// The longest wait for the next chunk of the snapshot stream.

@@ -24,11 +24,10 @@ use quorate_domain::{
     inventory::Cluster,
     rules::{
         action::{
-            ActionSpec, ArgType, Call, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume,
+            ActionSpec, ArgType, Call, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume, Role,
         },
         expr::{Type, Value},
     },
-    safety::Role,
 };
 
 /// The largest database in which the newest key is used for the test read, because etcd loads every key to sort them.

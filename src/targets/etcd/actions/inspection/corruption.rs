@@ -23,10 +23,9 @@ use quorate_domain::{
     },
     inventory::Cluster,
     rules::{
-        action::{ActionSpec, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume},
+        action::{ActionSpec, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume, Role},
         expr::{Type, Value},
     },
-    safety::Role,
 };
 
 /// The `etcd.find_corrupt` action.

@@ -26,10 +26,9 @@ use quorate_domain::{
     },
     inventory::Cluster,
     rules::{
-        action::{ActionSpec, ArgType, CallSuccess, ChangeScope, Failure, OnResume},
+        action::{ActionSpec, ArgType, CallSuccess, ChangeScope, Failure, OnResume, Role},
         expr::{Type, Value},
     },
-    safety::Role,
 };
 
 /// The `etcd.compare_hashes` action.

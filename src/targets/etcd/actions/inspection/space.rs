@@ -14,10 +14,9 @@ use crate::{
 use quorate_domain::{
     inventory::Cluster,
     rules::{
-        action::{ActionSpec, CallSuccess, ChangeScope, Failure, OnResume},
+        action::{ActionSpec, CallSuccess, ChangeScope, Failure, OnResume, Role},
         expr::{Type, Value},
     },
-    safety::Role,
 };
 
 /// The `etcd.space` action.

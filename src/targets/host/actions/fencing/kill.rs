@@ -3,7 +3,13 @@
 //! SIGKILL can lose a recently acknowledged entry. It is used only on a member that the repair does not need, and never
 //! on one that is still making progress.
 
-use quorate_domain::{inventory::platform::PlatformCapability, safety::Role};
+use quorate_domain::{
+    inventory::platform::PlatformCapability,
+    rules::{
+        action::{ActionSpec, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume, Role},
+        expr::{Type, Value},
+    },
+};
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -19,10 +25,6 @@ use crate::{
         },
         storage::files::run_blocking,
     },
-};
-use quorate_domain::rules::{
-    action::{ActionSpec, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume},
-    expr::{Type, Value},
 };
 
 /// How long to wait for a killed process to exit. It exits at once unless it is blocked on disk I/O.

@@ -25,10 +25,9 @@ use quorate_domain::{
     etcd::probe::evidence::DataState,
     inventory::platform::PlatformCapability,
     rules::{
-        action::{ActionSpec, ArgSpec, ArgType, CallSuccess, ChangeScope, Failure, OnResume},
+        action::{ActionSpec, ArgSpec, ArgType, CallSuccess, ChangeScope, Failure, OnResume, Role},
         expr::{Type, Value},
     },
-    safety::Role,
 };
 
 pub(crate) use crate::host::service::is_masked_or_blocked;

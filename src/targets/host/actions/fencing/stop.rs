@@ -27,11 +27,10 @@ use quorate_domain::{
     rules::{
         action::{
             ActionSpec, CallSuccess, ChangeScope, ErrorKind, Failure, InterruptedCallStatus,
-            OnResume,
+            OnResume, Role,
         },
         expr::{Type, Value},
     },
-    safety::Role,
 };
 
 /// How long a process may take to exit after its stop command has finished.

@@ -40,7 +40,7 @@ impl Action for Cordon {
         .with_args(vec![node_arg(), uid_arg()])
         .with_output(Type::record([("uid", Type::Str)]))
         .undone_by("kubernetes.uncordon")
-        .with_role(quorate_domain::safety::Role::Cordon)
+        .with_role(quorate_domain::rules::action::Role::Cordon)
         .disrupts_node()
         .needs_permissions(REQUIRED_PERMISSIONS)
     }

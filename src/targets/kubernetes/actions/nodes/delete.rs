@@ -4,7 +4,13 @@
 //! API, even those that still run. A new object with the same name is never deleted.
 
 use async_trait::async_trait;
-use quorate_domain::safety::Role;
+use quorate_domain::rules::{
+    action::{
+        ActionSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure, InterruptedCallStatus,
+        OnResume, RequiredRbacRule, Role,
+    },
+    expr::{Type, Value},
+};
 use serde_json::Value as Json;
 
 use super::subject::{
@@ -21,13 +27,6 @@ use crate::{
             KubeObjectClient, KubeRequestError, get_from_any_server, get_from_management_cluster,
         },
     },
-};
-use quorate_domain::rules::{
-    action::{
-        ActionSpec, ArgType, CallSuccess, ChangeScope, ErrorKind, Failure, InterruptedCallStatus,
-        OnResume, RequiredRbacRule,
-    },
-    expr::{Type, Value},
 };
 
 const DELETABLE_KINDS: &[&str] = &["node", "machine"];

@@ -26,10 +26,10 @@ use quorate_domain::{
     rules::{
         action::{
             ActionSpec, CallSuccess, ChangeScope, ErrorKind, Failure, OnResume, RequiredRbacRule,
+            Role,
         },
         expr::Value,
     },
-    safety::Role,
 };
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_mins(10);

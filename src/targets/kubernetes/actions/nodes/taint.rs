@@ -22,11 +22,10 @@ use quorate_domain::{
     rules::{
         action::{
             ActionSpec, ArgSpec, ArgType, Call, CallSuccess, ChangeScope, ErrorKind, Failure,
-            OnResume, RequiredRbacRule,
+            OnResume, RequiredRbacRule, Role,
         },
         expr::{Type, Value},
     },
-    safety::Role,
 };
 
 /// The annotation that records which run added each taint, as the JSON `{"KEY:EFFECT": "RUN"}`.

@@ -21,10 +21,9 @@ use crate::{
 use quorate_domain::{
     inventory::Member,
     rules::{
-        action::{ArgType, CallSuccess, ChangeScope, Failure},
+        action::{ArgType, CallSuccess, ChangeScope, Failure, Role},
         expr::{Type, Value},
     },
-    safety::Role,
 };
 
 pub(super) fn pod_actions() -> Vec<StatefulSetAction> {

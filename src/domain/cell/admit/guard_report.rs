@@ -1,0 +1,128 @@
+//! Reports the result of each guard separately. A decision names only the first guard that blocks.
+//!
+//! To avoid a second implementation, each guard is evaluated by [`decide`] with facts in which all others pass.
+
+use super::{
+    decision::{Facts, GraceFacts, decide, no_guards},
+    guard::Guard,
+};
+use crate::{
+    base::time::Time,
+    incident::{
+        backoff::Ledger,
+        reason::{Decision, Reason},
+    },
+    rules::response::Guards,
+};
+
+/// The result of one guard.
+#[derive(Clone, Debug, PartialEq)]
+pub struct GuardResult {
+    /// The guard's reason code.
+    pub reason: Reason,
+    /// The condition for the guard to pass.
+    pub about: &'static str,
+    /// The decision if the guard blocks, or `None` if it passes.
+    pub holds: Option<Decision>,
+}
+
+impl GuardResult {
+    /// The result of a playbook's guard.
+    pub fn from_playbook_guard(guard: &Guard, now: Time) -> Self {
+        let (reason, about) = guard.reason_and_condition();
+        Self { reason, about, holds: guard.blocking_decision(now) }
+    }
+
+    fn from_facts(facts: &Facts<'_>, reason: Reason, about: &'static str) -> Self {
+        Self { reason, about, holds: Some(decide(facts)).filter(|said| said.reason.is_some()) }
+    }
+}
+
+/// Facts in which only `ledger` and `guards` can block.
+pub(in crate::cell) fn neutral_facts<'a>(
+    now: Time,
+    ledger: &'a Ledger,
+    guards: &'a Guards,
+) -> Facts<'a> {
+    let (verdict, holds) = (String::new(), Some(true));
+    Facts {
+        now,
+        ever_healthy: None,
+        blind: None,
+        paused: None,
+        maintenance: None,
+        silenced: false,
+        inhibited: None,
+        grace: GraceFacts {
+            complete: true,
+            holds,
+            until: now,
+            is_first: false,
+            verdict,
+            missing: None,
+        },
+        has_rung: true,
+        rung_from: now,
+        conflict: None,
+        ledger,
+        guards,
+        declared: Vec::new(),
+        observes: None,
+    }
+}
+
+/// The results of the guards that need no incident, in evaluation order.
+pub fn results(facts: &Facts<'_>) -> Vec<GuardResult> {
+    let (ledger, guards) = (Ledger::default(), no_guards());
+    let clear = || neutral_facts(facts.now, &ledger, &guards);
+    let Facts { ever_healthy, blind, paused, maintenance, grace, conflict, observes, .. } =
+        facts.clone();
+    let each = [
+        (Facts { ever_healthy, ..clear() }, Reason::Forming, "the cluster has been seen healthy"),
+        (Facts { blind, ..clear() }, Reason::Blind, "quorate is not network-isolated"),
+        (Facts { paused, ..clear() }, Reason::Paused, "the cluster is not paused"),
+        (Facts { maintenance, ..clear() }, Reason::Maintenance, "no maintenance window is open"),
+        (Facts { grace, ..clear() }, Reason::NotConfirmed, "the verdict justifies this repair"),
+        (Facts { conflict, ..clear() }, Reason::Conflict, "no other run is in the way"),
+    ];
+    let each =
+        each.iter().map(|(facts, reason, about)| GuardResult::from_facts(facts, *reason, about));
+    let declared =
+        facts.declared.iter().map(|guard| GuardResult::from_playbook_guard(guard, facts.now));
+    let mode = GuardResult::from_facts(
+        &Facts { observes, ..clear() },
+        Reason::Observe,
+        "the mode is not `observe`",
+    );
+    each.chain(timing_results(facts.ledger, facts.guards, facts.now))
+        .chain(declared)
+        .chain([mode])
+        .collect()
+}
+
+/// The results of the guards that limit when a response may try again.
+pub fn timing_results(ledger: &Ledger, guards: &Guards, now: Time) -> Vec<GuardResult> {
+    let ask = |reason, about, guards: Guards| {
+        let mut ledger = ledger.clone();
+        if reason != Reason::Approval {
+            ledger.denials = 0;
+        }
+        if reason != Reason::Backoff {
+            ledger.failures = 0;
+        }
+        GuardResult::from_facts(&neutral_facts(now, &ledger, &guards), reason, about)
+    };
+    let Guards { cooldown, tolerance, attempts, .. } = *guards;
+    let backoff = || Guards { backoff: guards.backoff, ..no_guards() };
+    vec![
+        ask(Reason::Cooldown, "no cooldown is in effect", Guards { cooldown, ..no_guards() }),
+        ask(
+            Reason::Tolerance,
+            "the failure has lasted longer than the tolerance",
+            Guards { tolerance, ..no_guards() },
+        ),
+        ask(Reason::Approval, "no approval request was recently denied or expired", backoff()),
+        ask(Reason::Backoff, "no backoff is in effect", backoff()),
+        ask(Reason::Attempts, "attempts are left", Guards { attempts, ..no_guards() }),
+    ]
+}

@@ -1,0 +1,231 @@
+//! Chooses the rung of an incident's ladder, and the attempt history that limits it.
+//!
+//! A pass goes down the ladder once, and counts as one attempt. A rung with `retry` is outside that order: it is chosen
+//! whenever it applies and is due, and has its own attempt history.
+
+use std::time::Duration;
+
+use crate::{
+    base::{id::PlaybookName, text, time::Time},
+    cell::{Cell, admit::policy::ModeDecision, respond::fault::domain_of},
+    incident::{
+        Incident,
+        backoff::{Attempt, Ledger, Subject},
+        reason::{Decision, DecisionAction, Reason},
+    },
+    inventory::Mode,
+    rules::{
+        action::ErrorKind,
+        bindings::Bindings,
+        response::{RepairComponent, Response, Rung},
+    },
+    run::{event::Outcome, state::Run},
+};
+
+/// A member that stops this soon after a failed start was stopped by that failure, and is no new fault.
+const START_AFTERMATH: Duration = Duration::from_secs(20);
+
+/// A rung, and its index in the ladder.
+pub(in crate::cell) type IndexedRung<'r> = (usize, &'r Rung);
+
+/// What became of a rung with `retry` in one incident.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Progress {
+    /// It has not been tried, or nothing speaks against it.
+    Open,
+    /// Its approval request expired.
+    Unanswered,
+    /// It has failed.
+    Failed,
+    /// An operator has denied it in this pass.
+    Denied,
+}
+
+/// The choice among the rungs of one incident.
+pub(in crate::cell) struct Ladder<'a, 'r> {
+    pub(super) cell: &'a Cell,
+    pub(super) incident: &'a Incident,
+    pub(super) response: &'r Response,
+    pub(super) bindings: &'a Bindings,
+    /// The mode that the configuration gives a rung.
+    pub(super) mode_of: &'a dyn Fn(&Rung) -> ModeDecision,
+    /// Whether the guards would let a rung run now if no other run were open.
+    pub(super) can_run: &'a dyn Fn(&Rung) -> bool,
+}
+
+impl<'r> Ladder<'_, 'r> {
+    /// The rung that the incident's decision is about.
+    pub(super) fn choose(&self) -> Option<IndexedRung<'r>> {
+        let next = self.next_in_order(self.incident.rung);
+        let end = next.map_or(self.response.ladder.len(), |(index, _)| index);
+        let mut skipped = self.response.ladder.iter().enumerate().take(end).filter(|(_, rung)| {
+            let is_open = self.incident.open_runs().any(|(_, name)| *name == rung.playbook);
+            rung.is_retried && !is_open && self.applies(rung)
+        });
+        let is_due = |one: &IndexedRung<'_>| {
+            let progress = self.progress(*one);
+            let has_turn = if self.incident.is_repairing() {
+                progress == Progress::Open || self.is_unattended(one.1)
+            } else {
+                !self.yields(one.1, progress, next)
+            };
+            progress != Progress::Denied && has_turn && (self.can_run)(one.1)
+        };
+        let due = skipped.clone().find(is_due);
+        due.or(next).or_else(|| skipped.find(|(index, _)| *index >= self.incident.rung))
+    }
+
+    /// Whether the ladder would choose this rung again if its open request expired now.
+    pub(super) fn still_offers(&self, (index, rung): IndexedRung<'_>) -> bool {
+        let progress = if rung.is_retried && self.has_failed(rung) {
+            Progress::Failed
+        } else {
+            Progress::Unanswered
+        };
+        self.applies(rung) && !self.yields(rung, progress, self.next_in_order(index + 1))
+    }
+
+    /// Whether a rung's condition holds. One whose playbook the policy turns off is passed over.
+    fn applies(&self, rung: &Rung) -> bool {
+        let cluster = self.cell.inventory();
+        rung.applies(self.bindings)
+            && !self.incident.has_used_up(rung)
+            && (cluster.policy.is_empty() || !(self.mode_of)(rung).is_turned_off_by_name(cluster))
+    }
+
+    /// The first rung from `start` that applies. One that is only waiting for its retry does not hold up later ones.
+    fn next_in_order(&self, start: usize) -> Option<IndexedRung<'r>> {
+        self.response.ladder.iter().enumerate().skip(start).find(|&(index, rung)| {
+            !rung.is_diagnostic
+                && self.applies(rung)
+                && !(rung.is_retried && self.progress((index, rung)) == Progress::Failed)
+        })
+    }
+
+    /// Whether `next` goes first. An unanswered offer yields to a repair that needs no answer. An operator is not asked
+    /// again for a repair that has failed while another one is possible.
+    fn yields(&self, rung: &Rung, progress: Progress, next: Option<IndexedRung<'_>>) -> bool {
+        next.is_some_and(|(_, next)| {
+            let is_preferred = match progress {
+                Progress::Open => false,
+                Progress::Unanswered => rung.is_optional && self.is_unattended(next),
+                Progress::Failed | Progress::Denied => {
+                    !self.is_unattended(rung) || self.is_awaiting(rung)
+                }
+            };
+            is_preferred && (self.can_run)(next)
+        })
+    }
+
+    fn is_unattended(&self, rung: &Rung) -> bool {
+        (self.mode_of)(rung).mode == Mode::Auto
+            && self.last_run(rung).is_none_or(|run| run.approval_failure().is_none())
+    }
+
+    fn is_awaiting(&self, rung: &Rung) -> bool {
+        self.last_run(rung).is_some_and(Run::is_awaiting_approval)
+    }
+
+    fn last_run(&self, rung: &Rung) -> Option<&Run> {
+        let (id, ..) = self.incident.runs.iter().rfind(|(_, name, _)| *name == rung.playbook)?;
+        self.cell.state.runs.get(id)
+    }
+
+    /// Whether the last run of the rung that came to a result has failed.
+    fn has_failed(&self, rung: &Rung) -> bool {
+        let mut tries =
+            self.incident.runs.iter().rev().filter(|(_, name, _)| *name == rung.playbook);
+        let last = tries.find(|(.., outcome)| outcome.is_some_and(|it| it != Outcome::Cancelled));
+        last.is_some_and(|(id, _, outcome)| {
+            let was_busy = |run| was_node_busy(self.response, run);
+            *outcome != Some(Outcome::Succeeded)
+                && !self.cell.state.runs.get(id).is_some_and(was_busy)
+        })
+    }
+
+    fn progress(&self, (index, rung): IndexedRung<'_>) -> Progress {
+        let refused = self.last_run(rung).filter(|run| run.approval_failure().is_some());
+        let is_unanswered = refused.is_some_and(|run| is_unanswered(self.response, run));
+        if refused.is_some() && !is_unanswered && index < self.incident.rung {
+            Progress::Denied
+        } else if self.has_failed(rung) {
+            Progress::Failed
+        } else if is_unanswered {
+            Progress::Unanswered
+        } else {
+            Progress::Open
+        }
+    }
+}
+
+/// Whether a run's request expired, and its response does not count that as a refusal.
+pub(in crate::cell) fn is_unanswered(response: &Response, run: &Run) -> bool {
+    response.approval.is_renewed && run.denied.is_none() && run.approval_failure().is_some()
+}
+
+/// Whether a node's repair failed because something else was working on the node. Its rung has then not really been
+/// tried, so the ladder does not move on to a harsher one.
+pub(in crate::cell) fn was_node_busy(response: &Response, run: &Run) -> bool {
+    response.about == RepairComponent::Node
+        && run.first_failure().is_some_and(|failure| failure.kind == ErrorKind::Conflict)
+}
+
+impl Cell {
+    /// The run whose `escalate` step holds an incident, until an operator retries it.
+    pub fn escalating_run(&self, incident: &Incident) -> Option<&Run> {
+        let (id, ..) = incident.runs.last().filter(|(.., outcome)| outcome.is_some())?;
+        self.state.runs.get(id).filter(|run| run.escalation().is_some() && !incident.is_retry_due)
+    }
+
+    /// The attempt history that decides the cooldown, the backoff and the attempt limit of one playbook.
+    ///
+    /// For a rung with `retry`, only the failures of the present outage cause a backoff, and none counts towards the
+    /// limit. If it repairs the quorum, nor does a success hold it back once the fault has been confirmed again.
+    pub fn attempts_for(
+        &self,
+        (response, subject): (&Response, &Subject),
+        playbook: Option<&PlaybookName>,
+        now: Time,
+    ) -> Ledger {
+        let Some(all) = self.state.ledgers.get(subject) else { return Ledger::default() };
+        let incident = self.state.open_incident_for(subject);
+        // A snooze replaces the wait after a denial.
+        let snooze_end = incident.and_then(|one| one.snooze.as_ref()).map(|snooze| snooze.until);
+        let counts = |attempt: &Attempt| !attempt.denied || Some(attempt.at) > snooze_end;
+        let Some(playbook) = playbook.filter(|name| response.retries(name)) else {
+            return all.filtered(|attempt| counts(attempt) && !response.retries(&attempt.playbook));
+        };
+        let confirmed_at = incident.and_then(|one| one.confirmed_at);
+        let successes_from = self.repairs_quorum(response).then(|| confirmed_at.unwrap_or(now));
+        let mut own = all.filtered(|attempt| {
+            let from = if attempt.is_failure() { all.unhealthy_since } else { successes_from };
+            attempt.playbook == *playbook && Some(attempt.at) >= from && counts(attempt)
+        });
+        let aftermath_end = own.last_failure().map(|at| at.after(START_AFTERMATH));
+        if domain_of(response.about).latest_failure(self) > aftermath_end {
+            own.failures = own.failures.min(1);
+        }
+        if own.backoff_until(&response.guards.backoff).is_none_or(|until| until <= now) {
+            own.recent.retain(|attempt| !attempt.is_failure());
+        }
+        own
+    }
+}
+
+/// Turns the backoff of a rung that has failed as often as `guards.attempts` allows into an escalation.
+pub(super) fn escalate_repeated_failures(
+    decision: Decision,
+    (response, rung): (&Response, &Rung),
+    attempts: &Ledger,
+) -> Decision {
+    let is_repeated = rung.is_retried && attempts.failures >= response.guards.attempts.max;
+    if !is_repeated || decision.reason != Some(Reason::Backoff) {
+        return decision;
+    }
+    let text = format!(
+        "{} has failed at least {}, so an operator must investigate. quorate keeps retrying it with backoff.",
+        rung.playbook,
+        text::count(response.guards.attempts.max, "time")
+    );
+    Decision { action: DecisionAction::Escalate, reason: Some(Reason::Attempts), text }
+}

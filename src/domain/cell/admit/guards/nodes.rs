@@ -1,0 +1,279 @@
+//! Guards for node repairs: other controllers at work, and limits on unavailable nodes.
+//!
+//! An unknown reading also holds back the repair. A manual or retried run shows the limits in its approval request, and
+//! the approver decides.
+
+use std::sync::Arc;
+
+use crate::{
+    api_server::verdict::Judgement as Servers,
+    base::{
+        id::{HostName, MemberName},
+        text,
+    },
+    cell::{Cell, NodesObservation, admit::guard::Guard},
+    host::voters::Place,
+    incident::{Incident, reason::Reason},
+    journal::disruptions::Disruptions,
+    node::verdict::{Judgement, NodeState, NodeVerdict},
+    rules::response::{MaxUnhealthy, NodeLimit, RepairComponent},
+};
+
+/// The guards for repairing one node. If `by_person` is true, omits the guards that are left to the operator who
+/// approves the run.
+pub(in crate::cell) fn node_repair_guards(
+    cell: &Cell,
+    name: &str,
+    most: MaxUnhealthy,
+    by_person: bool,
+) -> Vec<Guard> {
+    let node = cell.node(name);
+    let mut guards =
+        vec![etcd_health_guard(cell), Guard::LeftAlone(node.map_or(Ok(()), check_not_excluded))];
+    if !by_person {
+        let is_attended =
+            |node: &&NodeState| !node.problems.is_empty() && node.is_claimed_by_others();
+        let attended = "The node is cordoned, or another controller is working on it.";
+        guards.extend(node.filter(is_attended).map(|_| Guard::LeftAlone(Err(attended.into()))));
+        let seen = cell.last_nodes_observation();
+        guards.push(Guard::Unhealthy(check_unhealthy_limits(
+            seen,
+            node,
+            most,
+            &cell.state.disruptions,
+        )));
+        let (servers, going) =
+            (seen.map(|seen| &seen.servers).zip(node), departing_hosts(seen, node));
+        let alone =
+            servers.map_or(Ok(()), |(all, node)| check_other_server_ready(all, node, &going));
+        guards.push(Guard::ControlPlane(alone));
+        guards.push(Guard::Voter(
+            node.map_or(Ok(()), |node| check_quorum_without_node(cell, node, &going)),
+        ));
+    }
+    guards
+}
+
+impl Cell {
+    /// Whether an incident needs an operator because too many nodes are unhealthy.
+    pub fn is_held_by_unhealthy_limit(&self, incident: &Incident) -> bool {
+        let (subject, reason) =
+            (&incident.subject, incident.standing.as_ref().and_then(|it| it.reason.as_deref()));
+        let response =
+            self.response(subject.response.as_str()).filter(|it| it.about == RepairComponent::Node);
+        reason == Some(Reason::Budget.label())
+            && response.zip(subject.node()).is_some_and(|(response, node)| {
+                let most = response.guards.max_unhealthy_nodes;
+                check_unhealthy_limits(
+                    self.last_nodes_observation(),
+                    self.node(node),
+                    most,
+                    &self.state.disruptions,
+                )
+                .is_err()
+            })
+    }
+}
+
+/// Blocks Kubernetes repairs while etcd may have no quorum or refuses writes, even before an alert says so.
+pub(in crate::cell) fn etcd_health_guard(cell: &Cell) -> Guard {
+    let look = cell.last_observation().filter(|look| look.judgement.is_quorum_absent_or_unknown());
+    Guard::Etcd(look.map_or(cell.write_refusal_reason().map_or(Ok(()), Err), |look| {
+        let judgement = &look.judgement;
+        Err(format!(
+            "etcd must recover first. Its verdict is {}: {}.",
+            judgement.quorum, judgement.reason
+        ))
+    }))
+}
+
+fn check_not_excluded(node: &NodeState) -> Result<(), String> {
+    match node.verdict {
+        NodeVerdict::Excluded => Err(format!("The node is excluded from repairs: {}.", node.why)),
+        NodeVerdict::Ready
+        | NodeVerdict::NotReady
+        | NodeVerdict::Unreachable
+        | NodeVerdict::Unknown => Ok(()),
+    }
+}
+
+/// Checks the `max_unhealthy_nodes` limits. A node whose state is unknown counts as unhealthy, and so does one that
+/// quorate has taken out of service.
+fn check_unhealthy_limits(
+    seen: Option<&NodesObservation>,
+    node: Option<&NodeState>,
+    most: MaxUnhealthy,
+    disruptions: &Disruptions,
+) -> Result<(), String> {
+    let Some(seen) = seen else { return Err("The nodes have not been probed yet.".into()) };
+    if !seen.servers.is_answering() {
+        return Err(format!(
+            "No node is repaired while the API server is unavailable, because the result could not be checked: {}.",
+            seen.servers.reason
+        ));
+    }
+    let Some(nodes) = &seen.nodes else { return Err("The nodes have not been read yet.".into()) };
+    check_group_unhealthy_limit((nodes, disruptions), "the cluster", most.cluster, |_| true)?;
+    match node.and_then(|node| node.node.zone.as_ref()) {
+        Some(zone) => check_group_unhealthy_limit(
+            (nodes, disruptions),
+            &format!("zone {zone}"),
+            most.zone,
+            |other| other.node.zone.as_ref() == Some(zone),
+        ),
+        None => Ok(()),
+    }
+}
+
+fn check_group_unhealthy_limit(
+    (nodes, disruptions): (&Judgement, &Disruptions),
+    place: &str,
+    most: Option<NodeLimit>,
+    is_there: impl Fn(&NodeState) -> bool,
+) -> Result<(), String> {
+    let Some(most) = most else { return Ok(()) };
+    let (mut all, mut ill, mut unknown) = (0, 0, 0);
+    for (name, node) in nodes.nodes.iter().filter(|(_, node)| is_there(node)) {
+        let is_disrupted = disruptions.nodes.contains_key(name);
+        if is_disrupted || node.verdict != NodeVerdict::Excluded {
+            all += 1;
+            ill += usize::from(is_disrupted || node.verdict != NodeVerdict::Ready);
+            unknown += usize::from(!is_disrupted && node.verdict == NodeVerdict::Unknown);
+        }
+    }
+    let most = most.limit_for_total(all);
+    if ill <= most {
+        return Ok(());
+    }
+    let together =
+        nodes.together.as_ref().map_or(String::new(), |why| format!(" {}", text::sentence(why)));
+    let ill = ill - unknown;
+    let unknown = if unknown > 0 { format!(" and {unknown} are unknown") } else { String::new() };
+    Err(format!(
+        "{ill} of {all} nodes in {place} are unhealthy{unknown}, more than the {most} that `max_unhealthy_nodes` allows. Look \
+         for a shared cause first, such as the network plugin, a load balancer or a rollout.{together}"
+    ))
+}
+
+/// The hosts that may be about to go away. Their etcd members and API servers must not count as redundancy for the
+/// repair of another node.
+///
+/// These are the hosts of nodes that are cordoned, under maintenance or being deleted, even if healthy. A control plane
+/// host without a node is included too, since a node can be deleted before its machine. That applies only if `own`, the
+/// node under repair, runs an API server, which shows that control plane hosts register as nodes.
+fn departing_hosts<'s>(
+    seen: Option<&'s NodesObservation>,
+    own: Option<&NodeState>,
+) -> Vec<&'s HostName> {
+    let Some(seen) = seen else { return Vec::new() };
+    let nodes = seen.nodes.iter().flat_map(|all| all.nodes.values());
+    let taken = nodes
+        .clone()
+        .filter(|node| node.is_handled_externally())
+        .filter_map(|node| node.host.as_ref());
+    let are_nodes = own.is_some_and(|own| has_api_server(&seen.servers, own));
+    let has_node = |host: &HostName| nodes.clone().any(|node| node.host.as_ref() == Some(host));
+    let planes = seen.servers.servers.iter().filter_map(|server| server.host.as_ref());
+    taken.chain(planes.filter(|host| are_nodes && !has_node(host))).collect()
+}
+
+/// Whether the inventory has an API server on a node's host. The control plane label is not enough, because only some
+/// installers set it.
+fn has_api_server(servers: &Servers, node: &NodeState) -> bool {
+    node.host.is_some() && servers.servers.iter().any(|server| server.host == node.host)
+}
+
+/// Checks that another API server stays ready without this node.
+fn check_other_server_ready(
+    servers: &Servers,
+    node: &NodeState,
+    going: &[&HostName],
+) -> Result<(), String> {
+    if !node.node.control_plane && !has_api_server(servers, node) {
+        return Ok(());
+    }
+    let is_own = |host: &HostName| node.host.as_ref() == Some(host);
+    let known =
+        || servers.servers.iter().filter_map(|server| Some((server.host.as_ref()?, server)));
+    let others = known().filter(|(host, _)| !is_own(host));
+    let mut staying = others.clone().filter(|(host, _)| !going.contains(host));
+    if staying.any(|(_, server)| server.standing.is_ready() == Some(true)) {
+        return Ok(());
+    }
+    let why = |host| {
+        if going.contains(&host) {
+            ", and its node is under maintenance, deleted, or not matched to that host"
+        } else {
+            ""
+        }
+    };
+    let others: Vec<String> =
+        others.map(|(host, server)| format!("{host}: {}{}", server.why, why(host))).collect();
+    Err(if others.is_empty() {
+        "This is a control plane node, and quorate knows of no other. Set `control_plane: true` on the other control \
+         plane hosts in the inventory. If this is the only one, start the repair with `quorate run`."
+            .into()
+    } else {
+        format!(
+            "This is a control plane node, and no other API server is ready ({}). Bring another one back first.",
+            others.join("; ")
+        )
+    })
+}
+
+/// Checks that etcd keeps its quorum without the voters on the node's machine.
+fn check_quorum_without_node(
+    cell: &Cell,
+    node: &NodeState,
+    going: &[&HostName],
+) -> Result<(), String> {
+    let (machines, place) = (cell.machines(), Place::of_node(node));
+    if node.host.is_none() && node.node.control_plane && !cell.inventory().etcd.members.is_empty() {
+        return Err("This control plane node may run an etcd voter, but its host is unknown. Set that host's `address` \
+            in the inventory."
+            .into());
+    }
+    let judgement = cell.last_observation().map(|look| &look.judgement);
+    let Some(judgement) = judgement.filter(|it| !it.voters.is_empty()) else {
+        if !machines.runs_etcd(place) {
+            return Ok(());
+        }
+        return Err("The node runs etcd, and quorate has not read the list of voters. Run `quorate doctor` to see why, or \
+            add an `etcd` section to the cluster's entry."
+            .into());
+    };
+    let here = machines.voters_at(place, judgement);
+    let lives = |name: &MemberName| judgement.members.get(name).and_then(|member| member.alive);
+    let needed: Vec<_> = here.names.iter().filter(|name| lives(name) != Some(false)).collect();
+    if needed.is_empty() {
+        return Ok(());
+    }
+    let nodes = machines.nodes.into_iter().flat_map(|all| all.nodes.values());
+    let taken = nodes
+        .filter(|other| other.is_handled_externally() && !Arc::ptr_eq(&other.node, &node.node));
+    let going = going.iter().filter(|host| Some(**host) != node.host.as_ref());
+    let departing =
+        taken.map(Place::of_node).chain(going.map(|host| machines.place_of(host.as_str())));
+    let leaving: Vec<_> =
+        departing.flat_map(|it| machines.voters_at(it, judgement).names).collect();
+    // A departing node may be assumed to run the same voter as this one, and then runs another.
+    let is_counted_twice = here.is_assumed && here.names.iter().any(|it| leaving.contains(it));
+    let stays = |name: &MemberName| !here.names.contains(&name) && !leaving.contains(&name);
+    let live = judgement.voters.iter().filter(|it| lives(it) == Some(true) && stays(it)).count();
+    let (live, all) = (live.saturating_sub(is_counted_twice.into()), judgement.voters.len());
+    if live > all / 2 {
+        return Ok(());
+    }
+    let runs = match (&node.host, here.is_assumed) {
+        (_, true) => "The node may run a voter".to_owned(),
+        (Some(host), false) => format!("The node's host {host} runs {}", text::list(needed)),
+        (None, false) => format!("The node runs {}", text::list(needed)),
+    };
+    Err(format!(
+        "{runs}, which etcd needs for quorum. Only {live} of {all} voters would stay alive on other hosts (excluding \
+         nodes that are cordoned, under maintenance or deleted). Bring another voter back first."
+    ))
+}
+
+#[cfg(test)]
+mod tests;

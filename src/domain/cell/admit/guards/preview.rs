@@ -1,0 +1,113 @@
+//! Plans a manual run and evaluates its guards. `quorate run`, `quorate plan` and the advice share this.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use super::{GuardInputs, judge_manual_run, playbook_guards};
+use crate::{
+    base::time::Time,
+    cell::{
+        Cell,
+        admit::{
+            decision::{Facts, decide},
+            guard_report::{self, GuardResult},
+        },
+        commands::types::OperatorCommandError,
+    },
+    incident::reason::{Decision, Reason},
+    rules::{expr::Value, playbook::model::Playbook},
+    run::plan::{Plan, RequestedRunSettings},
+};
+
+/// The guards that an operator may override. They are about timing, and never about safety.
+pub const OVERRIDABLE_GUARDS: [Reason; 7] = [
+    Reason::Paused,
+    Reason::Maintenance,
+    Reason::Cooldown,
+    Reason::Tolerance,
+    Reason::Approval,
+    Reason::Backoff,
+    Reason::Attempts,
+];
+
+/// A manual run that has not started.
+#[derive(Clone, Debug)]
+pub struct ManualPlan<'c> {
+    cell: &'c Cell,
+    now: Time,
+    /// Its playbook.
+    pub playbook: Arc<Playbook>,
+    /// Its plan.
+    pub plan: Plan,
+}
+
+impl Cell {
+    /// Plans a manual run with the parameters that an operator has given.
+    pub fn plan_manual_run(
+        &self,
+        playbook: &str,
+        params: BTreeMap<String, Value>,
+        now: Time,
+    ) -> Result<ManualPlan<'_>, OperatorCommandError> {
+        let found = self.setup.rules.playbooks.get(playbook).cloned();
+        let playbook =
+            found.ok_or_else(|| OperatorCommandError::NotFound(format!("playbook {playbook}")))?;
+        let plan = self.plan(&playbook, self.setup.rules.manual_params(&playbook.name, params));
+        let mut plan = plan.map_err(|wrong| OperatorCommandError::Invalid(wrong.join("; ")))?;
+        plan.ordered = Some(RequestedRunSettings::default()); // An ordered run can pre-empt a request.
+        plan.scope = self.run_scope(&plan, &self.manual_plan_subject(&plan, now), now);
+        Ok(ManualPlan { cell: self, now, playbook, plan })
+    }
+}
+
+impl ManualPlan<'_> {
+    fn judge<T>(&self, passed_over: &[Reason], judge: impl FnOnce(&Facts<'_>) -> T) -> T {
+        let aim = self.cell.manual_plan_subject(&self.plan, self.now);
+        judge_manual_run(
+            self.cell,
+            (&self.playbook, &self.plan, &aim),
+            passed_over,
+            self.now,
+            judge,
+        )
+    }
+
+    /// The decision that its start gets with these overrides.
+    pub fn decide(&self, overrides: &[Reason]) -> Decision {
+        self.judge(overrides, decide)
+    }
+
+    /// The overrides with which it starts, or else the decision of a guard that cannot be overridden.
+    pub fn needed_overrides(&self) -> Result<Vec<Reason>, Decision> {
+        let mut overrides = Vec::new();
+        // Each round adds one of the overridable guards, or returns.
+        loop {
+            // `quorate run` has the etcd tools checked first. Without an incident, no probe has done that yet.
+            let decision = self.decide(&[overrides.as_slice(), &[Reason::Capability]].concat());
+            match decision.reason {
+                None => return Ok(overrides),
+                Some(reason)
+                    if OVERRIDABLE_GUARDS.contains(&reason) && !overrides.contains(&reason) =>
+                {
+                    overrides.push(reason);
+                }
+                Some(_) => return Err(decision),
+            }
+        }
+    }
+
+    /// The result of each guard that its start must pass, and of those that are left to its approver.
+    pub fn guard_results(&self) -> (Vec<GuardResult>, Vec<GuardResult>) {
+        let Self { cell, plan, now, .. } = self;
+        self.judge(&[], |facts| {
+            let at_dispatch =
+                GuardInputs::at_dispatch(plan.destroys, plan.destroyed.clone(), &plan.steps);
+            let mut unattended =
+                cell.manual_plan_subject(plan, *now).fault_domain_guards(cell, false);
+            let inputs = GuardInputs { by_person: false, ..at_dispatch };
+            unattended.extend(playbook_guards(cell, &inputs, cell.last_observation()));
+            let weighed = unattended.iter().filter(|guard| !facts.declared.contains(guard));
+            let weighed = weighed.map(|guard| GuardResult::from_playbook_guard(guard, *now));
+            (guard_report::results(facts), weighed.collect())
+        })
+    }
+}

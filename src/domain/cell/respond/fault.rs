@@ -1,0 +1,437 @@
+//! The fault domains: etcd, API servers, nodes and the network, behind one trait.
+//!
+//! A response's `about` selects its domain. A new domain needs a module in `domain` with its evidence and verdict, and
+//! an implementation here.
+
+use std::fmt::Debug;
+
+use super::{
+    own_alerts::CustomAlertDomain,
+    variables::{add_etcd_variables, add_power_variables, response_bindings, subject_signals},
+};
+use crate::{
+    api_server::{verdict as api_server, verdict::ApiServerStatus},
+    base::{
+        id::{MemberName, NodeName},
+        time::Time,
+    },
+    cell::{
+        Cell, NodesObservation,
+        admit::{guard::Guard, guards::nodes},
+    },
+    etcd::probe::observation::Observation,
+    incident::backoff::Subject,
+    node::{verdict as node, verdict::NodeState},
+    rules::{
+        expr::EvalError,
+        playbook::model::DestructionLevel,
+        response::{Guards, RepairComponent, Response},
+    },
+};
+
+/// Judges one kind of subject from the cell's last probe.
+pub trait FaultDomain: Debug + Sync {
+    /// Whether the subject is healthy. `None` if unknown.
+    fn is_well(&self, cell: &Cell, subject: &Subject) -> Option<bool>;
+
+    /// Whether any probe could show that the subject is healthy. If not, its incident closes when its alerts end.
+    fn has_readings(&self, cell: &Cell, subject: &Subject) -> bool;
+
+    /// Whether the cluster was ever seen healthy. `None` if repairs in this domain do not require that.
+    fn ever_healthy(&self, _: &Cell) -> Option<bool> {
+        None
+    }
+
+    /// When the subject last got worse, because another of its parts failed. `None` if it has no parts.
+    fn latest_failure(&self, _: &Cell) -> Option<Time> {
+        None
+    }
+
+    /// The candidate subjects for a response that opens incidents without an alert. The default is the whole cluster.
+    fn ill(&self, cell: &Cell, response: &Response) -> Vec<Subject> {
+        vec![cell.build_subject(response.name.as_str(), Vec::new())]
+    }
+
+    /// Whether this component, such as etcd or the API servers, may be down. Its open incident inhibits other responses
+    /// only while this is true.
+    fn is_in_question(&self, cell: &Cell) -> bool;
+
+    /// Whether a probe justifies a destructive repair. `None` if unknown.
+    fn confirms(&self, look: Option<&Observation>, destroys: DestructionLevel) -> Option<bool>;
+
+    /// Whether a run's subject has recovered by itself, according to `look` or else the last probe.
+    fn is_back(&self, cell: &Cell, look: Option<&Observation>, subject: &Subject) -> bool;
+
+    /// The guards for any repair of the subject. If `by_person` is true, omits the guards that are left to the operator
+    /// who approves the run.
+    fn guards(
+        &self,
+        cell: &Cell,
+        subject: &Subject,
+        limits: &Guards,
+        by_person: bool,
+    ) -> Vec<Guard>;
+
+    /// The message for a run that is cancelled because its subject recovered.
+    fn came_back(&self) -> &'static str;
+
+    /// The subject's verdict and its reason, for display. For etcd, both are empty before the first probe.
+    fn verdict(&self, cell: &Cell, subject: &Subject) -> (String, String);
+}
+
+/// The fault domain that a response is about.
+pub fn domain_of(about: RepairComponent) -> &'static dyn FaultDomain {
+    match about {
+        RepairComponent::Etcd => &EtcdFaultDomain,
+        RepairComponent::Node => &NodeFaultDomain,
+        RepairComponent::Api => &ApiServerFaultDomain,
+        RepairComponent::Network => &NetworkFaultDomain,
+        RepairComponent::Host | RepairComponent::Custom => &CustomAlertDomain,
+    }
+}
+
+impl Cell {
+    /// Whether a response's subject is healthy. `None` if unknown.
+    ///
+    /// A subject is unhealthy while the response confirms its fault, whatever the verdict. For example, all voters may
+    /// follow a leader while an inventory member is not a voter. A missing reading does not refute an alert, so the
+    /// subject is not known to be healthy while its alert is active and `confirm` is unknown.
+    pub fn is_response_subject_healthy(
+        &self,
+        response: &Response,
+        subject: &Subject,
+        now: Time,
+    ) -> Option<bool> {
+        if response.about.uses_custom_evidence() {
+            // The user's own alerts have no probe, and their queries run only while an incident is open. Report the
+            // subject as unhealthy while an alert is active, so that the incident stays open.
+            return Some(!self.has_active_alert(response, subject, now));
+        }
+        let is_healthy = || domain_of(response.about).is_well(self, subject);
+        match self.evaluate_confirm(response, subject, None, now) {
+            Ok(true) => Some(false),
+            Err(EvalError::Unknown { .. }) if self.has_active_alert(response, subject, now) => {
+                is_healthy().filter(|is_healthy| !is_healthy)
+            }
+            Ok(false) | Err(_) => is_healthy(),
+        }
+    }
+
+    /// Whether the response's `confirm` holds for `look`, or else for the last probe.
+    pub fn is_fault_confirmed(
+        &self,
+        response: &Response,
+        subject: &Subject,
+        look: Option<&Observation>,
+        now: Time,
+    ) -> bool {
+        self.evaluate_confirm(response, subject, look, now) == Ok(true)
+    }
+
+    fn evaluate_confirm(
+        &self,
+        response: &Response,
+        subject: &Subject,
+        look: Option<&Observation>,
+        now: Time,
+    ) -> Result<bool, EvalError> {
+        let signals = subject_signals(self, subject, response, now);
+        let mut bindings = response_bindings(self, subject, &signals, now);
+        if let Some(look) = look {
+            add_etcd_variables(&mut bindings.values, look);
+            add_power_variables(&mut bindings.values, self, now);
+        }
+        response.evaluate_confirm(&bindings)
+    }
+}
+
+impl Cell {
+    /// The inventory members that are not voters. Empty unless the last probe read the member list.
+    pub fn non_voting_members(&self) -> Vec<&MemberName> {
+        let Some(look) = self.last_observation().filter(|look| look.judgement.voters_current)
+        else {
+            return Vec::new();
+        };
+        let names = self.inventory().etcd.members.iter().map(|member| &member.name);
+        names.filter(|name| !look.judgement.voters.contains(name)).collect()
+    }
+
+    /// Whether a run built the cluster that the last probe read.
+    fn was_rebuilt(&self) -> bool {
+        let read = self.last_observation().and_then(|look| look.evidence.voters.as_ref());
+        let id = read.map(|set| set.cluster_id);
+        id.is_some() && self.state.runs.values().any(|run| run.built == id)
+    }
+}
+
+/// A cluster's etcd.
+#[derive(Debug)]
+struct EtcdFaultDomain;
+
+impl FaultDomain for EtcdFaultDomain {
+    fn is_well(&self, cell: &Cell, subject: &Subject) -> Option<bool> {
+        // A single healthy voter may be the whole cluster, or all that a failed rebuild or join has left. It counts as
+        // healthy only if `is_whole` says that no other member is expected.
+        let is_of_node = subject.labels.iter().any(|(name, _)| name == "node");
+        let is_whole = || cell.non_voting_members().is_empty() || cell.was_rebuilt() || is_of_node;
+        cell.last_observation()?.judgement.is_fully_healthy(is_whole)
+    }
+
+    fn latest_failure(&self, cell: &Cell) -> Option<Time> {
+        cell.sight.voter_stopped_at
+    }
+
+    fn has_readings(&self, _: &Cell, _: &Subject) -> bool {
+        true
+    }
+
+    fn ever_healthy(&self, cell: &Cell) -> Option<bool> {
+        cell.inventory().has_etcd().then_some(cell.sight.observed.is_some())
+    }
+
+    fn is_in_question(&self, cell: &Cell) -> bool {
+        cell.last_observation().is_none_or(|look| look.judgement.is_quorum_absent_or_unknown())
+    }
+
+    fn confirms(&self, look: Option<&Observation>, destroys: DestructionLevel) -> Option<bool> {
+        let judgement = &look?.judgement;
+        match destroys {
+            // Replacing a member needs a quorum of the others.
+            DestructionLevel::Member => judgement.is_degraded(),
+            DestructionLevel::Data if judgement.is_only_voter_down() => Some(true),
+            DestructionLevel::Nothing | DestructionLevel::Data => judgement.is_lost(),
+        }
+    }
+
+    fn is_back(&self, cell: &Cell, look: Option<&Observation>, _: &Subject) -> bool {
+        look.or(cell.last_observation()).is_some_and(|look| look.judgement.has_quorum())
+    }
+
+    /// The guards for etcd all follow from the playbook's declarations.
+    fn guards(&self, _: &Cell, _: &Subject, _: &Guards, _: bool) -> Vec<Guard> {
+        Vec::new()
+    }
+
+    fn came_back(&self) -> &'static str {
+        "The cluster recovered by itself: quorum is back."
+    }
+
+    fn verdict(&self, cell: &Cell, _: &Subject) -> (String, String) {
+        cell.last_observation().map_or((String::new(), String::new()), |look| {
+            (look.judgement.quorum.label().into(), look.judgement.reason.clone())
+        })
+    }
+}
+
+/// The verdict for a cluster whose Kubernetes is not configured or not probed yet.
+fn unprobed_verdict(cell: &Cell) -> (String, String) {
+    let why = match cell.inventory().kubernetes {
+        Some(_) => "not probed yet",
+        None => "not probed, because the cluster has no `kubernetes` section",
+    };
+    ("unknown".into(), why.into())
+}
+
+/// One node of a cluster.
+#[derive(Debug)]
+struct NodeFaultDomain;
+
+impl NodeFaultDomain {
+    fn subject_state<'c>(cell: &'c Cell, subject: &Subject) -> Option<&'c NodeState> {
+        cell.node(subject.node()?)
+    }
+}
+
+impl FaultDomain for NodeFaultDomain {
+    fn is_well(&self, cell: &Cell, subject: &Subject) -> Option<bool> {
+        match Self::subject_state(cell, subject)?.verdict {
+            node::NodeVerdict::Ready => Some(true),
+            node::NodeVerdict::NotReady | node::NodeVerdict::Unreachable => Some(false),
+            node::NodeVerdict::Excluded | node::NodeVerdict::Unknown => None,
+        }
+    }
+
+    /// A deleted or excluded node is not repaired, so its incident closes when its alerts end.
+    fn has_readings(&self, cell: &Cell, subject: &Subject) -> bool {
+        Self::subject_state(cell, subject)
+            .is_some_and(|state| state.verdict != node::NodeVerdict::Excluded)
+    }
+
+    fn ill(&self, cell: &Cell, response: &Response) -> Vec<Subject> {
+        let Some(label) = response.subject.iter().find(|label| *label != "cluster") else {
+            return Vec::new();
+        };
+        let nodes = cell.last_nodes_observation().and_then(|seen| seen.nodes.as_ref());
+        let nodes = nodes.into_iter().flat_map(|nodes| &nodes.nodes);
+        let ill = nodes.filter(|(_, state)| {
+            matches!(state.verdict, node::NodeVerdict::NotReady | node::NodeVerdict::Unreachable)
+                || (response.follows_triggers && !state.problems.is_empty())
+        });
+        let named = |name: &NodeName| vec![(label.clone(), name.to_string())];
+        ill.map(|(name, _)| cell.build_subject(response.name.as_str(), named(name))).collect()
+    }
+
+    /// One node's incident does not inhibit other responses.
+    fn is_in_question(&self, _: &Cell) -> bool {
+        false
+    }
+
+    /// An etcd probe never justifies removing a node.
+    fn confirms(&self, _: Option<&Observation>, _: DestructionLevel) -> Option<bool> {
+        None
+    }
+
+    fn is_back(&self, cell: &Cell, _: Option<&Observation>, subject: &Subject) -> bool {
+        self.is_well(cell, subject) == Some(true)
+    }
+
+    fn guards(
+        &self,
+        cell: &Cell,
+        subject: &Subject,
+        limits: &Guards,
+        by_person: bool,
+    ) -> Vec<Guard> {
+        let name = subject.node().unwrap_or_default();
+        nodes::node_repair_guards(cell, name, limits.max_unhealthy_nodes, by_person)
+    }
+
+    fn came_back(&self) -> &'static str {
+        "The node is ready and needs no repair."
+    }
+
+    fn verdict(&self, cell: &Cell, subject: &Subject) -> (String, String) {
+        if cell.last_nodes_observation().is_none() {
+            return unprobed_verdict(cell);
+        }
+        let gone = || ("unknown".into(), "the cluster has no such node".into());
+        let said = |state: &NodeState| (state.verdict.label().into(), state.describe());
+        Self::subject_state(cell, subject).map_or_else(gone, said)
+    }
+}
+
+/// The API servers of a cluster.
+#[derive(Debug)]
+struct ApiServerFaultDomain;
+
+impl FaultDomain for ApiServerFaultDomain {
+    fn is_well(&self, cell: &Cell, _: &Subject) -> Option<bool> {
+        match cell.last_nodes_observation()?.servers.verdict {
+            api_server::ApiServerVerdict::Up => Some(true),
+            api_server::ApiServerVerdict::Degraded | api_server::ApiServerVerdict::Down => {
+                Some(false)
+            }
+            api_server::ApiServerVerdict::Unknown => None,
+        }
+    }
+
+    fn has_readings(&self, cell: &Cell, _: &Subject) -> bool {
+        cell.inventory().kubernetes.is_some()
+    }
+
+    fn is_in_question(&self, cell: &Cell) -> bool {
+        cell.last_nodes_observation().is_none_or(|seen| !seen.servers.is_answering())
+    }
+
+    /// An etcd probe never justifies removing an API server.
+    fn confirms(&self, _: Option<&Observation>, _: DestructionLevel) -> Option<bool> {
+        None
+    }
+
+    fn is_back(&self, cell: &Cell, _: Option<&Observation>, _: &Subject) -> bool {
+        cell.last_nodes_observation()
+            .is_some_and(|seen| seen.servers.verdict == api_server::ApiServerVerdict::Up)
+    }
+
+    fn guards(&self, cell: &Cell, _: &Subject, _: &Guards, _: bool) -> Vec<Guard> {
+        vec![nodes::etcd_health_guard(cell)]
+    }
+
+    fn came_back(&self) -> &'static str {
+        "The API servers are up and need no repair."
+    }
+
+    fn verdict(&self, cell: &Cell, _: &Subject) -> (String, String) {
+        let Some(NodesObservation { servers, nodes, .. }) = cell.last_nodes_observation() else {
+            return unprobed_verdict(cell);
+        };
+        let is_up = |standing| {
+            matches!(
+                standing,
+                ApiServerStatus::Ready | ApiServerStatus::Unreached | ApiServerStatus::Refuses
+            )
+        };
+        let down = servers.servers.iter().filter(|one| !is_up(one.standing));
+        let down = down.filter_map(|one| one.host.as_ref());
+        let kept = down
+            .filter(|host| nodes.as_ref().is_some_and(|all| all.is_host_handled_externally(host)));
+        let kept = kept.map(|host| {
+            format!(
+                "the node on {host} is cordoned or under maintenance, so its API server is not restarted"
+            )
+        });
+        let reasons: Vec<String> = [servers.reason.clone()].into_iter().chain(kept).collect();
+        (servers.verdict.label().into(), reasons.join("; "))
+    }
+}
+
+/// The network that a cluster's nodes share. It has no probe of its own. A response's `confirm` sets how many unready
+/// nodes indicate a fault.
+#[derive(Debug)]
+struct NetworkFaultDomain;
+
+impl NetworkFaultDomain {
+    fn readable_node_judgement(cell: &Cell) -> Option<&node::Judgement> {
+        cell.last_nodes_observation()?.nodes.as_ref().filter(|nodes| nodes.unread.is_none())
+    }
+}
+
+impl FaultDomain for NetworkFaultDomain {
+    /// Healthy only if most nodes are ready. Unreachable and unknown nodes show neither a fault nor health.
+    fn is_well(&self, cell: &Cell, _: &Subject) -> Option<bool> {
+        let mut counts = Self::readable_node_judgement(cell)?.counts_by_verdict();
+        counts.remove(&node::NodeVerdict::Excluded);
+        let ready = counts.remove(&node::NodeVerdict::Ready)?;
+        (ready > counts.values().sum()).then_some(true)
+    }
+
+    fn has_readings(&self, cell: &Cell, _: &Subject) -> bool {
+        cell.inventory().kubernetes.is_some()
+    }
+
+    /// A network incident need not inhibit node repairs, because `max_unhealthy_nodes` already blocks them while many
+    /// nodes are down.
+    fn is_in_question(&self, _: &Cell) -> bool {
+        false
+    }
+
+    fn confirms(&self, _: Option<&Observation>, _: DestructionLevel) -> Option<bool> {
+        None
+    }
+
+    fn is_back(&self, cell: &Cell, _: Option<&Observation>, _: &Subject) -> bool {
+        Self::readable_node_judgement(cell).is_some()
+    }
+
+    fn guards(&self, cell: &Cell, _: &Subject, _: &Guards, _: bool) -> Vec<Guard> {
+        vec![nodes::etcd_health_guard(cell)]
+    }
+
+    fn came_back(&self) -> &'static str {
+        "The number of unready nodes is now too low to suggest a shared fault."
+    }
+
+    fn verdict(&self, cell: &Cell, _: &Subject) -> (String, String) {
+        let Some(nodes) = Self::readable_node_judgement(cell) else {
+            let unread = |_| ("unknown".into(), "the nodes cannot be read".into());
+            return cell.last_nodes_observation().map_or_else(|| unprobed_verdict(cell), unread);
+        };
+        let counts = nodes.counts_by_verdict();
+        let mut ill = [node::NodeVerdict::NotReady, node::NodeVerdict::Unreachable].into_iter();
+        let verdict = ill.find(|one| counts.contains_key(one)).unwrap_or(node::NodeVerdict::Ready);
+        let counts = counts
+            .iter()
+            .map(|(verdict, count)| format!("{count} {}", verdict.label().replace('_', " ")));
+        (verdict.label().into(), counts.collect::<Vec<_>>().join(", "))
+    }
+}

@@ -1,0 +1,86 @@
+//! Journals the changes in the health of an open incident's subject.
+
+use super::{IncidentHandler, subject::RunSubject};
+use crate::{
+    base::id::IncidentId,
+    cell::respond::fault::domain_of,
+    etcd::{health::alarm, verdict::Judgement},
+    incident::{
+        IncidentEvent,
+        observation::{SubjectCondition, SubjectObservation, WRITES_BLOCKED},
+    },
+    rules::response::RepairComponent,
+};
+
+impl IncidentHandler<'_> {
+    /// Journals the subject's condition if it has changed. An unknown verdict is not a change.
+    pub(super) fn record_observation(
+        &mut self,
+        id: IncidentId,
+        about: RepairComponent,
+        healthy: Option<bool>,
+    ) {
+        if let Some(observation) = self.changed_observation(id, about, healthy) {
+            self.write_incident_event(id, IncidentEvent::IncidentObserved(observation));
+        }
+    }
+
+    fn changed_observation(
+        &self,
+        id: IncidentId,
+        about: RepairComponent,
+        healthy: Option<bool>,
+    ) -> Option<SubjectObservation> {
+        let (cell, domain) = (&self.draft.cell, domain_of(about));
+        let incident = self.draft.incident(id)?;
+        let (subject, before) = (&incident.subject, incident.milestones.condition());
+        let etcd = cell.last_observation().filter(|_| about == RepairComponent::Etcd);
+        let blocked = etcd.map(|look| &look.judgement).filter(|it| are_writes_blocked(it));
+        let condition = match healthy {
+            Some(true) => SubjectCondition::Healthy,
+            Some(false) if blocked.is_some() || domain.is_in_question(cell) => {
+                SubjectCondition::Down
+            }
+            Some(false) => SubjectCondition::Unhealthy,
+            // A single voter ends an outage, even if it is unknown whether other members are expected.
+            None if before == Some(SubjectCondition::Down)
+                && domain.is_back(cell, None, subject) =>
+            {
+                SubjectCondition::Unhealthy
+            }
+            None => return None,
+        };
+        let (verdict, text) = domain.verdict(cell, subject);
+        let label = if blocked.is_some() { WRITES_BLOCKED } else { verdict.as_str() };
+        if verdict == "unknown" || !incident.milestones.is_change(condition, label) {
+            return None;
+        }
+        // Probes usually see a failure before its alert arrives, so the first observation comes from the health record.
+        let target = RunSubject { response: None, subject: subject.clone(), about };
+        let known =
+            target.health_record(cell).filter(|ill| before.is_none() && ill.is.verdict == verdict);
+        // An alarm and a member that is down both give `degraded`, so the record may date the member's failure.
+        let known = known.filter(|_| blocked.is_none_or(do_all_voters_follow));
+        let since = known.map_or(self.draft.now, |ill| ill.changed.unwrap_or(ill.since));
+        let lacks_quorum =
+            etcd.is_some() && blocked.is_none() && condition == SubjectCondition::Down;
+        let last_read = cell.sight.observed.as_ref().map(|row| row.voters.began);
+        Some(SubjectObservation {
+            condition,
+            verdict: label.to_owned(),
+            text: known.map_or(text, |ill| ill.is.why.clone()),
+            since,
+            unhealthy_since: known.map(|ill| ill.since).filter(|at| *at < since),
+            last_quorum_at: last_read.filter(|at| lacks_quorum && *at <= since),
+        })
+    }
+}
+
+fn are_writes_blocked(judgement: &Judgement) -> bool {
+    let mut alarms = judgement.alarms.iter().flatten();
+    judgement.has_quorum() && alarms.any(|kind| kind == alarm::NOSPACE || kind == alarm::CORRUPT)
+}
+
+fn do_all_voters_follow(judgement: &Judgement) -> bool {
+    judgement.members.values().all(|member| !member.voter || member.follows == Some(true))
+}
