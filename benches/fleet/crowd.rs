@@ -135,7 +135,7 @@ async fn open_incidents(handle: Handle, numbers: Vec<usize>) -> Result<Duration>
     let send = |name: &String| handle.submit_alerts(vec![incident_alert(&handle, name, "")]);
     try_join_all(names.iter().map(send)).await?;
     let is_decided =
-        |cell: Arc<Cell>| cell.state.open_incidents().any(|incident| incident.standing.is_some());
+        |cell: Arc<Cell>| cell.state.open_incidents().any(|incident| incident.decision.is_some());
     for name in &names {
         while !handle.state().cell(name).is_some_and(is_decided) {
             tokio::time::sleep(Duration::from_millis(5)).await;

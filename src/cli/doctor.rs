@@ -156,7 +156,7 @@ async fn preflight_cluster(cluster: &Arc<Cluster>, rules: &Rules) -> DoctorRepor
         let text = "No response is loaded, so no alert can start a repair. Check `rules` in the configuration.";
         findings.push(failed(Capability::Rules, text.into()));
     }
-    findings.sort_by_key(|finding| finding.what);
+    findings.sort_by_key(|finding| finding.capability);
     let (rules, catalogue) = (rules.for_cluster_ref(&cluster.name), catalogue());
     let checks = DoctorView::new(cluster, rules, &catalogue, clock.now(), findings);
     DoctorReport::without_server(
@@ -176,7 +176,7 @@ async fn inventory_problems(cluster: &Cluster, target: &dyn Target, clock: &Cloc
     let evidence = target.assess(Depth::Full, &|| clock.now()).await;
     let attested = &BTreeMap::new();
     let known = VerdictContext {
-        observed: None,
+        last_known: None,
         writes: WriteHints::default(),
         attested,
         doubts: &[],
@@ -187,7 +187,7 @@ async fn inventory_problems(cluster: &Cluster, target: &dyn Target, clock: &Cloc
     let membership = warnings(&cluster.etcd, &probe, None, clock.now()).into_iter();
     let membership =
         membership.filter(|it| matches!(it.about, WarningKind::Members | WarningKind::Split));
-    let sources = probe.remembered.vantages.iter().flat_map(|(member, sources)| {
+    let sources = probe.remembered.source_trust.iter().flat_map(|(member, sources)| {
         let reports = [
             (inventory_mismatch(sources.process.as_ref()), "`host` and `service`"),
             (inventory_mismatch(sources.data.as_ref()), "`host` and `data_dir`"),
@@ -201,5 +201,5 @@ async fn inventory_problems(cluster: &Cluster, target: &dyn Target, clock: &Cloc
 }
 
 fn inventory_mismatch<T>(standing: Option<&SourceTrust<T>>) -> Option<&str> {
-    if let SourceTrust::Wrong { said, .. } = standing? { Some(said) } else { None }
+    if let SourceTrust::Wrong { report: said, .. } = standing? { Some(said) } else { None }
 }

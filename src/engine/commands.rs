@@ -59,7 +59,9 @@ pub(super) fn cluster_of(
         }
         OperatorCommand::Clean(run, _) => {
             // The data that a run kept on the hosts can outlive the run's records.
-            let keeps = || state.cells().iter().find(|it| it.state.kept.contains_key(run)).cloned();
+            let keeps = || {
+                state.cells().iter().find(|it| it.state.retained_files.contains_key(run)).cloned()
+            };
             let cell = state.cell_of_run(*run).or_else(keeps);
             Ok(cell.ok_or_else(|| missing(format!("run {}", run.short())))?.name().clone())
         }

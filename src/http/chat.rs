@@ -147,7 +147,7 @@ impl ApiState {
                 caller.require(required_approver_role(state, run.id))?;
                 OperatorCommand::Approve {
                     run: run.id,
-                    said,
+                    attribution: said,
                     digest: Some(ask.digest.clone()),
                     max_loss: None,
                 }

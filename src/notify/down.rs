@@ -93,7 +93,7 @@ fn is_worth_a_page(cell: &Cell, problem: &Problem) -> bool {
 /// Whether an operator has chosen to hold the outage. Maintenance counts only if the last quorum was seen during it.
 fn is_held(cell: &Cell, now: Time) -> bool {
     let is_in_maintenance = |at| cell.maintenance_end(None, at).is_some();
-    let last_quorum = cell.sight.observed.as_ref().map_or(now, |row| row.at);
+    let last_quorum = cell.probes.last_known.as_ref().map_or(now, |row| row.at);
     cell.inventory().mode == Mode::Observe
         || cell.state.pause(now).is_some()
         || (is_in_maintenance(now) && is_in_maintenance(last_quorum))

@@ -39,7 +39,7 @@ impl FirstProbeWaits {
 fn is_probed(cell: &Cell) -> bool {
     let inventory = cell.inventory();
     let mut calling = cell.state.open_incidents().filter(|one| one.operator_call.is_some());
-    (!inventory.has_etcd() || cell.last_observation().is_some() || cell.sight.failed.is_some())
+    (!inventory.has_etcd() || cell.last_observation().is_some() || cell.probes.failed.is_some())
         && (inventory.kubernetes.is_none() || cell.last_nodes_observation().is_some())
         && calling.all(|incident| cell.streaks_of(incident.id).first_sample.is_some())
 }

@@ -101,7 +101,7 @@ fn loss_resolution_text(cell: &Cell, id: LossId) -> String {
 
 fn incident_resolution_text(cell: &Cell, incident: &Incident) -> String {
     let problem = problem::describe_subject(cell, &incident.subject);
-    match (&incident.closed, &incident.standing) {
+    match (&incident.closed, &incident.decision) {
         (None, _) if incident.operator_call.is_some() => format!(
             "Update: {problem} An operator is still needed, and another notification says why."
         ),

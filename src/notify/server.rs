@@ -51,7 +51,7 @@ fn isolation_notification(
             // Members that answer without a leader are an outage, which has a page of its own.
             let look =
                 cell.last_observation().filter(|look| look.leaderless_voters().is_empty())?;
-            Some((Source { cell, epoch: memory.epoch, now }, look.judgement.blind.as_deref()?))
+            Some((Source { cell, epoch: memory.epoch, now }, look.judgement.isolation.as_deref()?))
         })
         .collect();
     let open =

@@ -39,7 +39,7 @@ impl SimCertificates {
         let (at, expired) = (evidence.at, SimulatedCertificateState::Expired);
         let validity = |whose: String, holder, state| {
             let until = expiry(state, at);
-            CertificateValidity { whose, from: until.before(DAY * 365), until, holder }
+            CertificateValidity { owner: whose, from: until.before(DAY * 365), until, holder }
         };
         for (name, state) in &self.members {
             let holder = CertificateHolder::Member(name.clone());
@@ -60,7 +60,7 @@ impl SimCertificates {
         }
         if !rejecting.is_empty() && rejecting.len() == evidence.members.len() {
             (evidence.voters, evidence.refused) = (None, true);
-            evidence.unread = Some(REJECTION.into());
+            evidence.read_error = Some(REJECTION.into());
         }
         evidence
     }

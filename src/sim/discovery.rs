@@ -59,7 +59,7 @@ pub(super) fn limit_to_endpoints(
     let members = evidence.discovered.as_ref().unwrap_or(known).members_for(settings);
     evidence.members.retain(|name, _| members.iter().any(|one| one.name == *name));
     if members.is_empty() {
-        evidence.unread = Some("no endpoint answers (simulated)".into());
+        evidence.read_error = Some("no endpoint answers (simulated)".into());
     }
     let at = evidence.at;
     for member in evidence.members.values_mut() {

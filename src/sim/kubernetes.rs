@@ -147,7 +147,7 @@ impl SimKubernetes {
             now
         };
         let lasts = Duration::from_secs(40);
-        Lease { node: name.clone(), renewed: at.0 / LEASE_RENEWAL_INTERVAL_MS, lasts }
+        Lease { node: name.clone(), renewed: at.0 / LEASE_RENEWAL_INTERVAL_MS, duration: lasts }
     }
 }
 
@@ -191,5 +191,5 @@ pub(super) fn probe_api_and_nodes(
     let nodes = NodesEvidence { nodes: Reading::known(nodes.collect(), now, 1), leases };
     let planes = kubernetes.services.probe_api_servers(has_etcd, now);
     let servers = std::iter::once(server).chain(planes).collect();
-    (ApiServerEvidence { servers, unasked: None }, nodes)
+    (ApiServerEvidence { servers, probe_error: None }, nodes)
 }

@@ -340,7 +340,7 @@ impl FakeTarget {
     /// host returns that was unreachable when the run removed its claim files.
     pub fn restore_stale_claim(&self, run: RunId, since: Time) {
         let by = "the model".to_owned();
-        self.lock_model().claim = Some(Claim { run, by, since, silent: Duration::ZERO });
+        self.lock_model().claim = Some(Claim { run, by, since, since_renewal: Duration::ZERO });
     }
 
     /// Stores a backup of the member's current data on its host.

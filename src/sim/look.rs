@@ -54,11 +54,11 @@ pub(super) fn probe_cluster(world: &SimClusterModel, at: Time) -> EtcdEvidence {
         hosts: hosts.collect(),
         certificates: Vec::new(),
         voters,
-        unread: rivals
+        read_error: rivals
             .first()
             .map(|_| "the members form two clusters, each with its own leader".into()),
         refused: false,
-        rivals,
+        split_reads: rivals,
         discovered: None,
         claims: world.claim_at(at).into_iter().collect(),
         local_lists: SmallMap::default(),
@@ -73,7 +73,7 @@ pub(super) fn timed_out_evidence(world: &SimClusterModel, at: Time) -> EtcdEvide
     let mut seen = probe_cluster(world, at);
     seen.control.iter_mut().for_each(|control| control.reachable = false);
     seen.hosts.values_mut().for_each(|host| (host.reachable, host.free_bytes) = (false, None));
-    (seen.voters, seen.rivals, seen.unread) = (None, Vec::new(), None);
+    (seen.voters, seen.split_reads, seen.read_error) = (None, Vec::new(), None);
     let (cause, detail, took) =
         (UnknownReadingCause::Timeout, "no response from any source (simulated)", 1);
     for member in seen.members.values_mut() {

@@ -195,7 +195,7 @@ impl SimClusterModel {
 
     /// The claim as its host shows it at this time.
     pub(super) fn claim_at(&self, now: Time) -> Option<Claim> {
-        self.claim.clone().map(|claim| Claim { silent: now.since(claim.since), ..claim })
+        self.claim.clone().map(|claim| Claim { since_renewal: now.since(claim.since), ..claim })
     }
 
     pub(super) fn new(members: &[&str]) -> Self {

@@ -187,7 +187,7 @@ impl InventoryTarget {
                 EtcdEvidence { discovered: Some(Arc::new(found)), ..evidence }
             }
             Err(error) if !has_members => {
-                EtcdEvidence { unread: Some(error.to_string()), ..evidence }
+                EtcdEvidence { read_error: Some(error.to_string()), ..evidence }
             }
             Ok(_) | Err(_) => evidence,
         }
@@ -331,7 +331,8 @@ impl InventoryTarget {
 fn host_of(call: &Call) -> Option<&str> {
     let action = route::find_action(call).ok()?;
     let spec = action.spec();
-    let takes_host = spec.verbs.is_empty() && spec.args.iter().any(|arg| arg.ty == ArgType::Host);
+    let takes_host =
+        spec.permissions.is_empty() && spec.args.iter().any(|arg| arg.ty == ArgType::Host);
     call.text("host").filter(|_| takes_host || action.runs_on_member_host())
 }
 
@@ -349,8 +350,8 @@ fn repair_features() -> Vec<String> {
 
 /// Fails the `host` check of each reachable host whose agent lacks a feature of this version.
 async fn report_outdated_agents(cluster: &Cluster, findings: &mut [Finding]) {
-    for finding in findings.iter_mut().filter(|one| one.ok && one.what == Capability::Host) {
-        let host = HostName::from(finding.of.as_str());
+    for finding in findings.iter_mut().filter(|one| one.ok && one.capability == Capability::Host) {
+        let host = HostName::from(finding.target.as_str());
         if remote::remote_transport(cluster, &host)
             .is_some_and(|way| *way != quorate_domain::inventory::Transport::NONE)
             && let Err(failure) = remote::require_features(cluster, &host, repair_features()).await
@@ -570,7 +571,7 @@ impl Target for InventoryTarget {
             let (mut all, of_power) =
                 join(Box::pin(self.check_systems(&at_rest)), Box::pin(self.check_power())).await;
             all.extend(of_power);
-            all.sort_by_key(|found| found.what);
+            all.sort_by_key(|found| found.capability);
             all
         }))
     }

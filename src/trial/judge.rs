@@ -208,7 +208,7 @@ fn actual_fact(
 ) -> ExpectedFact {
     let word = |word: Option<&str>| word.unwrap_or(NONE_TEXT).to_owned();
     let standing =
-        incident.filter(|one| one.closed.is_none()).and_then(|one| one.standing.as_ref());
+        incident.filter(|one| one.closed.is_none()).and_then(|one| one.decision.as_ref());
     match fact {
         ExpectedFact::Decision(_) => {
             ExpectedFact::Decision(word(standing.map(|one| one.action.as_str())))

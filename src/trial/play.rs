@@ -301,7 +301,7 @@ async fn apply_timeline_event(
             Ok(OperatorCommand::Attest {
                 cluster: stage.cluster_name().clone(),
                 member: member.as_str().into(),
-                said,
+                attribution: said,
                 terms,
             })
         }
@@ -353,14 +353,19 @@ fn build_operator_command(
     let loss =
         cell.state.oldest_unacknowledged_loss().map(|loss| loss.id).ok_or("no loss record is open");
     Ok(match verb {
-        ScenarioCommand::Approve => {
-            run.map(|run| OperatorCommand::Approve { run, said, digest: None, max_loss: None })
-        }
+        ScenarioCommand::Approve => run.map(|run| OperatorCommand::Approve {
+            run,
+            attribution: said,
+            digest: None,
+            max_loss: None,
+        }),
         ScenarioCommand::Deny => run.map(|run| OperatorCommand::Deny(run, said)),
         ScenarioCommand::Resume => run.map(|run| OperatorCommand::Resume(run, said)),
         ScenarioCommand::Abandon => run.map(|run| OperatorCommand::Abandon(run, said)),
         ScenarioCommand::Ack => loss.map(|loss| OperatorCommand::Ack(loss, said)),
-        ScenarioCommand::Pause => Ok(OperatorCommand::Pause { cluster, said, lasts: None }),
+        ScenarioCommand::Pause => {
+            Ok(OperatorCommand::Pause { cluster, attribution: said, duration: None })
+        }
         ScenarioCommand::Unpause => Ok(OperatorCommand::Unpause(cluster, said)),
     })
 }

@@ -88,7 +88,7 @@ async fn pause_after_rollback(engine: &Handle, cluster: ClusterName) {
         by: Cell::ROLLBACK_PAUSE_AUTHOR.into(),
         reason: ROLLBACK_PAUSE_REASON.into(),
     };
-    let order = OperatorCommand::Pause { cluster, said, lasts: None };
+    let order = OperatorCommand::Pause { cluster, attribution: said, duration: None };
     while let Err(CommandError::Store(_) | CommandError::Unanswered | CommandError::Stopped) =
         engine.command(order.clone()).await
     {

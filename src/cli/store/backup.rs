@@ -117,7 +117,8 @@ async fn park_runs(copy: &Path, runs: &UnfinishedRuns) -> Result<(), StoreError>
                 "{RESTORED_RUN_PARK_MESSAGE} If the cluster is healthy, do not resume the run: use `quorate abandon {} --reason '…'`.",
                 run.id.short()
             );
-            let event = RunEvent::RunParked { why, armed: parking::pending_cleanup_lines(run) };
+            let event =
+                RunEvent::RunParked { why, pending_cleanup: parking::pending_cleanup_lines(run) };
             entries.push(NewEntry::from_record(
                 &Record::Run(RunRecord { run: run.id, event }),
                 run.at,

@@ -30,7 +30,7 @@ pub struct Alerts {
     /// The alerts by row ID. New alerts are appended, so the alerts of one delivery are mostly adjacent.
     rows: BTreeMap<i64, Arc<Alert>>,
     /// The row IDs by label fingerprint.
-    prints: FingerprintIndex,
+    fingerprints: FingerprintIndex,
     /// The row IDs of each owner's alerts.
     owned: BTreeMap<OwnerId, BTreeSet<i64>>,
     /// The count and size of the alerts that match a cluster (index 0), and of those that match none (index 1).
@@ -43,7 +43,7 @@ pub struct Alerts {
 #[derive(Debug)]
 pub struct AlertUpdate {
     /// Whether the update was new, a change, a repeat or stale.
-    pub seen: AlertArrival,
+    pub arrival: AlertArrival,
     /// The alert after the update.
     pub alert: Arc<Alert>,
     /// The alert before the update, or `None` if it is new.
@@ -58,10 +58,10 @@ impl Alerts {
         let rows = filed.into_iter().map(|alert| (alert.id, alert)).collect();
         let mut alerts = Self { rows, bounds, ..Self::default() };
         let mut by_owner: BTreeMap<OwnerId, Vec<i64>> = BTreeMap::new();
-        alerts.prints.reserve(alerts.rows.len());
+        alerts.fingerprints.reserve(alerts.rows.len());
         for alert in alerts.rows.values() {
             by_owner.entry(alert.owner).or_default().push(alert.id);
-            alerts.prints.insert(alert.print, alert.id);
+            alerts.fingerprints.insert(alert.fingerprint, alert.id);
             alerts.shares[alert.owner.usage_index()].add(alert);
         }
         let sets = by_owner.into_iter().map(|(owner, ids)| (owner, ids.into_iter().collect()));
@@ -153,7 +153,7 @@ impl Alerts {
         alert.delivered |= is_delivery && alert.firing;
         let alert = Arc::new(alert);
         self.replace_row(alert.id, Some(&alert));
-        Ok(AlertUpdate { seen: AlertArrival::New(alert.id), alert, before: None })
+        Ok(AlertUpdate { arrival: AlertArrival::New(alert.id), alert, before: None })
     }
 
     fn update_if(
@@ -168,7 +168,7 @@ impl Alerts {
         let before = std::mem::replace(place, Arc::new(after));
         let alert = Arc::clone(place);
         self.update_indexes(alert.id, Some(&before), Some(&alert));
-        Some(AlertUpdate { seen, alert, before: Some(before) })
+        Some(AlertUpdate { arrival: seen, alert, before: Some(before) })
     }
 
     /// Evicts the oldest resolved alerts until one more fits. Alerts that match no cluster have a smaller quota and
@@ -193,7 +193,7 @@ impl Alerts {
             let oldest =
                 self.shares[alone..].iter().filter_map(AlertClassUsage::oldest_resolved).min();
             let (_, id) = oldest.ok_or(AlertTableFull { unmatched: owner == OwnerId::NONE })?;
-            delivery.forgotten.extend(self.forget(id));
+            delivery.evicted.extend(self.forget(id));
         }
     }
 
@@ -276,8 +276,8 @@ impl Alerts {
             self.owned.entry(owner).or_default().insert(id);
         }
         match (before, after) {
-            (None, Some(new)) => self.prints.insert(new.print, id),
-            (Some(gone), None) => self.prints.remove(gone.print, id),
+            (None, Some(new)) => self.fingerprints.insert(new.fingerprint, id),
+            (Some(gone), None) => self.fingerprints.remove(gone.fingerprint, id),
             (Some(_), Some(_)) | (None, None) => {}
         }
     }
@@ -294,7 +294,7 @@ impl Alerts {
 
     /// The alerts with this fingerprint. There is more than one only after a hash collision.
     pub fn by_fingerprint(&self, print: u64) -> impl Iterator<Item = &Arc<Alert>> {
-        self.prints.row_ids(print).filter_map(|id| self.rows.get(&id))
+        self.fingerprints.row_ids(print).filter_map(|id| self.rows.get(&id))
     }
 
     /// All alerts, ordered by row ID.

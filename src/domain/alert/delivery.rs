@@ -15,7 +15,7 @@ pub struct AlertBatch {
     /// When the batch arrived, by the local clock.
     pub at: Time,
     /// The alerts that were evicted to make space for the batch, in order.
-    pub forgotten: Vec<Arc<Alert>>,
+    pub evicted: Vec<Arc<Alert>>,
     /// The row IDs of the firings that were ignored as stale in this batch.
     pub(super) held_back: BTreeSet<i64>,
     /// The row ID of the batch's previous alert, if that was already in the table.
@@ -35,6 +35,6 @@ pub struct ListRequest {
 impl AlertBatch {
     /// Starts a batch that arrived at `now`.
     pub fn at(now: Time) -> Self {
-        Self { at: now, forgotten: Vec::new(), held_back: BTreeSet::new(), last: None }
+        Self { at: now, evicted: Vec::new(), held_back: BTreeSet::new(), last: None }
     }
 }

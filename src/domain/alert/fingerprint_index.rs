@@ -12,7 +12,7 @@ pub(super) struct FingerprintIndex {
     #[expect(clippy::disallowed_types, reason = "it is never walked")]
     first: std::collections::HashMap<u64, i64>,
     /// Entries whose fingerprint collided with one in `first`.
-    further: BTreeSet<(u64, i64)>,
+    collisions: BTreeSet<(u64, i64)>,
 }
 
 impl FingerprintIndex {
@@ -22,18 +22,18 @@ impl FingerprintIndex {
 
     pub(super) fn insert(&mut self, print: u64, id: i64) {
         if *self.first.entry(print).or_insert(id) != id {
-            self.further.insert((print, id));
+            self.collisions.insert((print, id));
         }
     }
 
     pub(super) fn remove(&mut self, print: u64, id: i64) {
-        if !self.further.remove(&(print, id)) {
+        if !self.collisions.remove(&(print, id)) {
             self.first.remove(&print);
         }
     }
 
     pub(super) fn row_ids(&self, print: u64) -> impl Iterator<Item = i64> {
-        let further = self.further.range((print, i64::MIN)..=(print, i64::MAX));
+        let further = self.collisions.range((print, i64::MIN)..=(print, i64::MAX));
         self.first.get(&print).copied().into_iter().chain(further.map(|(_, id)| *id))
     }
 }

@@ -51,7 +51,7 @@ pub struct Alert {
     /// They include the URLs that came with the alert, under reserved names.
     pub annotations: Option<Labels>,
     /// The fingerprint of its labels.
-    pub(super) print: u64,
+    pub(super) fingerprint: u64,
     /// Whether the alert is firing.
     pub firing: bool,
     /// The start time: the earliest from any sender while the alert fires, and the resolving sender's afterwards.
@@ -93,7 +93,7 @@ impl Alert {
             id,
             labels: incoming.labels,
             annotations: incoming.annotations.filter(|_| incoming.firing),
-            print,
+            fingerprint: print,
             firing: incoming.firing,
             starts_at: incoming.starts_at,
             ends_at: incoming.ends_at.map(|end| end.min(now)),
@@ -110,7 +110,7 @@ impl Alert {
 
     /// The alert's fingerprint, as Prometheus and Alertmanager compute it.
     pub fn fingerprint(&self) -> u64 {
-        self.print
+        self.fingerprint
     }
 
     /// The memory that the annotations use.

@@ -84,12 +84,16 @@ pub struct Builder<N> {
     text: String,
     last: Option<N>,
     /// Whether the labels so far are sorted, unique and non-empty, as those from senders and the store usually are.
-    is_tidy: bool,
+    is_normalized: bool,
 }
 
 impl<N> Default for Builder<N> {
     fn default() -> Self {
-        Self { text: String::with_capacity(PACKED_INITIAL_CAPACITY), last: None, is_tidy: true }
+        Self {
+            text: String::with_capacity(PACKED_INITIAL_CAPACITY),
+            last: None,
+            is_normalized: true,
+        }
     }
 }
 
@@ -102,14 +106,14 @@ impl<N: AsRef<str>> Builder<N> {
         }
         // Names usually differ in the first byte, so a bytewise comparison is cheaper than calling `memcmp`.
         let is_next = |last: &N| last.as_ref().bytes().lt(name.as_ref().bytes());
-        self.is_tidy &= !value.is_empty() && self.last.as_ref().is_none_or(is_next);
+        self.is_normalized &= !value.is_empty() && self.last.as_ref().is_none_or(is_next);
         packed::push_label(&mut self.text, name.as_ref(), value);
         self.last = Some(name);
     }
 
     /// Returns the label set, sorted and deduplicated.
     pub fn finish(self) -> Labels {
-        if self.is_tidy {
+        if self.is_normalized {
             return Labels { packed: self.text.into() };
         }
         let mut by_name = BTreeMap::new();

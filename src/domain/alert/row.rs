@@ -135,7 +135,7 @@ impl Alert {
         let row = StoredAlertFields::read(id, row)?;
         Ok(Self {
             id,
-            print: fingerprint(&row.labels),
+            fingerprint: fingerprint(&row.labels),
             labels: row.labels,
             annotations: row.annotations,
             firing: row.firing,
@@ -242,7 +242,7 @@ mod tests {
             let listed = listed || silenced || (firing && !delivered);
             let (labels, ends_at) = (Labels::new(labels), has_ended.then_some(end));
             let alert = Alert {
-                id: 1, print: fingerprint(&labels), labels, firing, starts_at, ends_at, seen_at: now, changed_at, silenced,
+                id: 1, fingerprint: fingerprint(&labels), labels, firing, starts_at, ends_at, seen_at: now, changed_at, silenced,
                 silenced_at: now, delivered, listed, owner: OwnerId::NONE, doubted: false, annotations: None,
             };
             prop_assert_eq!(Alert::from_row(1, &alert.to_row(), now).unwrap(), alert);

@@ -32,7 +32,7 @@ fn deliver(alerts: &mut Alerts, incoming: Incoming, now: Time) -> AlertArrival {
 }
 
 fn observe(alerts: &mut Alerts, delivery: &mut AlertBatch, incoming: Incoming) -> AlertArrival {
-    alerts.observe(delivery, incoming, |_| TEST_OWNER).unwrap().seen
+    alerts.observe(delivery, incoming, |_| TEST_OWNER).unwrap().arrival
 }
 
 /// The cluster that most alerts here belong to.
@@ -57,7 +57,7 @@ fn apply_alertmanager_list<const N: usize>(
     for id in missing.into_iter().filter(|id| !present.contains(id)) {
         folds.extend(alerts.resolve_unlisted(id, asked, now));
     }
-    folds.into_iter().map(|fold| fold.seen).filter(|seen| seen.needs_write()).collect()
+    folds.into_iter().map(|fold| fold.arrival).filter(|seen| seen.needs_write()).collect()
 }
 
 /// Applies one delivery per millisecond, starting at 1000, and checks how each is classified.

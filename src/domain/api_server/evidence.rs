@@ -52,7 +52,7 @@ pub struct ApiServerEvidence {
     /// Every endpoint that was probed.
     pub servers: Vec<ApiServerProbe>,
     /// Why no endpoint could be probed, such as an unusable kubeconfig.
-    pub unasked: Option<String>,
+    pub probe_error: Option<String>,
 }
 
 #[cfg(test)]

@@ -85,7 +85,7 @@ pub struct ApiServerAssessment {
     /// The control plane host, if it was probed directly.
     pub host: Option<HostName>,
     /// The server's state.
-    pub standing: ApiServerStatus,
+    pub status: ApiServerStatus,
     /// A human-readable explanation.
     pub why: String,
 }
@@ -115,16 +115,16 @@ impl Judgement {
 
 /// Computes the verdict.
 ///
-/// - `blind`: the reason, if quorate is network-isolated.
+/// - `isolation`: the reason, if quorate is network-isolated.
 /// - `reachable`: the hosts that responded over their own transport at about the same time.
 /// - `hosts`: the probe results from those hosts that were inspected.
 pub fn judge(
     evidence: &ApiServerEvidence,
-    blind: Option<&str>,
+    isolation: Option<&str>,
     reachable: &BTreeSet<HostName>,
     hosts: &HostReadings,
 ) -> Judgement {
-    if let Some(why) = blind.or(evidence.unasked.as_deref()) {
+    if let Some(why) = isolation.or(evidence.probe_error.as_deref()) {
         return Judgement::unknown(why);
     }
     let servers: Vec<ApiServerAssessment> =
@@ -135,18 +135,17 @@ pub fn judge(
 
 fn overall_verdict(servers: &[ApiServerAssessment]) -> (ApiServerVerdict, String) {
     let of = |is_wanted: fn(ApiServerStatus) -> bool| {
-        let found = servers.iter().filter(move |server| is_wanted(server.standing));
+        let found = servers.iter().filter(move |server| is_wanted(server.status));
         found.map(|server| server.why.as_str()).collect::<Vec<_>>()
     };
-    let ready = of(|standing| standing == ApiServerStatus::Ready).len();
-    let others = of(|standing| standing != ApiServerStatus::Ready).join("; ");
+    let ready = of(|status| status == ApiServerStatus::Ready).len();
+    let others = of(|status| status != ApiServerStatus::Ready).join("; ");
     if ready == servers.len() && ready > 0 {
         return (ApiServerVerdict::Up, "every API server is ready".into());
     }
     if ready > 0 {
-        let is_way = servers
-            .iter()
-            .all(|one| one.host.is_none() != (one.standing == ApiServerStatus::Ready));
+        let is_way =
+            servers.iter().all(|one| one.host.is_none() != (one.status == ApiServerStatus::Ready));
         let text = if is_way {
             format!(
                 "every API server is ready, but not through the kubeconfig's address: {others}; check the load \
@@ -157,19 +156,19 @@ fn overall_verdict(servers: &[ApiServerAssessment]) -> (ApiServerVerdict, String
         };
         return (ApiServerVerdict::Degraded, text);
     }
-    if !of(|standing| standing == ApiServerStatus::Refuses).is_empty() {
+    if !of(|status| status == ApiServerStatus::Refuses).is_empty() {
         return (
             ApiServerVerdict::Unknown,
             format!("{others}; check quorate's credentials and CA, and the server's certificate"),
         );
     }
-    if !of(|standing| standing == ApiServerStatus::Unreached).is_empty() {
+    if !of(|status| status == ApiServerStatus::Unreached).is_empty() {
         return (
             ApiServerVerdict::Unknown,
             format!("{others}; check the load balancer, routes and firewalls"),
         );
     }
-    if of(|standing| standing.is_ready() == Some(false)).is_empty() {
+    if of(|status| status.is_ready() == Some(false)).is_empty() {
         let text = format!(
             "{others}; no other source confirms the outage; mark the control plane hosts with \
              `control_plane: true`"
@@ -189,19 +188,19 @@ fn assess_server(
         .host
         .as_ref()
         .and_then(|host| hosts.get(host)?.value()?.services.get(API_SERVER)?.answer.as_ref());
-    let (standing, why) = match classify_server(server, has_host) {
+    let (status, why) = match classify_server(server, has_host) {
         (ApiServerStatus::Gone | ApiServerStatus::Silent, _)
-            if there.is_some_and(|said| said.failing.is_empty()) =>
+            if there.is_some_and(|reply| reply.failing.is_empty()) =>
         {
             (
                 ApiServerStatus::Unreached,
                 format!("ready on its host, but unreachable at {}", server.url),
             )
         }
-        heard => heard,
+        other => other,
     };
     let name = server.host.as_ref().map_or(server.url.as_str(), HostName::as_str);
-    ApiServerAssessment { host: server.host.clone(), standing, why: format!("{name}: {why}") }
+    ApiServerAssessment { host: server.host.clone(), status, why: format!("{name}: {why}") }
 }
 
 fn classify_server(server: &ApiServerProbe, has_host: bool) -> (ApiServerStatus, String) {

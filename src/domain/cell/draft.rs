@@ -30,15 +30,15 @@ pub(super) struct CellDraft {
     pub(super) records: Vec<Record>,
     pub(super) effects: Vec<Effect>,
     /// The events to count and log.
-    pub(super) notes: Vec<TelemetryEvent>,
+    pub(super) telemetry: Vec<TelemetryEvent>,
     /// The cluster's last known state, if this step must write it to the store.
-    pub(super) observed: Option<Arc<LastKnownState>>,
+    pub(super) last_known: Option<Arc<LastKnownState>>,
     /// The incidents and runs whose records may be deleted from the journal.
-    pub(super) forgotten: (Vec<IncidentId>, Vec<RunId>),
+    pub(super) expired: (Vec<IncidentId>, Vec<RunId>),
     /// When the alert arrived that led to the decision about each incident, for the latency metric.
     pub(super) arrivals: BTreeMap<IncidentId, Time>,
     /// The earliest time at which a component asked for another step.
-    wakes: Option<Time>,
+    wake_at: Option<Time>,
 }
 
 impl CellDraft {
@@ -48,11 +48,11 @@ impl CellDraft {
             now,
             records: Vec::new(),
             effects: Vec::new(),
-            notes: Vec::new(),
-            observed: None,
-            forgotten: (Vec::new(), Vec::new()),
+            telemetry: Vec::new(),
+            last_known: None,
+            expired: (Vec::new(), Vec::new()),
             arrivals: BTreeMap::new(),
-            wakes: None,
+            wake_at: None,
         }
     }
 
@@ -97,19 +97,19 @@ impl CellDraft {
             Input::Alerts { alerts, forgotten, arrived } => {
                 self.incident_handler().ingest_alerts(alerts, forgotten, *arrived);
             }
-            Input::Looked(looked) => self.observer().apply_etcd_probe(looked),
+            Input::Looked(result) => self.observer().apply_etcd_probe(result),
             Input::LookFailed(why) => self.observer().handle_probe_failure(why),
             Input::PowerProbed(found) => self.observer().apply_power_probe(found),
-            Input::NodesLooked(looked) => self.observer().apply_node_probe(looked.as_deref()),
+            Input::NodesLooked(result) => self.observer().apply_node_probe(result.as_deref()),
             Input::Queried { incident, began, results } => {
                 self.observer().apply_query_results(*incident, *began, results);
             }
-            Input::RunLooked(looked) => self.deliver_run_probe(looked),
+            Input::RunLooked(result) => self.deliver_run_probe(result),
             Input::Called(answer) => {
                 self.executor(answer.key.run).apply_call_result(answer);
                 self.observer().keep_hash_comparison(&answer.key);
             }
-            Input::Reconciled => self.cell.sight.reconciling = false,
+            Input::Reconciled => self.cell.probes.is_reconciling = false,
             Input::SilencesRead(reading) => self.cell.adopt_silences(reading),
             Input::Examined(found) => self.observer().apply_preflight_results(found),
             Input::MonitoringSurveyed(survey) => self.observer().apply_monitoring_survey(survey),
@@ -137,8 +137,8 @@ impl CellDraft {
             }
             Input::Sweep(before) => {
                 let (incidents, runs) = self.cell.state.prune_ended_before(*before);
-                self.forgotten.0.extend(incidents);
-                self.forgotten.1.extend(runs);
+                self.expired.0.extend(incidents);
+                self.expired.1.extend(runs);
                 self.incident_handler().drop_resolved_subjects();
             }
             Input::HealthRecordsExpired(last) => self.cell.state.prune_health_records(*last),
@@ -167,7 +167,7 @@ impl CellDraft {
     pub(super) fn wake_at(&mut self, at: Time) {
         // Never immediately: a caller that made no progress would spin.
         let at = at.max(self.now.after(Duration::from_millis(1)));
-        self.wakes = Some(self.wakes.map_or(at, |before| before.min(at)));
+        self.wake_at = Some(self.wake_at.map_or(at, |before| before.min(at)));
     }
 
     pub(super) fn incident(&self, id: IncidentId) -> Option<&Incident> {
@@ -176,14 +176,14 @@ impl CellDraft {
 
     pub(super) fn finish(mut self) -> CellTransition {
         self.observer().schedule_probe_wakeup();
-        self.cell.wake = self.wakes;
+        self.cell.wake_at = self.wake_at;
         CellTransition {
             next: self.cell,
             records: self.records,
-            observed: self.observed,
+            last_known: self.last_known,
             effects: self.effects,
-            notes: self.notes,
-            forgotten: self.forgotten,
+            telemetry: self.telemetry,
+            expired: self.expired,
         }
     }
 }

@@ -143,7 +143,7 @@ pub struct ActionCallRequest {
     /// The action and its evaluated arguments.
     pub call: Call,
     /// Whether to read, act or check.
-    pub what: CallPhase,
+    pub phase: CallPhase,
     /// The call's timeout.
     pub timeout: Duration,
     /// For the step at the point of no return: the latest time at which the call may start. Any later, the probe that

@@ -92,15 +92,15 @@ pub struct Cell {
     /// The durable state, built by applying the journal's records.
     pub state: ClusterState,
     /// The latest probe results, and the probe schedule.
-    pub sight: ProbeState,
+    pub probes: ProbeState,
     /// The cluster's alerts, by subject.
     pub signals: Correlation,
     /// The grace period samples of each open incident.
     pub streaks: SharedMap<IncidentId, Streaks>,
     /// The open runs' work in flight.
-    pub driving: InFlightWork,
+    pub in_flight: InFlightWork,
     /// When the next step is due, even without an input.
-    pub wake: Option<Time>,
+    pub wake_at: Option<Time>,
     /// Whether quorate is shutting down. The open runs then stop advancing.
     pub is_stopping: bool,
     /// The inventory entry with its discovered members, if it has only `etcd.endpoints`.
@@ -125,10 +125,10 @@ pub struct PreflightState {
     /// The gaps in monitoring that the last checks found.
     gaps: Option<Arc<[admit::coverage::CoverageGap]>>,
     /// When the checks in flight were requested.
-    under_way: Option<Time>,
+    requested_at: Option<Time>,
     /// Whether the last preflight checks ran during an incident. If so, they are repeated as soon as it ends, because
     /// their findings may reflect only the outage.
-    is_of_outage: bool,
+    ran_during_incident: bool,
     /// How many consecutive rounds had a failed check.
     failures: u32,
     /// How many members followed a leader when the last round began.
@@ -142,7 +142,7 @@ pub struct PreflightState {
 struct VoterAbsence {
     since: Time,
     /// Since when its process has been running, if it is.
-    runs: Option<Time>,
+    running_since: Option<Time>,
     /// Whether its host answers.
     has_host: bool,
     /// Whether a verdict has confirmed the absence.
@@ -153,11 +153,11 @@ struct VoterAbsence {
 #[derive(Clone, Debug)]
 pub struct ProbeState {
     /// The last etcd probe.
-    pub look: Option<Arc<Observation>>,
+    pub observation: Option<Arc<Observation>>,
     /// The cluster's last known state, from the last probe that found a quorum. It is persisted in the store.
-    pub observed: Option<Arc<LastKnownState>>,
-    /// The timestamp of the version of `observed` that was last written to the store.
-    kept_at: Option<Time>,
+    pub last_known: Option<Arc<LastKnownState>>,
+    /// The timestamp of the version of `last_known` that was last written to the store.
+    stored_at: Option<Time>,
     /// The time after which no majority could write, and the highest revision that Prometheus scraped before then.
     pub scraped: Option<(Time, i64)>,
     /// The etcd tools on the hosts, or why they are unusable. `None` until they are checked.
@@ -165,9 +165,9 @@ pub struct ProbeState {
     /// Members that answer with a different cluster ID than the expected one, and the ID that each reports.
     pub foreign: BTreeMap<MemberName, EtcdId>,
     /// The members in `foreign` that were already reported as belonging to the replaced cluster.
-    told_old: BTreeSet<MemberName>,
+    reported_as_replaced: BTreeSet<MemberName>,
     /// The voters that do not follow the leader.
-    away: BTreeMap<MemberName, VoterAbsence>,
+    absences: BTreeMap<MemberName, VoterAbsence>,
     /// When a probe last found a voter stopped that the previous probe had not found stopped.
     voter_stopped_at: Option<Time>,
     /// When a probe was last asked to hash the keys, and the last known revision at that time.
@@ -178,15 +178,15 @@ pub struct ProbeState {
     pub warnings: Box<[Warning]>,
     /// A hash of each member's probe configuration. After a change, a report that the member is down or has no data may
     /// just be a misconfiguration. It is not trusted until the same check has seen the member serving.
-    ways: Arc<ProbeConfigHashes>,
-    /// A copy of `observed` from before the probe configuration changed. It records which checks had seen each member
+    config_hashes: Arc<ProbeConfigHashes>,
+    /// A copy of `last_known` from before the probe configuration changed. It records which checks had seen each member
     /// serving, so that their failures count as evidence. If the change is reverted before the next quorum read, that
     /// record is restored from here.
-    earned: Option<Arc<LastKnownState>>,
+    trust_before_change: Option<Arc<LastKnownState>>,
     /// How many more full probes may run ahead of schedule because some check of a member has given no reading yet.
-    eager: u32,
+    early_probes_left: u32,
     /// How many consecutive probes have shown a reason to cancel the most important open run.
-    pub needless: u32,
+    pub cancel_streak: u32,
     /// Since when every probe has shown that the cluster has no quorum.
     without_quorum: Option<Time>,
     /// When each current problem was first seen.
@@ -194,38 +194,38 @@ pub struct ProbeState {
     /// Why the last probe returned no result, if so.
     pub failed: Option<String>,
     /// When the etcd probe in flight was requested.
-    looking: Option<Time>,
+    probe_requested_at: Option<Time>,
     /// Probes that began before this time used an old inventory entry, and are discarded.
-    seen_from: Time,
+    inventory_changed_at: Time,
     /// etcd probes that began before this time predate a membership change, and are discarded.
-    voters_from: Time,
+    voters_changed_at: Time,
     /// When the next etcd probe is due.
-    look_due: Time,
+    probe_due: Time,
     /// When the next probe of all sources, and not just the client ports, is due.
     full_due: Time,
     /// Whether a query of the Alertmanager is in flight.
-    reconciling: bool,
+    is_reconciling: bool,
     reconcile_due: Time,
     /// The last failure to read the silences, unless they have been read since.
     unreadable_silences: Option<UnreadableSilences>,
     /// Whether a comparison of the members' data after a rebuild is in flight.
-    proving: bool,
+    is_verifying_data: bool,
     /// Whether a run's files are being removed.
-    cleaning: bool,
+    is_removing_files: bool,
     /// The runs whose marks are being removed.
     unmarking: BTreeSet<RunId>,
     /// The attestations that a node is off, each until the run that it is for requests approval.
     attested_runs: BTreeMap<RunId, crate::base::attribution::Attribution>,
     /// The state of the preflight checks.
-    pub examination: PreflightState,
+    pub preflight: PreflightState,
     /// The probe state of the API servers and nodes.
     pub nodes: NodeProbeState,
     /// The probe state of the hosts' power controllers.
     power: PowerProbeState,
     /// The callers that wait for the probe in flight.
-    awaited: Vec<Ticket>,
+    waiting_for_current: Vec<Ticket>,
     /// The callers that wait for the next probe.
-    waiting: Vec<Ticket>,
+    waiting_for_next: Vec<Ticket>,
 }
 
 /// The result of `Cell::step`.
@@ -236,13 +236,13 @@ pub struct CellTransition {
     /// The records to commit atomically, in order.
     pub records: Vec<Record>,
     /// The cluster's last known state, if it must be overwritten in the same commit.
-    pub observed: Option<Arc<LastKnownState>>,
+    pub last_known: Option<Arc<LastKnownState>>,
     /// The effects to perform once the commit is durable.
     pub effects: Vec<Effect>,
     /// The events to count and log once the commit is durable.
-    pub notes: Vec<TelemetryEvent>,
+    pub telemetry: Vec<TelemetryEvent>,
     /// The incidents and runs whose records may be deleted from the journal.
-    pub forgotten: (Vec<IncidentId>, Vec<RunId>),
+    pub expired: (Vec<IncidentId>, Vec<RunId>),
 }
 
 impl Cell {
@@ -250,57 +250,57 @@ impl Cell {
     pub fn new(
         setup: Arc<CellConfig>,
         state: ClusterState,
-        observed: Option<LastKnownState>,
+        last_known: Option<LastKnownState>,
         seed: u64,
         now: Time,
     ) -> Self {
-        let mut sight = ProbeState {
-            look: None,
-            kept_at: None,
-            observed: observed.map(Arc::new),
+        let mut probes = ProbeState {
+            observation: None,
+            stored_at: None,
+            last_known: last_known.map(Arc::new),
             scraped: None,
             tools: None,
             foreign: BTreeMap::new(),
-            told_old: BTreeSet::new(),
-            away: BTreeMap::new(),
+            reported_as_replaced: BTreeSet::new(),
+            absences: BTreeMap::new(),
             voter_stopped_at: None,
             warnings: Box::default(),
-            ways: Arc::default(),
-            earned: None,
-            eager: 0,
-            needless: 0,
+            config_hashes: Arc::default(),
+            trust_before_change: None,
+            early_probes_left: 0,
+            cancel_streak: 0,
             without_quorum: None,
             onsets: problems::Onsets::default(),
             failed: None,
-            looking: None,
-            seen_from: Time::default(),
-            voters_from: Time::default(),
-            look_due: now,
+            probe_requested_at: None,
+            inventory_changed_at: Time::default(),
+            voters_changed_at: Time::default(),
+            probe_due: now,
             full_due: now,
-            reconciling: false,
+            is_reconciling: false,
             reconcile_due: now,
             unreadable_silences: None,
             hashed: None,
             divergent: Box::default(),
-            proving: false,
-            cleaning: false,
+            is_verifying_data: false,
+            is_removing_files: false,
             unmarking: BTreeSet::new(),
             attested_runs: BTreeMap::new(),
-            examination: PreflightState::default(),
+            preflight: PreflightState::default(),
             nodes: NodeProbeState::default(),
             power: PowerProbeState::default(),
-            awaited: Vec::new(),
-            waiting: Vec::new(),
+            waiting_for_current: Vec::new(),
+            waiting_for_next: Vec::new(),
         };
-        sight.kept_at = sight.observed.as_ref().map(|row| row.at);
+        probes.stored_at = probes.last_known.as_ref().map(|row| row.at);
         let mut cell = Self {
             setup,
             state,
-            sight,
+            probes,
             signals: Correlation::default(),
             streaks: SharedMap::new_sync(),
-            driving: InFlightWork::default(),
-            wake: Some(now),
+            in_flight: InFlightWork::default(),
+            wake_at: Some(now),
             is_stopping: false,
             completed_entry: None,
             cached_cluster_variable: None,
@@ -358,9 +358,9 @@ impl Cell {
     /// The stored and configured inputs for judging a probe.
     pub fn verdict_context(&self) -> VerdictContext<'_> {
         VerdictContext {
-            observed: self.sight.observed.as_deref(),
+            last_known: self.probes.last_known.as_deref(),
             writes: WriteHints {
-                prometheus: self.sight.scraped.map(|(_, revision)| revision),
+                prometheus: self.probes.scraped.map(|(_, revision)| revision),
                 backup: None,
                 per_s_max: self.inventory().etcd.write_rate_max,
             },
@@ -377,7 +377,7 @@ impl Cell {
     /// The ID of the cluster that the last recovery built, if no probe has read it since. An abandoned run can leave
     /// such a cluster behind, and its revision may be lower than the last known one.
     fn unprobed_rebuilt_cluster_id(&self) -> Option<EtcdId> {
-        let row = self.sight.observed.as_deref()?;
+        let row = self.probes.last_known.as_deref()?;
         let built = |loss: &LossRecord| self.state.runs.get(&loss.run)?.built;
         let last = self.state.rebuild_losses().filter_map(built).next_back();
         last.filter(|_| row.epoch.recoveries < self.state.recovery_count())
@@ -406,7 +406,7 @@ impl Cell {
 
     /// The last etcd probe.
     pub fn last_observation(&self) -> Option<&Observation> {
-        self.sight.look.as_deref()
+        self.probes.observation.as_deref()
     }
 
     /// An incident's grace period samples since quorate started.

@@ -25,33 +25,37 @@ use crate::{
 impl ProbeState {
     /// Discards the probe results, including that of the probe in flight.
     fn discard_results(&mut self, now: Time) {
-        self.seen_from = now;
-        (self.look, self.tools, self.failed) = (None, None, None);
+        self.inventory_changed_at = now;
+        (self.observation, self.tools, self.failed) = (None, None, None);
         self.foreign.clear();
         self.nodes.discard_results();
         self.power.discard_results();
-        self.examination.discard_results();
+        self.preflight.discard_results();
     }
 
     /// Adopts an inventory entry's probe configuration. If it has changed for a member, a report that the member is
     /// down may just be a misconfiguration. It is not trusted until the same check has seen the member serving.
     pub(super) fn adopt_probe_config(&mut self, cluster: &Cluster) {
-        self.eager = EARLY_PROBES_MAX;
-        self.ways = Arc::new(probe_config_hashes(cluster));
-        if let Some(row) = &mut self.observed {
-            Arc::make_mut(row).split_combined_hashes(cluster, &self.ways);
+        self.early_probes_left = EARLY_PROBES_MAX;
+        self.config_hashes = Arc::new(probe_config_hashes(cluster));
+        if let Some(row) = &mut self.last_known {
+            Arc::make_mut(row).split_combined_hashes(cluster, &self.config_hashes);
             // A check's failures are trusted only after it has seen its member serving, which cannot happen while the
-            // member is down. So keep the state from before the change in `earned`, to restore that trust if the
+            // member is down. So keep the state from before the change in `trust_before_change`, to restore that trust if the
             // inventory entry is reverted.
-            let earned =
-                self.earned.take().filter(|earned| earned.voters.began == row.voters.began);
+            let earned = self
+                .trust_before_change
+                .take()
+                .filter(|earned| earned.voters.began == row.voters.began);
             let mut earned = earned.unwrap_or_else(|| row.clone());
-            Arc::make_mut(&mut earned).rename_to_match_inventory(&cluster.etcd.members, &self.ways);
+            Arc::make_mut(&mut earned)
+                .rename_to_match_inventory(&cluster.etcd.members, &self.config_hashes);
             let row = Arc::make_mut(row);
-            row.rename_to_match_inventory(&cluster.etcd.members, &self.ways);
-            row.retain_trust(&self.ways, &earned);
-            row.ways.clone_from(&self.ways);
-            self.earned = Some(earned).filter(|earned| earned.ways != self.ways);
+            row.rename_to_match_inventory(&cluster.etcd.members, &self.config_hashes);
+            row.retain_trust(&self.config_hashes, &earned);
+            row.config_hashes.clone_from(&self.config_hashes);
+            self.trust_before_change =
+                Some(earned).filter(|earned| earned.config_hashes != self.config_hashes);
         }
     }
 }
@@ -108,8 +112,8 @@ impl CellDraft {
         let setup = &self.cell.setup;
         let is_same = Arc::ptr_eq(&before.cluster, &setup.cluster);
         if !is_same || before.is_retired != setup.is_retired {
-            self.cell.sight.discard_results(self.now);
-            self.cell.sight.reconcile_due = self.now;
+            self.cell.probes.discard_results(self.now);
+            self.cell.probes.reconcile_due = self.now;
             self.cell.polls = QueryPolls::new_sync();
             self.cell.refresh_inventory();
             for id in self.active_run_ids() {
@@ -155,10 +159,10 @@ impl CellDraft {
             self.cell.name(),
             id = run.id.short()
         );
-        let armed = parking::pending_cleanup_lines(run);
+        let pending_cleanup = parking::pending_cleanup_lines(run);
         self.apply_record(Record::Run(RunRecord {
             run: run.id,
-            event: RunEvent::RunParked { why, armed },
+            event: RunEvent::RunParked { why, pending_cleanup },
         }));
     }
 

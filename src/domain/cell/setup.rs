@@ -22,7 +22,7 @@ pub struct CellConfig {
     /// Renders calls as commands for display.
     pub commands: Arc<dyn CommandRenderer>,
     /// The interval between probes of a healthy cluster.
-    pub look_every: Duration,
+    pub probe_interval: Duration,
     /// Whether the journal lies in a data directory of the cluster.
     pub store_on_target: bool,
     /// Whether the cluster was removed from the inventory. No probe or run starts then.

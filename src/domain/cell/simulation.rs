@@ -85,7 +85,7 @@ impl Cell {
     ) -> Option<Self> {
         let incident = self.state.open_incident_for(subject)?;
         let response = self.response(subject.response.as_str())?;
-        let standing = incident.standing.as_ref()?;
+        let standing = incident.decision.as_ref()?;
         let reason = Reason::parse(standing.reason.as_deref()?)?;
         if !response.about.uses_custom_evidence() || !SELF_CONTAINED_REASONS.contains(&reason) {
             return None;

@@ -56,7 +56,7 @@ pub(super) fn new_cell(change: impl FnOnce(&mut Cluster)) -> Cell {
         rules: Arc::new(Rules::default()),
         catalogue: Catalogue::default(),
         commands: Arc::new(EmptyCommandRenderer),
-        look_every: Duration::from_secs(10),
+        probe_interval: Duration::from_secs(10),
         store_on_target: true,
         is_retired: false,
     };
@@ -66,7 +66,7 @@ pub(super) fn new_cell(change: impl FnOnce(&mut Cluster)) -> Cell {
 /// A cell whose cluster was last seen at revision 100.
 fn probed_cell() -> Cell {
     let mut cell = new_cell(|_| {});
-    cell.sight.observed = Some(Arc::new(last_known_state(&ALL_MEMBERS, 100)));
+    cell.probes.last_known = Some(Arc::new(last_known_state(&ALL_MEMBERS, 100)));
     cell
 }
 
@@ -75,15 +75,15 @@ pub(super) fn apply_probe(
     case: &VerdictCase,
     now: Time,
 ) -> (Cell, Vec<TelemetryEvent>) {
-    let looked = EtcdProbeResult {
+    let result = EtcdProbeResult {
         began: now,
         evidence: case.evidence.clone(),
         is_shallow: false,
         prometheus_max: None,
         tools: None,
     };
-    let step = cell.step(&[Input::Looked(Box::new(looked))], now);
-    (step.next, step.notes)
+    let step = cell.step(&[Input::Looked(Box::new(result))], now);
+    (step.next, step.telemetry)
 }
 
 /// Attests a member, and returns the next cell and the reply.
@@ -91,7 +91,7 @@ fn attest(cell: &Cell, member: &str) -> (Cell, Result<CommandReply, OperatorComm
     let order = OperatorCommand::Attest {
         cluster: cell.name().clone(),
         member: member.into(),
-        said: Attribution { by: "ann".into(), reason: "looked at it".into() },
+        attribution: Attribution { by: "ann".into(), reason: "looked at it".into() },
         terms: AttestationOptions::valid_for(Duration::from_hours(1)),
     };
     let step = cell.step(&[Input::Ordered(7, order)], NOW);
@@ -106,13 +106,13 @@ fn attest(cell: &Cell, member: &str) -> (Cell, Result<CommandReply, OperatorComm
 #[test]
 fn probe_request_waits_for_next_probe() {
     let wanted = |effects: &[Effect]| {
-        let look = effects.iter().find_map(|effect| {
+        let probe = effects.iter().find_map(|effect| {
             if let Effect::Look(wanted) = effect { Some(wanted.tools) } else { None }
         });
-        (look, effects.iter().any(|effect| matches!(effect, Effect::Answer(7, Ok(_)))))
+        (probe, effects.iter().any(|effect| matches!(effect, Effect::Answer(7, Ok(_)))))
     };
-    let looked = || {
-        let looked = EtcdProbeResult {
+    let result = || {
+        let result = EtcdProbeResult {
             began: NOW,
             evidence: empty_case()
                 .with_members(&ALL_MEMBERS, &running_member(100).with_leader("m1"))
@@ -121,16 +121,16 @@ fn probe_request_waits_for_next_probe() {
             prometheus_max: None,
             tools: None,
         };
-        Input::Looked(Box::new(looked))
+        Input::Looked(Box::new(result))
     };
     let first = probed_cell().step(&[], NOW);
     assert_eq!(wanted(&first.effects), (Some(false), false));
     let order = OperatorCommand::Look(first.next.name().clone());
     let asked = first.next.step(&[Input::Ordered(7, order)], NOW);
     assert_eq!(wanted(&asked.effects), (None, false));
-    let second = asked.next.step(&[looked()], NOW);
+    let second = asked.next.step(&[result()], NOW);
     assert_eq!(wanted(&second.effects), (Some(true), false));
-    assert_eq!(wanted(&second.next.step(&[looked()], NOW).effects), (None, true));
+    assert_eq!(wanted(&second.next.step(&[result()], NOW).effects), (None, true));
 }
 /// Attesting a member that rejects quorate's requests must fail: it is running, and the fault is in quorate's
 /// configuration.
@@ -141,8 +141,11 @@ fn rejecting_member_cannot_be_attested() {
         .with_members(&ALL_MEMBERS, &stopped_member().with_tls_rejection("renew the certificate"));
     let (cell, _) = apply_probe(&probed_cell(), &refused, NOW);
     let (cell, answer) = attest(&cell, "m2");
-    let said = answer.unwrap_err().to_string();
-    assert!(said.contains("m2 answers") && said.contains("renew the certificate"), "{said}");
+    let attribution = answer.unwrap_err().to_string();
+    assert!(
+        attribution.contains("m2 answers") && attribution.contains("renew the certificate"),
+        "{attribution}"
+    );
     assert!(cell.state.attested.is_empty());
 }
 
@@ -174,7 +177,7 @@ fn manual_restore_is_trusted_after_attestation() {
 #[test]
 fn old_member_is_reported_after_election() {
     let (old, mut cell) = (EtcdId(0xbeef), probed_cell());
-    let row = Arc::make_mut(cell.sight.observed.as_mut().unwrap());
+    let row = Arc::make_mut(cell.probes.last_known.as_mut().unwrap());
     (row.replaced, row.is_rebuilt) = (Some(old), true);
     let with = |cluster| {
         empty_case()
@@ -198,12 +201,12 @@ fn old_member_is_reported_after_election() {
 #[test]
 fn never_advises_stopping_unknown_cluster() {
     let (old, mut cell) = (EtcdId(0xbeef), probed_cell());
-    let row = Arc::make_mut(cell.sight.observed.as_mut().unwrap());
+    let row = Arc::make_mut(cell.probes.last_known.as_mut().unwrap());
     (row.replaced, row.is_rebuilt) = (Some(old), true);
     let (run, kind) = (RunId(uuid::Uuid::nil()), FollowUpKind::OldMembers);
     let cluster_id = quorum_read_of(&ALL_MEMBERS, 100).cluster_id;
     cell.state.follow_ups.push(FollowUp { run, kind, from: NOW, until: NOW, cluster_id });
-    for (of, said) in [
+    for (of, attribution) in [
         (old, "Stop them"),
         (EtcdId(0xfeed), "Not all of them belong to the cluster that it replaced"),
     ] {
@@ -213,7 +216,7 @@ fn never_advises_stopping_unknown_cluster() {
         let case =
             ours.with_member("m3", running_member(40).with_id(EtcdId(13)).with_cluster_id(of));
         let text = &apply_probe(&cell, &case, NOW).0.state.findings[&(run, kind)].text;
-        assert!(text.contains(said), "{text}");
+        assert!(text.contains(attribution), "{text}");
     }
 }
 
@@ -259,7 +262,7 @@ fn check_manual_restore(restored: &VerdictCase, answered: &str, is_foreign: bool
     }
     let (cell, _) = apply_probe(&cell, restored, Time(NOW.0 + 1000));
     assert_eq!(cell.last_observation().unwrap().judgement.quorum, Quorum::Healthy);
-    assert_eq!(cell.sight.observed.as_ref().unwrap().voters.revision, 40);
+    assert_eq!(cell.probes.last_known.as_ref().unwrap().voters.revision, 40);
     assert!(cell.state.attested.is_empty(), "the words are over");
 }
 
@@ -275,8 +278,8 @@ fn shutdown_stores_latest_revision() {
     let (cell, _) = apply_probe(&probed_cell(), &healthy(120), at(0));
     let (cell, _) = apply_probe(&cell, &healthy(140), at(10));
     let step = cell.step(&[Input::Stopping], at(11));
-    assert_eq!(step.observed.map(|row| row.highest), Some(140));
-    assert!(step.next.step(&[Input::Stopping], at(12)).observed.is_none(), "once is enough");
+    assert_eq!(step.last_known.map(|row| row.highest), Some(140));
+    assert!(step.next.step(&[Input::Stopping], at(12)).last_known.is_none(), "once is enough");
 }
 
 /// Covers requirement E23 (tests/README.md).
@@ -334,7 +337,7 @@ fn absence_starts_before_prometheus_confirms_it() {
     let stopped = |up| healthy.clone().with_member("m3", stopped_member().with_prometheus_up(up));
     let at = |seconds: i64| Time(NOW.0 + seconds * 1000);
     let absent =
-        |cell: &Cell| cell.sight.voters_absent_for(Duration::from_secs(30), at(40)).count();
+        |cell: &Cell| cell.probes.voters_absent_for(Duration::from_secs(30), at(40)).count();
     let (cell, _) = apply_probe(&probed_cell(), &healthy, NOW);
     let (cell, _) = apply_probe(&cell, &stopped(true), at(10));
     assert_eq!(absent(&cell), 0, "the last scrape still contradicts the host");

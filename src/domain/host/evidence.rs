@@ -45,7 +45,8 @@ pub struct ServiceObservation {
     /// The number of restarts after the process exited on its own.
     pub restarts: u32,
     /// The last log lines, oldest first.
-    pub said: Vec<String>,
+    #[serde(rename = "said")]
+    pub log_lines: Vec<String>,
     /// An API server's `/readyz` response when probed from its own host. `None` if there was no response.
     pub answer: Option<Readiness>,
 }

@@ -133,7 +133,7 @@ fn detect_invalid_certificate(
     } else {
         format!("expired at {}; renew it, then restart {service}", text::time(wrong.until))
     };
-    Some((ServiceFailureCause::Certificate, format!("the certificate {} {when}", wrong.whose)))
+    Some((ServiceFailureCause::Certificate, format!("the certificate {} {when}", wrong.owner)))
 }
 
 /// Detects an API server that cannot reach etcd. The etcd errors that an exited server logged are ignored: etcd may be
@@ -198,13 +198,14 @@ fn diagnose_process(
     answer: Option<(ApiServerStatus, String)>,
     now: Time,
 ) -> (ServiceFailureCause, String) {
-    let words = seen.said.last().map_or_default(|line| format!("; last log line: {line}"));
-    let again = format!("{service} has restarted {}{words}", text::count(seen.restarts, "time"));
+    let last_line = seen.log_lines.last().map_or_default(|line| format!("; last log line: {line}"));
+    let again =
+        format!("{service} has restarted {}{last_line}", text::count(seen.restarts, "time"));
     let Some(process) = seen.process else {
         return if seen.restarts >= CRASH_LOOP_RESTARTS {
             (ServiceFailureCause::Crashes, again)
         } else {
-            (ServiceFailureCause::Stopped, format!("{service} is not running{words}"))
+            (ServiceFailureCause::Stopped, format!("{service} is not running{last_line}"))
         };
     };
     if service != API_SERVER {
@@ -220,17 +221,20 @@ fn diagnose_process(
         );
     }
     let is_new = process.began.is_some_and(|began| now.since(began) < API_SERVER_STARTUP_TIME);
-    let said = answer.map(|(_, said)| said);
-    match (is_new, said) {
-        (true, Some(said)) => (ServiceFailureCause::Starts, said),
+    let reply = answer.map(|(_, reply)| reply);
+    match (is_new, reply) {
+        (true, Some(reply)) => (ServiceFailureCause::Starts, reply),
         (true, None) if seen.restarts >= CRASH_LOOP_RESTARTS => {
             (ServiceFailureCause::Crashes, again)
         }
         (true, None) => (ServiceFailureCause::Starts, "the API server is still starting".into()),
-        (false, Some(said)) => (ServiceFailureCause::Hangs, said),
+        (false, Some(reply)) => (ServiceFailureCause::Hangs, reply),
         (false, None) => (
             ServiceFailureCause::Hangs,
-            format!("the API server is running (process {}), but unresponsive{words}", process.pid),
+            format!(
+                "the API server is running (process {}), but unresponsive{last_line}",
+                process.pid
+            ),
         ),
     }
 }

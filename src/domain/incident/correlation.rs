@@ -31,7 +31,7 @@ pub struct Correlation {
     /// The number of subjects with labels, per response.
     bounded: BTreeMap<ResponseName, usize>,
     /// When the index was last pruned.
-    forgot_at: Option<Time>,
+    pruned_at: Option<Time>,
     /// The last known silences. `None` until the Alertmanager has listed them.
     pub(crate) silences: Option<Arc<KnownSilences>>,
 }
@@ -139,7 +139,7 @@ impl Correlation {
     /// Drops deleted alerts, subjects without alerts, and subjects with labels whose alerts all resolved longer than
     /// `memory` ago. A whole-cluster subject stays as long as its alerts, which explain past repairs.
     pub fn prune(&mut self, responses: &BTreeMap<ResponseName, Arc<Response>>, now: Time) {
-        self.forgot_at = Some(now);
+        self.pruned_at = Some(now);
         self.bounded.clear();
         let (mut kept, mut filed) = (SharedMap::new_sync(), BTreeSet::new());
         for (subject, signals) in &self.subjects {
@@ -176,7 +176,7 @@ impl Correlation {
 
     /// Whether `MIN_PRUNE_INTERVAL` has passed since the last prune.
     pub fn is_prune_due(&self, now: Time) -> bool {
-        self.forgot_at.is_none_or(|at| now.since(at) >= MIN_PRUNE_INTERVAL)
+        self.pruned_at.is_none_or(|at| now.since(at) >= MIN_PRUNE_INTERVAL)
     }
 
     /// How many subjects with labels a response has.

@@ -295,7 +295,8 @@ pub struct Incident {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cause: Option<IncidentId>,
     /// The decision in force.
-    pub standing: Option<CurrentDecision>,
+    #[serde(rename = "standing")]
+    pub decision: Option<CurrentDecision>,
     /// The last `ask` or `escalate` decision, until its cause ends. It is not stored, because an open incident is
     /// always rebuilt from its records.
     #[serde(skip)]
@@ -397,7 +398,7 @@ impl Incident {
             was_confirmed: false,
             quarantine: QuarantineState::No,
             cause: None,
-            standing: None,
+            decision: None,
             operator_call: None,
             snooze: None,
             is_retry_due: false,
@@ -449,8 +450,8 @@ impl Incident {
                 self.observed_playbooks.extend(is_new.cloned());
                 let (action, reason) = (action.clone(), reason.clone());
                 let text = text.clone();
-                let standing = CurrentDecision { action, reason, text, until: *until, at };
-                self.apply_decision(standing, verdict.as_deref())
+                let current = CurrentDecision { action, reason, text, until: *until, at };
+                self.apply_decision(current, verdict.as_deref())
             }
             IncidentEvent::Dispatched { run, playbook, rung } => {
                 self.runs.push((*run, playbook.clone(), None));
@@ -516,16 +517,16 @@ impl Incident {
     }
 
     /// Stores a decision, and returns the line for the timeline.
-    fn apply_decision(&mut self, standing: CurrentDecision, verdict: Option<&str>) -> String {
-        let CurrentDecision { action, reason, text, .. } = &standing;
+    fn apply_decision(&mut self, current: CurrentDecision, verdict: Option<&str>) -> String {
+        let CurrentDecision { action, reason, text, .. } = &current;
         let line = match reason {
             Some(reason) => format!("{action} ({reason}): {text}"),
             None => format!("{action}: {text}"),
         };
 
         let call = self.operator_call.take();
-        self.operator_call = operator_call::call_after_decision(call, &standing, verdict);
-        self.standing = Some(standing);
+        self.operator_call = operator_call::call_after_decision(call, &current, verdict);
+        self.decision = Some(current);
         line
     }
 
@@ -558,7 +559,7 @@ impl Incident {
             was_confirmed: self.was_confirmed,
             quarantine: self.quarantine,
             cause: self.cause,
-            standing: self.standing.clone(),
+            decision: self.decision.clone(),
             operator_call: None,
             snooze: None,
             is_retry_due: false,
@@ -600,7 +601,7 @@ impl Incident {
 
     /// Whether the current decision is to escalate to an operator.
     pub fn is_escalated(&self) -> bool {
-        let decision = self.operator_call.as_ref().or(self.standing.as_ref());
+        let decision = self.operator_call.as_ref().or(self.decision.as_ref());
         decision.is_some_and(|decision| decision.action == "escalate")
     }
 
@@ -608,9 +609,9 @@ impl Incident {
     pub fn operator_blocking_reason(&self) -> Option<reason::Reason> {
         use reason::Reason::{Capability, OwnStore, Version};
         let asking = self.operator_call.as_ref().filter(|call| call.action == "ask");
-        let standing = asking.or(self.standing.as_ref())?;
-        let reason = reason::Reason::parse(standing.reason.as_deref()?)?;
-        (standing.action == "ask" || [Capability, Version, OwnStore].contains(&reason))
+        let current = asking.or(self.decision.as_ref())?;
+        let reason = reason::Reason::parse(current.reason.as_deref()?)?;
+        (current.action == "ask" || [Capability, Version, OwnStore].contains(&reason))
             .then_some(reason)
     }
 
@@ -630,6 +631,6 @@ impl Incident {
 
     /// The reason of its current decision.
     pub fn decision_reason(&self) -> Option<reason::Reason> {
-        reason::Reason::parse(self.standing.as_ref()?.reason.as_deref()?)
+        reason::Reason::parse(self.decision.as_ref()?.reason.as_deref()?)
     }
 }

@@ -31,7 +31,7 @@ fn resolves_call(
     decision: &CurrentDecision,
     verdict: Option<&str>,
 ) -> bool {
-    let reason = |standing: &CurrentDecision| Reason::parse(standing.reason.as_deref()?);
+    let reason = |current: &CurrentDecision| Reason::parse(current.reason.as_deref()?);
     let (Some(cause), Some(reason)) = (reason(call), reason(decision)) else { return true };
     match reason {
         Reason::Observe | Reason::OwnStore => true,

@@ -31,11 +31,11 @@ pub struct ClusterMatcherIndex {
     clusters: Vec<(ClusterName, Matchers)>,
     /// The entries of a hash table from a label to the clusters that require it, sorted by bucket. Each entry is the
     /// hash of a label's name and value, and the cluster's position in `clusters`.
-    filed: Vec<(u64, u32)>,
+    by_label: Vec<(u64, u32)>,
     /// The start of each bucket in `filed`, followed by the end of the last. The number of buckets is a power of two.
     starts: Vec<u32>,
     /// The positions of the clusters without an equality matcher.
-    rest: Vec<u32>,
+    unindexed: Vec<u32>,
     /// The distinct sets of labels that clusters require an alert to have.
     required: BTreeSet<Vec<String>>,
 }
@@ -69,7 +69,7 @@ impl ClusterMatcherIndex {
             matches.names().filter(|name| !matches.allows(name, "")).map(str::to_owned).collect()
         });
         let required = required.collect();
-        Self { clusters, filed, starts, rest, required }
+        Self { clusters, by_label: filed, starts, unindexed: rest, required }
     }
 
     /// The missing labels that keep an alert from matching any cluster. Empty if it has all labels that some cluster
@@ -114,9 +114,9 @@ impl ClusterMatcherIndex {
             let hash = hash_label(name, value);
             let at = bucket_index(hash, buckets);
             let of_bucket = self.starts[at] as usize..self.starts[at + 1] as usize;
-            self.filed[of_bucket].iter().filter(move |(filed, _)| *filed == hash)
+            self.by_label[of_bucket].iter().filter(move |(filed, _)| *filed == hash)
         });
-        let places = filed.map(|(_, place)| *place).chain(self.rest.iter().copied());
+        let places = filed.map(|(_, place)| *place).chain(self.unindexed.iter().copied());
         let places = places.map(|place| place as usize);
         let matched =
             places.filter(move |at| named.is_none() && self.clusters[*at].1.matches(labels));

@@ -31,7 +31,7 @@ impl Incident {
     /// Returns the line for the timeline.
     pub(super) fn start_snooze(&mut self, by: &str, reason: &str, until: Time) -> String {
         self.snooze = Some(Snooze { by: by.into(), reason: reason.into(), until });
-        (self.standing, self.operator_call, self.is_retry_due) = (None, None, false);
+        (self.decision, self.operator_call, self.is_retry_due) = (None, None, false);
         format!("snoozed by {by} until {}: {reason}", text::time(until))
     }
 
@@ -40,7 +40,7 @@ impl Incident {
         if let Some(snooze) = &mut self.snooze {
             snooze.until = snooze.until.min(at);
         }
-        (self.standing, self.is_retry_due) = (None, true);
+        (self.decision, self.is_retry_due) = (None, true);
         self.retried_at = Some(at);
         format!("retried by {by}: {reason}")
     }

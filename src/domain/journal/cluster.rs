@@ -66,7 +66,7 @@ pub struct ClusterState {
     /// The latest results of schedulable playbooks, from both scheduled and manual runs.
     pub routines: BTreeMap<PlaybookName, PlaybookRunHistory>,
     /// The files that each run left on the hosts. Entries are never removed.
-    pub kept: SharedMap<RunId, RetainedRunFiles>,
+    pub retained_files: SharedMap<RunId, RetainedRunFiles>,
     /// The nodes that quorate has taken out of service, and the circuit breaker.
     pub disruptions: Arc<Disruptions>,
     /// Whether each listed host's power controller was seen to belong to it.
@@ -120,7 +120,7 @@ impl ClusterState {
             Record::DoubtChanged(event) => Arc::make_mut(&mut self.doubts).apply(event),
             Record::LossAcknowledged(ack) => {
                 if let Some(loss) = self.losses.get_mut(&ack.loss) {
-                    let (by, reason) = (ack.said.by.clone(), ack.said.reason.clone());
+                    let (by, reason) = (ack.attribution.by.clone(), ack.attribution.reason.clone());
                     loss.state = LossState::Acknowledged { by, reason, at };
                 }
             }
@@ -135,8 +135,10 @@ impl ClusterState {
             Record::FollowUpSet(follow_up) => self.add_follow_up(follow_up),
             Record::FollowUpReported(report) => self.apply_follow_up_report(report),
             Record::KeptChanged(RetainedFilesChanged { run, event }) => {
-                if let Some(kept) = RetainedRunFiles::after_event(self.kept.get(run), event, at) {
-                    self.kept.insert_mut(*run, kept);
+                if let Some(kept) =
+                    RetainedRunFiles::after_event(self.retained_files.get(run), event, at)
+                {
+                    self.retained_files.insert_mut(*run, kept);
                 }
             }
             Record::DisruptionChanged(event) => {
@@ -206,13 +208,13 @@ impl ClusterState {
             let ended = UnhealthyPeriod::new(&change.part, before, at);
             Arc::make_mut(&mut self.health_history).push(ended);
         }
-        let Some(is) = change.ill.clone() else {
+        let Some(is) = change.unhealthy.clone() else {
             self.health.remove_mut(&change.part);
             return;
         };
         let since = self.health.get(&change.part).map_or(at, |before| before.since);
         let changed = (since != at).then_some(at);
-        self.health.insert_mut(change.part.clone(), UnhealthyState { since, changed, is });
+        self.health.insert_mut(change.part.clone(), UnhealthyState { since, changed, current: is });
     }
 
     /// Marks a subject as healthy. An empty ledger is dropped, because alert labels can create any number of subjects.
@@ -240,7 +242,7 @@ impl ClusterState {
 
     fn apply_follow_up_report(&mut self, report: &FollowUpReport) {
         let key = (report.run, report.kind);
-        if report.is_well {
+        if report.is_healthy {
             self.findings.remove(&key);
         } else {
             self.findings.insert(key, report.clone());

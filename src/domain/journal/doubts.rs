@@ -30,7 +30,7 @@ pub enum DoubtEvent {
         loss: LossId,
         /// The operator and their reason.
         #[serde(flatten)]
-        said: Attribution,
+        attribution: Attribution,
     },
 }
 

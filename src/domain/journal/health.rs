@@ -34,8 +34,8 @@ pub struct ComponentHealthChange {
     /// The component that changed.
     pub part: ClusterComponent,
     /// The new verdict. `None` if the component recovered or no longer exists.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub ill: Option<UnhealthyVerdict>,
+    #[serde(rename = "ill", default, skip_serializing_if = "Option::is_none")]
+    pub unhealthy: Option<UnhealthyVerdict>,
 }
 
 /// See [`Record::HealthChanged`](super::record::Record::HealthChanged).
@@ -54,5 +54,6 @@ pub struct UnhealthyState {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub changed: Option<Time>,
     /// The last recorded verdict.
-    pub is: UnhealthyVerdict,
+    #[serde(rename = "is")]
+    pub current: UnhealthyVerdict,
 }

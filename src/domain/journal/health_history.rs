@@ -28,7 +28,7 @@ impl UnhealthyPeriod {
     /// The period of a component's current verdict, up to `until`.
     pub fn new(part: &ClusterComponent, state: &UnhealthyState, until: Time) -> Self {
         let from = state.changed.unwrap_or(state.since);
-        Self { part: part.clone(), verdict: state.is.verdict.clone(), from, until }
+        Self { part: part.clone(), verdict: state.current.verdict.clone(), from, until }
     }
 
     fn is_of_node(&self) -> bool {
@@ -75,8 +75,9 @@ mod tests {
     };
 
     fn record(state: &mut ClusterState, part: ClusterComponent, verdict: Option<&str>, at: i64) {
-        let ill = verdict.map(|name| UnhealthyVerdict { verdict: name.into(), why: String::new() });
-        let changes = vec![ComponentHealthChange { part, ill }];
+        let unhealthy =
+            verdict.map(|name| UnhealthyVerdict { verdict: name.into(), why: String::new() });
+        let changes = vec![ComponentHealthChange { part, unhealthy }];
         state.apply(&Record::HealthChanged(HealthChanged { changes }), Time(at)).unwrap();
     }
 

@@ -90,7 +90,8 @@ mod tests {
     fn apply_changes(state: &mut ClusterState, verdicts: &[(&str, Option<&str>)]) {
         let changes = verdicts.iter().map(|&(node, verdict)| ComponentHealthChange {
             part: ClusterComponent::Node(node.into()),
-            ill: verdict.map(|name| UnhealthyVerdict { verdict: name.into(), why: String::new() }),
+            unhealthy: verdict
+                .map(|name| UnhealthyVerdict { verdict: name.into(), why: String::new() }),
         });
         let record = Record::HealthChanged(HealthChanged { changes: changes.collect() });
         state.apply(&record, Time(state.next.cast_signed())).unwrap();

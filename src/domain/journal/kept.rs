@@ -93,9 +93,11 @@ pub enum RetainedFilesEvent {
     /// The run ended and left these files.
     Noted {
         /// The files of each member.
-        aside: Vec<RetainedMemberFiles>,
+        #[serde(rename = "aside")]
+        members: Vec<RetainedMemberFiles>,
         /// How the files may be cleaned up.
-        worth: RetentionClass,
+        #[serde(rename = "worth")]
+        class: RetentionClass,
     },
     /// Removal was requested. Nothing is removed until this record is durable.
     Ordered {
@@ -122,9 +124,11 @@ pub enum RetainedFilesEvent {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetainedRunFiles {
     /// The files of each member.
-    pub aside: Vec<RetainedMemberFiles>,
+    #[serde(rename = "aside")]
+    pub members: Vec<RetainedMemberFiles>,
     /// How the files may be cleaned up.
-    pub worth: RetentionClass,
+    #[serde(rename = "worth")]
+    pub class: RetentionClass,
     /// The requester and reason of the last removal request.
     pub ordered: Option<(String, String)>,
     /// When and why that removal stopped, if it did not finish.
@@ -140,15 +144,15 @@ impl RetainedRunFiles {
     ) -> Option<Self> {
         let before = before.cloned();
         Some(match event.clone() {
-            RetainedFilesEvent::Noted { aside, worth } => {
-                Self { aside, worth, ordered: None, stopped: None }
+            RetainedFilesEvent::Noted { members: aside, class: worth } => {
+                Self { members: aside, class: worth, ordered: None, stopped: None }
             }
             RetainedFilesEvent::Ordered { by, reason } => {
                 Self { ordered: Some((by, reason)), stopped: None, ..before? }
             }
             RetainedFilesEvent::Removed { member, .. } => {
                 let mut kept = before?;
-                kept.aside.iter_mut().find(|one| one.member == member)?.removed_at = Some(at);
+                kept.members.iter_mut().find(|one| one.member == member)?.removed_at = Some(at);
                 kept
             }
             RetainedFilesEvent::Stopped { why } => Self { stopped: Some((at, why)), ..before? },
@@ -157,7 +161,7 @@ impl RetainedRunFiles {
 
     /// The members' files that have not been removed.
     pub fn remaining_files(&self) -> impl Iterator<Item = &RetainedMemberFiles> {
-        self.aside.iter().filter(|one| one.removed_at.is_none())
+        self.members.iter().filter(|one| one.removed_at.is_none())
     }
 
     /// Whether any files remain.

@@ -48,7 +48,7 @@ fn recover_run_fields(event: &mut RunEvent) {
         && let Some((by, rest)) = by.split_once(" (manual run")
         && let Some(settings) = &mut Arc::make_mut(plan).ordered
     {
-        settings.said = rest.split_once(": ").map(|(_, reason)| attribution(by, reason));
+        settings.attribution = rest.split_once(": ").map(|(_, reason)| attribution(by, reason));
     } else if let RunEvent::UnwindStarted { outcome: Outcome::Parked, failure, abandoned, .. } =
         event
     {

@@ -134,7 +134,7 @@ pub struct LossAcknowledgedRecord {
     pub loss: LossId,
     /// The operator and their reason.
     #[serde(flatten)]
-    pub said: Attribution,
+    pub attribution: Attribution,
 }
 
 /// See [`Record::Attested`].
@@ -161,7 +161,7 @@ pub struct AttestationEnded {
 pub struct Paused {
     /// The operator and their reason.
     #[serde(flatten)]
-    pub said: Attribution,
+    pub attribution: Attribution,
     /// When the pause expires. `None` means never.
     pub until: Option<Time>,
 }
@@ -174,7 +174,8 @@ pub struct FollowUpReport {
     /// The kind of follow-up.
     pub kind: FollowUpKind,
     /// Whether the check found no problem.
-    pub is_well: bool,
+    #[serde(rename = "is_well")]
+    pub is_healthy: bool,
     /// Whether the follow-up has ended.
     pub ended: bool,
     /// A description of the finding.
@@ -348,8 +349,8 @@ mod tests {
     use super::*;
 
     fn pause_record(until: i64) -> Record {
-        let said = Attribution { by: "anna".into(), reason: "maintenance".into() };
-        Record::Paused(Paused { said, until: Some(Time(until)) })
+        let attribution = Attribution { by: "anna".into(), reason: "maintenance".into() };
+        Record::Paused(Paused { attribution, until: Some(Time(until)) })
     }
 
     #[test]

@@ -44,7 +44,8 @@ pub struct PendingUpload {
     /// The members whose copies can be uploaded.
     pub members: Vec<MemberName>,
     /// The measurements of that run.
-    pub figures: RunMeasurements,
+    #[serde(rename = "figures")]
+    pub measurements: RunMeasurements,
 }
 
 /// The results of one playbook's latest runs.
@@ -55,7 +56,8 @@ pub struct PlaybookRunHistory {
     /// When the last successful run started.
     pub succeeded_at: Option<Time>,
     /// The measurements of the last successful run.
-    pub figures: RunMeasurements,
+    #[serde(rename = "figures")]
+    pub measurements: RunMeasurements,
     /// The name of the step at which the last run failed.
     pub failed_at: Option<String>,
     /// The newest backup, if its upload has yet to succeed.
@@ -70,8 +72,8 @@ impl PlaybookRunHistory {
         self.ended_at = *at;
         match outcome {
             Outcome::Succeeded => {
-                (self.succeeded_at, self.figures) = match retried_upload(run) {
-                    Some(upload) => (Some(run_start(upload.backup)), upload.figures),
+                (self.succeeded_at, self.measurements) = match retried_upload(run) {
+                    Some(upload) => (Some(run_start(upload.backup)), upload.measurements),
                     None => (Some(run.started_at), run_measurements(run)),
                 };
                 (self.failed_at, self.pending_upload) = (None, None);
@@ -105,10 +107,10 @@ impl PlaybookRunHistory {
         // A copy that is missing or corrupt is not tried again. If none is left, the next run takes a new backup.
         let usable = failed.into_iter().filter(|(_, kind)| *kind != ErrorKind::Conflict);
         let members: Vec<_> = usable.map(|(member, _)| member).collect();
-        let (backup, figures) = retried_upload(run)
-            .map_or_else(|| (run.id, run_measurements(run)), |it| (it.backup, it.figures));
+        let (backup, measurements) = retried_upload(run)
+            .map_or_else(|| (run.id, run_measurements(run)), |it| (it.backup, it.measurements));
         self.pending_upload =
-            (!members.is_empty()).then_some(PendingUpload { backup, members, figures });
+            (!members.is_empty()).then_some(PendingUpload { backup, members, measurements });
     }
 
     /// The upload that the next scheduled run should retry. `None` once a new backup is due anyway.

@@ -130,9 +130,13 @@ impl Snapshot {
             paused: state.paused.clone(),
             follow_ups: state.follow_ups.clone(),
             findings: state.findings.values().cloned().collect(),
-            health: state.health.iter().map(|(part, ill)| (part.clone(), ill.clone())).collect(),
+            health: state
+                .health
+                .iter()
+                .map(|(part, unhealthy)| (part.clone(), unhealthy.clone()))
+                .collect(),
             routines: state.routines.clone(),
-            kept: state.kept.iter().map(|(run, kept)| (*run, kept.clone())).collect(),
+            kept: state.retained_files.iter().map(|(run, kept)| (*run, kept.clone())).collect(),
             disruptions: (*state.disruptions).clone(),
             power_mappings: (*state.power_mappings).clone(),
             boot_risks: (*state.boot_risks).clone(),
@@ -207,7 +211,7 @@ impl Snapshot {
         };
         open.doubts = self.doubts.into();
         open.routines = self.routines;
-        open.kept = self.kept.into_iter().collect();
+        open.retained_files = self.kept.into_iter().collect();
         open.disruptions = self.disruptions.into();
         open.power_mappings = self.power_mappings.into();
         open.boot_risks = self.boot_risks.into();

@@ -84,7 +84,7 @@ pub struct Lease {
     /// with earlier values.
     pub renewed: i64,
     /// The lease duration.
-    pub lasts: Duration,
+    pub duration: Duration,
 }
 
 /// The results of one probe of a cluster's nodes.

@@ -24,16 +24,16 @@ struct LeaseRenewals {
     /// The value of `moved` for the previous renewal.
     former: Option<Time>,
     /// The lease duration.
-    lasts: Duration,
+    duration: Duration,
 }
 
 /// The observed renewal history of a cluster's node leases.
 #[derive(Clone, Debug, Default)]
 pub struct Heartbeats {
     /// The renewals of each node's lease.
-    beats: BTreeMap<NodeName, LeaseRenewals>,
+    renewals: BTreeMap<NodeName, LeaseRenewals>,
     /// When the last complete list of leases was requested.
-    heard: Time,
+    listed_at: Time,
 }
 
 /// The state of a node's lease.
@@ -51,28 +51,30 @@ impl Heartbeats {
     /// Records a complete list of leases that was requested at `began` and received at `now`.
     pub fn record_leases(&mut self, leases: &[Lease], began: Time, now: Time) {
         self.clear_if_stale(began);
-        let before = std::mem::take(&mut self.beats);
-        let beats = leases.iter().map(|lease| {
-            let Lease { renewed, lasts, .. } = *lease;
-            let beat = match before.get(&lease.node) {
-                Some(before) if before.renewed == renewed => LeaseRenewals { lasts, ..*before },
+        let before = std::mem::take(&mut self.renewals);
+        let heartbeats = leases.iter().map(|lease| {
+            let Lease { renewed, duration: length, .. } = *lease;
+            let renewal = match before.get(&lease.node) {
+                Some(before) if before.renewed == renewed => {
+                    LeaseRenewals { duration: length, ..*before }
+                }
                 before => LeaseRenewals {
                     renewed,
                     since: now,
-                    moved: before.map(|_| self.heard),
+                    moved: before.map(|_| self.listed_at),
                     former: before.and_then(|before| before.moved),
-                    lasts,
+                    duration: length,
                 },
             };
-            (lease.node.clone(), beat)
+            (lease.node.clone(), renewal)
         });
-        self.beats = beats.collect();
-        self.heard = began;
+        self.renewals = heartbeats.collect();
+        self.listed_at = began;
     }
 
     /// Discards the history if the last list is older than `PROBE_GAP_MAX`.
     pub fn clear_if_stale(&mut self, now: Time) {
-        if now.since(self.heard) > PROBE_GAP_MAX {
+        if now.since(self.listed_at) > PROBE_GAP_MAX {
             self.clear_history();
         }
     }
@@ -80,16 +82,17 @@ impl Heartbeats {
     /// Discards the history. Call this when kubelets may have been unable to renew, as in an API server outage, because
     /// a renewal missed then says nothing about the node.
     pub fn clear_history(&mut self) {
-        self.beats.clear();
+        self.renewals.clear();
     }
 
     /// The state of this node's lease.
     pub fn lease_state(&self, node: &NodeName) -> NodeLeaseState {
-        let Some(beat) = self.beats.get(node) else { return NodeLeaseState::Unheard };
+        let Some(renewal) = self.renewals.get(node) else { return NodeLeaseState::Unheard };
         // Like the node controller, wait a quarter longer than the lease duration.
-        let (stood, limit) = (self.heard.since(beat.since), beat.lasts * 5 / 4);
-        match beat.moved {
-            _ if stood > limit => NodeLeaseState::Still(stood),
+        let (unrenewed_for, limit) =
+            (self.listed_at.since(renewal.since), renewal.duration * 5 / 4);
+        match renewal.moved {
+            _ if unrenewed_for > limit => NodeLeaseState::Still(unrenewed_for),
             Some(_) => NodeLeaseState::Beats,
             None => NodeLeaseState::Unheard,
         }
@@ -98,7 +101,7 @@ impl Heartbeats {
     /// A time after which the node's lease is known to have been renewed at least twice. `None` until two renewals have
     /// been observed.
     pub fn renewed_twice_since(&self, node: &NodeName) -> Option<Time> {
-        self.beats.get(node)?.former
+        self.renewals.get(node)?.former
     }
 }
 
@@ -109,13 +112,17 @@ mod tests {
     /// Checks the lease's state after a series of probes, each given as `(seconds, renewed)`.
     #[track_caller]
     fn check_lease_state(looks: &[(u64, i64)], expected: NodeLeaseState) {
-        let mut beats = Heartbeats::default();
+        let mut heartbeats = Heartbeats::default();
         for (at, renewed) in looks {
             let at = Time(1_800_000_000_000).after(Duration::from_secs(*at));
-            let lasts = Duration::from_secs(40);
-            beats.record_leases(&[Lease { node: "n1".into(), renewed: *renewed, lasts }], at, at);
+            let duration = Duration::from_secs(40);
+            heartbeats.record_leases(
+                &[Lease { node: "n1".into(), renewed: *renewed, duration }],
+                at,
+                at,
+            );
         }
-        assert_eq!(beats.lease_state(&"n1".into()), expected, "{looks:?}");
+        assert_eq!(heartbeats.lease_state(&"n1".into()), expected, "{looks:?}");
     }
 
     /// Covers requirement E9 (tests/README.md).
@@ -139,11 +146,11 @@ mod tests {
     /// Covers requirements C14, C(f) (tests/README.md).
     #[test]
     fn two_renewals_date_from_preceding_probe() {
-        let mut beats = Heartbeats::default();
+        let mut heartbeats = Heartbeats::default();
         let mut hear = |at: i64, renewed| {
-            let lease = Lease { node: "n1".into(), renewed, lasts: Duration::from_secs(40) };
-            beats.record_leases(&[lease], Time(at), Time(at + 1));
-            beats.renewed_twice_since(&"n1".into()).map(|at| at.0)
+            let lease = Lease { node: "n1".into(), renewed, duration: Duration::from_secs(40) };
+            heartbeats.record_leases(&[lease], Time(at), Time(at + 1));
+            heartbeats.renewed_twice_since(&"n1".into()).map(|at| at.0)
         };
         assert_eq!([hear(1_000, 5), hear(2_000, 6), hear(3_000, 6)], [None; 3]);
         assert_eq!([hear(4_000, 7), hear(5_000, 7)], [Some(1_000); 2]);
@@ -152,13 +159,16 @@ mod tests {
 
     #[test]
     fn forget_clears_stale_lease_history() {
-        let mut beats = Heartbeats::default();
-        let lease = Lease { node: "n1".into(), renewed: 1, lasts: Duration::from_secs(4) };
-        beats.record_leases(std::slice::from_ref(&lease), Time(0), Time(0));
-        beats.record_leases(std::slice::from_ref(&lease), Time(9_000), Time(9_000));
-        assert_eq!(beats.lease_state(&"n1".into()), NodeLeaseState::Still(Duration::from_secs(9)));
-        beats.clear_history();
-        beats.record_leases(&[lease], Time(10_000), Time(10_000));
-        assert_eq!(beats.lease_state(&"n1".into()), NodeLeaseState::Unheard);
+        let mut heartbeats = Heartbeats::default();
+        let lease = Lease { node: "n1".into(), renewed: 1, duration: Duration::from_secs(4) };
+        heartbeats.record_leases(std::slice::from_ref(&lease), Time(0), Time(0));
+        heartbeats.record_leases(std::slice::from_ref(&lease), Time(9_000), Time(9_000));
+        assert_eq!(
+            heartbeats.lease_state(&"n1".into()),
+            NodeLeaseState::Still(Duration::from_secs(9))
+        );
+        heartbeats.clear_history();
+        heartbeats.record_leases(&[lease], Time(10_000), Time(10_000));
+        assert_eq!(heartbeats.lease_state(&"n1".into()), NodeLeaseState::Unheard);
     }
 }

@@ -25,22 +25,25 @@ pub fn match_nodes_to_hosts<'a>(
         nodes.iter().filter_map(|(name, node)| Some((node.provider_id.as_deref()?, name))),
     );
     let addresses = index_unique(hosts.filter_map(|(name, _, address, _)| Some((address?, name))));
-    let twins = index_unique(nodes.iter().filter_map(|(name, node)| Some((node.machine?, name))));
+    let same_machine =
+        index_unique(nodes.iter().filter_map(|(name, node)| Some((node.machine?, name))));
     // Match by an address only if exactly one node has it: a machine that rejoined under a new name shares its address
     // with its old node object.
     let pairs = nodes
         .iter()
         .flat_map(|(name, node)| node.addresses.iter().map(move |address| (&**address, name)));
-    let homes = index_unique(pairs.collect::<BTreeSet<_>>().into_iter());
+    let by_place = index_unique(pairs.collect::<BTreeSet<_>>().into_iter());
     let by_machine = |name: &NodeName| {
-        let machine =
-            nodes.get(name)?.machine.filter(|machine| twins.get(machine) == Some(&Some(name)));
+        let machine = nodes
+            .get(name)?
+            .machine
+            .filter(|machine| same_machine.get(machine) == Some(&Some(name)));
         *machines.get(&machine?)?
     };
     let found = nodes.iter().filter_map(|(name, node)| {
         let id = node.provider_id.as_deref().filter(|id| provided.get(id) == Some(&Some(name)));
         let by_provider = id.and_then(|id| *providers.get(id)?);
-        let own = node.addresses.iter().filter(|at| homes.get(&***at) == Some(&Some(name)));
+        let own = node.addresses.iter().filter(|at| by_place.get(&***at) == Some(&Some(name)));
         let mut at = own.filter_map(|address| *addresses.get(&**address)?);
         Some((name.clone(), by_machine(name).or(by_provider).or_else(|| at.next())?.clone()))
     });

@@ -256,9 +256,9 @@ pub struct Judgement {
     /// The state of each node.
     pub nodes: BTreeMap<NodeName, NodeState>,
     /// The reason, if the current node state cannot be read.
-    pub unread: Option<Arc<str>>,
+    pub read_error: Option<Arc<str>>,
     /// The shared explanation, if many nodes are unreachable at once.
-    pub together: Option<Arc<str>>,
+    pub shared_cause: Option<Arc<str>>,
 }
 
 /// The inputs for the node verdicts.
@@ -267,9 +267,9 @@ pub struct NodeVerdictInputs<'a> {
     /// The nodes, as last read.
     pub nodes: &'a Nodes,
     /// The reason, if `nodes` is stale.
-    pub unread: Option<&'a str>,
+    pub read_error: Option<&'a str>,
     /// The renewal history of the node leases.
-    pub beats: &'a Heartbeats,
+    pub heartbeats: &'a Heartbeats,
     /// Whether the API server has been up long enough to trust the node conditions.
     pub is_settled: bool,
     /// The inventory host of each node.
@@ -281,26 +281,28 @@ pub struct NodeVerdictInputs<'a> {
 /// Computes the verdict for every node. `before` is the previous result. The cordon of a node in `own_cordons` does not
 /// exclude it from repairs.
 pub(crate) fn judge(
-    look: &NodeVerdictInputs<'_>,
+    inputs: &NodeVerdictInputs<'_>,
     before: Option<&Judgement>,
     own_cordons: &BTreeSet<NodeName>,
 ) -> Judgement {
-    let unread: Option<Arc<str>> = look.unread.map(Arc::from);
-    let nodes = look.nodes.iter().map(|(name, node)| {
+    let unread: Option<Arc<str>> = inputs.read_error.map(Arc::from);
+    let nodes = inputs.nodes.iter().map(|(name, node)| {
         let last = before.and_then(|before| before.nodes.get(name));
         let last = last.filter(|last| last.node.uid == node.uid);
-        let pulse = look.beats.lease_state(name);
+        let lease_state = inputs.heartbeats.lease_state(name);
         let was_ready = last.is_some_and(|last| last.was_ready);
-        let shutdown_at = shutdown_time(node, last.and_then(|last| last.shutdown_at), look.now);
+        let shutdown_at = shutdown_time(node, last.and_then(|last| last.shutdown_at), inputs.now);
         let has_own_cordon = node.cordoned && own_cordons.contains(name);
         let (verdict, why) = match &unread {
             Some(why) => (NodeVerdict::Unknown, NodeVerdictReason::Unread(why.clone())),
-            None => assess_node(node, pulse, (was_ready, has_own_cordon, shutdown_at), look),
+            None => {
+                assess_node(node, lease_state, (was_ready, has_own_cordon, shutdown_at), inputs)
+            }
         };
         let was_ill = last.is_some_and(|last| {
             matches!(last.verdict, NodeVerdict::NotReady | NodeVerdict::Unreachable)
         });
-        let recovered_at = (was_ill && verdict == NodeVerdict::Ready).then_some(look.now);
+        let recovered_at = (was_ill && verdict == NodeVerdict::Ready).then_some(inputs.now);
         let same_boot = last.filter(|last| last.node.boot_id == node.boot_id);
         let earlier = same_boot.map_or([None; 2], |last| last.recoveries);
         let state = NodeState {
@@ -308,29 +310,35 @@ pub(crate) fn judge(
             shutdown_at,
             problems: Vec::new(),
             healthy_since: (verdict == NodeVerdict::Ready)
-                .then(|| same_boot.and_then(|last| last.healthy_since).unwrap_or(look.now)),
+                .then(|| same_boot.and_then(|last| last.healthy_since).unwrap_or(inputs.now)),
             has_own_cordon,
             stuck_pods: None,
             recovered_at: recovered_at.or_else(|| last?.recovered_at),
             verdict,
             why,
-            since: last.filter(|last| last.verdict == verdict).map_or(look.now, |last| last.since),
+            since: last
+                .filter(|last| last.verdict == verdict)
+                .map_or(inputs.now, |last| last.since),
             was_ready: was_ready || verdict == NodeVerdict::Ready,
-            lease_fresh: match pulse {
+            lease_fresh: match lease_state {
                 _ if unread.is_some() => None,
                 NodeLeaseState::Beats => Some(true),
                 NodeLeaseState::Still(_) => Some(false),
                 // A kubelet that never reported has no lease to renew.
-                NodeLeaseState::Unheard if look.is_settled && node.ready.is_none() => Some(false),
+                NodeLeaseState::Unheard if inputs.is_settled && node.ready.is_none() => Some(false),
                 NodeLeaseState::Unheard => None,
             },
-            renewed_twice_since: look.beats.renewed_twice_since(name).filter(|_| unread.is_none()),
-            host: look.hosts.get(name).cloned(),
+            renewed_twice_since: inputs
+                .heartbeats
+                .renewed_twice_since(name)
+                .filter(|_| unread.is_none()),
+            host: inputs.hosts.get(name).cloned(),
             node: node.clone(),
         };
         (name.clone(), state)
     });
-    let mut judgement = Judgement { nodes: nodes.collect(), unread, together: None };
+    let mut judgement =
+        Judgement { nodes: nodes.collect(), read_error: unread, shared_cause: None };
     judgement.mark_shared_fault();
     judgement
 }
@@ -345,31 +353,31 @@ fn shutdown_time(node: &Node, before: Option<Time>, now: Time) -> Option<Time> {
 /// Computes one node's verdict while the API server is responding.
 fn assess_node(
     node: &Node,
-    pulse: NodeLeaseState,
+    lease_state: NodeLeaseState,
     (was_ready, has_own_cordon, shutdown_at): (bool, bool, Option<Time>),
-    look: &NodeVerdictInputs<'_>,
+    inputs: &NodeVerdictInputs<'_>,
 ) -> (NodeVerdict, NodeVerdictReason) {
     let ready = node.ready.as_ref();
     let holds = ready.and_then(|ready| ready.holds);
-    let (verdict, why) = match (pulse, holds) {
-        (NodeLeaseState::Unheard, _) if !look.is_settled => {
+    let (verdict, why) = match (lease_state, holds) {
+        (NodeLeaseState::Unheard, _) if !inputs.is_settled => {
             return (NodeVerdict::Unknown, NodeVerdictReason::Settles);
         }
         (NodeLeaseState::Still(span), _) => {
             // The span counts from when this process first read the lease.
             let ready = node.conditions.iter().find(|it| &*it.name == "Ready" && holds.is_none());
             let lost_at = ready.and_then(|ready| ready.since);
-            let span = lost_at.map_or(span, |at| span.max(look.now.since(at)));
+            let span = lost_at.map_or(span, |at| span.max(inputs.now.since(at)));
             (NodeVerdict::Unreachable, NodeVerdictReason::Still(span, holds == Some(true)))
         }
         (NodeLeaseState::Beats | NodeLeaseState::Unheard, Some(true)) => {
             return (NodeVerdict::Ready, NodeVerdictReason::Ready);
         }
         (NodeLeaseState::Beats | NodeLeaseState::Unheard, Some(false)) => {
-            let said = |text: fn(&_) -> &Arc<str>| ready.map(text).cloned().unwrap_or_default();
+            let field = |text: fn(&_) -> &Arc<str>| ready.map(text).cloned().unwrap_or_default();
             let why = NodeVerdictReason::Kubelet(
-                said(|ready| &ready.reason),
-                said(|ready| &ready.message),
+                field(|ready| &ready.reason),
+                field(|ready| &ready.message),
             );
             (NodeVerdict::NotReady, why)
         }
@@ -379,8 +387,8 @@ fn assess_node(
         }
         (NodeLeaseState::Unheard, None) => (NodeVerdict::Unreachable, NodeVerdictReason::Lost),
     };
-    let is_shut_down = shutdown_at.is_some_and(|at| look.now.since(at) < SHUTDOWN_GRACE);
-    exclusion_reason(node, was_ready, look.now)
+    let is_shut_down = shutdown_at.is_some_and(|at| inputs.now.since(at) < SHUTDOWN_GRACE);
+    exclusion_reason(node, was_ready, inputs.now)
         .filter(|why| !(has_own_cordon && *why == NodeVerdictReason::Cordoned))
         .or(is_shut_down
             .then_some(NodeVerdictReason::AtWork("the node has reported a graceful shutdown")))
@@ -406,7 +414,7 @@ impl Judgement {
     pub fn is_host_handled_externally(&self, host: &HostName) -> bool {
         let is_kept =
             |node: &NodeState| node.host.as_ref() == Some(host) && node.is_handled_externally();
-        self.unread.is_none() && self.nodes.values().any(is_kept)
+        self.read_error.is_none() && self.nodes.values().any(is_kept)
     }
 
     /// Looks up the problems of every node that is reporting. A silent node's conditions are stale.
@@ -450,7 +458,7 @@ impl Judgement {
         for state in &mut lost {
             state.why = NodeVerdictReason::Together(text.clone());
         }
-        self.together = Some(text);
+        self.shared_cause = Some(text);
     }
 }
 

@@ -218,16 +218,16 @@ pub struct ActionSpec {
     /// The output field whose text expressions can read as JSON, in `output.json`.
     pub json_in: Option<&'static str>,
     /// Whether the action verifies that all members hold the same data.
-    pub proves: bool,
+    pub verifies_data: bool,
     /// Whether an operator must review the action. A playbook that calls it requests approval in every mode.
     pub is_shown: bool,
     /// Whether the action's writes survive a rollback. A run that started such an action ends as failed instead of
     /// undone. The action must fail with `denied` only if it wrote nothing.
-    pub stays: bool,
+    pub survives_rollback: bool,
     /// Whether the action only affects notifications. Its failure never fails or parks a run.
     pub is_incidental: bool,
     /// Whether the `text` argument is sent to the `notify` channels when the action completes.
-    pub tells: bool,
+    pub sends_text: bool,
     /// Whether the action silences the alerts in its `alerts` argument. The engine first drops from that argument the
     /// alerts that a response matches, because a silenced alert cannot open an incident.
     pub silences: bool,
@@ -240,7 +240,7 @@ pub struct ActionSpec {
     pub role: Option<Role>,
     /// The Kubernetes permissions that the action may need. In a rule for the group `*`, the group and the `*` in the
     /// resource stand for those that a step's `kind` argument names.
-    pub verbs: &'static [RequiredRbacRule],
+    pub permissions: &'static [RequiredRbacRule],
     /// The name of an argument that must be a literal, and the check of its value.
     pub literal_arg: Option<(&'static str, LiteralCheck)>,
     /// Whether the action's change outlasts a rollback unless its step has `undo` or `finally`.
@@ -294,16 +294,16 @@ impl ActionSpec {
             backup_role: None,
             size_in: None,
             json_in: None,
-            proves: false,
+            verifies_data: false,
             is_shown: false,
-            stays: false,
+            survives_rollback: false,
             is_incidental: false,
             role: None,
-            tells: false,
+            sends_text: false,
             silences: false,
             disrupts: false,
             keeps: None,
-            verbs: &[],
+            permissions: &[],
             literal_arg: None,
             lasts_without_undo: false,
             describes_change: false,

@@ -234,7 +234,7 @@ fn member_value(state: &MemberState) -> Value {
         ("host", Value::str(state.host.as_str())),
         ("serving", Value::Bool(state.serving)),
         ("held", Value::Bool(state.quiesced)),
-        ("earned", Value::Bool(state.earned)),
+        ("earned", Value::Bool(state.is_process_trusted)),
         ("closed", Value::Bool(state.closed)),
         ("may_run", Value::Bool(state.may_run)),
     ];
@@ -242,14 +242,14 @@ fn member_value(state: &MemberState) -> Value {
     fields.extend(state.started.map(|started| ("started", Value::Bool(started))));
     fields.extend(state.id.map(|id| ("id", Value::str(id.to_string()))));
     fields.extend(state.alive.map(|alive| ("alive", Value::Bool(alive))));
-    fields.extend(state.quiet.map(|quiet| ("quiet", Value::Bool(quiet))));
+    fields.extend(state.is_proven_idle.map(|quiet| ("quiet", Value::Bool(quiet))));
     fields.extend(state.leader.map(|leader| ("leader", Value::Bool(leader))));
     fields.extend(state.follows.map(|follows| ("follows", Value::Bool(follows))));
     fields.extend(state.revision.map(|revision| ("revision", Value::Int(revision))));
     fields.extend(state.data.map(|data| ("data", Value::str(data.label()))));
     fields.extend(state.unmounted.as_ref().map(|why| ("unmounted", Value::str(why.as_str()))));
     fields.extend(state.forces.as_ref().map(|place| ("forces", Value::str(place.as_str()))));
-    fields.extend(state.taken.as_ref().map(|by| ("taken", Value::str(by.as_str()))));
+    fields.extend(state.address_conflict.as_ref().map(|by| ("taken", Value::str(by.as_str()))));
     fields.extend(state.replaced.as_ref().map(|why| ("replaced", Value::str(why.as_str()))));
     fields.extend(state.permanence.map(|class| ("permanence", Value::str(class.label()))));
     if let Some(storage) = state.storage {
@@ -303,9 +303,8 @@ pub fn api_value(judgement: &Servers, nodes: Option<&Nodes>) -> Value {
     let servers = judgement.servers.iter().filter_map(|server| {
         // An `Unreached` server is ready when probed from its own host, but quorate cannot reach it, as can happen
         // behind a load balancer. Count it as ready, so that it is not restarted or waited for in vain.
-        let is_ready_there =
-            (server.standing == servers::ApiServerStatus::Unreached).then_some(true);
-        let ready = server.standing.is_ready().or(is_ready_there);
+        let is_ready_there = (server.status == servers::ApiServerStatus::Unreached).then_some(true);
+        let ready = server.status.is_ready().or(is_ready_there);
         let ready = ready.map(|ready| ("ready", Value::Bool(ready)));
         let host = server.host.as_ref()?;
         let is_kept_away = nodes.is_some_and(|nodes| nodes.is_host_handled_externally(host));
@@ -323,7 +322,7 @@ pub fn api_value(judgement: &Servers, nodes: Option<&Nodes>) -> Value {
 
 /// Builds the variable `nodes`, a map by node name.
 pub fn nodes_value(judgement: &Nodes) -> Value {
-    let is_read = judgement.unread.is_none();
+    let is_read = judgement.read_error.is_none();
     Value::map(
         judgement.nodes.iter().map(|(name, state)| (name.as_str(), node_value(state, is_read))),
     )

@@ -44,7 +44,7 @@ pub fn load(files: &[(String, String)], catalogue: &Catalogue) -> (Rules, Vec<Di
     let mut loader = Loader::default();
     let mut sinks: Vec<DiagnosticSink<'_>> =
         files.iter().map(|(name, text)| DiagnosticSink::new(name, text)).collect();
-    let unread = &mut loader.callees.unread;
+    let unread = &mut loader.callees.unreadable;
     let read: Vec<_> = sinks.iter_mut().map(|sink| parse_yaml_documents(sink, unread)).collect();
     for (index, (documents, sink)) in read.iter().zip(&mut sinks).enumerate() {
         loader.add_file(index, documents, sink);
@@ -121,7 +121,7 @@ impl<'d> Loader<'d> {
             let source = text[document.span.clone()].trim();
             let source = source.strip_prefix("---").unwrap_or(source).trim_start();
             let Some(head) = document::read_header(&document.root, sink) else {
-                self.callees.unread.add_document(&document.root);
+                self.callees.unreadable.add_document(&document.root);
                 continue;
             };
             self.register_unique_name(&head, sink);
@@ -183,7 +183,7 @@ impl<'d> Loader<'d> {
             }
             self.parse_ready_playbooks(ready, catalogue, sinks);
         }
-        self.callees.circles = find_call_cycles(&waiting);
+        self.callees.cycles = find_call_cycles(&waiting);
         self.parse_ready_playbooks(waiting, catalogue, sinks);
     }
 
@@ -207,7 +207,7 @@ impl<'d> Loader<'d> {
                 Some(playbook) => {
                     self.callees.read.insert(playbook.name.clone(), Arc::new(playbook));
                 }
-                None => self.callees.unread.add_playbook(&head.name),
+                None => self.callees.unreadable.add_playbook(&head.name),
             }
         }
     }
@@ -222,7 +222,7 @@ impl<'d> Loader<'d> {
         let loaded = ScenarioNames {
             responses: &responses,
             playbooks: &playbooks,
-            unread: &self.callees.unread,
+            unreadable: &self.callees.unreadable,
             catalogue,
         };
         let read = self.scenarios.iter().filter_map(|(file, head)| {
@@ -258,7 +258,7 @@ impl<'d> Loader<'d> {
     /// Whether no document has this name, and no unreadable document could have it.
     fn is_missing(&self, kind: DocumentKind, name: &str) -> bool {
         !self.names.contains_key(&(kind, name.to_owned()))
-            && !self.callees.unread.may_contain(kind, name)
+            && !self.callees.unreadable.may_contain(kind, name)
     }
 
     /// The response `first` and all responses that it inhibits, directly or transitively.

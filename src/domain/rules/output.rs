@@ -33,7 +33,7 @@ pub struct SurvivorChoice {
     /// The number of WAL entries that etcd reported discarding when it was started on a copy of the survivor's data.
     pub discarded: Option<u64>,
     /// The survivor's revision, and the members whose data was read.
-    pub kept: SurvivingData,
+    pub data: SurvivingData,
     /// Whether the chosen data may be from a different history than the cluster's, so that their revisions cannot be
     /// compared. This applies to a backup of an earlier cluster, and to data that was replaced.
     pub may_be_foreign: bool,
@@ -68,7 +68,7 @@ impl SurvivorChoice {
             id: parse_id_field(output, "id")?,
             version: output.get("version").and_then(Value::as_str).map(str::to_owned),
             discarded: output.get("discarded").and_then(count),
-            kept: SurvivingData { revision: output.get("revision")?.as_int()?, read },
+            data: SurvivingData { revision: output.get("revision")?.as_int()?, read },
             may_be_foreign: output.get("behind").or(output.get("replaced")).is_some(),
             has_better_backup: output.get("better_backup").is_some(),
             newer_backup: output.get("newer_backup").and_then(|it| {
@@ -187,7 +187,7 @@ impl StepKind {
 impl ActionSpec {
     /// Whether all members hold the same data, if this action verifies that.
     pub fn data_consistency_result(&self, output: &Value) -> Option<bool> {
-        output.get("equal")?.as_bool().filter(|_| self.proves)
+        output.get("equal")?.as_bool().filter(|_| self.verifies_data)
     }
 }
 
@@ -224,7 +224,7 @@ mod tests {
     fn choice_parses_survivor_and_candidates() {
         let read = SurvivorChoice::from_output(&sample_choice_output()).unwrap();
         let whole = BTreeMap::from([("m1".into(), Some(10)), ("m3".into(), None)]);
-        assert_eq!(read.kept, SurvivingData { revision: 9, read: whole });
+        assert_eq!(read.data, SurvivingData { revision: 9, read: whole });
         assert_eq!(read.excluded, BTreeMap::from([("m2".into(), "corrupt".to_owned())]));
         assert_eq!((read.discarded, read.version), (None, None));
         assert_eq!(SurvivorChoice::from_output(&Value::map([("revision", Value::Int(9))])), None);
@@ -243,7 +243,7 @@ mod tests {
             (None, None)
         );
         assert_eq!(stored.survivor_choice(&sample_choice_output()), None);
-        let row = ActionSpec { builds: true, proves: true, chooses: true, ..row };
+        let row = ActionSpec { builds: true, verifies_data: true, chooses: true, ..row };
         let stored = ActionTraits::from(&row);
         assert_eq!(stored.built_cluster_id(&output), Some(EtcdId(0xc1)));
         assert_eq!(row.data_consistency_result(&output), Some(true));

@@ -91,8 +91,9 @@ impl Run {
                 let (outcome, failure, undo) = (*outcome, failure.clone(), *undo);
                 self.start_unwind(Unwind { outcome, failure, undo }, stop.as_ref(), at);
             }
-            RunEvent::RunParked { why, armed } => {
-                self.park(Parked { why: why.clone(), armed: armed.clone(), at });
+            RunEvent::RunParked { why, pending_cleanup } => {
+                let pending_cleanup = pending_cleanup.clone();
+                self.park(Parked { why: why.clone(), pending_cleanup, at });
             }
             RunEvent::RunResumed { retry, places, .. } => {
                 self.resume_parked(retry, places.as_ref(), at);
@@ -347,7 +348,7 @@ impl StepRun {
             self.attempts += 1;
         }
         let may_pass = matches!(&stage, StepStatus::Failed { failure, last: false } if failure.may_be_transient());
-        self.away = may_pass.then(|| self.away.unwrap_or(at));
+        self.transient_since = may_pass.then(|| self.transient_since.unwrap_or(at));
         let before = mem::replace(&mut self.stage, stage);
         if let (StepStatus::Failed { failure, .. }, StepStatus::Disproved) = (before, &self.stage) {
             self.failure = Some(failure);

@@ -121,8 +121,8 @@ pub struct ApprovalRequest {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub evidence: Vec<String>,
     /// A summary of the evidence. Absent in requests from earlier versions.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub gist: Option<ApprovalSummary>,
+    #[serde(rename = "gist", default, skip_serializing_if = "Option::is_none")]
+    pub summary: Option<ApprovalSummary>,
     /// The commands that follow.
     #[serde(flatten)]
     pub listing: CommandListing,
@@ -134,8 +134,8 @@ pub struct ApprovalRequest {
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub reachable: BTreeSet<MemberName>,
     /// The members whose data an earlier run moved aside, as reported in this request.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub aside: BTreeSet<MemberName>,
+    #[serde(rename = "aside", default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub quarantined_members: BTreeSet<MemberName>,
     /// When the request expires.
     pub until: Time,
 }
@@ -149,11 +149,13 @@ pub struct ApprovalSummary {
     /// The etcd verdict and its reason.
     pub verdict: String,
     /// One line for each member that is not serving, with details that the verdict omits.
-    pub away: Vec<String>,
+    #[serde(rename = "away")]
+    pub down_members: Vec<String>,
     /// An alternative that loses no data, for runs that destroy data.
     pub instead: Option<String>,
     /// The survivor's revision.
-    pub kept: Option<i64>,
+    #[serde(rename = "kept")]
+    pub survivor_revision: Option<i64>,
     /// Warnings for the approver that are not member readings: what is uncertain, what an operator has attested, and
     /// which data was not chosen.
     pub warnings: Vec<String>,
@@ -178,7 +180,7 @@ impl ApprovalRequest {
         self.loss = self.loss.filter(|_| lists(ApprovalSection::Loss));
         if !lists(ApprovalSection::Evidence) {
             self.evidence.clear();
-            self.gist = None;
+            self.summary = None;
         }
         if !lists(ApprovalSection::Commands) {
             self.listing = CommandListing::default();
@@ -383,7 +385,8 @@ pub enum RunEvent {
         /// What happened, and what is uncertain.
         why: String,
         /// The `undo` and `finally` entries that have not been completed.
-        armed: Vec<String>,
+        #[serde(rename = "armed")]
+        pending_cleanup: Vec<String>,
     },
     /// An operator resumed the parked run.
     RunResumed {
@@ -436,8 +439,8 @@ impl From<Mode> for RunMode {
 }
 
 impl From<RunMode> for Mode {
-    fn from(word: RunMode) -> Self {
-        match word {
+    fn from(mode: RunMode) -> Self {
+        match mode {
             RunMode::Propose => Self::Propose,
             RunMode::Auto => Self::Auto,
         }

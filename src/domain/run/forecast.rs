@@ -29,7 +29,7 @@ const OVERHEAD_PER_MEMBER: Duration = Duration::from_secs(12);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Forecast {
     /// The duration; `None` if there is no basis for an estimate.
-    pub takes: Option<Duration>,
+    pub duration: Option<Duration>,
     /// The duration and its basis as display text.
     pub text: String,
 }
@@ -48,7 +48,7 @@ pub fn forecast<'a>(
         || {
             let limit = format_duration(run.plan.timeout);
             let text = format!("unknown (no earlier run on this cluster; the timeout is {limit})");
-            Forecast { takes: None, text }
+            Forecast { duration: None, text }
         },
     )
 }
@@ -70,14 +70,14 @@ fn forecast_from_past_runs<'a>(run: &Run, runs: impl Iterator<Item = &'a Run>) -
 fn successful_run_duration(run: &Run) -> Option<Duration> {
     let (_, _, end) =
         run.finished.as_ref().filter(|(outcome, ..)| *outcome == Outcome::Succeeded)?;
-    let from = run.approval.as_ref().map_or(run.started_at, |yes| yes.at);
+    let from = run.approval.as_ref().map_or(run.started_at, |approval| approval.at);
     (run.waited <= from.since(run.started_at)).then(|| end.since(from))
 }
 
 fn forecast_from_drills<'a>(
     routines: impl Iterator<Item = &'a PlaybookRunHistory>,
 ) -> Option<Forecast> {
-    let drills = routines.filter_map(|one| one.succeeded_at.zip(one.figures.recovery_ms));
+    let drills = routines.filter_map(|one| one.succeeded_at.zip(one.measurements.recovery_ms));
     let (at, millis): (Time, u64) = drills.max()?;
     let took = Duration::from_millis(millis);
     let basis =
@@ -105,5 +105,5 @@ fn forecast_from_data_size(run: &Run) -> Option<Forecast> {
 
 fn forecast_with_basis(takes: Duration, basis: &str) -> Forecast {
     let shown = text::duration(takes.max(Duration::from_secs(1)));
-    Forecast { takes: Some(takes), text: format!("about {shown} ({basis})") }
+    Forecast { duration: Some(takes), text: format!("about {shown} ({basis})") }
 }

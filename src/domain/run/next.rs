@@ -59,7 +59,7 @@ fn forward_work<'r>(run: &'r Run, found: ForwardWalkResult<'r>) -> Vec<WorkItem<
     if !causes.is_empty() || failure.is_some() {
         return roll_back_or_park(run, causes, failure);
     }
-    if !found.is_over {
+    if !found.is_finished {
         return found.todos;
     }
     if let Some(verify) = run.plan.verify.as_ref().filter(|_| !run.verified) {

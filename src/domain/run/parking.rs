@@ -11,18 +11,21 @@ use crate::rules::playbook::model::CleanupEntry;
 
 /// Builds the message and the list of pending cleanup for a run that parks for these causes.
 pub(super) fn explain_parking(run: &Run, causes: &[String]) -> ParkingExplanation {
-    let mut said: Vec<String> =
+    let mut sentences: Vec<String> =
         causes.iter().map(|cause| cause.trim_end_matches('.').to_owned()).collect();
     // An earlier failure that the run tolerated is often the root cause.
     for (path, row) in &run.steps {
         if let StepStatus::Failed { failure, .. } = &row.stage
-            && !said.iter().any(|cause| cause.contains(&path.to_string()))
+            && !sentences.iter().any(|cause| cause.contains(&path.to_string()))
         {
             let message = failure.message.trim_end_matches('.');
-            said.push(format!("Earlier failure in step {path}: {message}"));
+            sentences.push(format!("Earlier failure in step {path}: {message}"));
         }
     }
-    ParkingExplanation { why: format!("{}.", said.join(". ")), armed: pending_cleanup_lines(run) }
+    ParkingExplanation {
+        why: format!("{}.", sentences.join(". ")),
+        pending_cleanup: pending_cleanup_lines(run),
+    }
 }
 
 /// The pending `undo` and `finally` entries as text, one line for each list.
@@ -47,9 +50,9 @@ pub fn pending_cleanup_lines_except(
             _ => out.push((key.step, key.list, vec![action])),
         }
     }
-    let word = |list| if list == CleanupList::Finally { "finally" } else { "undo" };
+    let list_name = |list| if list == CleanupList::Finally { "finally" } else { "undo" };
     let line = |(path, list, actions): (Path, CleanupList, Vec<&str>)| {
-        format!("{path}: {} {}", word(list), actions.join(", "))
+        format!("{path}: {} {}", list_name(list), actions.join(", "))
     };
     out.into_iter().map(line).collect()
 }

@@ -36,8 +36,8 @@ pub const LOOP_ITEMS_MAX: usize = 500;
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct RequestedRunSettings {
     /// The operator who started the run. `None` for a schedule.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub said: Option<crate::base::attribution::Attribution>,
+    #[serde(rename = "said", default, skip_serializing_if = "Option::is_none")]
+    pub attribution: Option<crate::base::attribution::Attribution>,
     /// The response that would otherwise have started the run. Its attempt history and approval settings apply.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub response: Option<ResponseName>,

@@ -109,13 +109,13 @@ fn preceding_read_only_steps(run: &Run, failed: &Path) -> Vec<Path> {
     let mut before: Vec<_> =
         step_states_under(run, &scope).filter(|(_, row)| row.order < order).collect();
     before.sort_unstable_by_key(|(_, row)| std::cmp::Reverse(row.order));
-    let looked = before.into_iter().take_while(|(path, row)| {
+    let result = before.into_iter().take_while(|(path, row)| {
         is_done_without_change(row)
             && path.scope() == scope
             && !has_requested_approval(run, path)
             && floor.is_none_or(|floor| row.order > floor)
     });
-    looked.map(|(path, _)| path.clone()).collect()
+    result.map(|(path, _)| path.clone()).collect()
 }
 
 /// The paths to retry for the failures within `scope` that `on_error: continue` tolerated, other than `cause`. Later
@@ -159,12 +159,12 @@ fn tolerated_failure_retries(run: &Run, scope: &Path, cause: Option<&Path>) -> V
             continue;
         }
         paths.extend(retry_paths_for_failure(run, unit, leaf));
-        let looked = after.iter().filter(|(path, row)| {
+        let result = after.iter().filter(|(path, row)| {
             (is_done_without_change(row) || row.stage == StepStatus::Skipped)
                 && !has_requested_approval(run, path)
         });
-        let looked = looked.map(|(path, _)| outermost_loop_or_call(path, scope, &whole));
-        paths.extend(looked.filter(|whole| !step_states_under(run, whole).any(has_changed)));
+        let result = result.map(|(path, _)| outermost_loop_or_call(path, scope, &whole));
+        paths.extend(result.filter(|whole| !step_states_under(run, whole).any(has_changed)));
     }
     paths
 }

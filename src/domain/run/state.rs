@@ -109,7 +109,7 @@ pub struct StepRun {
     /// The state of the target before the first attempt. Later attempts would see the step's own effects.
     pub before: Json,
     /// When the current series of attempts that failed with a transient error began. A resume restarts this timer.
-    pub away: Option<Time>,
+    pub transient_since: Option<Time>,
     /// When the first attempt started.
     pub started_at: Time,
     /// When the status last changed.
@@ -158,7 +158,8 @@ pub struct Parked {
     /// What happened, and what is uncertain.
     pub why: String,
     /// The `undo` and `finally` entries that have not been completed.
-    pub armed: Vec<String>,
+    #[serde(rename = "armed")]
+    pub pending_cleanup: Vec<String>,
     /// When the run was parked.
     pub at: Time,
 }
@@ -404,7 +405,7 @@ impl Run {
     /// automatically on different evidence, because an approval covers only the request that it answered.
     pub fn effective_approval(&self) -> Option<&GrantedApproval> {
         let last = self.last_approval_digest();
-        self.approval.as_ref().filter(|yes| last.is_none_or(|last| last == yes.digest))
+        self.approval.as_ref().filter(|approval| last.is_none_or(|last| last == approval.digest))
     }
 
     /// The evidence digest recorded by the last `approve` step that passed, whether automatically or by approval.
@@ -520,7 +521,7 @@ impl StepRun {
             failure: None,
             args: Json::Null,
             before: Json::Null,
-            away: None,
+            transient_since: None,
             started_at: at,
             at,
             order,

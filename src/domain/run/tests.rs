@@ -234,7 +234,7 @@ fn entry_failed(entry: EntryKey, last: bool) -> RunEvent {
 }
 
 fn run_parked() -> RunEvent {
-    RunEvent::RunParked { why: "no".into(), armed: Vec::new() }
+    RunEvent::RunParked { why: "no".into(), pending_cleanup: Vec::new() }
 }
 
 fn run_resumed(run: &Run) -> RunEvent {
@@ -253,9 +253,9 @@ fn approval_requested(path: &str) -> RunEvent {
         changes: Vec::new(),
         digest: "d".into(),
         reasons: Vec::new(),
-        gist: None,
+        summary: None,
         reachable: [].into(),
-        aside: [].into(),
+        quarantined_members: [].into(),
         survivor,
         show,
         loss,

@@ -109,5 +109,5 @@ pub struct ParkingExplanation {
     /// What happened, what is uncertain, what to check, and how to go on.
     pub why: String,
     /// The `undo` and `finally` entries that have not been completed.
-    pub armed: Vec<String>,
+    pub pending_cleanup: Vec<String>,
 }

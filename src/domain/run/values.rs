@@ -216,9 +216,9 @@ enum CompletionStatus {
 
 fn scope_completion(run: &Run, steps: &[Step], scope: &Path) -> CompletionStatus {
     for step in steps {
-        let stands = step_completion(run, step, &scope.step(step.name.as_str()));
-        if stands != CompletionStatus::Over {
-            return stands;
+        let completion = step_completion(run, step, &scope.step(step.name.as_str()));
+        if completion != CompletionStatus::Over {
+            return completion;
         }
     }
     CompletionStatus::Over

@@ -94,11 +94,11 @@ impl<'a> StoredData<'a> {
     /// Whether the listed members, if known, that are not among the other voters now could not form a quorum.
     fn strangers_are_no_quorum(&self, etcd: &Judgement, member: &str) -> Truth {
         let Some(members) = &self.members else { return Some(true) };
-        let mut strangers = 0;
+        let mut unknown_members = 0;
         for id in members {
-            strangers += usize::from(!is_voter(etcd, id, Some(member))?);
+            unknown_members += usize::from(!is_voter(etcd, id, Some(member))?);
         }
-        Some(strangers <= members.len() / 2)
+        Some(unknown_members <= members.len() / 2)
     }
 }
 

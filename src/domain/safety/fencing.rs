@@ -52,8 +52,8 @@ fn check_service_fenced(facts: &SafetyCheckInput<'_>, member: &str) -> SafetyChe
     let service = facts.service(member)?;
     let was_fenced = facts.history.has_done(Role::MoveOut, member);
     // A host's report that the member is not running is trusted only if that host has seen the process while the member
-    // was serving (`earned`). Otherwise the member's peer port must be closed too.
-    let answers = service.has_flag("answers") && !facts.member_state(member)?.earned;
+    // was serving (`is_process_trusted`). Otherwise the member's peer port must be closed too.
+    let answers = service.has_flag("answers") && !facts.member_state(member)?.is_process_trusted;
     let problem = if service.has_flag("running") {
         "is running"
     } else if answers || facts.client_port_responds(member)? {

@@ -153,7 +153,7 @@ fn check_other_api_server(facts: &SafetyCheckInput<'_>, host: &str) -> SafetyChe
     };
     let is_other_ready = all.servers.iter().any(|server| {
         server.host.as_ref().is_some_and(|other| other.as_str() != host)
-            && server.standing.is_ready() == Some(true)
+            && server.status.is_ready() == Some(true)
     });
     if is_other_ready || !all.is_answering() {
         return Ok(());

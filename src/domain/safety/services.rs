@@ -94,7 +94,7 @@ pub(super) fn check_no_empty_bootstrap(facts: &SafetyCheckInput<'_>) -> SafetyCh
         }
         for voter in facts.voters()?.filter(|voter| *voter != member) {
             let state = facts.member_state(voter)?;
-            if state.quiet == Some(false) && !state.quiesced {
+            if state.is_proven_idle == Some(false) && !state.quiesced {
                 return Ok(());
             }
         }

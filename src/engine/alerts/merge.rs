@@ -149,7 +149,10 @@ impl<'t> AlertMerge<'t> {
         }
     }
 
-    fn record_merged_alert(&mut self, AlertUpdate { seen, alert, before }: AlertUpdate) -> i64 {
+    fn record_merged_alert(
+        &mut self,
+        AlertUpdate { arrival: seen, alert, before }: AlertUpdate,
+    ) -> i64 {
         let id = alert.id;
         let is_stranger = alert.owner() == OwnerId::NONE;
         self.tally.unmatched += usize::from(is_stranger);
@@ -181,7 +184,7 @@ fn push_merge_results(
     delivery: &mut AlertBatch,
     fold: Result<AlertUpdate, AlertTableFull>,
 ) {
-    steps.extend(delivery.forgotten.drain(..).map(AlertMergeResult::Forgot));
+    steps.extend(delivery.evicted.drain(..).map(AlertMergeResult::Forgot));
     steps.push(fold.map_or_else(AlertMergeResult::Refused, AlertMergeResult::Folded));
 }
 

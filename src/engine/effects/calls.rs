@@ -62,7 +62,7 @@ impl EffectRunner {
         wanted: ActionCallRequest,
         cell_cancel: &CellCancelTokens,
     ) {
-        let ActionCallRequest { key, call, what, timeout, begin_by, stale_at } = wanted;
+        let ActionCallRequest { key, call, phase: what, timeout, begin_by, stale_at } = wanted;
         let (events, name, metrics) =
             (self.events.clone(), cell.name().clone(), self.metrics.clone());
         let (cut, transfers) = (self.call_cancels.register(&key), self.transfers.clone());
@@ -147,7 +147,7 @@ const HOST_CONNECT_WAIT: Duration = Duration::from_secs(5);
 /// The input that tells a cell that an action was not started because of a shutdown. Returns `None` for read-only
 /// calls, which are repeated after the restart.
 pub(crate) fn not_started_input(wanted: ActionCallRequest) -> Option<Input> {
-    let acts = matches!(wanted.what, CallPhase::Act(_));
+    let acts = matches!(wanted.phase, CallPhase::Act(_));
     let answer = || ActionCallResult {
         key: wanted.key,
         result: ActionPhaseOutcome::Unbegun(SHUTDOWN_REASON.into()),

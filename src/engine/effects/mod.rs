@@ -455,6 +455,6 @@ async fn run_preflight_checks(
     let (mut findings, (role, survey)) =
         futures::future::join(target.examine(at_rest), permissions.survey(&*target)).await;
     findings.extend(role);
-    findings.sort_by_key(|finding| finding.what);
+    findings.sort_by_key(|finding| finding.capability);
     (findings, survey)
 }

@@ -244,7 +244,7 @@ pub(crate) fn cell_setup(
         cluster,
         catalogue: settings.catalogue.clone(),
         commands: Arc::new(TargetCommandDescriber(target.clone())),
-        look_every: settings.look_every,
+        probe_interval: settings.look_every,
         store_on_target: settings.store_on_target,
         is_retired: false,
     }

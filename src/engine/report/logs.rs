@@ -265,7 +265,7 @@ impl RecordReporter {
                 tracing::warn!(run.id = %id, cluster = %cluster, outcome = outcome.label(), undo,
                     "{}: {}", if *undo { "rolling back" } else { "cleaning up" }, failure.message);
             }
-            RunEvent::RunParked { why, armed } => {
+            RunEvent::RunParked { why, pending_cleanup: armed } => {
                 tracing::error!(run.id = %id, cluster = %cluster, armed = armed.join("; "),
                     "run parked: {} Review it with `quorate why {}`.", text::sentence(why), id.short());
             }
@@ -375,8 +375,8 @@ fn log_cluster_record(cluster: &ClusterName, record: &Record) {
                 "{label}: {}.{restart}{next}", loss.loss.describe());
         }
         Record::LossAcknowledged(ack) => {
-            tracing::info!(cluster = %cluster, loss.id = %ack.loss, by = ack.said.by,
-                reason = ack.said.reason, "loss acknowledged");
+            tracing::info!(cluster = %cluster, loss.id = %ack.loss, by = ack.attribution.by,
+                reason = ack.attribution.reason, "loss acknowledged");
         }
         Record::Attested(attested) => {
             let said = &attested.attestation;
@@ -390,7 +390,7 @@ fn log_cluster_record(cluster: &ClusterName, record: &Record) {
         }
         Record::Paused(paused) => {
             let until = paused.until.map_or("unpaused".into(), text::time);
-            tracing::info!(cluster = %cluster, by = paused.said.by, reason = paused.said.reason,
+            tracing::info!(cluster = %cluster, by = paused.attribution.by, reason = paused.attribution.reason,
                 "paused until {until}");
         }
         Record::Unpaused(said) => {
@@ -404,7 +404,7 @@ fn log_cluster_record(cluster: &ClusterName, record: &Record) {
         Record::BootRiskChanged(change) => log_boot_risk(cluster, change),
         Record::DoubtChanged(event) => log_doubt_event(cluster, event),
         Record::MembersDiscovered(found) => log_discovered_members(cluster, found),
-        Record::FollowUpReported(report) if !report.is_well => {
+        Record::FollowUpReported(report) if !report.is_healthy => {
             tracing::error!(cluster = %cluster, run.id = %report.run, "{}", report.text);
         }
         Record::Incident(_)
@@ -439,7 +439,7 @@ fn log_doubt_event(cluster: &ClusterName, event: &DoubtEvent) {
             tracing::warn!(%cluster, "etcd has a different history: {}", doubt.sign.describe());
         }
         DoubtEvent::Cleared => tracing::info!(%cluster, "etcd has its known history again"),
-        DoubtEvent::Accepted { loss, said } => {
+        DoubtEvent::Accepted { loss, attribution: said } => {
             tracing::info!(%cluster, loss.id = %loss, by = said.by, reason = said.reason, "the new history was accepted");
         }
     }
@@ -544,7 +544,7 @@ fn log_node_verdicts(before: &Cell, after: &Cell) {
             before = before.map_or(NOT_PROBED, servers::ApiServerVerdict::label),
             "API servers {}: {}", verdict.label(), is.servers.reason);
     }
-    let Some(nodes) = is.nodes.as_ref().filter(|nodes| nodes.unread.is_none()) else { return };
+    let Some(nodes) = is.nodes.as_ref().filter(|nodes| nodes.read_error.is_none()) else { return };
     let known = was.and_then(|was| was.nodes.as_ref());
     let changed = nodes.nodes.iter().filter(|(node, state)| {
         let before = known.and_then(|known| known.nodes.get(*node)).map(|state| state.verdict);

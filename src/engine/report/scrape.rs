@@ -221,7 +221,7 @@ fn scrape_checks(cell: &Cell, to: &mut Scrape) {
         };
         to.capability_ok.add_lazily(results.into_iter().map(series));
     }
-    for warning in &cell.sight.warnings {
+    for warning in &cell.probes.warnings {
         to.cluster_warnings.increment(labels!(cluster: cluster, about: warning.about.label()));
     }
     for finding in cell.current_findings() {
@@ -246,13 +246,13 @@ fn scrape_schedule(cell: &Cell, to: &mut Scrape) {
         if let Some(step) = &last.failed_at {
             to.schedule_failed.set(labels!(cluster: cluster, playbook: playbook, step: step), true);
         }
-        if let Some(bytes) = last.figures.backup_bytes {
+        if let Some(bytes) = last.measurements.backup_bytes {
             to.backup_bytes.set(labels!(cluster: cluster), bytes);
         }
-        if let Some(millis) = last.figures.recovery_ms {
+        if let Some(millis) = last.measurements.recovery_ms {
             to.drill_recovery_seconds.set(labels!(cluster: cluster), Duration::from_millis(millis));
         }
-        if let Some(revisions) = last.figures.loss_revisions {
+        if let Some(revisions) = last.measurements.loss_revisions {
             to.drill_loss_revisions.set(labels!(cluster: cluster), revisions);
         }
     }

@@ -338,7 +338,7 @@ impl Engine {
         let now = self.clock.now();
         let is_free = |slot: &&mut CellSlot| slot.committing.is_none() && slot.stopped.is_none();
         let Some(slot) = self.slots.get_mut(name).filter(is_free) else { return false };
-        let is_due = slot.cell.wake.is_some_and(|wake| wake <= now);
+        let is_due = slot.cell.wake_at.is_some_and(|wake| wake <= now);
         let is_blocked = slot.not_before.is_some_and(|at| at > now);
         if is_blocked || (slot.inbox.is_empty() && !is_due) {
             self.set_timer(name);
@@ -349,7 +349,7 @@ impl Engine {
         // A step may ask the target for commands, and a start or reload brings a target that knows no members.
         target.set_discovered_members(&cell.state.discovered);
         match catch_unwind(AssertUnwindSafe(|| cell.step(&inputs, at))) {
-            Ok(step) if step.records.is_empty() && step.observed.is_none() => {
+            Ok(step) if step.records.is_empty() && step.last_known.is_none() => {
                 self.apply_durable_step(name, UncommittedStep { step, inputs, at, target }, 0);
                 return true;
             }
@@ -386,7 +386,7 @@ impl Engine {
                 entries,
             });
         }
-        let observed = committing.step.observed.as_ref();
+        let observed = committing.step.last_known.as_ref();
         let body = observed.and_then(|row| serde_json::to_string(row.as_ref()).ok());
         batch.observed.extend(body.map(|body| ObservedRow { cluster: name.clone(), body }));
         slot.committing = Some(Box::new(committing));
@@ -458,7 +458,7 @@ impl Engine {
             slot.last_at = at;
         }
         let before = std::mem::replace(&mut slot.cell, Arc::new(step.next));
-        let (incidents, runs) = &step.forgotten;
+        let (incidents, runs) = &step.expired;
         let mut dropped = before.state.record_positions(incidents, runs);
         dropped.extend(before.state.pruned_health_positions(&slot.cell.state));
         let cell = slot.cell.clone();
@@ -466,10 +466,10 @@ impl Engine {
         slot.cell_cancel.set_urgent(cell.has_open_incident_or_run());
         let (cell_cancel, last) = (slot.cell_cancel.clone(), slot.last);
         self.state.index_records(name, &step.records);
-        self.state.remove_from_index(&step.forgotten);
+        self.state.remove_from_index(&step.expired);
         self.state.publish(&cell);
         self.state.feed.publish_records(name, &step.records, at, last_seq);
-        self.narrator.report(&before, &cell, &step.records, &step.notes, at);
+        self.narrator.report(&before, &cell, &step.records, &step.telemetry, at);
         let notices = notices::notices_for_records(&before, &cell, &step.records, at);
         self.performer.notify(name, &target, notices, &cell_cancel);
         self.performer.publish_recovery_status(Some(&before), &cell, &target, &cell_cancel);
@@ -532,7 +532,7 @@ impl Engine {
 
     pub(super) fn set_timer(&mut self, name: &ClusterName) {
         let Some(slot) = self.slots.get_mut(name) else { return };
-        let wake = if slot.inbox.is_empty() { slot.cell.wake } else { Some(slot.last_at) };
+        let wake = if slot.inbox.is_empty() { slot.cell.wake_at } else { Some(slot.last_at) };
         let due = match (slot.not_before, wake) {
             (Some(held), Some(wake)) => Some(held.max(wake)),
             (Some(held), None) => Some(held),

@@ -213,8 +213,8 @@ pub struct PauseView {
 impl PauseView {
     fn of_cluster(cell: &Cell, now: Time) -> Option<Self> {
         cell.state.pause(now).map(|pause| Self {
-            by: pause.said.by.clone(),
-            reason: pause.said.reason.clone(),
+            by: pause.attribution.by.clone(),
+            reason: pause.attribution.reason.clone(),
             until: pause.until,
         })
     }
@@ -360,14 +360,14 @@ impl ClusterView {
             stopped,
             leader: judgement.and_then(|judgement| judgement.leader.clone()),
             looked_at: look.map(|look| look.evidence.at),
-            blind: judgement.and_then(|judgement| judgement.blind.clone()),
+            blind: judgement.and_then(|judgement| judgement.isolation.clone()),
             alive: voters.iter().filter(alive).count(),
             voters: voters.len(),
-            last_seen: cell.sight.observed.as_ref().map(|row| LastLeaderObservation {
+            last_seen: cell.probes.last_known.as_ref().map(|row| LastLeaderObservation {
                 at: row.at,
                 revision: row.voters.revision,
-                busiest_least: row.busiest.evenly,
-                busiest_most: row.busiest.at_once,
+                busiest_least: row.peak_rate.mean_per_second,
+                busiest_most: row.peak_rate.at_once,
                 write_rate_max: cell.inventory().etcd.write_rate_max,
             }),
             last_backup_at: cell.newest_backup_at(),
@@ -388,14 +388,14 @@ impl ClusterView {
             api: cell.last_nodes_observation().map(ApiServersView::new),
             node_counts: nodes.map_or_default(nodes::count_by_verdict),
             nodes_reason: nodes
-                .and_then(|nodes| nodes.unread.as_deref().or(nodes.together.as_deref()))
+                .and_then(|nodes| nodes.read_error.as_deref().or(nodes.shared_cause.as_deref()))
                 .map(str::to_owned),
             nodes: BTreeMap::new(),
             members: Vec::new(),
             health: Vec::new(),
             attested: Vec::new(),
             findings: Vec::new(),
-            warnings: cell.sight.warnings.iter().map(|warning| warning.text.clone()).collect(),
+            warnings: cell.probes.warnings.iter().map(|warning| warning.text.clone()).collect(),
             manual_recovery: None,
             silent_controls: Vec::new(),
             free_bytes: BTreeMap::new(),
@@ -451,7 +451,7 @@ impl ClusterView {
                 since: said.since,
             })
             .collect();
-        let kept = cell.state.kept.iter().filter(|(_, kept)| kept.has_remaining_files());
+        let kept = cell.state.retained_files.iter().filter(|(_, kept)| kept.has_remaining_files());
         view.kept_by = kept.map(|(run, _)| *run).collect();
         let findings = cell.current_findings();
         view.findings =

@@ -96,7 +96,7 @@ impl DoctorWarningView {
         let selectors = cluster.policy.iter().filter_map(|entry| entry.nodes.as_ref());
         let unmatched = selectors.filter(|it| {
             nodes.is_some_and(|all| {
-                all.unread.is_none() && crate::policy::count_matching(all, it) == 0
+                all.read_error.is_none() && crate::policy::count_matching(all, it) == 0
             })
         });
         let unmatched = unmatched.map(|selector| {
@@ -122,7 +122,7 @@ impl DoctorWarningView {
         configured
             .iter()
             .chain(found)
-            .map(|gap| Self::new(gap.what, &cluster.name, gap.text.as_str()))
+            .map(|gap| Self::new(gap.kind, &cluster.name, gap.text.as_str()))
             .chain(backups.map(|text| Self::new(Capability::Backups.label(), &cluster.name, text)))
             .chain(overrides.map(|note| Self::new("policy", &cluster.name, note.text)))
             .collect()
@@ -203,11 +203,8 @@ impl DoctorView {
         found: Vec<Finding>,
     ) -> Self {
         let (name, ok) = (cluster.name.to_string(), found.iter().all(|found| found.ok));
-        let checks = found.into_iter().map(|Finding { what, of, ok, text }| PreflightCheckView {
-            what: what.label().into(),
-            of,
-            ok,
-            text,
+        let checks = found.into_iter().map(|Finding { capability: what, target: of, ok, text }| {
+            PreflightCheckView { what: what.label().into(), of, ok, text }
         });
         let repairs = describe_etcd_repairs(cluster, rules, catalogue).map(|text| {
             PreflightCheckView { what: "repairs".into(), of: name.clone(), ok: true, text }

@@ -61,7 +61,7 @@ impl HealthView {
         for (part, ill) in &cell.state.health {
             let row = all.entry(part.clone()).or_insert_with(|| Self::for_part(part));
             row.unhealthy_since = Some(ill.since);
-            row.reason = Some(format!("{}: {}", ill.is.verdict, ill.is.why));
+            row.reason = Some(format!("{}: {}", ill.current.verdict, ill.current.why));
         }
         for (subject, ledger) in
             cell.state.ledgers.iter().filter(|(_, one)| one.total_attempts() > 0)

@@ -100,7 +100,7 @@ impl ApiServersView {
     pub fn new(seen: &NodesObservation) -> Self {
         let servers = seen.servers.servers.iter().map(|server| ApiEndpointView {
             host: server.host.clone(),
-            ready: server.standing.is_ready(),
+            ready: server.status.is_ready(),
             why: server.why.clone(),
         });
         Self {

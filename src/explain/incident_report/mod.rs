@@ -216,7 +216,7 @@ fn evidence(records: &[(Time, Record)]) -> Vec<String> {
     let mut lines =
         Vec::from_iter(confirmed.map(|text| format!("At confirmation: {}", sentence(text))));
     if let Some(ask) = request {
-        let warnings = ask.gist.iter().flat_map(|gist| &gist.warnings);
+        let warnings = ask.summary.iter().flat_map(|gist| &gist.warnings);
         let mut label = Some("At the approval request: ");
         for line in ask.evidence.iter().chain(warnings) {
             let is_known =

@@ -194,7 +194,7 @@ impl TimelineBuilder {
                 self.add(at, format!("quorate started {name}."));
             }
             RunEvent::RunStarted { by, plan, .. } => {
-                let said = plan.ordered.as_ref().and_then(|it| it.said.as_ref());
+                let said = plan.ordered.as_ref().and_then(|it| it.attribution.as_ref());
                 self.add_decision(
                     at,
                     said.map_or(by, |it| &it.by),
@@ -250,7 +250,13 @@ impl TimelineBuilder {
             Record::Paused(pause) => {
                 let until = pause.until.map(|until| format!(" until {}", text::time(until)));
                 let object = format!("the cluster's repairs{}", until.unwrap_or_default());
-                self.add_decision(at, &pause.said.by, "paused", &object, &pause.said.reason);
+                self.add_decision(
+                    at,
+                    &pause.attribution.by,
+                    "paused",
+                    &object,
+                    &pause.attribution.reason,
+                );
             }
             Record::Unpaused(said) => {
                 self.add_decision(at, &said.by, "unpaused", "the cluster's repairs", &said.reason);

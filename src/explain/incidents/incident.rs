@@ -168,7 +168,7 @@ impl IncidentView {
             opened_at: incident.opened_at,
             confirmed_at: incident.confirmed_at,
             closed_at: incident.closed.map(|(_, at)| at),
-            decision: incident.standing.as_ref().map(|standing| DecisionView {
+            decision: incident.decision.as_ref().map(|standing| DecisionView {
                 action: standing.action.clone(),
                 reason: standing.reason.clone(),
                 text: current_text.unwrap_or_else(|| standing.text.clone()),
@@ -177,7 +177,7 @@ impl IncidentView {
             }),
             snoozed_until: incident.snooze.as_ref().map(|it| it.until).filter(|until| {
                 incident.closed.is_none()
-                    && incident.standing.as_ref().is_some_and(|it| it.until == Some(*until))
+                    && incident.decision.as_ref().is_some_and(|it| it.until == Some(*until))
             }),
             queue,
             cause: incident.cause,

@@ -324,7 +324,7 @@ impl<'c> Advisor<'c> {
         if let (Some(abandoned), ProblemSubject::Member(_)) = (abandoned, &problem.subject) {
             return NextStep::operator([manual_work_instruction(abandoned.run)]);
         }
-        if problem.kind == ProblemKind::QuorumLost && self.cell.sight.observed.is_none() {
+        if problem.kind == ProblemKind::QuorumLost && self.cell.probes.last_known.is_none() {
             return NextStep::operator([
                 self.restore_instruction("Bring a member's data back if you can.", now)
             ]);
@@ -374,7 +374,7 @@ impl<'c> Advisor<'c> {
             let instructions = vec![Instruction::with(text, Command::Retry(incident.id))];
             return NextStep { handling: Handling::Held(Reason::Approval), instructions };
         }
-        let decision = incident.standing.as_ref();
+        let decision = incident.decision.as_ref();
         let (Some(response), Some(decision), Some(reason)) =
             (response, decision, incident.decision_reason())
         else {
@@ -498,7 +498,7 @@ impl<'c> Advisor<'c> {
 
     /// Whether a survivor was saved since the cluster last had a quorum.
     fn has_saved_survivor(self) -> bool {
-        let last_quorum = self.cell.sight.observed.as_ref().map(|row| row.voters.began);
+        let last_quorum = self.cell.probes.last_known.as_ref().map(|row| row.voters.began);
         let mut since = self
             .cell
             .state

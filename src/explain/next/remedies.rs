@@ -99,7 +99,7 @@ impl Advisor<'_> {
         now: Time,
     ) -> Option<Vec<Instruction>> {
         let name = || self.cell.name().clone();
-        let until = incident.standing.as_ref()?.until.map(text::time);
+        let until = incident.decision.as_ref()?.until.map(text::time);
         let last_run = incident.runs.last().map(|(run, ..)| *run);
         let mut all = Vec::new();
         let (lead, offer) = match reason {

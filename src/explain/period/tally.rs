@@ -299,7 +299,8 @@ impl PeriodTally {
     /// Playbooks can have any name, so backups and drills are recognised by what they measured.
     fn add_backup_age(&mut self, cluster: &ClusterName, state: &ClusterState) {
         let last = |figure: fn(&RunMeasurements) -> Option<u64>| {
-            let measured = state.routines.values().filter(|one| figure(&one.figures).is_some());
+            let measured =
+                state.routines.values().filter(|one| figure(&one.measurements).is_some());
             measured.filter_map(|one| one.succeeded_at).max()
         };
         let last_backup_at = last(|figures| figures.backup_bytes);

@@ -165,7 +165,7 @@ impl ApprovalRequestView {
             caveats: ask.loss.iter().flat_map(Loss::caveats).collect(),
             changes: ask.changes.iter().map(ChangeView::planned).collect(),
             evidence: ask.evidence.clone(),
-            gist: ask.gist.clone(),
+            gist: ask.summary.clone(),
             commands: ask.listing.lines.clone(),
             command_phases: Vec::new(),
             no_return_at: None,
@@ -229,7 +229,7 @@ impl ApprovalRequestView {
                 .flat_map(CommandPhaseView::all)
                 .collect(),
             takes: Some(found.text),
-            takes_seconds: found.takes.map(|takes| takes.as_secs()),
+            takes_seconds: found.duration.map(|takes| takes.as_secs()),
             ..self
         }
     }

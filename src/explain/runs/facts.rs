@@ -72,8 +72,8 @@ impl ApprovalRequestView {
             add(FactKind::Query, gist.queries, &[]);
         }
         add(FactKind::Verdict, vec![gist.verdict], &[]);
-        add(FactKind::NotServing, vec![gist.away.join("; ")], &[]);
-        let revision = gist.kept.map_or_default(|it| format!(", at revision {it}"));
+        add(FactKind::NotServing, vec![gist.down_members.join("; ")], &[]);
+        let revision = gist.survivor_revision.map_or_default(|it| format!(", at revision {it}"));
         let member = self.survivor.iter().map(|name| format!("{name}{revision}")).collect();
         add(
             if self.restores_backup { FactKind::RestoredOn } else { FactKind::Survivor },

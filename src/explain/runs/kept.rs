@@ -28,14 +28,14 @@ pub struct RetainedDataView {
 
 impl RetainedDataView {
     pub(crate) fn for_run(cell: &Cell, run: RunId, now: Time) -> Option<Self> {
-        let kept = cell.state.kept.get(&run)?;
+        let kept = cell.state.retained_files.get(&run)?;
         let state = match (kept.has_remaining_files(), kept.is_removal_pending()) {
             (true, false) => "kept",
             (true, true) => "removing",
             (false, _) => "removed",
         };
         Some(Self {
-            aside: kept.aside.clone(),
+            aside: kept.members.clone(),
             state: state.into(),
             why: cell.why_cleanup_is_blocked(run, now).filter(|_| kept.has_remaining_files()),
             ordered: kept.ordered.as_ref().map(|(by, reason)| format!("{by}: {reason}")),

@@ -97,7 +97,7 @@ pub struct GuardView {
 
 impl From<&GuardResult> for GuardView {
     fn from(asked: &GuardResult) -> Self {
-        let holds = asked.holds.as_ref();
+        let holds = asked.blocking_decision.as_ref();
         Self {
             reason: holds.and_then(|said| said.reason).unwrap_or(asked.reason).label().into(),
             result: holds.map_or("pass", |said| said.action.label()).into(),

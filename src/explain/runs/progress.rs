@@ -59,7 +59,7 @@ pub(crate) fn remaining_seconds(cell: &Cell, run: &Run, now: Time) -> Option<u64
     let approved_at = run.approval.as_ref().map(|approval| approval.at);
     let since = approved_at.or(run.past_return.as_ref().map(|_| run.started_at));
     let spent = now.since(since.filter(|_| run.state() == "running")?);
-    let takes = forecast(run, cell.state.runs.values(), cell.state.routines.values()).takes?;
+    let takes = forecast(run, cell.state.runs.values(), cell.state.routines.values()).duration?;
     Some(takes.saturating_sub(spent).as_secs()).filter(|seconds| *seconds > 0)
 }
 

@@ -262,7 +262,7 @@ impl RunView {
                     Command::Abandon(run.id).line()
                 ),
                 cause: parked.why.clone(),
-                armed: parked.armed.clone(),
+                armed: parked.pending_cleanup.clone(),
                 at: parked.at,
             }),
             keeps_changes: false,
@@ -292,8 +292,9 @@ impl RunView {
             .map(|ask| ask.with_forecast_and_history(cell, run).with_present_state(cell, run, now));
         view.kept = RetainedDataView::for_run(cell, run.id, now);
         let left = cell.remaining_manual_work(run, now).into_iter();
-        view.leftovers =
-            left.map(|ManualWorkItem { what, commands }| LeftoverView { what, commands }).collect();
+        view.leftovers = left
+            .map(|ManualWorkItem { description: what, commands }| LeftoverView { what, commands })
+            .collect();
         let params = run.plan.params.iter();
         view.params = params.map(|(name, value)| (name.clone(), value.to_json())).collect();
         let playbook = cell.setup.rules.playbooks.get(&run.plan.playbook);

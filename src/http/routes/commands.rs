@@ -232,7 +232,7 @@ pub(crate) async fn approve(
     }
     let said = caller.into_attribution(order.reason)?;
     let (digest, max_loss) = (order.digest, order.max_loss);
-    api.send_command(OperatorCommand::Approve { run, said, digest, max_loss }).await
+    api.send_command(OperatorCommand::Approve { run, attribution: said, digest, max_loss }).await
 }
 
 /// The minimum role for approving a run: its response's `approval.role`, or else approver.
@@ -392,8 +392,8 @@ pub(crate) async fn attest(
         return api.send_command(OperatorCommand::Revoke(cluster, member, said)).await;
     }
     let AttestRequest { since, despite_data, new_machine, .. } = order;
-    let terms = AttestationOptions { lasts, since, despite_data, new_machine };
-    api.send_command(OperatorCommand::Attest { cluster, member, said, terms }).await
+    let terms = AttestationOptions { duration: lasts, since, despite_data, new_machine };
+    api.send_command(OperatorCommand::Attest { cluster, member, attribution: said, terms }).await
 }
 
 /// Accept a cluster that was restored or recreated outside quorate. Refused while the previous cluster answers.
@@ -414,7 +414,8 @@ pub(crate) async fn accept_history(
     let probed = api.handle.probe_now(cluster.clone());
     tokio::time::timeout(FRESH_PROBE_TIMEOUT, probed).await.unwrap_or_default();
     let are_others_off = order.others_off;
-    api.send_command(OperatorCommand::AcceptHistory { cluster, said, are_others_off }).await
+    api.send_command(OperatorCommand::AcceptHistory { cluster, attribution: said, are_others_off })
+        .await
 }
 
 /// Pause repairs of a cluster. The response says which open runs this cancels.
@@ -431,7 +432,12 @@ pub(crate) async fn pause(
     caller.require(Role::Operator)?;
     let lasts = parse_duration_field("for", order.r#for.as_deref())?;
     let said = caller.into_attribution(order.reason)?;
-    api.send_command(OperatorCommand::Pause { cluster: ClusterName::from(name), said, lasts }).await
+    api.send_command(OperatorCommand::Pause {
+        cluster: ClusterName::from(name),
+        attribution: said,
+        duration: lasts,
+    })
+    .await
 }
 
 /// End a pause.

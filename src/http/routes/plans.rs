@@ -101,7 +101,7 @@ pub(crate) async fn run(
     // Probe first, so that the guards judge the current state.
     let looked = api.handle.probe_now(cluster.clone());
     tokio::time::timeout(FRESH_PROBE_TIMEOUT, looked).await.unwrap_or_default();
-    let by_hand = ManualRunRequest { cluster, playbook, params, said, overrides };
+    let by_hand = ManualRunRequest { cluster, playbook, params, attribution: said, overrides };
     api.send_command(commands::OperatorCommand::Run(Box::new(by_hand))).await
 }
 

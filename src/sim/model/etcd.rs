@@ -246,6 +246,6 @@ pub(super) fn acquire_claim(
         return Err(action_failure(ErrorKind::Conflict, &other.to_string()));
     }
     let (since, by) = (call.started_at, "the model".to_owned());
-    world.claim = Some(Claim { run: call.run, by, since, silent: Duration::ZERO });
+    world.claim = Some(Claim { run: call.run, by, since, since_renewal: Duration::ZERO });
     Ok(done_with_fields([], true))
 }

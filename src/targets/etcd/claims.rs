@@ -47,7 +47,7 @@ fn now() -> Time {
 fn new_claim(run: RunId) -> Claim {
     let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let by = format!("quorate on {} (process {})", host.trim(), std::process::id());
-    Claim { run, by, since: now(), silent: Duration::ZERO }
+    Claim { run, by, since: now(), since_renewal: Duration::ZERO }
 }
 
 /// The agent request that reads, takes, renews or releases the claim beside one member's data.
@@ -155,7 +155,7 @@ pub(super) async fn read_with_host_timeouts(
     for found in join_all(asked).await.into_iter().flatten() {
         let ClaimResponse::Claim(Some(found)) = found else { continue };
         match all.iter_mut().find(|known| known.run == found.run) {
-            Some(known) if known.silent <= found.silent => {}
+            Some(known) if known.since_renewal <= found.since_renewal => {}
             Some(known) => *known = found,
             None => all.push(found),
         }

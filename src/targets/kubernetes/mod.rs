@@ -121,7 +121,7 @@ impl KubernetesTarget {
             Ok(ways) => ways,
             Err(RequestFailure { cause, detail, .. }) => {
                 let nodes = Reading::unknown(cause, detail.clone(), now(), 0);
-                let servers = ApiServerEvidence { servers: Vec::new(), unasked: Some(detail) };
+                let servers = ApiServerEvidence { servers: Vec::new(), probe_error: Some(detail) };
                 return (servers, NodesEvidence { nodes, leases: None });
             }
         };
@@ -141,7 +141,7 @@ impl KubernetesTarget {
         if servers.iter().any(|server| server.ready.rejection_reason().is_some()) {
             self.access.invalidate_clients();
         }
-        (ApiServerEvidence { servers, unasked: None }, NodesEvidence { nodes, leases })
+        (ApiServerEvidence { servers, probe_error: None }, NodesEvidence { nodes, leases })
     }
 
     /// Lists the pods that cannot move while a node is unreachable. `None` if that fails, as it does without the

@@ -38,7 +38,8 @@ pub fn needed_by_call<'c>(
     catalogue: &'c Catalogue,
 ) -> impl Iterator<Item = RequiredRbacRule> + 'c {
     catalogue.get(call.action.as_str()).into_iter().flat_map(move |spec| {
-        let rules = spec.verbs.iter().filter(move |verbs| !is_for_other_kind(verbs, spec, call));
+        let rules =
+            spec.permissions.iter().filter(move |verbs| !is_for_other_kind(verbs, spec, call));
         rules.filter_map(move |rule| narrow_to_named_kind(rule, call))
     })
 }

@@ -191,5 +191,5 @@ async fn reports_missing_server_and_kubeconfig() {
     assert_eq!(servers.servers[0].ready.cause(), Some(UnknownReadingCause::Refused), "{servers:?}");
     let (_, kubernetes) = start_fake_api_server(Arc::default()).await; // Dropping the folder deletes the kubeconfig.
     let (servers, _) = kubernetes.probe_servers_and_nodes(false, &now).await;
-    assert!(servers.unasked.unwrap().contains("kubeconfig"));
+    assert!(servers.probe_error.unwrap().contains("kubeconfig"));
 }

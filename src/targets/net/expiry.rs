@@ -55,7 +55,7 @@ impl CertificateExpiryCache {
         }
         let read = read_cluster_certificates(cluster).await;
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        known.1.retain(|old| read.iter().all(|new| new.whose != old.whose));
+        known.1.retain(|old| read.iter().all(|new| new.owner != old.owner));
         known.1.extend(read);
         known.1.clone()
     }
@@ -93,7 +93,7 @@ async fn read_cluster_certificates(cluster: &Cluster) -> Vec<CertificateValidity
                     .ok()??;
             let Validity { from, until } = Validity::of_der(&der)?;
             Some(CertificateValidity {
-                whose,
+                owner: whose,
                 from,
                 until,
                 holder: CertificateHolder::Member(name),
@@ -186,7 +186,7 @@ pub fn first_certificate_in_file(path: &Path, whose: &str) -> Option<Certificate
 fn first_certificate_in_pem(pem: &[u8], whose: &str) -> Option<CertificateValidity> {
     let Validity { from, until } = Validity::of_pem(pem)?;
     Some(CertificateValidity {
-        whose: whose.to_owned(),
+        owner: whose.to_owned(),
         from,
         until,
         holder: CertificateHolder::Other,
@@ -243,7 +243,7 @@ mod tests {
             let read = CertificateExpiryCache::default().for_cluster(&cluster).await;
             let [one] = read.as_slice() else { panic!("{version:?}: {read:?}") };
             let until = Time(date_time_ymd(2020, 1, 2).unix_timestamp() * 1000);
-            assert_eq!((one.whose.as_str(), one.until), ("the peer port of m1", until));
+            assert_eq!((one.owner.as_str(), one.until), ("the peer port of m1", until));
         }
     }
 }

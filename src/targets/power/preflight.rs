@@ -87,7 +87,7 @@ pub(crate) async fn check_controllers(cluster: &Cluster, nodes: Option<&Nodes>) 
     }
     let mut checked = join_all(checks).await;
     checked[listed.len()..]
-        .sort_by(|a, b| a.as_ref().map(|it| &it.of).cmp(&b.as_ref().map(|it| &it.of)));
+        .sort_by(|a, b| a.as_ref().map(|it| &it.target).cmp(&b.as_ref().map(|it| &it.target)));
     let skipped = checked.iter().filter(|one| one.is_none()).count();
     findings.extend(checked.into_iter().flatten());
     if skipped > 0 {

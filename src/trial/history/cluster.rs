@@ -100,7 +100,7 @@ impl ClusterReplay {
             rules,
             catalogue: catalogue(),
             commands: Arc::new(NoCommands),
-            look_every: PROBE_INTERVAL,
+            probe_interval: PROBE_INTERVAL,
             store_on_target: false,
             is_retired: false,
         });
@@ -174,7 +174,7 @@ impl ClusterReplay {
 
     fn next_event_time(&self) -> Option<Time> {
         let change = self.changes.front().map(|(at, _)| *at);
-        [self.cell.wake, change, self.recheck_at].into_iter().flatten().min()
+        [self.cell.wake_at, change, self.recheck_at].into_iter().flatten().min()
     }
 
     /// The inputs that drop the alerts and subjects that no response remembers.
@@ -225,7 +225,7 @@ impl ClusterReplay {
         for _ in 0..STEPS_AT_ONCE_MAX {
             let step = self.cell.step_without_acting(&inputs, now);
             self.cell = step.next;
-            self.log.note_refusals(&step.notes);
+            self.log.note_refusals(&step.telemetry);
             if self.log.apply(&step.records, now) {
                 self.note_change(now);
             }

@@ -22,7 +22,8 @@ const RECORD_TIME: Time = Time(1_795_000_000_000);
 
 fn pause_entry(reason: &str) -> NewEntry {
     let said = Attribution { by: "anna".into(), reason: reason.into() };
-    NewEntry::from_record(&Record::Paused(Paused { said, until: None }), RECORD_TIME).unwrap()
+    NewEntry::from_record(&Record::Paused(Paused { attribution: said, until: None }), RECORD_TIME)
+        .unwrap()
 }
 
 /// Creates a store in `dir` with `pauses` pause records.

@@ -33,7 +33,7 @@ fn observe(
 ) -> Result<(), AlertTableFull> {
     let mut delivery = AlertBatch::at(Time(now));
     let fold = alerts.observe(&mut delivery, incoming, owner);
-    let forgotten = delivery.forgotten.into_iter();
+    let forgotten = delivery.evicted.into_iter();
     log.extend(forgotten.map(|alert| (alert.id, Some(alert))));
     let fold = fold?;
     log.push((fold.alert.id, fold.before));

@@ -30,7 +30,7 @@ fn timed_out_server(name: &str, rest: Reading<Readiness>) -> ApiServerProbe {
 /// Checks the verdict, and that its reason contains `told`. Only the host `cp1` is reachable.
 #[track_caller]
 fn assert_verdict(servers: impl Into<Vec<ApiServerProbe>>, expected: ApiServerVerdict, told: &str) {
-    let evidence = ApiServerEvidence { servers: servers.into(), unasked: None };
+    let evidence = ApiServerEvidence { servers: servers.into(), probe_error: None };
     let judgement = judge(&evidence, None, &BTreeSet::from(["cp1".into()]), &HostReadings::new());
     assert_eq!(judgement.verdict, expected, "{judgement:#?}");
     assert!(judgement.reason.contains(told), "{}", judgement.reason);
@@ -132,12 +132,13 @@ fn rejected_credentials_give_unknown_verdict() {
 fn isolation_or_bad_kubeconfig_gives_unknown() {
     let evidence = ApiServerEvidence {
         servers: vec![probed_server("", readyz_reading(&["etcd"]))],
-        unasked: None,
+        probe_error: None,
     };
     let judgement =
         judge(&evidence, Some("no control target answers"), &BTreeSet::new(), &HostReadings::new());
     assert_eq!(judgement, Judgement::unknown("no control target answers"));
-    let unasked = ApiServerEvidence { servers: Vec::new(), unasked: Some("no context `a`".into()) };
+    let unasked =
+        ApiServerEvidence { servers: Vec::new(), probe_error: Some("no context `a`".into()) };
     assert_eq!(
         judge(&unasked, None, &BTreeSet::new(), &HostReadings::new()),
         Judgement::unknown("no context `a`")
@@ -153,7 +154,7 @@ fn locally_ready_server_is_not_down() {
     let hosts = HostReadings::from([("cp1".into(), Reading::known(seen, Time(0), 1))]);
     let evidence = ApiServerEvidence {
         servers: vec![probed_server("cp1", unknown_reading(UnknownReadingCause::Refused))],
-        unasked: None,
+        probe_error: None,
     };
     let judgement = judge(&evidence, None, &BTreeSet::from(["cp1".into()]), &hosts);
     assert_eq!(judgement.verdict, ApiServerVerdict::Unknown);

@@ -23,7 +23,7 @@ const METRICS_VARIABLES: [&str; 6] =
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CoverageGap {
     /// The kind of gap.
-    pub what: &'static str,
+    pub kind: &'static str,
     /// The gap, its effect and the remedy.
     pub text: String,
 }
@@ -74,17 +74,17 @@ pub fn configuration_gaps(cluster: &Cluster, rules: &Rules) -> Vec<CoverageGap> 
         && (cluster.has_etcd() || cluster.kubernetes.is_some())
         && rules.responses.values().any(|response| response.follows_triggers);
     let triggers = waits_for_alerts.then(|| CoverageGap {
-        what: "triggers",
+        kind: "triggers",
         text: "Only alerts start repairs, so a repair waits for its alert, and none starts while monitoring is \
                down. Add `triggers: [alerts, probes]` to the cluster's entry."
             .into(),
     });
     let second_source = second_source_warning(cluster)
-        .map(|text| CoverageGap { what: "prometheus", text: text.into() });
+        .map(|text| CoverageGap { kind: "prometheus", text: text.into() });
     // Without any response, a preflight check fails instead.
     let uncovered = uncovered_components(cluster, rules).filter(|_| !rules.responses.is_empty());
     let uncovered = uncovered.map(|components| CoverageGap {
-        what: "rules",
+        kind: "rules",
         text: format!(
             "No response covers {components}, so quorate does not repair such faults. Add `builtin` to `rules` in the \
              configuration, and check that no override disables those responses."
@@ -121,7 +121,7 @@ impl MonitoringSurvey {
             ("role", self.role_gap.clone()),
         ];
         gaps.into_iter()
-            .filter_map(|(what, text)| Some(CoverageGap { what, text: text? }))
+            .filter_map(|(what, text)| Some(CoverageGap { kind: what, text: text? }))
             .collect()
     }
 

@@ -63,7 +63,7 @@ pub struct Facts<'a> {
     /// Whether the cluster was ever seen healthy; `None` where that does not matter.
     pub ever_healthy: Option<bool>,
     /// Why quorate appears to be network-isolated, if it does.
-    pub blind: Option<&'a str>,
+    pub isolation: Option<&'a str>,
     /// Who paused the cluster, why and until when.
     pub paused: Option<String>,
     /// The end of the current maintenance window, if any.
@@ -131,7 +131,7 @@ fn check_cluster_state(facts: &Facts<'_>) -> Option<Decision> {
                     only after quorate has seen it healthy.";
         return blocking_decision(DecisionAction::Skip, Reason::Forming, text);
     }
-    if let Some(why) = facts.blind {
+    if let Some(why) = facts.isolation {
         let text = format!("quorate may be network-isolated, so it starts no repair: {why}.");
         return blocking_decision(DecisionAction::Skip, Reason::Blind, text);
     }
@@ -208,10 +208,13 @@ fn check_timing(facts: &Facts<'_>) -> Option<Decision> {
         let text = format!("The last run ended recently. In cooldown until {}.", text::time(until));
         return blocking_decision(DecisionAction::Wait(until), Reason::Cooldown, text);
     }
-    let ripe = ledger.unhealthy_since.unwrap_or(now).after(guards.tolerance);
-    if guards.tolerance > Duration::ZERO && ripe > now {
-        let text = format!("The failure is recent and is tolerated until {}.", text::time(ripe));
-        return blocking_decision(DecisionAction::Wait(ripe), Reason::Tolerance, text);
+    let tolerated_until = ledger.unhealthy_since.unwrap_or(now).after(guards.tolerance);
+    if guards.tolerance > Duration::ZERO && tolerated_until > now {
+        let text = format!(
+            "The failure is recent and is tolerated until {}.",
+            text::time(tolerated_until)
+        );
+        return blocking_decision(DecisionAction::Wait(tolerated_until), Reason::Tolerance, text);
     }
     if let Some((run, until)) =
         ledger.next_approval_request(&guards.backoff).filter(|(_, at)| *at > now)

@@ -23,18 +23,22 @@ pub struct GuardResult {
     /// The condition for the guard to pass.
     pub about: &'static str,
     /// The decision if the guard blocks, or `None` if it passes.
-    pub holds: Option<Decision>,
+    pub blocking_decision: Option<Decision>,
 }
 
 impl GuardResult {
     /// The result of a playbook's guard.
     pub fn from_playbook_guard(guard: &Guard, now: Time) -> Self {
         let (reason, about) = guard.reason_and_condition();
-        Self { reason, about, holds: guard.blocking_decision(now) }
+        Self { reason, about, blocking_decision: guard.blocking_decision(now) }
     }
 
     fn from_facts(facts: &Facts<'_>, reason: Reason, about: &'static str) -> Self {
-        Self { reason, about, holds: Some(decide(facts)).filter(|said| said.reason.is_some()) }
+        Self {
+            reason,
+            about,
+            blocking_decision: Some(decide(facts)).filter(|decision| decision.reason.is_some()),
+        }
     }
 }
 
@@ -48,7 +52,7 @@ pub(in crate::cell) fn neutral_facts<'a>(
     Facts {
         now,
         ever_healthy: None,
-        blind: None,
+        isolation: None,
         paused: None,
         maintenance: None,
         silenced: false,
@@ -75,11 +79,11 @@ pub(in crate::cell) fn neutral_facts<'a>(
 pub fn results(facts: &Facts<'_>) -> Vec<GuardResult> {
     let (ledger, guards) = (Ledger::default(), no_guards());
     let clear = || neutral_facts(facts.now, &ledger, &guards);
-    let Facts { ever_healthy, blind, paused, maintenance, grace, conflict, observes, .. } =
+    let Facts { ever_healthy, isolation, paused, maintenance, grace, conflict, observes, .. } =
         facts.clone();
     let each = [
         (Facts { ever_healthy, ..clear() }, Reason::Forming, "the cluster has been seen healthy"),
-        (Facts { blind, ..clear() }, Reason::Blind, "quorate is not network-isolated"),
+        (Facts { isolation, ..clear() }, Reason::Blind, "quorate is not network-isolated"),
         (Facts { paused, ..clear() }, Reason::Paused, "the cluster is not paused"),
         (Facts { maintenance, ..clear() }, Reason::Maintenance, "no maintenance window is open"),
         (Facts { grace, ..clear() }, Reason::NotConfirmed, "the verdict justifies this repair"),

@@ -15,7 +15,7 @@ impl Cell {
     pub fn newest_backup_at(&self) -> Option<Time> {
         let newest = |last: &PlaybookRunHistory| {
             let pending = last.pending_upload.as_ref().map(|upload| run_start(upload.backup));
-            last.figures.backup_bytes.and(last.succeeded_at).max(pending)
+            last.measurements.backup_bytes.and(last.succeeded_at).max(pending)
         };
         self.state.routines.values().filter_map(newest).max()
     }

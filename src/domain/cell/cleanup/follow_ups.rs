@@ -72,11 +72,12 @@ impl RunCleaner<'_> {
 
     /// Requests another comparison of the members' data, unless one is in flight.
     fn start_data_comparison(&mut self, follow_up: FollowUp) {
-        let Some(proof) = self.draft.cell.setup.catalogue.values().find(|spec| spec.proves) else {
+        let Some(proof) = self.draft.cell.setup.catalogue.values().find(|spec| spec.verifies_data)
+        else {
             return;
         };
         let action = proof.name.to_owned();
-        if std::mem::replace(&mut self.draft.cell.sight.proving, true) {
+        if std::mem::replace(&mut self.draft.cell.probes.is_verifying_data, true) {
             return;
         }
         let cluster_id = Value::str(follow_up.cluster_id.to_string());
@@ -96,7 +97,7 @@ impl RunCleaner<'_> {
         follow_up: &FollowUp,
         equal: Option<bool>,
     ) {
-        self.draft.cell.sight.proving = false;
+        self.draft.cell.probes.is_verifying_data = false;
         let (run, kind) = (follow_up.run, follow_up.kind);
         let late = self.draft.now >= follow_up.until;
         let (is_well, text) = match equal {
@@ -116,7 +117,13 @@ impl RunCleaner<'_> {
         if !is_well && known.is_some_and(|known| known.text == text) {
             return;
         }
-        let report = FollowUpReport { run, kind, is_well, ended: is_well, text: text.to_owned() };
+        let report = FollowUpReport {
+            run,
+            kind,
+            is_healthy: is_well,
+            ended: is_well,
+            text: text.to_owned(),
+        };
         self.draft.apply_record(Record::FollowUpReported(report));
     }
 
@@ -124,10 +131,12 @@ impl RunCleaner<'_> {
     /// follow-up continues, even past its scheduled end. `None` if there is nothing new to report.
     fn returned_old_members_report(&self, follow_up: &FollowUp) -> Option<FollowUpReport> {
         let key = (follow_up.run, follow_up.kind);
-        let foreign = &self.draft.cell.sight.foreign;
-        let set = self.draft.cell.last_observation().and_then(|look| look.evidence.voters.as_ref());
+        let foreign = &self.draft.cell.probes.foreign;
+        let set =
+            self.draft.cell.last_observation().and_then(|probe| probe.evidence.voters.as_ref());
         let leads = set.is_some_and(|set| set.cluster_id == follow_up.cluster_id);
-        let replaced = self.draft.cell.sight.observed.as_ref().and_then(|row| row.rebuilt_from());
+        let replaced =
+            self.draft.cell.probes.last_known.as_ref().and_then(|row| row.rebuilt_from());
         let are_old = foreign.values().all(|id| Some(*id) == replaced);
         let foreign = foreign.iter().map(|(name, id)| format!("{name} (cluster {id})"));
         let foreign: Vec<_> = foreign.chain(self.unlisted_members(follow_up.cluster_id)).collect();
@@ -157,24 +166,30 @@ impl RunCleaner<'_> {
         }
         let is_well = found.is_none();
         let text = found.unwrap_or_else(|| "No old member answers.".into());
-        Some(FollowUpReport { run: follow_up.run, kind: follow_up.kind, is_well, ended, text })
+        Some(FollowUpReport {
+            run: follow_up.run,
+            kind: follow_up.kind,
+            is_healthy: is_well,
+            ended,
+            text,
+        })
     }
 
     /// The members that answer with this cluster's ID but are not in its member list. If a rebuild kept the cluster ID,
     /// this is the only way to recognise members of the old cluster.
     fn unlisted_members(&self, cluster: EtcdId) -> Vec<String> {
         let changes = self.draft.cell.state.control_plane_run().is_some_and(Run::is_active);
-        let look = self
+        let probe = self
             .draft
             .cell
             .last_observation()
-            .filter(|look| look.judgement.voters_current && !changes);
-        let list = look.and_then(|look| Some((look, look.evidence.voters.as_ref()?)));
-        let Some((look, set)) = list.filter(|(_, set)| set.cluster_id == cluster) else {
+            .filter(|probe| probe.judgement.voters_current && !changes);
+        let list = probe.and_then(|probe| Some((probe, probe.evidence.voters.as_ref()?)));
+        let Some((probe, set)) = list.filter(|(_, set)| set.cluster_id == cluster) else {
             return Vec::new();
         };
         let is_listed = |id: EtcdId| set.members.values().any(|listed| listed.id == id);
-        let answers = look.evidence.members.iter();
+        let answers = probe.evidence.members.iter();
         let answers = answers.filter_map(|(name, row)| Some((name, row.client.value()?)));
         let old = answers
             .filter(|(_, status)| status.cluster_id == cluster && !is_listed(status.member_id));

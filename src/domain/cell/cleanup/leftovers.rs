@@ -35,7 +35,7 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ManualWorkItem {
     /// The description for operators.
-    pub what: String,
+    pub description: String,
     /// The commands that complete it, one per line. Unknown values appear as `<…>`.
     pub commands: Vec<String>,
 }
@@ -47,8 +47,8 @@ impl Cell {
         if !self.runs_with_manual_work().any(|id| id == run.id) {
             return self.unfinished_rollback_work(run);
         }
-        let armed = pending_finally_entries(run).map(|(key, entry)| ManualWorkItem {
-            what: self.unfinished_entry_text(run, &key, entry),
+        let pending_cleanup = pending_finally_entries(run).map(|(key, entry)| ManualWorkItem {
+            description: self.unfinished_entry_text(run, &key, entry),
             commands: cleanup_entry_commands(run, self, &key, entry, now),
         });
         let missing = self.members_not_healthy_voters();
@@ -62,7 +62,7 @@ impl Cell {
         missing.sort_by_key(|(member, _)| !self.is_in_rebuilt_cluster(run, member));
         let missing =
             missing.iter().map(|(member, why)| self.missing_voter_advice(run, member, why, now));
-        armed.filter(|_| !is_held).chain(missing).collect()
+        pending_cleanup.filter(|_| !is_held).chain(missing).collect()
     }
 
     /// The unfinished rollback of a run that was abandoned before its point of no return. No commands are given,
@@ -85,7 +85,7 @@ impl Cell {
         let pending = pending.filter(|(key, entry)| is_overtaken(key, entry) != Some(true));
         pending
             .map(|(key, entry)| ManualWorkItem {
-                what: self.unfinished_entry_text(run, &key, entry),
+                description: self.unfinished_entry_text(run, &key, entry),
                 commands: Vec::new(),
             })
             .collect()
@@ -118,7 +118,7 @@ impl Cell {
         }
         if !self.is_in_rebuilt_cluster(run, member) {
             return ManualWorkItem {
-                what,
+                description: what,
                 commands: member_join_commands(run, self, member.as_str(), now),
             };
         }
@@ -128,12 +128,14 @@ impl Cell {
                  from its restored data. Keep {member} from starting, including at boot. Keep its data until you have \
                  decided which cluster stays."
             );
-            return ManualWorkItem { what, commands: Vec::new() };
+            return ManualWorkItem { description: what, commands: Vec::new() };
         }
-        let state = self.last_observation().and_then(|look| look.judgement.members.get(member));
+        let state = self.last_observation().and_then(|probe| probe.judgement.members.get(member));
         let is_given_up = state.is_some_and(|it| it.permanence == Some(Permanence::Attested));
         if is_given_up
-            && self.last_observation().is_some_and(|look| look.judgement.voters == [member.clone()])
+            && self
+                .last_observation()
+                .is_some_and(|probe| probe.judgement.voters == [member.clone()])
         {
             let what = format!(
                 "{what} It was the only voter. Only backups remain, and the snapshots and old data on other hosts \
@@ -141,15 +143,15 @@ impl Cell {
                  snapshot restore`.",
                 run.id.short()
             );
-            return ManualWorkItem { what, commands: Vec::new() };
+            return ManualWorkItem { description: what, commands: Vec::new() };
         }
         if is_given_up {
             let what = format!(
                 "{what} It is attested as permanently lost. Keep it off. The next repair proceeds without it."
             );
-            return ManualWorkItem { what, commands: Vec::new() };
+            return ManualWorkItem { description: what, commands: Vec::new() };
         }
-        let readings = self.last_observation().and_then(|look| look.evidence.members.get(member));
+        let readings = self.last_observation().and_then(|probe| probe.evidence.members.get(member));
         // Treat the data as missing even if the reading is `Unearned`, that is, from a host that never saw the member
         // serving and so may be looking in the wrong place. That is still a reason not to advise starting the member.
         let is_denied = readings.is_some_and(|one| {
@@ -163,10 +165,10 @@ impl Cell {
                  data is lost, run `quorate attest {} {member} --gone --despite-data --reason '…'`.",
                 self.name()
             );
-            return ManualWorkItem { what, commands: Vec::new() };
+            return ManualWorkItem { description: what, commands: Vec::new() };
         }
         let what = format!("{what} It has the cluster's data. Start it, and do not move its data.");
-        ManualWorkItem { what, commands: start_commands(run, self, member.as_str()) }
+        ManualWorkItem { description: what, commands: start_commands(run, self, member.as_str()) }
     }
 
     /// Advice for a `StatefulSet` pod that has yet to join. It names a playbook instead of commands, because joining by
@@ -183,7 +185,7 @@ impl Cell {
         let what = format!(
             "{what} Do not scale its StatefulSet, apply changes to it, or resume its owner or GitOps controller."
         );
-        ManualWorkItem { what, commands: vec![command] }
+        ManualWorkItem { description: what, commands: vec![command] }
     }
 
     /// Whether `member` is the run's survivor, but a later probe found a cluster other than the one that the run built
@@ -192,8 +194,8 @@ impl Cell {
     fn is_superseded_survivor(&self, run: &Run, member: &MemberName) -> bool {
         let start = run.past_return.as_ref().and_then(|path| run.steps.get(path));
         let Some((built, start)) = run.built.zip(start) else { return false };
-        let now = self.last_observation().and_then(|look| look.evidence.voters.as_ref());
-        let last = self.sight.observed.as_deref().filter(|row| row.at > start.started_at);
+        let now = self.last_observation().and_then(|probe| probe.evidence.voters.as_ref());
+        let last = self.probes.last_known.as_deref().filter(|row| row.at > start.started_at);
         let read = now.or_else(|| last.map(|row| &row.voters));
         // Treat a cluster that a later run built like this run's own. It lists only members whose data the later run
         // restored or emptied, so starting a survivor that it lists cannot form a second cluster.
@@ -201,7 +203,7 @@ impl Cell {
         let is_ours = |id| id == built || later().any(|one| one.built == Some(id));
         // A cluster that is not trusted never becomes the last known state, so only its doubt remains once it stops.
         let is_other = |doubt: &HistoryDoubt| {
-            let listed = self.sight.observed.as_deref().and_then(|row| {
+            let listed = self.probes.last_known.as_deref().and_then(|row| {
                 row.voters
                     .members
                     .get(member)
@@ -210,7 +212,7 @@ impl Cell {
             !is_ours(doubt.cluster.cluster_id)
                 || listed.is_some_and(|it| !doubt.cluster.voters.contains(&it.id))
         };
-        let trusted_at = self.sight.observed.as_ref().map_or(run.started_at, |row| row.at);
+        let trusted_at = self.probes.last_known.as_ref().map_or(run.started_at, |row| row.at);
         let mut doubts = self.state.doubts.raised_after(trusted_at.max(run.started_at));
         RunExecutor::chosen_survivor(run).is_some_and(|chosen| chosen.member == *member)
             && (doubts.any(is_other)
@@ -223,12 +225,12 @@ impl Cell {
     fn is_in_rebuilt_cluster(&self, run: &Run, member: &MemberName) -> bool {
         let survives =
             RunExecutor::chosen_survivor(run).is_some_and(|chosen| chosen.member == *member);
-        let observed = self.sight.observed.as_deref();
+        let last_known = self.probes.last_known.as_deref();
         let passed = run.past_return.as_ref().and_then(|path| run.steps.get(path));
         let began = passed.map_or(run.started_at, |step| step.started_at);
         // Ignore a member list from before the rebuild, even if the cluster kept its ID.
         let is_of = |row: &&LastKnownState, id| row.epoch.cluster_id == id && row.at >= began;
-        let list = observed.filter(|row| run.built.is_none_or(|id| is_of(row, id)));
+        let list = last_known.filter(|row| run.built.is_none_or(|id| is_of(row, id)));
         survives || list.is_some_and(|row| row.voters.voters().any(|(name, _)| name == member))
     }
 
@@ -257,7 +259,7 @@ impl Cell {
     pub(super) fn members_not_healthy_voters(&self) -> BTreeMap<MemberName, String> {
         let names = self.inventory().etcd.members.iter().map(|member| &member.name);
         let missing = names.filter_map(|name| {
-            let state = self.last_observation().and_then(|look| look.judgement.members.get(name));
+            let state = self.last_observation().and_then(|probe| probe.judgement.members.get(name));
             let is_well = state.is_some_and(|state| state.voter && state.alive == Some(true));
             let why = state.map_or("not probed yet".into(), |state| state.why.clone());
             (!is_well).then(|| (name.clone(), why))
@@ -280,7 +282,7 @@ impl RunCleaner<'_> {
             return;
         }
         let of = |row: &LastKnownState| row.epoch.cluster_id;
-        let known = run.built.or_else(|| self.draft.cell.sight.observed.as_deref().map(of));
+        let known = run.built.or_else(|| self.draft.cell.probes.last_known.as_deref().map(of));
         // The cluster ID is unknown only if no probe has ever read it. The default ID is then a placeholder. Adding a
         // follow-up discards those with another cluster ID, so this one lasts until one with a real ID is added.
         let cluster_id = known.unwrap_or_default();
@@ -295,6 +297,6 @@ impl RunCleaner<'_> {
         let text = "All members are healthy voters. No manual work is left.".to_owned();
         let (run, kind) = (follow_up.run, follow_up.kind);
         let is_whole = self.draft.cell.members_not_healthy_voters().is_empty();
-        is_whole.then_some(FollowUpReport { run, kind, is_well: true, ended: true, text })
+        is_whole.then_some(FollowUpReport { run, kind, is_healthy: true, ended: true, text })
     }
 }

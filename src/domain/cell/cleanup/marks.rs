@@ -119,7 +119,7 @@ impl RunCleaner<'_> {
             run.short(),
             text::list(left)
         );
-        let report = FollowUpReport { run, kind, is_well: false, ended: false, text };
+        let report = FollowUpReport { run, kind, is_healthy: false, ended: false, text };
         self.draft.apply_record(Record::FollowUpReported(report));
     }
 
@@ -148,7 +148,7 @@ impl RunCleaner<'_> {
         }
         let needs_api = |call: &Call| {
             let spec = self.draft.cell.setup.catalogue.get(call.action.as_str());
-            spec.is_some_and(|spec| !spec.verbs.is_empty())
+            spec.is_some_and(|spec| !spec.permissions.is_empty())
         };
         calls.sort_by_key(needs_api); // API calls go last, because a hung API server uses up the whole timeout.
         let answers = self
@@ -157,7 +157,7 @@ impl RunCleaner<'_> {
             .last_nodes_observation()
             .is_some_and(|seen| seen.servers.is_answering());
         if (answers || !calls.iter().all(needs_api))
-            && self.draft.cell.sight.unmarking.insert(follow_up.run)
+            && self.draft.cell.probes.unmarking.insert(follow_up.run)
         {
             self.draft.effects.push(Effect::Unmark(follow_up, calls));
         }
@@ -167,14 +167,14 @@ impl RunCleaner<'_> {
     /// after the next probe.
     pub(in crate::cell) fn record_mark_removal(&mut self, follow_up: &FollowUp, is_done: bool) {
         let (run, kind) = (follow_up.run, follow_up.kind);
-        self.draft.cell.sight.unmarking.remove(&run);
+        self.draft.cell.probes.unmarking.remove(&run);
         if is_done {
             let text = if kind == FollowUpKind::ReturnToService {
                 format!("The node that {} repaired is back in service.", run.short())
             } else {
                 format!("The changes that {} left behind are rolled back.", run.short())
             };
-            let report = FollowUpReport { run, kind, is_well: true, ended: true, text };
+            let report = FollowUpReport { run, kind, is_healthy: true, ended: true, text };
             self.draft.apply_record(Record::FollowUpReported(report));
         }
     }

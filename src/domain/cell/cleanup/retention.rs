@@ -44,8 +44,8 @@ const CLEANUP_RETRY_DELAY: Duration = Duration::from_hours(24);
 impl Cell {
     /// Why a run's files cannot be removed now, either on request or by retention.
     pub fn why_cleanup_is_blocked(&self, run: RunId, now: Time) -> Option<String> {
-        let kept = self.state.kept.get(&run)?;
-        if kept.worth == RetentionClass::NotPutBack {
+        let kept = self.state.retained_files.get(&run)?;
+        if kept.class == RetentionClass::NotPutBack {
             let why = "The run was not fully rolled back, so this may be the only copy of a member's data. Check it, then \
                  remove it manually.";
             return Some(why.into());
@@ -113,27 +113,28 @@ impl Cell {
         if let Some(open) = self.state.control_plane_run().filter(|open| !open.plan.is_routine()) {
             return Some(format!("{} has not ended.", open.id.short()));
         }
-        let look = self.last_observation().filter(|_| self.sight.failed.is_none());
-        let is_whole = look.is_some_and(|look| {
-            look.judgement.voters_current && look.judgement.is_fully_healthy(|| true) == Some(true)
+        let probe = self.last_observation().filter(|_| self.probes.failed.is_none());
+        let is_whole = probe.is_some_and(|probe| {
+            probe.judgement.voters_current
+                && probe.judgement.is_fully_healthy(|| true) == Some(true)
         });
         if !is_whole
             || !self.members_not_healthy_voters().is_empty()
-            || !self.sight.foreign.is_empty()
+            || !self.probes.foreign.is_empty()
         {
             let name = self.name();
             return Some(format!(
                 "Not every member is a healthy voter. See `quorate clusters {name}`."
             ));
         }
-        self.foreign_claim(look?).map(ToString::to_string)
+        self.foreign_claim(probe?).map(ToString::to_string)
     }
 
     /// The oldest run beyond `backups.keep` whose files can be removed now.
     fn oldest_run_past_retention(&self, now: Time) -> Option<RunId> {
-        let all = self.state.kept.iter().rev();
+        let all = self.state.retained_files.iter().rev();
         let counted = all.filter(|(_, kept)| {
-            kept.worth == RetentionClass::Replaced && kept.has_remaining_files()
+            kept.class == RetentionClass::Replaced && kept.has_remaining_files()
         });
         let beyond = counted.skip(self.inventory().etcd.backups.keep);
         let due = beyond.filter(|(run, kept)| {
@@ -207,25 +208,34 @@ impl RunCleaner<'_> {
                 }
             }
         };
-        self.write_retention_event(run.id, RetainedFilesEvent::Noted { aside, worth });
+        self.write_retention_event(
+            run.id,
+            RetainedFilesEvent::Noted { members: aside, class: worth },
+        );
     }
 
     /// Records an operator's request to remove a run's files, or refuses it.
     pub(in crate::cell) fn request_cleanup(
         &mut self,
         run: RunId,
-        said: Attribution,
+        attribution: Attribution,
     ) -> Result<String, OperatorCommandError> {
         let is_open = self.draft.cell.state.open_runs().any(|open| open.id == run);
-        let why =
-            match self.draft.cell.state.kept.get(&run).filter(|kept| kept.has_remaining_files()) {
-                None if is_open => Some("The run has not ended.".into()),
-                None => Some("quorate has no record of files kept by this run.".into()),
-                Some(kept) if kept.is_removal_pending() => {
-                    Some("A cleanup is already in progress.".into())
-                }
-                Some(_) => self.draft.cell.why_cleanup_is_blocked(run, self.draft.now),
-            };
+        let why = match self
+            .draft
+            .cell
+            .state
+            .retained_files
+            .get(&run)
+            .filter(|kept| kept.has_remaining_files())
+        {
+            None if is_open => Some("The run has not ended.".into()),
+            None => Some("quorate has no record of files kept by this run.".into()),
+            Some(kept) if kept.is_removal_pending() => {
+                Some("A cleanup is already in progress.".into())
+            }
+            Some(_) => self.draft.cell.why_cleanup_is_blocked(run, self.draft.now),
+        };
         let id = run.short();
         if let Some(why) = why {
             let message = format!("{id} cannot be cleaned up. {}", text::sentence(&why));
@@ -233,17 +243,18 @@ impl RunCleaner<'_> {
         }
         self.write_retention_event(
             run,
-            RetainedFilesEvent::Ordered { by: said.by, reason: said.reason },
+            RetainedFilesEvent::Ordered { by: attribution.by, reason: attribution.reason },
         );
         Ok(format!("Removing the files that {id} kept. Run `quorate runs {id}` to see the result."))
     }
 
     /// Requests the removal of the next member's files. Called after a probe.
     pub(in crate::cell) fn start_next_file_removal(&mut self) {
-        if self.draft.cell.sight.cleaning || self.draft.cell.is_stopping {
+        if self.draft.cell.probes.is_removing_files || self.draft.cell.is_stopping {
             return;
         }
-        let ordered = self.draft.cell.state.kept.iter().find(|(_, kept)| kept.is_removal_pending());
+        let ordered =
+            self.draft.cell.state.retained_files.iter().find(|(_, kept)| kept.is_removal_pending());
         let ordered = ordered.map(|(run, _)| *run);
         let Some(run) =
             ordered.or_else(|| self.draft.cell.oldest_run_past_retention(self.draft.now))
@@ -264,11 +275,11 @@ impl RunCleaner<'_> {
             .draft
             .cell
             .state
-            .kept
+            .retained_files
             .get(&run)
             .and_then(|kept| self.draft.cell.next_retained_data_to_remove(run, kept));
         if let Some(aside) = next.cloned() {
-            self.draft.cell.sight.cleaning = true;
+            self.draft.cell.probes.is_removing_files = true;
             self.draft.effects.push(Effect::Clean(run, aside));
         }
     }
@@ -280,7 +291,7 @@ impl RunCleaner<'_> {
         member: &MemberName,
         bytes: &Result<u64, String>,
     ) {
-        self.draft.cell.sight.cleaning = false;
+        self.draft.cell.probes.is_removing_files = false;
         let event = match bytes {
             Ok(bytes) => RetainedFilesEvent::Removed { member: member.clone(), bytes: *bytes },
             Err(why) => RetainedFilesEvent::Stopped { why: format!("{member}: {why}") },

@@ -181,7 +181,7 @@ impl RunCleaner<'_> {
         let (cell, now) = (&self.draft.cell, self.draft.now);
         let is_current = cell.last_nodes_observation().is_some_and(|seen| {
             seen.began >= follow_up.from.after(WATCH_DELAY_MAX)
-                && seen.nodes.as_ref().is_some_and(|nodes| nodes.unread.is_none())
+                && seen.nodes.as_ref().is_some_and(|nodes| nodes.read_error.is_none())
         });
         let Some(run) = cell.state.runs.get(&follow_up.run).filter(|_| is_current) else { return };
         let node = cell.returning_node(run).map(|(node, _)| node.as_str());
@@ -191,7 +191,7 @@ impl RunCleaner<'_> {
         if calls.is_empty() {
             let text = format!("quorate no longer tracks the node of {}.", run.id.short());
             let (run, kind) = (follow_up.run, follow_up.kind);
-            let report = FollowUpReport { run, kind, is_well: true, ended: true, text };
+            let report = FollowUpReport { run, kind, is_healthy: true, ended: true, text };
             self.draft.apply_record(Record::FollowUpReported(report));
         } else if cell.return_time(run, now).is_some_and(|at| at <= now)
             && state.is_some_and(|state| !state.is_claimed_by_others())

@@ -35,18 +35,18 @@ impl Cell {
     /// Whether a run that is now rolling back took the member down, and neither the member nor its host answers any
     /// more. The member's state still comes from its readings before the run, so it may wrongly count as alive. The
     /// rollback waits for that host, and keeps the other members down meanwhile.
-    fn is_alive_only_by_old_readings(&self, look: &Observation, member: &MemberName) -> bool {
+    fn is_alive_only_by_old_readings(&self, probe: &Observation, member: &MemberName) -> bool {
         let run = self.state.control_plane_run().filter(|run| run.unwind.is_some());
         run.is_some_and(|run| run.quiesced.contains_key(member))
-            && is_member_unresponsive(look, member)
+            && is_member_unresponsive(probe, member)
     }
 }
 
 /// Whether neither a member nor its host answers, and the member is not the current leader.
-pub(in crate::cell) fn is_member_unresponsive(look: &Observation, member: &MemberName) -> bool {
-    let Some(now) = look.evidence.members.get(member) else { return false };
-    let has_host = look.evidence.hosts.get(&now.host).is_some_and(|host| host.reachable);
-    let leads = look.judgement.voters_current && look.judgement.leader.as_ref() == Some(member);
+pub(in crate::cell) fn is_member_unresponsive(probe: &Observation, member: &MemberName) -> bool {
+    let Some(now) = probe.evidence.members.get(member) else { return false };
+    let has_host = probe.evidence.hosts.get(&now.host).is_some_and(|host| host.reachable);
+    let leads = probe.judgement.voters_current && probe.judgement.leader.as_ref() == Some(member);
     // A host that was not probed is also marked reachable. Count it as answering only if the member's process was
     // actually probed there.
     !((has_host && now.process.was_attempted()) || now.shows_sign_of_life() || leads)
@@ -57,14 +57,14 @@ impl CommandHandler<'_> {
     pub(in crate::cell) fn attest(
         &mut self,
         member: MemberName,
-        said: Attribution,
+        attribution: Attribution,
         terms: AttestationOptions,
     ) -> Result<CommandReply, OperatorCommandError> {
         let state = self.attestable_member_state(&member)?;
         let cluster = self.draft.cell.name();
         let observation = self.draft.cell.last_observation();
         let is_doubted =
-            observation.is_some_and(|look| self.is_in_untrusted_cluster(look, &member));
+            observation.is_some_and(|probe| self.is_in_untrusted_cluster(probe, &member));
         self.refuse_if_alive(&member, &state, is_doubted, terms)?;
         if let Some(since) = terms.since.filter(|since| *since > self.draft.now) {
             let text = format!(
@@ -73,7 +73,7 @@ impl CommandHandler<'_> {
             );
             return Err(OperatorCommandError::Invalid(text));
         }
-        let readings = observation.and_then(|look| look.evidence.members.get(&member));
+        let readings = observation.and_then(|probe| probe.evidence.members.get(&member));
         if let Some(why) = readings.and_then(|readings| readings.rejection_reason()) {
             let text = text::sentence(&format!(
                 "{member} answers, so it cannot be attested as lost. It only rejects quorate's requests: {why}"
@@ -100,7 +100,7 @@ impl CommandHandler<'_> {
                 unknown_liveness_error(&member, &state)
             });
         }
-        let (at, until) = (self.draft.now, self.draft.now.after(terms.lasts));
+        let (at, until) = (self.draft.now, self.draft.now.after(terms.duration));
         let mut text = attested_message(&member, cluster, until, in_its_place, is_doubted);
         if is_there {
             text = format!(
@@ -116,13 +116,13 @@ impl CommandHandler<'_> {
         let reply = CommandReply::from(text)
             .then("To see what happens next, run", Command::ReviewCluster(cluster.clone()));
         let attestation = Attestation {
-            by: said.by,
-            reason: said.reason,
+            by: attribution.by,
+            reason: attribution.reason,
             at,
             until,
             since: terms.since,
             id: state.id,
-            epoch: self.draft.cell.sight.observed.as_deref().map(|row| row.epoch),
+            epoch: self.draft.cell.probes.last_known.as_deref().map(|row| row.epoch),
             despite_data: terms.despite_data,
             new_machine,
         };
@@ -144,7 +144,7 @@ impl CommandHandler<'_> {
             .draft
             .cell
             .last_observation()
-            .is_some_and(|look| self.draft.cell.is_alive_only_by_old_readings(look, member));
+            .is_some_and(|probe| self.draft.cell.is_alive_only_by_old_readings(probe, member));
         let is_alive = state.alive == Some(true) || self.is_current_leader(member);
         if !is_alive || ((is_doubted || is_unheard) && terms.despite_data) {
             return Ok(());
@@ -163,7 +163,7 @@ impl CommandHandler<'_> {
     /// Whether the member is the current leader. The others can report this even of a member that is outside the
     /// inventory and not probed.
     fn is_current_leader(&self, member: &MemberName) -> bool {
-        let judgement = self.draft.cell.last_observation().map(|look| &look.judgement);
+        let judgement = self.draft.cell.last_observation().map(|probe| &probe.judgement);
         judgement.is_some_and(|it| it.voters_current && it.leader.as_ref() == Some(member))
     }
 
@@ -174,9 +174,9 @@ impl CommandHandler<'_> {
         member: &MemberName,
         terms: AttestationOptions,
     ) -> Result<Option<Uuid>, OperatorCommandError> {
-        let row = self.draft.cell.sight.observed.as_deref();
+        let row = self.draft.cell.probes.last_known.as_deref();
         let seen = row.zip(self.draft.cell.last_observation());
-        let other = seen.and_then(|(row, look)| row.changed_machine_ids(member, &look.evidence));
+        let other = seen.and_then(|(row, probe)| row.changed_machine_ids(member, &probe.evidence));
         match (other, terms.new_machine) {
             (Some((now, _)), true) => Ok(Some(now)),
             (Some((now, then)), false) if !terms.despite_data => {
@@ -198,16 +198,17 @@ impl CommandHandler<'_> {
     /// manual restore. That requires that this probe accepted no member list, and one of two signs: the member's WAL
     /// has been replaced, or the member reports the cluster ID of a list that the probe read and rejected. Attesting
     /// such a member gives up the data that it had in the original cluster.
-    fn is_in_untrusted_cluster(&self, look: &Observation, member: &MemberName) -> bool {
-        let known = self.draft.cell.sight.observed.as_deref().and_then(|row| row.marks.get(member));
-        let Some(readings) = look.evidence.members.get(member) else { return false };
+    fn is_in_untrusted_cluster(&self, probe: &Observation, member: &MemberName) -> bool {
+        let known =
+            self.draft.cell.probes.last_known.as_deref().and_then(|row| row.marks.get(member));
+        let Some(readings) = probe.evidence.members.get(member) else { return false };
         let mark = readings.data.value().and_then(|data| data.mark.as_ref());
         let status = readings.client.value().filter(|status| status.leader.is_some());
         let is_its_own =
             |set: &QuorumRead| status.is_some_and(|status| status.cluster_id == set.cluster_id);
         let is_other = known.zip(mark).is_some_and(|(then, now)| then != now)
-            || look.evidence.voters.as_ref().is_some_and(is_its_own);
-        status.is_some() && is_other && !look.judgement.voters_current
+            || probe.evidence.voters.as_ref().is_some_and(is_its_own);
+        status.is_some() && is_other && !probe.judgement.voters_current
     }
 
     /// The state of the member to attest. Any member in the inventory or the member list can be attested.
@@ -217,7 +218,7 @@ impl CommandHandler<'_> {
     ) -> Result<MemberState, OperatorCommandError> {
         let cluster = self.draft.cell.name();
         let unknown = || OperatorCommandError::NotFound(format!("member {member} in {cluster}"));
-        let Some(look) = self.draft.cell.last_observation() else {
+        let Some(probe) = self.draft.cell.last_observation() else {
             self.draft.cell.inventory().member(member.as_str()).ok_or_else(unknown)?;
             let message = format!(
                 "{cluster} has not been probed since quorate started or its configuration changed, so the state of \
@@ -225,7 +226,7 @@ impl CommandHandler<'_> {
             );
             return Err(OperatorCommandError::Conflict { message, run: None });
         };
-        let state = look.judgement.members.get(member).cloned();
+        let state = probe.judgement.members.get(member).cloned();
         state.ok_or_else(unknown)
     }
 
@@ -241,12 +242,16 @@ impl CommandHandler<'_> {
     /// Tells the operator which revisions `member` may hold, compared with the most recent live member, so that they
     /// can judge what giving up its data would lose.
     fn describe_possible_loss(&self, member: &MemberName) -> String {
-        let Some(row) = self.draft.cell.sight.observed.as_deref() else {
+        let Some(row) = self.draft.cell.probes.last_known.as_deref() else {
             return format!("The last revision of {member} is unknown.");
         };
         let (revision, at) = (row.voters.revision, text::time(row.at));
-        let best =
-            self.draft.cell.last_observation().into_iter().flat_map(|look| &look.judgement.members);
+        let best = self
+            .draft
+            .cell
+            .last_observation()
+            .into_iter()
+            .flat_map(|probe| &probe.judgement.members);
         let others = best.filter(|(name, state)| *name != member && state.alive == Some(true));
         let best = others.filter_map(|(name, state)| Some((state.revision?, name))).max();
         let best = best.map_or("no other live member reports a revision".to_owned(), |best| {
@@ -255,14 +260,14 @@ impl CommandHandler<'_> {
         let chosen =
             self.draft.cell.state.control_plane_run().and_then(RunExecutor::chosen_survivor);
         if let Some(chosen) = chosen.filter(|chosen| chosen.member == *member) {
-            let revision = chosen.kept.revision;
+            let revision = chosen.data.revision;
             return format!(
                 "{member} is the best survivor that the current run has read, at revision {revision}; {best}."
             );
         }
         let own =
-            self.draft.cell.last_observation().and_then(|look| look.evidence.members.get(member));
-        match own.and_then(|readings| readings.data.value()?.holds) {
+            self.draft.cell.last_observation().and_then(|probe| probe.evidence.members.get(member));
+        match own.and_then(|readings| readings.data.value()?.revision_bounds) {
             Some((least, most)) => {
                 let range = if least == most { String::new() } else { format!(" to {most}") };
                 format!(
@@ -281,7 +286,7 @@ impl CommandHandler<'_> {
     pub(super) fn revoke_attestation(
         &mut self,
         member: MemberName,
-        said: &Attribution,
+        attribution: &Attribution,
     ) -> Result<String, OperatorCommandError> {
         if !self.draft.cell.state.attested.contains_key(&member) {
             let what = format!("attestation for member {member} in {}", self.draft.cell.name());
@@ -289,7 +294,7 @@ impl CommandHandler<'_> {
         }
         let text =
             format!("The attestation for {member} of {} is revoked.", self.draft.cell.name());
-        let why = format!("revoked by {}: {}", said.by, said.reason);
+        let why = format!("revoked by {}: {}", attribution.by, attribution.reason);
         self.draft.withdraw_requests_resting_on(&member);
         self.draft.apply_record(Record::WordEnded(AttestationEnded { member, why }));
         Ok(text)
@@ -298,10 +303,10 @@ impl CommandHandler<'_> {
     /// Moves attestations to their members' new names after an inventory change. An attestation belongs to a member ID,
     /// not to a name.
     fn move_attestations_to_new_names(&mut self, listed: &SmallMap<MemberName, ListedMember>) {
-        let words = &self.draft.cell.state.attested;
-        let renamed = words.iter().filter_map(|(member, word)| {
-            let (name, _) = listed.iter().find(|(_, one)| Some(one.id) == word.id)?;
-            (name != member).then(|| (member.clone(), name.clone(), word.clone()))
+        let attestations = &self.draft.cell.state.attested;
+        let renamed = attestations.iter().filter_map(|(member, given)| {
+            let (name, _) = listed.iter().find(|(_, one)| Some(one.id) == given.id)?;
+            (name != member).then(|| (member.clone(), name.clone(), given.clone()))
         });
         for (old, member, attestation) in renamed.collect::<Vec<_>>() {
             let why = format!("the attested member is now named {member}");
@@ -313,28 +318,28 @@ impl CommandHandler<'_> {
     }
 
     /// Ends the attestations that a probe contradicts.
-    pub(in crate::cell) fn end_contradicted_attestations(&mut self, look: &Observation) {
-        let current = look.evidence.voters.as_ref().filter(|_| look.judgement.voters_current);
+    pub(in crate::cell) fn end_contradicted_attestations(&mut self, probe: &Observation) {
+        let current = probe.evidence.voters.as_ref().filter(|_| probe.judgement.voters_current);
         if let Some(set) = current {
             self.move_attestations_to_new_names(&set.members);
         }
-        let epoch = self.draft.cell.sight.observed.as_deref().map(|row| row.epoch);
-        let ended = |(member, word): (&MemberName, &Attestation)| {
-            let Some(state) = look.judgement.members.get(member) else {
+        let epoch = self.draft.cell.probes.last_known.as_deref().map(|row| row.epoch);
+        let ended = |(member, attestation): (&MemberName, &Attestation)| {
+            let Some(state) = probe.judgement.members.get(member) else {
                 let why = "the member was removed from the cluster".to_owned();
                 return current.map(|_| AttestationEnded { member: member.clone(), why });
             };
             let listed = current.and_then(|set| set.members.get(member)).map(|listed| listed.id);
-            let why = if word.id.zip(listed).is_some_and(|(then, now)| then != now) {
+            let why = if attestation.id.zip(listed).is_some_and(|(then, now)| then != now) {
                 "another member has its name now"
             } else if state.alive == Some(true)
-                && !self.is_in_untrusted_cluster(look, member)
-                && !self.draft.cell.is_alive_only_by_old_readings(look, member)
+                && !self.is_in_untrusted_cluster(probe, member)
+                && !self.draft.cell.is_alive_only_by_old_readings(probe, member)
             {
                 "the member was seen alive"
-            } else if word.epoch.zip(epoch).is_some_and(|(then, now)| then != now) {
+            } else if attestation.epoch.zip(epoch).is_some_and(|(then, now)| then != now) {
                 "the cluster was rebuilt since"
-            } else if !word.despite_data && has_own_data(look, member, state) {
+            } else if !attestation.despite_data && has_own_data(probe, member, state) {
                 "its data can be read again"
             } else {
                 return None;
@@ -343,8 +348,8 @@ impl CommandHandler<'_> {
         };
         let ended: Vec<AttestationEnded> =
             self.draft.cell.state.attested.iter().filter_map(ended).collect();
-        for word in ended {
-            self.draft.apply_record(Record::WordEnded(word));
+        for attestation in ended {
+            self.draft.apply_record(Record::WordEnded(attestation));
         }
     }
 }
@@ -418,8 +423,8 @@ fn restored_member_error(member: &MemberName, cluster: &ClusterName) -> Operator
 }
 
 /// Whether a member's data can be read, and is its own.
-fn has_own_data(look: &Observation, member: &MemberName, state: &MemberState) -> bool {
-    let readings = look.evidence.members.get(member);
+fn has_own_data(probe: &Observation, member: &MemberName, state: &MemberState) -> bool {
+    let readings = probe.evidence.members.get(member);
     let answering = readings.and_then(|one| Some(one.client.value()?.member_id));
     let owner = readings.and_then(|one| one.data.value()?.owner);
     let is_own = |id: Option<EtcdId>| id.zip(state.id).is_none_or(|(its, own)| its == own);
@@ -436,17 +441,19 @@ pub(in crate::cell) fn describe_attestations(
         let state = judgement.members.get(member);
         state.is_some_and(|state| state.permanence == Some(Permanence::Attested))
     };
-    let words = cell.state.attested.iter();
-    let words = words.filter(|(member, word)| word.is_valid_at(now) && counts(member));
-    let line = |(member, word): (&MemberName, &Attestation)| {
-        let since =
-            word.since.map_or(String::new(), |since| format!(" since {}", text::time(since)));
-        let Attestation { by, reason, at, until, .. } = word;
+    let attestations = cell.state.attested.iter();
+    let attestations =
+        attestations.filter(|(member, attestation)| attestation.is_valid_at(now) && counts(member));
+    let line = |(member, attestation): (&MemberName, &Attestation)| {
+        let since = attestation
+            .since
+            .map_or(String::new(), |since| format!(" since {}", text::time(since)));
+        let Attestation { by, reason, at, until, .. } = attestation;
         format!(
             "{by} attested at {} that {member} is permanently lost{since} (valid until {}): {reason}",
             text::time(*at),
             text::time(*until)
         )
     };
-    words.map(line).collect()
+    attestations.map(line).collect()
 }

@@ -68,55 +68,40 @@ impl CommandHandler<'_> {
         self.draft.effects.push(Effect::Answer(ticket, result));
     }
 
-    fn execute(&mut self, order: OperatorCommand) -> Result<CommandReply, OperatorCommandError> {
-        match order {
-            OperatorCommand::Approve { run, said, digest, max_loss } => {
-                self.approve(run, said, digest.as_deref(), max_loss)
+    fn execute(&mut self, command: OperatorCommand) -> Result<CommandReply, OperatorCommandError> {
+        match command {
+            OperatorCommand::Approve { run, attribution, digest, max_loss } => {
+                self.approve(run, attribution, digest.as_deref(), max_loss)
             }
-            OperatorCommand::Deny(run, said) => self.deny(run, said),
-            OperatorCommand::Snooze(run, said, lasts) => {
-                self.snooze(run, said, lasts).map(CommandReply::from)
+            OperatorCommand::Deny(run, attribution) => self.deny(run, attribution),
+            OperatorCommand::Snooze(run, attribution, duration) => {
+                self.snooze(run, attribution, duration).map(CommandReply::from)
             }
-            OperatorCommand::Retry(incident, said) => self.retry(incident, &said),
-            OperatorCommand::Stop(run, said) => self.stop(run, said),
-            OperatorCommand::Resume(run, said) => {
-                let (parked, entry) = (self.find_parked_run(run)?, self.draft.cell.inventory());
-                let has_moved =
-                    !self.draft.cell.setup.is_retired && !parked.plan.matches_inventory(entry);
-                // A run started by an old quorate version (store schema 1) does not continue past its point of no
-                // return until an operator has checked it. Resuming counts as that check. It is recorded by journalling
-                // `places`, the digest of the members' data locations.
-                let adopts = parked.plan.is_legacy && parked.past_return.is_some();
-                let places =
-                    (has_moved || adopts).then(|| parked.plan.data_locations_digest(entry));
-                let retry = resume::paths_to_retry(parked);
-                let event =
-                    RunEvent::RunResumed { by: said.by, reason: said.reason, retry, places };
-                let what = if has_moved {
-                    "is resumed with the members, hosts and paths that are now in the inventory."
-                } else {
-                    "is resumed."
-                };
-                Ok(self.record_event_and_reply(run, event, what).then_watch(run))
+            OperatorCommand::Retry(incident, attribution) => self.retry(incident, &attribution),
+            OperatorCommand::Stop(run, attribution) => self.stop(run, attribution),
+            OperatorCommand::Resume(run, attribution) => self.resume(run, attribution),
+            OperatorCommand::Abandon(run, attribution) => self.abandon(run, &attribution),
+            OperatorCommand::Clean(run, attribution) => {
+                self.draft.cleaner().request_cleanup(run, attribution).map(CommandReply::from)
             }
-            OperatorCommand::Abandon(run, said) => self.abandon(run, &said),
-            OperatorCommand::Clean(run, said) => {
-                self.draft.cleaner().request_cleanup(run, said).map(CommandReply::from)
+            OperatorCommand::Ack(loss, attribution) => {
+                self.acknowledge(loss, attribution).map(CommandReply::from)
             }
-            OperatorCommand::Ack(loss, said) => {
-                self.acknowledge(loss, said).map(CommandReply::from)
+            OperatorCommand::Attest { member, attribution, terms, .. } => {
+                self.attest(member, attribution, terms)
             }
-            OperatorCommand::Attest { member, said, terms, .. } => self.attest(member, said, terms),
-            OperatorCommand::AttestOff(_, node, said) => self.attest_node_off(&node, said),
-            OperatorCommand::Revoke(_, member, said) => {
-                self.revoke_attestation(member, &said).map(CommandReply::from)
+            OperatorCommand::AttestOff(_, node, attribution) => {
+                self.attest_node_off(&node, attribution)
             }
-            OperatorCommand::AcceptHistory { said, are_others_off, .. } => {
-                self.accept_history(&said, are_others_off)
+            OperatorCommand::Revoke(_, member, attribution) => {
+                self.revoke_attestation(member, &attribution).map(CommandReply::from)
             }
-            OperatorCommand::Pause { said, lasts, .. } => {
-                let until = lasts.map(|lasts| self.draft.now.after(lasts));
-                self.draft.apply_record(Record::Paused(Paused { said, until }));
+            OperatorCommand::AcceptHistory { attribution, are_others_off, .. } => {
+                self.accept_history(&attribution, are_others_off)
+            }
+            OperatorCommand::Pause { attribution, duration, .. } => {
+                let until = duration.map(|duration| self.draft.now.after(duration));
+                self.draft.apply_record(Record::Paused(Paused { attribution, until }));
                 let text =
                     until.map_or(String::new(), |until| format!(" until {}", text::time(until)));
                 let effect = self.draft.cell.describe_pause_effect();
@@ -125,29 +110,52 @@ impl CommandHandler<'_> {
                 let reply = CommandReply::from(format!("{cluster} is paused{text}.{effect}"));
                 Ok(reply.then("To end the pause, run", Command::Unpause(cluster)))
             }
-            OperatorCommand::Unpause(_, said) => {
-                self.draft.apply_record(Record::Unpaused(said));
+            OperatorCommand::Unpause(_, attribution) => {
+                self.draft.apply_record(Record::Unpaused(attribution));
                 Ok(format!("{} is no longer paused.", self.draft.cell.name()).into())
             }
-            OperatorCommand::ResetBreaker(_, said) => {
-                self.reset_breaker(said).map(CommandReply::from)
+            OperatorCommand::ResetBreaker(_, attribution) => {
+                self.reset_breaker(attribution).map(CommandReply::from)
             }
-            OperatorCommand::Run(by_hand) => self.start_manual_run(*by_hand).map(started_reply),
+            OperatorCommand::Run(request) => self.start_manual_run(*request).map(started_reply),
             // `handle_command` handles these, and replies when the probe or check finishes.
             OperatorCommand::Look(_) | OperatorCommand::Examine(_) => Ok(String::new().into()),
         }
+    }
+
+    fn resume(
+        &mut self,
+        run: RunId,
+        attribution: Attribution,
+    ) -> Result<CommandReply, OperatorCommandError> {
+        let (parked, entry) = (self.find_parked_run(run)?, self.draft.cell.inventory());
+        let has_moved = !self.draft.cell.setup.is_retired && !parked.plan.matches_inventory(entry);
+        // A run started by an old quorate version (store schema 1) does not continue past its point of no
+        // return until an operator has checked it. Resuming counts as that check. It is recorded by journalling
+        // `places`, the digest of the members' data locations.
+        let adopts = parked.plan.is_legacy && parked.past_return.is_some();
+        let places = (has_moved || adopts).then(|| parked.plan.data_locations_digest(entry));
+        let retry = resume::paths_to_retry(parked);
+        let event =
+            RunEvent::RunResumed { by: attribution.by, reason: attribution.reason, retry, places };
+        let what = if has_moved {
+            "is resumed with the members, hosts and paths that are now in the inventory."
+        } else {
+            "is resumed."
+        };
+        Ok(self.record_event_and_reply(run, event, what).then_watch(run))
     }
 
     /// The first acknowledgement stands. Repeating it succeeds, because its reply may have been lost.
     fn acknowledge(
         &mut self,
         loss: LossId,
-        said: Attribution,
+        attribution: Attribution,
     ) -> Result<String, OperatorCommandError> {
         let record = self.draft.cell.state.losses.get(&loss);
         match &record.ok_or_else(|| OperatorCommandError::NotFound(format!("loss {loss}")))?.state {
             LossState::Acknowledged { by, reason, .. }
-                if (by, reason) == (&said.by, &said.reason) => {}
+                if (by, reason) == (&attribution.by, &attribution.reason) => {}
             LossState::Acknowledged { by, reason, at } => {
                 let (at, reason) = (text::time(*at), text::sentence(reason));
                 let message = format!(
@@ -157,20 +165,23 @@ impl CommandHandler<'_> {
                 return Err(OperatorCommandError::Conflict { message, run: None });
             }
             LossState::Nothing | LossState::Possible => {
-                self.draft
-                    .apply_record(Record::LossAcknowledged(LossAcknowledgedRecord { loss, said }));
+                self.draft.apply_record(Record::LossAcknowledged(LossAcknowledgedRecord {
+                    loss,
+                    attribution,
+                }));
             }
         }
         Ok(format!("{} is acknowledged.", loss.short()))
     }
 
-    fn reset_breaker(&mut self, said: Attribution) -> Result<String, OperatorCommandError> {
+    fn reset_breaker(&mut self, attribution: Attribution) -> Result<String, OperatorCommandError> {
         let cluster = self.draft.cell.name().clone();
         if self.draft.cell.state.disruptions.breaker.is_none() {
             let message = format!("The circuit breaker of {cluster} is not open.");
             return Err(OperatorCommandError::Conflict { message, run: None });
         }
-        self.draft.apply_record(Record::DisruptionChanged(DisruptionEvent::BreakerReset(said)));
+        self.draft
+            .apply_record(Record::DisruptionChanged(DisruptionEvent::BreakerReset(attribution)));
         Ok(format!(
             "The circuit breaker of {cluster} is reset. New repairs may disrupt nodes without approval again. Requests \
              that are already open still need an answer."
@@ -180,13 +191,13 @@ impl CommandHandler<'_> {
     pub(super) fn deny(
         &mut self,
         run: RunId,
-        said: Attribution,
+        attribution: Attribution,
     ) -> Result<CommandReply, OperatorCommandError> {
         let asked = self.find_run(run)?;
         if !asked.is_awaiting_approval() {
             return Err(no_request_error(asked));
         }
-        let event = RunEvent::Denied { by: said.by, reason: said.reason };
+        let event = RunEvent::Denied { by: attribution.by, reason: attribution.reason };
         if asked.past_return.is_some() {
             let reply = self.record_event_and_reply(
                 run,
@@ -202,11 +213,11 @@ impl CommandHandler<'_> {
     fn stop(
         &mut self,
         run: RunId,
-        said: Attribution,
+        attribution: Attribution,
     ) -> Result<CommandReply, OperatorCommandError> {
         let (found, id) = (self.find_run(run)?, run.short());
         if found.is_awaiting_approval() {
-            return self.deny(run, said);
+            return self.deny(run, attribution);
         }
         if !found.can_stop() {
             let why = if found.parked.is_some() {
@@ -222,7 +233,7 @@ impl CommandHandler<'_> {
             return Err(conflict_error(found, format!("{id} cannot be stopped: {why}")));
         }
         let again = self.next_request_hint(run);
-        self.draft.executor(run).cancel_for_operator(run, &said.by, &said.reason);
+        self.draft.executor(run).cancel_for_operator(run, &attribution.by, &attribution.reason);
         Ok(format!(
             "{id} stops when its current step ends. Steps with an `undo` are rolled back. Other changes stay, such \
              as a member that it started.{again}"
@@ -245,7 +256,7 @@ impl CommandHandler<'_> {
     fn approve(
         &mut self,
         run: RunId,
-        said: Attribution,
+        attribution: Attribution,
         digest: Option<&str>,
         max_loss: Option<u64>,
     ) -> Result<CommandReply, OperatorCommandError> {
@@ -278,8 +289,8 @@ impl CommandHandler<'_> {
             return Err(OperatorCommandError::Gone(text));
         }
         let event = RunEvent::Approved {
-            by: said.by,
-            reason: said.reason,
+            by: attribution.by,
+            reason: attribution.reason,
             digest: ask.digest.clone(),
             max_loss: max_loss.or(ask.loss.as_ref().and_then(|loss| loss.upper.max_revisions())),
         };
@@ -292,12 +303,12 @@ impl CommandHandler<'_> {
     fn abandon(
         &mut self,
         run: RunId,
-        said: &Attribution,
+        attribution: &Attribution,
     ) -> Result<CommandReply, OperatorCommandError> {
         let found = self.find_run(run)?;
         if found.plan.is_routine() && found.is_active() && found.unwind.is_none() {
             // A backup or drill can take long and changes nothing in the cluster, so it need not be parked first.
-            let why = format!("abandoned by {}: {}", said.by, said.reason);
+            let why = format!("abandoned by {}: {}", attribution.by, attribution.reason);
             self.draft.executor(run).cancel(run, &why);
             return Ok(format!("{} is abandoned.", run.short()).into());
         }
@@ -311,8 +322,8 @@ impl CommandHandler<'_> {
         let mut left = parking::pending_cleanup_entries(parked).into_iter();
         let changes = undo && left.any(|(_, entry)| entry.call.traits.changes.affects_cluster());
         let may_serve = !self.draft.cell.setup.is_retired
-            && self.draft.cell.last_observation().is_none_or(|look| {
-                !look.judgement.lacks_quorum() || look.evidence.voters.is_some()
+            && self.draft.cell.last_observation().is_none_or(|probe| {
+                !probe.judgement.lacks_quorum() || probe.evidence.voters.is_some()
             });
         let is_rebuild = parked.plan.destroys == DestructionLevel::Data;
         if changes
@@ -333,7 +344,7 @@ impl CommandHandler<'_> {
             );
             return Err(OperatorCommandError::Conflict { message, run: Some(run) });
         }
-        let mut message = format!("abandoned by {}: {}", said.by, said.reason);
+        let mut message = format!("abandoned by {}: {}", attribution.by, attribution.reason);
         let cause = parked.unwind.as_ref().filter(|unwind| !unwind.is_abandoned());
         message.extend(cause.map(|cause| format!(". Original failure: {}", cause.failure.message)));
         let failure = Failure::new(ErrorKind::Denied, message);
@@ -342,7 +353,7 @@ impl CommandHandler<'_> {
             failure,
             undo,
             stop: None,
-            abandoned: Some(said.clone()),
+            abandoned: Some(attribution.clone()),
         };
         if !undo {
             self.draft.executor(run).record_rebuild_loss(run);

@@ -35,30 +35,31 @@ impl CommandHandler<'_> {
     /// Starts a manual run, or returns the guard that blocks it.
     pub(super) fn start_manual_run(
         &mut self,
-        by_hand: ManualRunRequest,
+        request: ManualRunRequest,
     ) -> Result<RunId, OperatorCommandError> {
-        let ManualRunRequest { cluster: _, playbook, params, said, overrides } = by_hand;
+        let ManualRunRequest { cluster: _, playbook, params, attribution, overrides } = request;
         if let Some(reason) = overrides.iter().find(|reason| !OVERRIDABLE_GUARDS.contains(reason)) {
             return Err(OperatorCommandError::Invalid(not_overridable_message(*reason)));
         }
         let planned = self.draft.cell.plan_manual_run(playbook.as_str(), params, self.draft.now)?;
         let decision = planned.decide(&overrides);
         let ManualPlan { playbook, mut plan, .. } = planned;
-        let aim = self.draft.cell.manual_plan_subject(&plan, self.draft.now);
-        plan.ordered = Some(self.manual_run_settings(&playbook, &aim, &overrides, &said));
-        plan.scope = self.draft.cell.run_scope(&plan, &aim, self.draft.now);
+        let run_subject = self.draft.cell.manual_plan_subject(&plan, self.draft.now);
+        plan.ordered =
+            Some(self.manual_run_settings(&playbook, &run_subject, &overrides, &attribution));
+        plan.scope = self.draft.cell.run_scope(&plan, &run_subject, self.draft.now);
         if decision.action != DecisionAction::Run {
-            return Err(self.blocking_guard_error(&plan, &aim, &decision));
+            return Err(self.blocking_guard_error(&plan, &run_subject, &decision));
         }
         // A guard that needs an operator's judgement forces an approval request in every mode.
-        let weighed = aim.fault_domain_guards(&self.draft.cell, false);
+        let weighed = run_subject.fault_domain_guards(&self.draft.cell, false);
         let is_weighed = weighed.iter().any(|guard| {
             guard
                 .blocking_decision(self.draft.now)
                 .is_some_and(|decision| decision.action == DecisionAction::Ask)
         });
-        let trigger = Trigger::Manual(aim.response.map(AsRef::as_ref));
-        let mode = self.draft.cell.decide_plan_mode(&aim, &plan, trigger).mode;
+        let trigger = Trigger::Manual(run_subject.response.map(AsRef::as_ref));
+        let mode = self.draft.cell.decide_plan_mode(&run_subject, &plan, trigger).mode;
         let mode = if is_weighed { Mode::Propose } else { mode };
         let run = RunId(self.draft.cell.ids.next_id(self.draft.now));
         let despite: Vec<&str> = overrides.iter().map(|reason| reason.label()).collect();
@@ -71,7 +72,7 @@ impl CommandHandler<'_> {
             incident: None,
             plan: Arc::new(plan),
             mode: mode.into(),
-            by: format!("{} (manual run{despite}): {}", said.by, said.reason),
+            by: format!("{} (manual run{despite}): {}", attribution.by, attribution.reason),
         };
         self.draft.apply_record(Record::Run(RunRecord { run, event }));
         Ok(run)
@@ -80,17 +81,17 @@ impl CommandHandler<'_> {
     fn manual_run_settings(
         &self,
         playbook: &Playbook,
-        aim: &RunSubject<'_>,
+        run_subject: &RunSubject<'_>,
         overrides: &[Reason],
-        said: &Attribution,
+        attribution: &Attribution,
     ) -> RequestedRunSettings {
         let cell = &self.draft.cell;
         let pause = guards::pause_text(cell, self.draft.now);
         let window = cell.maintenance_end(None, self.draft.now);
         RequestedRunSettings {
-            said: Some(said.clone()),
-            response: aim.response.map(|response| response.name.clone()),
-            labels: aim.subject.labels.clone(),
+            attribution: Some(attribution.clone()),
+            response: run_subject.response.map(|response| response.name.clone()),
+            labels: run_subject.subject.labels.clone(),
             pause: pause.filter(|_| overrides.contains(&Reason::Paused)),
             maintenance: window.filter(|_| overrides.contains(&Reason::Maintenance)),
             // A backup or drill yields to repairs, even if it has no schedule.
@@ -104,22 +105,23 @@ impl CommandHandler<'_> {
     fn blocking_guard_error(
         &self,
         plan: &Plan,
-        aim: &RunSubject<'_>,
+        run_subject: &RunSubject<'_>,
         decision: &Decision,
     ) -> OperatorCommandError {
         let reason = decision.reason.filter(|reason| OVERRIDABLE_GUARDS.contains(reason));
-        let way = reason.map_or(String::new(), |reason| {
+        let remedy = reason.map_or(String::new(), |reason| {
             format!(" To run it anyway, add `--override {reason}`.")
         });
         let cell = &self.draft.cell;
-        let run =
-            cell.blocking_run(&cell.plan_request(aim, plan, Mode::Propose)).map(|(run, _)| run.id);
+        let run = cell
+            .blocking_run(&cell.plan_request(run_subject, plan, Mode::Propose))
+            .map(|(run, _)| run.id);
         if run.is_some() && decision.reason == Some(Reason::Conflict) {
             return OperatorCommandError::Conflict { message: decision.text.clone(), run };
         }
         let reason = decision.reason.map_or("", Reason::label);
         let message = format!(
-            "{} was not started ({reason}): {}{way}",
+            "{} was not started ({reason}): {}{remedy}",
             plan.playbook,
             text::sentence(&decision.text)
         );

@@ -24,7 +24,7 @@ const ACCEPTANCE_VALIDITY: Duration = Duration::from_mins(2);
 
 impl Cell {
     fn new_history(&self) -> Option<NewHistory<'_>> {
-        NewHistory::find(self.last_observation()?, self.sight.observed.as_deref()?)
+        NewHistory::find(self.last_observation()?, self.probes.last_known.as_deref()?)
     }
 
     /// Describes a cluster that serves with a history that nobody has accepted, and what that means. `None` while a
@@ -63,8 +63,8 @@ impl Cell {
             );
             return Err(OperatorCommandError::Conflict { message, run: Some(run.id) });
         }
-        let look = self.last_observation();
-        if look.is_some_and(|look| !look.evidence.rivals.is_empty()) {
+        let probe = self.last_observation();
+        if probe.is_some_and(|probe| !probe.evidence.split_reads.is_empty()) {
             return Err(conflict(format!(
                 "Two clusters answer in {name}, each with a leader. Stop the one that you are giving up, then try again."
             )));
@@ -84,7 +84,7 @@ impl Cell {
             )));
         }
         let unseen: Vec<&MemberName> =
-            history.omitted_members().filter(|it| self.may_run_unobserved(look, it)).collect();
+            history.omitted_members().filter(|it| self.may_run_unobserved(probe, it)).collect();
         if !unseen.is_empty() && !are_others_off {
             return Err(OperatorCommandError::Invalid(format!(
                 "quorate cannot tell whether the previous cluster of {name} still runs on {}. Make sure that etcd \
@@ -100,7 +100,7 @@ impl CommandHandler<'_> {
     /// Gives up the previous history for that of the cluster that now answers.
     pub(super) fn accept_history(
         &mut self,
-        said: &Attribution,
+        attribution: &Attribution,
         are_others_off: bool,
     ) -> Result<CommandReply, OperatorCommandError> {
         let (cell, now) = (&self.draft.cell, self.draft.now);
@@ -116,8 +116,8 @@ impl CommandHandler<'_> {
         );
         let records = previous.voters.voters().map(|(member, listed)| {
             let attestation = Attestation {
-                by: said.by.clone(),
-                reason: format!("a new history was accepted: {}", said.reason),
+                by: attribution.by.clone(),
+                reason: format!("a new history was accepted: {}", attribution.reason),
                 at: now,
                 until: now.after(ACCEPTANCE_VALIDITY),
                 since: None,
@@ -131,11 +131,11 @@ impl CommandHandler<'_> {
         for record in records.collect::<Vec<_>>() {
             self.draft.apply_record(record);
         }
-        let loss = self.draft.cell.sight.look.clone().and_then(|look| {
+        let loss = self.draft.cell.probes.observation.clone().and_then(|probe| {
             if self.draft.cell.state.doubts.open.is_empty() {
-                self.draft.observer().raise_doubt(DoubtSign::Unconfirmed, &look);
+                self.draft.observer().raise_doubt(DoubtSign::Unconfirmed, &probe);
             }
-            self.draft.observer().give_up_former_history(&look, said.clone())
+            self.draft.observer().give_up_former_history(&probe, attribution.clone())
         });
         let Some(loss) = loss else { return Ok(reply.into()) };
         let text = format!(

@@ -73,7 +73,8 @@ impl CellDraft {
         let Some((_, ask)) = run.ask.as_ref().filter(|_| run.is_awaiting_approval()) else {
             return false;
         };
-        let Some(Attribution { by, reason }) = self.cell.sight.attested_runs.remove(&run.id) else {
+        let Some(Attribution { by, reason }) = self.cell.probes.attested_runs.remove(&run.id)
+        else {
             return false;
         };
         let event = RunEvent::Approved { by, reason, digest: ask.digest.clone(), max_loss: None };
@@ -86,14 +87,16 @@ impl CommandHandler<'_> {
     pub(super) fn attest_node_off(
         &mut self,
         node: &NodeName,
-        said: Attribution,
+        attribution: Attribution,
     ) -> Result<CommandReply, OperatorCommandError> {
         let cell = &self.draft.cell;
         if let Some(why) = cell.node_attestation_refusal(node, self.draft.now) {
             return Err(OperatorCommandError::Invalid(why));
         }
-        let said =
-            Attribution { reason: format!("attested that {node} is off: {}", said.reason), ..said };
+        let attribution = Attribution {
+            reason: format!("attested that {node} is off: {}", attribution.reason),
+            ..attribution
+        };
         let open = cell.state.open_runs().find(|run| {
             run.attested_node() == Some(node) && run.is_active() && run.unwind.is_none()
         });
@@ -106,11 +109,11 @@ impl CommandHandler<'_> {
                 return Err(OperatorCommandError::Conflict { message, run: Some(run.id) });
             }
             Some(run) => run.id,
-            None => self.start_release(node, &said)?,
+            None => self.start_release(node, &attribution)?,
         };
-        let (state, attested) = (&self.draft.cell.state, &mut self.draft.cell.sight.attested_runs);
+        let (state, attested) = (&self.draft.cell.state, &mut self.draft.cell.probes.attested_runs);
         attested.retain(|id, _| state.runs.get(id).is_some_and(Run::is_active));
-        attested.insert(run, said);
+        attested.insert(run, attribution);
         let text = format!(
             "{node} is attested as off. Keep it off until {} has moved its pods. The run fails if the node's address \
              still answers.",
@@ -123,13 +126,13 @@ impl CommandHandler<'_> {
     fn start_release(
         &mut self,
         node: &NodeName,
-        said: &Attribution,
+        attribution: &Attribution,
     ) -> Result<RunId, OperatorCommandError> {
         let request = ManualRunRequest {
             cluster: self.draft.cell.name().clone(),
             playbook: RELEASE_PLAYBOOK.to_owned(),
             params: BTreeMap::from([("node".to_owned(), Value::str(node.as_str()))]),
-            said: said.clone(),
+            attribution: attribution.clone(),
             overrides: OVERRIDABLE_GUARDS.into_iter().filter(|it| *it != Reason::Paused).collect(),
         };
         let id = self.start_manual_run(request)?;
@@ -142,7 +145,7 @@ impl CommandHandler<'_> {
         for other in others.map(|run| run.id).collect::<Vec<_>>() {
             let why = format!(
                 "The request is withdrawn, because {} attested that {node} is off.",
-                said.by
+                attribution.by
             );
             self.draft.executor(other).cancel(other, &why);
         }

@@ -24,10 +24,10 @@ impl CommandHandler<'_> {
     pub(super) fn snooze(
         &mut self,
         id: RunId,
-        said: Attribution,
-        lasts: Duration,
+        attribution: Attribution,
+        duration: Duration,
     ) -> Result<String, OperatorCommandError> {
-        if lasts > SNOOZE_MAX {
+        if duration > SNOOZE_MAX {
             return Err(OperatorCommandError::Invalid("A snooze can last for at most 30d.".into()));
         }
         let run = self.find_run(id)?;
@@ -37,18 +37,22 @@ impl CommandHandler<'_> {
             return Err(OperatorCommandError::Invalid(message));
         };
         let is_refused = run.approval_failure().is_some();
-        let (now, until) = (self.draft.now, self.draft.now.after(lasts));
+        let (now, until) = (self.draft.now, self.draft.now.after(duration));
         let earlier = self.find_idle_incident(incident, Some(id))?.snooze_at(now);
         // Only its author can extend a snooze, and nobody shortens one by accident.
-        if let Some(earlier) = earlier.filter(|it| it.by != said.by || it.until > until) {
+        if let Some(earlier) = earlier.filter(|it| it.by != attribution.by || it.until > until) {
             let message =
                 format!("{} To end that snooze, retry {}.", earlier.describe(), incident.short());
             return Err(OperatorCommandError::Conflict { message, run: Some(id) });
         }
         if !is_refused {
-            self.deny(id, said.clone())?;
+            self.deny(id, attribution.clone())?;
         }
-        let event = IncidentEvent::IncidentSnoozed { by: said.by, reason: said.reason, until };
+        let event = IncidentEvent::IncidentSnoozed {
+            by: attribution.by,
+            reason: attribution.reason,
+            until,
+        };
         self.draft.apply_record(Record::Incident(IncidentRecord { incident, event }));
         self.draft.incident_handler().end_attempt(incident);
         Ok(format!(
@@ -65,7 +69,7 @@ impl CommandHandler<'_> {
     pub(super) fn retry(
         &mut self,
         incident: IncidentId,
-        said: &Attribution,
+        attribution: &Attribution,
     ) -> Result<CommandReply, OperatorCommandError> {
         let cell = &self.draft.cell;
         let is_held = cell.is_held_by_unhealthy_limit(self.find_idle_incident(incident, None)?);
@@ -77,8 +81,10 @@ impl CommandHandler<'_> {
         });
         let others: Vec<_> = others.map(|other| other.id).take(RETRIED_TOGETHER_MAX - 1).collect();
         for &incident in [incident].iter().chain(&others) {
-            let event =
-                IncidentEvent::IncidentRetried { by: said.by.clone(), reason: said.reason.clone() };
+            let event = IncidentEvent::IncidentRetried {
+                by: attribution.by.clone(),
+                reason: attribution.reason.clone(),
+            };
             self.draft.apply_record(Record::Incident(IncidentRecord { incident, event }));
             self.draft.incident_handler().end_attempt(incident);
         }

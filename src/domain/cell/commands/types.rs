@@ -28,7 +28,7 @@ pub struct ManualRunRequest {
     /// The playbook's parameters.
     pub params: BTreeMap<String, Value>,
     /// The operator and the reason.
-    pub said: Attribution,
+    pub attribution: Attribution,
     /// The guards to override.
     pub overrides: Vec<Reason>,
 }
@@ -41,7 +41,7 @@ pub enum OperatorCommand {
         /// The run.
         run: RunId,
         /// The operator and the reason.
-        said: Attribution,
+        attribution: Attribution,
         /// The digest of the plan and cluster state that the operator reviewed. If given, it must match the digest in
         /// the approval request.
         digest: Option<String>,
@@ -71,7 +71,7 @@ pub enum OperatorCommand {
         /// The member.
         member: MemberName,
         /// The operator and the reason.
-        said: Attribution,
+        attribution: Attribution,
         /// The attestation's options.
         terms: AttestationOptions,
     },
@@ -84,7 +84,7 @@ pub enum OperatorCommand {
         /// The cluster.
         cluster: ClusterName,
         /// The operator and the reason.
-        said: Attribution,
+        attribution: Attribution,
         /// Whether the operator states that the previous members that quorate cannot observe are off.
         are_others_off: bool,
     },
@@ -93,9 +93,9 @@ pub enum OperatorCommand {
         /// The cluster.
         cluster: ClusterName,
         /// The operator and the reason.
-        said: Attribution,
+        attribution: Attribution,
         /// The length of the pause. `None` means indefinite.
-        lasts: Option<Duration>,
+        duration: Option<Duration>,
     },
     /// Ends a pause.
     Unpause(ClusterName, Attribution),
@@ -113,7 +113,7 @@ pub enum OperatorCommand {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AttestationOptions {
     /// How long the attestation is valid.
-    pub lasts: Duration,
+    pub duration: Duration,
     /// When the member stopped taking part in writes, if the operator knows.
     pub since: Option<Time>,
     /// Whether the attestation applies even if the member's data is readable.
@@ -124,8 +124,8 @@ pub struct AttestationOptions {
 
 impl AttestationOptions {
     /// The default options, valid for `lasts`.
-    pub fn valid_for(lasts: Duration) -> Self {
-        Self { lasts, since: None, despite_data: false, new_machine: false }
+    pub fn valid_for(duration: Duration) -> Self {
+        Self { duration, since: None, despite_data: false, new_machine: false }
     }
 }
 

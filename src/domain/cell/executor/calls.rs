@@ -55,18 +55,18 @@ impl RunExecutor<'_> {
     /// Adds the stored state that choosing a survivor needs, such as the last voters and the cluster ID.
     pub(super) fn add_observed_state(&self, call: &mut Call) {
         let mut fields = Vec::new();
-        if let Some(observed) = self.draft.cell.verdict_context().observed {
+        if let Some(last_known) = self.draft.cell.verdict_context().last_known {
             // If only one voter has ever started and etcd runs directly on hosts, pass that voter alone. For a
             // StatefulSet, pass all voters: Kubernetes starts the pod of an unstarted voter by itself, so that pod must
             // be fenced like any other.
             let on_hosts = self.draft.cell.inventory().etcd.has_host_access();
-            let stalled = observed.voters.sole_voter_without_quorum().filter(|_| on_hosts);
-            let voters = observed.voters.voters().map(|(name, _)| name);
+            let stalled = last_known.voters.sole_voter_without_quorum().filter(|_| on_hosts);
+            let voters = last_known.voters.voters().map(|(name, _)| name);
             let voters = voters.filter(|name| stalled.is_none_or(|only| only == *name));
             let voters = voters.map(|name| Value::str(name.as_str()));
             fields.push(("voters", Value::list(voters.collect())));
-            fields.push(("cluster_id", Value::str(observed.epoch.cluster_id.to_string())));
-            fields.push(("highest", Value::Int(observed.highest)));
+            fields.push(("cluster_id", Value::str(last_known.epoch.cluster_id.to_string())));
+            fields.push(("highest", Value::Int(last_known.highest)));
             // Omit the stored peer URLs of a member whose address in the inventory has changed, so that the action uses
             // the new address.
             let has_moved = |name: &str| {
@@ -74,34 +74,40 @@ impl RunExecutor<'_> {
                     .cell
                     .inventory()
                     .member(name)
-                    .is_some_and(|entry| observed.has_entry_moved(entry))
+                    .is_some_and(|entry| last_known.has_entry_moved(entry))
             };
-            let all = observed.voters.members.iter().filter(|(name, _)| !has_moved(name.as_str()));
+            let all =
+                last_known.voters.members.iter().filter(|(name, _)| !has_moved(name.as_str()));
             let peers = all.map(|(name, one)| (name.as_str(), Value::str(one.peer_urls.join(","))));
             fields.push(("peers", Value::map(peers)));
-            let replaced = observed
+            let replaced = last_known
                 .voters
                 .members
                 .keys()
-                .filter(|name| self.data_may_be_replaced(observed, name));
+                .filter(|name| self.data_may_be_replaced(last_known, name));
             let replaced: Vec<_> = replaced.map(|name| Value::str(name.as_str())).collect();
             fields.extend((!replaced.is_empty()).then(|| ("replaced", Value::list(replaced))));
             // `unshown` lists the members that were never seen serving from their configured host and data directory.
             // The data found there may be an outdated copy. Pods are exempt, because their volume claims identify their
             // data.
-            let all = observed
+            let all = last_known
                 .voters
                 .members
                 .iter()
                 .filter(|_| self.draft.cell.inventory().etcd.has_host_access());
             let unshown = all
-                .filter(|(name, listed)| !observed.is_process_source_trusted(name, Some(listed)));
+                .filter(|(name, listed)| !last_known.is_process_source_trusted(name, Some(listed)));
             let unshown: Vec<_> = unshown.map(|(name, _)| Value::str(name.as_str())).collect();
             fields.extend((!unshown.is_empty()).then(|| ("unshown", Value::list(unshown))));
         }
         let state = &self.draft.cell.state;
-        let began =
-            self.draft.cell.sight.observed.as_ref().and_then(|row| state.history_began_at(row.at));
+        let began = self
+            .draft
+            .cell
+            .probes
+            .last_known
+            .as_ref()
+            .and_then(|row| state.history_began_at(row.at));
         fields.extend(began.map(|at| ("began_ms", Value::Int(at.0))));
         fields.extend(state.doubts.open.first().map(|it| ("doubted_ms", Value::Int(it.since.0))));
         call.args.insert("observed".into(), Value::map(fields));
@@ -111,10 +117,10 @@ impl RunExecutor<'_> {
     /// and the checks before them, need to know this: the flag would make it a cluster of its own.
     pub(super) fn add_force_new_cluster_arg(&self, call: &mut Call) {
         call.args.remove("forces");
-        let Some(observed) = self.draft.cell.verdict_context().observed else { return };
+        let Some(last_known) = self.draft.cell.verdict_context().last_known else { return };
         let Some(member) = call.text("member").map(MemberName::from) else { return };
-        let place = observed.forces.get(&member).and_then(Option::as_deref);
-        if let Some((listed, place)) = observed.voters.members.get(&member).zip(place) {
+        let place = last_known.forces.get(&member).and_then(Option::as_deref);
+        if let Some((listed, place)) = last_known.voters.members.get(&member).zip(place) {
             let fields = [("id", Value::str(listed.id.to_string())), ("place", Value::str(place))];
             call.args.insert("forces".into(), Value::map(fields));
         }
@@ -123,7 +129,7 @@ impl RunExecutor<'_> {
     /// Adds the IDs of the members that followed the leader in the last probe, for a member removal.
     pub(super) fn add_follower_ids(&self, call: &mut Call) {
         let members =
-            self.latest_observations().take(1).flat_map(|look| look.judgement.members.values());
+            self.latest_observations().take(1).flat_map(|probe| probe.judgement.members.values());
         let ids = members.filter_map(|member| member.id.filter(|_| member.follows == Some(true)));
         let ids = ids.map(|id| Value::str(id.to_string()));
         call.args.insert("following".into(), Value::list(ids.collect()));
@@ -131,7 +137,7 @@ impl RunExecutor<'_> {
 
     /// The run's last probe, then the cell's.
     fn latest_observations(&self) -> impl Iterator<Item = &Observation> {
-        let own = self.work.look.as_ref().and_then(|seen| seen.look.as_deref());
+        let own = self.work.probe.as_ref().and_then(|seen| seen.observation.as_deref());
         own.into_iter().chain(self.draft.cell.last_observation())
     }
 
@@ -139,7 +145,7 @@ impl RunExecutor<'_> {
     /// shows that it was, or if the member was once seen in a different cluster and its data cannot be read now.
     fn data_may_be_replaced(&self, row: &LastKnownState, name: &MemberName) -> bool {
         let seen =
-            || self.latest_observations().filter_map(|look| look.judgement.members.get(name));
+            || self.latest_observations().filter_map(|probe| probe.judgement.members.get(name));
         seen().any(|member| member.replaced.is_some())
             || (row.was_in_foreign_cluster(name) && seen().all(|member| member.data.is_none()))
     }
@@ -156,8 +162,8 @@ impl RunExecutor<'_> {
                 .draft
                 .cell
                 .verdict_context()
-                .observed
-                .and_then(|observed| observed.reads.last());
+                .last_known
+                .and_then(|last_known| last_known.reads.last());
             let at = read.map(|(at, _)| ("at", Value::Time(at.0)));
             let last_seen = [("revision", Value::Int(loss.last_seen))].into_iter().chain(at);
             let added =

@@ -121,8 +121,8 @@ impl CellDraft {
                 self.executor(id).cancel_if_recovered_or_preempted();
             }
         }
-        let work = self.cell.state.open_run().and_then(|run| self.cell.driving.runs.get(&run.id));
-        self.cell.sight.needless = work.map_or(0, |work| work.needless);
+        let work = self.cell.state.open_run().and_then(|run| self.cell.in_flight.runs.get(&run.id));
+        self.cell.probes.cancel_streak = work.map_or(0, |work| work.cancel_streak);
     }
 }
 
@@ -132,10 +132,10 @@ impl RunExecutor<'_> {
     pub(super) fn cancel_if_majority_or_other_cluster_runs(
         &mut self,
         run: RunId,
-        look: &Observation,
+        probe: &Observation,
     ) -> bool {
-        let is_other = look.evidence.voters.is_some() && look.judgement.is_unknown();
-        let why = if look.judgement.is_majority_alive() {
+        let is_other = probe.evidence.voters.is_some() && probe.judgement.is_unknown();
+        let why = if probe.judgement.is_majority_alive() {
             Some(MAJORITY_RETURNED_MESSAGE)
         } else {
             is_other.then_some(OTHER_CLUSTER_MESSAGE)
@@ -147,13 +147,13 @@ impl RunExecutor<'_> {
     /// responses apply while there is a quorum, and can also stop applying because the cluster got worse.
     fn why_repair_is_needless(&self, run: &Run) -> String {
         let cell = &self.draft.cell;
-        let aim = cell.subject_of_run(run);
-        let had_quorum = aim.about == RepairComponent::Etcd
-            && aim.response.is_some_and(|response| !cell.repairs_quorum(response));
+        let run_subject = cell.subject_of_run(run);
+        let had_quorum = run_subject.about == RepairComponent::Etcd
+            && run_subject.response.is_some_and(|response| !cell.repairs_quorum(response));
         if !had_quorum {
-            return aim.fault_domain().came_back().to_owned();
+            return run_subject.fault_domain().came_back().to_owned();
         }
-        let (verdict, reason) = aim.fault_domain().verdict(cell, &aim.subject);
+        let (verdict, reason) = run_subject.fault_domain().verdict(cell, &run_subject.subject);
         format!(
             "The conditions for this repair no longer held. The verdict was {verdict}: {}",
             text::sentence(&reason)
@@ -179,15 +179,19 @@ impl RunExecutor<'_> {
                 .draft
                 .cell
                 .last_observation()
-                .is_some_and(|look| look.judgement.is_majority_alive())
+                .is_some_and(|probe| probe.judgement.is_majority_alive())
         {
             self.cancel(id, MAJORITY_RETURNED_MESSAGE);
             return;
         }
         // If a member's data has reappeared, as when a volume is mounted again, the member could start, but the run
         // keeps it stopped. Cancel a rebuild that still awaits approval, so that the member can start.
-        let members =
-            self.draft.cell.last_observation().into_iter().flat_map(|look| &look.judgement.members);
+        let members = self
+            .draft
+            .cell
+            .last_observation()
+            .into_iter()
+            .flat_map(|probe| &probe.judgement.members);
         let back = { members }.find(|(_, state)| state.data_back).map(|(name, _)| name.clone());
         if let Some(name) =
             back.filter(|_| is_cancellable_rebuild(run) && run.is_awaiting_approval())
@@ -208,9 +212,9 @@ impl RunExecutor<'_> {
             }
             return;
         }
-        let aim = self.draft.cell.subject_of_run(run);
-        let domain = aim.fault_domain();
-        let is_back = domain.is_back(&self.draft.cell, None, &aim.subject)
+        let run_subject = self.draft.cell.subject_of_run(run);
+        let domain = run_subject.fault_domain();
+        let is_back = domain.is_back(&self.draft.cell, None, &run_subject.subject)
             && !self.is_fault_still_confirmed(id, None);
         // A manual run has no incident, so it is never inhibited.
         let answers = incident.and_then(|id| Some(&self.draft.incident(id)?.subject.response));
@@ -230,9 +234,9 @@ impl RunExecutor<'_> {
                 .or_else(|| self.why_alert_is_outdated(run)),
             _ => None,
         };
-        let needless = &mut self.work.needless;
-        *needless = if why.is_some() { *needless + 1 } else { 0 };
-        if let Some(why) = why.filter(|_| *needless >= 2) {
+        let cancel_streak = &mut self.work.cancel_streak;
+        *cancel_streak = if why.is_some() { *cancel_streak + 1 } else { 0 };
+        if let Some(why) = why.filter(|_| *cancel_streak >= 2) {
             self.cancel(id, &why);
         }
     }
@@ -243,11 +247,11 @@ impl RunExecutor<'_> {
     pub(super) fn why_alert_is_outdated(&self, run: &Run) -> Option<String> {
         let (cell, now) = (&self.draft.cell, self.draft.now);
         let labels = run.plan.alert.as_ref()?.labels();
-        let aim = cell.subject_of_run(run);
-        let response = aim.response?;
-        let signals = cell.signals.signals(&aim.subject, response, now);
+        let run_subject = cell.subject_of_run(run);
+        let response = run_subject.response?;
+        let signals = cell.signals.signals(&run_subject.subject, response, now);
         let is_outdated = signals.iter().any(|signal| signal.firing > 0)
-            && !cell.signals.is_firing(&aim.subject, response, labels, now)
+            && !cell.signals.is_firing(&run_subject.subject, response, labels, now)
             && !run.has_changed(ChangeScope::affects_cluster)
             && steps_read(&run.plan.steps, ALERT_VARIABLE);
         is_outdated.then(|| {
@@ -265,7 +269,7 @@ impl RunExecutor<'_> {
             .draft
             .cell
             .last_observation()
-            .is_some_and(|look| self.draft.cell.affects_only_non_voters(run, look));
+            .is_some_and(|probe| self.draft.cell.affects_only_non_voters(run, probe));
         self.draft.cell.preemption_reason(run, self.draft.now).filter(|_| !is_join)
     }
 
@@ -288,7 +292,7 @@ impl RunExecutor<'_> {
         let todos = next::next_work(run, &self.work.checked);
         let Some(entry) = todos.iter().find_map(|todo| todo.entry().cloned()) else { return false };
         let place = CallSite::Entry(entry.clone());
-        if matches!(self.work.under_way.remove(&place), Some(InFlightCall::Acting)) {
+        if matches!(self.work.calls.remove(&place), Some(InFlightCall::Acting)) {
             self.draft.effects.push(Effect::CutOff(CallKey { run: run.id, place }));
         }
         let message = format!("The rollback was cut short. {why}");
@@ -302,7 +306,11 @@ impl RunExecutor<'_> {
     fn is_upkeep_blocking_quorum_repair(&self, run: &Run) -> bool {
         run.has_changed(|what| what == ChangeScope::Store)
             && !run.has_changed(|what| what.affects_cluster() && what != ChangeScope::Store)
-            && self.draft.cell.last_observation().is_some_and(|look| look.judgement.lacks_quorum())
+            && self
+                .draft
+                .cell
+                .last_observation()
+                .is_some_and(|probe| probe.judgement.lacks_quorum())
     }
 
     /// Why a run that has only requested approval must yield to a more urgent repair of the same subject. It requests
@@ -348,27 +356,28 @@ impl RunExecutor<'_> {
     /// Why a run that repairs nodes or API servers must be cancelled, for example because etcd has lost quorum. This
     /// can apply even to a manual run, or to one that has already made changes.
     fn why_kubernetes_run_ends(&self, run: &Run) -> Option<String> {
-        let aim =
-            Some(self.draft.cell.subject_of_run(run)).filter(|aim| aim.about.is_of_kubernetes())?;
+        let run_subject = Some(self.draft.cell.subject_of_run(run))
+            .filter(|run_subject| run_subject.about.is_of_kubernetes())?;
         let is_api_down = self
             .draft
             .cell
             .last_nodes_observation()
             .is_some_and(|seen| seen.servers.verdict == ApiServerVerdict::Down);
-        if self.draft.cell.last_observation().is_some_and(|look| look.judgement.lacks_quorum())
+        if self.draft.cell.last_observation().is_some_and(|probe| probe.judgement.lacks_quorum())
             || ((is_api_down || self.draft.cell.write_refusal_reason().is_some())
-                && aim.about != RepairComponent::Api)
+                && run_subject.about != RepairComponent::Api)
         {
             return Some(PREEMPTED_MESSAGE.to_owned()); // The run could not finish, and would block the more urgent repair.
         }
-        let asks = aim.always_needs_approval(&run.plan);
+        let asks = run_subject.always_needs_approval(&run.plan);
         if run.is_awaiting_approval() && run.incident.is_some() && !may_have_made_changes(run) {
             return None;
         }
         if self.draft.cell.has_called_hook(run) {
             return None;
         }
-        let is_draining = asks && aim.about == RepairComponent::Node && run.approval.is_some();
+        let is_draining =
+            asks && run_subject.about == RepairComponent::Node && run.approval.is_some();
         let is_in_the_way = || {
             self.guard_objections(run, true).or_else(|| {
                 self.name_blocked_repair(run, |other| other.priority < RepairPriority::Nodes)
@@ -380,17 +389,17 @@ impl RunExecutor<'_> {
     /// Why a Kubernetes run or a destructive run is no longer wanted, even if it was approved: the cluster is paused or
     /// in `observe` mode, or the node to remove has recovered. Only a manual run drains a healthy node.
     pub(super) fn why_run_is_unwanted(&self, run: &Run) -> Option<String> {
-        let aim = self.draft.cell.subject_of_run(run);
-        if !aim.about.is_of_kubernetes() && run.plan.destroys == DestructionLevel::Nothing {
+        let run_subject = self.draft.cell.subject_of_run(run);
+        if !run_subject.about.is_of_kubernetes() && run.plan.destroys == DestructionLevel::Nothing {
             return None;
         }
-        let is_back = aim.about == RepairComponent::Node
-            && aim.always_needs_approval(&run.plan)
+        let is_back = run_subject.about == RepairComponent::Node
+            && run_subject.always_needs_approval(&run.plan)
             && (run.incident.is_some() || run.plan.steps.iter().any(|step| step.irreversible))
-            && aim.fault_domain().is_back(&self.draft.cell, None, &aim.subject)
+            && run_subject.fault_domain().is_back(&self.draft.cell, None, &run_subject.subject)
             && !self.has_node_problem(run);
         self.why_paused_or_observing(run)
-            .or_else(|| is_back.then(|| aim.fault_domain().came_back().to_owned()))
+            .or_else(|| is_back.then(|| run_subject.fault_domain().came_back().to_owned()))
     }
 
     /// Whether the run's node still needs it although it may be ready: the run's response confirms a problem, or the

@@ -183,7 +183,8 @@ impl RunExecutor<'_> {
         let place = CallSite::Reading(format!("{path}: {read:?}"), self.draft.now);
         let key = CallKey { run: run.id, place: place.clone() };
         let what = CallPhase::Act(Value::map::<&str>([]));
-        let wanted = ActionCallRequest { key, call, what, timeout, begin_by: None, stale_at: None };
+        let wanted =
+            ActionCallRequest { key, call, phase: what, timeout, begin_by: None, stale_at: None };
         self.draft.effects.push(Effect::Call(Box::new(wanted)));
         (place, read)
     }

@@ -216,8 +216,8 @@ impl RunExecutor<'_> {
 
     /// Why the run's last probe gave no verdict or no voters, as a suffix for an error message.
     pub(super) fn why_probe_was_inconclusive(&self) -> String {
-        let look = self.work.look.as_ref().and_then(|seen| seen.look.as_ref());
-        match look.map(|look| &look.judgement) {
+        let probe = self.work.probe.as_ref().and_then(|seen| seen.observation.as_ref());
+        match probe.map(|probe| &probe.judgement) {
             Some(seen) if seen.is_unknown() => format!(" ({})", seen.reason),
             Some(seen) if seen.voters.is_empty() && seen.lacks_quorum() => {
                 format!(" (the cluster has no quorum, so its voters are unknown: {})", seen.reason)
@@ -280,7 +280,11 @@ impl RunExecutor<'_> {
         let waits_in_vain = run.unwind.as_ref().is_some_and(Unwind::is_abandoned)
             && run.plan.destroys != DestructionLevel::Data
             && run.has_changed(|what| what == ChangeScope::Membership)
-            && self.draft.cell.last_observation().is_some_and(|look| look.judgement.lacks_quorum());
+            && self
+                .draft
+                .cell
+                .last_observation()
+                .is_some_and(|probe| probe.judgement.lacks_quorum());
         let read = if waits_in_vain {
             match self.evaluate_condition(run, Some(at), when, self.freshness_cutoff(), &extra)? {
                 Ok(is_needed) => return Some(Ok(is_needed)),
@@ -329,7 +333,7 @@ impl RunExecutor<'_> {
             self.draft.wake_at(waiting.next);
             return self.time_out_if_overdue(wait, &waiting, deadline);
         }
-        let not_before = waiting.next.max(self.work.floor);
+        let not_before = waiting.next.max(self.work.readings_valid_from);
         let Some(truth) = self.evaluate_condition(run, at, condition, not_before, extra) else {
             return self.time_out_if_overdue(wait, &waiting, deadline);
         };
@@ -349,7 +353,7 @@ impl RunExecutor<'_> {
         let mut is_false = false;
         match truth {
             Ok(true) => {
-                let since = *waiting.holds.get_or_insert(now);
+                let since = *waiting.true_since.get_or_insert(now);
                 if now.since(since) >= r#for {
                     self.work.waits.remove(wait);
                     return ConditionPollResult::True;
@@ -358,14 +362,14 @@ impl RunExecutor<'_> {
             }
             Ok(false) => {
                 is_false = true;
-                (waiting.holds, waiting.missed) = (None, CONDITION_FALSE_MESSAGE.to_owned());
+                (waiting.true_since, waiting.missed) = (None, CONDITION_FALSE_MESSAGE.to_owned());
             }
             Err(EvalError::Reply { message, .. }) => {
                 self.work.waits.remove(wait);
                 return ConditionPollResult::Failed(message.clone());
             }
             Err(error) => {
-                (waiting.holds, waiting.missed) = (None, self.explain_eval_error(error));
+                (waiting.true_since, waiting.missed) = (None, self.explain_eval_error(error));
             }
         }
         self.draft.wake_at(waiting.next);
@@ -397,7 +401,7 @@ impl RunExecutor<'_> {
 impl ConditionWaitState {
     pub(super) fn starting_at(now: Time) -> Self {
         let missed = "no conclusive probe arrived in time".to_owned();
-        Self { since: now, began: now, holds: None, next: now, missed }
+        Self { since: now, began: now, true_since: None, next: now, missed }
     }
 }
 

@@ -26,14 +26,14 @@ pub struct InFlightWork {
 #[derive(Clone, Debug, Default)]
 pub(super) struct InFlightRunWork {
     /// How many consecutive probes have shown a reason to cancel the run.
-    pub(super) needless: u32,
+    pub(super) cancel_streak: u32,
     /// Whether the run was interrupted by a restart, a resume or a stall, and has not fenced a member since.
-    pub(super) is_taken_up: bool,
+    pub(super) was_interrupted: bool,
     /// How many times `RunExecutor::take_turn` has advanced the run since it last had to wait. Used to detect an
     /// endless loop.
     pub(super) turns: usize,
     /// The calls in flight, by the step or cleanup entry that made them.
-    pub(super) under_way: BTreeMap<CallSite, InFlightCall>,
+    pub(super) calls: BTreeMap<CallSite, InFlightCall>,
     pub(super) waits: BTreeMap<WaitKey, ConditionWaitState>,
     /// The safety checks that are collecting evidence, by step.
     pub(super) evaluations: BTreeMap<Path, CheckEvaluation>,
@@ -45,23 +45,23 @@ pub(super) struct InFlightRunWork {
     /// The `foreach` iterations for which the loop's `until` condition was just found false, so the loop continues.
     pub(super) checked: BTreeSet<Path>,
     /// The run's last probe, which may have no result.
-    pub(super) look: Option<RunObservation>,
-    /// The time from which the age of the run's last probe is measured. Kept when `look` is cleared.
+    pub(super) probe: Option<RunObservation>,
+    /// The time from which the age of the run's last probe is measured. Kept when `probe` is cleared.
     pub(super) seen_until: Time,
     /// How often each step was restarted because the run's last probe was too old.
-    pub(super) begun_anew: BTreeMap<Path, u8>,
+    pub(super) restarts: BTreeMap<Path, u8>,
     /// The steps that wait for a conclusive probe.
     pub(super) missed: BTreeMap<ProbePurpose, ConclusiveProbeWait>,
     /// How often each call missed its deadline to start.
     pub(super) late: BTreeMap<CallSite, u32>,
     /// When `Cell::step` last ran, if the run was working then. A long gap since this time shows that quorate stalled.
-    pub(super) expectant_at: Option<Time>,
+    pub(super) last_working_at: Option<Time>,
     /// The calls whose target was read before an interruption. That reading is stale, so it must be taken again.
     pub(super) outdated: BTreeSet<CallSite>,
     /// Whether the run waits for the probe in flight.
     pub(super) awaits_probe: bool,
     /// Readings from before this time are ignored, because an action has run since.
-    pub(super) floor: Time,
+    pub(super) readings_valid_from: Time,
     /// Since when a quorum repair has waited for this run's rollback.
     pub(super) preempted_at: Option<Time>,
 }
@@ -69,11 +69,11 @@ pub(super) struct InFlightRunWork {
 impl InFlightRunWork {
     /// The call in flight at `place`. A call that was prepared before an interruption is dropped.
     pub(super) fn call_at(&mut self, place: &CallSite) -> Option<InFlightCall> {
-        let is_read = !matches!(self.under_way.get(place), Some(InFlightCall::Reading(_)));
-        if is_read && self.outdated.remove(place) && self.under_way.get(place)?.is_not_started() {
-            self.under_way.remove(place);
+        let is_read = !matches!(self.calls.get(place), Some(InFlightCall::Reading(_)));
+        if is_read && self.outdated.remove(place) && self.calls.get(place)?.is_not_started() {
+            self.calls.remove(place);
         }
-        self.under_way.get(place).cloned()
+        self.calls.get(place).cloned()
     }
 }
 
@@ -83,7 +83,7 @@ pub(super) struct RunObservation {
     pub(super) began: Time,
     /// When the result arrived.
     pub(super) at: Time,
-    pub(super) look: Option<Arc<Observation>>,
+    pub(super) observation: Option<Arc<Observation>>,
 }
 
 /// Why a step needs a probe that is conclusive about the voters.
@@ -149,7 +149,7 @@ pub(super) struct ConditionWaitState {
     /// When the wait's timeout began to count. It moves forward while a host is unreachable, to suspend the timeout.
     pub(super) began: Time,
     /// Since when the condition has been true.
-    pub(super) holds: Option<Time>,
+    pub(super) true_since: Option<Time>,
     /// When to evaluate it next.
     pub(super) next: Time,
     /// Why it was not true at the last evaluation.

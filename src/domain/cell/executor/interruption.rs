@@ -95,8 +95,13 @@ impl RunExecutor<'_> {
         let Some(id) = call.text("id").filter(|_| traits.is_final).and_then(EtcdId::parse) else {
             return;
         };
-        if let Some((member, _)) =
-            self.draft.cell.state.attested.iter().find(|(_, word)| word.id == Some(id))
+        if let Some((member, _)) = self
+            .draft
+            .cell
+            .state
+            .attested
+            .iter()
+            .find(|(_, attestation)| attestation.id == Some(id))
         {
             self.draft.apply_record(Record::WordEnded(AttestationEnded {
                 member: member.clone(),
@@ -116,7 +121,7 @@ impl RunExecutor<'_> {
     pub(super) fn detect_stall(&mut self) {
         if self
             .work
-            .expectant_at
+            .last_working_at
             .take()
             .is_some_and(|at| self.draft.now.since(at) > READING_AGE_MAX)
         {
@@ -130,7 +135,7 @@ impl RunExecutor<'_> {
         let is_working =
             |run: &Run| !run.is_awaiting_approval() && !self.draft.cell.needs_admission(run);
         if self.active_run().is_some_and(is_working) {
-            self.work.expectant_at = Some(self.draft.now);
+            self.work.last_working_at = Some(self.draft.now);
             self.draft.wake_at(self.draft.now.after(READING_AGE_MAX / 2));
         }
     }
@@ -138,17 +143,17 @@ impl RunExecutor<'_> {
     /// Continues as after a restart: every step that was about to start passes its gates again.
     pub(in crate::cell) fn resume_after_interruption(&mut self) {
         self.forget_readings();
-        let driving = &mut self.work;
-        driving.is_taken_up = true;
-        driving.evaluations.clear();
-        driving.previews = None;
-        driving.cleared.clear();
+        let in_flight = &mut self.work;
+        in_flight.was_interrupted = true;
+        in_flight.evaluations.clear();
+        in_flight.previews = None;
+        in_flight.cleared.clear();
         // No condition was evaluated during the interruption, so restart each wait's timeout, and the time for which
         // its condition has held.
-        for waiting in driving.waits.values_mut() {
-            (waiting.began, waiting.holds) = (self.draft.now, None);
+        for waiting in in_flight.waits.values_mut() {
+            (waiting.began, waiting.true_since) = (self.draft.now, None);
         }
-        let unbegun = driving.under_way.iter().filter(|(_, one)| one.is_not_started());
-        driving.outdated.extend(unbegun.map(|(place, _)| place.clone()));
+        let unbegun = in_flight.calls.iter().filter(|(_, one)| one.is_not_started());
+        in_flight.outdated.extend(unbegun.map(|(place, _)| place.clone()));
     }
 }

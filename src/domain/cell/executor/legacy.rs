@@ -27,7 +27,7 @@ impl RunExecutor<'_> {
         );
         self.record_run_event(
             id,
-            RunEvent::RunParked { why, armed: parking::pending_cleanup_lines(run) },
+            RunEvent::RunParked { why, pending_cleanup: parking::pending_cleanup_lines(run) },
         );
         true
     }

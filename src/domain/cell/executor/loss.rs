@@ -28,11 +28,11 @@ impl Cell {
     /// IDs. The IDs then cannot tell the two clusters apart, so an answering member counts as restored only if the run
     /// has moved the restored data into place.
     pub(in crate::cell) fn is_restored_cluster_in_use(&self, run: &Run) -> bool {
-        let Some((chosen, look)) = RunExecutor::chosen_survivor(run).zip(self.last_observation())
+        let Some((chosen, probe)) = RunExecutor::chosen_survivor(run).zip(self.last_observation())
         else {
             return false;
         };
-        let answers = look.evidence.members.iter();
+        let answers = probe.evidence.members.iter();
         let mut answers = answers.filter_map(|(name, one)| Some((name, one.client.value()?)));
         answers.any(|(name, status)| {
             let is_built = if *name == chosen.member {
@@ -57,11 +57,11 @@ impl RunExecutor<'_> {
         let Some(survivor) = self.evaluate_template(run, at, survivor) else { return false };
         let Some(rebuilt) = self.evaluate_template(run, at, rebuilt) else { return false };
         let fresh = self.freshness_cutoff();
-        let Some(look) = self.probe_since(run, fresh) else { return false };
+        let Some(probe) = self.probe_since(run, fresh) else { return false };
         let known = survivor.and_then(|survivor| Ok((survivor, rebuilt?)));
         let loss = match known {
             Ok((survivor, rebuilt)) => {
-                self.loss_record_from_outputs(run, look.as_deref(), &survivor, &rebuilt)
+                self.loss_record_from_outputs(run, probe.as_deref(), &survivor, &rebuilt)
             }
             Err(error) => Err(no_value_reason(&error)),
         };
@@ -93,28 +93,28 @@ impl RunExecutor<'_> {
     fn loss_record_from_outputs(
         &mut self,
         run: &Run,
-        look: Option<&Observation>,
+        probe: Option<&Observation>,
         survivor: &Value,
         rebuilt: &Value,
     ) -> Result<LossRecord, String> {
         let lacks = || "the survivor's or the rebuilt member's output lacks member, id or revision";
         let chosen = SurvivorChoice::from_output(survivor).ok_or_else(lacks)?;
         let rebuilt = RebuiltMember::from_output(rebuilt).ok_or_else(lacks)?;
-        let record = self.build_loss_record(run, look, &chosen, vec![rebuilt.id]);
+        let record = self.build_loss_record(run, probe, &chosen, vec![rebuilt.id]);
         Ok(LossRecord { restored_revision: rebuilt.revision, ..record })
     }
 
     fn build_loss_record(
         &mut self,
         run: &Run,
-        look: Option<&Observation>,
+        probe: Option<&Observation>,
         chosen: &SurvivorChoice,
         rebuilt: Vec<EtcdId>,
     ) -> LossRecord {
-        let status = look.and_then(|look| {
-            look.evidence.members.get(chosen.member.as_str())?.client.value().cloned()
+        let status = probe.and_then(|probe| {
+            probe.evidence.members.get(chosen.member.as_str())?.client.value().cloned()
         });
-        let loss = run.loss.clone().unwrap_or_else(|| Loss::with_unknown_bounds(&chosen.kept));
+        let loss = run.loss.clone().unwrap_or_else(|| Loss::with_unknown_bounds(&chosen.data));
         let wal = ActionHistory::of(run, &self.draft.cell.setup.catalogue)
             .wal_position(chosen.member.as_str());
         let state = if loss.is_proven_zero() { LossState::Nothing } else { LossState::Possible };
@@ -124,7 +124,7 @@ impl RunExecutor<'_> {
             run: run.id,
             survivor: chosen.member.clone(),
             survivor_id: chosen.id,
-            retained_revision: chosen.kept.revision,
+            retained_revision: chosen.data.revision,
             restored_revision: None,
             retained_term: wal.and_then(|position| position["term"].as_u64()),
             raft_term: status.as_ref().map_or(0, |status| status.raft_term),
@@ -173,8 +173,8 @@ impl RunExecutor<'_> {
         }) else {
             return;
         };
-        let look = self.draft.cell.sight.look.clone();
-        let loss = self.build_loss_record(&run, look.as_deref(), &chosen, Vec::new());
+        let probe = self.draft.cell.probes.observation.clone();
+        let loss = self.build_loss_record(&run, probe.as_deref(), &chosen, Vec::new());
         self.draft.apply_record(Record::LossRecorded(loss));
         if let Some(follow_up) =
             follow_ups::follow_up_record(&run, FollowUpKind::OldMembers, self.draft.now)

@@ -81,9 +81,9 @@ pub(super) struct RunExecutor<'d> {
 impl Drop for RunExecutor<'_> {
     fn drop(&mut self) {
         if self.active_run().is_some() {
-            self.draft.cell.driving.runs.insert_mut(self.run, std::mem::take(&mut self.work));
+            self.draft.cell.in_flight.runs.insert_mut(self.run, std::mem::take(&mut self.work));
         } else {
-            self.draft.cell.driving.runs.remove_mut(&self.run);
+            self.draft.cell.in_flight.runs.remove_mut(&self.run);
         }
     }
 }
@@ -96,9 +96,9 @@ impl CellDraft {
             return;
         }
         let is_active = |id: &&RunId| self.cell.state.runs.get(id).is_some_and(Run::is_active);
-        let stopped = self.cell.driving.runs.keys().filter(|id| !is_active(id));
+        let stopped = self.cell.in_flight.runs.keys().filter(|id| !is_active(id));
         for id in stopped.copied().collect::<Vec<_>>() {
-            self.cell.driving.runs.remove_mut(&id);
+            self.cell.in_flight.runs.remove_mut(&id);
         }
         for id in self.active_run_ids() {
             let mut executor = self.executor(id);
@@ -112,10 +112,16 @@ impl CellDraft {
 
 impl<'d> RunExecutor<'d> {
     pub(super) fn new(draft: &'d mut CellDraft, run: RunId) -> Self {
-        let work = draft.cell.driving.runs.get(&run).cloned().unwrap_or_else(|| InFlightRunWork {
-            is_taken_up: draft.cell.state.runs.get(&run).is_some_and(|run| !run.steps.is_empty()),
-            ..InFlightRunWork::default()
-        });
+        let work =
+            draft.cell.in_flight.runs.get(&run).cloned().unwrap_or_else(|| InFlightRunWork {
+                was_interrupted: draft
+                    .cell
+                    .state
+                    .runs
+                    .get(&run)
+                    .is_some_and(|run| !run.steps.is_empty()),
+                ..InFlightRunWork::default()
+            });
         Self { draft, run, work }
     }
 
@@ -146,8 +152,8 @@ impl<'d> RunExecutor<'d> {
                  then resume or abandon the run.",
                 self.draft.cell.name()
             );
-            let armed = parking::pending_cleanup_lines(run);
-            self.record_run_event(run.id, RunEvent::RunParked { why, armed });
+            let pending_cleanup = parking::pending_cleanup_lines(run);
+            self.record_run_event(run.id, RunEvent::RunParked { why, pending_cleanup });
             return true;
         }
         if self.halt_legacy_run(run) || self.cut_rollback_short(run) {
@@ -186,14 +192,14 @@ impl<'d> RunExecutor<'d> {
             }
             WorkItem::Unwind(outcome, failure) => self.start_rollback(run, outcome, failure),
             WorkItem::Park(parking) => {
-                let said = [
+                let parts = [
                     self.draft.cell.describe_unstarted_voters(),
                     self.restored_member_warning(run),
                     Some(parking.why),
                 ];
-                let said: Vec<String> = said.into_iter().flatten().collect();
-                let (why, armed) = (said.join(". "), parking.armed);
-                self.record_run_event(run.id, RunEvent::RunParked { why, armed });
+                let parts: Vec<String> = parts.into_iter().flatten().collect();
+                let (why, pending_cleanup) = (parts.join(". "), parking.pending_cleanup);
+                self.record_run_event(run.id, RunEvent::RunParked { why, pending_cleanup });
                 true
             }
             WorkItem::Verify(verify) => self.execute_verify(run, verify),
@@ -208,7 +214,7 @@ impl<'d> RunExecutor<'d> {
     fn restored_member_warning(&self, run: &Run) -> Option<String> {
         run.past_return.as_ref().and(run.built)?;
         let own = Self::chosen_survivor(run)?.member;
-        let of_run = self.work.look.as_ref().and_then(|seen| seen.look.as_deref());
+        let of_run = self.work.probe.as_ref().and_then(|seen| seen.observation.as_deref());
         let status = || {
             of_run
                 .or(self.draft.cell.last_observation())?
@@ -259,14 +265,17 @@ impl<'d> RunExecutor<'d> {
             outcome = Outcome::Cancelled;
         } else if outcome == Outcome::Undone {
             let fresh = self.freshness_cutoff();
-            let Some(look) = self.probe_since(run, fresh) else { return false };
-            let aim = self.draft.cell.subject_of_run(run);
-            let is_back = |look: &Observation| {
-                aim.fault_domain().is_back(&self.draft.cell, Some(look), &aim.subject)
-                    && !self.is_fault_still_confirmed(run.id, Some(look))
+            let Some(probe) = self.probe_since(run, fresh) else { return false };
+            let run_subject = self.draft.cell.subject_of_run(run);
+            let is_back = |probe: &Observation| {
+                run_subject.fault_domain().is_back(
+                    &self.draft.cell,
+                    Some(probe),
+                    &run_subject.subject,
+                ) && !self.is_fault_still_confirmed(run.id, Some(probe))
             };
-            let is_anothers = |look: &Observation| self.draft.cell.foreign_claim(look).is_some();
-            if look.is_some_and(|look| is_back(&look) || is_anothers(&look)) {
+            let is_anothers = |probe: &Observation| self.draft.cell.foreign_claim(probe).is_some();
+            if probe.is_some_and(|probe| is_back(&probe) || is_anothers(&probe)) {
                 outcome = Outcome::Cancelled;
             }
         }
@@ -315,9 +324,9 @@ impl<'d> RunExecutor<'d> {
         self.draft.observer().schedule_full_probe();
     }
 
-    /// Whether the run's response still confirms the fault, by `look` or else the last probe. A manual run without a
+    /// Whether the run's response still confirms the fault, by `probe` or else the last probe. A manual run without a
     /// response counts as confirmed unless it destroys data.
-    fn is_fault_still_confirmed(&self, run: RunId, look: Option<&Observation>) -> bool {
+    fn is_fault_still_confirmed(&self, run: RunId, probe: Option<&Observation>) -> bool {
         let Some(run) = self.draft.cell.state.runs.get(&run) else { return false };
         if run.incident.is_none() && run.plan.destroys == DestructionLevel::Nothing {
             return true; // Trust the operator who started it.
@@ -325,7 +334,7 @@ impl<'d> RunExecutor<'d> {
         let Some((response, subject)) = self.draft.cell.run_response_and_subject(run) else {
             return run.incident.is_none() && run.plan.destroys != DestructionLevel::Data;
         };
-        self.draft.cell.is_fault_confirmed(response, &subject, look, self.draft.now)
+        self.draft.cell.is_fault_confirmed(response, &subject, probe, self.draft.now)
     }
 
     /// Applies the result of a call.
@@ -336,7 +345,7 @@ impl<'d> RunExecutor<'d> {
             return self.store_reading(&place, result);
         }
         // A result from a finished run, or from before a restart, matches no call. The call is requested again if needed.
-        let Some(under_way) = self.work.under_way.remove(&place) else { return };
+        let Some(under_way) = self.work.calls.remove(&place) else { return };
         if matches!(under_way, InFlightCall::Reading(_)) && !self.is_still_due(run, &place) {
             return; // The run has moved on since the read was requested.
         }
@@ -380,7 +389,7 @@ impl<'d> RunExecutor<'d> {
 
     /// Discards earlier readings, because an action may have changed the cluster.
     pub(super) fn forget_readings(&mut self) {
-        self.work.look = None;
-        self.work.floor = self.draft.now;
+        self.work.probe = None;
+        self.work.readings_valid_from = self.draft.now;
     }
 }

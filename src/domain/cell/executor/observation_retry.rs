@@ -41,29 +41,29 @@ impl RunExecutor<'_> {
         approved: Option<&str>,
     ) -> Option<MaybeObservation> {
         let need = ProbePurpose::Consent(at.path.clone());
-        let look = self.probe_until(run, &need, not_before, |executor, look| {
+        let probe = self.probe_until(run, &need, not_before, |executor, probe| {
             let is_settled = || {
-                look.judgement.is_majority_alive()
+                probe.judgement.is_majority_alive()
                     || executor
-                        .recheck_guards(run, look, Self::chosen_survivor(run).as_ref(), true)
+                        .recheck_guards(run, probe, Self::chosen_survivor(run).as_ref(), true)
                         .is_ok()
             };
-            (!look.judgement.members.values().any(is_inconclusive)
+            (!probe.judgement.members.values().any(is_inconclusive)
                 && (approved.is_some() || is_settled()))
                 || approved
-                    .is_some_and(|digest| executor.matches_approval_digest(run, look, digest))
+                    .is_some_and(|digest| executor.matches_approval_digest(run, probe, digest))
         })?;
         self.work.missed.remove(&need);
-        Some(look)
+        Some(probe)
     }
 
     pub(super) fn matches_approval_digest(
         &self,
         run: &Run,
-        look: &Observation,
+        probe: &Observation,
         digest: &str,
     ) -> bool {
-        self.approval_digest(run, look, Self::chosen_survivor(run).as_ref()) == digest
+        self.approval_digest(run, probe, Self::chosen_survivor(run).as_ref()) == digest
     }
 
     /// The first probe that passes `is_good`, or the last one after `INCONCLUSIVE_PROBE_TIMEOUT`. `None` while waiting.
@@ -79,15 +79,16 @@ impl RunExecutor<'_> {
         if next.is_some_and(|next| !self.is_due_else_schedule(next)) {
             return None;
         }
-        let look = self.probe_since(run, next.map_or(not_before, |next| next.max(not_before)))?;
-        if !is_cancellable_rebuild(run) || look.as_ref().is_some_and(|look| is_good(self, look)) {
-            return Some(look);
+        let probe = self.probe_since(run, next.map_or(not_before, |next| next.max(not_before)))?;
+        if !is_cancellable_rebuild(run) || probe.as_ref().is_some_and(|probe| is_good(self, probe))
+        {
+            return Some(probe);
         }
         let (now, next) = (self.draft.now, self.draft.now.after(POLL_INTERVAL));
         let missed = self.work.missed.entry(need.clone());
         let missed = missed.or_insert(ConclusiveProbeWait { since: now, next: None });
         if now.since(missed.since) >= INCONCLUSIVE_PROBE_TIMEOUT {
-            return Some(look);
+            return Some(probe);
         }
         missed.next = Some(next);
         self.draft.wake_at(next);

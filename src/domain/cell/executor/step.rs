@@ -195,7 +195,7 @@ impl RunExecutor<'_> {
         let known = row.filter(|row| row.started).and_then(|row| Value::from_json(&row.before));
         if let Some(before) = known {
             let ready = InFlightCall::Ready { call, before, since: self.draft.now };
-            self.work.under_way.insert(place, ready);
+            self.work.calls.insert(place, ready);
             return true;
         }
         self.request_call(run.id, place, &call, CallPhase::Before, at.step.timeout);
@@ -213,7 +213,7 @@ impl RunExecutor<'_> {
         match (result, place) {
             (Ok(before), place) => {
                 let ready = InFlightCall::Ready { call, before, since: self.draft.now };
-                self.work.under_way.insert(place, ready);
+                self.work.calls.insert(place, ready);
             }
             (Err(failure), CallSite::Step(step)) => {
                 self.record_failed_attempt(run, &step, failure, true);
@@ -271,7 +271,14 @@ impl RunExecutor<'_> {
             CallPhase::Act(before.clone()),
         );
         let (call, timeout) = (call.clone(), at.step.timeout);
-        self.emit_call_effect(ActionCallRequest { key, call, what, timeout, begin_by, stale_at });
+        self.emit_call_effect(ActionCallRequest {
+            key,
+            call,
+            phase: what,
+            timeout,
+            begin_by,
+            stale_at,
+        });
         true
     }
 
@@ -288,7 +295,7 @@ impl RunExecutor<'_> {
         self.emit_call_effect(ActionCallRequest {
             key,
             call,
-            what,
+            phase: what,
             timeout,
             begin_by: None,
             stale_at: None,
@@ -296,12 +303,12 @@ impl RunExecutor<'_> {
     }
 
     pub(super) fn emit_call_effect(&mut self, wanted: ActionCallRequest) {
-        let under_way = match &wanted.what {
+        let under_way = match &wanted.phase {
             CallPhase::Before => InFlightCall::Reading(wanted.call.clone()),
             CallPhase::Act(_) => InFlightCall::Acting,
             CallPhase::Probe(_) => InFlightCall::Probing(wanted.call.clone()),
         };
-        self.work.under_way.insert(wanted.key.place.clone(), under_way);
+        self.work.calls.insert(wanted.key.place.clone(), under_way);
         self.draft.effects.push(Effect::Call(Box::new(wanted)));
     }
 
@@ -370,9 +377,9 @@ impl RunExecutor<'_> {
         let place = CallSite::Step(at.path.clone());
         // Drop a retry that was prepared but not started. A rollback never starts it, and would wait for it forever.
         if self.is_call_prepared(&place) {
-            self.work.under_way.remove(&place);
+            self.work.calls.remove(&place);
         }
-        if let Some(under_way) = self.work.under_way.get(&place) {
+        if let Some(under_way) = self.work.calls.get(&place) {
             if matches!(under_way, InFlightCall::Acting)
                 && run.unwind.is_some()
                 && is_interruptible_by_rollback(at)

@@ -139,7 +139,7 @@ impl RunExecutor<'_> {
         self.emit_call_effect(ActionCallRequest {
             key,
             call,
-            what,
+            phase: what,
             timeout,
             begin_by: None,
             stale_at,
@@ -155,7 +155,7 @@ impl RunExecutor<'_> {
         entry: &CleanupEntry,
     ) -> MadeProgress {
         let place = CallSite::Entry(key.clone());
-        if self.work.under_way.contains_key(&place) {
+        if self.work.calls.contains_key(&place) {
             return self.is_call_prepared(&place) && self.advance_entry(run, key, at, entry);
         }
         match entry.call.traits.on_resume {
@@ -176,7 +176,7 @@ impl RunExecutor<'_> {
     }
 
     pub(super) fn is_call_prepared(&self, place: &CallSite) -> bool {
-        matches!(self.work.under_way.get(place), Some(InFlightCall::Ready { .. }))
+        matches!(self.work.calls.get(place), Some(InFlightCall::Ready { .. }))
     }
 
     /// Retries an interrupted cleanup entry unless the check found that it took effect. The retry evaluates `when`

@@ -65,30 +65,33 @@ impl Cell {
     /// Whether a cleanup entry's member was attested as lost after the step that registered the entry ran. An earlier
     /// attestation does not count: it may be about a lost disk, on a host that is now only rebooting.
     pub(super) fn is_attested_since_step(&self, run: &Run, key: &EntryKey, now: Time) -> bool {
-        let word = entry_member(run, key).and_then(|member| self.state.attested.get(member));
-        let word = word.filter(|word| now < word.until);
-        word.zip(run.steps.get(&key.step)).is_some_and(|(word, step)| word.at > step.at)
+        let attestation = entry_member(run, key).and_then(|member| self.state.attested.get(member));
+        let attestation = attestation.filter(|attestation| now < attestation.until);
+        attestation
+            .zip(run.steps.get(&key.step))
+            .is_some_and(|(attestation, step)| attestation.at > step.at)
     }
 
     /// Names the host that the rollback waits for, and how an operator can end the wait.
     fn describe_rollback_host_wait(&self, run: &Run) -> Option<String> {
-        let look = self.last_observation()?;
+        let probe = self.last_observation()?;
         run.entries.iter().find_map(|(key, row)| {
             matches!(row.stage, StepStatus::Failed { last: false, .. }).then_some(())?;
             let Member { name, host, .. } = self.inventory().member(entry_member(run, key)?)?;
-            if look.evidence.hosts.get(host)?.reachable
+            if probe.evidence.hosts.get(host)?.reachable
                 || self.is_attested_since_step(run, key, row.at)
             {
                 return None;
             }
-            let way = if attestations::is_member_unresponsive(look, name) {
-                let word = format!("quorate attest {} {name} --gone --despite-data", self.name());
-                format!("If the machine is permanently off, run `{word} --reason '…'`.")
+            let remedy = if attestations::is_member_unresponsive(probe, name) {
+                let attestation =
+                    format!("quorate attest {} {name} --gone --despite-data", self.name());
+                format!("If the machine is permanently off, run `{attestation} --reason '…'`.")
             } else {
                 format!("{name} itself is running, so restore quorate's access to the host.")
             };
             let waits = "is unreachable. The rest of the rollback waits a few minutes for it";
-            Some(format!("{host} {waits}. {way}"))
+            Some(format!("{host} {waits}. {remedy}"))
         })
     }
 
@@ -104,7 +107,7 @@ impl Cell {
             let StepStatus::Failed { failure, last: false } = &row.stage else { return None };
             let retry = &run.plan.step(path)?.retry;
             let until = row
-                .away
+                .transient_since
                 .filter(|_| row.next_attempt_number() > retry.attempts)?
                 .after(HOST_WAIT_MAX);
             let (cause, until) = (text::sentence(&failure.message), text::time(until));
@@ -112,7 +115,7 @@ impl Cell {
         });
         let waits = || {
             let since = self
-                .driving
+                .in_flight
                 .runs
                 .get(&run.id)?
                 .waits
@@ -158,7 +161,8 @@ impl RunExecutor<'_> {
         failure: &Failure,
         unstarted: bool,
     ) -> bool {
-        let since = run.steps.get(step).and_then(|row| row.away).unwrap_or(self.draft.now);
+        let since =
+            run.steps.get(step).and_then(|row| row.transient_since).unwrap_or(self.draft.now);
         let repeats = matches!(run.plan.step(step).map(|step| &step.kind),
             Some(StepKind::Action(call)) if call.traits.on_resume != OnResume::Park);
         let is_away = if unstarted {
@@ -178,8 +182,9 @@ impl RunExecutor<'_> {
     /// When to retry a failed step. A step that only waits for its host is retried at most every `HOST_RETRY_INTERVAL`.
     pub(super) fn next_retry_time(run: &Run, at: &LocatedStep<'_>, not_before: Time) -> Time {
         let row = run.steps.get(&at.path);
-        let waits = row
-            .filter(|row| row.away.is_some() && row.next_attempt_number() > at.step.retry.attempts);
+        let waits = row.filter(|row| {
+            row.transient_since.is_some() && row.next_attempt_number() > at.step.retry.attempts
+        });
         waits.map_or(not_before, |row| not_before.max(row.at.after(HOST_RETRY_INTERVAL)))
     }
 
@@ -208,7 +213,8 @@ impl RunExecutor<'_> {
     /// Whether the cluster has lost its quorum and this run cannot restore it. Only a rebuild can, and not if a voter
     /// was attested as lost after the rebuild passed its point of no return.
     fn is_blocking_quorum_repair(&self, run: &Run) -> bool {
-        let Some(judgement) = self.draft.cell.last_observation().map(|look| &look.judgement) else {
+        let Some(judgement) = self.draft.cell.last_observation().map(|probe| &probe.judgement)
+        else {
             return false;
         };
         if run.plan.destroys != DestructionLevel::Data {
@@ -216,14 +222,14 @@ impl RunExecutor<'_> {
         }
         let passed = run.past_return.as_ref().and_then(|step| run.steps.get(step));
         let is_given_up = |voter| {
-            let word = self
+            let attestation = self
                 .draft
                 .cell
                 .state
                 .attested
                 .get(voter)
-                .filter(|word| word.is_valid_at(self.draft.now));
-            word.zip(passed).is_some_and(|(word, passed)| word.at > passed.at)
+                .filter(|attestation| attestation.is_valid_at(self.draft.now));
+            attestation.zip(passed).is_some_and(|(attestation, passed)| attestation.at > passed.at)
         };
         !judgement.voters_current && judgement.voters.iter().any(is_given_up)
     }

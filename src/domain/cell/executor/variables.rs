@@ -41,13 +41,13 @@ pub(super) type MaybeObservation = Option<Arc<Observation>>;
 
 impl CellDraft {
     /// Gives the result of an etcd probe to the runs that wait for it.
-    pub(in crate::cell) fn deliver_run_probe(&mut self, looked: &RunProbeResult) {
-        self.cell.driving.probe = None;
-        if let Some(evidence) = &looked.evidence {
+    pub(in crate::cell) fn deliver_run_probe(&mut self, result: &RunProbeResult) {
+        self.cell.in_flight.probe = None;
+        if let Some(evidence) = &result.evidence {
             self.adopt_discovered_members(evidence);
         }
         for id in self.active_run_ids() {
-            self.executor(id).apply_run_probe(looked);
+            self.executor(id).apply_run_probe(result);
         }
     }
 }
@@ -69,17 +69,18 @@ impl RunExecutor<'_> {
     /// it ends. A slow target therefore counts as unresponsive, but earlier probes have already given it longer to
     /// answer.
     pub(super) fn final_probe(&mut self, not_before: Time) -> Option<MaybeObservation> {
-        let not_before =
-            not_before.max(self.draft.now.before(READING_AGE_MAX)).max(self.work.floor);
+        let not_before = not_before
+            .max(self.draft.now.before(READING_AGE_MAX))
+            .max(self.work.readings_valid_from);
         self.probe_at_pace(not_before, ProbePace::Brief)
     }
 
     fn probe_at_pace(&mut self, not_before: Time, pace: ProbePace) -> Option<MaybeObservation> {
-        if let Some(seen) = self.work.look.as_ref().filter(|seen| seen.began >= not_before) {
-            return Some(seen.look.clone());
+        if let Some(seen) = self.work.probe.as_ref().filter(|seen| seen.began >= not_before) {
+            return Some(seen.observation.clone());
         }
         // Share the probe in flight if it has this pace. Otherwise the run asks again once that probe has finished.
-        let in_flight = &mut self.draft.cell.driving.probe;
+        let in_flight = &mut self.draft.cell.in_flight.probe;
         if in_flight.is_none() {
             *in_flight = Some(pace);
             self.draft.effects.push(Effect::RunLook(pace));
@@ -88,53 +89,54 @@ impl RunExecutor<'_> {
         None
     }
 
-    fn apply_run_probe(&mut self, looked: &RunProbeResult) {
+    fn apply_run_probe(&mut self, result: &RunProbeResult) {
         if !std::mem::take(&mut self.work.awaits_probe) {
             return;
         }
         let Some(run) = self.active_run().cloned() else { return };
-        let look = looked.evidence.clone().map(|mut evidence| {
+        let probe = result.evidence.clone().map(|mut evidence| {
             if let Some((row, read)) =
-                self.draft.cell.sight.observed.as_ref().zip(evidence.voters.as_mut())
+                self.draft.cell.probes.last_known.as_ref().zip(evidence.voters.as_mut())
             {
                 row.update_overtaken_read(read);
             }
-            let mut look = self.draft.observer().assess_evidence(evidence);
-            self.draft.observer().adopt_copied_wals(&run, &look);
+            let mut probe = self.draft.observer().assess_evidence(evidence);
+            self.draft.observer().adopt_copied_wals(&run, &probe);
             let has_changed_members = run.has_changed(|changes| changes == ChangeScope::Membership);
             if has_changed_members {
-                self.draft.observer().persist_changed_voters(&look);
+                self.draft.observer().persist_changed_voters(&probe);
             }
             // Measure the probe's age from now, or from the end of the probe timeout if that is earlier. A result that
             // arrives after the timeout was delayed on the way, and its readings are no newer.
-            let limit = looked.began.after(self.draft.cell.inventory().probe_timeout);
+            let limit = result.began.after(self.draft.cell.inventory().probe_timeout);
             self.work.seen_until = self.draft.now.min(limit);
             // The stored member list would misjudge members that this run has added or promoted since it was read.
             if run.past_return.is_some() || has_changed_members {
-                let members = &look.judgement.members;
+                let members = &probe.judgement.members;
                 let votes = |id| members.values().any(|one| one.voter && one.id == Some(id));
                 let promoted = run.promoted_or_voting(votes);
-                look.judgement.clear_stale_membership(&promoted);
+                probe.judgement.clear_stale_membership(&promoted);
             }
-            Arc::new(look)
+            Arc::new(probe)
         });
-        self.work.look = Some(RunObservation { began: looked.began, at: self.draft.now, look });
+        self.work.probe =
+            Some(RunObservation { began: result.began, at: self.draft.now, observation: probe });
     }
 
     /// The earliest time at which a probe may have begun for a playbook expression to use it, except in a `wait` step.
     /// A probe takes as long as its slowest request, so one that has just finished is accepted however long ago it
     /// began.
     pub(super) fn freshness_cutoff(&self) -> Time {
-        let just_in = self.work.look.as_ref().filter(|seen| seen.at == self.draft.now);
+        let just_in = self.work.probe.as_ref().filter(|seen| seen.at == self.draft.now);
         let oldest = self.draft.now.before(READING_AGE_MAX);
         let oldest = just_in.map_or(oldest, |seen| seen.began.min(oldest));
-        self.work.floor.max(oldest)
+        self.work.readings_valid_from.max(oldest)
     }
 
     /// The start of the probe that has just arrived, if any. Consecutive conditions share it, because an unresponsive
     /// member makes each probe take a second.
     pub(super) fn just_arrived_probe_start(&self) -> Option<Time> {
-        let seen = self.work.look.as_ref().filter(|seen| seen.look.is_some())?;
+        let seen = self.work.probe.as_ref().filter(|seen| seen.observation.is_some())?;
         (self.draft.now.since(seen.at) <= JUST_PROBED_WINDOW).then_some(seen.began)
     }
 
@@ -157,9 +159,9 @@ impl RunExecutor<'_> {
         );
         values.insert("cluster".into(), bindings::cluster_value(self.draft.cell.inventory()));
         if reads_the_cluster(source)
-            && let Some(look) = self.probe_since(run, not_before)?
+            && let Some(probe) = self.probe_since(run, not_before)?
         {
-            add_etcd_variables(&mut values, &look);
+            add_etcd_variables(&mut values, &probe);
         }
         // Discovered hosts are probed together with the nodes.
         let discovers = self.draft.cell.inventory().node_template.is_some();
@@ -173,7 +175,7 @@ impl RunExecutor<'_> {
 
     /// Returns `Some` if the nodes and API servers were probed since `not_before`. Otherwise requests a probe.
     pub(super) fn ensure_nodes_probed_since(&mut self, not_before: Time) -> Option<()> {
-        let (now, floor) = (self.draft.now, self.work.floor);
+        let (now, floor) = (self.draft.now, self.work.readings_valid_from);
         // A probe that has just arrived is as fresh as possible.
         let is_fresh = |seen: &NodesObservation| {
             seen.began >= not_before || (seen.at == now && seen.began >= floor)
@@ -186,7 +188,7 @@ impl RunExecutor<'_> {
         {
             return Some(());
         }
-        self.draft.cell.sight.nodes.due = now;
+        self.draft.cell.probes.nodes.due = now;
         None
     }
 

@@ -89,7 +89,7 @@ impl Cell {
         let (_, rung) = response.rung_of(&run.plan.playbook, incident.rung)?;
         let mut bindings = IncidentGuards::new(self, incident, response, now).bindings;
         // A restart of quorate begins each member's grace period again.
-        let away = self.sight.voters_absent_for(Duration::ZERO, now).map(Value::str);
+        let away = self.probes.voters_absent_for(Duration::ZERO, now).map(Value::str);
         bindings.values.insert("away".into(), Value::list(away.collect()));
         (!rung.applies(&bindings)).then(|| {
             format!("{lost} is permanently lost, so {} no longer applies.", run.plan.playbook)

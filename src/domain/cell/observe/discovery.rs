@@ -18,7 +18,7 @@ impl Cell {
         let completed = || Arc::new(entry.with_discovered_members(&self.state.discovered));
         self.completed_entry = entry.etcd.discovery.is_some().then(completed);
         let inventory = self.inventory().clone();
-        self.sight.adopt_probe_config(&inventory);
+        self.probes.adopt_probe_config(&inventory);
     }
 }
 

@@ -29,8 +29,8 @@ impl Observer<'_> {
     pub(in crate::cell) fn keep_hash_comparison(&mut self, key: &CallKey) {
         let (cell, CallSite::Step(path)) = (&mut self.draft.cell, &key.place) else { return };
         let found = cell.state.runs.get(&key.run).and_then(|run| divergent_ids(cell, run, path));
-        if let Some(ids) = found.filter(|ids| *ids != cell.sight.divergent) {
-            (cell.sight.divergent, cell.sight.full_due) = (ids, self.draft.now);
+        if let Some(ids) = found.filter(|ids| *ids != cell.probes.divergent) {
+            (cell.probes.divergent, cell.probes.full_due) = (ids, self.draft.now);
         }
     }
 
@@ -40,15 +40,15 @@ impl Observer<'_> {
         let mut runs = cell.state.runs.values().rev();
         let found =
             runs.find_map(|run| run.steps.keys().find_map(|path| divergent_ids(cell, run, path)));
-        cell.sight.divergent = found.unwrap_or_default();
+        cell.probes.divergent = found.unwrap_or_default();
     }
 }
 
 impl Cell {
     /// A warning for each divergent voter that has not been replaced.
-    pub(super) fn divergent_voter_warnings(&self, look: &Observation) -> Vec<Warning> {
-        let warnings = look.judgement.members.iter().filter_map(|(name, member)| {
-            let id = member.id.filter(|id| member.voter && self.sight.divergent.contains(id))?;
+    pub(super) fn divergent_voter_warnings(&self, probe: &Observation) -> Vec<Warning> {
+        let warnings = probe.judgement.members.iter().filter_map(|(name, member)| {
+            let id = member.id.filter(|id| member.voter && self.probes.divergent.contains(id))?;
             let text = format!(
                 "{name} (member {id}) holds different data than a majority of the voters, so its clients can read \
                  wrong values. Backups leave it out. Save a snapshot of each member with `etcdctl snapshot save`, \

@@ -49,50 +49,56 @@ const STATE_PERSIST_INTERVAL: Duration = Duration::from_mins(1);
 impl ProbeState {
     /// Updates which voters do not follow the leader. A voter for which that is unknown keeps its state. Its timer
     /// still starts once its host reports no process, because Prometheus confirms that up to a scrape interval later.
-    fn update_voter_absences(&mut self, look: &Observation, now: Time) {
-        let judgement = &look.judgement;
-        self.away.retain(|name, _| judgement.voters.contains(name));
+    fn update_voter_absences(&mut self, probe: &Observation, now: Time) {
+        let judgement = &probe.judgement;
+        self.absences.retain(|name, _| judgement.voters.contains(name));
         let members = judgement.voters.iter();
         let members = members.filter_map(|name| Some((name, judgement.members.get(name)?)));
         for (name, member) in members {
             let Some(follows) = member.follows else {
-                let process = look.evidence.members.get(name).and_then(|it| it.process.value());
+                let process = probe.evidence.members.get(name).and_then(|it| it.process.value());
                 if !member.serving && process.is_some_and(Option::is_none) {
-                    let absence =
-                        VoterAbsence { since: now, runs: None, has_host: true, is_proven: false };
-                    self.away.entry(name.clone()).or_insert(absence);
-                } else if self.away.get(name).is_some_and(|absence| !absence.is_proven) {
-                    self.away.remove(name);
+                    let absence = VoterAbsence {
+                        since: now,
+                        running_since: None,
+                        has_host: true,
+                        is_proven: false,
+                    };
+                    self.absences.entry(name.clone()).or_insert(absence);
+                } else if self.absences.get(name).is_some_and(|absence| !absence.is_proven) {
+                    self.absences.remove(name);
                 }
                 continue;
             };
-            let before = self.away.remove(name);
+            let before = self.absences.remove(name);
             if follows {
                 continue;
             }
-            let has_host = look.evidence.hosts.get(&member.host).is_some_and(|host| host.reachable);
-            let stands = before.filter(|before| before.has_host || !has_host);
-            let ran = before.and_then(|before| before.runs);
-            let away = VoterAbsence {
-                since: stands.map_or(now, |before| before.since),
-                runs: (member.alive == Some(true)).then(|| ran.unwrap_or(now)),
+            let has_host =
+                probe.evidence.hosts.get(&member.host).is_some_and(|host| host.reachable);
+            let ongoing = before.filter(|before| before.has_host || !has_host);
+            let running_since = before.and_then(|before| before.running_since);
+            let updated = VoterAbsence {
+                since: ongoing.map_or(now, |before| before.since),
+                running_since: (member.alive == Some(true)).then(|| running_since.unwrap_or(now)),
                 has_host,
                 is_proven: true,
             };
-            self.away.insert(name.clone(), away);
+            self.absences.insert(name.clone(), updated);
         }
     }
 
-    /// Notes the time if `look` finds another voter stopped: down, on a host that answers.
-    fn note_stopped_voters(&mut self, look: &Observation, now: Time) {
-        let is_stopped = |look: &Observation, name: &MemberName| {
-            look.judgement.members.get(name).is_some_and(|member| {
-                let host = look.evidence.hosts.get(&member.host);
+    /// Notes the time if `probe` finds another voter stopped: down, on a host that answers.
+    fn note_stopped_voters(&mut self, probe: &Observation, now: Time) {
+        let is_stopped = |probe: &Observation, name: &MemberName| {
+            probe.judgement.members.get(name).is_some_and(|member| {
+                let host = probe.evidence.hosts.get(&member.host);
                 member.alive == Some(false) && host.is_some_and(|host| host.reachable)
             })
         };
-        let was_stopped = |name| self.look.as_ref().is_some_and(|before| is_stopped(before, name));
-        if look.judgement.voters.iter().any(|name| is_stopped(look, name) && !was_stopped(name)) {
+        let was_stopped =
+            |name| self.observation.as_ref().is_some_and(|before| is_stopped(before, name));
+        if probe.judgement.voters.iter().any(|name| is_stopped(probe, name) && !was_stopped(name)) {
             self.voter_stopped_at = Some(now);
         }
     }
@@ -103,10 +109,10 @@ impl ProbeState {
         span: Duration,
         now: Time,
     ) -> impl Iterator<Item = &str> {
-        let is_over = move |(_, away): &(&MemberName, &VoterAbsence)| {
-            away.is_proven && now.since(away.runs.unwrap_or(away.since)) >= span
+        let has_lasted = move |(_, absence): &(&MemberName, &VoterAbsence)| {
+            absence.is_proven && now.since(absence.running_since.unwrap_or(absence.since)) >= span
         };
-        self.away.iter().filter(is_over).map(|(name, _)| name.as_str())
+        self.absences.iter().filter(has_lasted).map(|(name, _)| name.as_str())
     }
 }
 
@@ -117,14 +123,18 @@ impl Observer<'_> {
             return;
         }
         let (now, due) = (self.draft.now, self.next_reconcile_time());
-        let sight = &mut self.draft.cell.sight;
-        if self.draft.cell.setup.cluster.alertmanager.is_some() && due <= now && !sight.reconciling
+        let probes = &mut self.draft.cell.probes;
+        if self.draft.cell.setup.cluster.alertmanager.is_some()
+            && due <= now
+            && !probes.is_reconciling
         {
-            sight.reconciling = true;
-            sight.reconcile_due = now.after(RECONCILE_INTERVAL);
+            probes.is_reconciling = true;
+            probes.reconcile_due = now.after(RECONCILE_INTERVAL);
             self.draft.effects.push(Effect::Reconcile);
         }
-        if self.draft.cell.sight.look_due <= now && self.draft.cell.sight.looking.is_none() {
+        if self.draft.cell.probes.probe_due <= now
+            && self.draft.cell.probes.probe_requested_at.is_none()
+        {
             self.start_etcd_probe();
         }
         self.start_node_probe();
@@ -135,22 +145,23 @@ impl Observer<'_> {
     fn start_etcd_probe(&mut self) {
         let now = self.draft.now;
         let has_open = self.draft.cell.state.open_incidents().next().is_some();
-        let sight = &mut self.draft.cell.sight;
-        let is_healthy = sight.look.as_ref().is_some_and(|look| look.judgement.is_healthy());
-        sight.awaited.append(&mut sight.waiting);
-        let is_asked = !sight.awaited.is_empty();
-        let is_shallow = !has_open && !is_asked && is_healthy && sight.full_due > now;
-        let outage = sight.observed.as_ref().and_then(|observed| {
-            let until = observed.ended.as_ref()?.at;
+        let probes = &mut self.draft.cell.probes;
+        let is_healthy =
+            probes.observation.as_ref().is_some_and(|probe| probe.judgement.is_healthy());
+        probes.waiting_for_current.append(&mut probes.waiting_for_next);
+        let is_asked = !probes.waiting_for_current.is_empty();
+        let is_shallow = !has_open && !is_asked && is_healthy && probes.full_due > now;
+        let outage = probes.last_known.as_ref().and_then(|last_known| {
+            let until = last_known.write_cutoff.as_ref()?.at;
             // Begin the Prometheus query's range no earlier than quorate's first read of this cluster. Older scrapes
             // may show a previous cluster's revisions.
-            let first = observed.reads.first()?.0;
+            let first = last_known.reads.first()?.0;
             let from = until.before(PROMETHEUS_LOOKBACK).max(first);
-            let is_asked = sight.scraped.is_some_and(|(asked, _)| asked == until);
+            let is_asked = probes.scraped.is_some_and(|(asked, _)| asked == until);
             (!is_asked).then_some((from, until))
         });
         let tools = (has_open || is_asked) && self.draft.cell.setup.cluster.has_etcd();
-        sight.looking = Some(now);
+        probes.probe_requested_at = Some(now);
         let hashes = self.request_due_hashes();
         self.draft.effects.push(Effect::Look(EtcdProbeRequest {
             is_shallow,
@@ -163,13 +174,13 @@ impl Observer<'_> {
     /// Schedules a full probe now.
     pub(in crate::cell) fn schedule_full_probe(&mut self) {
         let now = self.draft.now;
-        (self.draft.cell.sight.look_due, self.draft.cell.sight.full_due) = (now, now);
-        self.draft.cell.sight.nodes.due = now;
+        (self.draft.cell.probes.probe_due, self.draft.cell.probes.full_due) = (now, now);
+        self.draft.cell.probes.nodes.due = now;
     }
 
     /// Schedules a full probe now, and replies to `ticket` once a probe that starts after this has finished.
     pub(in crate::cell) fn request_full_probe(&mut self, ticket: Ticket) {
-        self.draft.cell.sight.waiting.push(ticket);
+        self.draft.cell.probes.waiting_for_next.push(ticket);
         self.schedule_full_probe();
         self.fail_waiters_if_retired();
     }
@@ -180,14 +191,18 @@ impl Observer<'_> {
             return;
         }
         let message = format!("Cluster {} is no longer in the inventory.", self.draft.cell.name());
-        let examined = self.draft.cell.sight.examination.take_waiters();
-        self.draft.cell.sight.waiting.extend(examined.into_iter().map(|(ticket, _)| ticket));
+        let preflight_waiters = self.draft.cell.probes.preflight.take_waiters();
+        self.draft
+            .cell
+            .probes
+            .waiting_for_next
+            .extend(preflight_waiters.into_iter().map(|(ticket, _)| ticket));
         self.fail_probe_waiters(&message);
     }
 
     fn fail_probe_waiters(&mut self, message: &str) {
-        let sight = &mut self.draft.cell.sight;
-        let waiting = sight.awaited.drain(..).chain(sight.waiting.drain(..));
+        let probes = &mut self.draft.cell.probes;
+        let waiting = probes.waiting_for_current.drain(..).chain(probes.waiting_for_next.drain(..));
         for ticket in waiting {
             let refused = OperatorCommandError::Conflict { message: message.to_owned(), run: None };
             self.draft.effects.push(Effect::Answer(ticket, Err(refused)));
@@ -199,10 +214,10 @@ impl Observer<'_> {
         if self.draft.cell.setup.is_retired {
             return;
         }
-        let sight = &self.draft.cell.sight;
-        let (look, reconcile) = (sight.looking.is_none(), !sight.reconciling);
-        let (look_due, reconcile_due) = (sight.look_due, self.next_reconcile_time());
-        if look {
+        let probes = &self.draft.cell.probes;
+        let (probe, reconcile) = (probes.probe_requested_at.is_none(), !probes.is_reconciling);
+        let (look_due, reconcile_due) = (probes.probe_due, self.next_reconcile_time());
+        if probe {
             self.draft.wake_at(look_due);
         }
         self.schedule_node_probe_wakeup();
@@ -215,9 +230,9 @@ impl Observer<'_> {
     /// When to query the Alertmanager next. It is also queried just before an incident's wait ends, to see silences
     /// from operators who were paged.
     fn next_reconcile_time(&self) -> Time {
-        let due = self.draft.cell.sight.reconcile_due;
+        let due = self.draft.cell.probes.reconcile_due;
         let ends =
-            self.draft.cell.state.open_incidents().filter_map(|one| one.standing.as_ref()?.until);
+            self.draft.cell.state.open_incidents().filter_map(|one| one.decision.as_ref()?.until);
         let ahead = ends.map(|end| end.before(RECONCILE_LEAD_TIME));
         ahead
             .filter(|at| at.after(RECONCILE_INTERVAL) > due.after(RECONCILE_LEAD_TIME))
@@ -226,68 +241,79 @@ impl Observer<'_> {
 
     /// Handles a probe that returned no result, and schedules the next one.
     pub(in crate::cell) fn handle_probe_failure(&mut self, why: &str) {
-        self.draft.notes.push(TelemetryEvent::LookFailed(why.into()));
-        let began = self.draft.cell.sight.looking.take().unwrap_or(self.draft.now);
-        self.draft.cell.sight.failed = Some(why.to_owned());
-        self.draft.cell.sight.hashed = None;
-        self.draft.cell.sight.away.clear(); // A member may recover unseen, so its downtime restarts.
+        self.draft.telemetry.push(TelemetryEvent::LookFailed(why.into()));
+        let began = self.draft.cell.probes.probe_requested_at.take().unwrap_or(self.draft.now);
+        self.draft.cell.probes.failed = Some(why.to_owned());
+        self.draft.cell.probes.hashed = None;
+        self.draft.cell.probes.absences.clear(); // A member may recover unseen, so its downtime restarts.
         self.fail_probe_waiters(&format!("{} could not be probed: {why}", self.draft.cell.name()));
-        self.draft.cell.sight.look_due = self.draft.now.after(self.draft.cell.setup.look_every);
+        self.draft.cell.probes.probe_due =
+            self.draft.now.after(self.draft.cell.setup.probe_interval);
         self.schedule_incident_probe(began);
         self.draft.incident_handler().open_alerted_incidents();
         self.draft.incident_handler().decide_all();
     }
 
     /// Applies a probe: computes the verdict, updates the cluster's last known state and evaluates the open incidents.
-    pub(in crate::cell) fn apply_etcd_probe(&mut self, looked: &EtcdProbeResult) {
+    pub(in crate::cell) fn apply_etcd_probe(&mut self, result: &EtcdProbeResult) {
         let now = self.draft.now;
-        let asked = self.draft.cell.sight.looking.take().unwrap_or(looked.began);
-        if looked.began < self.draft.cell.sight.seen_from.max(self.draft.cell.sight.voters_from) {
+        let asked = self.draft.cell.probes.probe_requested_at.take().unwrap_or(result.began);
+        if result.began
+            < self
+                .draft
+                .cell
+                .probes
+                .inventory_changed_at
+                .max(self.draft.cell.probes.voters_changed_at)
+        {
             // If the inventory entry keeps changing faster than a probe completes, every probe is discarded here and
             // the cluster keeps its last verdict.
             return; // The probe is outdated, and the next one is already due.
         }
-        self.draft.adopt_discovered_members(&looked.evidence);
-        let mut look = self.assess_evidence(looked.evidence.clone());
-        self.draft.forget_replaced_members(&look.judgement);
-        let is_unsure = looked.is_shallow && !look.judgement.is_healthy();
-        let sight = &mut self.draft.cell.sight;
-        sight.failed = None;
-        let ended = sight.observed.as_ref().and_then(|row| Some(row.ended.as_ref()?.at));
-        sight.scraped = ended.zip(looked.prometheus_max).or(sight.scraped);
-        sight.tools = looked.tools.clone().or(sight.tools.take());
-        let read_before = sight.observed.as_ref().map(|row| row.voters.revision);
+        self.draft.adopt_discovered_members(&result.evidence);
+        let mut probe = self.assess_evidence(result.evidence.clone());
+        self.draft.forget_replaced_members(&probe.judgement);
+        let is_unsure = result.is_shallow && !probe.judgement.is_healthy();
+        let probes = &mut self.draft.cell.probes;
+        probes.failed = None;
+        let ended =
+            probes.last_known.as_ref().and_then(|stored| Some(stored.write_cutoff.as_ref()?.at));
+        probes.scraped = ended.zip(result.prometheus_max).or(probes.scraped);
+        probes.tools = result.tools.clone().or(probes.tools.take());
+        let read_before = probes.last_known.as_ref().map(|stored| stored.voters.revision);
         if !self.draft.cell.inventory().etcd.members.is_empty() {
-            self.check_for_lost_writes(&look);
-            self.update_doubts(&look);
-            self.update_last_known_state(&mut look);
-            self.check_old_majority(&look);
+            self.check_for_lost_writes(&probe);
+            self.update_doubts(&probe);
+            self.update_last_known_state(&mut probe);
+            self.check_old_majority(&probe);
         }
-        look.update_survivor_and_loss(self.draft.cell.verdict_context()); // This probe may show the write cutoff.
-        if !looked.is_shallow {
-            let late = self.probe_delay_warning(asked, looked.began);
-            self.update_warnings(&look, read_before, late);
-            self.draft.effects.extend(self.draft.cell.claim_upkeep_effects(&look));
-            self.schedule_next_full_probe(&look, asked);
+        probe.update_survivor_and_loss(self.draft.cell.verdict_context()); // This probe may show the write cutoff.
+        if !result.is_shallow {
+            let late = self.probe_delay_warning(asked, result.began);
+            self.update_warnings(&probe, read_before, late);
+            self.draft.effects.extend(self.draft.cell.claim_upkeep_effects(&probe));
+            self.schedule_next_full_probe(&probe, asked);
         }
-        self.report_foreign_members(&look.evidence);
-        self.draft.command_handler().end_contradicted_attestations(&look);
-        self.draft.cell.sight.update_voter_absences(&look, now);
-        self.draft.cell.sight.note_stopped_voters(&look, now);
+        self.report_foreign_members(&probe.evidence);
+        self.draft.command_handler().end_contradicted_attestations(&probe);
+        self.draft.cell.probes.update_voter_absences(&probe, now);
+        self.draft.cell.probes.note_stopped_voters(&probe, now);
         // Store a clone to save memory: cloned strings have no spare capacity.
-        self.draft.cell.sight.look = Some(Arc::new(look.clone()));
+        self.draft.cell.probes.observation = Some(Arc::new(probe.clone()));
         if is_unsure {
             self.schedule_full_probe(); // A problem in a shallow probe needs a full probe before any decision.
             return;
         }
-        if self.draft.cell.sight.look_due <= asked && self.draft.cell.sight.waiting.is_empty() {
-            self.draft.cell.sight.look_due = now.after(self.draft.cell.setup.look_every);
+        if self.draft.cell.probes.probe_due <= asked
+            && self.draft.cell.probes.waiting_for_next.is_empty()
+        {
+            self.draft.cell.probes.probe_due = now.after(self.draft.cell.setup.probe_interval);
         }
-        if !looked.is_shallow {
+        if !result.is_shallow {
             self.reply_to_probe_waiters();
         }
         self.record_etcd_health();
-        self.draft.incident_handler().sample_etcd_probe(asked, looked.is_shallow);
+        self.draft.incident_handler().sample_etcd_probe(asked, result.is_shallow);
         self.draft.cleaner().check_follow_ups();
         self.draft.cleaner().start_next_file_removal();
         self.draft.incident_handler().start_scheduled_playbook();
@@ -307,46 +333,47 @@ impl Observer<'_> {
     /// Replaces the warnings after a full probe, and reports those that are new or have cleared.
     fn update_warnings(
         &mut self,
-        look: &Observation,
+        probe: &Observation,
         read_before: Option<i64>,
         late: Option<Warning>,
     ) {
         let inventory = self.draft.cell.inventory().clone();
-        let other = self.draft.cell.foreign_claim(look).map(ToString::to_string);
-        let blocked = self.draft.cell.blocking_run_advice(look);
-        let removed = self.draft.cell.removal_warnings(&look.judgement);
-        let divergent = self.draft.cell.divergent_voter_warnings(look);
-        let sight = &mut self.draft.cell.sight;
-        let mut found = warnings(&inventory.etcd, look, sight.observed.as_deref(), self.draft.now);
-        found.extend(divergence_warnings(look, read_before, &sight.warnings));
+        let other = self.draft.cell.foreign_claim(probe).map(ToString::to_string);
+        let blocked = self.draft.cell.blocking_run_advice(probe);
+        let removed = self.draft.cell.removal_warnings(&probe.judgement);
+        let divergent = self.draft.cell.divergent_voter_warnings(probe);
+        let probes = &mut self.draft.cell.probes;
+        let mut found =
+            warnings(&inventory.etcd, probe, probes.last_known.as_deref(), self.draft.now);
+        found.extend(divergence_warnings(probe, read_before, &probes.warnings));
         found.extend(divergent);
         found.extend(late);
         found.extend(removed);
         found.extend(other.map(|text| Warning { about: WarningKind::Claimed, text }));
         found.extend(blocked.map(|text| Warning { about: WarningKind::Blocked, text }));
-        let before = std::mem::replace(&mut sight.warnings, found.into_iter().collect());
-        let new = sight.warnings.iter().filter(|one| !before.contains(one));
-        let over = before.iter().filter(|one| !sight.warnings.contains(one));
-        self.draft.notes.extend(new.cloned().map(TelemetryEvent::Warned));
-        self.draft.notes.extend(over.cloned().map(TelemetryEvent::Mended));
+        let before = std::mem::replace(&mut probes.warnings, found.into_iter().collect());
+        let new = probes.warnings.iter().filter(|one| !before.contains(one));
+        let cleared = before.iter().filter(|one| !probes.warnings.contains(one));
+        self.draft.telemetry.extend(new.cloned().map(TelemetryEvent::Warned));
+        self.draft.telemetry.extend(cleared.cloned().map(TelemetryEvent::Mended));
     }
 
     /// Schedules the next full probe, unless one was requested in the meantime.
-    fn schedule_next_full_probe(&mut self, look: &Observation, asked: Time) {
-        let sight = &mut self.draft.cell.sight;
-        if sight.full_due > asked {
+    fn schedule_next_full_probe(&mut self, probe: &Observation, asked: Time) {
+        let probes = &mut self.draft.cell.probes;
+        if probes.full_due > asked {
             return;
         }
-        let row = sight.observed.as_ref().filter(|_| look.judgement.voters_current);
-        let is_early =
-            sight.eager > 0 && row.is_some_and(|row| row.has_unverified_source(&look.evidence));
-        sight.eager -= u32::from(is_early);
-        sight.full_due =
+        let stored = probes.last_known.as_ref().filter(|_| probe.judgement.voters_current);
+        let is_early = probes.early_probes_left > 0
+            && stored.is_some_and(|stored| stored.has_unverified_source(&probe.evidence));
+        probes.early_probes_left -= u32::from(is_early);
+        probes.full_due =
             if is_early { self.draft.now } else { self.draft.now.after(FULL_PROBE_INTERVAL) };
     }
 
     fn reply_to_probe_waiters(&mut self) {
-        for ticket in std::mem::take(&mut self.draft.cell.sight.awaited) {
+        for ticket in std::mem::take(&mut self.draft.cell.probes.waiting_for_current) {
             let text = format!("{} was probed.", self.draft.cell.name());
             self.draft.effects.push(Effect::Answer(ticket, Ok(CommandReply::from(text))));
         }
@@ -359,21 +386,22 @@ impl Observer<'_> {
             let has_api = cell.last_nodes_observation().is_some_and(|it| it.servers.is_answering());
             isolation::has_etcd_answered(&evidence) || (!inventory.has_etcd() && has_api)
         };
-        let counted = (isolation::is_only_monitoring_silent(&evidence, inventory)
+        let answering_targets = (isolation::is_only_monitoring_silent(&evidence, inventory)
             && has_answered())
         .then(|| isolation::without_silent_monitoring(&evidence.control, inventory));
-        let all = counted.map(|counted| std::mem::replace(&mut evidence.control, counted));
-        let mut look = Observation::from_evidence(
+        let all_targets = answering_targets
+            .map(|answering_targets| std::mem::replace(&mut evidence.control, answering_targets));
+        let mut probe = Observation::from_evidence(
             evidence,
             &self.draft.cell.quiesced_members(),
             self.draft.cell.verdict_context(),
             self.draft.now,
         );
-        if let Some(all) = all {
-            look.evidence.control = all; // The guards still weigh the silent targets.
+        if let Some(all_targets) = all_targets {
+            probe.evidence.control = all_targets; // The guards still weigh the silent targets.
         }
-        add_storage(&mut look, self.draft.cell.last_observation());
-        look
+        add_storage(&mut probe, self.draft.cell.last_observation());
+        probe
     }
 
     /// Stores a changed member list from a run's own probe at once.
@@ -381,102 +409,114 @@ impl Observer<'_> {
     /// The leader may fail before the cell's next probe, and the stored list would then have the wrong roles. A newly
     /// promoted voter, which may hold the only copy of the data, would count as a learner. Or a new learner would not
     /// be known as one, and would be believed when it keeps naming the dead leader.
-    pub(in crate::cell) fn persist_changed_voters(&mut self, look: &Observation) {
-        let read = look.evidence.voters.as_ref().filter(|_| look.judgement.voters_current);
-        let is_news =
-            read.zip(self.draft.cell.sight.observed.as_ref()).is_some_and(|(read, row)| {
+    pub(in crate::cell) fn persist_changed_voters(&mut self, probe: &Observation) {
+        let read = probe.evidence.voters.as_ref().filter(|_| probe.judgement.voters_current);
+        let has_changed =
+            read.zip(self.draft.cell.probes.last_known.as_ref()).is_some_and(|(read, stored)| {
                 let roles = |set: &QuorumRead| -> Vec<_> {
                     set.members.values().map(|one| (one.id, one.learner)).collect()
                 };
-                read.began >= row.at && roles(read) != roles(&row.voters)
+                read.began >= stored.at && roles(read) != roles(&stored.voters)
             });
-        if is_news {
-            self.update_last_known_state(&mut look.clone());
-            self.draft.cell.sight.voters_from = self.draft.now;
+        if has_changed {
+            self.update_last_known_state(&mut probe.clone());
+            self.draft.cell.probes.voters_changed_at = self.draft.now;
             self.schedule_full_probe();
         }
     }
 
     /// Updates the stored state from a probe, and writes it if it has changed or a write is due.
-    fn update_last_known_state(&mut self, look: &mut Observation) {
-        let previous = self.draft.cell.sight.observed.clone();
-        let known = std::mem::take(&mut look.remembered);
-        let mut row = if let Some(voters) =
-            look.evidence.voters.as_ref().filter(|_| look.judgement.voters_current)
+    fn update_last_known_state(&mut self, probe: &mut Observation) {
+        let previous = self.draft.cell.probes.last_known.clone();
+        let known = std::mem::take(&mut probe.remembered);
+        let mut stored = if let Some(voters) =
+            probe.evidence.voters.as_ref().filter(|_| probe.judgement.voters_current)
         {
-            self.draft.cell.sight.scraped = None;
+            self.draft.cell.probes.scraped = None;
             let recoveries = self.draft.cell.state.recovery_count();
-            let words = &self.draft.cell.state.attested;
+            let attestations = &self.draft.cell.state.attested;
             let before = previous
                 .as_deref()
-                .filter(|row| !row.are_all_voters_attested(words, self.draft.now));
+                .filter(|stored| !stored.are_all_voters_attested(attestations, self.draft.now));
             let before = before.cloned();
-            let row = LastKnownState::from_quorum_read(
+            let stored = LastKnownState::from_quorum_read(
                 before,
                 voters.clone(),
                 known,
                 self.draft.now,
                 recoveries,
             );
-            let row = match previous.as_deref() {
-                Some(old) => self.with_rebuild_history(old, row),
-                None => row,
+            let stored = match previous.as_deref() {
+                Some(old) => self.with_rebuild_history(old, stored),
+                None => stored,
             };
-            let row = row.with_checkpoint(look.evidence.hashes.as_deref());
-            let spelled = row.peer_url_mismatches(&self.draft.cell.inventory().etcd.members);
-            LastKnownState { ways: self.draft.cell.sight.ways.clone(), spelled, ..row }
+            let stored = stored.with_checkpoint(probe.evidence.hashes.as_deref());
+            let peer_url_mismatches =
+                stored.peer_url_mismatches(&self.draft.cell.inventory().etcd.members);
+            LastKnownState {
+                config_hashes: self.draft.cell.probes.config_hashes.clone(),
+                peer_url_mismatches,
+                ..stored
+            }
         } else {
-            let Some(row) = previous.as_deref() else { return };
-            let unled = ProbeWithoutQuorum {
-                evidence: &look.evidence,
-                judgement: &look.judgement,
+            let Some(stored) = previous.as_deref() else { return };
+            let observation = ProbeWithoutQuorum {
+                evidence: &probe.evidence,
+                judgement: &probe.judgement,
                 quiesced: &self.draft.cell.quiesced_members(),
                 attested: &self.draft.cell.state.attested,
             };
             let promoted = self.draft.cell.state.control_plane_run().map_or_default(Run::promoted);
             let inventory = &self.draft.cell.inventory().etcd.members;
-            row.clone()
-                .update_without_quorum(unled)
-                .with_added_voters(&look.evidence, &look.judgement, inventory)
-                .with_promoted_learners(&look.evidence, &promoted)
+            stored
+                .clone()
+                .update_without_quorum(observation)
+                .with_added_voters(&probe.evidence, &probe.judgement, inventory)
+                .with_promoted_learners(&probe.evidence, &promoted)
         };
-        row.timing.is_ahead = self.draft.cell.skew < 0;
-        let is_news = previous.is_none_or(|before| row.differs_beyond_progress(&before));
-        let row = Arc::new(row);
-        let sight = &mut self.draft.cell.sight;
-        sight.observed = Some(row.clone());
-        if is_news || sight.kept_at.is_none_or(|kept| row.at.since(kept) >= STATE_PERSIST_INTERVAL)
+        stored.timing.is_ahead = self.draft.cell.skew < 0;
+        let has_changed = previous.is_none_or(|before| stored.differs_beyond_progress(&before));
+        let stored = Arc::new(stored);
+        let probes = &mut self.draft.cell.probes;
+        probes.last_known = Some(stored.clone());
+        if has_changed
+            || probes.stored_at.is_none_or(|kept| stored.at.since(kept) >= STATE_PERSIST_INTERVAL)
         {
-            sight.kept_at = Some(row.at);
-            self.draft.observed = Some(row);
+            probes.stored_at = Some(stored.at);
+            self.draft.last_known = Some(stored);
         }
     }
 
     /// Updates the cluster's new state, `row`, by comparing it with `old`: whether a run of this server rebuilt the
     /// cluster (`is_rebuilt`), and which former members' data is no longer needed (`given_up`).
-    fn with_rebuild_history(&self, old: &LastKnownState, row: LastKnownState) -> LastKnownState {
-        let (id, state) = (row.epoch.cluster_id, &self.draft.cell.state);
+    fn with_rebuild_history(&self, old: &LastKnownState, stored: LastKnownState) -> LastKnownState {
+        let (id, state) = (stored.epoch.cluster_id, &self.draft.cell.state);
         // Count only runs that started after the previous read. An earlier run assessed its loss against a different
         // state than `old`.
         let built =
             || state.runs.values().filter(|run| run.built == Some(id) && old.at < run.started_at);
         let is_rebuilt =
-            if old.epoch.cluster_id == id { row.is_rebuilt } else { built().next().is_some() };
-        let given_up = old.given_up_members_after(&row.voters, |name, member| {
-            let word = state.attested.get(name).filter(|word| word.is_valid_at(self.draft.now));
+            if old.epoch.cluster_id == id { stored.is_rebuilt } else { built().next().is_some() };
+        let given_up = old.given_up_members_after(&stored.voters, |name, member| {
+            let attestation = state
+                .attested
+                .get(name)
+                .filter(|attestation| attestation.is_valid_at(self.draft.now));
             built().any(|run| run.past_return.is_some())
-                || word.is_some_and(|word| word.applies_to(Some(member), Some(old.epoch)))
+                || attestation.is_some_and(|attestation| {
+                    attestation.applies_to(Some(member), Some(old.epoch))
+                })
         });
-        LastKnownState { is_rebuilt, given_up, ..row }
+        LastKnownState { is_rebuilt, given_up, ..stored }
     }
 
     /// At startup, records that the cluster went unobserved if the wall clock is behind the journal's last timestamp.
     /// quorate's internal clock then continues from that timestamp, so it hides the downtime, during which clients may
     /// have written.
     pub(in crate::cell) fn mark_downtime(&mut self) {
-        let Some(row) = &self.draft.cell.sight.observed else { return };
-        let has_ended = row.ended.as_ref().is_some_and(|end| end.is_final);
-        if (self.draft.cell.skew < 0 || row.timing.is_ahead) && !has_ended {
+        let Some(stored) = &self.draft.cell.probes.last_known else { return };
+        let has_ended = stored.write_cutoff.as_ref().is_some_and(|end| end.is_final);
+        if (self.draft.cell.skew < 0 || stored.timing.is_ahead) && !has_ended {
             self.mark_observation_gap();
         }
     }
@@ -493,19 +533,19 @@ impl Observer<'_> {
     }
 
     fn mark_observation_gap(&mut self) {
-        let Some(row) = &mut self.draft.cell.sight.observed else { return };
-        Arc::make_mut(row).timing.gap = Some(self.draft.now);
-        self.draft.observed = Some(row.clone());
+        let Some(stored) = &mut self.draft.cell.probes.last_known else { return };
+        Arc::make_mut(stored).timing.gap = Some(self.draft.now);
+        self.draft.last_known = Some(stored.clone());
     }
 
     /// Prepares for shutdown. Writes the stored state, which could otherwise be up to a minute old at the next start.
     pub(in crate::cell) fn prepare_shutdown(&mut self) {
         self.draft.cell.is_stopping = true;
-        let sight = &mut self.draft.cell.sight;
-        let row = sight.observed.clone().filter(|row| Some(row.at) != sight.kept_at);
-        if let Some(row) = row {
-            sight.kept_at = Some(row.at);
-            self.draft.observed = Some(row);
+        let probes = &mut self.draft.cell.probes;
+        let stored = probes.last_known.clone().filter(|stored| Some(stored.at) != probes.stored_at);
+        if let Some(stored) = stored {
+            probes.stored_at = Some(stored.at);
+            self.draft.last_known = Some(stored);
         }
     }
 
@@ -514,25 +554,31 @@ impl Observer<'_> {
     fn report_foreign_members(&mut self, evidence: &EtcdEvidence) {
         // A rebuild changes the cluster ID, so while a run is active its survivor would be reported by mistake.
         let rebuilding = self.draft.cell.state.control_plane_run().is_some_and(Run::is_active);
-        let observed = self.draft.cell.sight.observed.clone().filter(|_| !rebuilding);
-        let Some(observed) = observed else { return };
-        let ours = observed.epoch.cluster_id;
+        let last_known = self.draft.cell.probes.last_known.clone().filter(|_| !rebuilding);
+        let Some(last_known) = last_known else { return };
+        let own_id = last_known.epoch.cluster_id;
         let answers = evidence.members.iter();
         let answers =
-            answers.filter_map(|(name, row)| Some((name, row.client.value()?.cluster_id)));
-        let foreign = answers.filter(|(_, found)| *found != ours);
+            answers.filter_map(|(name, stored)| Some((name, stored.client.value()?.cluster_id)));
+        let foreign = answers.filter(|(_, found)| *found != own_id);
         let foreign = foreign.map(|(name, found)| (name.clone(), found)).collect();
-        let before = std::mem::replace(&mut self.draft.cell.sight.foreign, foreign);
+        let before = std::mem::replace(&mut self.draft.cell.probes.foreign, foreign);
         // Report that a member belongs to the replaced cluster only while the new cluster has a leader, because that
         // report advises stopping the member. During an election, the report is postponed.
-        let leads = evidence.voters.as_ref().is_some_and(|set| set.cluster_id == ours);
-        let ProbeState { foreign, told_old, .. } = &mut self.draft.cell.sight;
+        let has_leader = evidence.voters.as_ref().is_some_and(|set| set.cluster_id == own_id);
+        let ProbeState { foreign, reported_as_replaced: told_old, .. } =
+            &mut self.draft.cell.probes;
         told_old.retain(|member| foreign.contains_key(member));
         for (member, found) in &*foreign {
-            let is_old = leads && observed.rebuilt_from() == Some(*found);
+            let is_old = has_leader && last_known.rebuilt_from() == Some(*found);
             if (is_old && told_old.insert(member.clone())) || before.get(member) != Some(found) {
                 let (member, found) = (member.clone(), *found);
-                self.draft.notes.push(TelemetryEvent::Foreign { member, found, ours, is_old });
+                self.draft.telemetry.push(TelemetryEvent::Foreign {
+                    member,
+                    found,
+                    ours: own_id,
+                    is_old,
+                });
             }
         }
     }
@@ -542,7 +588,7 @@ impl Observer<'_> {
     pub(in crate::cell) fn schedule_incident_probe(&mut self, began: Time) {
         if let Some(gap) = self.smallest_max_gap(false) {
             let due = began.after(gap / 2).max(self.draft.now);
-            self.draft.cell.sight.look_due = self.draft.cell.sight.look_due.min(due);
+            self.draft.cell.probes.probe_due = self.draft.cell.probes.probe_due.min(due);
         }
     }
 

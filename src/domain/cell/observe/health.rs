@@ -40,8 +40,8 @@ impl Cell {
     /// Backdates each node's verdict to when it was first recorded, so that a period without readings does not restart
     /// its duration.
     pub(super) fn backdate_node_verdicts(&self, mut nodes: Judgement) -> Judgement {
-        for (part, ill) in &self.state.health {
-            let since = ill.changed.unwrap_or(ill.since);
+        for (part, unhealthy) in &self.state.health {
+            let since = unhealthy.changed.unwrap_or(unhealthy.since);
             if let ClusterComponent::Node(name) = part
                 && let Some(state) = nodes.nodes.get_mut(name)
                 && state.node.created <= since
@@ -54,7 +54,7 @@ impl Cell {
                     state.verdict = NodeVerdict::Unknown;
                     state.why = NodeVerdictReason::Unread("the node is being probed again".into());
                 }
-                if state.verdict.label() == ill.is.verdict {
+                if state.verdict.label() == unhealthy.current.verdict {
                     state.since = state.since.min(since);
                 }
             }
@@ -71,30 +71,32 @@ impl Cell {
         let (domain, subject) = (domain_of(about), self.build_subject("", Vec::new()));
         let known = self.state.health.get(&part);
         if domain.is_well(self, &subject)? {
-            return known.map(|_| ComponentHealthChange { part, ill: None });
+            return known.map(|_| ComponentHealthChange { part, unhealthy: None });
         }
         let (verdict, why) = domain.verdict(self, &subject);
-        let is_known = known.is_some_and(|ill| ill.is.verdict == verdict);
-        (!is_known)
-            .then_some(ComponentHealthChange { part, ill: Some(UnhealthyVerdict { verdict, why }) })
+        let is_known = known.is_some_and(|unhealthy| unhealthy.current.verdict == verdict);
+        (!is_known).then_some(ComponentHealthChange {
+            part,
+            unhealthy: Some(UnhealthyVerdict { verdict, why }),
+        })
     }
 
     /// The changes in the nodes' health. An excluded node keeps its recorded state.
     fn node_health_changes(&self) -> Vec<ComponentHealthChange> {
         let seen = self.last_nodes_observation().and_then(|seen| seen.nodes.as_ref());
-        let Some(seen) = seen.filter(|nodes| nodes.unread.is_none()) else { return Vec::new() };
+        let Some(seen) = seen.filter(|nodes| nodes.read_error.is_none()) else { return Vec::new() };
         let is_new = |(name, state): &(&NodeName, &NodeState)| {
             let known = self.state.health.get(&ClusterComponent::Node((*name).clone()));
-            known.is_none_or(|ill| ill.is.verdict != state.verdict.label())
+            known.is_none_or(|unhealthy| unhealthy.current.verdict != state.verdict.label())
         };
-        let ill = seen.nodes.iter().filter(|(_, state)| {
+        let unhealthy = seen.nodes.iter().filter(|(_, state)| {
             matches!(state.verdict, NodeVerdict::NotReady | NodeVerdict::Unreachable)
         });
-        let ill = ill.filter(is_new).map(|(name, state)| {
+        let unhealthy = unhealthy.filter(is_new).map(|(name, state)| {
             let (verdict, why) = (state.verdict.label().to_owned(), state.why.to_string());
             ComponentHealthChange {
                 part: ClusterComponent::Node(name.clone()),
-                ill: Some(UnhealthyVerdict { verdict, why }),
+                unhealthy: Some(UnhealthyVerdict { verdict, why }),
             }
         });
         let is_over = |part: &&ClusterComponent| match part {
@@ -104,7 +106,8 @@ impl Cell {
             ClusterComponent::Etcd | ClusterComponent::Api => false,
         };
         let over = self.state.health.keys().filter(is_over);
-        ill.chain(over.map(|part| ComponentHealthChange { part: part.clone(), ill: None }))
+        unhealthy
+            .chain(over.map(|part| ComponentHealthChange { part: part.clone(), unhealthy: None }))
             .collect()
     }
 }

@@ -39,7 +39,7 @@ impl Observer<'_> {
         let mut times: BTreeMap<_, _> = readings.keys().map(|host| (host.clone(), began)).collect();
         let before = cell.last_nodes_observation().map(|seen| &seen.hosts);
         for host in cell.waiting_hosts() {
-            let at = cell.sight.nodes.hosts_probed_at.get(&host).copied();
+            let at = cell.probes.nodes.hosts_probed_at.get(&host).copied();
             let at = at.filter(|at| {
                 began.since(*at) < CARRIED_READING_AGE_MAX && !readings.contains_key(&host)
             });
@@ -48,7 +48,7 @@ impl Observer<'_> {
                 readings.insert(host, reading.clone());
             }
         }
-        self.draft.cell.sight.nodes.hosts_probed_at = Arc::new(times);
+        self.draft.cell.probes.nodes.hosts_probed_at = Arc::new(times);
         readings
     }
 }
@@ -72,13 +72,13 @@ impl Cell {
         );
         let mut waiting: Vec<_> =
             self.waiting_hosts().into_iter().filter(|host| !hosts.contains(host)).collect();
-        waiting.sort_by_key(|host| self.sight.nodes.hosts_probed_at.get(host).copied());
+        waiting.sort_by_key(|host| self.probes.nodes.hosts_probed_at.get(host).copied());
         hosts.into_iter().chain(waiting.into_iter().take(PROBED_HOSTS_MAX)).collect()
     }
 
     /// Whether the last probe kept this host's reading from an earlier one.
     pub(in crate::cell) fn is_host_reading_carried_over(&self, host: &HostName) -> bool {
-        let at = self.sight.nodes.hosts_probed_at.get(host);
+        let at = self.probes.nodes.hosts_probed_at.get(host);
         at.zip(self.last_nodes_observation()).is_some_and(|(at, seen)| *at < seen.began)
     }
 

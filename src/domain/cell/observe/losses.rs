@@ -25,9 +25,9 @@ use crate::{
 
 impl Observer<'_> {
     /// Records a loss if members of the cluster that the last rebuild replaced have a leader.
-    pub(super) fn check_old_majority(&mut self, look: &Observation) {
+    pub(super) fn check_old_majority(&mut self, probe: &Observation) {
         let Some(old) = self.replaced_cluster() else { return };
-        let members = look.evidence.members.iter().filter(|(_, readings)| {
+        let members = probe.evidence.members.iter().filter(|(_, readings)| {
             // A learner keeps naming a leader that is gone.
             let status = readings.client.value().filter(|status| !status.learner);
             status.is_some_and(|status| status.cluster_id == old && status.leader.is_some())
@@ -48,8 +48,8 @@ impl Observer<'_> {
         let cell = &self.draft.cell;
         let owner = self.replaced_cluster().zip(wal["member_id"].as_str().and_then(EtcdId::parse));
         let is_old = cell
-            .sight
-            .observed
+            .probes
+            .last_known
             .as_ref()
             .zip(owner)
             .is_some_and(|(row, owner)| row.given_up.contains(&owner));
@@ -61,7 +61,7 @@ impl Observer<'_> {
     }
 
     fn replaced_cluster(&self) -> Option<EtcdId> {
-        self.draft.cell.sight.observed.as_ref()?.rebuilt_from()
+        self.draft.cell.probes.last_known.as_ref()?.rebuilt_from()
     }
 
     /// Records the possible loss of writes that the replaced cluster accepted, at most once for each rebuild.
@@ -88,10 +88,10 @@ impl Observer<'_> {
 
     /// Records a loss if the cluster has a leader that may lack writes of the last quorum read. Raft prevents that
     /// only while a majority keeps its data. Must run before the probe updates the stored observation.
-    pub(super) fn check_for_lost_writes(&mut self, look: &Observation) {
+    pub(super) fn check_for_lost_writes(&mut self, probe: &Observation) {
         let cell = &self.draft.cell;
-        let read = look.evidence.voters.as_ref();
-        let (Some(row), Some(now)) = (cell.sight.observed.as_deref(), read) else { return };
+        let read = probe.evidence.voters.as_ref();
+        let (Some(row), Some(now)) = (cell.probes.last_known.as_deref(), read) else { return };
         // A rebuild with `--force-new-cluster` keeps the cluster ID but records its own loss, so do not record it
         // twice.
         let is_rebuilt = cell.state.control_plane_run().is_some_and(|run| run.built.is_some());
@@ -99,22 +99,22 @@ impl Observer<'_> {
         if now.cluster_id != row.voters.cluster_id
             || is_rebuilt
             || is_recorded
-            || !is_survivor_outvoted(look, row, now)
+            || !is_survivor_outvoted(probe, row, now)
         {
             return;
         }
         let revisions = (row.voters.revision, now.revision);
-        self.record_history_loss(look, now, UnboundedReason::LostHistory, revisions);
+        self.record_history_loss(probe, now, UnboundedReason::LostHistory, revisions);
     }
 
-    /// Ends the open doubts in favour of the cluster that `look` has read, and returns the record of that loss.
+    /// Ends the open doubts in favour of the cluster that `probe` has read, and returns the record of that loss.
     pub(in crate::cell) fn give_up_former_history(
         &mut self,
-        look: &Observation,
-        said: Attribution,
+        probe: &Observation,
+        attribution: Attribution,
     ) -> Option<LossId> {
         let state = &self.draft.cell.state;
-        let (read, doubt) = (look.evidence.voters.as_ref()?, state.doubts.open.last()?);
+        let (read, doubt) = (probe.evidence.voters.as_ref()?, state.doubts.open.last()?);
         let recorded = state.losses.values().rev().find(|loss| {
             loss.at > doubt.last_seen
                 && loss.loss.upper == LossUpperBound::Unknown(UnboundedReason::LostHistory)
@@ -122,10 +122,10 @@ impl Observer<'_> {
         let revisions = (doubt.last_revision, doubt.revision);
         let loss = match recorded.map(|loss| loss.id) {
             Some(id) => id,
-            None => self.record_history_loss(look, read, UnboundedReason::NewHistory, revisions),
+            None => self.record_history_loss(probe, read, UnboundedReason::NewHistory, revisions),
         };
-        self.draft.apply_record(Record::DoubtChanged(DoubtEvent::Accepted { loss, said }));
-        self.draft.cell.sight.hashed = None;
+        self.draft.apply_record(Record::DoubtChanged(DoubtEvent::Accepted { loss, attribution }));
+        self.draft.cell.probes.hashed = None;
         Some(loss)
     }
 
@@ -133,14 +133,14 @@ impl Observer<'_> {
     /// seen at the revision `first`.
     fn record_history_loss(
         &mut self,
-        look: &Observation,
+        probe: &Observation,
         read: &QuorumRead,
         cause: UnboundedReason,
         (last, first): (i64, i64),
     ) -> LossId {
         let id = LossId(self.draft.cell.ids.next_id(self.draft.now));
         let cell = &self.draft.cell;
-        let clients = cell.sight.observed.iter().flat_map(|row| row.clients.values().flatten());
+        let clients = cell.probes.last_known.iter().flat_map(|row| row.clients.values().flatten());
         let loss = Loss {
             lower: u64::try_from(last.saturating_sub(first)).unwrap_or(0),
             upper: LossUpperBound::Unknown(cause),
@@ -151,8 +151,8 @@ impl Observer<'_> {
                 ..SurvivingData::default()
             })
         };
-        let status = look.evidence.members.get(&read.from).and_then(|it| it.client.value());
-        let survivor = look.judgement.leader.as_ref().unwrap_or(&read.from);
+        let status = probe.evidence.members.get(&read.from).and_then(|it| it.client.value());
+        let survivor = probe.judgement.leader.as_ref().unwrap_or(&read.from);
         let record = LossRecord {
             id,
             cluster: cell.name().clone(),
@@ -180,10 +180,10 @@ impl Observer<'_> {
 /// Whether most voters lost their data and came back under their old member IDs, and now share a leader with a voter
 /// that still has its data. Their votes may have elected a leader that lacks acknowledged writes. Unlike a mere doubt
 /// about the history, this cannot be undone by stopping them.
-fn is_survivor_outvoted(look: &Observation, before: &LastKnownState, now: &QuorumRead) -> bool {
+fn is_survivor_outvoted(probe: &Observation, before: &LastKnownState, now: &QuorumRead) -> bool {
     let (mut emptied, mut is_emptied_voting, mut is_survivor_voting) = (0, false, false);
     for (name, voter) in before.voters.voters() {
-        let readings = look.evidence.members.get(name);
+        let readings = probe.evidence.members.get(name);
         let Some((data, mark)) =
             readings.and_then(|one| one.data.value()).zip(before.marks.get(name))
         else {

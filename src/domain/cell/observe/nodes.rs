@@ -73,14 +73,14 @@ impl NodesObservation {
 #[derive(Clone, Debug, Default)]
 pub struct NodeProbeState {
     /// The last probe.
-    pub seen: Option<Arc<NodesObservation>>,
+    pub observation: Option<Arc<NodesObservation>>,
     /// The nodes as they were last read.
     known: Option<Nodes>,
-    beats: Arc<Heartbeats>,
+    heartbeats: Arc<Heartbeats>,
     /// When the API server recovered from its last observed outage.
-    back_at: Option<Time>,
-    looking: Option<Time>,
-    /// When each host reading in `seen` was taken.
+    api_recovered_at: Option<Time>,
+    probe_requested_at: Option<Time>,
+    /// When each host reading in `observation` was taken.
     pub(super) hosts_probed_at: Arc<BTreeMap<HostName, Time>>,
     pub(super) pods: PodLists,
     /// When the next probe is due.
@@ -90,7 +90,7 @@ pub struct NodeProbeState {
 impl NodeProbeState {
     /// Discards the results after an inventory change. A probe in flight is still awaited.
     pub(in crate::cell) fn discard_results(&mut self) {
-        *self = Self { looking: self.looking, ..Self::default() };
+        *self = Self { probe_requested_at: self.probe_requested_at, ..Self::default() };
     }
 }
 
@@ -107,13 +107,16 @@ impl Cell {
 
     /// What was last seen of the API servers and nodes.
     pub fn last_nodes_observation(&self) -> Option<&NodesObservation> {
-        self.sight.nodes.seen.as_deref()
+        self.probes.nodes.observation.as_deref()
     }
 
     /// Explains that a plan's node was deleted or replaced. `None` if it was not, or if that is unknown.
     pub(in crate::cell) fn node_replaced_reason(&self, plan: &Plan, name: &str) -> Option<String> {
-        let nodes =
-            self.last_nodes_observation()?.nodes.as_ref().filter(|nodes| nodes.unread.is_none())?;
+        let nodes = self
+            .last_nodes_observation()?
+            .nodes
+            .as_ref()
+            .filter(|nodes| nodes.read_error.is_none())?;
         let uid = plan.nodes.get(name)?;
         match nodes.nodes.get(name) {
             Some(state) if state.node.uid == *uid => None,
@@ -146,17 +149,18 @@ impl Observer<'_> {
     /// Starts a probe of the API servers and nodes if one is due.
     pub(super) fn start_node_probe(&mut self) {
         let (now, is_open) = (self.draft.now, self.draft.cell.has_open_incident_or_run());
-        let sight = &mut self.draft.cell.sight.nodes;
+        let probes = &mut self.draft.cell.probes.nodes;
         if self.draft.cell.setup.cluster.kubernetes.is_none()
-            || sight.looking.is_some()
-            || sight.due > now
+            || probes.probe_requested_at.is_some()
+            || probes.due > now
         {
             return;
         }
-        let is_back = sight.back_at.is_some_and(|at| now.since(at) < API_RECOVERY_SETTLE_TIME);
-        let seen = sight.seen.as_ref();
+        let is_back =
+            probes.api_recovered_at.is_some_and(|at| now.since(at) < API_RECOVERY_SETTLE_TIME);
+        let seen = probes.observation.as_ref();
         let was_silent = seen.is_some_and(|seen| seen.at.since(seen.began) > SLOW_PROBE_THRESHOLD);
-        sight.looking = Some(now);
+        probes.probe_requested_at = Some(now);
         let hosts = self.draft.cell.hosts_to_probe();
         let pods = self.draft.cell.nodes_needing_pod_list(now);
         let wanted = NodeProbeRequest { hosts, pods, leases: is_open || is_back, was_silent };
@@ -165,42 +169,43 @@ impl Observer<'_> {
 
     /// Schedules a step for the next node probe.
     pub(super) fn schedule_node_probe_wakeup(&mut self) {
-        let sight = &self.draft.cell.sight.nodes;
-        if self.draft.cell.setup.cluster.kubernetes.is_some() && sight.looking.is_none() {
-            self.draft.wake_at(sight.due);
+        let probes = &self.draft.cell.probes.nodes;
+        if self.draft.cell.setup.cluster.kubernetes.is_some() && probes.probe_requested_at.is_none()
+        {
+            self.draft.wake_at(probes.due);
         }
     }
 
     /// Applies a probe of the API servers and nodes. `None` means that it returned no result.
-    pub(in crate::cell) fn apply_node_probe(&mut self, looked: Option<&NodeProbeResult>) {
+    pub(in crate::cell) fn apply_node_probe(&mut self, result: Option<&NodeProbeResult>) {
         let now = self.draft.now;
-        let asked = self.draft.cell.sight.nodes.looking.take().unwrap_or(now);
-        let began = looked.map_or(asked, |looked| looked.began);
-        if began < self.draft.cell.sight.seen_from {
+        let asked = self.draft.cell.probes.nodes.probe_requested_at.take().unwrap_or(now);
+        let began = result.map_or(asked, |result| result.began);
+        if began < self.draft.cell.probes.inventory_changed_at {
             return; // The probe used an old inventory entry, and the next one is already due.
         }
-        let servers = match looked {
-            Some(looked) => self.assess_api_servers(looked),
+        let servers = match result {
+            Some(result) => self.assess_api_servers(result),
             None => Servers::unknown("the probe returned no result"),
         };
         if !servers.is_answering() {
             // Make the next etcd probe a full one, which shows whether the hosts are up.
-            self.draft.cell.sight.full_due = now;
+            self.draft.cell.probes.full_due = now;
         }
-        let nodes = self.assess_nodes(&servers, looked.map(|looked| &looked.nodes), began);
+        let nodes = self.assess_nodes(&servers, result.map(|result| &result.nodes), began);
         let mut nodes = nodes.map(|nodes| self.draft.cell.backdate_node_verdicts(nodes));
         if let Some(nodes) = &mut nodes {
-            let pods = looked.map_or_default(|looked| looked.pods.as_slice());
-            self.draft.cell.sight.nodes.pods.update(pods, nodes, now);
+            let pods = result.map_or_default(|result| result.pods.as_slice());
+            self.draft.cell.probes.nodes.pods.update(pods, nodes, now);
         }
         let hosts =
-            looked.map_or_default(|looked| self.merge_host_readings(looked.hosts.clone(), began));
+            result.map_or_default(|result| self.merge_host_readings(result.hosts.clone(), began));
         let seen =
             NodesObservation { began, at: now, servers, nodes, hosts, values: OnceLock::new() };
-        let sight = &mut self.draft.cell.sight.nodes;
-        sight.seen = Some(Arc::new(seen));
-        if sight.due <= asked {
-            sight.due = now.after(self.draft.cell.setup.look_every);
+        let probes = &mut self.draft.cell.probes.nodes;
+        probes.observation = Some(Arc::new(seen));
+        if probes.due <= asked {
+            probes.due = now.after(self.draft.cell.setup.probe_interval);
         }
         self.record_kubernetes_health();
         self.draft.release_restored_nodes();
@@ -212,24 +217,26 @@ impl Observer<'_> {
         self.draft.incident_handler().open_triggered_incidents(true);
         self.draft.incident_handler().sample_open_incidents(true);
         let gap = self.smallest_max_gap(true);
-        let sight = &mut self.draft.cell.sight.nodes;
-        sight.due = gap.map_or(sight.due, |gap| sight.due.min(asked.after(gap / 2).max(now)));
+        let probes = &mut self.draft.cell.probes.nodes;
+        probes.due = gap.map_or(probes.due, |gap| probes.due.min(asked.after(gap / 2).max(now)));
     }
 
-    fn assess_api_servers(&self, looked: &NodeProbeResult) -> Servers {
-        let look = self.draft.cell.last_observation();
+    fn assess_api_servers(&self, result: &NodeProbeResult) -> Servers {
+        let probe = self.draft.cell.last_observation();
         let recent =
-            look.filter(|look| self.draft.now.since(look.evidence.at) < HOST_READING_AGE_MAX);
-        let reachable = recent.map_or_default(|look| responding_hosts(&look.evidence));
-        let blind = look.and_then(|look| look.judgement.blind.as_deref());
-        let judge = |blind| servers::judge(&looked.servers, blind, &reachable, &looked.hosts);
+            probe.filter(|probe| self.draft.now.since(probe.evidence.at) < HOST_READING_AGE_MAX);
+        let reachable = recent.map_or_default(|probe| responding_hosts(&probe.evidence));
+        let isolation = probe.and_then(|probe| probe.judgement.isolation.as_deref());
+        let judge =
+            |isolation| servers::judge(&result.servers, isolation, &reachable, &result.hosts);
         // Without etcd, only the API servers can show that quorate reaches the cluster.
         let inventory = self.draft.cell.inventory();
-        let is_refutable = |look: &Observation| {
-            !inventory.has_etcd() && isolation::is_only_monitoring_silent(&look.evidence, inventory)
+        let is_refutable = |probe: &Observation| {
+            !inventory.has_etcd()
+                && isolation::is_only_monitoring_silent(&probe.evidence, inventory)
         };
-        let direct = (blind.is_some() && look.is_some_and(is_refutable)).then(|| judge(None));
-        direct.filter(Servers::is_answering).unwrap_or_else(|| judge(blind))
+        let direct = (isolation.is_some() && probe.is_some_and(is_refutable)).then(|| judge(None));
+        direct.filter(Servers::is_answering).unwrap_or_else(|| judge(isolation))
     }
 
     /// The verdicts on the nodes; none where they were never read.
@@ -240,26 +247,26 @@ impl Observer<'_> {
         began: Time,
     ) -> Option<Judgement> {
         let read = evidence.map(|evidence| &evidence.nodes);
-        let sight = &mut self.draft.cell.sight.nodes;
-        sight.known = read.and_then(|read| read.value()).cloned().or(sight.known.take());
+        let probes = &mut self.draft.cell.probes.nodes;
+        probes.known = read.and_then(|read| read.value()).cloned().or(probes.known.take());
         let (now, hosts) = (self.draft.now, self.hosts_of_nodes());
         let frozen = self.draft.cell.write_refusal_reason();
         let own_cordons = self.draft.cell.nodes_with_own_cordon();
-        let sight = &mut self.draft.cell.sight.nodes;
-        let before = sight.seen.clone();
+        let probes = &mut self.draft.cell.probes.nodes;
+        let before = probes.observation.clone();
         let was_away = before.as_ref().is_some_and(|seen| !seen.servers.is_answering());
-        let beats = Arc::make_mut(&mut sight.beats);
+        let heartbeats = Arc::make_mut(&mut probes.heartbeats);
         if !servers.is_answering() {
-            beats.clear_history();
+            heartbeats.clear_history();
         } else if was_away || frozen.is_some() {
-            beats.clear_history();
-            sight.back_at = Some(now);
+            heartbeats.clear_history();
+            probes.api_recovered_at = Some(now);
         }
         let leases = evidence.and_then(|evidence| evidence.leases.as_ref());
         match leases.map(|read| read.value().filter(|_| servers.is_answering())) {
-            Some(Some(leases)) => beats.record_leases(leases, began, now),
-            Some(None) => beats.clear_if_stale(began),
-            None => beats.clear_history(), // Leases are no longer listed, so the old readings would never expire.
+            Some(Some(leases)) => heartbeats.record_leases(leases, began, now),
+            Some(None) => heartbeats.clear_if_stale(began),
+            None => heartbeats.clear_history(), // Leases are no longer listed, so the old readings would never expire.
         }
         let unread = match read {
             _ if !servers.is_answering() => Some(servers.reason.clone()),
@@ -271,16 +278,18 @@ impl Observer<'_> {
             }),
             None => None,
         };
-        let look = NodeVerdictInputs {
-            nodes: sight.known.as_ref()?,
-            unread: unread.as_deref(),
-            beats: &sight.beats,
-            is_settled: sight.back_at.is_none_or(|at| now.since(at) >= API_RECOVERY_SETTLE_TIME),
+        let probe = NodeVerdictInputs {
+            nodes: probes.known.as_ref()?,
+            read_error: unread.as_deref(),
+            heartbeats: &probes.heartbeats,
+            is_settled: probes
+                .api_recovered_at
+                .is_none_or(|at| now.since(at) >= API_RECOVERY_SETTLE_TIME),
             hosts: &hosts,
             now,
         };
         let mut nodes = verdict::judge(
-            &look,
+            &probe,
             before.as_ref().and_then(|seen| seen.nodes.as_ref()),
             &own_cordons,
         );
@@ -290,10 +299,10 @@ impl Observer<'_> {
 
     /// Maps each last known node to its host.
     fn hosts_of_nodes(&self) -> BTreeMap<NodeName, HostName> {
-        let Some(nodes) = &self.draft.cell.sight.nodes.known else { return BTreeMap::new() };
-        let look = self.draft.cell.last_observation();
+        let Some(nodes) = &self.draft.cell.probes.nodes.known else { return BTreeMap::new() };
+        let probe = self.draft.cell.last_observation();
         let hosts = self.draft.cell.inventory().hosts.iter().map(|(name, host)| {
-            let seen = look.and_then(|look| look.evidence.hosts.get(name));
+            let seen = probe.and_then(|probe| probe.evidence.hosts.get(name));
             (
                 name,
                 seen.and_then(|seen| seen.machine),

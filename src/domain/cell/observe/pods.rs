@@ -46,7 +46,7 @@ impl PodLists {
 impl Cell {
     /// The nodes whose pods the next probe lists, those with the oldest list first.
     pub(super) fn nodes_needing_pod_list(&self, now: Time) -> Vec<NodeName> {
-        let listed_at = |name: &str| self.sight.nodes.pods.0.get(name).map(|(at, _)| *at);
+        let listed_at = |name: &str| self.probes.nodes.pods.0.get(name).map(|(at, _)| *at);
         let subjects = self.state.open_incidents().map(|incident| &incident.subject);
         let mut due: Vec<_> = subjects
             .filter(|subject| self.is_about_node(subject))

@@ -58,7 +58,7 @@ impl PowerProbeState {
 impl Cell {
     /// The recent reading of a host's power controller, and when it was taken.
     pub fn power_reading(&self, host: &HostName, now: Time) -> Option<&(Time, PowerReading)> {
-        self.sight.power.readings.get(host).filter(|(at, _)| now.since(*at) < READING_AGE_MAX)
+        self.probes.power.readings.get(host).filter(|(at, _)| now.since(*at) < READING_AGE_MAX)
     }
 
     /// The hosts whose controllers were recently read.
@@ -66,7 +66,7 @@ impl Cell {
         &self,
         now: Time,
     ) -> impl Iterator<Item = (&HostName, &PowerReading)> {
-        let all = self.sight.power.readings.iter();
+        let all = self.probes.power.readings.iter();
         let recent = all.filter(move |(_, (at, _))| now.since(*at) < READING_AGE_MAX);
         recent.map(|(host, (_, reading))| (host, reading))
     }
@@ -83,7 +83,7 @@ impl Cell {
 
     /// The hosts of etcd members that did not answer the last probe.
     pub(in crate::cell) fn unreachable_member_hosts(&self) -> impl Iterator<Item = &HostName> {
-        let hosts = self.last_observation().into_iter().flat_map(|look| &look.evidence.hosts);
+        let hosts = self.last_observation().into_iter().flat_map(|probe| &probe.evidence.hosts);
         let members = &self.inventory().etcd.members;
         let silent = hosts.filter(|(_, host)| !host.reachable).map(|(name, _)| name);
         silent.filter(|host| members.iter().any(|member| member.host == **host))
@@ -92,11 +92,11 @@ impl Cell {
     /// Whether the controller of an unreachable etcd host has yet to be read, as just after a restart.
     pub(in crate::cell) fn awaits_member_power_state(&self) -> bool {
         let is_unread = |host: &HostName| {
-            !self.sight.power.readings.contains_key(host)
+            !self.probes.power.readings.contains_key(host)
                 && self.machines().power_of(host.as_str()).is_some()
         };
         self.inventory().has_power()
-            && ((self.last_observation().is_none() && self.sight.failed.is_none())
+            && ((self.last_observation().is_none() && self.probes.failed.is_none())
                 || self.unreachable_member_hosts().any(is_unread))
     }
 
@@ -108,7 +108,7 @@ impl Cell {
         hosts.sort();
         hosts.dedup();
         hosts.retain(|host| self.machines().power_of(host.as_str()).is_some());
-        hosts.sort_by_key(|host| self.sight.power.readings.get(host).map(|(at, _)| *at));
+        hosts.sort_by_key(|host| self.probes.power.readings.get(host).map(|(at, _)| *at));
         hosts
     }
 
@@ -116,7 +116,7 @@ impl Cell {
     fn hosts_needing_mapping_check(&self, now: Time) -> impl Iterator<Item = &HostName> {
         let listed = self.inventory().hosts.iter().filter(|(_, host)| host.power.is_some());
         listed.map(|(name, _)| name).filter(move |host| {
-            let last = self.sight.power.checked_at.get(*host);
+            let last = self.probes.power.checked_at.get(*host);
             last.is_none_or(|at| now.since(*at) >= MAPPING_INTERVAL)
         })
     }
@@ -130,7 +130,7 @@ impl Observer<'_> {
         }
         self.record_boot_risks();
         let (cell, now) = (&self.draft.cell, self.draft.now);
-        if cell.sight.power.began.is_some() || cell.sight.power.due > now {
+        if cell.probes.power.began.is_some() || cell.probes.power.due > now {
             return;
         }
         let mut states = cell.hosts_needing_power_state();
@@ -144,7 +144,7 @@ impl Observer<'_> {
         let mappings = cell.hosts_needing_mapping_check(now).filter(|host| !states.contains(host));
         let mappings: Vec<_> = mappings.take(room).cloned().collect();
 
-        let probes = &mut self.draft.cell.sight.power;
+        let probes = &mut self.draft.cell.probes.power;
         if states.is_empty() && mappings.is_empty() {
             probes.due = now.after(Duration::from_secs(1));
             return;
@@ -160,7 +160,7 @@ impl Observer<'_> {
     /// Journals which members are unsafe to start, because that can no longer be read once their hosts are off.
     fn record_boot_risks(&mut self) {
         let cell = &self.draft.cell;
-        let members = cell.sight.look.iter().flat_map(|look| &look.judgement.members);
+        let members = cell.probes.observation.iter().flat_map(|probe| &probe.judgement.members);
         let changes = members.filter_map(|(name, state)| {
             let risk = BootRisk::of(state);
             // A stopped member hides its flags, so only one that follows a leader is safe again.
@@ -176,12 +176,12 @@ impl Observer<'_> {
     /// Stores the controllers' readings, and journals each mapping check with a new result.
     pub(in crate::cell) fn apply_power_probe(&mut self, found: &[(HostName, PowerReading)]) {
         let now = self.draft.now;
-        let sight = &mut self.draft.cell.sight;
-        let began = sight.power.began.take().unwrap_or(now);
-        if began < sight.seen_from {
+        let probes = &mut self.draft.cell.probes;
+        let began = probes.power.began.take().unwrap_or(now);
+        if began < probes.inventory_changed_at {
             return; // The probe used an old inventory entry.
         }
-        let readings = Arc::make_mut(&mut sight.power.readings);
+        let readings = Arc::make_mut(&mut probes.power.readings);
         readings.retain(|_, (at, _)| now.since(*at) < READING_AGE_MAX);
         readings.extend(found.iter().map(|(host, one)| (host.clone(), (began, one.clone()))));
 

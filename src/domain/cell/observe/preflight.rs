@@ -37,7 +37,7 @@ impl PreflightState {
                 (INITIAL_RECHECK_DELAY * (1 << (failures - 1).min(7))).min(PREFLIGHT_INTERVAL)
             }
         };
-        let last = self.last.as_ref().filter(|_| !self.is_of_outage);
+        let last = self.last.as_ref().filter(|_| !self.ran_during_incident);
         last.map_or(Time::default(), |(at, _)| at.after(wait))
     }
 
@@ -52,12 +52,12 @@ impl PreflightState {
         let (broken, checks): (Vec<_>, Vec<_>) = found
             .iter()
             .cloned()
-            .partition(|one| !needs_alerts && !one.ok && one.what == Capability::Alerts);
+            .partition(|one| !needs_alerts && !one.ok && one.capability == Capability::Alerts);
         let route = broken.into_iter().map(|one| CoverageGap {
-            what,
+            kind: what,
             text: format!("Only probes can start repairs: {}", one.text),
         });
-        let others = self.gaps.as_deref().unwrap_or_default().iter().filter(|gap| gap.what != what);
+        let others = self.gaps.as_deref().unwrap_or_default().iter().filter(|gap| gap.kind != what);
         let gaps: Vec<_> = others.cloned().chain(route).collect();
         self.gaps = (!gaps.is_empty()).then(|| gaps.into());
         self.last = Some((now, Arc::new(checks.as_slice().into())));
@@ -72,69 +72,70 @@ impl PreflightState {
 impl Cell {
     /// The time and findings of the last preflight checks, plus the obstacles that probes and reloads have found.
     pub fn preflight_findings(&self) -> Option<(Time, Vec<Finding>)> {
-        let (at, found) = self.sight.examination.last.as_ref()?;
+        let (at, found) = self.probes.preflight.last.as_ref()?;
         Some((*at, found.iter().chain(self.configuration_findings()).collect()))
     }
 
     /// Whether the preflight checks have not run since the start or the last change of the inventory.
     pub fn preflight_findings_are_pending(&self) -> bool {
-        self.sight.examination.last.is_none()
+        self.probes.preflight.last.is_none()
     }
 
     /// The gaps in monitoring that the last preflight checks found.
     pub fn monitoring_gaps(&self) -> &[CoverageGap] {
-        self.sight.examination.gaps.as_deref().unwrap_or_default()
+        self.probes.preflight.gaps.as_deref().unwrap_or_default()
     }
 
     /// The preflight findings without their texts.
     pub fn preflight_outcomes(&self) -> Option<Vec<(Capability, bool)>> {
-        let (_, found) = self.sight.examination.last.as_ref()?;
+        let (_, found) = self.probes.preflight.last.as_ref()?;
         Some(
             found
                 .outcomes()
-                .chain(self.configuration_findings().map(|one| (one.what, one.ok)))
+                .chain(self.configuration_findings().map(|one| (one.capability, one.ok)))
                 .collect(),
         )
     }
 
     /// The failed preflight checks whose `Capability` satisfies the predicate `such`. Cheap if there are none.
     pub fn failed_findings(&self, such: impl Fn(Capability) -> bool) -> Vec<Finding> {
-        let Some((_, found)) = &self.sight.examination.last else { return Vec::new() };
+        let Some((_, found)) = &self.probes.preflight.last else { return Vec::new() };
         let found = found.any_failed(&such).then(|| found.iter()).into_iter().flatten();
         let mut lacking: Vec<_> = found
             .chain(self.configuration_findings())
-            .filter(|one| !one.ok && such(one.what))
+            .filter(|one| !one.ok && such(one.capability))
             .collect();
-        lacking.sort_by_key(|one| one.what);
+        lacking.sort_by_key(|one| one.capability);
         lacking
     }
 
     fn configuration_findings(&self) -> impl Iterator<Item = Finding> {
         let bad = |what, text: &str| Finding::new(what, self.name(), Err(text.to_owned()));
-        let warnings = self.sight.warnings.iter();
+        let warnings = self.probes.warnings.iter();
         let unfit =
             warnings.filter(|one| matches!(one.about, WarningKind::Members | WarningKind::Vantage));
         let unfit = unfit.map(move |one| bad(Capability::Inventory, &one.text));
-        let disks = self.sight.warnings.iter().filter(|one| one.about == WarningKind::DiskSpace);
+        let disks = self.probes.warnings.iter().filter(|one| one.about == WarningKind::DiskSpace);
         let unfit = unfit.chain(disks.map(move |one| bad(Capability::Data, &one.text)));
-        let deaf = "No response is loaded, so no alert can start a repair. Check `rules` in the configuration.";
-        let deaf = self.setup.rules.responses.is_empty().then(|| bad(Capability::Rules, deaf));
-        unfit.chain(self.unknown_query_findings()).chain(deaf)
+        let no_responses = "No response is loaded, so no alert can start a repair. Check `rules` in the configuration.";
+        let no_responses =
+            self.setup.rules.responses.is_empty().then(|| bad(Capability::Rules, no_responses));
+        unfit.chain(self.unknown_query_findings()).chain(no_responses)
     }
 
     /// The voters from which earlier runs' leftovers may be removed: those that follow the leader while no run or
     /// operator is working on the cluster. They are already running, so removing a leftover cannot start a member.
     fn voters_ready_for_leftover_cleanup(&self, now: Time) -> Vec<MemberName> {
-        let is_at_rest = |look: &&Observation| {
+        let is_at_rest = |probe: &&Observation| {
             self.inventory().mode != Mode::Observe
                 && !self.is_paused_or_in_maintenance(now)
                 && self.state.control_plane_run().is_none()
-                && self.foreign_claim(look).is_none()
-                && look.judgement.voters_current
-                && look.judgement.has_quorum()
+                && self.foreign_claim(probe).is_none()
+                && probe.judgement.voters_current
+                && probe.judgement.has_quorum()
         };
         let members =
-            self.last_observation().filter(is_at_rest).map(|look| &look.judgement.members);
+            self.last_observation().filter(is_at_rest).map(|probe| &probe.judgement.members);
         let members = members.into_iter().flatten();
         let part = members.filter(|(_, member)| member.voter && member.follows == Some(true));
         part.map(|(name, _)| name.clone()).collect()
@@ -144,33 +145,37 @@ impl Cell {
 impl Observer<'_> {
     /// Starts the preflight checks if they are due or requested.
     pub(super) fn start_preflight(&mut self) {
-        let is_calm = self.draft.cell.sight.look.is_some()
+        let is_calm = self.draft.cell.probes.observation.is_some()
             && self.draft.cell.state.open_incidents().next().is_none();
         let (now, at_rest) =
             (self.draft.now, self.draft.cell.voters_ready_for_leftover_cleanup(self.draft.now));
-        let members =
-            self.draft.cell.last_observation().into_iter().flat_map(|look| &look.judgement.members);
+        let members = self
+            .draft
+            .cell
+            .last_observation()
+            .into_iter()
+            .flat_map(|probe| &probe.judgement.members);
         let following = members.filter(|(_, member)| member.follows == Some(true)).count();
         // An incident can stay open long after the cluster has recovered. Checks that failed during the outage are
         // repeated without waiting for it to close.
         let has_recovered = self.draft.cell.state.control_plane_run().is_none()
             && following >= self.draft.cell.inventory().etcd.members.len();
-        let examination = &mut self.draft.cell.sight.examination;
+        let examination = &mut self.draft.cell.probes.preflight;
         let is_calm = is_calm || (has_recovered && examination.failures > 0);
         // Also check again when members return, because an outage without an alert opens no incident.
         let is_due = examination.next_due_time() <= now || following > examination.following;
         let is_wanted = !examination.waiting.is_empty() || (is_calm && is_due);
-        if is_wanted && examination.under_way.is_none() {
-            examination.under_way = Some(now);
-            (examination.is_of_outage, examination.following) = (!is_calm, following);
+        if is_wanted && examination.requested_at.is_none() {
+            examination.requested_at = Some(now);
+            (examination.ran_during_incident, examination.following) = (!is_calm, following);
             self.draft.effects.push(Effect::Examine(at_rest));
         }
     }
 
     /// Schedules a step for the next round of checks.
     pub(super) fn schedule_preflight_wakeup(&mut self) {
-        let examination = &self.draft.cell.sight.examination;
-        if examination.under_way.is_none() && examination.last.is_some() {
+        let examination = &self.draft.cell.probes.preflight;
+        if examination.requested_at.is_none() && examination.last.is_some() {
             let due = examination.next_due_time();
             if due > self.draft.now {
                 self.draft.wake_at(due);
@@ -180,8 +185,8 @@ impl Observer<'_> {
 
     /// Requests the checks now, and replies to `ticket` when they have finished.
     pub(in crate::cell) fn request_preflight(&mut self, ticket: Ticket) {
-        self.draft.cell.sight.examination.waiting.push((ticket, self.draft.now));
-        self.draft.cell.sight.power.recheck_mappings();
+        self.draft.cell.probes.preflight.waiting.push((ticket, self.draft.now));
+        self.draft.cell.probes.power.recheck_mappings();
         self.fail_waiters_if_retired();
     }
 
@@ -189,23 +194,23 @@ impl Observer<'_> {
     pub(in crate::cell) fn apply_monitoring_survey(&mut self, survey: &MonitoringSurvey) {
         let setup = &self.draft.cell.setup;
         let gaps = survey.gaps(&setup.cluster, &setup.rules, &setup.catalogue);
-        self.draft.cell.sight.examination.gaps = (!gaps.is_empty()).then(|| gaps.into());
+        self.draft.cell.probes.preflight.gaps = (!gaps.is_empty()).then(|| gaps.into());
     }
 
     /// Stores the results of the checks, and replies to the waiting callers.
     pub(in crate::cell) fn apply_preflight_results(&mut self, found: &[Finding]) {
         let now = self.draft.now;
-        let examination = &mut self.draft.cell.sight.examination;
-        let began = examination.under_way.take().unwrap_or(now);
-        let seen_from = self.draft.cell.sight.seen_from;
+        let examination = &mut self.draft.cell.probes.preflight;
+        let began = examination.requested_at.take().unwrap_or(now);
+        let seen_from = self.draft.cell.probes.inventory_changed_at;
         let needs_alerts = !self.draft.cell.inventory().has_probe_trigger();
-        let examination = &mut self.draft.cell.sight.examination;
+        let examination = &mut self.draft.cell.probes.preflight;
         if began < seen_from {
             return; // The checks used an old inventory entry, and the next round is already due.
         }
         examination.store_findings(found, needs_alerts, now);
         // A cluster that has never alerted fails the `alerts` check, and that is no reason to repeat all others.
-        let has_failed = found.iter().any(|one| !one.ok && one.what != Capability::Alerts);
+        let has_failed = found.iter().any(|one| !one.ok && one.capability != Capability::Alerts);
         examination.failures = if has_failed { examination.failures.saturating_add(1) } else { 0 };
         // A caller who asked after this round began may have fixed something since, and waits for the next.
         let (waiting, later): (Vec<_>, Vec<_>) =

@@ -94,7 +94,9 @@ impl Cell {
         let is_own = |action: &str| {
             spec(action).is_some_and(|it| it.changes_by.is_some() || it.lasts_without_undo)
         };
-        let known = run.step_with_possible_effect(|action| spec(action).is_some_and(|it| it.stays));
+        let known = run.step_with_possible_effect(|action| {
+            spec(action).is_some_and(|it| it.survives_rollback)
+        });
         let step = known.map(|step| (step.to_string(), true));
         step.or_else(|| Some((run.step_with_permanent_effect(is_own)?.to_string(), false)))
     }

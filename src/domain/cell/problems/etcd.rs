@@ -22,17 +22,17 @@ impl Cell {
         if !self.inventory().has_etcd() {
             return;
         }
-        let (name, look) = (self.name(), self.last_observation());
+        let (name, probe) = (self.name(), self.last_observation());
         let of_cluster = |kind, summary| Problem::new(kind, ProblemSubject::Cluster, now, summary);
-        let quorum = look.and_then(|look| self.quorum_problem(look));
+        let quorum = probe.and_then(|probe| self.quorum_problem(probe));
         let quorum = quorum.or_else(|| self.unprobed_problem(now));
         // The known cluster may be lost although another history serves in its place.
-        let is_lost = look.is_some_and(|look| look.judgement.lacks_quorum());
+        let is_lost = probe.is_some_and(|probe| probe.judgement.lacks_quorum());
         all.extend(quorum.map(|(kind, summary)| Problem {
             impact: if is_lost { Impact::Outage } else { kind.impact() },
             ..of_cluster(kind, summary)
         }));
-        for warning in &self.sight.warnings {
+        for warning in &self.probes.warnings {
             match warning.about {
                 WarningKind::Split => all.push(of_cluster(
                     ProblemKind::Split,
@@ -58,8 +58,8 @@ impl Cell {
                 }
             }
         }
-        let Some(look) = look else { return };
-        for kind in look.judgement.alarms.iter().flatten() {
+        let Some(probe) = probe else { return };
+        for kind in probe.judgement.alarms.iter().flatten() {
             let (kind, cause) = match kind.as_str() {
                 alarm::NOSPACE => (ProblemKind::NoSpace, "its database is full"),
                 alarm::CORRUPT => (ProblemKind::Corrupt, "a member's data is corrupt"),
@@ -67,10 +67,10 @@ impl Cell {
             };
             all.push(of_cluster(kind, format!("etcd in {name} rejects writes, because {cause}.")));
         }
-        if look.judgement.has_quorum() {
-            self.add_member_problems(look, now, all);
+        if probe.judgement.has_quorum() {
+            self.add_member_problems(probe, now, all);
             all.extend(
-                look.judgement.voters.iter().filter_map(|it| self.flapping_problem(it, now)),
+                probe.judgement.voters.iter().filter_map(|it| self.flapping_problem(it, now)),
             );
         }
     }
@@ -84,8 +84,8 @@ impl Cell {
     }
 
     /// Why a probe proves no quorum. `None` if it proves one.
-    fn quorum_problem(&self, look: &Observation) -> Option<(ProblemKind, String)> {
-        let (name, judgement) = (self.name(), &look.judgement);
+    fn quorum_problem(&self, probe: &Observation) -> Option<(ProblemKind, String)> {
+        let (name, judgement) = (self.name(), &probe.judgement);
         let kind = match judgement {
             it if it.is_forming() => ProblemKind::Forming,
             it if it.may_be_down() && self.describe_new_history().is_some() => {
@@ -93,7 +93,7 @@ impl Cell {
             }
             it if it.is_leaderless_alive() => ProblemKind::NoLeader,
             it if it.lacks_quorum() => ProblemKind::QuorumLost,
-            it if it.may_be_down() => classify_unproven(look),
+            it if it.may_be_down() => classify_unproven(probe),
             _ => return None,
         };
         let voters = judgement.voters.iter().filter_map(|name| judgement.members.get(name));
@@ -128,24 +128,25 @@ impl Cell {
 
     /// The problem of a cluster whose last probe failed, or that has none although it is late or was unhealthy.
     fn unprobed_problem(&self, now: Time) -> Option<(ProblemKind, String)> {
-        let (name, sight) = (self.name(), &self.sight);
-        if let Some(why) = &sight.failed {
+        let (name, probes) = (self.name(), &self.probes);
+        if let Some(why) = &probes.failed {
             let summary = format!("etcd in {name} could not be probed: {}", text::sentence(why));
             return Some((ProblemKind::EtcdUnknown, summary));
         }
-        let is_late = now.since(sight.looking.unwrap_or(sight.look_due)) >= FIRST_PROBE_PATIENCE;
-        let was_unhealthy = sight.onsets.was_without_quorum()
+        let is_late = now.since(probes.probe_requested_at.unwrap_or(probes.probe_due))
+            >= FIRST_PROBE_PATIENCE;
+        let was_unhealthy = probes.onsets.was_without_quorum()
             || self.state.health.contains_key(&ClusterComponent::Etcd);
-        (sight.look.is_none() && (is_late || was_unhealthy))
+        (probes.observation.is_none() && (is_late || was_unhealthy))
             .then(|| (ProblemKind::EtcdUnknown, format!("etcd in {name} has not been probed yet.")))
     }
 
-    fn add_member_problems(&self, look: &Observation, now: Time, all: &mut Vec<Problem>) {
+    fn add_member_problems(&self, probe: &Observation, now: Time, all: &mut Vec<Problem>) {
         let cluster = self.name();
-        for (name, member) in &look.judgement.members {
+        for (name, member) in &probe.judgement.members {
             let (kind, state) = match (member.voter, member.alive) {
                 (true, _) if member.follows == Some(true) && !member.quiesced => continue,
-                (true, _) if look.judgement.is_degraded() != Some(true) => continue,
+                (true, _) if probe.judgement.is_degraded() != Some(true) => continue,
                 (true, _) if member.quiesced => {
                     (ProblemKind::MemberDown, "is stopped for a repair")
                 }
@@ -165,9 +166,9 @@ impl Cell {
 }
 
 /// Tells an outage from a fault of quorate's own view, when the verdict proves neither.
-fn classify_unproven(look: &Observation) -> ProblemKind {
-    let (evidence, judgement) = (&look.evidence, &look.judgement);
-    if judgement.blind.is_some() && look.leaderless_voters().is_empty() {
+fn classify_unproven(probe: &Observation) -> ProblemKind {
+    let (evidence, judgement) = (&probe.evidence, &probe.judgement);
+    if judgement.isolation.is_some() && probe.leaderless_voters().is_empty() {
         return ProblemKind::Isolated;
     }
     if evidence.voters.is_some() {

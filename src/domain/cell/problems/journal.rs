@@ -96,8 +96,8 @@ impl Cell {
         if let Some(pause) = self.state.pause(now) {
             let summary = format!(
                 "Repairs are paused by {}. Reason: {}",
-                pause.said.by,
-                text::sentence(&pause.said.reason)
+                pause.attribution.by,
+                text::sentence(&pause.attribution.reason)
             );
             all.push(Problem::new(ProblemKind::Paused, ProblemSubject::Cluster, now, summary));
         }

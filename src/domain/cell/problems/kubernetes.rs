@@ -17,7 +17,7 @@ impl Cell {
         let unread = seen
             .nodes
             .as_ref()
-            .map_or(Some("they were never listed"), |nodes| nodes.unread.as_deref());
+            .map_or(Some("they were never listed"), |nodes| nodes.read_error.as_deref());
         // An etcd outage explains why Kubernetes cannot be read.
         let is_explained = all.iter().any(|problem| problem.impact == Impact::Outage);
         let mut add = |kind, since: Option<Time>, summary| {

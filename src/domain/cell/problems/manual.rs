@@ -71,7 +71,7 @@ impl Cell {
         let signals = subject_signals(self, &subject, response, now);
         let mut bindings = response_bindings(self, &subject, &signals, now);
         // An operator need not wait for a member's grace period.
-        let away = self.sight.voters_absent_for(Duration::ZERO, now).map(Value::str);
+        let away = self.probes.voters_absent_for(Duration::ZERO, now).map(Value::str);
         bindings.values.insert("away".into(), Value::list(away.collect()));
         let (next, end) = (incident.map_or(0, |one| one.rung), response.ladder.len());
         let rung = incident.and_then(|one| IncidentGuards::new(self, one, response, now).rung());

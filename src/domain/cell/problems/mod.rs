@@ -236,20 +236,20 @@ impl Cell {
     /// cluster that has always been healthy has never sent one.
     fn add_failed_checks(&self, now: Time, all: &mut Vec<Problem>) {
         let mut failed = self.failed_findings(|what| what != Capability::Alerts);
-        failed.dedup_by_key(|first| first.what);
+        failed.dedup_by_key(|first| first.capability);
         // A host or member that is down fails its checks too.
         let has_fault = all.iter().any(|it| it.kind.component().is_some());
         for first in failed {
-            let (name, check) = (self.name(), first.what.label());
+            let (name, check) = (self.name(), first.capability.label());
             let summary = format!(
                 "Repairs of {name} may fail: the `{check}` check failed for {}. {}",
-                first.of,
+                first.target,
                 text::sentence(&first.text)
             );
             let is_symptom = has_fault || all.iter().any(|it| it.summary == first.text);
             let problem = Problem::new(
                 ProblemKind::CheckFailed,
-                ProblemSubject::Check(first.what),
+                ProblemSubject::Check(first.capability),
                 now,
                 summary,
             );

@@ -57,9 +57,9 @@ impl Cell {
         self.apply_onsets(&mut problems);
         let starts: BTreeMap<_, _> =
             problems.iter().map(|one| (onset_key(one), one.since)).collect();
-        let onsets = &mut self.sight.onsets;
+        let onsets = &mut self.probes.onsets;
         onsets.starts = (!starts.is_empty()).then(|| Arc::new(starts));
-        onsets.has_probed_etcd |= self.sight.look.is_some();
+        onsets.has_probed_etcd |= self.probes.observation.is_some();
     }
 
     fn record_dropouts(&mut self, problems: &[Problem], now: Time) {
@@ -70,18 +70,18 @@ impl Cell {
         let new = problems.iter().filter_map(|problem| {
             let ProblemSubject::Member(name) = &problem.subject else { return None };
             let is_new = problem.kind == ProblemKind::MemberDown
-                && self.sight.onsets.start_of(problem).is_none();
+                && self.probes.onsets.start_of(problem).is_none();
             (is_new && !is_planned()).then(|| (name.clone(), now))
         });
         let new: Vec<_> = new.collect();
-        let dropouts = &mut self.sight.onsets.dropouts;
+        let dropouts = &mut self.probes.onsets.dropouts;
         dropouts.retain(|(_, at)| now.since(*at) < FLAPPING_PERIOD);
         dropouts.extend(new);
     }
 
     /// The problem of a voter that recovers within each grace period, and so is never repaired.
     pub(super) fn flapping_problem(&self, name: &MemberName, now: Time) -> Option<Problem> {
-        let count = self.sight.onsets.dropouts.iter().filter(|(member, _)| member == name).count();
+        let count = self.probes.onsets.dropouts.iter().filter(|(member, _)| member == name).count();
         (count >= FLAPPING_DROPOUTS).then(|| {
             let (cluster, period) = (self.name(), text::duration(FLAPPING_PERIOD));
             let summary = format!(
@@ -95,19 +95,21 @@ impl Cell {
     /// Moves each problem's start back to when it was first seen.
     pub(super) fn apply_onsets(&self, problems: &mut [Problem]) {
         for problem in problems {
-            let earlier = [self.sight.onsets.start_of(problem), self.start_before_restart(problem)];
+            let earlier =
+                [self.probes.onsets.start_of(problem), self.start_before_restart(problem)];
             problem.since = earlier.into_iter().flatten().fold(problem.since, Time::min);
         }
     }
 
     /// For a problem that the first etcd probe finds, the start that the health record has kept.
     fn start_before_restart(&self, problem: &Problem) -> Option<Time> {
-        if self.sight.onsets.has_probed_etcd || problem.kind.component()? != RepairComponent::Etcd {
+        if self.probes.onsets.has_probed_etcd || problem.kind.component()? != RepairComponent::Etcd
+        {
             return None;
         }
         let record = self.state.health.get(&ClusterComponent::Etcd)?;
-        let had_quorum = record.is.verdict == "degraded";
-        let is_probed = self.sight.look.is_some();
+        let had_quorum = record.current.verdict == "degraded";
+        let is_probed = self.probes.observation.is_some();
         (is_probed && had_quorum != problem.kind.is_without_quorum())
             .then(|| record.changed.unwrap_or(record.since))
     }

@@ -63,7 +63,7 @@ impl IncidentHandler<'_> {
         for subject in filed.refused {
             let is_first = self.draft.cell.subjects_limit.record_refusal(&subject.response);
             let alert = alert.labels.clone();
-            self.draft.notes.push(TelemetryEvent::SubjectRefused { subject, alert, is_first });
+            self.draft.telemetry.push(TelemetryEvent::SubjectRefused { subject, alert, is_first });
         }
         filed.touched
     }
@@ -78,7 +78,11 @@ impl IncidentHandler<'_> {
         for response in full {
             let held = self.draft.cell.signals.labelled_subject_count(&response);
             if self.draft.cell.subjects_limit.clear_if_below_limit(&response, held, SUBJECTS_MAX) {
-                self.draft.notes.push(TelemetryEvent::Room { response, incidents: false, held });
+                self.draft.telemetry.push(TelemetryEvent::Room {
+                    response,
+                    incidents: false,
+                    held,
+                });
             }
         }
     }
@@ -119,7 +123,7 @@ impl IncidentHandler<'_> {
                 {
                     self.open_incident(&subject, Labels::new([("", ""); 0]), None);
                     // Monitoring may fail with the cluster, so read its silences while it still answers.
-                    self.draft.cell.sight.reconcile_due = self.draft.now;
+                    self.draft.cell.probes.reconcile_due = self.draft.now;
                 }
             }
         }
@@ -185,7 +189,11 @@ impl IncidentHandler<'_> {
             && self.draft.cell.incidents_limit.clear_if_below_limit(response, open, INCIDENTS_MAX)
         {
             let response = response.clone();
-            self.draft.notes.push(TelemetryEvent::Room { response, incidents: true, held: open });
+            self.draft.telemetry.push(TelemetryEvent::Room {
+                response,
+                incidents: true,
+                held: open,
+            });
         }
         open >= INCIDENTS_MAX
     }
@@ -193,7 +201,7 @@ impl IncidentHandler<'_> {
     fn refuse_incident(&mut self, subject: &Subject) {
         let is_first = self.draft.cell.incidents_limit.record_refusal(&subject.response);
         self.draft
-            .notes
+            .telemetry
             .push(TelemetryEvent::IncidentRefused { subject: subject.clone(), is_first });
     }
 }

@@ -58,9 +58,9 @@ impl IncidentHandler<'_> {
             collect_action_calls(&run.plan.steps).iter().any(|call| call.traits.measures);
         let is_exempt = (outcome == Outcome::Undone || is_backup)
             && !run.has_changed(ChangeScope::affects_cluster);
-        let aim = self.draft.cell.subject_of_run(run);
-        if !is_exempt && !aim.has_diagnostic_rung(&run.plan) {
-            let subject = aim.subject;
+        let run_subject = self.draft.cell.subject_of_run(run);
+        if !is_exempt && !run_subject.has_diagnostic_rung(&run.plan) {
+            let subject = run_subject.subject;
             self.record_attempt(subject, run.id, outcome);
         }
     }
@@ -127,7 +127,7 @@ impl IncidentHandler<'_> {
         let reason = Reason::Backoff;
         if self.draft.incident(id).is_some_and(|incident| incident.operator_call.is_some()) {
             let response = subject.response;
-            return self.draft.notes.push(TelemetryEvent::Skipped { response, reason });
+            return self.draft.telemetry.push(TelemetryEvent::Skipped { response, reason });
         }
         let failed = text::count(attempts.failures, "failed attempt");
         let text = format!("After {failed}, {playbook} backs off until {}.", text::time(until));

@@ -53,10 +53,10 @@ impl IncidentHandler<'_> {
     /// that no probe has evaluated since quorate started waits for the probe in flight.
     pub(in crate::cell) fn decide_due(&mut self) {
         let is_due = |incident: &&Incident| {
-            let until = incident.standing.as_ref().and_then(|standing| standing.until);
+            let until = incident.decision.as_ref().and_then(|current| current.until);
             let is_seen = self.draft.cell.streaks_of(incident.id).first_sample.is_some();
             until.is_some_and(|until| until <= self.draft.now)
-                && (is_seen || self.draft.cell.sight.failed.is_some())
+                && (is_seen || self.draft.cell.probes.failed.is_some())
         };
         let due = self.draft.cell.state.open_incidents().filter(is_due).map(|incident| incident.id);
         for id in due.collect::<Vec<_>>() {
@@ -87,9 +87,12 @@ impl IncidentHandler<'_> {
                 return;
             }
             match self.plan_rung(id, &response, &rung) {
-                Ok((aim, plan)) => {
-                    let request =
-                        self.draft.cell.plan_request(&aim, &plan, self.rung_mode(id, &rung, &plan));
+                Ok((run_subject, plan)) => {
+                    let request = self.draft.cell.plan_request(
+                        &run_subject,
+                        &plan,
+                        self.rung_mode(id, &rung, &plan),
+                    );
                     return self.enqueue(id, index, request);
                 }
                 Err(wrong) => decision = unplannable_decision(&rung, &wrong),
@@ -249,11 +252,10 @@ impl IncidentHandler<'_> {
         let arrived = self.draft.arrivals.remove(&id);
         let Some(incident) = self.draft.incident(id) else { return };
         let reason = decision.reason.map(|reason| reason.label().to_owned());
-        let same = incident.standing.as_ref().filter(|standing| {
-            standing.action == decision.action.label() && standing.reason == reason
+        let same = incident.decision.as_ref().filter(|current| {
+            current.action == decision.action.label() && current.reason == reason
         });
-        if same
-            .is_some_and(|standing| !is_decision_text_outdated(decision, standing, self.draft.now))
+        if same.is_some_and(|current| !is_decision_text_outdated(decision, current, self.draft.now))
         {
             return;
         }
@@ -265,11 +267,11 @@ impl IncidentHandler<'_> {
             .flatten();
         if same.is_none() {
             let response = incident.subject.response.clone();
-            let latency = decision_latency(incident.standing.as_ref(), arrived, self.draft.now);
-            self.draft.notes.extend(latency.map(TelemetryEvent::DecisionLatency));
+            let latency = decision_latency(incident.decision.as_ref(), arrived, self.draft.now);
+            self.draft.telemetry.extend(latency.map(TelemetryEvent::DecisionLatency));
             let skipped =
                 decision.reason.map(|reason| TelemetryEvent::Skipped { response, reason });
-            self.draft.notes.extend(skipped);
+            self.draft.telemetry.extend(skipped);
         }
         let event = IncidentEvent::Decided {
             playbook,
@@ -329,19 +331,21 @@ impl IncidentHandler<'_> {
         }
         let mut plan = self.draft.cell.plan(playbook, given).map_err(|wrong| wrong.join("; "))?;
         plan.alert = RunAlert::of_incident(&signals, &incident.alert);
-        let aim = RunSubject::for_response(response, subject.clone());
-        plan.scope = self.draft.cell.run_scope(&plan, &aim, self.draft.now);
-        Ok((aim, plan))
+        let run_subject = RunSubject::for_response(response, subject.clone());
+        plan.scope = self.draft.cell.run_scope(&plan, &run_subject, self.draft.now);
+        Ok((run_subject, plan))
     }
 
     /// The mode that the configuration gives a rung's plan.
     pub(super) fn configured_mode(&self, id: IncidentId, rung: &Rung, plan: &Plan) -> Mode {
         let cell = &self.draft.cell;
-        let aim = self.draft.incident(id).and_then(|incident| {
+        let run_subject = self.draft.incident(id).and_then(|incident| {
             let response = cell.response(incident.subject.response.as_str())?;
             Some(RunSubject::for_response(response, incident.subject.clone()))
         });
-        aim.map_or(Mode::Propose, |aim| cell.decide_plan_mode(&aim, plan, Trigger::Rung(rung)).mode)
+        run_subject.map_or(Mode::Propose, |run_subject| {
+            cell.decide_plan_mode(&run_subject, plan, Trigger::Rung(rung)).mode
+        })
     }
 
     /// The mode in which a rung's plan runs now.
@@ -392,7 +396,7 @@ fn decision_latency(
     arrived: Option<Time>,
     now: Time,
 ) -> Option<std::time::Duration> {
-    let since = arrived.or_else(|| before.and_then(|standing| standing.until));
+    let since = arrived.or_else(|| before.and_then(|current| current.until));
     since.map(|since| now.since(since))
 }
 

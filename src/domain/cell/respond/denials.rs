@@ -13,12 +13,12 @@ const DENIAL_RELEVANCE_PERIOD: Duration = Duration::from_hours(24);
 impl Cell {
     /// The denied runs for the same subject since the run's playbook last succeeded there, newest first.
     pub fn earlier_denials<'c>(&'c self, run: &'c Run) -> impl Iterator<Item = &'c Run> {
-        let aim = self.subject_of_run(run);
+        let run_subject = self.subject_of_run(run);
         // All runs of playbooks that no response uses share one subject. For those, only runs of the same playbook are
         // related.
-        let has_response = aim.response.is_some();
+        let has_response = run_subject.response.is_some();
         let is_same_playbook = move |earlier: &Run| earlier.plan.playbook == run.plan.playbook;
-        let attempts = self.state.ledgers.get(&aim.subject).into_iter();
+        let attempts = self.state.ledgers.get(&run_subject.subject).into_iter();
         attempts
             .flat_map(|ledger| ledger.recent.iter().rev())
             .take_while(move |attempt| {

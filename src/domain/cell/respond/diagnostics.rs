@@ -26,11 +26,11 @@ use crate::{
 impl IncidentHandler<'_> {
     /// Queues the incident's next diagnostic. Returns false if none is due.
     pub(super) fn queue_diagnostic(&mut self, id: IncidentId, response: &Arc<Response>) -> bool {
-        let Some(((index, _), aim, plan)) = self.plan_due_diagnostic(id, response) else {
+        let Some(((index, _), run_subject, plan)) = self.plan_due_diagnostic(id, response) else {
             return false;
         };
         if !self.keep_queued(id, index) {
-            let request = self.draft.cell.plan_request(&aim, &plan, Mode::Auto);
+            let request = self.draft.cell.plan_request(&run_subject, &plan, Mode::Auto);
             self.enqueue(id, index, request);
         }
         true
@@ -53,7 +53,7 @@ impl IncidentHandler<'_> {
             let (index, rung) =
                 guards::due_diagnostic(&self.draft.cell, id, response, self.draft.now)?;
             let wrong = match self.plan_rung(id, response, rung) {
-                Ok((aim, plan)) => return Some(((index, rung), aim, plan)),
+                Ok((run_subject, plan)) => return Some(((index, rung), run_subject, plan)),
                 Err(wrong) => wrong,
             };
             let event = IncidentEvent::DiagnosticEnded {

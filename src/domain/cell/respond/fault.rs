@@ -57,10 +57,10 @@ pub trait FaultDomain: Debug + Sync {
     fn is_in_question(&self, cell: &Cell) -> bool;
 
     /// Whether a probe justifies a destructive repair. `None` if unknown.
-    fn confirms(&self, look: Option<&Observation>, destroys: DestructionLevel) -> Option<bool>;
+    fn confirms(&self, probe: Option<&Observation>, destroys: DestructionLevel) -> Option<bool>;
 
-    /// Whether a run's subject has recovered by itself, according to `look` or else the last probe.
-    fn is_back(&self, cell: &Cell, look: Option<&Observation>, subject: &Subject) -> bool;
+    /// Whether a run's subject has recovered by itself, according to `probe` or else the last probe.
+    fn is_back(&self, cell: &Cell, probe: Option<&Observation>, subject: &Subject) -> bool;
 
     /// The guards for any repair of the subject. If `by_person` is true, omits the guards that are left to the operator
     /// who approves the run.
@@ -117,28 +117,28 @@ impl Cell {
         }
     }
 
-    /// Whether the response's `confirm` holds for `look`, or else for the last probe.
+    /// Whether the response's `confirm` holds for `probe`, or else for the last probe.
     pub fn is_fault_confirmed(
         &self,
         response: &Response,
         subject: &Subject,
-        look: Option<&Observation>,
+        probe: Option<&Observation>,
         now: Time,
     ) -> bool {
-        self.evaluate_confirm(response, subject, look, now) == Ok(true)
+        self.evaluate_confirm(response, subject, probe, now) == Ok(true)
     }
 
     fn evaluate_confirm(
         &self,
         response: &Response,
         subject: &Subject,
-        look: Option<&Observation>,
+        probe: Option<&Observation>,
         now: Time,
     ) -> Result<bool, EvalError> {
         let signals = subject_signals(self, subject, response, now);
         let mut bindings = response_bindings(self, subject, &signals, now);
-        if let Some(look) = look {
-            add_etcd_variables(&mut bindings.values, look);
+        if let Some(probe) = probe {
+            add_etcd_variables(&mut bindings.values, probe);
             add_power_variables(&mut bindings.values, self, now);
         }
         response.evaluate_confirm(&bindings)
@@ -148,17 +148,17 @@ impl Cell {
 impl Cell {
     /// The inventory members that are not voters. Empty unless the last probe read the member list.
     pub fn non_voting_members(&self) -> Vec<&MemberName> {
-        let Some(look) = self.last_observation().filter(|look| look.judgement.voters_current)
+        let Some(probe) = self.last_observation().filter(|probe| probe.judgement.voters_current)
         else {
             return Vec::new();
         };
         let names = self.inventory().etcd.members.iter().map(|member| &member.name);
-        names.filter(|name| !look.judgement.voters.contains(name)).collect()
+        names.filter(|name| !probe.judgement.voters.contains(name)).collect()
     }
 
     /// Whether a run built the cluster that the last probe read.
     fn was_rebuilt(&self) -> bool {
-        let read = self.last_observation().and_then(|look| look.evidence.voters.as_ref());
+        let read = self.last_observation().and_then(|probe| probe.evidence.voters.as_ref());
         let id = read.map(|set| set.cluster_id);
         id.is_some() && self.state.runs.values().any(|run| run.built == id)
     }
@@ -178,7 +178,7 @@ impl FaultDomain for EtcdFaultDomain {
     }
 
     fn latest_failure(&self, cell: &Cell) -> Option<Time> {
-        cell.sight.voter_stopped_at
+        cell.probes.voter_stopped_at
     }
 
     fn has_readings(&self, _: &Cell, _: &Subject) -> bool {
@@ -186,15 +186,15 @@ impl FaultDomain for EtcdFaultDomain {
     }
 
     fn ever_healthy(&self, cell: &Cell) -> Option<bool> {
-        cell.inventory().has_etcd().then_some(cell.sight.observed.is_some())
+        cell.inventory().has_etcd().then_some(cell.probes.last_known.is_some())
     }
 
     fn is_in_question(&self, cell: &Cell) -> bool {
-        cell.last_observation().is_none_or(|look| look.judgement.is_quorum_absent_or_unknown())
+        cell.last_observation().is_none_or(|probe| probe.judgement.is_quorum_absent_or_unknown())
     }
 
-    fn confirms(&self, look: Option<&Observation>, destroys: DestructionLevel) -> Option<bool> {
-        let judgement = &look?.judgement;
+    fn confirms(&self, probe: Option<&Observation>, destroys: DestructionLevel) -> Option<bool> {
+        let judgement = &probe?.judgement;
         match destroys {
             // Replacing a member needs a quorum of the others.
             DestructionLevel::Member => judgement.is_degraded(),
@@ -203,8 +203,8 @@ impl FaultDomain for EtcdFaultDomain {
         }
     }
 
-    fn is_back(&self, cell: &Cell, look: Option<&Observation>, _: &Subject) -> bool {
-        look.or(cell.last_observation()).is_some_and(|look| look.judgement.has_quorum())
+    fn is_back(&self, cell: &Cell, probe: Option<&Observation>, _: &Subject) -> bool {
+        probe.or(cell.last_observation()).is_some_and(|probe| probe.judgement.has_quorum())
     }
 
     /// The guards for etcd all follow from the playbook's declarations.
@@ -217,8 +217,8 @@ impl FaultDomain for EtcdFaultDomain {
     }
 
     fn verdict(&self, cell: &Cell, _: &Subject) -> (String, String) {
-        cell.last_observation().map_or((String::new(), String::new()), |look| {
-            (look.judgement.quorum.label().into(), look.judgement.reason.clone())
+        cell.last_observation().map_or((String::new(), String::new()), |probe| {
+            (probe.judgement.quorum.label().into(), probe.judgement.reason.clone())
         })
     }
 }
@@ -263,12 +263,12 @@ impl FaultDomain for NodeFaultDomain {
         };
         let nodes = cell.last_nodes_observation().and_then(|seen| seen.nodes.as_ref());
         let nodes = nodes.into_iter().flat_map(|nodes| &nodes.nodes);
-        let ill = nodes.filter(|(_, state)| {
+        let unhealthy = nodes.filter(|(_, state)| {
             matches!(state.verdict, node::NodeVerdict::NotReady | node::NodeVerdict::Unreachable)
                 || (response.follows_triggers && !state.problems.is_empty())
         });
         let named = |name: &NodeName| vec![(label.clone(), name.to_string())];
-        ill.map(|(name, _)| cell.build_subject(response.name.as_str(), named(name))).collect()
+        unhealthy.map(|(name, _)| cell.build_subject(response.name.as_str(), named(name))).collect()
     }
 
     /// One node's incident does not inhibit other responses.
@@ -305,8 +305,8 @@ impl FaultDomain for NodeFaultDomain {
             return unprobed_verdict(cell);
         }
         let gone = || ("unknown".into(), "the cluster has no such node".into());
-        let said = |state: &NodeState| (state.verdict.label().into(), state.describe());
-        Self::subject_state(cell, subject).map_or_else(gone, said)
+        let describe = |state: &NodeState| (state.verdict.label().into(), state.describe());
+        Self::subject_state(cell, subject).map_or_else(gone, describe)
     }
 }
 
@@ -355,13 +355,13 @@ impl FaultDomain for ApiServerFaultDomain {
         let Some(NodesObservation { servers, nodes, .. }) = cell.last_nodes_observation() else {
             return unprobed_verdict(cell);
         };
-        let is_up = |standing| {
+        let is_up = |current| {
             matches!(
-                standing,
+                current,
                 ApiServerStatus::Ready | ApiServerStatus::Unreached | ApiServerStatus::Refuses
             )
         };
-        let down = servers.servers.iter().filter(|one| !is_up(one.standing));
+        let down = servers.servers.iter().filter(|one| !is_up(one.status));
         let down = down.filter_map(|one| one.host.as_ref());
         let kept = down
             .filter(|host| nodes.as_ref().is_some_and(|all| all.is_host_handled_externally(host)));
@@ -382,7 +382,7 @@ struct NetworkFaultDomain;
 
 impl NetworkFaultDomain {
     fn readable_node_judgement(cell: &Cell) -> Option<&node::Judgement> {
-        cell.last_nodes_observation()?.nodes.as_ref().filter(|nodes| nodes.unread.is_none())
+        cell.last_nodes_observation()?.nodes.as_ref().filter(|nodes| nodes.read_error.is_none())
     }
 }
 
@@ -427,8 +427,10 @@ impl FaultDomain for NetworkFaultDomain {
             return cell.last_nodes_observation().map_or_else(|| unprobed_verdict(cell), unread);
         };
         let counts = nodes.counts_by_verdict();
-        let mut ill = [node::NodeVerdict::NotReady, node::NodeVerdict::Unreachable].into_iter();
-        let verdict = ill.find(|one| counts.contains_key(one)).unwrap_or(node::NodeVerdict::Ready);
+        let mut unhealthy =
+            [node::NodeVerdict::NotReady, node::NodeVerdict::Unreachable].into_iter();
+        let verdict =
+            unhealthy.find(|one| counts.contains_key(one)).unwrap_or(node::NodeVerdict::Ready);
         let counts = counts
             .iter()
             .map(|(verdict, count)| format!("{count} {}", verdict.label().replace('_', " ")));

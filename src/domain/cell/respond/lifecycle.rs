@@ -29,7 +29,7 @@ impl Cell {
     /// Whether the API server lists the cluster's nodes, and this one is not among them.
     pub fn is_node_deleted(&self, name: &str) -> bool {
         let seen = self.last_nodes_observation().and_then(|seen| seen.nodes.as_ref());
-        seen.is_some_and(|seen| seen.unread.is_none() && !seen.nodes.contains_key(name))
+        seen.is_some_and(|seen| seen.read_error.is_none() && !seen.nodes.contains_key(name))
     }
 }
 
@@ -91,7 +91,7 @@ impl IncidentHandler<'_> {
         // then.
         let ends = streaks.confirming.grace_end(&response.grace);
         if let Some(ends) = ends.filter(|ends| of_nodes && *ends > self.draft.now) {
-            self.draft.cell.sight.nodes.due = self.draft.cell.sight.nodes.due.min(ends);
+            self.draft.cell.probes.nodes.due = self.draft.cell.probes.nodes.due.min(ends);
         }
         self.draft.cell.streaks.insert_mut(id, streaks);
         self.advance_after_sample(id, response);
@@ -195,11 +195,12 @@ impl IncidentHandler<'_> {
         };
         let about = cell.response(incident.subject.response.as_str()).map(|it| it.about);
         let is_manual_repair = |run: &Run| {
-            let aim = cell.subject_of_run(run);
+            let run_subject = cell.subject_of_run(run);
             run.incident.is_none()
                 && (run.built.is_some() || matches!(run.finished, Some((Outcome::Succeeded, ..))))
                 && is_repair(run)
-                && (Some(aim.about), &aim.subject.labels) == (about, &incident.subject.labels)
+                && (Some(run_subject.about), &run_subject.subject.labels)
+                    == (about, &incident.subject.labels)
         };
         let mut recent =
             cell.state.runs.values().rev().take_while(|run| run.at >= incident.opened_at);

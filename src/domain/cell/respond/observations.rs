@@ -35,7 +35,7 @@ impl IncidentHandler<'_> {
         let incident = self.draft.incident(id)?;
         let (subject, before) = (&incident.subject, incident.milestones.condition());
         let etcd = cell.last_observation().filter(|_| about == RepairComponent::Etcd);
-        let blocked = etcd.map(|look| &look.judgement).filter(|it| are_writes_blocked(it));
+        let blocked = etcd.map(|probe| &probe.judgement).filter(|it| are_writes_blocked(it));
         let condition = match healthy {
             Some(true) => SubjectCondition::Healthy,
             Some(false) if blocked.is_some() || domain.is_in_question(cell) => {
@@ -57,20 +57,22 @@ impl IncidentHandler<'_> {
         }
         // Probes usually see a failure before its alert arrives, so the first observation comes from the health record.
         let target = RunSubject { response: None, subject: subject.clone(), about };
-        let known =
-            target.health_record(cell).filter(|ill| before.is_none() && ill.is.verdict == verdict);
+        let known = target
+            .health_record(cell)
+            .filter(|unhealthy| before.is_none() && unhealthy.current.verdict == verdict);
         // An alarm and a member that is down both give `degraded`, so the record may date the member's failure.
         let known = known.filter(|_| blocked.is_none_or(do_all_voters_follow));
-        let since = known.map_or(self.draft.now, |ill| ill.changed.unwrap_or(ill.since));
+        let since =
+            known.map_or(self.draft.now, |unhealthy| unhealthy.changed.unwrap_or(unhealthy.since));
         let lacks_quorum =
             etcd.is_some() && blocked.is_none() && condition == SubjectCondition::Down;
-        let last_read = cell.sight.observed.as_ref().map(|row| row.voters.began);
+        let last_read = cell.probes.last_known.as_ref().map(|row| row.voters.began);
         Some(SubjectObservation {
             condition,
             verdict: label.to_owned(),
-            text: known.map_or(text, |ill| ill.is.why.clone()),
+            text: known.map_or(text, |unhealthy| unhealthy.current.why.clone()),
             since,
-            unhealthy_since: known.map(|ill| ill.since).filter(|at| *at < since),
+            unhealthy_since: known.map(|unhealthy| unhealthy.since).filter(|at| *at < since),
             last_quorum_at: last_read.filter(|at| lacks_quorum && *at <= since),
         })
     }

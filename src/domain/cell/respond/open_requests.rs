@@ -55,9 +55,9 @@ impl IncidentHandler<'_> {
         if self.keep_queued(id, index) {
             return;
         }
-        let Ok((aim, plan)) = self.plan_rung(id, response, &rung) else { return };
+        let Ok((run_subject, plan)) = self.plan_rung(id, response, &rung) else { return };
         if self.rung_mode(id, &rung, &plan) == Mode::Auto {
-            let queued = self.draft.cell.plan_request(&aim, &plan, Mode::Auto);
+            let queued = self.draft.cell.plan_request(&run_subject, &plan, Mode::Auto);
             self.enqueue(id, index, queued);
         } else if self.configured_mode(id, &rung, &plan) != Mode::Auto {
             let why =

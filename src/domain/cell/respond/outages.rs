@@ -124,7 +124,7 @@ impl Cell {
     /// Whether the incident's node, or every API server that is not ready, is on the host of an etcd member that is down.
     fn is_on_down_members_host(&self, incident: &Incident, response: &Response) -> bool {
         let members =
-            self.last_observation().into_iter().flat_map(|look| look.judgement.members.values());
+            self.last_observation().into_iter().flat_map(|probe| probe.judgement.members.values());
         let down: Vec<&HostName> =
             members.filter(|one| one.alive == Some(false)).map(|one| &one.host).collect();
         let is_down = |host: Option<&HostName>| host.is_some_and(|host| down.contains(&host));
@@ -138,7 +138,7 @@ impl Cell {
                     .into_iter()
                     .flat_map(|seen| &seen.servers.servers);
                 let is_failed = |one: &&ApiServerAssessment| {
-                    one.host.is_some() && one.standing.is_ready() != Some(true)
+                    one.host.is_some() && one.status.is_ready() != Some(true)
                 };
                 let mut failed = servers.filter(is_failed).peekable();
                 failed.peek().is_some() && failed.all(|one| is_down(one.host.as_ref()))

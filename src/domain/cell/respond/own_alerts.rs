@@ -126,7 +126,7 @@ impl Cell {
 
     /// Whether an action sends a message to the notification channels.
     pub fn sends_message(&self, action: &str) -> bool {
-        self.setup.catalogue.get(action).is_some_and(|spec| spec.tells)
+        self.setup.catalogue.get(action).is_some_and(|spec| spec.sends_text)
     }
 
     /// Whether an alert of the subject is firing, even if it is silenced.

@@ -37,11 +37,11 @@ const MIN_QUORUM_LOSS_DURATION: Duration = Duration::from_mins(1);
 impl Cell {
     /// A message that names the parked run which blocks the repair of a lost quorum, and the commands to abandon or
     /// resume it. `None` if no parked run blocks that repair, or if quorate will end the run without an operator.
-    pub(in crate::cell) fn blocking_run_advice(&self, look: &Observation) -> Option<String> {
-        let mut runs = self.state.open_runs().filter(|_| look.judgement.lacks_quorum());
+    pub(in crate::cell) fn blocking_run_advice(&self, probe: &Observation) -> Option<String> {
+        let mut runs = self.state.open_runs().filter(|_| probe.judgement.lacks_quorum());
         let run = runs.find(|run| run.parked.is_some() && self.blocks_quorum_repair(run))?;
-        if self.may_end_without_operator(run, look)
-            && (may_roll_back_automatically(run) || self.affects_only_non_voters(run, look))
+        if self.may_end_without_operator(run, probe)
+            && (may_roll_back_automatically(run) || self.affects_only_non_voters(run, probe))
         {
             return None;
         }
@@ -61,15 +61,15 @@ impl Cell {
     }
 
     /// Whether quorate may end a run without an operator: a response started it, and a quorum repair outranks it.
-    fn may_end_without_operator(&self, run: &Run, look: &Observation) -> bool {
+    fn may_end_without_operator(&self, run: &Run, probe: &Observation) -> bool {
         run.incident.is_some()
             && self.is_preemptible_run(run)
             && !self.setup.is_retired
-            && self.foreign_claim(look).is_none()
+            && self.foreign_claim(probe).is_none()
     }
 
     /// Whether a run is working only on non-voters, with no unfinished change to anything else.
-    pub(in crate::cell) fn affects_only_non_voters(&self, run: &Run, look: &Observation) -> bool {
+    pub(in crate::cell) fn affects_only_non_voters(&self, run: &Run, probe: &Observation) -> bool {
         if self.subject_of_run(run).about.is_of_kubernetes()
             || run.unwind.as_ref().is_some_and(Unwind::is_abandoned)
         {
@@ -82,9 +82,9 @@ impl Cell {
                 row.stage,
                 StepStatus::Done { .. } | StepStatus::Disproved | StepStatus::Skipped
             ) || left.iter().any(|(key, _)| key.step == *path);
-            let is_listed = self.sight.observed.as_deref().is_some_and(|list| list.at >= row.at);
+            let is_listed = self.probes.last_known.as_deref().is_some_and(|list| list.at >= row.at);
             match traits.member_argument(&row.args) {
-                Some(member) if !counts_as_voter(run, look, member) => {
+                Some(member) if !counts_as_voter(run, probe, member) => {
                     joins |= is_open || run.unwind.is_none();
                 }
                 // A change that names no member may have promoted a learner. Until the member list is read again, it is
@@ -108,8 +108,8 @@ fn started_mutating_steps(run: &Run) -> impl Iterator<Item = (&Path, &StepRun, &
 
 /// Whether a member is a voter in the last member list, and the run has not removed it. An unknown member counts as a
 /// voter.
-fn counts_as_voter(run: &Run, look: &Observation, member: &str) -> bool {
-    let Some(state) = look.judgement.members.get(member) else { return true };
+fn counts_as_voter(run: &Run, probe: &Observation, member: &str) -> bool {
+    let Some(state) = probe.judgement.members.get(member) else { return true };
     let is_removed = state.id.is_some_and(|id| {
         started_mutating_steps(run).any(|(_, row, traits)| {
             traits.is_final
@@ -183,7 +183,8 @@ impl IncidentHandler<'_> {
         let why =
             "It cannot continue without the API server. Check its node, whose machine may be off"
                 .into();
-        let event = RunEvent::RunParked { why, armed: parking::pending_cleanup_lines(run) };
+        let event =
+            RunEvent::RunParked { why, pending_cleanup: parking::pending_cleanup_lines(run) };
         self.draft.apply_record(Record::Run(RunRecord { run: run.id, event }));
     }
 
@@ -201,18 +202,18 @@ impl IncidentHandler<'_> {
     /// Ends a less important run once quorum has been lost for `MIN_QUORUM_LOSS_DURATION`. Does nothing during a pause
     /// or maintenance window, when operators may be at work.
     fn end_run_blocking_quorum_repair(&mut self) {
-        let Some(look) = self.draft.cell.sight.look.clone() else { return };
-        if !look.judgement.lacks_quorum() {
-            self.draft.cell.sight.without_quorum = None;
+        let Some(probe) = self.draft.cell.probes.observation.clone() else { return };
+        if !probe.judgement.lacks_quorum() {
+            self.draft.cell.probes.without_quorum = None;
             return;
         }
-        let since = *self.draft.cell.sight.without_quorum.get_or_insert(self.draft.now);
+        let since = *self.draft.cell.probes.without_quorum.get_or_insert(self.draft.now);
         let cell = &self.draft.cell;
         let run = cell.state.open_runs().find(|run| {
-            cell.blocks_quorum_repair(run) && cell.may_end_without_operator(run, &look)
+            cell.blocks_quorum_repair(run) && cell.may_end_without_operator(run, &probe)
         });
         let Some(run) = run.filter(|run| {
-            may_roll_back_automatically(run) || self.draft.cell.affects_only_non_voters(run, &look)
+            may_roll_back_automatically(run) || self.draft.cell.affects_only_non_voters(run, &probe)
         }) else {
             return;
         };
@@ -235,11 +236,11 @@ impl IncidentHandler<'_> {
             (true, false) => Outcome::Failed,
         };
         if run.parked.is_none() {
-            let (why, armed) =
+            let (why, pending_cleanup) =
                 ("no member can join without a quorum".into(), parking::pending_cleanup_lines(run));
             self.draft.apply_record(Record::Run(RunRecord {
                 run: id,
-                event: RunEvent::RunParked { why, armed },
+                event: RunEvent::RunParked { why, pending_cleanup },
             }));
         }
         let why = "The cluster lost quorum while the run was parked. A more urgent repair takes priority.";

@@ -35,13 +35,13 @@ impl Cell {
     pub fn is_quorum_outage(&self, incident: &Incident) -> bool {
         let response = self.response(incident.subject.response.as_str());
         incident.closed.is_none()
-            && self.last_observation().is_some_and(|look| look.judgement.is_lost() == Some(true))
+            && self.last_observation().is_some_and(|probe| probe.judgement.is_lost() == Some(true))
             && response.is_some_and(|response| self.repairs_quorum(response))
     }
 
     /// The incident whose quorum repair would start now if no run held the cluster.
     pub(super) fn ready_quorum_repair(&self, now: Time) -> Option<&Incident> {
-        self.last_observation().filter(|look| look.judgement.lacks_quorum())?;
+        self.last_observation().filter(|probe| probe.judgement.lacks_quorum())?;
         self.state.open_incidents().filter(|one| !one.is_repairing()).find(|incident| {
             self.response(incident.subject.response.as_str()).is_some_and(|response| {
                 self.repairs_quorum(response)
@@ -72,7 +72,7 @@ impl Cell {
 
     /// The incident whose run is repairing the lost quorum.
     fn running_quorum_repair(&self) -> Option<&Incident> {
-        self.last_observation().filter(|look| look.judgement.lacks_quorum())?;
+        self.last_observation().filter(|probe| probe.judgement.lacks_quorum())?;
         let run = self.state.control_plane_run().filter(|run| !self.is_preemptible_run(run))?;
         self.state.incidents.get(&run.incident?)
     }

@@ -42,7 +42,7 @@ impl Cell {
     /// would be blocked even with no run open does not count.
     pub(in crate::cell) fn is_control_plane_needed(&self, now: Time) -> bool {
         let would_ask = |incident: &Incident| {
-            let reason = incident.standing.as_ref().and_then(|it| it.reason.as_deref());
+            let reason = incident.decision.as_ref().and_then(|it| it.reason.as_deref());
             let response = self.setup.rules.responses.get(&incident.subject.response);
             response.filter(|_| reason == Some(Reason::Conflict.label())).is_some_and(|response| {
                 let (rung, decision) =
@@ -54,7 +54,7 @@ impl Cell {
         };
         self.is_wide_repair_queued()
             || self.state.open_incidents().any(would_ask)
-            || self.last_observation().is_none_or(|look| look.judgement.lacks_quorum())
+            || self.last_observation().is_none_or(|probe| probe.judgement.lacks_quorum())
     }
 
     /// Why scheduled upkeep that has not changed anything yet is too late to do so, as after a late approval.
@@ -91,9 +91,10 @@ impl Cell {
             pending_upload: upload.filter(is_possible).cloned(),
             ..RequestedRunSettings::default()
         });
-        let aim = self.subject_from_plan_nodes(&plan);
-        plan.scope = self.run_scope(&plan, &aim, now);
-        let is_free = self.blocking_run(&self.plan_request(&aim, &plan, Mode::Auto)).is_none();
+        let run_subject = self.subject_from_plan_nodes(&plan);
+        plan.scope = self.run_scope(&plan, &run_subject, now);
+        let is_free =
+            self.blocking_run(&self.plan_request(&run_subject, &plan, Mode::Auto)).is_none();
         is_free.then_some((plan, Mode::Auto))
     }
 
@@ -115,27 +116,32 @@ impl Cell {
         }
         let params = self.setup.rules.manual_params(&playbook.name, BTreeMap::new());
         let mut plan = self.plan(playbook, params).ok()?;
-        let aim = self.manual_plan_subject(&plan, now);
+        let run_subject = self.manual_plan_subject(&plan, now);
         plan.ordered = Some(RequestedRunSettings {
-            response: aim.response.map(|response| response.name.clone()),
-            labels: aim.subject.labels.clone(),
+            response: run_subject.response.map(|response| response.name.clone()),
+            labels: run_subject.subject.labels.clone(),
             is_routine: true,
             ..RequestedRunSettings::default()
         });
-        plan.scope = self.run_scope(&plan, &aim, now);
-        let trigger = Trigger::Schedule(aim.response.map(AsRef::as_ref));
-        let mode = self.decide_plan_mode(&aim, &plan, trigger).mode;
-        if mode == Mode::Propose && self.would_skip_every_member(&aim, &plan, now) {
+        plan.scope = self.run_scope(&plan, &run_subject, now);
+        let trigger = Trigger::Schedule(run_subject.response.map(AsRef::as_ref));
+        let mode = self.decide_plan_mode(&run_subject, &plan, trigger).mode;
+        if mode == Mode::Propose && self.would_skip_every_member(&run_subject, &plan, now) {
             return None;
         }
-        let decision = judge_manual_run(self, (playbook, &plan, &aim), &[], now, decide);
+        let decision = judge_manual_run(self, (playbook, &plan, &run_subject), &[], now, decide);
         (mode != Mode::Observe && decision.action == DecisionAction::Run).then_some((plan, mode))
     }
 
     /// Whether a defragmentation would gain nothing, so that it is not worth a request.
-    fn would_skip_every_member(&self, aim: &RunSubject<'_>, plan: &Plan, now: Time) -> bool {
+    fn would_skip_every_member(
+        &self,
+        run_subject: &RunSubject<'_>,
+        plan: &Plan,
+        now: Time,
+    ) -> bool {
         plan.params.get("skip_small") == Some(&Value::Bool(true)) && {
-            let variables = response_bindings(self, &aim.subject, &[], now).values;
+            let variables = response_bindings(self, &run_subject.subject, &[], now).values;
             let list = |name| variables.get("etcd")?.get(name)?.as_list();
             list("unfragmented").is_some_and(|skipped| Some(skipped) == list("voters"))
         }
@@ -150,16 +156,16 @@ impl IncidentHandler<'_> {
         // Behind a load balancer, no probe ever shows a quorum, but a backup can still work.
         let is_unseen = cell.inventory().etcd.discovery.is_some()
             && !cell.inventory().etcd.members.is_empty()
-            && cell.sight.observed.is_none();
-        let look = cell.last_observation().filter(|look| {
+            && cell.probes.last_known.is_none();
+        let probe = cell.last_observation().filter(|probe| {
             !needs_quorum
-                || look.judgement.has_quorum()
-                || (is_unseen && look.judgement.members.values().all(|one| one.follows.is_none()))
+                || probe.judgement.has_quorum()
+                || (is_unseen && probe.judgement.members.values().all(|one| one.follows.is_none()))
         });
-        let Some(look) = look else { return };
+        let Some(probe) = probe else { return };
         if cell.is_stopping
             || cell.is_control_plane_needed(self.draft.now)
-            || cell.foreign_claim(look).is_some()
+            || cell.foreign_claim(probe).is_some()
         {
             return;
         }

@@ -105,7 +105,7 @@ impl<'c> RunSubject<'c> {
 
     /// Since when the health record shows the subject as unhealthy.
     pub(in crate::cell) fn unhealthy_since(&self, cell: &Cell) -> Option<Time> {
-        self.health_record(cell).map(|ill| ill.since)
+        self.health_record(cell).map(|unhealthy| unhealthy.since)
     }
 
     /// The subject's entry in the health record, if it is unhealthy.
@@ -186,10 +186,10 @@ impl Cell {
             )
         });
         let Some(first) = all.next() else { return self.subject_from_plan_nodes(plan) };
-        let is_called_for = |aim: &RunSubject<'_>| {
-            let response = aim
-                .response
-                .filter(|response| self.is_fault_confirmed(response, &aim.subject, None, now));
+        let is_called_for = |run_subject: &RunSubject<'_>| {
+            let response = run_subject.response.filter(|response| {
+                self.is_fault_confirmed(response, &run_subject.subject, None, now)
+            });
             response.is_some()
         };
         if is_called_for(&first) { first } else { all.find(is_called_for).unwrap_or(first) }

@@ -43,12 +43,12 @@ pub fn response_bindings(
     let ledger = cell.state.ledgers.get(subject).cloned().unwrap_or_default();
     let open_loss = cell.state.oldest_unacknowledged_loss().is_some();
     values.insert("ledger".into(), bindings::ledger_value(&ledger, open_loss, now));
-    if let Some(look) = cell.last_observation() {
-        add_etcd_variables(&mut values, look);
+    if let Some(probe) = cell.last_observation() {
+        add_etcd_variables(&mut values, probe);
         let grace = cell.response(subject.response.as_str()).map(|response| response.grace.r#for);
-        let away = cell.sight.voters_absent_for(grace.unwrap_or_default(), now);
+        let away = cell.probes.voters_absent_for(grace.unwrap_or_default(), now);
         values.insert("away".into(), Value::list(away.map(Value::str).collect()));
-        let removed = cell.removed_members(&look.judgement).map(|name| Value::str(name.as_str()));
+        let removed = cell.removed_members(&probe.judgement).map(|name| Value::str(name.as_str()));
         let response = cell.response(subject.response.as_str());
         let is_of_etcd = response.is_some_and(|response| response.about == RepairComponent::Etcd);
         let damaged = if is_of_etcd { cell.damaged_members() } else { BTreeMap::new() };
@@ -89,21 +89,21 @@ pub(in crate::cell) fn queries_variable(results: &[QueryResult]) -> Value {
 /// Adds the variables `etcd` and `hosts` from a probe.
 pub(in crate::cell) fn add_etcd_variables(
     values: &mut BTreeMap<String, Value>,
-    look: &Observation,
+    probe: &Observation,
 ) {
     let mut etcd =
-        bindings::etcd_value(&look.judgement, look.survivor.as_deref(), look.loss.as_ref());
+        bindings::etcd_value(&probe.judgement, probe.survivor.as_deref(), probe.loss.as_ref());
     if let (Value::Map(fields), Some(certificates)) =
-        (&mut etcd, bindings::certificates_value(&look.evidence))
+        (&mut etcd, bindings::certificates_value(&probe.evidence))
     {
         Arc::make_mut(fields).insert("certificates".into(), certificates);
     }
     if let Value::Map(fields) = &mut etcd {
-        let names = look.leaderless_voters().into_iter().map(|name| Value::str(name.as_str()));
+        let names = probe.leaderless_voters().into_iter().map(|name| Value::str(name.as_str()));
         Arc::make_mut(fields).insert("leaderless".into(), Value::list(names.collect()));
     }
     values.insert("etcd".into(), etcd);
-    values.insert("hosts".into(), bindings::hosts_value(&look.evidence));
+    values.insert("hosts".into(), bindings::hosts_value(&probe.evidence));
     derived::add_to(values);
 }
 
@@ -142,10 +142,10 @@ pub(in crate::cell) fn add_power_variables(
         }
     }
     for name in cell.unreachable_member_hosts() {
-        if let (Some(Value::Map(fields)), Some(look)) =
+        if let (Some(Value::Map(fields)), Some(probe)) =
             (hosts.get_mut(name.as_str()), cell.last_observation())
         {
-            let is_kept_off = cell.machines().is_kept_off(name.as_str(), &look.judgement);
+            let is_kept_off = cell.machines().is_kept_off(name.as_str(), &probe.judgement);
             Arc::make_mut(fields).insert("keep_off".into(), Value::Bool(is_kept_off));
         }
     }

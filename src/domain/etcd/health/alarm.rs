@@ -40,9 +40,10 @@ pub fn alarms(status: &MemberStatus) -> impl Iterator<Item = Alarm> {
 
 /// The kinds of active alarms in a cluster. `None` if no member answers.
 pub fn active_alarm_kinds(evidence: &EtcdEvidence) -> Option<BTreeSet<String>> {
-    let mut told = evidence.members.values().filter_map(|member| member.client.value()).peekable();
-    told.peek()?;
-    Some(told.flat_map(alarms).map(|alarm| alarm.kind).collect())
+    let mut statuses =
+        evidence.members.values().filter_map(|member| member.client.value()).peekable();
+    statuses.peek()?;
+    Some(statuses.flat_map(alarms).map(|alarm| alarm.kind).collect())
 }
 
 /// Describes an alarm's effect on clients.

@@ -10,7 +10,8 @@ use crate::base::{id::MemberName, time::Time};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CertificateValidity {
     /// Names the certificate in messages, such as `the client port of m1`.
-    pub whose: String,
+    #[serde(rename = "whose")]
+    pub owner: String,
     /// The start of the validity period.
     pub from: Time,
     /// The expiry time.
@@ -46,8 +47,8 @@ impl CertificateValidity {
     }
 
     fn expires_within(&self, period: Duration, now: Time) -> bool {
-        let life = self.until.since(self.from);
-        now.after((life / 10).min(period)) >= self.until
+        let lifetime = self.until.since(self.from);
+        now.after((lifetime / 10).min(period)) >= self.until
     }
 }
 
@@ -79,7 +80,7 @@ mod tests {
     fn renewal_is_due_per_member() {
         let day = |number: u64| Time(0).after(Duration::from_hours(number * 24));
         let served = |member: &str, from, until| CertificateValidity {
-            whose: String::new(),
+            owner: String::new(),
             from: day(from),
             until: day(until),
             holder: CertificateHolder::Member(member.into()),

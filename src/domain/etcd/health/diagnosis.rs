@@ -41,7 +41,7 @@ pub struct TimedHostReport {
     /// How far the host's clock is ahead of quorate's. Negative if it is behind.
     pub ahead_ms: i64,
     /// The host's readings of the member and its peer connections.
-    pub seen: HostReport,
+    pub report: HostReport,
 }
 
 /// The result of a diagnosis.
@@ -56,22 +56,22 @@ pub struct Diagnosis {
 /// A fault: the number of peer connections that it breaks, and its description.
 struct DiagnosedFault(usize, String);
 
-/// Diagnoses a leaderless cluster. `heard` has each host's report, or why the host could not be queried.
+/// Diagnoses a leaderless cluster. `reports` has each host's report, or why the host could not be queried.
 pub fn diagnose(
     cluster: &Cluster,
-    heard: &BTreeMap<MemberName, Result<TimedHostReport, String>>,
+    reports: &BTreeMap<MemberName, Result<TimedHostReport, String>>,
     now: Time,
 ) -> Diagnosis {
-    let known = heard.iter().filter_map(|(name, heard)| Some((name, heard.as_ref().ok()?)));
+    let known = reports.iter().filter_map(|(name, reports)| Some((name, reports.as_ref().ok()?)));
     let known: BTreeMap<&MemberName, &TimedHostReport> = known.collect();
     let mut cluster = cluster.clone();
-    for (name, url) in known.values().flat_map(|heard| &heard.seen.peers) {
+    for (name, url) in known.values().flat_map(|reports| &reports.report.peers) {
         let named = cluster.etcd.members.iter_mut().filter(|member| member.name == *name);
         named.for_each(|member| member.peer.clone_from(url));
     }
-    let ours_ahead = -median_clock_offset(known.values().map(|heard| heard.ahead_ms).collect());
+    let ours_ahead = -median_clock_offset(known.values().map(|reports| reports.ahead_ms).collect());
     let now = Time(now.0 - ours_ahead);
-    let view = Diagnoser { cluster: &cluster, heard: known, now, ours_ahead };
+    let view = Diagnoser { cluster: &cluster, reports: known, now, own_clock_ahead_ms: ours_ahead };
     let (certificates, off) = view.certificate_faults();
     let all = [
         view.process_faults(),
@@ -102,7 +102,7 @@ pub fn diagnose(
     if can_elect {
         lines.push(words::NO_CAUSE_ADVICE.into());
     }
-    let silent = heard.iter().filter_map(|(name, heard)| Some((name, heard.as_ref().err()?)));
+    let silent = reports.iter().filter_map(|(name, reports)| Some((name, reports.as_ref().err()?)));
     lines.extend(silent.map(|(name, why)| {
         format!("Could not check the connections from {name}: {}", text::sentence(why))
     }));
@@ -122,11 +122,11 @@ fn median_clock_offset(mut ahead_ms: Vec<i64>) -> i64 {
 struct Diagnoser<'a> {
     cluster: &'a Cluster,
     /// The reports of the hosts that could be queried, by member.
-    heard: BTreeMap<&'a MemberName, &'a TimedHostReport>,
+    reports: BTreeMap<&'a MemberName, &'a TimedHostReport>,
     /// The current time by the median clock.
     now: Time,
     /// How many milliseconds quorate's clock is ahead of the median.
-    ours_ahead: i64,
+    own_clock_ahead_ms: i64,
 }
 
 impl<'a> Diagnoser<'a> {
@@ -135,12 +135,14 @@ impl<'a> Diagnoser<'a> {
     }
 
     fn host_reports(&self) -> impl Iterator<Item = (&'a MemberName, &'a HostReport)> {
-        self.heard.iter().map(|(name, heard)| (*name, &heard.seen))
+        self.reports.iter().map(|(name, reports)| (*name, &reports.report))
     }
 
     fn peer_connections(&self) -> impl Iterator<Item = (MemberPair, &'a PeerConnectResult)> {
         self.host_reports().flat_map(|(from, seen)| {
-            seen.ways.iter().map(|(to, way)| ((from.clone(), to.clone()), way))
+            seen.peer_connections
+                .iter()
+                .map(|(to, connection)| ((from.clone(), to.clone()), connection))
         })
     }
 
@@ -155,16 +157,16 @@ impl<'a> Diagnoser<'a> {
 
     /// True unless the member is known to be stopped, hung or stalled on its disk.
     fn appears_working(&self, name: &MemberName) -> bool {
-        self.heard.get(name).is_none_or(|TimedHostReport { seen, .. }| {
+        self.reports.get(name).is_none_or(|TimedHostReport { report: seen, .. }| {
             let halts = seen.write_ms.is_some_and(|ms| ms >= STALLED_DISK_MS);
-            seen.runs != Some(false) && seen.hangs.is_none() && !halts
+            seen.runs != Some(false) && seen.hang_cause.is_none() && !halts
         })
     }
 
     fn process_faults(&self) -> Vec<DiagnosedFault> {
         let wrong = self.host_reports().filter_map(|(name, seen)| {
             let host = self.host_name(name);
-            if let Some(why) = &seen.hangs {
+            if let Some(why) = &seen.hang_cause {
                 let text = format!("{name} hangs: {why}. Check its process and the kernel log on {host}.");
                 return Some(DiagnosedFault(self.connections_per_member(), text));
             }
@@ -202,8 +204,8 @@ impl<'a> Diagnoser<'a> {
     /// The certificate rejections, keyed by the rejecting member and the certificate's owner.
     fn certificate_rejections(&self) -> BTreeMap<MemberPair, CertificateRejection> {
         let mut all = BTreeMap::new();
-        for ((from, to), way) in self.peer_connections() {
-            match way {
+        for ((from, to), connection) in self.peer_connections() {
+            match connection {
                 // Both members may report the same rejection. The one that rejected the certificate knows the reason
                 // best, so its report takes precedence.
                 PeerConnectResult::Distrusts(doubt) => drop(all.insert((from, to), doubt.clone())),
@@ -226,7 +228,7 @@ impl<'a> Diagnoser<'a> {
         whose: &MemberName,
         doubt: &CertificateRejection,
     ) -> CertificateRejection {
-        let own = self.heard.get(whose).and_then(|heard| heard.seen.certificate.as_ref());
+        let own = self.reports.get(whose).and_then(|reports| reports.report.certificate.as_ref());
         let Some(own) = own else { return doubt.clone() };
         match doubt {
             CertificateRejection::Expired(None) | CertificateRejection::Unsaid
@@ -251,7 +253,7 @@ impl<'a> Diagnoser<'a> {
         let mut dated = BTreeMap::<String, BTreeSet<MemberName>>::new();
         let mut off = BTreeMap::<MemberName, BTreeSet<MemberName>>::new();
         let (mut issuers, mut addresses) = (BTreeSet::new(), BTreeSet::new());
-        let mut unsaid = BTreeSet::new();
+        let mut unexplained = BTreeSet::new();
         for ((who, whose), doubt) in self.certificate_rejections() {
             match doubt {
                 CertificateRejection::Expired(Some(until)) if until > self.now => {
@@ -278,7 +280,7 @@ impl<'a> Diagnoser<'a> {
                 }
                 CertificateRejection::Issuer => drop(issuers.insert((who, whose))),
                 CertificateRejection::Address => drop(addresses.insert((who, whose))),
-                CertificateRejection::Unsaid => drop(unsaid.insert((who, whose))),
+                CertificateRejection::Unsaid => drop(unexplained.insert((who, whose))),
             }
         }
         let dated = dated.into_iter().map(|(what, whose)| {
@@ -300,7 +302,7 @@ impl<'a> Diagnoser<'a> {
         causes.extend(self.grouped_faults(&addresses, |group| {
             words::describe_address_mismatch(self.cluster, group)
         }));
-        causes.extend(self.grouped_faults(&unsaid, words::describe_unexplained_rejection));
+        causes.extend(self.grouped_faults(&unexplained, words::describe_unexplained_rejection));
         (causes, off.into_keys().collect())
     }
 
@@ -309,22 +311,22 @@ impl<'a> Diagnoser<'a> {
         let mut over = BTreeMap::<(Time, &str), BTreeSet<&str>>::new();
         for (name, seen) in self.host_reports() {
             if let Some(one) = seen.authority.as_ref().filter(|one| one.until <= self.now) {
-                over.entry((one.until, &one.whose)).or_default().insert(self.host_name(name));
+                over.entry((one.until, &one.owner)).or_default().insert(self.host_name(name));
             }
         }
-        let told = over.into_iter().map(|((until, file), hosts)| {
+        let descriptions = over.into_iter().map(|((until, file), hosts)| {
             DiagnosedFault(
                 hosts.len() * self.connections_per_member(),
                 words::describe_expired_ca(until, file, &join_names(hosts)),
             )
         });
-        told.collect()
+        descriptions.collect()
     }
 
     fn renewal_advice(&self, whose: &BTreeSet<MemberName>, what: &str) -> String {
         let file = |name: &MemberName| {
-            let own = self.heard.get(name)?.seen.certificate.as_ref()?;
-            Some(format!("{} on {}", own.whose, self.host_name(name)))
+            let own = self.reports.get(name)?.report.certificate.as_ref()?;
+            Some(format!("{} on {}", own.owner, self.host_name(name)))
         };
         let files: Vec<String> = whose.iter().filter_map(file).collect();
         words::advise_renewal(&join_names(whose), what, &files)
@@ -333,7 +335,7 @@ impl<'a> Diagnoser<'a> {
     fn grouped_faults(
         &self,
         pairs: &BTreeSet<MemberPair>,
-        words: impl Fn(&ConnectionGroup) -> String,
+        describe: impl Fn(&ConnectionGroup) -> String,
     ) -> Vec<DiagnosedFault> {
         let size = |group: &ConnectionGroup| match group {
             ConnectionGroup::All => self.connections_per_member() * self.cluster.etcd.members.len(),
@@ -341,20 +343,20 @@ impl<'a> Diagnoser<'a> {
             ConnectionGroup::Towards(from, to) => from.len() * to.len(),
         };
         let groups = group_connections(pairs, self.cluster.etcd.members.len());
-        groups.iter().map(|group| DiagnosedFault(size(group), words(group))).collect()
+        groups.iter().map(|group| DiagnosedFault(size(group), describe(group))).collect()
     }
 
     /// Reports failed connections to members that appear to be working.
     fn connection_faults(&self) -> Vec<DiagnosedFault> {
         let mut all = BTreeMap::<PeerConnectFailure, BTreeSet<MemberPair>>::new();
-        for (pair, way) in self.peer_connections() {
-            if let PeerConnectResult::Closed(how) = way
+        for (pair, connection) in self.peer_connections() {
+            if let PeerConnectResult::Closed(how) = connection
                 && self.appears_working(&pair.1)
             {
                 all.entry(*how).or_default().insert(pair);
             }
         }
-        let told = |(how, pairs): (PeerConnectFailure, BTreeSet<MemberPair>)| {
+        let describe = |(how, pairs): (PeerConnectFailure, BTreeSet<MemberPair>)| {
             self.grouped_faults(&pairs, |group| {
                 words::describe_failed_connections(
                     self.cluster,
@@ -364,7 +366,7 @@ impl<'a> Diagnoser<'a> {
                 )
             })
         };
-        all.into_iter().flat_map(told).collect()
+        all.into_iter().flat_map(describe).collect()
     }
 
     /// Whether every connection in the group works in the reverse direction.
@@ -375,18 +377,21 @@ impl<'a> Diagnoser<'a> {
     }
 
     fn slow_connection_faults(&self) -> Vec<DiagnosedFault> {
-        let is_slow = |way: &PeerConnectResult| matches!(way, PeerConnectResult::Open { ms } if *ms >= SLOW_LATENCY_MS);
-        let slow = self.peer_connections().filter(|(_, way)| is_slow(way)).map(|(pair, _)| pair);
+        let is_slow = |connection: &PeerConnectResult| matches!(connection, PeerConnectResult::Open { ms } if *ms >= SLOW_LATENCY_MS);
+        let slow = self
+            .peer_connections()
+            .filter(|(_, connection)| is_slow(connection))
+            .map(|(pair, _)| pair);
         self.grouped_faults(&slow.collect(), words::describe_slow_connections)
     }
 
     /// Whether `from` can connect to `to`. `None` if that was not tested.
     fn can_connect(&self, from: &MemberName, to: &MemberName) -> Option<bool> {
-        let way = self.heard.get(from)?.seen.ways.get(to)?;
-        let authorities = [from, to].map(|name| self.heard.get(name)?.seen.authority.as_ref());
+        let connection = self.reports.get(from)?.report.peer_connections.get(to)?;
+        let authorities = [from, to].map(|name| self.reports.get(name)?.report.authority.as_ref());
         let is_over = authorities.into_iter().flatten().any(|one| one.until <= self.now);
         Some(
-            matches!(way, PeerConnectResult::Open { .. } | PeerConnectResult::Untold(_))
+            matches!(connection, PeerConnectResult::Open { .. } | PeerConnectResult::Untold(_))
                 && !is_over,
         )
     }
@@ -394,8 +399,8 @@ impl<'a> Diagnoser<'a> {
     /// Whether some working member can reach a majority. Untested connections are assumed to work.
     fn can_elect(&self) -> bool {
         let hears = |one: &MemberName, other: &MemberName| {
-            let ways = [self.can_connect(one, other), self.can_connect(other, one)];
-            one == other || ways.contains(&Some(true)) || !ways.contains(&Some(false))
+            let directions = [self.can_connect(one, other), self.can_connect(other, one)];
+            one == other || directions.contains(&Some(true)) || !directions.contains(&Some(false))
         };
         let all: Vec<&MemberName> =
             self.member_names().filter(|name| self.appears_working(name)).collect();
@@ -409,7 +414,7 @@ impl<'a> Diagnoser<'a> {
         let write = write.map_or(String::new(), |ms| {
             format!(" Disk writes take at most {}.", text::duration(Duration::from_millis(ms)))
         });
-        let asked: BTreeSet<MemberName> = self.heard.keys().map(|name| (*name).clone()).collect();
+        let asked: BTreeSet<MemberName> = self.reports.keys().map(|name| (*name).clone()).collect();
         if asked.is_empty() {
             return "No host could be queried.".into();
         }
@@ -420,30 +425,31 @@ impl<'a> Diagnoser<'a> {
     }
 
     fn unchecked_certificate_notes(&self) -> BTreeSet<String> {
-        let untold = self.peer_connections().filter_map(|((from, to), way)| match way {
-            PeerConnectResult::Untold(why) => Some(format!(
-                "Could not check whether {from} and {to} accept each other's certificates: {}",
-                text::sentence(why)
-            )),
-            PeerConnectResult::Open { .. }
-            | PeerConnectResult::Closed(_)
-            | PeerConnectResult::Distrusts(_)
-            | PeerConnectResult::Refused(_) => None,
-        });
-        untold.collect()
+        let untested =
+            self.peer_connections().filter_map(|((from, to), connection)| match connection {
+                PeerConnectResult::Untold(why) => Some(format!(
+                    "Could not check whether {from} and {to} accept each other's certificates: {}",
+                    text::sentence(why)
+                )),
+                PeerConnectResult::Open { .. }
+                | PeerConnectResult::Closed(_)
+                | PeerConnectResult::Distrusts(_)
+                | PeerConnectResult::Refused(_) => None,
+            });
+        untested.collect()
     }
 
     /// How many milliseconds the clock of a member's host is ahead of the median of all hosts' clocks.
     fn clock_offset_ms(&self, name: &MemberName) -> i64 {
-        self.heard.get(name).map_or(0, |heard| heard.ahead_ms + self.ours_ahead)
+        self.reports.get(name).map_or(0, |reports| reports.ahead_ms + self.own_clock_ahead_ms)
     }
 
-    /// Reports skewed clocks. Skips the members in `told`, whose skew is already reported as the cause of a certificate
+    /// Reports skewed clocks. Skips the members in `explained`, whose skew is already reported as the cause of a certificate
     /// rejection.
-    fn clock_skew_notes(&self, told: &BTreeSet<MemberName>) -> BTreeSet<String> {
-        let theirs = self.heard.keys().filter(|name| !told.contains(**name));
+    fn clock_skew_notes(&self, explained: &BTreeSet<MemberName>) -> BTreeSet<String> {
+        let theirs = self.reports.keys().filter(|name| !explained.contains(**name));
         let theirs = theirs.map(|name| (self.host_name(name), self.clock_offset_ms(name)));
-        let all = theirs.chain([("quorate's own machine", self.ours_ahead)]);
+        let all = theirs.chain([("quorate's own machine", self.own_clock_ahead_ms)]);
         let off = all.filter(|(_, ahead)| ahead.unsigned_abs() > TOLERATED_SKEW_MS);
         off.map(|(whose, ahead)| words::describe_harmless_skew(whose, ahead)).collect()
     }

@@ -66,9 +66,11 @@ impl Capability {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
     /// The capability that was checked.
-    pub what: Capability,
+    #[serde(rename = "what")]
+    pub capability: Capability,
     /// The host, member or API that was checked.
-    pub of: String,
+    #[serde(rename = "of")]
+    pub target: String,
     /// Whether the check passed.
     pub ok: bool,
     /// The result in words, with the remedy if the check failed.
@@ -84,7 +86,7 @@ impl Finding {
     ) -> Self {
         let ok = found.is_ok();
         let text = found.unwrap_or_else(|wrong| wrong);
-        Self { what, of: of.to_string(), ok, text }
+        Self { capability: what, target: of.to_string(), ok, text }
     }
 }
 
@@ -106,7 +108,7 @@ impl Findings {
 
     /// Each checked capability, and whether it passed.
     pub fn outcomes(&self) -> impl Iterator<Item = (Capability, bool)> {
-        self.0.iter().map(|finding| (finding.what, finding.ok))
+        self.0.iter().map(|finding| (finding.capability, finding.ok))
     }
 
     /// The findings, in the order of the checks.

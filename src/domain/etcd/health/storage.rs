@@ -69,9 +69,9 @@ impl MemberStorage {
 }
 
 /// Sets `storage` for each member that answered under its own ID. `previous` is the cluster's last probe.
-pub(crate) fn add_storage(look: &mut Observation, previous: Option<&Observation>) {
-    let evidence = &look.evidence;
-    for (name, state) in &mut look.judgement.members {
+pub(crate) fn add_storage(probe: &mut Observation, previous: Option<&Observation>) {
+    let evidence = &probe.evidence;
+    for (name, state) in &mut probe.judgement.members {
         let Some(readings) = evidence.members.get(name) else { continue };
         let id = state.id;
         let status = readings.client.value().filter(|status| Some(status.member_id) == id);

@@ -82,19 +82,19 @@ pub const MEMBER_IMAGE_VERSION: &str = "that of the members";
 /// Checks that the members with data share one known, supported minor version, and that the tools on their hosts match
 /// it.
 pub fn check_version_compatibility(
-    look: &Observation,
+    probe: &Observation,
     quiesced: &QuiescedMembers,
-    observed: Option<&LastKnownState>,
+    last_known: Option<&LastKnownState>,
     tools: Option<&Toolsets>,
 ) -> Result<(), String> {
     let mut minors: BTreeMap<(u32, u32), Vec<String>> = BTreeMap::new();
-    let (mut untold, mut with_data) = (Vec::new(), Vec::new());
-    for (name, readings) in &look.evidence.members {
-        let told = reported_version(quiesced.get(name).unwrap_or(readings));
+    let (mut unreported, mut with_data) = (Vec::new(), Vec::new());
+    for (name, readings) in &probe.evidence.members {
+        let reported = reported_version(quiesced.get(name).unwrap_or(readings));
         let may_be_read =
-            look.judgement.members.get(name).is_some_and(|m| m.data == Some(DataState::Present));
-        let seen = observed.and_then(|row| row.versions.get(name)).filter(|_| may_be_read);
-        let version = told.map(|version| (version, ""));
+            probe.judgement.members.get(name).is_some_and(|m| m.data == Some(DataState::Present));
+        let seen = last_known.and_then(|row| row.versions.get(name)).filter(|_| may_be_read);
+        let version = reported.map(|version| (version, ""));
         match version.or(seen.map(|version| (version.as_str(), ", as last seen"))) {
             Some((version, how)) => {
                 let minor = minor_of(version)
@@ -104,7 +104,7 @@ pub fn check_version_compatibility(
                 minors.entry(minor).or_default().push(whose);
             }
             None if may_be_read => {
-                untold.push(name);
+                unreported.push(name);
                 with_data.push((
                     name,
                     &readings.host,
@@ -114,7 +114,7 @@ pub fn check_version_compatibility(
             None => {}
         }
     }
-    check_single_supported_minor(&minors, &untold)?;
+    check_single_supported_minor(&minors, &unreported)?;
     let Some(((major, minor), tools)) = minors.keys().next().zip(tools) else { return Ok(()) };
     with_data.into_iter().try_for_each(|(name, host, whose)| {
         let Some(tools) = tools.get(name) else { return Ok(()) };
@@ -154,13 +154,13 @@ fn reported_version(readings: &MemberEvidence) -> Option<&str> {
 
 fn check_single_supported_minor(
     minors: &BTreeMap<(u32, u32), Vec<String>>,
-    untold: &[&MemberName],
+    unreported: &[&MemberName],
 ) -> Result<(), String> {
-    if minors.is_empty() && !untold.is_empty() {
+    if minors.is_empty() && !unreported.is_empty() {
         return Err(format!(
             "The etcd version that wrote the data of {} is unknown. Start one such member once, so that its peer \
              port reports the version.",
-            text::list(untold)
+            text::list(unreported)
         ));
     }
     if let Some(((major, minor), members)) =
@@ -250,22 +250,22 @@ mod tests {
     fn run_version_check(case: &VerdictCase, tools: Option<&Toolsets>) -> Result<(), String> {
         let (evidence, judgement) = (case.evidence.clone(), case.assess());
         let remembered = judgement.readings_to_retain(&evidence, &case.quiesced);
-        let look = Observation {
+        let probe = Observation {
             evidence,
             remembered,
             judgement,
             survivor: None,
             loss: None,
-            aside: Vec::new(),
+            quarantined: Vec::new(),
         };
-        check_version_compatibility(&look, &case.quiesced, case.observed.as_ref(), tools)
+        check_version_compatibility(&probe, &case.quiesced, case.observed.as_ref(), tools)
     }
 
     #[track_caller]
-    fn assert_version_refused(case: &VerdictCase, tools: Option<&Toolsets>, told: &[&str]) {
+    fn assert_version_refused(case: &VerdictCase, tools: Option<&Toolsets>, reported: &[&str]) {
         let why = run_version_check(case, tools).expect_err("it is refused");
-        for told in told {
-            assert!(why.contains(told), "{told}: {why}");
+        for reported in reported {
+            assert!(why.contains(reported), "{reported}: {why}");
         }
     }
 
@@ -289,12 +289,12 @@ mod tests {
             Ok(())
         );
         assert_eq!(run_version_check(&case, None), Ok(()), "not asked yet: another guard says so");
-        let told =
+        let reported =
             ["etcd.tools.etcd ", "/opt/etcd)", "3.6.1", "3.5 wrote", "m1 (3.5.16)", "Install"];
-        assert_version_refused(&case, Some(&toolsets_with_versions("3.6.1", "3.5.16")), &told);
-        let told =
+        assert_version_refused(&case, Some(&toolsets_with_versions("3.6.1", "3.5.16")), &reported);
+        let reported =
             ["etcd.tools.etcdutl", "/opt/etcdutl", "3.4.27", "m1 (3.5.16)", "Install etcdutl 3.5"];
-        assert_version_refused(&case, Some(&toolsets_with_versions("3.5.16", "3.4.27")), &told);
+        assert_version_refused(&case, Some(&toolsets_with_versions("3.5.16", "3.4.27")), &reported);
         assert_version_refused(
             &lone_survivor_case("3.10.0"),
             Some(&toolsets_with_versions("3.1.0", "3.1.0")),
@@ -315,11 +315,11 @@ mod tests {
             Some(&other),
             &[": etcd.tools.etcd ", "is 3.5.16", "of m1"],
         );
-        let untold = with_last_known_versions(
+        let unreported = with_last_known_versions(
             lone_survivor_case("3.6.1").with_member("m2", stopped_member()),
             &[],
         );
-        assert_version_refused(&untold, Some(&all), &["is 3.5.16", "of m2"]);
+        assert_version_refused(&unreported, Some(&all), &["is 3.5.16", "of m2"]);
     }
 
     /// Covers requirement E14 (tests/README.md).
@@ -328,8 +328,11 @@ mod tests {
         let mut all = toolsets_with_versions("3.5.16", "3.5.16");
         all.get_mut("m1").unwrap().etcd.version = "3.6.1".into();
         all.get_mut("m2").unwrap().etcd.version = "3.6.0".into();
-        let told = older_joiners_warning(&all, &"m1".into(), all.keys()).unwrap();
-        assert!(told.contains("host of m3 (3.5.16). If") && told.contains("install 3.6"), "{told}");
+        let reported = older_joiners_warning(&all, &"m1".into(), all.keys()).unwrap();
+        assert!(
+            reported.contains("host of m3 (3.5.16). If") && reported.contains("install 3.6"),
+            "{reported}"
+        );
         assert_eq!(older_joiners_warning(&all, &"m3".into(), all.keys()), None);
     }
 
@@ -342,8 +345,8 @@ mod tests {
             run_version_check(&case, Some(&toolsets_with_versions("3.6.1", "3.6.1"))),
             Ok(())
         );
-        let told = ["/opt/etcd", "3.5.16", "m1 (3.6.16, as last seen)"];
-        assert_version_refused(&case, Some(&toolsets_with_versions("3.5.16", "3.6.1")), &told);
+        let reported = ["/opt/etcd", "3.5.16", "m1 (3.6.16, as last seen)"];
+        assert_version_refused(&case, Some(&toolsets_with_versions("3.5.16", "3.6.1")), &reported);
         assert_version_refused(
             &uniform_members_case(&stopped_member()),
             None,
@@ -381,13 +384,13 @@ mod tests {
         for good in [(3, 5, 22), (3, 5, 30), (3, 6, 1), (3, 7, 0)] {
             assert_eq!(check_force_new_cluster(good), Ok(()), "{good:?}");
         }
-        for (bad, told) in [
+        for (bad, reported) in [
             ((3, 5, 21), "fixed in 3.5.22 and 3.6.1"),
             ((3, 6, 0), "etcd-io/etcd/issues/20055"),
             ((3, 4, 40), "needs 3.5"),
         ] {
             let why = check_force_new_cluster(bad).unwrap_err();
-            assert!(why.contains(told), "{bad:?}: {why}");
+            assert!(why.contains(reported), "{bad:?}: {why}");
         }
     }
 

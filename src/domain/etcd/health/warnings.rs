@@ -71,16 +71,16 @@ pub struct Warning {
 /// Collects the warnings from a full probe and the stored state.
 pub fn warnings(
     inventory: &Etcd,
-    look: &Observation,
+    probe: &Observation,
     row: Option<&LastKnownState>,
     now: Time,
 ) -> BTreeSet<Warning> {
-    let evidence = &look.evidence;
-    let all = unreadable_voters_warnings(look)
-        .chain(rejection_warnings(look))
-        .chain(membership_warnings(inventory, look));
+    let evidence = &probe.evidence;
+    let all = unreadable_voters_warnings(probe)
+        .chain(rejection_warnings(probe))
+        .chain(membership_warnings(inventory, probe));
     let all =
-        all.chain(moved_member_warnings(inventory, look, row)).chain(stalled_join_warnings(look));
+        all.chain(moved_member_warnings(inventory, probe, row)).chain(stalled_join_warnings(probe));
     all.chain(untrusted_source_warnings(row))
         .chain(force_flag_warnings(evidence))
         .chain(super::disk::disk_space_warnings(evidence))
@@ -89,12 +89,12 @@ pub fn warnings(
 }
 
 /// Warns if the voter list cannot be read for a reason that needs an operator.
-fn unreadable_voters_warnings(look: &Observation) -> impl Iterator<Item = Warning> {
-    let is_forming = look.judgement.quorum == Quorum::Forming;
-    let never = is_forming.then(|| look.judgement.reason.clone());
-    let is_split = !look.evidence.rivals.is_empty();
-    let lasts = is_split || (look.evidence.refused && !is_forming);
-    let why = look.evidence.unread.clone().filter(|_| lasts);
+fn unreadable_voters_warnings(probe: &Observation) -> impl Iterator<Item = Warning> {
+    let is_forming = probe.judgement.quorum == Quorum::Forming;
+    let never = is_forming.then(|| probe.judgement.reason.clone());
+    let is_split = !probe.evidence.split_reads.is_empty();
+    let duration = is_split || (probe.evidence.refused && !is_forming);
+    let why = probe.evidence.read_error.clone().filter(|_| duration);
     let about = if is_split { WarningKind::Split } else { WarningKind::Unread };
     let never = never.map(|text| Warning { about: WarningKind::Unread, text });
     never.into_iter().chain(why.map(|text| Warning { about, text }))
@@ -107,23 +107,23 @@ const REVISION_AHEAD_WARNING: &str = "The voters' data has diverged: a voter rep
 /// Warns of voters that have applied as much of the log as another voter but have a lower revision.
 ///
 /// etcd does not sample the index and the revision in a status atomically, so revisions are compared with `read`, the
-/// revision of an earlier probe's linearizable read. `told` holds the warnings already reported. Each of those is
+/// revision of an earlier probe's linearizable read. `previous` holds the warnings already reported. Each of those is
 /// repeated until all voters report the same index and revision, or the member is replaced.
 pub fn divergence_warnings(
-    look: &Observation,
+    probe: &Observation,
     read: Option<i64>,
-    told: &[Warning],
+    previous: &[Warning],
 ) -> Vec<Warning> {
-    let set = look.evidence.voters.as_ref().filter(|_| look.judgement.voters_current);
+    let set = probe.evidence.voters.as_ref().filter(|_| probe.judgement.voters_current);
     let Some((set, read)) = set.zip(read) else {
-        return told.iter().filter(|one| one.about == WarningKind::Diverged).cloned().collect();
+        return previous.iter().filter(|one| one.about == WarningKind::Diverged).cloned().collect();
     };
-    let stands = |name, id| {
-        let status = look.evidence.members.get(name)?.client.value()?;
+    let is_current = |name, id| {
+        let status = probe.evidence.members.get(name)?.client.value()?;
         let is_it = status.member_id == id && status.cluster_id == set.cluster_id;
         is_it.then_some((status.applied_index, status.revision))
     };
-    let all: Vec<_> = set.voters().map(|(name, listed)| stands(name, listed.id)).collect();
+    let all: Vec<_> = set.voters().map(|(name, listed)| is_current(name, listed.id)).collect();
     if all.iter().all(|one| one.is_some() && *one == all[0]) {
         return Vec::new();
     }
@@ -142,14 +142,14 @@ pub fn divergence_warnings(
         let lacks = own.zip(enough).is_some_and(|((applied, revision), (enough, _))| {
             applied >= *enough && revision < read
         });
-        Some(Warning { about: WarningKind::Diverged, text }).filter(|it| lacks || told.contains(it))
+        Some(Warning { about: WarningKind::Diverged, text }).filter(|it| lacks || previous.contains(it))
     });
     let mut found: Vec<Warning> = warn.collect();
     // The members' statuses were requested before the linearizable read, so a status with a higher revision shows
     // divergence. The warning names no member, because nothing shows which side has the right data.
     let is_beyond = all.iter().flatten().any(|(_, revision)| *revision > set.revision);
     let beyond = Warning { about: WarningKind::Diverged, text: REVISION_AHEAD_WARNING.into() };
-    if found.is_empty() && (is_beyond || told.contains(&beyond)) {
+    if found.is_empty() && (is_beyond || previous.contains(&beyond)) {
         found.push(beyond);
     }
     found
@@ -157,19 +157,19 @@ pub fn divergence_warnings(
 
 /// Warns of members that reject quorate's requests, grouped by message. Skipped while the verdict is `forming`, whose
 /// own warning covers them.
-fn rejection_warnings(look: &Observation) -> impl Iterator<Item = Warning> {
-    let mut said: Vec<(&str, Vec<String>)> = Vec::new();
-    let is_forming = look.judgement.quorum == Quorum::Forming;
-    for (name, member) in look.evidence.members.iter().filter(|_| !is_forming) {
+fn rejection_warnings(probe: &Observation) -> impl Iterator<Item = Warning> {
+    let mut report: Vec<(&str, Vec<String>)> = Vec::new();
+    let is_forming = probe.judgement.quorum == Quorum::Forming;
+    for (name, member) in probe.evidence.members.iter().filter(|_| !is_forming) {
         for (port, detail) in rejecting_ports(member) {
             let who = format!("{name} ({port})");
-            match said.iter_mut().find(|(known, _)| *known == detail) {
+            match report.iter_mut().find(|(known, _)| *known == detail) {
                 Some((_, sharing)) => sharing.push(who),
-                None => said.push((detail, vec![who])),
+                None => report.push((detail, vec![who])),
             }
         }
     }
-    said.into_iter().map(|(detail, who)| {
+    report.into_iter().map(|(detail, who)| {
         let text = format!("{} cannot be queried: {}", text::list(who), text::sentence(detail));
         Warning { about: WarningKind::Refused, text }
     })
@@ -183,13 +183,13 @@ fn rejecting_ports(member: &MemberEvidence) -> impl Iterator<Item = (&'static st
 }
 
 /// Warns of differences between the member list and the inventory, and of voters that never started.
-fn membership_warnings(inventory: &Etcd, look: &Observation) -> impl Iterator<Item = Warning> {
-    let set = look.evidence.voters.as_ref().filter(|_| look.judgement.voters_current);
+fn membership_warnings(inventory: &Etcd, probe: &Observation) -> impl Iterator<Item = Warning> {
+    let set = probe.evidence.voters.as_ref().filter(|_| probe.judgement.voters_current);
     let all = set.into_iter().flat_map(|set| set.members.iter()).flat_map(|(name, listed)| {
         let member = inventory.members.iter().find(|member| member.name == *name);
         let spelling = member.and_then(|member| peer_url_mismatch_warning(name, &member.peer, listed));
         let is_unlisted = member.is_none() && inventory.discovery.is_none();
-        let unknown = is_unlisted.then(|| uninventoried_member_warning(name, listed, look));
+        let unknown = is_unlisted.then(|| uninventoried_member_warning(name, listed, probe));
         let unstarted = listed.never_started() && !listed.learner;
         let unstarted = unstarted.then(|| {
             format!(
@@ -206,9 +206,9 @@ fn membership_warnings(inventory: &Etcd, look: &Observation) -> impl Iterator<It
 
 /// Warns of a single-member cluster that lost its quorum because an added voter has never started. The warning gives
 /// both remedies: start that voter, or rebuild without it.
-fn stalled_join_warnings(look: &Observation) -> impl Iterator<Item = Warning> {
-    let cluster = &look.evidence.cluster;
-    look.judgement.unstarted_voters().into_iter().map(move |name| {
+fn stalled_join_warnings(probe: &Observation) -> impl Iterator<Item = Warning> {
+    let cluster = &probe.evidence.cluster;
+    probe.judgement.unstarted_voters().into_iter().map(move |name| {
         let text = format!(
             "{name} was added as a voter but has never started, so {cluster} accepts no writes. Start it with \
              `--initial-cluster-state=existing`. Otherwise approve a rebuild from the first voter, which drops {name} \
@@ -222,13 +222,13 @@ fn stalled_join_warnings(look: &Observation) -> impl Iterator<Item = Warning> {
 /// member list no other warning names it.
 fn moved_member_warnings(
     inventory: &Etcd,
-    look: &Observation,
+    probe: &Observation,
     row: Option<&LastKnownState>,
 ) -> Vec<Warning> {
-    let Some(row) = row.filter(|_| !look.judgement.voters_current) else { return Vec::new() };
+    let Some(row) = row.filter(|_| !probe.judgement.voters_current) else { return Vec::new() };
     let warn = |entry: &Member| {
-        let (name, cluster) = (&entry.name, &look.evidence.cluster);
-        let state = look.judgement.members.get(name).filter(|one| one.alive.is_none())?;
+        let (name, cluster) = (&entry.name, &probe.evidence.cluster);
+        let state = probe.judgement.members.get(name).filter(|one| one.alive.is_none())?;
         let data = if state.data == Some(DataState::Present) {
             " The new machine has its data: give that machine the old address and start the member, or let a \
              rebuild read the data there."
@@ -250,11 +250,11 @@ fn moved_member_warnings(
 fn uninventoried_member_warning(
     name: &MemberName,
     listed: &ListedMember,
-    look: &Observation,
+    probe: &Observation,
 ) -> String {
     let called: &str = if listed.name.is_empty() { "unnamed" } else { &listed.name };
     let ListedMember { id, .. } = listed;
-    let is_gone = look.judgement.members.get(name).is_some_and(|one| one.permanence.is_some());
+    let is_gone = probe.judgement.members.get(name).is_some_and(|one| one.permanence.is_some());
     let role = if listed.learner { "learner" } else { "voter" };
     let advice = if listed.learner {
         format!(
@@ -266,7 +266,7 @@ fn uninventoried_member_warning(
             "The voter is attested as permanently lost, and will be replaced once `etcd.members` lists a member on \
              another host. To remove it without a replacement, run `etcdctl member remove {id}`."
         )
-    } else if look.judgement.leader.as_ref() == Some(name) {
+    } else if probe.judgement.leader.as_ref() == Some(name) {
         format!(
             "The voter is the current leader: add it to `etcd.members`, or remove it with \
              `etcdctl member remove {id}`."
@@ -275,7 +275,7 @@ fn uninventoried_member_warning(
         format!(
             "quorate cannot probe the voter until you add it to `etcd.members`. If its machine is permanently off, \
              run `quorate attest {} {name} --gone --despite-data --reason '…'`.",
-            look.evidence.cluster
+            probe.evidence.cluster
         )
     };
     format!(
@@ -318,14 +318,14 @@ fn name_mismatch_warning(member: &Member, listed: &ListedMember) -> Option<Strin
 fn untrusted_source_warnings(row: Option<&LastKnownState>) -> impl Iterator<Item = Warning> {
     let all = row.into_iter().flat_map(LastKnownState::source_contradictions);
     all.map(|one| {
-        let (said, member) = (&one.said, &one.member);
-        let advice = if one.vantage == SourceKind::Prometheus {
+        let (report, member) = (&one.report, &one.member);
+        let advice = if one.source == SourceKind::Prometheus {
             "Check the target's error in Prometheus, and etcd's `--listen-metrics-urls`".to_owned()
         } else {
             format!("Check `host`, `service`, `data_dir` and `metrics` of {member} in the inventory")
         };
         let text = format!(
-            "{member} is serving, but {said}. quorate ignores this source until that is fixed. {advice}."
+            "{member} is serving, but {report}. quorate ignores this source until that is fixed. {advice}."
         );
         Warning { about: WarningKind::Vantage, text }
     })
@@ -347,7 +347,7 @@ fn certificate_expiry_warnings(
     now: Time,
 ) -> impl Iterator<Item = Warning> {
     evidence.certificates.iter().filter(move |one| one.is_renewal_overdue(now)).map(move |one| {
-        let (whose, until) = (&one.whose, one.until);
+        let (whose, until) = (&one.owner, one.until);
         let ends = if until <= now { "expired" } else { "expires" };
         let text = format!("The certificate of {whose} {ends} at {}. Renew it.", text::time(until));
         Warning { about: WarningKind::Certificate, text }

@@ -184,11 +184,11 @@ pub struct DataDirReading {
     pub attached: Option<Vec<String>>,
     /// If the member's data is absent, the kind of permanent loss that this proves. The host does not report it:
     /// `source_trust` sets it by comparing `volumes` with the volumes that last held the data.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub proves: Option<Permanence>,
+    #[serde(rename = "proves", default, skip_serializing_if = "Option::is_none")]
+    pub proven_permanence: Option<Permanence>,
     /// The lower and upper bound of the revision in the files. Read only while no process uses them.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub holds: Option<(i64, i64)>,
+    #[serde(rename = "holds", default, skip_serializing_if = "Option::is_none")]
+    pub revision_bounds: Option<(i64, i64)>,
     /// How the last process ended. Read only while none uses the files.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub exit: Option<MemberExit>,
@@ -200,8 +200,8 @@ pub struct DataDirReading {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unopened: bool,
     /// The WALs that runs have moved aside in this directory.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub aside: Vec<QuarantinedWal>,
+    #[serde(rename = "aside", default, skip_serializing_if = "Vec::is_empty")]
+    pub quarantined_wals: Vec<QuarantinedWal>,
 }
 
 impl DataDirReading {
@@ -214,12 +214,12 @@ impl DataDirReading {
             volumes,
             owner,
             attached,
-            proves,
-            holds,
+            proven_permanence: proves,
+            revision_bounds: holds,
             exit: None,
             free_bytes: None,
             unopened: false,
-            aside,
+            quarantined_wals: aside,
         }
     }
 }
@@ -357,15 +357,15 @@ pub struct EtcdEvidence {
     /// The result of the linearizable read, if it succeeded in this probe.
     pub voters: Option<QuorumRead>,
     /// Why `voters` is missing although members report a leader, and what to fix.
-    #[serde(default)]
-    pub unread: Option<String>,
+    #[serde(rename = "unread", default)]
+    pub read_error: Option<String>,
     /// Whether etcd rejected the read. This points to quorate's configuration, not to a fault of the members.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub refused: bool,
     /// If the members have split into several clusters with a leader each, the linearizable read of each cluster. The
     /// probe then leaves `voters` empty, and `select_cluster` fills it from this list.
-    #[serde(default)]
-    pub rivals: Vec<QuorumRead>,
+    #[serde(rename = "rivals", default)]
+    pub split_reads: Vec<QuorumRead>,
     /// With `etcd.endpoints`, the members that this probe found and read, if they differ from the known ones.
     #[serde(skip)]
     pub discovered: Option<Arc<DiscoveredMembers>>,
@@ -385,12 +385,12 @@ pub struct EtcdEvidence {
 }
 
 impl EtcdEvidence {
-    /// Moves the read result of `cluster` from `rivals` to `voters`, if it is there.
+    /// Moves the read result of `cluster` from `split_reads` to `voters`, if it is there.
     #[must_use]
     pub fn select_cluster(mut self, cluster: Option<EtcdId>) -> Self {
-        let meant = self.rivals.iter().position(|set| Some(set.cluster_id) == cluster);
+        let meant = self.split_reads.iter().position(|set| Some(set.cluster_id) == cluster);
         if let Some(meant) = meant {
-            self.voters = Some(self.rivals.remove(meant));
+            self.voters = Some(self.split_reads.remove(meant));
         }
         self
     }
@@ -423,10 +423,12 @@ pub struct LastKnownState {
     #[serde(default, skip_serializing_if = "SmallMap::is_empty")]
     pub learners: SmallMap<MemberName, i64>,
     /// The highest write rate observed.
-    pub busiest: PeakWriteRate,
+    #[serde(rename = "busiest")]
+    pub peak_rate: PeakWriteRate,
     /// The write cutoff: the time since which no majority could accept writes, with the evidence. `None` unless a probe
     /// after the last linearizable read has shown that.
-    pub ended: Option<WriteCutoff>,
+    #[serde(rename = "ended")]
+    pub write_cutoff: Option<WriteCutoff>,
     /// The identity of each member's WAL directory (`DataDirReading::mark`) when the member was last seen healthy.
     pub marks: SmallMap<MemberName, String>,
     /// Each member's etcd version when it was last seen healthy, which is the version that wrote its data. Empty if an
@@ -435,8 +437,8 @@ pub struct LastKnownState {
     pub versions: SmallMap<MemberName, String>,
     /// For each member, which sources (host, metrics, Prometheus) saw it while it served. Only those are trusted when
     /// they report it gone. Reset when the member ID or the epoch changes.
-    #[serde(default)]
-    pub vantages: SmallMap<MemberName, MemberSourceTrust>,
+    #[serde(rename = "vantages", default)]
+    pub source_trust: SmallMap<MemberName, MemberSourceTrust>,
     /// Each member's connected clients when it was last seen healthy.
     #[serde(default, skip_serializing_if = "SmallMap::is_empty")]
     pub clients: SmallMap<MemberName, Vec<String>>,
@@ -444,8 +446,8 @@ pub struct LastKnownState {
     #[serde(default, skip_serializing_if = "SmallMap::is_empty")]
     pub forces: SmallMap<MemberName, Option<String>>,
     /// The volumes that last held the data of members that were since removed or added again.
-    #[serde(default, skip_serializing_if = "SmallMap::is_empty")]
-    pub former: SmallMap<MemberName, Vec<Volume>>,
+    #[serde(rename = "former", default, skip_serializing_if = "SmallMap::is_empty")]
+    pub former_volumes: SmallMap<MemberName, Vec<Volume>>,
     /// The previous cluster ID.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaced: Option<EtcdId>,
@@ -457,8 +459,8 @@ pub struct LastKnownState {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub given_up: Vec<(EtcdId, EtcdId)>,
     /// A cluster with a different history that was seen to accept writes in this epoch.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub other: Option<Arc<ClusterIdentity>>,
+    #[serde(rename = "other", default, skip_serializing_if = "Option::is_none")]
+    pub other_history: Option<Arc<ClusterIdentity>>,
     /// The last hash of the keys in this epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<Box<HistoryCheckpoint>>,
@@ -473,12 +475,12 @@ pub struct LastKnownState {
     /// The ID and inventory peer URL of each member that etcd listed under a different URL at the last read. This
     /// distinguishes a mismatch that already existed then from an inventory entry that has since moved to another
     /// machine.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub spelled: Vec<(EtcdId, String)>,
-    /// A hash of each member's probe configuration when `vantages` was recorded. If it changes, the member's sources
+    #[serde(rename = "spelled", default, skip_serializing_if = "Vec::is_empty")]
+    pub peer_url_mismatches: Vec<(EtcdId, String)>,
+    /// A hash of each member's probe configuration when `source_trust` was recorded. If it changes, the member's sources
     /// must see it serving again before they are trusted.
-    #[serde(default)]
-    pub ways: Arc<ProbeConfigHashes>,
+    #[serde(rename = "ways", default)]
+    pub config_hashes: Arc<ProbeConfigHashes>,
     /// Clock changes that make the stored times unreliable.
     #[serde(default)]
     pub timing: ObservationGaps,
@@ -492,7 +494,8 @@ pub type ProbeConfigHashes = SmallMap<MemberName, u64>;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeakWriteRate {
     /// Revisions per second, if the writes between two reads were spread evenly.
-    pub evenly: u64,
+    #[serde(rename = "evenly")]
+    pub mean_per_second: u64,
     /// Revisions per second, if all writes between two reads fell into one second.
     pub at_once: u64,
 }
@@ -502,12 +505,15 @@ impl LastKnownState {
     /// intended replacement, at any revision.
     pub fn are_all_voters_attested(
         &self,
-        words: &BTreeMap<MemberName, Attestation>,
+        attestations: &BTreeMap<MemberName, Attestation>,
         now: Time,
     ) -> bool {
         let is_gone = |(name, listed): (&MemberName, &ListedMember)| {
-            let word = words.get(name).filter(|word| word.is_valid_at(now));
-            word.is_some_and(|word| word.applies_to(Some(listed.id), Some(self.epoch)))
+            let attestation =
+                attestations.get(name).filter(|attestation| attestation.is_valid_at(now));
+            attestation.is_some_and(|attestation| {
+                attestation.applies_to(Some(listed.id), Some(self.epoch))
+            })
         };
         self.voters.voters().next().is_some() && self.voters.voters().all(is_gone)
     }
@@ -523,7 +529,7 @@ pub struct RetainedReadings {
     /// Each serving voter's etcd version.
     pub versions: SmallMap<MemberName, String>,
     /// For each serving voter, which sources (host, metrics, Prometheus) saw it.
-    pub vantages: SmallMap<MemberName, MemberSourceTrust>,
+    pub source_trust: SmallMap<MemberName, MemberSourceTrust>,
     /// Each serving voter's connected clients.
     pub clients: SmallMap<MemberName, Vec<String>>,
     /// Where each serving voter has `--force-new-cluster` set.

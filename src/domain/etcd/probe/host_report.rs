@@ -20,7 +20,8 @@ pub struct HostReport {
     #[serde(default)]
     pub is_blank: bool,
     /// Why its process hangs, if it does.
-    pub hangs: Option<String>,
+    #[serde(rename = "hangs")]
+    pub hang_cause: Option<String>,
     /// The slowest of a few small writes to its WAL disk, in milliseconds.
     pub write_ms: Option<u64>,
     /// Its peer certificate. `whose` is the file path.
@@ -30,7 +31,8 @@ pub struct HostReport {
     /// The peer URLs that it uses for the other members, if it reports them.
     pub peers: BTreeMap<MemberName, String>,
     /// The result of connecting to each other member.
-    pub ways: BTreeMap<MemberName, PeerConnectResult>,
+    #[serde(rename = "ways")]
+    pub peer_connections: BTreeMap<MemberName, PeerConnectResult>,
 }
 
 /// The result of connecting from one member's host to another member's peer port.

@@ -36,14 +36,14 @@ pub struct Observation {
     pub loss: Option<Loss>,
     /// The members whose last known WAL a run has moved aside into its `old` directory, each with that run's ID. A
     /// member is listed even if its data directory has new data.
-    pub aside: Vec<(MemberName, RunId)>,
+    pub quarantined: Vec<(MemberName, RunId)>,
 }
 
 /// The stored and configured inputs for judging a probe.
 #[derive(Clone, Copy, Debug)]
 pub struct VerdictContext<'a> {
     /// The stored state from the last quorum.
-    pub observed: Option<&'a LastKnownState>,
+    pub last_known: Option<&'a LastKnownState>,
     /// Other information about the cluster's writes.
     pub writes: WriteHints,
     /// The attestations, by member.
@@ -77,16 +77,17 @@ impl Observation {
         known: VerdictContext<'_>,
         now: Time,
     ) -> Self {
-        let VerdictContext { observed, attested, built, .. } = known;
-        let ours = built.or_else(|| observed.map(|row| row.voters.cluster_id));
+        let VerdictContext { last_known, attested, built, .. } = known;
+        let ours = built.or_else(|| last_known.map(|row| row.voters.cluster_id));
         let evidence = evidence.select_cluster(ours);
-        let heard = source_trust::discard_untrusted_readings(evidence.clone(), observed, attested);
-        let mut judgement = verdict::judge(&heard, known, quiesced, now);
-        total_loss::refine_forming_verdict(&mut judgement, &heard, known);
-        for wrong in observed.into_iter().flat_map(LastKnownState::source_contradictions) {
+        let trusted =
+            source_trust::discard_untrusted_readings(evidence.clone(), last_known, attested);
+        let mut judgement = verdict::judge(&trusted, known, quiesced, now);
+        total_loss::refine_forming_verdict(&mut judgement, &trusted, known);
+        for wrong in last_known.into_iter().flat_map(LastKnownState::source_contradictions) {
             let text = format!(
                 "; {} (ignored: also reported while {} was serving)",
-                wrong.said, wrong.member
+                wrong.report, wrong.member
             );
             judgement.reason.push_str(&text);
         }
@@ -97,12 +98,13 @@ impl Observation {
         // `marks` identifies each member's WAL directory. Store a changed directory only if the member is in sync with
         // the leader. Otherwise later probes would take a recreated directory for the member's old data.
         remembered.marks.retain(|name, mark| {
-            observed.and_then(|row| row.marks.get(name)).is_none_or(|known| known == mark)
+            last_known.and_then(|row| row.marks.get(name)).is_none_or(|known| known == mark)
                 || verdict::is_in_sync_with_leader(&evidence, name, judgement.leader.as_ref())
         });
-        let aside = observed.map_or_default(|row| members_with_quarantined_wal(&evidence, row));
+        let aside = last_known.map_or_default(|row| members_with_quarantined_wal(&evidence, row));
         let (survivor, loss) = (None, None);
-        let mut seen = Self { evidence: heard, remembered, judgement, survivor, loss, aside };
+        let mut seen =
+            Self { evidence: trusted, remembered, judgement, survivor, loss, quarantined: aside };
         seen.update_survivor_and_loss(known);
         seen
     }
@@ -121,7 +123,7 @@ impl Observation {
 impl VerdictContext<'_> {
     /// The expected loss of a recovery that keeps `kept`. `None` if the cluster has no stored state.
     pub fn expected_loss(&self, kept: &SurvivingData) -> Option<Loss> {
-        Some(Loss::estimate(self.observed?, self.writes, kept))
+        Some(Loss::estimate(self.last_known?, self.writes, kept))
     }
 }
 
@@ -131,7 +133,7 @@ fn members_with_quarantined_wal(
 ) -> Vec<(MemberName, RunId)> {
     let found = evidence.members.iter().filter_map(|(name, readings)| {
         let (id, mark) = (row.voters.members.get(name)?.id, row.marks.get(name)?);
-        let mut logs = readings.data.value()?.aside.iter();
+        let mut logs = readings.data.value()?.quarantined_wals.iter();
         let log = logs.find(|log| log.mark == *mark && log.owner.is_none_or(|it| it == id))?;
         Some((name.clone(), log.run))
     });
@@ -166,22 +168,23 @@ mod tests {
             let mut readings = stopped_member();
             let mut data = readings.0.data.value().unwrap().clone();
             data.owner = Some(EtcdId(99));
-            data.aside = vec![QuarantinedWal { run, owner: Some(owner), mark: mark.into() }];
+            data.quarantined_wals =
+                vec![QuarantinedWal { run, owner: Some(owner), mark: mark.into() }];
             readings.0.data = Reading::known(data, NOW, 1);
             let case =
                 empty_case().with_member("m1", running_member(100)).with_member("m2", readings);
-            let (observed, attested) = (Some(&row), &case.attested);
+            let (last_known, attested) = (Some(&row), &case.attested);
             let known = VerdictContext {
-                observed,
+                last_known,
                 writes: WriteHints::default(),
                 attested,
                 doubts: &[],
                 built: None,
             };
-            let look =
+            let probe =
                 Observation::from_evidence(case.evidence.clone(), &case.quiesced, known, NOW);
-            assert!(look.evidence.members["m2"].data.is_other_members_data());
-            look.aside
+            assert!(probe.evidence.members["m2"].data.is_other_members_data());
+            probe.quarantined
         };
         let (mark, id) = (&row.marks["m2"], row.voters.members["m2"].id);
         assert_eq!(found(mark, id), [("m2".into(), run)]);

@@ -67,7 +67,7 @@ impl LastKnownState {
     ) -> Self {
         let epoch = Epoch { cluster_id: voters.cluster_id, recoveries };
         let recovered = previous.as_ref().is_some_and(|row| row.epoch.recoveries != recoveries);
-        let busiest = previous.as_ref().map_or_default(|row| row.busiest);
+        let busiest = previous.as_ref().map_or_default(|row| row.peak_rate);
         let former = previous.as_ref().map_or_default(|row| row.former_member_volumes(&voters));
         let replaced = previous.as_ref().and_then(|row| {
             Some(row.epoch.cluster_id).filter(|id| *id != epoch.cluster_id).or(row.replaced)
@@ -80,25 +80,25 @@ impl LastKnownState {
             reads: Vec::new(),
             highest: revision,
             learners: SmallMap::default(),
-            busiest,
-            ended: None,
+            peak_rate: busiest,
+            write_cutoff: None,
             marks: known.marks,
             versions: known.versions,
-            vantages: SmallMap::default(),
+            source_trust: SmallMap::default(),
             clients: known.clients,
             forces: known.forces,
-            former,
+            former_volumes: former,
             replaced,
             is_rebuilt: previous
                 .as_ref()
                 .is_some_and(|row| row.is_rebuilt && row.epoch.cluster_id == epoch.cluster_id),
             given_up: Vec::new(),
-            spelled: Vec::new(),
-            other: None,
+            peer_url_mismatches: Vec::new(),
+            other_history: None,
             checkpoint: None,
             rolled_back: Vec::new(),
             absent: known.absent,
-            ways: Arc::default(),
+            config_hashes: Arc::default(),
             timing: ObservationGaps::default(),
         };
         if let Some(before) = previous.filter(|_| !recovered) {
@@ -109,16 +109,18 @@ impl LastKnownState {
                 row.carry_over_from(before);
             }
         }
-        for (name, said) in known.vantages {
-            row.vantages.get_or_insert_with(name, MemberSourceTrust::default).merge_later(said);
+        for (name, trust) in known.source_trust {
+            row.source_trust
+                .get_or_insert_with(name, MemberSourceTrust::default)
+                .merge_later(trust);
         }
-        row.vantages.retain(|name, _| row.voters.members.contains_key(name));
+        row.source_trust.retain(|name, _| row.voters.members.contains_key(name));
         row.marks.retain(|name, _| row.voters.members.contains_key(name));
         row.versions.retain(|name, _| row.voters.members.contains_key(name));
         row.clients.retain(|name, _| row.voters.members.contains_key(name));
         row.forces.retain(|name, _| row.voters.members.contains_key(name));
-        row.former.retain(|name, _| {
-            !row.vantages.get(name).is_some_and(MemberSourceTrust::is_data_source_trusted)
+        row.former_volumes.retain(|name, _| {
+            !row.source_trust.get(name).is_some_and(MemberSourceTrust::is_data_source_trusted)
         });
         row.record_read(began, revision);
         row
@@ -174,23 +176,23 @@ impl LastKnownState {
             reads: _,
             highest: _,
             learners: _,
-            busiest: _,
-            ended,
+            peak_rate: _,
+            write_cutoff: ended,
             marks,
             versions,
-            vantages,
+            source_trust,
             clients: _,
             forces,
-            former: _,
+            former_volumes: _,
             replaced: _,
             is_rebuilt: _,
             given_up: _,
-            other,
+            other_history: other,
             checkpoint,
             rolled_back,
             absent,
-            spelled,
-            ways: _,
+            peer_url_mismatches: spelled,
+            config_hashes: _,
             timing,
         } = self;
         // The write cutoff is the time since which no majority could write. Until it is final, it advances with each
@@ -200,16 +202,16 @@ impl LastKnownState {
         *epoch != earlier.epoch
             || *timing != earlier.timing
             || *absent != earlier.absent
-            || *spelled != earlier.spelled
+            || *spelled != earlier.peer_url_mismatches
             || *rolled_back != earlier.rolled_back
-            || *other != earlier.other
+            || *other != earlier.other_history
             || checkpoint.as_ref().map(|it| it.hash)
                 != earlier.checkpoint.as_ref().map(|it| it.hash)
             || voters.members != earlier.voters.members
-            || end(ended) != end(&earlier.ended)
+            || end(ended) != end(&earlier.write_cutoff)
             || *marks != earlier.marks
             || *versions != earlier.versions
-            || *vantages != earlier.vantages
+            || *source_trust != earlier.source_trust
             || *forces != earlier.forces
     }
 
@@ -220,19 +222,19 @@ impl LastKnownState {
 
     /// Whether a member's ID was seen among the voters of a cluster with a different history.
     pub fn was_in_foreign_cluster(&self, member: &MemberName) -> bool {
-        let both = self.other.as_ref().zip(self.voters.members.get(member));
+        let both = self.other_history.as_ref().zip(self.voters.members.get(member));
         both.is_some_and(|(other, listed)| other.voters.contains(&listed.id))
     }
 
-    /// Returns `former` extended by the volumes of members that `voters` no longer lists, or lists under a new ID.
+    /// Returns `former_volumes` extended by the volumes of members that `voters` no longer lists, or lists under a new ID.
     fn former_member_volumes(&self, voters: &QuorumRead) -> SmallMap<MemberName, Vec<Volume>> {
         let id = |set: &QuorumRead, name| set.members.get(name).map(|listed| listed.id);
-        let mut places = self.former.clone();
-        for (name, known) in &self.vantages {
-            if let Some(SourceTrust::Earned { saw, .. }) = &known.data
+        let mut places = self.former_volumes.clone();
+        for (name, known) in &self.source_trust {
+            if let Some(SourceTrust::Earned { reading, .. }) = &known.data
                 && id(&self.voters, name) != id(voters, name)
             {
-                places.insert(name.clone(), saw.clone());
+                places.insert(name.clone(), reading.clone());
             }
         }
         places
@@ -256,20 +258,30 @@ impl LastKnownState {
     pub fn has_entry_moved(&self, entry: &Member) -> bool {
         let is_as_then = |listed: &ListedMember| {
             has_same_peer_address(listed, entry)
-                || self.spelled.iter().any(|(id, peer)| *id == listed.id && *peer == entry.peer)
+                || self
+                    .peer_url_mismatches
+                    .iter()
+                    .any(|(id, peer)| *id == listed.id && *peer == entry.peer)
         };
-        self.vantages.get(&entry.name).is_none()
+        self.source_trust.get(&entry.name).is_none()
             && self.voters.members.get(&entry.name).is_some_and(|listed| !is_as_then(listed))
     }
 
     /// Renames the stored members to match the inventory, by peer URL.
     ///
     /// Otherwise an entry that is added or renamed during an outage would stay unknown until the cluster has a leader.
-    /// An entry whose probe configuration (its hash in `ways`) is unchanged keeps its member even if the URLs differ,
+    /// An entry whose probe configuration (its hash in `config_hashes`) is unchanged keeps its member even if the URLs differ,
     /// because that member was already identified by the ID that it reported to a probe.
-    pub fn rename_to_match_inventory(&mut self, inventory: &[Member], ways: &ProbeConfigHashes) {
+    pub fn rename_to_match_inventory(
+        &mut self,
+        inventory: &[Member],
+        config_hashes: &ProbeConfigHashes,
+    ) {
         let named = |(old, listed): (&MemberName, &ListedMember)| {
-            let is_kept = super::source_config::is_same_host(ways.get(old), self.ways.get(old));
+            let is_kept = super::source_config::is_same_host(
+                config_hashes.get(old),
+                self.config_hashes.get(old),
+            );
             let found = inventory
                 .iter()
                 .find(|entry| has_same_peer_address(listed, entry))
@@ -288,34 +300,34 @@ impl LastKnownState {
             reads: _,
             highest: _,
             learners,
-            busiest: _,
-            ended,
+            peak_rate: _,
+            write_cutoff: ended,
             marks,
             versions,
-            vantages,
+            source_trust,
             clients,
             forces,
-            former,
+            former_volumes: former,
             replaced: _,
             is_rebuilt: _,
             given_up: _,
-            other: _,
+            other_history: _,
             checkpoint: _,
             rolled_back: _,
             absent: _,
-            spelled: _,
-            ways,
+            peer_url_mismatches: _,
+            config_hashes,
             timing: _,
         } = self;
         rename_keys(Arc::make_mut(&mut voters.members), &new);
         rename_keys(learners, &new);
         rename_keys(marks, &new);
         rename_keys(versions, &new);
-        rename_keys(vantages, &new);
+        rename_keys(source_trust, &new);
         rename_keys(clients, &new);
         rename_keys(forces, &new);
         rename_keys(former, &new);
-        rename_keys(Arc::make_mut(ways), &new);
+        rename_keys(Arc::make_mut(config_hashes), &new);
         let mut others = vec![&mut voters.from];
         if let Some(WriteCutoff { closed, elections, .. }) = ended {
             rename_keys(elections, &new);
@@ -339,23 +351,26 @@ impl LastKnownState {
         // WAL directories tell the two apart. So forget it only once a trusted probe has identified those of most
         // voters.
         let is_cleared = self.marks.len() > now.voters().count() / 2;
-        let other =
-            before.other.clone().filter(|other| !is_cleared || **other != then.cluster_identity());
+        let other = before
+            .other_history
+            .clone()
+            .filter(|other| !is_cleared || **other != then.cluster_identity());
         fill_missing_entries(&mut self.marks, &before.marks, same_id);
         fill_missing_entries(&mut self.versions, &before.versions, same_id);
         fill_missing_entries(&mut self.clients, &before.clients, same_id);
         fill_missing_entries(&mut self.forces, &before.forces, same_id);
-        let vantages = before.vantages.iter().filter(|(name, _)| same_id(name));
-        self.vantages = vantages.map(|(name, stood)| (name.clone(), stood.clone())).collect();
+        let source_trust = before.source_trust.iter().filter(|(name, _)| same_id(name));
+        self.source_trust =
+            source_trust.map(|(name, trust)| (name.clone(), trust.clone())).collect();
         let written = now.revision.saturating_sub(then.revision);
         // From the start of the previous read to the end of this one.
         let span = self.at.since(then.began);
         if span <= RATE_SAMPLE_GAP_MAX && before.timing.is_measured_since(then.began) {
-            self.busiest = self.busiest.with_sample(u64::try_from(written).unwrap_or(0), span);
+            self.peak_rate = self.peak_rate.with_sample(u64::try_from(written).unwrap_or(0), span);
         }
         self.highest = self.highest.max(before.highest);
         self.checkpoint = before.checkpoint;
-        (self.reads, self.other, self.timing) = (before.reads, other, before.timing);
+        (self.reads, self.other_history, self.timing) = (before.reads, other, before.timing);
     }
 
     /// Appends a linearizable read to the history and thins out older ones. Of several reads with the same revision
@@ -405,7 +420,10 @@ impl PeakWriteRate {
     /// Updates the peak with `written` revisions in `span`.
     fn with_sample(self, written: u64, span: Duration) -> Self {
         let evenly = written.div_ceil(covering_seconds(span));
-        Self { evenly: self.evenly.max(evenly), at_once: self.at_once.max(written) }
+        Self {
+            mean_per_second: self.mean_per_second.max(evenly),
+            at_once: self.at_once.max(written),
+        }
     }
 }
 

@@ -62,10 +62,11 @@ impl LastKnownState {
     pub(crate) fn split_combined_hashes(&mut self, cluster: &Cluster, hashes: &ProbeConfigHashes) {
         for member in &cluster.etcd.members {
             let combined = digest(&source_settings(cluster, member).join(" "));
-            if self.ways.get(&member.name) == Some(&combined)
+            if self.config_hashes.get(&member.name) == Some(&combined)
                 && let Some(hash) = hashes.get(&member.name)
             {
-                std::sync::Arc::make_mut(&mut self.ways).insert(member.name.clone(), *hash);
+                std::sync::Arc::make_mut(&mut self.config_hashes)
+                    .insert(member.name.clone(), *hash);
             }
         }
     }
@@ -77,8 +78,8 @@ impl LastKnownState {
         for (name, hash) in hashes {
             let mut trust = MemberSourceTrust::default();
             for from in [earlier, &*self] {
-                let Some(had) = from.vantages.get(name).cloned() else { continue };
-                let is_same = |bits| is_same_part(from.ways.get(name), Some(hash), bits);
+                let Some(had) = from.source_trust.get(name).cloned() else { continue };
+                let is_same = |bits| is_same_part(from.config_hashes.get(name), Some(hash), bits);
                 if is_same(HOST_BITS) {
                     trust.process = had.process.or(trust.process);
                     trust.data = had.data.or(trust.data);
@@ -91,11 +92,12 @@ impl LastKnownState {
                 retained.insert(name.clone(), trust);
             }
         }
-        self.vantages = retained;
-        self.former.retain(|name, _| is_same_host(self.ways.get(name), hashes.get(name)));
-        for (name, had) in &earlier.former {
-            if is_same_host(earlier.ways.get(name), hashes.get(name)) {
-                self.former.get_or_insert_with(name.clone(), || had.clone());
+        self.source_trust = retained;
+        self.former_volumes
+            .retain(|name, _| is_same_host(self.config_hashes.get(name), hashes.get(name)));
+        for (name, had) in &earlier.former_volumes {
+            if is_same_host(earlier.config_hashes.get(name), hashes.get(name)) {
+                self.former_volumes.get_or_insert_with(name.clone(), || had.clone());
             }
         }
     }
@@ -119,20 +121,20 @@ mod tests {
     #[test]
     fn change_resets_only_its_own_source() {
         let mut row = empty_case().observed.unwrap();
-        row.ways = Arc::new(probe_config_hashes(&monitored_cluster()));
+        row.config_hashes = Arc::new(probe_config_hashes(&monitored_cluster()));
         let since = row.at;
         let trust = MemberSourceTrust {
-            process: Some(SourceTrust::Earned { saw: 1, since }),
-            data: Some(SourceTrust::Earned { saw: Vec::new(), since }),
-            up: Some(SourceTrust::Earned { saw: (), since }),
+            process: Some(SourceTrust::Earned { reading: 1, since }),
+            data: Some(SourceTrust::Earned { reading: Vec::new(), since }),
+            up: Some(SourceTrust::Earned { reading: (), since }),
             ..MemberSourceTrust::default()
         };
-        row.vantages.insert("m1".into(), trust);
+        row.source_trust.insert("m1".into(), trust);
         let trusted_after = |change: fn(&mut Cluster)| {
             let (mut cluster, mut changed) = (monitored_cluster(), row.clone());
             change(&mut cluster);
             changed.retain_trust(&probe_config_hashes(&cluster), &row);
-            let trust = &changed.vantages["m1"];
+            let trust = &changed.source_trust["m1"];
             [trust.process.is_some(), trust.data.is_some(), trust.up.is_some()]
         };
         assert_eq!(trusted_after(|_| {}), [true, true, true]);
@@ -151,9 +153,10 @@ mod tests {
         let (service, prometheus) = (one.service.probe_identity(), Some("http://prometheus:9090"));
         let stored = digest(&format!("{places:?} {service:?} {:?} {prometheus:?}", one.metrics));
         let mut row = empty_case().observed.unwrap();
-        row.ways = Arc::new(ProbeConfigHashes::from([("m1".into(), stored), ("m2".into(), 7)]));
+        row.config_hashes =
+            Arc::new(ProbeConfigHashes::from([("m1".into(), stored), ("m2".into(), 7)]));
         let hashes = probe_config_hashes(&cluster);
         row.split_combined_hashes(&cluster, &hashes);
-        assert_eq!((row.ways["m1"], row.ways["m2"]), (hashes["m1"], 7));
+        assert_eq!((row.config_hashes["m1"], row.config_hashes["m2"]), (hashes["m1"], 7));
     }
 }

@@ -64,14 +64,16 @@ pub enum SourceTrust<T> {
     /// The source saw the member while it served, so it is trusted if it later reports the member as gone.
     Earned {
         /// The source's last reading.
-        saw: T,
+        #[serde(rename = "saw")]
+        reading: T,
         /// Since when the source has seen the member.
         since: Time,
     },
     /// The source reported a serving member as absent, so it is misconfigured.
     Wrong {
         /// The source's last report, for operators.
-        said: String,
+        #[serde(rename = "said")]
+        report: String,
         /// Since when the source has been wrong.
         since: Time,
     },

@@ -98,12 +98,12 @@ impl MemberSourceTrust {
     }
 }
 
-fn trusted_source<T>(saw: T, since: Time) -> SourceTrust<T> {
-    SourceTrust::Earned { saw, since }
+fn trusted_source<T>(reading: T, since: Time) -> SourceTrust<T> {
+    SourceTrust::Earned { reading, since }
 }
 
-fn contradicted_source<T>(said: String, since: Time) -> SourceTrust<T> {
-    SourceTrust::Wrong { said, since }
+fn contradicted_source<T>(report: String, since: Time) -> SourceTrust<T> {
+    SourceTrust::Wrong { report, since }
 }
 
 /// Explains why a process is not this member's, if so. Its `--name` decides. Without that flag, a process that is also
@@ -130,11 +130,11 @@ fn foreign_process_reason(
 
 /// The `--name` argument of an etcd process.
 fn name_argument(process: &Process) -> Option<&str> {
-    let mut words = process.argv.iter();
-    while let Some(word) = words.next() {
-        let flag = word.strip_prefix("--").or_else(|| word.strip_prefix('-'));
+    let mut args = process.argv.iter();
+    while let Some(arg) = args.next() {
+        let flag = arg.strip_prefix("--").or_else(|| arg.strip_prefix('-'));
         match flag.and_then(|flag| flag.strip_prefix("name")) {
-            Some("") => return words.next().map(String::as_str),
+            Some("") => return args.next().map(String::as_str),
             Some(value) if value.starts_with('=') => return value.get(1..),
             Some(_) | None => {}
         }
@@ -145,16 +145,17 @@ fn name_argument(process: &Process) -> Option<&str> {
 /// Changes untrusted readings to unknown: negative reports from sources that did not see the member serving, and
 /// readings of another member.
 ///
-/// Also sets `DataDirReading::proves`, and discards a linearizable read from pods whose volumes are unknown. `words`
+/// Also sets `DataDirReading::proven_permanence`, and discards a linearizable read from pods whose volumes are unknown. `attestations`
 /// holds the operators' attestations, which can make a replacement machine trusted.
 #[must_use]
 pub fn discard_untrusted_readings(
     mut evidence: EtcdEvidence,
-    observed: Option<&LastKnownState>,
-    words: &BTreeMap<MemberName, Attestation>,
+    last_known: Option<&LastKnownState>,
+    attestations: &BTreeMap<MemberName, Attestation>,
 ) -> EtcdEvidence {
-    let unconfirmed = observed.and_then(|row| unconfirmed_volumes_reason(&evidence, row, words));
-    let then = observed.map(|row| &row.voters.members);
+    let unconfirmed =
+        last_known.and_then(|stored| unconfirmed_volumes_reason(&evidence, stored, attestations));
+    let then = last_known.map(|stored| &stored.voters.members);
     let now = evidence.voters.as_ref().map(|set| &set.members);
     let listed = |name: &MemberName| [now, then].map(|set| set.and_then(|set| set.get(name)));
     let crossed = members_with_foreign_process(&evidence.members, |name| {
@@ -164,21 +165,23 @@ pub fn discard_untrusted_readings(
         let [now, then] = listed(name);
         // Trust gained for a removed member does not carry over to its replacement.
         let is_same = now.is_none_or(|now| then.is_some_and(|then| then.id == now.id));
-        let known = observed.filter(|_| is_same).and_then(|row| row.vantages.get(name));
+        let known = last_known.filter(|_| is_same).and_then(|stored| stored.source_trust.get(name));
         let known = known.cloned().unwrap_or_default();
         let (id, host) = (now.or(then).map(|listed| listed.id), readings.host.clone());
         let machine = evidence.hosts.get(&host).and_then(|host| host.machine);
-        let word = words.get(name).filter(|word| word.is_valid_at(evidence.at));
-        let is_believed = machine.is_some() && machine == word.and_then(|word| word.new_machine);
+        let attestation =
+            attestations.get(name).filter(|attestation| attestation.is_valid_at(evidence.at));
+        let is_believed = machine.is_some()
+            && machine == attestation.and_then(|attestation| attestation.new_machine);
         if let Some(then) = known.machine.filter(|then| machine != Some(*then) && !is_believed) {
             discard_other_machine_readings(readings, machine, then);
         }
         if readings.process.value() == Some(&None) {
-            let said = format!("{host} reports no process for it");
-            discard_unless_trusted(&mut readings.process, known.process.as_ref(), &said);
+            let report = format!("{host} reports no process for it");
+            discard_unless_trusted(&mut readings.process, known.process.as_ref(), &report);
         }
-        if let Some(said) = crossed.get(name) {
-            mark_unknown(&mut readings.process, UnknownReadingCause::Unearned, said.clone());
+        if let Some(report) = crossed.get(name) {
+            mark_unknown(&mut readings.process, UnknownReadingCause::Unearned, report.clone());
         }
         if readings.up.value() == Some(&false) {
             discard_unless_trusted(
@@ -189,8 +192,8 @@ pub fn discard_untrusted_readings(
         }
         let answering = readings.metrics.value().and_then(|metrics| metrics.member_id);
         if answering.is_some() && id.is_some() && answering != id {
-            let said = "another member responds at its metrics URL";
-            discard_unless_trusted(&mut readings.metrics, known.metrics.as_ref(), said);
+            let report = "another member responds at its metrics URL";
+            discard_unless_trusted(&mut readings.metrics, known.metrics.as_ref(), report);
         }
         mark_replacement_volume_empty(readings, known.data.as_ref());
         let runs =
@@ -198,23 +201,24 @@ pub fn discard_untrusted_readings(
         if !runs {
             discard_misplaced_data(&mut readings.data, known.data.as_ref(), id, &host);
         }
-        let lay = observed
-            .and_then(|row| row.former.get(name))
+        let known_volume = last_known
+            .and_then(|stored| stored.former_volumes.get(name))
             .filter(|_| !known.is_data_source_trusted());
         if readings.client.value().is_none()
-            && let Some(said) =
-                lay.and_then(|lay| readings.data.value()?.volume_mismatch_reason(lay))
+            && let Some(report) = known_volume.and_then(|known_volume| {
+                readings.data.value()?.volume_mismatch_reason(known_volume)
+            })
         {
             mark_unknown(
                 &mut readings.data,
                 UnknownReadingCause::Unmounted,
-                format!("{said} on {host}"),
+                format!("{report} on {host}"),
             );
         }
         apply_data_trust(&mut readings.data, known.data.as_ref(), &host);
     }
-    if let Some(said) = unconfirmed {
-        (evidence.voters, evidence.unread) = (None, Some(said));
+    if let Some(report) = unconfirmed {
+        (evidence.voters, evidence.read_error) = (None, Some(report));
     }
     evidence
 }
@@ -225,28 +229,30 @@ pub fn discard_untrusted_readings(
 /// the volumes could store the wrong history as the known one. Attested voters are not counted.
 fn unconfirmed_volumes_reason(
     evidence: &EtcdEvidence,
-    row: &LastKnownState,
-    words: &BTreeMap<MemberName, Attestation>,
+    stored: &LastKnownState,
+    attestations: &BTreeMap<MemberName, Attestation>,
 ) -> Option<String> {
     let set = evidence.voters.as_ref()?;
     let is_pod = |name: &MemberName| {
-        let data = row.vantages.get(name).and_then(|known| known.data.as_ref());
-        matches!(data, Some(SourceTrust::Earned { saw, .. }) if saw.iter().any(Volume::is_claim))
+        let data = stored.source_trust.get(name).and_then(|known| known.data.as_ref());
+        matches!(data, Some(SourceTrust::Earned { reading, .. }) if reading.iter().any(Volume::is_claim))
     };
     let is_unread =
         |name: &MemberName| evidence.members.get(name).is_some_and(|it| it.data.value().is_none());
     let unconfirmed = set.voters().filter(|(name, now)| {
-        row.voters.members.get(*name).is_some_and(|then| then.id == now.id)
+        stored.voters.members.get(*name).is_some_and(|then| then.id == now.id)
             && is_pod(name)
-            && row.marks.contains_key(*name)
-            && (is_unread(name) || row.has_same_wal(evidence, name) == Some(false))
-            && !words.get(*name).is_some_and(|word| word.is_valid_at(evidence.at))
+            && stored.marks.contains_key(*name)
+            && (is_unread(name) || stored.has_same_wal(evidence, name) == Some(false))
+            && !attestations
+                .get(*name)
+                .is_some_and(|attestation| attestation.is_valid_at(evidence.at))
     });
     let unconfirmed: Vec<&MemberName> = unconfirmed.map(|(name, _)| name).collect();
     // A read that is known to be of another history is left to the verdict, which gives a clearer reason.
     let is_undecided = unconfirmed.len()
-        > set.voters().count().max(row.voters.voters().count()) / 2
-        && !matches!(Lineage::classify(evidence, row, &[]), Lineage::Broken(_));
+        > set.voters().count().max(stored.voters.voters().count()) / 2
+        && !matches!(Lineage::classify(evidence, stored, &[]), Lineage::Broken(_));
     is_undecided.then(|| {
         format!(
             "no read is trusted until the API server confirms that {} still have their volumes; check the API server \
@@ -260,16 +266,16 @@ fn unconfirmed_volumes_reason(
 /// the machine that the member ran on.
 fn discard_other_machine_readings(readings: &mut MemberEvidence, now: Option<Uuid>, then: Uuid) {
     let now = now.map_or("unknown".into(), |now| now.as_simple().to_string());
-    let said = format!(
+    let report = format!(
         "{} (machine ID {now}) may not be the machine that the member ran on ({})",
         readings.host,
         then.as_simple()
     );
     if readings.process.value() == Some(&None) {
-        mark_unknown(&mut readings.process, UnknownReadingCause::Unearned, said.clone());
+        mark_unknown(&mut readings.process, UnknownReadingCause::Unearned, report.clone());
     }
     if readings.data.value().is_some_and(|data| data.state != DataState::Present) {
-        mark_unknown(&mut readings.data, UnknownReadingCause::Unearned, said);
+        mark_unknown(&mut readings.data, UnknownReadingCause::Unearned, report);
     }
 }
 
@@ -300,13 +306,13 @@ fn discard_misplaced_data(
         return;
     };
     if let Some(owner) = data.owner.filter(|owner| id.is_some_and(|id| id != *owner)) {
-        let said = format!("another member's data ({owner}) is in its data directory on {host}");
-        mark_unknown(reading, UnknownReadingCause::Unearned, said);
+        let report = format!("another member's data ({owner}) is in its data directory on {host}");
+        mark_unknown(reading, UnknownReadingCause::Unearned, report);
         reading.is_foreign_data = true;
-    } else if let Some(SourceTrust::Earned { saw, .. }) = known
-        && let Some(said) = data.volume_mismatch_reason(saw)
+    } else if let Some(SourceTrust::Earned { reading: last_reading, .. }) = known
+        && let Some(report) = data.volume_mismatch_reason(last_reading)
     {
-        mark_unknown(reading, UnknownReadingCause::Unmounted, format!("{said} on {host}"));
+        mark_unknown(reading, UnknownReadingCause::Unmounted, format!("{report} on {host}"));
     }
 }
 
@@ -316,14 +322,14 @@ fn mark_replacement_volume_empty(
     readings: &mut MemberEvidence,
     known: Option<&SourceTrust<Vec<Volume>>>,
 ) {
-    let (ReadingValue::Known(data), Some(SourceTrust::Earned { saw, .. })) =
+    let (ReadingValue::Known(data), Some(SourceTrust::Earned { reading, .. })) =
         (&mut readings.data.answer, known)
     else {
         return;
     };
     if data.unopened
         && data.state == DataState::Present
-        && data.permanence_if_missing(saw) == Ok(Permanence::DiskGone)
+        && data.permanence_if_missing(reading) == Ok(Permanence::DiskGone)
     {
         data.state = DataState::Empty;
     }
@@ -336,17 +342,19 @@ fn apply_data_trust(
 ) {
     let Some(data) = reading.value() else { return };
     let is_there = data.state == DataState::Present;
-    let fate = match known {
-        Some(SourceTrust::Earned { saw, .. }) => data.permanence_if_missing(saw),
+    let outcome = match known {
+        Some(SourceTrust::Earned { reading: last_reading, .. }) => {
+            data.permanence_if_missing(last_reading)
+        }
         Some(SourceTrust::Wrong { .. }) | None => {
             if !is_there {
-                let said = format!("its data directory on {host} is {}", data.state.label());
-                discard_unless_trusted(reading, known, &said);
+                let report = format!("its data directory on {host} is {}", data.state.label());
+                discard_unless_trusted(reading, known, &report);
             }
             return;
         }
     };
-    match fate {
+    match outcome {
         Ok(proves) => set_proven_permanence(reading, proves),
         Err(_) if is_there => {}
         Err(why) => {
@@ -358,15 +366,15 @@ fn apply_data_trust(
 /// Changes a negative reading to unknown unless its source saw the member serving.
 fn discard_unless_trusted<T, S>(
     reading: &mut Reading<T>,
-    standing: Option<&SourceTrust<S>>,
-    said: &str,
+    trust: Option<&SourceTrust<S>>,
+    report: &str,
 ) {
-    let why = match standing {
+    let why = match trust {
         Some(SourceTrust::Earned { .. }) => return,
         Some(SourceTrust::Wrong { .. }) => "also reported while the member was serving",
         None => "this source never saw the member serving",
     };
-    mark_unknown(reading, UnknownReadingCause::Unearned, format!("{said} (ignored: {why})"));
+    mark_unknown(reading, UnknownReadingCause::Unearned, format!("{report} (ignored: {why})"));
 }
 
 fn mark_unknown<T>(reading: &mut Reading<T>, cause: UnknownReadingCause, mut detail: String) {
@@ -376,7 +384,7 @@ fn mark_unknown<T>(reading: &mut Reading<T>, cause: UnknownReadingCause, mut det
 
 fn set_proven_permanence(reading: &mut Reading<DataDirReading>, proves: Permanence) {
     if let ReadingValue::Known(data) = &mut reading.answer {
-        data.proves = Some(proves);
+        data.proven_permanence = Some(proves);
     }
 }
 
@@ -384,10 +392,10 @@ impl DataDirReading {
     /// The kind of permanent loss that is proven if the data is missing, judged by comparing the current volumes with
     /// those that held the data (`lay`). An `Err` explains why the data may only be unmounted or hidden by another
     /// mount.
-    fn permanence_if_missing(&self, lay: &[Volume]) -> Result<Permanence, String> {
+    fn permanence_if_missing(&self, known_volume: &[Volume]) -> Result<Permanence, String> {
         let missing: Vec<&Volume> =
-            lay.iter().filter(|volume| !self.volumes.contains(volume)).collect();
-        if missing.is_empty() && self.volumes.iter().all(|volume| lay.contains(volume)) {
+            known_volume.iter().filter(|volume| !self.volumes.contains(volume)).collect();
+        if missing.is_empty() && self.volumes.iter().all(|volume| known_volume.contains(volume)) {
             return Ok(Permanence::DataGone);
         }
         let Some(first) = missing.first() else {
@@ -406,13 +414,17 @@ impl DataDirReading {
     }
 
     /// Explains why the directory is not on the volumes that held the data, if those may still be mounted later.
-    fn volume_mismatch_reason(&self, lay: &[Volume]) -> Option<String> {
-        if self.may_be_on_volumes(lay) { None } else { self.permanence_if_missing(lay).err() }
+    fn volume_mismatch_reason(&self, known_volume: &[Volume]) -> Option<String> {
+        if self.may_be_on_volumes(known_volume) {
+            None
+        } else {
+            self.permanence_if_missing(known_volume).err()
+        }
     }
 
     /// Whether the directory may be on the same volumes as before. A file system without a persistent ID is matched by
     /// mount point alone, since its ID changes at boot.
-    fn may_be_on_volumes(&self, lay: &[Volume]) -> bool {
+    fn may_be_on_volumes(&self, known_volume: &[Volume]) -> bool {
         let is_same = |one: &Volume, other: &Volume| {
             let names = (&one.file_system, &other.file_system);
             let tells = matches!(names, (FileSystemId::Lasting(_), FileSystemId::Lasting(_)));
@@ -421,7 +433,7 @@ impl DataDirReading {
         let all_in = |some: &[Volume], others: &[Volume]| {
             some.iter().all(|one| others.iter().any(|other| is_same(one, other)))
         };
-        all_in(lay, &self.volumes) && all_in(&self.volumes, lay)
+        all_in(known_volume, &self.volumes) && all_in(&self.volumes, known_volume)
     }
 
     /// Whether another file system is mounted in place of `volume`, and the old one is on none of the host's devices.
@@ -440,9 +452,9 @@ pub struct SourceContradiction {
     /// The member.
     pub member: MemberName,
     /// The kind of source.
-    pub vantage: SourceKind,
+    pub source: SourceKind,
     /// The source's report.
-    pub said: String,
+    pub report: String,
 }
 
 impl LastKnownState {
@@ -453,7 +465,7 @@ impl LastKnownState {
         name: &MemberName,
         listed: Option<&ListedMember>,
     ) -> bool {
-        let known = self.vantages.get(name).and_then(|known| known.process.as_ref());
+        let known = self.source_trust.get(name).and_then(|known| known.process.as_ref());
         let id = self.voters.members.get(name).map(|listed| listed.id);
         id == listed.map(|listed| listed.id) && matches!(known, Some(SourceTrust::Earned { .. }))
     }
@@ -464,7 +476,7 @@ impl LastKnownState {
         name: &MemberName,
         evidence: &EtcdEvidence,
     ) -> Option<(Uuid, Uuid)> {
-        let then = self.vantages.get(name)?.machine?;
+        let then = self.source_trust.get(name)?.machine?;
         let host = &evidence.members.get(name)?.host;
         let now = evidence.hosts.get(host)?.machine.filter(|now| *now != then)?;
         Some((now, then))
@@ -472,13 +484,13 @@ impl LastKnownState {
 
     /// The sources that reported a member as absent when it was last seen serving.
     pub fn source_contradictions(&self) -> Vec<SourceContradiction> {
-        fn contradicting_report<T>(standing: Option<&SourceTrust<T>>) -> Option<(&String, Time)> {
-            match standing {
-                Some(SourceTrust::Wrong { said, since }) => Some((said, *since)),
+        fn contradicting_report<T>(trust: Option<&SourceTrust<T>>) -> Option<(&String, Time)> {
+            match trust {
+                Some(SourceTrust::Wrong { report, since }) => Some((report, *since)),
                 Some(SourceTrust::Earned { .. }) | None => None,
             }
         }
-        let all = self.vantages.iter().flat_map(|(member, known)| {
+        let all = self.source_trust.iter().flat_map(|(member, known)| {
             let up = contradicting_report(known.up.as_ref())
                 .filter(|(_, since)| self.at.since(*since) >= SCRAPE_LAG_TOLERANCE);
             let all = [
@@ -487,9 +499,9 @@ impl LastKnownState {
                 (SourceKind::Network, contradicting_report(known.metrics.as_ref())),
                 (SourceKind::Prometheus, up),
             ];
-            all.into_iter().filter_map(move |(vantage, said)| {
-                let said = said?.0.clone();
-                Some(SourceContradiction { member: member.clone(), vantage, said })
+            all.into_iter().filter_map(move |(vantage, report)| {
+                let report = report?.0.clone();
+                Some(SourceContradiction { member: member.clone(), source: vantage, report })
             })
         });
         all.collect()
@@ -497,7 +509,7 @@ impl LastKnownState {
 
     /// Whether a configured source has given no reading yet for a serving member. The next full probe then comes early.
     pub fn has_unverified_source(&self, evidence: &EtcdEvidence) -> bool {
-        let mut known = self.vantages.iter();
+        let mut known = self.source_trust.iter();
         known.any(|(name, known)| {
             evidence.members.get(name).is_some_and(|readings| !known.covers_all_sources(readings))
         })

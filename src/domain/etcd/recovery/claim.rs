@@ -30,19 +30,19 @@ pub struct Claim {
     pub since: Time,
     /// The time since the last renewal. The host that stores the claim measures it, because the servers' clocks may
     /// differ.
-    #[serde(default)]
-    pub silent: Duration,
+    #[serde(rename = "silent", default)]
+    pub since_renewal: Duration,
 }
 
 impl Claim {
     /// Whether the claim has not expired.
     pub fn is_in_force(&self) -> bool {
-        self.silent < CLAIM_TTL
+        self.since_renewal < CLAIM_TTL
     }
 
     /// Whether the claim is due for renewal.
     pub fn is_due(&self) -> bool {
-        self.silent >= RENEWAL_INTERVAL
+        self.since_renewal >= RENEWAL_INTERVAL
     }
 }
 
@@ -69,7 +69,7 @@ mod tests {
     fn claim_expires_without_renewal() {
         let silent = |minutes| {
             let (run, silent) = (RunId(uuid::Uuid::nil()), Duration::from_mins(minutes));
-            Claim { run, by: "x".into(), since: Time(0), silent }
+            Claim { run, by: "x".into(), since: Time(0), since_renewal: silent }
         };
         assert!(silent(59).is_in_force() && !silent(60).is_in_force());
         assert!(!silent(4).is_due() && silent(5).is_due());

@@ -53,44 +53,45 @@ impl LastKnownState {
     /// Updates the stored state from a probe that has no trusted linearizable read. Records any cluster that answers
     /// with a different history, the highest revisions seen, and the time since which no majority could write.
     #[must_use]
-    pub fn update_without_quorum(mut self, look: ProbeWithoutQuorum<'_>) -> Self {
+    pub fn update_without_quorum(mut self, probe: ProbeWithoutQuorum<'_>) -> Self {
         // Ignore a read that began before the stored one finished. Its revision can be lower even if it comes from the
         // same history.
-        let other = look.evidence.voters.as_ref().filter(|set| set.began > self.at);
+        let other = probe.evidence.voters.as_ref().filter(|set| set.began > self.at);
         // If the readings that would confirm the cluster's history are merely missing, as when a host misses one probe,
         // do not record the cluster as having a different history.
-        let is_open = || Lineage::classify(look.evidence, &self, &[]) == Lineage::Unread;
-        if let Some(other) = other.filter(|_| !is_open()) {
-            self.other = Some(other.cluster_identity().into());
+        let is_lineage_unknown =
+            || Lineage::classify(probe.evidence, &self, &[]) == Lineage::Unread;
+        if let Some(other) = other.filter(|_| !is_lineage_unknown()) {
+            self.other_history = Some(other.cluster_identity().into());
         }
         if other.is_some_and(|set| set.revision < self.voters.revision) {
-            self.detect_disk_rollback(look.evidence);
+            self.detect_disk_rollback(probe.evidence);
         }
-        let told = self.voters.voters().filter_map(|(name, listed)| {
-            let readings = look.evidence.members.get(name)?;
+        let reported = self.voters.voters().filter_map(|(name, listed)| {
+            let readings = probe.evidence.members.get(name)?;
             self.reported_revision(listed.id, readings)
         });
-        self.highest = told.fold(self.highest, i64::max);
+        self.highest = reported.fold(self.highest, i64::max);
         let learners = self.voters.members.iter().filter(|(_, listed)| listed.learner);
-        let told = learners.filter_map(|(name, listed)| {
-            let readings = look.evidence.members.get(name)?;
+        let reported = learners.filter_map(|(name, listed)| {
+            let readings = probe.evidence.members.get(name)?;
             Some((name.clone(), self.reported_revision(listed.id, readings)?))
         });
-        let told: Vec<_> = told.collect();
-        self.learners.extend(told);
-        let before = self.ended.take();
-        let found = self.write_cutoff_from_probe(look).map(|found| match &before {
-            Some(before) => found.advance_if_election_observed(before, look.evidence.at),
+        let reported: Vec<_> = reported.collect();
+        self.learners.extend(reported);
+        let before = self.write_cutoff.take();
+        let found = self.write_cutoff_from_probe(probe).map(|found| match &before {
+            Some(before) => found.advance_if_election_observed(before, probe.evidence.at),
             None => found,
         });
-        let lasts = |before: &WriteCutoff, found: Option<&WriteCutoff>| {
+        let stays_final = |before: &WriteCutoff, found: Option<&WriteCutoff>| {
             let is_final = found.is_some_and(|found| found.is_final);
-            before.is_final && (is_final || !self.majority_may_write(look))
+            before.is_final && (is_final || !self.majority_may_write(probe))
         };
-        self.ended = match (before, found) {
-            (Some(before), None) => Some(before).filter(|before| lasts(before, None)),
+        self.write_cutoff = match (before, found) {
+            (Some(before), None) => Some(before).filter(|before| stays_final(before, None)),
             (Some(before), Some(found))
-                if lasts(&before, Some(&found)) && self.highest <= before.revision =>
+                if stays_final(&before, Some(&found)) && self.highest <= before.revision =>
             {
                 let first = before.at.min(found.at);
                 let at = found.elected.map_or(first, |elected| first.max(elected));
@@ -122,30 +123,30 @@ impl LastKnownState {
     }
 
     /// The write cutoff that this probe alone shows.
-    fn write_cutoff_from_probe(&self, look: ProbeWithoutQuorum<'_>) -> Option<WriteCutoff> {
-        if look.judgement.blind.is_some() {
+    fn write_cutoff_from_probe(&self, probe: ProbeWithoutQuorum<'_>) -> Option<WriteCutoff> {
+        if probe.judgement.isolation.is_some() {
             return None;
         }
         let all = self.voters.voters();
-        let mut closed: Vec<(MemberName, VoterCutoff)> = all
+        let mut cutoffs: Vec<(MemberName, VoterCutoff)> = all
             .filter_map(|(name, listed)| {
-                Some((name.clone(), self.voter_cutoff(look, name, listed.id)?))
+                Some((name.clone(), self.voter_cutoff(probe, name, listed.id)?))
             })
             .collect();
         let needed = self.voters_to_block_quorum();
-        let lost = closed.iter().filter(|(_, closed)| closed.is_lost).count();
+        let lost = cutoffs.iter().filter(|(_, cutoffs)| cutoffs.is_lost).count();
         // Writes became impossible once `needed` voters had stopped taking part, so use the time of the last of those.
-        closed.sort_by_key(|(_, closed)| closed.at);
-        let at = closed.get(needed.checked_sub(1)?)?.1.at;
+        cutoffs.sort_by_key(|(_, cutoffs)| cutoffs.at);
+        let at = cutoffs.get(needed.checked_sub(1)?)?.1.at;
         // The cluster still had a quorum at the last successful read, so an earlier time can only come from a mistaken
         // attestation. Use this probe's time instead.
-        let at = if at < self.voters.began { look.evidence.at } else { at };
+        let at = if at < self.voters.began { probe.evidence.at } else { at };
         Some(WriteCutoff {
             at,
-            closed: closed.into_iter().map(|(name, _)| name).collect(),
+            closed: cutoffs.into_iter().map(|(name, _)| name).collect(),
             is_final: lost >= needed,
             revision: self.highest,
-            elections: self.leader_change_counts(look),
+            elections: self.leader_change_counts(probe),
             elected: None,
         })
     }
@@ -156,70 +157,76 @@ impl LastKnownState {
     }
 
     /// Whether a majority of the voters runs again, on any data, or has the data to do so.
-    fn majority_may_write(&self, look: ProbeWithoutQuorum<'_>) -> bool {
-        let state = |name| look.judgement.members.get(name);
+    fn majority_may_write(&self, probe: ProbeWithoutQuorum<'_>) -> bool {
+        let state = |name| probe.judgement.members.get(name);
         let all = self.voters.voters();
-        let runs = |name| look.evidence.members.get(name).is_some_and(could_accept_writes);
+        let is_running = |name| probe.evidence.members.get(name).is_some_and(could_accept_writes);
         let has_data = |member: &MemberState| {
             member.data == Some(DataState::Present) && member.permanence.is_none()
         };
         let alive = all.filter(|(name, _)| {
             state(*name).is_some_and(|member| member.alive == Some(true) || has_data(member))
-                || runs(*name)
+                || is_running(*name)
         });
         alive.count() > self.voters.voters().count() - self.voters_to_block_quorum()
     }
 
     fn voter_cutoff(
         &self,
-        look: ProbeWithoutQuorum<'_>,
+        probe: ProbeWithoutQuorum<'_>,
         name: &MemberName,
         id: EtcdId,
     ) -> Option<VoterCutoff> {
-        let state = look.judgement.members.get(name)?;
-        let now = look.evidence.members.get(name)?;
-        let readings =
-            look.quiesced.get(name).filter(|_| now.client.value().is_none()).unwrap_or(now);
+        let state = probe.judgement.members.get(name)?;
+        let current = probe.evidence.members.get(name)?;
+        let readings = probe
+            .quiesced
+            .get(name)
+            .filter(|_| current.client.value().is_none())
+            .unwrap_or(current);
         let is_attested = state.permanence == Some(Permanence::Attested);
-        let word = look.attested.get(name).filter(|_| is_attested);
-        if (!state.gone && word.is_none()) || could_accept_writes(now) {
+        let attestation = probe.attested.get(name).filter(|_| is_attested);
+        let is_known_down = state.gone || attestation.is_some();
+        if !is_known_down || could_accept_writes(current) {
             let at = self.leaderless_report_time(id, readings)?;
             return Some(VoterCutoff { at, is_lost: false });
         }
-        let said = word.map(|word| word.since.unwrap_or(word.at));
+        let attested_since =
+            attestation.map(|attestation| attestation.since.unwrap_or(attestation.at));
         // `readings` may be from before a run stopped the member. If it could write then, it could write until that
         // stop, so take the time from the current readings.
-        let last = if could_accept_writes(readings) { now } else { readings };
+        let last = if could_accept_writes(readings) { current } else { readings };
         let read = [time_if_known(&last.process), time_if_known(&last.data)].into_iter().flatten();
         let read = read.max().filter(|_| state.gone);
-        let at = read.into_iter().chain(said).min()?;
+        let at = read.into_iter().chain(attested_since).min()?;
         Some(VoterCutoff { at, is_lost: state.permanence.is_some() })
     }
 
     /// When a voter reported that it has no leader, if it did.
     fn leaderless_report_time(&self, id: EtcdId, readings: &MemberEvidence) -> Option<Time> {
         let by_status = readings.client.value().map(|status| {
-            let is_it = status.member_id == id && status.cluster_id == self.epoch.cluster_id;
-            is_it && !status.learner && status.leader.is_none()
+            let is_expected_member =
+                status.member_id == id && status.cluster_id == self.epoch.cluster_id;
+            is_expected_member && !status.learner && status.leader.is_none()
         });
         let by_metrics = readings
             .metrics
             .value()
             .map(|metrics| metrics.member_id == Some(id) && metrics.has_leader == Some(false));
         match (by_status, by_metrics) {
-            (Some(says), _) => says.then_some(readings.client.at),
+            (Some(is_leaderless), _) => is_leaderless.then_some(readings.client.at),
             (None, Some(true)) => Some(readings.metrics.at),
             (None, Some(false) | None) => None,
         }
     }
 
     /// The number of leader changes that each voter's metrics report.
-    fn leader_change_counts(&self, look: ProbeWithoutQuorum<'_>) -> SmallMap<MemberName, i64> {
+    fn leader_change_counts(&self, probe: ProbeWithoutQuorum<'_>) -> SmallMap<MemberName, i64> {
         let all = self.voters.voters();
         all.filter_map(|(name, listed)| {
-            let metrics = look.evidence.members.get(name)?.metrics.value()?;
-            let told = metrics.elections.filter(|_| metrics.member_id == Some(listed.id))?;
-            Some((name.clone(), told))
+            let metrics = probe.evidence.members.get(name)?.metrics.value()?;
+            let reported = metrics.elections.filter(|_| metrics.member_id == Some(listed.id))?;
+            Some((name.clone(), reported))
         })
         .collect()
     }
@@ -256,10 +263,10 @@ impl WriteCutoff {
 /// Whether a member could accept writes: it answers, reports a leader, or has a process and a WAL. A process without a
 /// WAL has never served a client.
 fn could_accept_writes(readings: &MemberEvidence) -> bool {
-    let has_log = readings.data.value().is_some_and(|data| data.state == DataState::Present);
-    let is_led = readings.metrics.value().is_some_and(|seen| seen.has_leader == Some(true));
+    let has_wal = readings.data.value().is_some_and(|data| data.state == DataState::Present);
+    let has_leader = readings.metrics.value().is_some_and(|seen| seen.has_leader == Some(true));
     let has_process = matches!(readings.process.value(), Some(Some(_)));
-    readings.client.value().is_some() || is_led || (has_process && has_log)
+    readings.client.value().is_some() || has_leader || (has_process && has_wal)
 }
 
 fn time_if_known<T>(reading: &Reading<T>) -> Option<Time> {

@@ -35,9 +35,9 @@ pub struct Election<'a> {
     /// The voters that are down and are to be started.
     pub down: BTreeSet<&'a str>,
     /// The voters that are seen to have every write known to be acknowledged.
-    pub whole: BTreeSet<&'a str>,
+    pub complete: BTreeSet<&'a str>,
     /// The voters that may have writes beyond those known to be acknowledged. The election must not discard them.
-    pub heeded: BTreeSet<&'a str>,
+    pub possibly_ahead: BTreeSet<&'a str>,
 }
 
 /// Why a member cannot be started yet: it could help to elect a leader that lacks writes.
@@ -57,7 +57,7 @@ impl<'a> Election<'a> {
     pub fn check_safe_to_start(&self, member: &'a str) -> Result<(), StartRefusal<'a>> {
         let mut turns: Vec<&str> = self.down.iter().copied().filter(|one| *one != member).collect();
         turns.push(member);
-        turns.sort_by_key(|one| (Reverse((self.whole.contains(one), self.logs.get(one))), *one));
+        turns.sort_by_key(|one| (Reverse((self.complete.contains(one), self.logs.get(one))), *one));
         // A log that could not be read may be the most recent. Move such members forward in the start order, to just
         // after the first member.
         turns[1..].sort_by_key(|one| self.logs.contains_key(one));
@@ -67,7 +67,8 @@ impl<'a> Election<'a> {
             let mut with = voting.clone();
             with.insert(one);
             refusal = refusal.or_else(|| {
-                let mut holders = [None].into_iter().chain(self.heeded.iter().copied().map(Some));
+                let mut holders =
+                    [None].into_iter().chain(self.possibly_ahead.iter().copied().map(Some));
                 let holder =
                     holders.find(|holder| self.could_outvote_holder(*holder, one, &with))?;
                 Some(StartRefusal {
@@ -92,8 +93,9 @@ impl<'a> Election<'a> {
     /// without a quorum does not answer, but votes.
     fn is_hung_vote_ignored(&self, one: &str) -> bool {
         let best = self.logs.values().max();
-        let is_best =
-            |one: &&str| self.whole.contains(one) && best.is_some() && self.logs.get(one) == best;
+        let is_best = |one: &&str| {
+            self.complete.contains(one) && best.is_some() && self.logs.get(one) == best
+        };
         self.hanging.contains(one)
             && !self.serving.contains(one)
             && self.serving.iter().any(is_best)
@@ -108,7 +110,7 @@ impl<'a> Election<'a> {
         voting: &BTreeSet<&str>,
     ) -> bool {
         let lacks = |voter: &str| match holder {
-            None => !self.whole.contains(voter),
+            None => !self.complete.contains(voter),
             Some(holder) => {
                 let both = self.logs.get(voter).zip(self.logs.get(holder));
                 voter != holder && both.is_none_or(|(own, other)| own < other)
@@ -134,7 +136,14 @@ mod tests {
         let logs: BTreeMap<_, _> = VOTER_NAMES.into_iter().zip(ends).collect();
         let all: BTreeSet<_> = logs.keys().copied().collect();
         let (down, whole, heeded) = (all.clone(), all.clone(), all);
-        Election { voters: indexes.len(), logs, down, whole, heeded, ..Election::default() }
+        Election {
+            voters: indexes.len(),
+            logs,
+            down,
+            complete: whole,
+            possibly_ahead: heeded,
+            ..Election::default()
+        }
     }
 
     fn startable_members(election: &Election<'static>) -> String {
@@ -164,9 +173,9 @@ mod tests {
             election.check_safe_to_start("a"),
             Err(StartRefusal { holder: Some("c"), is_next: false })
         );
-        election.heeded.remove("c");
+        election.possibly_ahead.remove("c");
         assert_eq!(startable_members(&election), "ab", "it was given up");
-        election.whole.clear();
+        election.complete.clear();
         assert_eq!(
             election.check_safe_to_start("a"),
             Err(StartRefusal { holder: None, is_next: false })
@@ -201,7 +210,7 @@ mod tests {
             election.serving = serving.iter().copied().collect();
             assert_eq!(startable_members(&election), expected, "{serving:?}");
         }
-        (election.serving, election.whole) = (["a"].into(), ["a"].into());
+        (election.serving, election.complete) = (["a"].into(), ["a"].into());
         assert_eq!(
             startable_members(&election),
             "",

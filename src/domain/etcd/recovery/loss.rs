@@ -157,13 +157,13 @@ impl Loss {
     pub fn estimate(row: &LastKnownState, writes: WriteHints, kept: &SurvivingData) -> Self {
         // A store that was never written to serves revision 1, but its snapshot reports 0.
         let kept = &SurvivingData { revision: kept.revision.max(1), read: kept.read.clone() };
-        let told = row.learners.values().copied().chain(writes.prometheus).chain(writes.backup);
-        let highest = told.fold(row.highest, i64::max);
+        let reported = row.learners.values().copied().chain(writes.prometheus).chain(writes.backup);
+        let highest = reported.fold(row.highest, i64::max);
         let held = row.reads.iter().rev().find(|(_, revision)| *revision <= kept.revision);
         let is_measured =
             row.timing.is_measured_since(held.map_or(row.voters.began, |(at, _)| *at));
-        let until = row.ended.as_ref().map(|ended| ended.at).filter(|_| is_measured);
-        let closed = row.ended.as_ref().map_or_default(|ended| ended.closed.clone());
+        let until = row.write_cutoff.as_ref().map(|ended| ended.at).filter(|_| is_measured);
+        let closed = row.write_cutoff.as_ref().map_or_default(|ended| ended.closed.clone());
         let window = LossWindow { from: held.map(|(began, _)| *began), until };
         let lower = revisions_between(highest, kept.revision);
         let capped =
@@ -304,7 +304,7 @@ fn revision_cap_from_rate(
     let until = until.filter(|until| *until >= row.voters.began).ok_or(UnboundedReason::NoEnd)?;
     let since = per_s.saturating_mul(covering_seconds(until.since(row.voters.began)));
     let last = row.voters.revision.saturating_add(i64::try_from(since).unwrap_or(i64::MAX));
-    let is_refuted = last < highest || per_s < row.busiest.evenly;
+    let is_refuted = last < highest || per_s < row.peak_rate.mean_per_second;
     if is_refuted { Err(UnboundedReason::RateRefuted) } else { Ok((last, per_s)) }
 }
 
@@ -387,12 +387,12 @@ impl LossRecord {
     /// Advice on which clients to restart, and why. If the revision went backwards, watches get no events until it
     /// catches up.
     pub fn client_restart_advice(&self) -> Option<String> {
-        let told = self.loss.client_restart_advice()?;
+        let reported = self.loss.client_restart_advice()?;
         let behind = self.restored_revision.filter(|now| *now <= self.loss.last_seen);
         Some(match behind {
-            None => told,
+            None => reported,
             Some(now) => format!(
-                "{told} The revision went back to {now}, so watches receive no events until it passes {} \
+                "{reported} The revision went back to {now}, so watches receive no events until it passes {} \
                  again. Restart every client that has a watch.",
                 self.loss.last_seen
             ),

@@ -23,10 +23,10 @@ impl ManualRecovery {
     /// The guidance for a cluster with only `etcd.endpoints`, if it has no quorum or no answering voter has a leader.
     ///
     /// The second case covers a cluster without Prometheus, whose verdict stays `unknown` after a loss of quorum.
-    pub fn for_probe(etcd: &Etcd, look: &Observation) -> Option<Self> {
+    pub fn for_probe(etcd: &Etcd, probe: &Observation) -> Option<Self> {
         let Discovery { distribution, .. } = etcd.discovery.as_deref()?;
-        let judgement = &look.judgement;
-        let answers = look.evidence.members.iter().filter_map(|(name, readings)| {
+        let judgement = &probe.judgement;
+        let answers = probe.evidence.members.iter().filter_map(|(name, readings)| {
             let (state, status) = (judgement.members.get(name)?, readings.client.value()?);
             let may_vote = state.voter || (judgement.voters.is_empty() && !status.learner);
             (may_vote && state.alive == Some(true)).then_some((name, status))
@@ -35,7 +35,7 @@ impl ManualRecovery {
         let is_leaderless = !answers.is_empty()
             && answers.iter().all(|(_, status)| status.leader.is_none())
             && !judgement.has_quorum()
-            && judgement.blind.is_none();
+            && judgement.isolation.is_none();
         let best = answers.iter().min_by_key(|(_, status)| Reverse(status.revision));
         // A majority that runs without a leader needs its fault fixed, not a recovery.
         let applies = (is_leaderless || judgement.lacks_quorum()) && !judgement.is_majority_alive();

@@ -24,9 +24,9 @@ pub(crate) struct NewHistory<'a> {
 
 impl<'a> NewHistory<'a> {
     /// The new history that a probe found, if any.
-    pub(crate) fn find(look: &'a Observation, previous: &'a LastKnownState) -> Option<Self> {
-        let read = look.evidence.voters.as_ref().filter(|_| !look.judgement.voters_current)?;
-        Some(Self { read, previous, evidence: &look.evidence })
+    pub(crate) fn find(probe: &'a Observation, previous: &'a LastKnownState) -> Option<Self> {
+        let read = probe.evidence.voters.as_ref().filter(|_| !probe.judgement.voters_current)?;
+        Some(Self { read, previous, evidence: &probe.evidence })
     }
 
     /// The previous voters that answer or run, but not as a part of the new history.

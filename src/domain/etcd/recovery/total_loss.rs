@@ -40,7 +40,7 @@ fn is_total_loss_attested(
     evidence: &EtcdEvidence,
     known: VerdictContext<'_>,
 ) -> bool {
-    judgement.blind.is_none()
+    judgement.isolation.is_none()
         && !judgement.members.is_empty()
         && evidence.members.values().all(|readings| !readings.client.has_answered())
         && judgement.members.iter().all(|(name, member)| {

@@ -54,7 +54,7 @@ fn data_reading(state: DataState, mark: Option<&str>) -> Reading<DataDirReading>
         DataState::Present | DataState::Empty => Permanence::DataGone,
     };
     let seen = DataDirReading::from_state(state, mark.map(str::to_owned), vec![default_volume()]);
-    known_reading(DataDirReading { proves: Some(proves), ..seen })
+    known_reading(DataDirReading { proven_permanence: Some(proves), ..seen })
 }
 
 /// The volume that holds every member's data.
@@ -293,24 +293,24 @@ pub fn last_known_state(names: &[&str], revision: i64) -> LastKnownState {
         reads: vec![(at, revision)],
         highest: revision,
         learners: SmallMap::default(),
-        busiest: PeakWriteRate::default(),
-        ended: None,
+        peak_rate: PeakWriteRate::default(),
+        write_cutoff: None,
         marks: voters.members.keys().map(|m| (m.clone(), format!("wal-{m}"))).collect(),
         versions: SmallMap::default(),
-        vantages: SmallMap::default(),
+        source_trust: SmallMap::default(),
         clients: SmallMap::default(),
         forces: SmallMap::default(),
-        former: SmallMap::default(),
+        former_volumes: SmallMap::default(),
         is_rebuilt: false,
         given_up: Vec::new(),
-        spelled: Vec::new(),
+        peer_url_mismatches: Vec::new(),
         replaced: None,
-        other: None,
+        other_history: None,
         checkpoint: None,
         rolled_back: Vec::new(),
         absent: Vec::new(),
         timing: crate::etcd::recovery::write_cutoff::ObservationGaps::default(),
-        ways: Arc::default(),
+        config_hashes: Arc::default(),
         voters,
     }
 }
@@ -336,9 +336,9 @@ pub fn empty_case() -> VerdictCase {
             hosts: SmallMap::default(),
             certificates: Vec::new(),
             voters: None,
-            unread: None,
+            read_error: None,
             refused: false,
-            rivals: Vec::new(),
+            split_reads: Vec::new(),
             discovered: None,
             claims: Vec::new(),
             local_lists: SmallMap::default(),
@@ -382,7 +382,7 @@ impl VerdictCase {
 
     /// Makes the linearizable read fail for this reason.
     pub fn with_failed_read(mut self, why: &str) -> Self {
-        self.evidence.unread = Some(why.into());
+        self.evidence.read_error = Some(why.into());
         self
     }
 
@@ -394,7 +394,7 @@ impl VerdictCase {
 
     /// Splits the members into two clusters, each with a leader.
     pub fn with_split_brain(mut self, sets: [QuorumRead; 2]) -> Self {
-        (self.evidence.voters, self.evidence.rivals) = (None, sets.into());
+        (self.evidence.voters, self.evidence.split_reads) = (None, sets.into());
         self
     }
 
@@ -435,11 +435,11 @@ impl VerdictCase {
     }
 
     pub fn assess(&self) -> Judgement {
-        let observed = self.observed.as_ref();
-        let ours = self.built.or_else(|| observed.map(|row| row.voters.cluster_id));
+        let last_known = self.observed.as_ref();
+        let ours = self.built.or_else(|| last_known.map(|row| row.voters.cluster_id));
         let (attested, built) = (&self.attested, self.built);
         let writes = crate::etcd::recovery::loss::WriteHints::default();
-        let known = VerdictContext { observed, writes, attested, doubts: &[], built };
+        let known = VerdictContext { last_known, writes, attested, doubts: &[], built };
         judge(&self.evidence.clone().select_cluster(ours), known, &self.quiesced, NOW)
     }
 }

@@ -119,8 +119,8 @@ fn sign_of_other_data(
     let has_shorter_log =
         |status: &MemberStatus| status.revision > then.revision && status.raft_index < then.index;
     // The member that was read reports the term of the last entry that it applied, which can lag after a snapshot.
-    let led = serving_voters(evidence, set).filter(|(_, status)| status.leader.is_some());
-    let term = led.map(|(_, status)| status.raft_term).fold(set.term, u64::max);
+    let following = serving_voters(evidence, set).filter(|(_, status)| status.leader.is_some());
+    let term = following.map(|(_, status)| status.raft_term).fold(set.term, u64::max);
     let hashes = row.checkpoint.as_deref().zip(evidence.hashes.as_deref());
     if is_old_majority(&|name| row.has_revision_regressed(name)) {
         Some(DoubtSign::LowerRevision)
@@ -380,16 +380,16 @@ mod tests {
                 .with_member("m1", m1.with_wal_mark("new"))
                 .with_members(&ALL_MEMBERS[1..], &running_member(120).with_leader("m2"))
                 .with_quorum_read(quorum_read_of(&ALL_MEMBERS, 120));
-            let (observed, attested) = (case.observed.as_ref(), &case.attested);
+            let (last_known, attested) = (case.observed.as_ref(), &case.attested);
             let known = VerdictContext {
-                observed,
+                last_known,
                 attested,
                 writes: WriteHints::default(),
                 doubts: &[],
                 built: None,
             };
-            let look = Observation::from_evidence(case.evidence, &case.quiesced, known, NOW);
-            assert_eq!(look.remembered.marks.contains_key("m1"), is_kept);
+            let probe = Observation::from_evidence(case.evidence, &case.quiesced, known, NOW);
+            assert_eq!(probe.remembered.marks.contains_key("m1"), is_kept);
         }
     }
 }

@@ -11,7 +11,7 @@ use super::{
     memory::VoterHistoryCheck,
     place,
     quiesced::{has_data_reappeared, was_restarted},
-    words::{describe_attestation, describe_never_started, untrusted_reading_details},
+    wording::{describe_attestation, describe_never_started, untrusted_reading_details},
 };
 use crate::{
     base::{
@@ -32,13 +32,13 @@ use crate::{
 #[derive(Clone, Copy)]
 pub(super) struct MemberContext<'a> {
     /// The member list in use: from this probe if its read is trusted, otherwise the stored one.
-    pub(super) set: Option<&'a QuorumRead>,
+    pub(super) member_list: Option<&'a QuorumRead>,
     /// The stored state from the last quorum.
-    pub(super) observed: Option<&'a LastKnownState>,
+    pub(super) last_known: Option<&'a LastKnownState>,
     pub(super) attested: Option<&'a Attestation>,
     /// The member's readings from before a run stopped, masked or moved it.
     pub(super) before: Option<&'a MemberEvidence>,
-    /// Whether the cluster was rebuilt since `observed` was stored.
+    /// Whether the cluster was rebuilt since `last_known` was stored.
     pub(super) is_rebuilt: bool,
     pub(super) now: Time,
 }
@@ -46,7 +46,7 @@ pub(super) struct MemberContext<'a> {
 impl MemberContext<'_> {
     /// Drops the attestation if it was given for another member ID or before a rebuild.
     fn drop_inapplicable_attestation(self, id: Option<EtcdId>) -> Self {
-        let epoch = self.observed.map(|observed| observed.epoch);
+        let epoch = self.last_known.map(|last_known| last_known.epoch);
         Self {
             attested: self.attested.filter(|attestation| attestation.applies_to(id, epoch)),
             ..self
@@ -69,7 +69,7 @@ pub(super) struct MemberObservation {
     /// run has taken the member down.
     pub(super) follows_some: bool,
     /// Whether the member reports in this probe that it has no leader.
-    pub(super) says_none: bool,
+    pub(super) reports_no_leader: bool,
     /// Whether a run took the member down, and nothing has restarted it since.
     pub(super) is_stopped: bool,
 }
@@ -93,7 +93,14 @@ impl MemberObservation {
              stopped and its data is moved aside"
         );
         let (claim, follows) = (None, None);
-        Self { claim, has_leader: false, follows, follows_some: false, says_none: true, ..self }
+        Self {
+            claim,
+            has_leader: false,
+            follows,
+            follows_some: false,
+            reports_no_leader: true,
+            ..self
+        }
     }
 
     /// Counts a voter that has never started as down, unless it is known to be alive. A source's report that a member
@@ -113,8 +120,8 @@ impl MemberObservation {
     pub(super) fn may_be_in_hidden_quorum(&self) -> bool {
         let state = &self.state;
         state.alive != Some(false)
-            && !self.says_none
-            && state.quiet != Some(true)
+            && !self.reports_no_leader
+            && state.is_proven_idle != Some(true)
             && !self.is_stopped
     }
 
@@ -125,7 +132,9 @@ impl MemberObservation {
             (Some(leader), Some(named)) => Some(leader == named),
             (None, Some(_)) => Some(true),
             (_, None) if self.follows_some => Some(true),
-            (_, None) => (self.says_none || self.state.quiet == Some(true)).then_some(false),
+            (_, None) => {
+                (self.reports_no_leader || self.state.is_proven_idle == Some(true)).then_some(false)
+            }
         };
         if self.state.alive? { follows } else { Some(false) }
     }
@@ -162,8 +171,8 @@ pub(super) fn assess_uninventoried_member(
         alive: attestation.map(|_| false),
         gone: attestation.is_some(),
         serving: false,
-        quiet: None,
-        earned: false,
+        is_proven_idle: None,
+        is_process_trusted: false,
         leader: None,
         follows: None,
         revision: None,
@@ -171,7 +180,7 @@ pub(super) fn assess_uninventoried_member(
         data: None,
         unmounted: None,
         forces: None,
-        taken: None,
+        address_conflict: None,
         replaced: None,
         may_run: false,
         stranded: false,
@@ -187,7 +196,7 @@ pub(super) fn assess_uninventoried_member(
         has_leader: false,
         follows: None,
         follows_some: false,
-        says_none: false,
+        reports_no_leader: false,
         is_stopped: false,
     }
 }
@@ -213,25 +222,23 @@ pub(super) fn assess_member(
     current: &MemberEvidence,
     context: MemberContext<'_>,
 ) -> MemberObservation {
-    let listed = context.set.and_then(|set| set.members.get(name));
+    let MemberContext { member_list: list, last_known, is_rebuilt, .. } = context;
+    let listed = list.and_then(|list| list.members.get(name));
     let context = context.drop_inapplicable_attestation(listed.map(|listed| listed.id));
     let is_restarted = context.before.is_some_and(|before| was_restarted(current, before));
     let is_data_back =
         context.before.is_some_and(|before| has_data_reappeared(current, before, listed));
     let readings = context.before.filter(|_| !is_restarted && !is_data_back).unwrap_or(current);
-    let expected = ExpectedIdentity { listed, cluster: context.set.map(|set| set.cluster_id) };
+    let expected = ExpectedIdentity { listed, cluster: list.map(|list| list.cluster_id) };
 
     let voter = listed.is_some_and(|listed| !listed.learner);
-    let observed = context
-        .observed
-        .filter(|_| voter && !is_restarted && !expected.is_contradicted_by(readings));
-    let history = observed.map(|last_known| {
-        VoterHistoryCheck::compare(name, readings, last_known, context.set, context.is_rebuilt)
-    });
+    let stored =
+        last_known.filter(|_| voter && !is_restarted && !expected.is_contradicted_by(readings));
+    let history = stored.map(|it| VoterHistoryCheck::compare(name, readings, it, list, is_rebuilt));
     let data_loss = history.as_ref().and_then(|history| {
         history.data_loss_reason(reported_revision(readings), has_sign_of_life(readings))
     });
-    let is_report_trusted = data_loss.is_none();
+    let trusted = data_loss.is_none().then_some((current, readings));
     let loss_reason = data_loss.as_deref();
     let (liveness, why) =
         decide_liveness(readings, expected, loss_reason, is_restarted, is_data_back, &context);
@@ -253,10 +260,8 @@ pub(super) fn assess_member(
         },
         gone: matches!(liveness, MemberLiveness::Gone),
         serving: readings.client.value().is_some(),
-        quiet: is_proven_not_serving(readings, expected),
-        earned: context
-            .observed
-            .is_some_and(|observed| observed.is_process_source_trusted(name, listed)),
+        is_proven_idle: is_proven_not_serving(readings, expected),
+        is_process_trusted: last_known.is_some_and(|it| it.is_process_source_trusted(name, listed)),
         leader: None,
         follows: None,
         revision: reported_revision(readings),
@@ -264,7 +269,7 @@ pub(super) fn assess_member(
         data,
         unmounted: current.data.unmounted_detail().map(str::to_owned),
         forces: current.process.value().and_then(|process| process.as_ref()?.forces.clone()),
-        taken: place::foreign_etcd_reason(readings, listed, context.set, context.observed),
+        address_conflict: place::foreign_etcd_reason(readings, listed, list, last_known),
         replaced: data_loss.or_else(|| history?.data_replaced_reason(reported_revision(readings))),
         may_run: has_sign_of_life(readings) || matches!(readings.process.value(), Some(Some(_))),
         stranded: false,
@@ -274,14 +279,30 @@ pub(super) fn assess_member(
         quiesced: context.before.is_some(),
         why,
     };
-    let (claim, has_leader) =
-        if is_report_trusted { reported_leader(current, expected) } else { (None, false) };
-    let (follows, follows_some) =
-        if is_report_trusted { reported_leader(readings, expected) } else { (None, false) };
-    let says_none = is_report_trusted && reports_no_leader(current, expected);
-    let follows = follows.map(|(leader, _)| leader);
     let is_stopped = context.before.is_some() && !is_restarted;
-    MemberObservation { state, claim, has_leader, follows, follows_some, says_none, is_stopped }
+    with_leader_reports(state, trusted, expected, is_stopped)
+}
+
+/// Adds what a member says about its leader, in this probe and in the readings that it is judged by. `trusted` has
+/// both, unless the member has lost its data.
+fn with_leader_reports(
+    state: MemberState,
+    trusted: Option<(&MemberEvidence, &MemberEvidence)>,
+    expected: ExpectedIdentity<'_>,
+    is_stopped: bool,
+) -> MemberObservation {
+    let (current, judged) = trusted.unzip();
+    let (claim, has_leader) = current.map_or((None, false), |it| reported_leader(it, expected));
+    let (follows, follows_some) = judged.map_or((None, false), |it| reported_leader(it, expected));
+    MemberObservation {
+        state,
+        claim,
+        has_leader,
+        follows: follows.map(|(leader, _)| leader),
+        follows_some,
+        reports_no_leader: current.is_some_and(|it| reports_no_leader(it, expected)),
+        is_stopped,
+    }
 }
 
 /// Decides whether a member is alive, and gives the reason. It is alive if something restarted it after a run took it
@@ -587,7 +608,7 @@ fn assess_permanence(
 ) -> Option<Permanence> {
     match (current_attestation(context), data) {
         (Some(_), _) => Some(Permanence::Attested),
-        (None, Some(DataState::Missing | DataState::Empty)) => data_dir?.proves,
+        (None, Some(DataState::Missing | DataState::Empty)) => data_dir?.proven_permanence,
         (None, Some(DataState::Present) | None) => None,
     }
 }

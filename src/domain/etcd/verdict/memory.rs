@@ -12,7 +12,7 @@ use crate::{
 pub(super) struct VoterHistoryCheck<'a> {
     readings: &'a MemberEvidence,
     /// The revision of the last linearizable read.
-    seen: i64,
+    last_read_revision: i64,
     /// Whether the voter's WAL directory is a different one than when it was last healthy.
     has_moved: bool,
     /// Whether its ID was seen as a voter of a cluster with a different history.
@@ -22,26 +22,26 @@ pub(super) struct VoterHistoryCheck<'a> {
 }
 
 impl<'a> VoterHistoryCheck<'a> {
-    /// Compares the readings with `observed`. `is_rebuilt` means that the cluster was rebuilt since.
+    /// Compares the readings with `last_known`. `is_rebuilt` means that the cluster was rebuilt since.
     pub(super) fn compare(
         name: &MemberName,
         readings: &'a MemberEvidence,
-        observed: &LastKnownState,
+        last_known: &LastKnownState,
         set: Option<&QuorumRead>,
         is_rebuilt: bool,
     ) -> Self {
         let id = |set: &QuorumRead| set.members.get(name).map(|listed| listed.id);
         let mark = readings.data.value().and_then(|data| data.mark.as_ref());
         let is_other =
-            observed.marks.get(name).zip(mark).is_some_and(|(known, mark)| known != mark);
-        let is_same = !is_rebuilt && id(&observed.voters) == set.and_then(id);
+            last_known.marks.get(name).zip(mark).is_some_and(|(known, mark)| known != mark);
+        let is_same = !is_rebuilt && id(&last_known.voters) == set.and_then(id);
         let has_moved = is_same && is_other;
         Self {
             readings,
-            seen: observed.voters.revision,
+            last_read_revision: last_known.voters.revision,
             has_moved,
-            has_strayed: observed.was_in_foreign_cluster(name),
-            was_rolled_back: is_same && mark.is_some() && observed.has_revision_regressed(name),
+            has_strayed: last_known.was_in_foreign_cluster(name),
+            was_rolled_back: is_same && mark.is_some() && last_known.has_revision_regressed(name),
         }
     }
 
@@ -57,7 +57,7 @@ impl<'a> VoterHistoryCheck<'a> {
     /// expected for a member that was added again under a new ID, and for the survivor of a rebuild, even with its old
     /// ID.
     pub(super) fn data_loss_reason(&self, revision: Option<i64>, answers: bool) -> Option<String> {
-        let seen = self.seen;
+        let seen = self.last_read_revision;
         if revision == Some(1) && seen > 1 {
             return Some(format!("its store is empty, but the cluster reached revision {seen}"));
         }
@@ -72,16 +72,16 @@ impl<'a> VoterHistoryCheck<'a> {
     ///
     /// Data in a new directory is accepted as a copy if it is at exactly the last known revision. A higher revision is
     /// not accepted, because it may come from writes that are not part of the known history.
-    pub(super) fn data_replaced_reason(&self, told: Option<i64>) -> Option<String> {
-        let least = self.readings.data.value()?.holds.map(|(least, _)| least);
-        let revision = told.or(least);
-        let is_copy = revision == Some(self.seen) && !self.has_strayed;
+    pub(super) fn data_replaced_reason(&self, reported: Option<i64>) -> Option<String> {
+        let least = self.readings.data.value()?.revision_bounds.map(|(least, _)| least);
+        let revision = reported.or(least);
+        let is_copy = revision == Some(self.last_read_revision) && !self.has_strayed;
         (self.was_rolled_back || (self.has_moved && !is_copy))
             .then(|| self.describe_with_revisions("its data was replaced", revision))
     }
 
     fn describe_with_revisions(&self, what: &str, revision: Option<i64>) -> String {
         let at = revision.map_or("unknown".into(), |revision| revision.to_string());
-        format!("{what} (revision {at}, cluster last seen at {})", self.seen)
+        format!("{what} (revision {at}, cluster last seen at {})", self.last_read_revision)
     }
 }

@@ -79,12 +79,12 @@ impl MemberState {
 
 #[cfg(test)]
 mod tests;
-mod words;
+mod wording;
 
 pub(crate) use lineage::{Lineage, is_in_sync_with_leader};
 pub(super) use quorum::is_same_history;
 pub use quorum::judge;
-pub(super) use words::describe_never_started;
+pub(super) use wording::describe_never_started;
 
 /// The verdict on a cluster's quorum, from one probe.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr)]
@@ -156,10 +156,11 @@ pub struct MemberState {
     pub serving: bool,
     /// Whether its host or its own metrics prove that it serves no clients. A failed probe is not proof. Only such a
     /// member may be stopped before approval.
-    pub quiet: Option<bool>,
+    #[serde(rename = "quiet")]
+    pub is_proven_idle: Option<bool>,
     /// Whether its host saw its process while it served, so that the host's "no process" can be trusted.
-    #[serde(default)]
-    pub earned: bool,
+    #[serde(rename = "earned", default)]
+    pub is_process_trusted: bool,
     /// Whether the member is the leader. `None` if unknown.
     pub leader: Option<bool>,
     /// Whether the member is alive and is, or follows, the leader of a proven quorum. `None` if unknown, for example if
@@ -181,8 +182,8 @@ pub struct MemberState {
     pub forces: Option<String>,
     /// Describes an etcd from outside this cluster that answers at this member's address. Never set for a voter that
     /// has started.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub taken: Option<String>,
+    #[serde(rename = "taken", default, skip_serializing_if = "Option::is_none")]
+    pub address_conflict: Option<String>,
     /// Why a voter's data is not, or may not be, the data that it last served with.
     #[serde(skip)]
     pub replaced: Option<String>,
@@ -234,7 +235,8 @@ pub struct Judgement {
     #[serde(skip)]
     pub given_up: Vec<(EtcdId, EtcdId)>,
     /// Why quorate appears to be network-isolated, if it does.
-    pub blind: Option<String>,
+    #[serde(rename = "blind")]
+    pub isolation: Option<String>,
     /// The kinds of active alarms. `None` if no member answers.
     pub alarms: Option<BTreeSet<String>>,
 }
@@ -358,10 +360,10 @@ impl Judgement {
 
     /// Whether a majority of the voters is alive. Members that a run has taken down count with their earlier state.
     pub fn is_majority_alive(&self) -> bool {
-        let lives = |name: &&MemberName| {
+        let is_alive = |name: &&MemberName| {
             self.members.get(*name).is_some_and(|member| member.alive == Some(true))
         };
-        self.voters.iter().filter(lives).count() > self.voters.len() / 2
+        self.voters.iter().filter(is_alive).count() > self.voters.len() / 2
     }
 
     /// Clears the voters and roles unless this probe read the member list. A run that changes the membership must not
@@ -411,9 +413,9 @@ impl Judgement {
             all.clients.extend(process.map(|process| (name.clone(), process.clients.clone())));
             all.forces.extend(process.map(|process| (name.clone(), process.forces.clone())));
             let listed = evidence.voters.as_ref().and_then(|set| set.members.get(name));
-            let said =
+            let trust =
                 listed.and_then(|one| MemberSourceTrust::from_serving_member(name, one, evidence));
-            all.vantages.extend(said.map(|said| (name.clone(), said)));
+            all.source_trust.extend(trust.map(|trust| (name.clone(), trust)));
         }
         all
     }

@@ -16,7 +16,7 @@ pub(super) fn foreign_etcd_reason(
     readings: &MemberEvidence,
     listed: Option<&ListedMember>,
     set: Option<&QuorumRead>,
-    observed: Option<&LastKnownState>,
+    last_known: Option<&LastKnownState>,
 ) -> Option<String> {
     if listed.is_some_and(|listed| !listed.learner && !listed.never_started()) {
         return None;
@@ -27,7 +27,7 @@ pub(super) fn foreign_etcd_reason(
     };
     let (set, cluster) = (set?, status.cluster_id);
     if cluster != set.cluster_id {
-        let is_old = observed.is_some_and(|row| {
+        let is_old = last_known.is_some_and(|row| {
             row.replaced == Some(cluster) && (row.is_rebuilt || status.leader.is_none())
         });
         return (!is_old).then(|| format!("a member of another cluster is running ({cluster})"));

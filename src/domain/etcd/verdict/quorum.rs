@@ -43,24 +43,24 @@ pub fn judge(
     quiesced: &QuiescedMembers,
     now: Time,
 ) -> Judgement {
-    let VerdictContext { observed, attested, doubts, built, .. } = known;
+    let VerdictContext { last_known, attested, doubts, built, .. } = known;
     // Ignore the stored state if the inventory no longer has any etcd member.
-    let observed = observed.filter(|_| !evidence.members.is_empty());
-    let are_all_attested =
-        observed.is_some_and(|last_known| last_known.are_all_voters_attested(attested, now));
-    let lineage = observed
-        .map_or(Lineage::Unbroken, |last_known| Lineage::classify(evidence, last_known, doubts));
+    let stored = last_known.filter(|_| !evidence.members.is_empty());
+    let are_all_attested = stored.is_some_and(|it| it.are_all_voters_attested(attested, now));
+    let lineage = stored.map_or(Lineage::Unbroken, |it| Lineage::classify(evidence, it, doubts));
     let is_trusted = |set: &&QuorumRead| {
         built == Some(set.cluster_id) || lineage == Lineage::Unbroken || are_all_attested
     };
     let current = evidence.voters.as_ref().filter(is_trusted);
     // Once operators have attested all old voters, the stored state does not apply to the new cluster.
-    let observed = observed.filter(|_| !(are_all_attested && current.is_some()));
-    let set = current.or_else(|| observed.map(|observed| &observed.voters));
+    let stored = stored.filter(|_| !(are_all_attested && current.is_some()));
+    let set = current.or_else(|| stored.map(|stored| &stored.voters));
     // If the current cluster was accepted although it does not continue the stored history, it was rebuilt. New data
     // directories are then expected.
-    let is_rebuilt = current.is_some_and(|set| !is_same_history(set, observed));
-    let context = MemberContext { set, observed, attested: None, before: None, is_rebuilt, now };
+    let is_rebuilt = current.is_some_and(|set| !is_same_history(set, stored));
+    let (member_list, last_known) = (set, stored);
+    let context =
+        MemberContext { member_list, last_known, attested: None, before: None, is_rebuilt, now };
     let mut members = assess_members(evidence, attested, quiesced, current, context);
 
     count_unstarted_as_down(&mut members, set.filter(|_| current.is_none()));
@@ -69,14 +69,15 @@ pub fn judge(
     let isolation = isolation_reason(&evidence.control);
     let source_kinds: BTreeSet<_> =
         evidence.members.values().flat_map(member::probed_source_kinds).collect();
-    let split_reason = evidence.unread.as_deref().unwrap_or(SPLIT_BRAIN_REASON);
+    let split_reason = evidence.read_error.as_deref().unwrap_or(SPLIT_BRAIN_REASON);
+    let is_split = !evidence.split_reads.is_empty();
     let table = VerdictTable {
         voters: set.map(|set| set.voters().map(|(name, _)| name.clone()).collect()),
         confirmed: current.is_some(),
         has_two_source_kinds: source_kinds.len() >= 2,
-        unread: evidence.unread.as_deref(),
+        read_error: evidence.read_error.as_deref(),
         refused: evidence.refused,
-        rival: evidence.rivals.first().filter(|_| built.is_some()).map(|_| split_reason),
+        split_reason: (is_split && built.is_some()).then_some(split_reason),
         members: &members,
     };
     let leader = table.confirmed_leader();
@@ -84,7 +85,7 @@ pub fn judge(
     let alarms = alarm::active_alarm_kinds(evidence);
     let voter_count = table.voters.as_ref().map_or(0, Vec::len);
     let mut quorum = apply_alarms(quorum, &mut reason, alarms.iter().flatten(), voter_count);
-    if let (Some(other), None, Some(last_known)) = (&evidence.voters, current, observed) {
+    if let (Some(other), None, Some(last_known)) = (&evidence.voters, current, stored) {
         let distrust = untrusted_cluster_reason(other, last_known, lineage);
         // A restore with the old IDs looks like a loss of data, but somebody meant it, and it must not be rebuilt over.
         if matches!(quorum, Quorum::Lost { .. }) && is_restored(evidence, other) {
@@ -95,7 +96,7 @@ pub fn judge(
         let replaces_reason = quorum == Quorum::Unknown && isolation.is_none();
         reason = if replaces_reason { distrust } else { format!("{reason}; {distrust}") };
     }
-    if !evidence.rivals.is_empty() && built.is_none() {
+    if is_split && built.is_none() {
         reason.extend(["; ", split_reason]);
     }
     reason.push_str(&foreign_etcd_warnings(&members, current));
@@ -106,13 +107,13 @@ pub fn judge(
     Judgement {
         committed: set.map(|set| (set.revision, set.index, set.term)),
         cluster_id: set.map(|set| set.cluster_id),
-        given_up: observed.map_or_default(|last_known| last_known.given_up.clone()),
+        given_up: stored.map_or_default(|last_known| last_known.given_up.clone()),
         quorum,
         reason,
         leader: members.iter().find(|(_, member)| is_leader(member)).map(|(name, _)| name.clone()),
         voters,
         voters_current: current.is_some(),
-        blind: isolation,
+        isolation,
         alarms,
         members: members
             .into_iter()
@@ -139,7 +140,7 @@ fn assess_members(
             member::assess_member(name, readings, context).clear_leader_if_diverged(current),
         );
     }
-    for (name, listed) in shared.set.iter().flat_map(|set| set.members.iter()) {
+    for (name, listed) in shared.member_list.iter().flat_map(|set| set.members.iter()) {
         let attested = attested.get(name);
         let context = MemberContext { attested, before: None, ..shared };
         members
@@ -207,7 +208,7 @@ fn foreign_etcd_warnings(
     };
     let serving = members.iter().filter(|(name, member)| member.state.serving && is_listed(name));
     let warnings = serving.filter_map(|(name, member)| {
-        let foreign = member.state.taken.as_ref()?;
+        let foreign = member.state.address_conflict.as_ref()?;
         Some(format!(
             "; in place of {name}, {foreign} and may accept writes; {name} may have started without its data, and can \
              be replaced only once it is stopped and its new data is moved aside"
@@ -235,10 +236,10 @@ fn apply_alarms<'a>(
 }
 
 /// Whether a linearizable read continues the stored history. Revisions never decrease, so a lower one means that the
-/// members lost their data. Such a cluster is remembered in `LastKnownState::other`, and stays untrusted after its
+/// members lost their data. Such a cluster is remembered in `LastKnownState::other_history`, and stays untrusted after its
 /// revision catches up.
-pub(crate) fn is_same_history(set: &QuorumRead, observed: Option<&LastKnownState>) -> bool {
-    observed.is_none_or(|LastKnownState { voters: ours, other, .. }| {
+pub(crate) fn is_same_history(set: &QuorumRead, last_known: Option<&LastKnownState>) -> bool {
+    last_known.is_none_or(|LastKnownState { voters: ours, other_history: other, .. }| {
         set.revision >= ours.revision
             && !other.as_ref().is_some_and(|other| {
                 other.is_continued_by(&set.cluster_identity(), &ours.cluster_identity())
@@ -278,12 +279,12 @@ struct VerdictTable<'a> {
     /// Whether at least two kinds of source (network, hosts, Prometheus) were probed.
     has_two_source_kinds: bool,
     /// Why the linearizable read failed although members report a leader.
-    unread: Option<&'a str>,
+    read_error: Option<&'a str>,
     /// Whether etcd rejected that read, which says nothing about the members' health.
     refused: bool,
     /// The reason to give if both the rebuilt cluster and another one have a leader. An operator must choose between
     /// them, so the run must not succeed.
-    rival: Option<&'a str>,
+    split_reason: Option<&'a str>,
     members: &'a BTreeMap<MemberName, MemberObservation>,
 }
 
@@ -316,7 +317,7 @@ impl VerdictTable<'_> {
         isolation: Option<&str>,
     ) -> (Quorum, String) {
         // With `etcd.endpoints`, `unread` says why no member is known yet.
-        if self.members.is_empty() && self.unread.is_none() {
+        if self.members.is_empty() && self.read_error.is_none() {
             return (Quorum::NotConfigured, "the cluster has no `etcd` section".into());
         }
         let Some(voters) = &self.voters else {
@@ -325,7 +326,7 @@ impl VerdictTable<'_> {
         if let Some(isolation) = isolation {
             return (Quorum::Unknown, format!("quorate may be network-isolated: {isolation}"));
         }
-        if let Some(rival) = self.rival {
+        if let Some(rival) = self.split_reason {
             return (Quorum::Unknown, rival.into());
         }
         if let [voter] = voters.as_slice()
@@ -333,7 +334,7 @@ impl VerdictTable<'_> {
             && self
                 .members
                 .get(voter)
-                .is_some_and(|member| member.says_none && member.state.serving)
+                .is_some_and(|member| member.reports_no_leader && member.state.serving)
         {
             let reason = format!(
                 "{voter} was the only voter and has no leader, so another voter may have been added; check with \
@@ -360,7 +361,7 @@ impl VerdictTable<'_> {
         let summary = "quorate has never seen a quorum in this cluster and will not repair it";
         let not_serving =
             self.non_serving_members(&self.members.keys().cloned().collect::<Vec<_>>());
-        match (self.unread, not_serving.as_slice()) {
+        match (self.read_error, not_serving.as_slice()) {
             (Some(unread), _) => format!("{summary}: {unread}"),
             (None, []) => format!("{summary}: the members respond, but none has a leader"),
             (None, not_serving) => {
@@ -401,7 +402,7 @@ impl VerdictTable<'_> {
     /// stalled disks keep naming their leader.
     fn unproven_leader_reason(&self, leader: ConfirmedLeader) -> String {
         let (leader_label, why) =
-            (self.describe_leader(leader), self.unread.unwrap_or("not attempted"));
+            (self.describe_leader(leader), self.read_error.unwrap_or("not attempted"));
         if self.refused {
             return format!("the members report {leader_label}, but reject quorate's reads: {why}");
         }
@@ -415,7 +416,7 @@ impl VerdictTable<'_> {
         let claims =
             self.members.iter().filter(|(_, member)| member.claim.is_some() || member.has_leader);
         let claimants: Vec<_> = claims.map(|(name, _)| name.clone()).collect();
-        let why = self.unread.map_or(String::new(), |why| format!(" ({why})"));
+        let why = self.read_error.map_or(String::new(), |why| format!(" ({why})"));
         let (all, not_serving) = (join_names(&claimants), self.non_serving_members(&claimants));
         match (claimants.as_slice(), not_serving.as_slice()) {
             ([], _) => None,
@@ -486,7 +487,8 @@ impl VerdictTable<'_> {
         let total = voters.len();
         let alive = self.voters_with_liveness(voters, Some(true));
         let dead = self.voters_with_liveness(voters, Some(false));
-        let leaderless_count = voters.iter().filter(|name| self.members[*name].says_none).count();
+        let leaderless_count =
+            voters.iter().filter(|name| self.members[*name].reports_no_leader).count();
         let possible_quorum: Vec<_> = voters
             .iter()
             .filter(|name| self.members[*name].may_be_in_hidden_quorum())

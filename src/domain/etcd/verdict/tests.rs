@@ -112,7 +112,7 @@ fn total_outage_is_lost_unless_isolated() {
     check_verdict(&outage(), &lost_verdict(&[], false));
     let judgement =
         check_verdict(&outage().with_control_targets(&[false, false]), &Quorum::Unknown);
-    assert!(judgement.blind.unwrap().contains("only 0 of 2 control targets"));
+    assert!(judgement.isolation.unwrap().contains("only 0 of 2 control targets"));
 }
 
 /// Two of three members run without a leader. The verdict must be `leaderless_alive`, so that the cluster is diagnosed
@@ -277,7 +277,7 @@ fn failed_control_targets_mean_isolation() {
             .with_member("m1", running_member(100))
             .with_members(&["m2", "m3"], &stopped_member())
     };
-    for (control, blind) in [
+    for (control, isolation) in [
         (&[true, false, false][..], true),
         (&[false][..], true),
         (&[true, false][..], false),
@@ -285,8 +285,8 @@ fn failed_control_targets_mean_isolation() {
         (&[][..], false),
     ] {
         let judgement = outage().with_control_targets(control).assess();
-        assert_eq!(judgement.blind.is_some(), blind, "{control:?}");
-        let expected = if blind { "unknown" } else { "lost" };
+        assert_eq!(judgement.isolation.is_some(), isolation, "{control:?}");
+        let expected = if isolation { "unknown" } else { "lost" };
         assert_eq!(judgement.quorum.label(), expected);
     }
     assert_eq!(healthy_case().with_control_targets(&[false]).assess().quorum, Quorum::Unknown);

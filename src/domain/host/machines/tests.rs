@@ -52,8 +52,8 @@ impl MachinesFixture {
     fn set_node(&mut self, name: &str, node: Node) {
         let inputs = NodeVerdictInputs {
             nodes: &[(name.into(), Arc::new(node))].into_iter().collect(),
-            unread: None,
-            beats: &Heartbeats::default(),
+            read_error: None,
+            heartbeats: &Heartbeats::default(),
             is_settled: true,
             hosts: &[(name.into(), name.into())].into(),
             now: Time(0),

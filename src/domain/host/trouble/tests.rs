@@ -64,7 +64,7 @@ fn kill_service(host: &mut HostObservation, name: &str) {
 fn add_expired_certificate(host: &mut HostObservation, service: &str) {
     let (from, until) = (NOW.before(Duration::from_hours(9)), NOW);
     let holder = crate::etcd::health::certificate::CertificateHolder::Other;
-    let certificate = CertificateValidity { whose: "/pki/a.crt".into(), from, until, holder };
+    let certificate = CertificateValidity { owner: "/pki/a.crt".into(), from, until, holder };
     host.certificates.push(ServiceCertificate { service: service.into(), certificate });
 }
 

@@ -23,20 +23,26 @@ fn assess_with_leases(
     is_settled: bool,
     unread: Option<&str>,
 ) -> Judgement {
-    let mut beats = Heartbeats::default();
+    let mut heartbeats = Heartbeats::default();
     if leases != LeaseBehavior::Unasked {
         for ago in [60, 40, 20, 0] {
             let at = NOW.before(Duration::from_secs(ago));
             let renewed = if leases == LeaseBehavior::Move { at.0 } else { 0 };
-            let lasts = Duration::from_secs(40);
-            let lease = |node: &NodeName| Lease { node: node.clone(), renewed, lasts };
-            beats.record_leases(&nodes.keys().map(lease).collect::<Vec<_>>(), at, at);
+            let duration = Duration::from_secs(40);
+            let lease = |node: &NodeName| Lease { node: node.clone(), renewed, duration };
+            heartbeats.record_leases(&nodes.keys().map(lease).collect::<Vec<_>>(), at, at);
         }
     }
     let hosts = BTreeMap::new();
-    let look =
-        NodeVerdictInputs { nodes, unread, beats: &beats, is_settled, hosts: &hosts, now: NOW };
-    judge(&look, None, &BTreeSet::new())
+    let inputs = NodeVerdictInputs {
+        nodes,
+        read_error: unread,
+        heartbeats: &heartbeats,
+        is_settled,
+        hosts: &hosts,
+        now: NOW,
+    };
+    judge(&inputs, None, &BTreeSet::new())
 }
 
 #[track_caller]
@@ -147,7 +153,7 @@ fn api_outage_makes_nodes_unknown() {
         let states = judgement.nodes.values();
         assert!(states.clone().all(|state| state.verdict == NodeVerdict::Unknown));
         assert!(states.clone().all(|state| state.lease_fresh.is_none()));
-        assert_eq!(judgement.together, None);
+        assert_eq!(judgement.shared_cause, None);
     }
     let back = |leases| {
         assess_with_leases(&nodes_with_unreachable(4, 2), leases, false, None).counts_by_verdict()
@@ -170,7 +176,7 @@ fn mass_outage_has_shared_reason() {
             None,
         );
         assert_eq!(judgement.counts_by_verdict()[&NodeVerdict::Unreachable], lost);
-        assert_eq!(judgement.together.is_some(), is_one, "{lost} of {count}");
+        assert_eq!(judgement.shared_cause.is_some(), is_one, "{lost} of {count}");
         let told = judgement.nodes["n0"].why.to_string().contains("the kubelets' connection");
         assert_eq!(told, is_one);
     }
@@ -181,16 +187,16 @@ fn verdict_history_follows_node_uid() {
     let at = |seconds| NOW.after(Duration::from_secs(seconds));
     let judged = |node: Node, now, before: Option<&Judgement>| {
         let nodes: Nodes = [("n1".into(), Arc::new(node))].into_iter().collect();
-        let (beats, hosts) = (Heartbeats::default(), BTreeMap::new());
-        let look = NodeVerdictInputs {
+        let (heartbeats, hosts) = (Heartbeats::default(), BTreeMap::new());
+        let inputs = NodeVerdictInputs {
             nodes: &nodes,
-            unread: None,
-            beats: &beats,
+            read_error: None,
+            heartbeats: &heartbeats,
             is_settled: true,
             hosts: &hosts,
             now,
         };
-        judge(&look, before, &BTreeSet::new())
+        judge(&inputs, before, &BTreeSet::new())
     };
     let young = |holds| Node { created: NOW, ..node_with_ready_status(holds) };
     let first = judged(young(Some(true)), at(0), None);
@@ -209,22 +215,22 @@ fn verdict_history_follows_node_uid() {
 
 /// Whether a node is flapping after these probes, each with its minute, `Ready` status and boot ID.
 fn is_flapping_after(probes: &[(u64, Option<bool>, u128)]) -> bool {
-    let (beats, hosts) = (Heartbeats::default(), BTreeMap::new());
+    let (heartbeats, hosts) = (Heartbeats::default(), BTreeMap::new());
     let mut last: Option<Judgement> = None;
     for &(minute, holds, boot) in probes {
         let boot_id = Some(uuid::Uuid::from_u128(boot));
         let node = Node { boot_id, ..node_with_ready_status(holds) };
         let nodes: Nodes = [("n1".into(), Arc::new(node))].into_iter().collect();
         let now = NOW.after(Duration::from_mins(minute));
-        let look = NodeVerdictInputs {
+        let inputs = NodeVerdictInputs {
             nodes: &nodes,
-            unread: None,
-            beats: &beats,
+            read_error: None,
+            heartbeats: &heartbeats,
             is_settled: true,
             hosts: &hosts,
             now,
         };
-        let mut judgement = judge(&look, last.as_ref(), &BTreeSet::new());
+        let mut judgement = judge(&inputs, last.as_ref(), &BTreeSet::new());
         judgement.find_problems(&ConditionTable::default(), now);
         last = Some(judgement);
     }
@@ -263,7 +269,7 @@ fn reboot_ends_flapping() {
 fn graceful_shutdown_excludes_node_for_a_while() {
     let mut shutting_down = ready_condition(Some(false));
     shutting_down.as_mut().unwrap().message = "node is shutting down".into();
-    let (beats, hosts, mut before) = (Heartbeats::default(), BTreeMap::new(), None);
+    let (heartbeats, hosts, mut before) = (Heartbeats::default(), BTreeMap::new(), None);
     for (minute, ready, expected) in [
         (0, shutting_down.clone(), NodeVerdict::Excluded),
         (9, ready_condition(None), NodeVerdict::Excluded),
@@ -276,15 +282,15 @@ fn graceful_shutdown_excludes_node_for_a_while() {
         let nodes: Nodes =
             [("n1".into(), Arc::new(Node { ready, ..ready_node() }))].into_iter().collect();
         let now = NOW.after(Duration::from_mins(minute));
-        let look = NodeVerdictInputs {
+        let inputs = NodeVerdictInputs {
             nodes: &nodes,
-            unread: None,
-            beats: &beats,
+            read_error: None,
+            heartbeats: &heartbeats,
             is_settled: true,
             hosts: &hosts,
             now,
         };
-        let judgement = judge(&look, before.as_ref(), &BTreeSet::new());
+        let judgement = judge(&inputs, before.as_ref(), &BTreeSet::new());
         assert_eq!(judgement.nodes["n1"].verdict, expected, "at minute {minute}");
         before = Some(judgement);
     }

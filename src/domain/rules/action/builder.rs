@@ -36,7 +36,7 @@ impl ActionSpec {
     /// Sets the Kubernetes permissions that the action may need.
     #[must_use]
     pub fn needs_permissions(self, verbs: &'static [RequiredRbacRule]) -> Self {
-        Self { verbs, ..self }
+        Self { permissions: verbs, ..self }
     }
 
     /// Sets the capabilities that the etcd members' platform must have. An action that uses only etcd's API needs none.
@@ -188,7 +188,7 @@ impl ActionSpec {
     /// Declares that the output `equal` says whether all members hold the same data.
     #[must_use]
     pub fn verifies_equal_data(self) -> Self {
-        Self { proves: true, ..self }
+        Self { verifies_data: true, ..self }
     }
 
     /// Declares that a playbook with this action requests approval in every mode.
@@ -200,7 +200,7 @@ impl ActionSpec {
     /// Declares that a rollback leaves the action's writes in place, so that the run ends as failed instead of undone.
     #[must_use]
     pub fn writes_survive_rollback(self) -> Self {
-        Self { stays: true, ..self }
+        Self { survives_rollback: true, ..self }
     }
 
     /// Declares that the action affects only notifications, so that its failure never fails or parks a run.
@@ -212,7 +212,7 @@ impl ActionSpec {
     /// Declares that the `text` argument is sent to the `notify` channels when the action completes.
     #[must_use]
     pub fn sends_text_to_channels(self) -> Self {
-        Self { tells: true, ..self }
+        Self { sends_text: true, ..self }
     }
 
     /// Declares that the action takes capacity away from its node, so that the disruption budget applies.

@@ -110,7 +110,7 @@ impl Playbook {
         self.action_calls().iter().all(|call| !call.traits.changes.affects_cluster())
             && self.destroys == DestructionLevel::Nothing
             && !self.outline.irreversible
-            && self.outline.questions.is_empty()
+            && self.outline.approval_sections.is_empty()
             && self.params.iter().all(|param| !param.required)
     }
 
@@ -190,7 +190,7 @@ pub struct CalleeSummary {
     /// Whether every run reaches an `approve` step.
     pub asks: bool,
     /// The `show` list of each `approve` step.
-    pub questions: Vec<Vec<ApprovalSection>>,
+    pub approval_sections: Vec<Vec<ApprovalSection>>,
     /// Whether the playbook chooses a survivor.
     pub chooses: bool,
     /// Whether the playbook records a loss.

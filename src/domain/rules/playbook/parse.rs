@@ -106,19 +106,19 @@ pub(crate) fn parse_with_hooks(
         callees,
         sink,
         destroys: kind,
-        laws: PlaybookSafetyFacts::default(),
+        safety_facts: PlaybookSafetyFacts::default(),
         called: BTreeMap::new(),
         included: vec![document.to_owned()],
         calls_unread: false,
     };
     let steps = steps.map(|node| parser.parse_top_level_steps(&head.name, node, &mut scope, hooks));
-    let StepParser { mut laws, called, included, calls_unread, .. } = parser;
+    let StepParser { safety_facts: mut facts, called, included, calls_unread, .. } = parser;
     // Stop if there are no steps, because the remaining checks would only repeat that error.
     let mut steps = steps?;
     scope.report_waiting_definitions(sink);
-    laws.check_safety_rules(destroys.as_ref(), &params, verify.is_some(), sink);
-    laws.check_fencing(&steps, &head.name_span, sink);
-    let verify = verify.filter(|_| !laws.has_phase_error);
+    facts.check_safety_rules(destroys.as_ref(), &params, verify.is_some(), sink);
+    facts.check_fencing(&steps, &head.name_span, sink);
+    let verify = verify.filter(|_| !facts.has_phase_error);
     let verify =
         verify.and_then(|node| read_verify(node, catalogue, scope.clone(), &mut steps, sink));
     let (verify, verify_message) = verify.unzip();
@@ -144,15 +144,15 @@ pub(crate) fn parse_with_hooks(
             document: document.into(),
             called,
             output: Type::record_of(scope.outputs_missing_from(&outer)),
-            irreversible: !laws.irreversible.is_empty(),
-            asks: laws.approved,
-            questions: laws.questions.into_iter().map(|(_, show)| show).collect(),
-            chooses: laws.chose_survivor,
-            records_loss: laws.recorded_loss,
-            loops: laws.loops,
-            calls: laws.calls,
-            steps: laws.steps,
-            refusal: laws.refusal,
+            irreversible: !facts.irreversible.is_empty(),
+            asks: facts.approved,
+            approval_sections: facts.approval_sections.into_iter().map(|(_, show)| show).collect(),
+            chooses: facts.chose_survivor,
+            records_loss: facts.recorded_loss,
+            loops: facts.loops,
+            calls: facts.calls,
+            steps: facts.steps,
+            refusal: facts.refusal,
         },
     })
 }
@@ -226,7 +226,7 @@ struct StepParser<'s, 't> {
     /// The playbook's `destroys` declaration.
     destroys: DestructionLevel,
     /// The facts collected so far for the playbook-wide safety checks.
-    laws: PlaybookSafetyFacts,
+    safety_facts: PlaybookSafetyFacts,
     /// The documents of all playbooks that are called, directly or indirectly.
     called: BTreeMap<PlaybookName, Arc<str>>,
     /// The documents that the steps come from: the playbook's, then those of its phases and hooks.
@@ -264,7 +264,7 @@ impl StepParser<'_, '_> {
             let message = format!("a list of steps must have 1 to {STEPS_MAX} entries");
             self.sink.add(&codes::OUT_OF_RANGE, &node.span, message);
         }
-        self.laws.steps += items.len();
+        self.safety_facts.steps += items.len();
         items
     }
 
@@ -276,7 +276,7 @@ impl StepParser<'_, '_> {
             let help = "move the step out of the loop: nothing is rolled back after the first item";
             self.sink.add_help(&codes::SECOND_IRREVERSIBLE, span, message, help);
         }
-        self.laws.irreversible.push(span.clone());
+        self.safety_facts.irreversible.push(span.clone());
     }
 
     /// Rejects an approval request inside a parallel loop.

@@ -27,7 +27,7 @@ pub(super) const SCENARIO_TIME_RANGE: Bounds<Duration> = Duration::ZERO..=Durati
 pub(in crate::rules) struct ScenarioNames<'l> {
     pub responses: &'l [&'l str],
     pub playbooks: &'l [&'l str],
-    pub unread: &'l UnreadableDocuments,
+    pub unreadable: &'l UnreadableDocuments,
     pub catalogue: &'l Catalogue,
 }
 
@@ -48,7 +48,7 @@ pub(super) fn read_document_name<'n>(
     loaded: ScenarioNames<'_>,
     sink: &mut DiagnosticSink<'_>,
 ) -> Option<&'n str> {
-    let unread = node.as_str().filter(|name| loaded.unread.may_contain(kind, name));
+    let unread = node.as_str().filter(|name| loaded.unreadable.may_contain(kind, name));
     unread.or_else(|| read_known_name(node, kind.noun(), known, sink))
 }
 

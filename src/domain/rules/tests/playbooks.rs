@@ -101,18 +101,18 @@ fn outputs_are_scoped_to_later_steps() {
     let two = |first: &str, second: &str| {
         format!("    - {{name: a, {first}}}\n    - {{name: b, {second}}}\n")
     };
-    let look = "etcd.look: {}";
-    assert_step_problems(&two(look, "etcd.add: {member: '${steps.a.output.id}'}"), &[]);
+    let probe = "etcd.look: {}";
+    assert_step_problems(&two(probe, "etcd.add: {member: '${steps.a.output.id}'}"), &[]);
     assert_step_problems(
-        &two(look, "etcd.add: {member: '${steps.a.output.idd}'}"),
+        &two(probe, "etcd.add: {member: '${steps.a.output.idd}'}"),
         &[("Q111", 9, 39)],
     );
     assert_step_problems(
-        &two("etcd.add: {member: '${steps.b.output.id}'}", look),
+        &two("etcd.add: {member: '${steps.b.output.id}'}", probe),
         &[("Q111", 8, 39)],
     );
     assert_step_problems(&two("etcd.look: {}, register: x", "etcd.add: {member: '${x.id}'}"), &[]);
-    assert_step_problems(&two("etcd.look: {}, register: etcd", look), &[("Q211", 8, 42)]);
+    assert_step_problems(&two("etcd.look: {}, register: etcd", probe), &[("Q211", 8, 42)]);
     let unknown = two("etcd.lok: {}", "etcd.add: {member: '${steps.a.output.idd}'}");
     assert_step_problems(&unknown, &[("Q203", 8, 17)]);
     let wrong =
@@ -120,8 +120,8 @@ fn outputs_are_scoped_to_later_steps() {
     assert_step_problems(&wrong, &[("Q204", 8, 17)]);
     let undo =
         "etcd.look: {}, undo: [{etcd.add: {member: '${self.output.id}'}, when: self.changed}]";
-    assert_step_problems(&two(undo, look), &[]);
-    assert_step_problems(&two("etcd.look: {}, when: self.changed", look), &[("Q111", 8, 38)]);
+    assert_step_problems(&two(undo, probe), &[]);
+    assert_step_problems(&two("etcd.look: {}, when: self.changed", probe), &[("Q111", 8, 38)]);
 }
 
 #[test]

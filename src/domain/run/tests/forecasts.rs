@@ -37,8 +37,8 @@ fn run_awaiting_approval(destroys: DestructionLevel) -> Run {
     let mut run = start_run(STEPS);
     let plan = Arc::make_mut(&mut run.plan);
     plan.destroys = destroys;
-    if let StepKind::Action(look) = &mut plan.steps[0].kind {
-        look.traits.size_in = Some("data_bytes".into());
+    if let StepKind::Action(probe) = &mut plan.steps[0].kind {
+        probe.traits.size_in = Some("data_bytes".into());
     }
     let (output, released, built) = (json!({"data_bytes": 1 << 30}), None, None);
     let found =
@@ -68,8 +68,12 @@ fn finished_run_summary(seconds: i64, parks: bool) -> Run {
 }
 
 fn successful_drill() -> PlaybookRunHistory {
-    let figures = RunMeasurements { recovery_ms: Some(200_400), ..RunMeasurements::default() };
-    PlaybookRunHistory { succeeded_at: Some(Time(0)), figures, ..PlaybookRunHistory::default() }
+    let measurements = RunMeasurements { recovery_ms: Some(200_400), ..RunMeasurements::default() };
+    PlaybookRunHistory {
+        succeeded_at: Some(Time(0)),
+        measurements,
+        ..PlaybookRunHistory::default()
+    }
 }
 
 #[track_caller]
@@ -81,7 +85,7 @@ fn assert_forecast(
     text: &str,
 ) {
     let found = forecast(&run_awaiting_approval(destroys), runs.iter(), routines.iter());
-    assert_eq!(found.takes.as_ref().map(Duration::as_secs), seconds);
+    assert_eq!(found.duration.as_ref().map(Duration::as_secs), seconds);
     assert!(found.text.starts_with(text), "{}", found.text);
 }
 

@@ -282,8 +282,8 @@ impl RunSimulation<'_> {
                 }]);
             }
             WorkItem::Park(parking) => {
-                let (why, armed) = (parking.why.clone(), parking.armed.clone());
-                self.apply_and_replay(vec![RunEvent::RunParked { why, armed }]);
+                let (why, pending_cleanup) = (parking.why.clone(), parking.pending_cleanup.clone());
+                self.apply_and_replay(vec![RunEvent::RunParked { why, pending_cleanup }]);
             }
             WorkItem::Verify(_) if goes_wrong => {
                 self.apply_and_replay(vec![RunEvent::VerifyFailed { failure: tool_failure() }]);

@@ -97,10 +97,10 @@ fn approval_shows_only_listed_sections() {
         crate::run::listing::CommandListing { lines: vec!["c".into()], ..ask.listing.clone() };
     let whole = ApprovalRequest { loss, evidence: vec!["e".into()], listing, ..*ask };
     let whole =
-        ApprovalRequest { gist: Some(crate::run::event::ApprovalSummary::default()), ..whole };
+        ApprovalRequest { summary: Some(crate::run::event::ApprovalSummary::default()), ..whole };
     let shown = |show: &[ApprovalSection]| {
         let ask = whole.clone().retain_sections(show);
-        assert_eq!(ask.gist.is_some(), show.contains(&ApprovalSection::Evidence));
+        assert_eq!(ask.summary.is_some(), show.contains(&ApprovalSection::Evidence));
         assert_eq!(ask.show, show);
         (ask.loss.is_some(), ask.evidence.len(), ask.listing.lines.len())
     };

@@ -22,8 +22,8 @@ fn retry_paths(run: &Run) -> Vec<String> {
 fn park_and_resume(run: &mut Run) -> Vec<String> {
     let todos = available_work(run);
     let [WorkItem::Park(parking)] = &todos[..] else { panic!("it parks, not {todos:?}") };
-    let (why, armed) = (parking.why.clone(), parking.armed.clone());
-    apply_events(run, [RunEvent::RunParked { why, armed }]);
+    let (why, pending_cleanup) = (parking.why.clone(), parking.pending_cleanup.clone());
+    apply_events(run, [RunEvent::RunParked { why, pending_cleanup }]);
     let paths = retry_paths(run);
     let again = run_resumed(run);
     apply_events(run, [again]);

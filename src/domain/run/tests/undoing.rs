@@ -44,8 +44,11 @@ fn failed_finalizer_parks_run() {
     let well = RunEvent::RunFinished { outcome: Outcome::Succeeded, failure: None };
     assert_eq!(assert_event_rejected(&mut run, &well).why, "the run has steps left");
     let [WorkItem::Park(parking)] = &available_work(&run)[..] else { panic!("it parks") };
-    assert_eq!(parking.armed, ["a: finally do.tidy", "a: undo do.back"]);
-    let park = RunEvent::RunParked { why: parking.why.clone(), armed: parking.armed.clone() };
+    assert_eq!(parking.pending_cleanup, ["a: finally do.tidy", "a: undo do.back"]);
+    let park = RunEvent::RunParked {
+        why: parking.why.clone(),
+        pending_cleanup: parking.pending_cleanup.clone(),
+    };
     apply_events(&mut run, [park]);
     assert!(available_work_labels(&run).is_empty(), "a parked run rests");
     let again = run_resumed(&run);

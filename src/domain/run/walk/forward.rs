@@ -30,14 +30,14 @@ pub(crate) struct ForwardWalkResult<'r> {
     /// Failed or doubted finalizers of finished iterations and calls.
     pub(crate) broken: Vec<BrokenCleanupEntry>,
     /// Whether every step has finished.
-    pub(crate) is_over: bool,
+    pub(crate) is_finished: bool,
 }
 
 /// Walks the whole plan.
 pub(crate) fn walk_plan<'r>(run: &'r Run, checked: &BTreeSet<Path>) -> ForwardWalkResult<'r> {
     let mut walk = PlanWalker::new(run, checked);
     let walked = walk.walk_steps(&run.plan.steps, &Path::root());
-    walk.out.is_over = walked == ScopeWalkStatus::Over;
+    walk.out.is_finished = walked == ScopeWalkStatus::Over;
     walk.out
 }
 

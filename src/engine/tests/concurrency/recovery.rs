@@ -41,8 +41,11 @@ async fn pause_rolls_back_every_drain() {
     send_worn_alert(&bed, "n4", true).await;
     send_worn_alert(&bed, "n5", true).await;
     bed.wait_until(300, "two nodes are cordoned", async |bed| cordoned(bed).len() == 2).await;
-    let pause =
-        OperatorCommand::Pause { cluster: "c1".into(), said: sample_attribution(), lasts: None };
+    let pause = OperatorCommand::Pause {
+        cluster: "c1".into(),
+        attribution: sample_attribution(),
+        duration: None,
+    };
     bed.command(pause).await.unwrap();
     wait_for_runs(&bed, 2, |run| run.state() == "cancelled").await;
     assert_eq!(bed.target.node_restrictions(), [""; 0]);

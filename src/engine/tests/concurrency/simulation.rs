@@ -97,8 +97,8 @@ impl Simulation {
             17 => {
                 self.try_command(OperatorCommand::Pause {
                     cluster: "c1".into(),
-                    said,
-                    lasts: None,
+                    attribution: said,
+                    duration: None,
                 })
                 .await;
                 self.advance(25).await;

@@ -111,8 +111,8 @@ async fn assert_pause_cancels_run(ask: FaultedRequestKind, action: &str) {
     bed.wait_until(600, "it looks", async |bed| bed.target.was_fault_triggered(&late)).await;
     bed.command(OperatorCommand::Pause {
         cluster: "c1".into(),
-        said: sample_attribution(),
-        lasts: None,
+        attribution: sample_attribution(),
+        duration: None,
     })
     .await
     .unwrap();
@@ -137,8 +137,8 @@ async fn pause_cancels_journaled_starts_after_crash() {
     .await;
     bed.command(OperatorCommand::Pause {
         cluster: "c1".into(),
-        said: sample_attribution(),
-        lasts: None,
+        attribution: sample_attribution(),
+        duration: None,
     })
     .await
     .unwrap();

@@ -207,8 +207,11 @@ async fn cell_panic_is_isolated_and_visible() {
         async |bed: &EngineHarness| bed.handle.state().why_stopped(&"c1".into()).is_some();
     bed.wait_until(300, "c1 stops", stopped).await;
     // Every command for the stopped cluster gets a reply.
-    let pause =
-        OperatorCommand::Pause { cluster: "c1".into(), said: sample_attribution(), lasts: None };
+    let pause = OperatorCommand::Pause {
+        cluster: "c1".into(),
+        attribution: sample_attribution(),
+        duration: None,
+    };
     let refused = bed.command(pause).await.unwrap_err();
     assert!(matches!(refused, CommandError::ClusterStopped { .. }), "{refused}");
     assert!(refused.to_string().contains("restart quorate"), "{refused}");
@@ -421,7 +424,7 @@ async fn probes_continue_after_clock_rewind() {
     let bed = EngineHarness::start(three_member_cluster(), Mode::Auto, 1000).await;
     bed.advance_secs(120).await;
     let last_read = |bed: &EngineHarness| {
-        let row = bed.handle.state().cell("c1").unwrap().sight.observed.clone().unwrap();
+        let row = bed.handle.state().cell("c1").unwrap().probes.last_known.clone().unwrap();
         row.reads.last().unwrap().0
     };
     let before = last_read(&bed);
@@ -507,7 +510,7 @@ async fn long_queued_probe_raises_warning() {
             tools: None,
         };
         let next = cell.step(&[Input::Looked(looked.into())], began).next;
-        next.sight.warnings.iter().any(|one| one.text.contains("open files"))
+        next.probes.warnings.iter().any(|one| one.text.contains("open files"))
     };
     assert_eq!([1, 50].map(is_told), [false, true]);
 }

@@ -248,8 +248,11 @@ async fn failed_sync_reports_command_as_uncertain() {
     let bed = EngineHarness::start(three_member_cluster(), Mode::Auto, 1000).await;
     bed.advance_secs(30).await;
     bed.store.fail_sync_next(true);
-    let pause =
-        OperatorCommand::Pause { cluster: "c1".into(), said: sample_attribution(), lasts: None };
+    let pause = OperatorCommand::Pause {
+        cluster: "c1".into(),
+        attribution: sample_attribution(),
+        duration: None,
+    };
     let told = bed.command(pause).await.unwrap_err().to_string();
     assert!(told.contains("may have been applied"), "{told}");
 }

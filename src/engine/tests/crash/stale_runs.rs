@@ -50,7 +50,7 @@ async fn repair_by_forcing_cluster() -> (EngineHarness, Batch, Vec<Entry>) {
         cluster,
         playbook,
         params: [].into(),
-        said: sample_attribution(),
+        attribution: sample_attribution(),
         overrides: Vec::new(),
     };
     bed.command(OperatorCommand::Run(Box::new(order))).await.unwrap();
@@ -369,7 +369,7 @@ async fn abandoning_run_from_backup_is_harmless() {
         let run = whole.runs().await[0].id;
         let last =
             journal.iter().rposition(|entry| entry.body.contains(&format!("\"step\":\"{step}\"")));
-        let event = RunEvent::RunParked { why: "a backup".into(), armed: Vec::new() };
+        let event = RunEvent::RunParked { why: "a backup".into(), pending_cleanup: Vec::new() };
         let were = (destructive_effect_counts(&whole.target), whole.target.voters());
         let parked = Some(Record::Run(RunRecord { run, event }));
         let bed = restart_on_entries(whole, before, &journal[..=last.unwrap()], parked).await;
@@ -542,7 +542,7 @@ async fn run_records_promoted_voter() {
     bed.gate.shut_after_record("rejoin[m3].stray");
     bed.lose_majority().await;
     bed.gate.wait_until_shut().await;
-    let row = bed.handle.state().cell("c1").unwrap().sight.observed.clone().unwrap();
+    let row = bed.handle.state().cell("c1").unwrap().probes.last_known.clone().unwrap();
     let voters: Vec<_> = row.voters.voters().map(|(name, _)| name.as_str()).collect();
     assert_eq!(voters, ["m1", "m2"]);
 }

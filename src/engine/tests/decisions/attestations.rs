@@ -24,8 +24,13 @@ async fn attest(
     terms: AttestationOptions,
 ) -> Result<CommandReply, CommandError> {
     let (cluster, member) = ("c1".into(), "m2".into());
-    bed.command(OperatorCommand::Attest { cluster, member, said: sample_attribution(), terms })
-        .await
+    bed.command(OperatorCommand::Attest {
+        cluster,
+        member,
+        attribution: sample_attribution(),
+        terms,
+    })
+    .await
 }
 
 /// If an attestation outlived the member's return, its next ordinary reboot would trigger a rebuild.
@@ -71,8 +76,11 @@ async fn attesting_readable_data_needs_flag() {
         bed.command(revoke()).await,
         Err(CommandError::Refused(OperatorCommandError::NotFound(_)))
     ));
-    let later =
-        AttestationOptions { despite_data: true, since: Some(bed.now().after(hour.lasts)), ..hour };
+    let later = AttestationOptions {
+        despite_data: true,
+        since: Some(bed.now().after(hour.duration)),
+        ..hour
+    };
     assert!(attest(&bed, later).await.is_err(), "since a time that is yet to come");
 }
 

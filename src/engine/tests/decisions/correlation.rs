@@ -51,7 +51,7 @@ async fn describe_decisions(name: &str, bed: &EngineHarness) -> String {
     let decided = incidents.iter().map(|incident| {
         let node =
             incident.subject.labels.first().map_or(String::new(), |(_, node)| format!(" {node}"));
-        let standing = incident.standing.as_ref().unwrap();
+        let standing = incident.decision.as_ref().unwrap();
         let reason = match incident.closed.map(|(outcome, _)| outcome.label()) {
             Some("deleted") => "deleted",
             _ => standing.reason.as_ref().unwrap_or(&standing.action),

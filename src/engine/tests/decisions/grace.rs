@@ -155,7 +155,7 @@ async fn no_survivor_escalates() {
     bed.lose_majority().await;
     bed.wait_for_decision_reason(120, "no_survivor").await;
     let incidents = bed.incidents().await;
-    assert_eq!(incidents[0].standing.as_ref().unwrap().action, "escalate");
+    assert_eq!(incidents[0].decision.as_ref().unwrap().action, "escalate");
     assert_no_repair(&bed).await;
 }
 

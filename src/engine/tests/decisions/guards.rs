@@ -162,8 +162,11 @@ async fn pause_blocks_repair_until_lifted() {
         HarnessConfig::with_small_loss_budget(Mode::Auto),
     )
     .await;
-    let pause =
-        OperatorCommand::Pause { cluster: "c1".into(), said: sample_attribution(), lasts: None };
+    let pause = OperatorCommand::Pause {
+        cluster: "c1".into(),
+        attribution: sample_attribution(),
+        duration: None,
+    };
     bed.command(pause).await.unwrap();
     bed.lose_majority().await;
     bed.wait_for_decision_reason(120, "paused").await;
@@ -345,7 +348,7 @@ async fn unplannable_playbook_is_reported_and_counted() {
     assert!(bed.runs().await.is_empty());
     let counted = "quorate_repair_skips_total{cluster=\"c1\",response=\"etcd-quorum-lost\",reason=\"no_playbook\"} 1";
     assert!(bed.metrics.render().contains(counted));
-    let standing = bed.incidents().await[0].standing.clone().unwrap();
+    let standing = bed.incidents().await[0].decision.clone().unwrap();
     assert!(
         standing.text.contains("bump") && standing.text.contains("rung's `with`"),
         "{}",

@@ -30,7 +30,7 @@ pub(crate) async fn set_maintenance_windows(bed: &EngineHarness, spans: &[(u64, 
 async fn quorum_decision_text(bed: &EngineHarness) -> String {
     let mut incidents = bed.incidents().await.into_iter();
     let found = incidents.find(|one| one.subject.response.as_str() == "etcd-quorum-lost");
-    found.unwrap().standing.unwrap().text
+    found.unwrap().decision.unwrap().text
 }
 
 #[tokio::test(start_paused = true)]

@@ -60,13 +60,13 @@ async fn observe_only_names_the_playbook() {
     .await;
     bed.stop_majority_and_alert().await;
     bed.wait_for_decision_reason(120, "observe").await;
-    let standing = bed.incidents().await[0].standing.clone().unwrap();
+    let standing = bed.incidents().await[0].decision.clone().unwrap();
     assert!(standing.text.contains("etcd-start-members"), "{}", standing.text);
     bed.target.set_member_state("m2", SimulatedMemberState::Gone);
     bed.target.set_member_state("m3", SimulatedMemberState::Gone);
     let rebuilds = async |bed: &EngineHarness| {
         let incidents = bed.incidents().await;
-        incidents[0].standing.as_ref().is_some_and(|s| s.text.contains("etcd-rebuild-hosts"))
+        incidents[0].decision.as_ref().is_some_and(|s| s.text.contains("etcd-rebuild-hosts"))
     };
     bed.wait_until(120, "the other playbook is named", rebuilds).await;
     bed.advance_secs(600).await;

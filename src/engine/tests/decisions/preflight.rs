@@ -5,7 +5,7 @@ use quorate_domain::{base::time::Time, cell::commands::types::OperatorCommand, i
 use quorate_sim::SimulatedMemberState;
 
 async fn last_preflight_time(bed: &EngineHarness) -> Time {
-    let last = bed.handle.read(|state| state.cell("c1").unwrap().sight.examination.last.clone());
+    let last = bed.handle.read(|state| state.cell("c1").unwrap().probes.preflight.last.clone());
     last.await.unwrap().expect("it is examined after the start").0
 }
 

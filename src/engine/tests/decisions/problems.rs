@@ -43,7 +43,13 @@ async fn run_as_advised(bed: &EngineHarness, step: &NextStep) -> String {
         panic!("no run is advised: {step:?}");
     };
     let (playbook, said) = (playbook.to_string(), sample_attribution());
-    let request = ManualRunRequest { cluster, playbook: playbook.clone(), params, said, overrides };
+    let request = ManualRunRequest {
+        cluster,
+        playbook: playbook.clone(),
+        params,
+        attribution: said,
+        overrides,
+    };
     bed.command(OperatorCommand::Run(Box::new(request))).await.unwrap();
     playbook
 }

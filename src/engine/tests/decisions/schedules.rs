@@ -101,7 +101,10 @@ async fn abandoned_drill_can_be_cleaned_up() {
     );
     bed.command(OperatorCommand::Clean(run, sample_attribution())).await.unwrap();
     bed.advance_secs(60).await;
-    assert!(bed.read_cluster_state(move |state| !state.kept[&run].has_remaining_files()).await);
+    assert!(
+        bed.read_cluster_state(move |state| !state.retained_files[&run].has_remaining_files())
+            .await
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -161,7 +164,8 @@ async fn accepted_history_is_backed_up_before_the_interval_ends() {
     assert_eq!(other_server.wait_until_finished_or_parked(900).await.state(), "succeeded");
     bed.advance_secs(60).await;
     let (cluster, said) = ("c1".into(), sample_attribution());
-    let accept = OperatorCommand::AcceptHistory { cluster, said, are_others_off: false };
+    let accept =
+        OperatorCommand::AcceptHistory { cluster, attribution: said, are_others_off: false };
     bed.command(accept).await.unwrap();
     bed.advance_secs(1200).await;
     let backup = ("etcd-backup".to_owned(), Some(Outcome::Succeeded));

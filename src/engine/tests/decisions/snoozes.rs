@@ -40,7 +40,7 @@ async fn snooze_holds_one_incident_until_it_ends() {
     bed.command(snooze(&denied, 20)).await.unwrap();
     let bed = bed.crash_and_restart().await;
     bed.advance_secs(180).await;
-    let decision = bed.incidents().await.remove(0).standing.unwrap();
+    let decision = bed.incidents().await.remove(0).decision.unwrap();
     assert!(decision.text.contains("ann has snoozed the incident"), "{decision:?}");
     let other = fail_node(&bed, "n5").await;
     assert_ne!(other.incident, denied.incident);

@@ -49,7 +49,9 @@ async fn pause_withdraws_a_request_without_spending_an_attempt() {
     let (bed, mut request) = stop_member().await;
     for _ in 0..4 {
         let (cluster, said) = ("c1".into(), sample_attribution());
-        bed.command(OperatorCommand::Pause { cluster, said, lasts: None }).await.unwrap();
+        bed.command(OperatorCommand::Pause { cluster, attribution: said, duration: None })
+            .await
+            .unwrap();
         assert_withdrawn(&bed, &request, "Repairs are paused by ann").await;
         bed.command(OperatorCommand::Unpause("c1".into(), sample_attribution())).await.unwrap();
         request = wait_for_request(&bed, "etcd-start-members").await;

@@ -419,7 +419,7 @@ impl EngineHarness {
     pub(super) async fn decision_reason(&self, response: &str) -> String {
         let incidents = self.incidents().await;
         let incident = incidents.iter().rev().find(|i| i.subject.response.as_str() == response);
-        let standing = incident.and_then(|incident| incident.standing.clone());
+        let standing = incident.and_then(|incident| incident.decision.clone());
         standing.map_or("none".into(), |s| s.reason.unwrap_or(s.action))
     }
 
@@ -487,8 +487,13 @@ impl EngineHarness {
         let lasts = Duration::from_secs(lasts);
         let terms =
             AttestationOptions { despite_data: true, ..AttestationOptions::valid_for(lasts) };
-        self.command(OperatorCommand::Attest { cluster, member, said: sample_attribution(), terms })
-            .await
+        self.command(OperatorCommand::Attest {
+            cluster,
+            member,
+            attribution: sample_attribution(),
+            terms,
+        })
+        .await
     }
 
     /// Destroys `m2` and `m3` with their data, and fires the quorum alert.
@@ -536,7 +541,7 @@ impl EngineHarness {
     ) -> Result<CommandReply, CommandError> {
         let yes = OperatorCommand::Approve {
             run: run.id,
-            said: sample_attribution(),
+            attribution: sample_attribution(),
             digest: None,
             max_loss,
         };

@@ -181,8 +181,8 @@ async fn cluster_pause_cancels_drain() {
     let bed = start_hanging_drain().await;
     bed.command(OperatorCommand::Pause {
         cluster: "c1".into(),
-        said: sample_attribution(),
-        lasts: None,
+        attribution: sample_attribution(),
+        duration: None,
     })
     .await
     .unwrap();

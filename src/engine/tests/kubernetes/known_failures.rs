@@ -119,8 +119,9 @@ async fn health_only_persists_when_state_changes() {
     bed.advance_secs(600).await;
     assert_eq!(health_record_count(&bed).await, 1);
     let since = async |bed: &EngineHarness| {
-        let of =
-            |ill: &quorate_domain::journal::health::UnhealthyState| (ill.since, ill.is.why.clone());
+        let of = |ill: &quorate_domain::journal::health::UnhealthyState| {
+            (ill.since, ill.current.why.clone())
+        };
         bed.read_cluster_state(move |state| {
             state.health.get(&ClusterComponent::Node("n4".into())).map(of)
         })

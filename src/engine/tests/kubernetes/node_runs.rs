@@ -61,7 +61,7 @@ pub(crate) async fn start_manual_restart(
         cluster: "c1".into(),
         playbook: "restart".into(),
         params: BTreeMap::from([("node".to_owned(), Value::str(node))]),
-        said: sample_attribution(),
+        attribution: sample_attribution(),
         overrides: Vec::new(),
     };
     match bed.command(OperatorCommand::Run(Box::new(by_hand))).await {

@@ -139,7 +139,7 @@ async fn wait_uses_only_fresh_node_probes() {
         cluster: "c1".into(),
         playbook: "etcd-rebuild-hosts".into(),
         params: BTreeMap::new(),
-        said: sample_attribution(),
+        attribution: sample_attribution(),
         overrides: Vec::new(),
     };
     bed.command(OperatorCommand::Run(Box::new(by_hand))).await.unwrap();

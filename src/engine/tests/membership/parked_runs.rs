@@ -84,8 +84,11 @@ async fn quorum_repair_preempts_parked_replacement() {
 #[tokio::test(start_paused = true)]
 async fn pause_keeps_run_parked() {
     let bed = lose_quorum_while_parked().await;
-    let pause =
-        OperatorCommand::Pause { cluster: "c1".into(), said: sample_attribution(), lasts: None };
+    let pause = OperatorCommand::Pause {
+        cluster: "c1".into(),
+        attribution: sample_attribution(),
+        duration: None,
+    };
     bed.command(pause).await.unwrap();
     bed.advance_secs(1800).await;
     assert!(bed.runs().await[0].parked.is_some());
@@ -202,6 +205,6 @@ async fn learner_is_recorded_before_start() {
     bed.target.wait_for_hung_call().await;
     bed.target.set_member_state("m2", SimulatedMemberState::Stopped);
     bed.advance_secs(20).await;
-    let row = bed.handle.state().cell("c1").unwrap().sight.observed.clone();
+    let row = bed.handle.state().cell("c1").unwrap().probes.last_known.clone();
     assert!(row.unwrap().voters.members["m3"].learner);
 }

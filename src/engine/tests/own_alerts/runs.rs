@@ -14,7 +14,7 @@ async fn request_shows_evidence_and_survives_restart() {
     bed.target.set_member_state("m3", SimulatedMemberState::Stopped);
     let bed = bed.crash_and_restart().await;
     let run = bed.wait_for_approval_request().await;
-    let gist = run.ask.clone().unwrap().1.gist.unwrap();
+    let gist = run.ask.clone().unwrap().1.summary.unwrap();
     assert!(gist.subject.unwrap().starts_with("host h-m1 in c1"));
     assert!(gist.alerts[0].contains("DiskFull") && gist.verdict.is_empty());
     assert!(

@@ -84,8 +84,11 @@ async fn unstored_command_never_takes_effect() {
             .await;
     bed.target.set_member_state("m2", SimulatedMemberState::Stopped);
     bed.advance_secs(11).await;
-    let pause =
-        || OperatorCommand::Pause { cluster: "c1".into(), said: sample_attribution(), lasts: None };
+    let pause = || OperatorCommand::Pause {
+        cluster: "c1".into(),
+        attribution: sample_attribution(),
+        duration: None,
+    };
     bed.store.fail_next(u32::MAX);
     for refused in [bed.command(pause()).await, bed.attest("m2", 36_000).await] {
         assert!(matches!(refused, Err(CommandError::Store(_))), "{refused:?}");
@@ -110,8 +113,11 @@ async fn command_applies_only_once_durable() {
         EngineHarness::start_probed(three_member_cluster(), HarnessConfig::new(Mode::Propose))
             .await;
     bed.store.hold();
-    let pause =
-        OperatorCommand::Pause { cluster: "c1".into(), said: sample_attribution(), lasts: None };
+    let pause = OperatorCommand::Pause {
+        cluster: "c1".into(),
+        attribution: sample_attribution(),
+        duration: None,
+    };
     let mut answer = std::pin::pin!(bed.command(pause));
     let early = tokio::time::timeout(Duration::from_mins(10), &mut answer).await;
     assert!(early.is_err(), "{early:?}");
@@ -169,9 +175,13 @@ async fn huge_durations_survive_replay() {
     let bed = EngineHarness::start(three_member_cluster(), Mode::Propose, 0).await;
     bed.advance_secs(30).await;
     let lasts = Some(Duration::MAX);
-    bed.command(OperatorCommand::Pause { cluster: "c1".into(), said: sample_attribution(), lasts })
-        .await
-        .unwrap();
+    bed.command(OperatorCommand::Pause {
+        cluster: "c1".into(),
+        attribution: sample_attribution(),
+        duration: lasts,
+    })
+    .await
+    .unwrap();
     bed.stop_and_attest_majority(u64::MAX).await;
     let bed = bed.crash_and_restart().await;
     assert!(
@@ -196,11 +206,11 @@ async fn observations_are_throttled_until_they_change() {
         seen.insert(kept(&bed).await.at);
     }
     assert!((9..=11).contains(&seen.len()), "{seen:?}");
-    let last = bed.handle.state().cell("c1").unwrap().sight.observed.clone().unwrap();
+    let last = bed.handle.state().cell("c1").unwrap().probes.last_known.clone().unwrap();
     bed.target.set_member_state("m2", SimulatedMemberState::Stopped);
     bed.target.set_member_state("m3", SimulatedMemberState::Stopped);
     bed.advance_secs(11).await;
     let row = kept(&bed).await;
-    assert!(row.ended.is_some());
+    assert!(row.write_cutoff.is_some());
     assert!(row.at >= last.at && row.reads.last() == last.reads.last(), "with the last read");
 }

@@ -35,7 +35,7 @@ pub(crate) async fn start_manual_run_with(
         cluster: "c1".into(),
         playbook: playbook.into(),
         params: params.iter().map(|(name, text)| ((*name).to_owned(), Value::str(*text))).collect(),
-        said: sample_attribution(),
+        attribution: sample_attribution(),
         overrides: overrides.to_vec(),
     };
     bed.command(OperatorCommand::Run(Box::new(by_hand))).await.map_err(|error| match error {
@@ -56,8 +56,11 @@ async fn manual_run_overrides_only_timing_guards() {
         EngineHarness::start_probed(three_member_cluster(), HarnessConfig::new(Mode::Auto)).await;
     let said = manual_rebuild_error(&bed, &[]).await;
     assert!(said.contains("not_confirmed"), "a healthy cluster: {said}");
-    let pause =
-        OperatorCommand::Pause { cluster: "c1".into(), said: sample_attribution(), lasts: None };
+    let pause = OperatorCommand::Pause {
+        cluster: "c1".into(),
+        attribution: sample_attribution(),
+        duration: None,
+    };
     bed.command(pause).await.unwrap();
     bed.lose_majority().await;
     bed.wait_for_decision_reason(120, "paused").await;
@@ -107,7 +110,7 @@ async fn later_pause_is_not_overridden() {
             .await;
     let pause = |by: &str| {
         let said = Attribution { by: by.into(), ..sample_attribution() };
-        OperatorCommand::Pause { cluster: "c1".into(), said, lasts: None }
+        OperatorCommand::Pause { cluster: "c1".into(), attribution: said, duration: None }
     };
     bed.command(pause("ann")).await.unwrap();
     bed.lose_majority().await;

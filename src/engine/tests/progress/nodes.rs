@@ -238,7 +238,7 @@ async fn fence_can_leave_the_machine_off() {
         cluster,
         playbook,
         params: params.into(),
-        said: sample_attribution(),
+        attribution: sample_attribution(),
         overrides: Vec::new(),
     };
     bed.command(OperatorCommand::Run(Box::new(request))).await.unwrap();

@@ -387,7 +387,7 @@ impl Simulation {
                         cluster,
                         playbook,
                         params,
-                        said,
+                        attribution: said,
                         overrides,
                     }))
                 }
@@ -396,7 +396,7 @@ impl Simulation {
                         despite_data,
                         ..AttestationOptions::valid_for(Duration::from_hours(1))
                     };
-                    OperatorCommand::Attest { cluster, member, said: said.clone(), terms }
+                    OperatorCommand::Attest { cluster, member, attribution: said.clone(), terms }
                 }
                 Command::AttestOff(cluster, node) => {
                     self.bed.target.set_machine_state(node.as_str(), SimulatedMachineState::Off);
@@ -405,7 +405,7 @@ impl Simulation {
                 Command::ReviewRun(run) if cell.state.runs[&run].is_awaiting_approval() => {
                     OperatorCommand::Approve {
                         run,
-                        said: said.clone(),
+                        attribution: said.clone(),
                         digest: None,
                         max_loss: None,
                     }
@@ -464,7 +464,9 @@ impl Simulation {
         }
         let is_paused = cell(&self.bed).state.pause(self.bed.handle.state().now()).is_some();
         let pause = match (paused.contains(&span.end), is_paused) {
-            (true, false) => Some(OperatorCommand::Pause { cluster, said, lasts: None }),
+            (true, false) => {
+                Some(OperatorCommand::Pause { cluster, attribution: said, duration: None })
+            }
             (false, true) => Some(OperatorCommand::Unpause(cluster, said)),
             _ => None,
         };

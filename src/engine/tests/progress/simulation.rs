@@ -143,7 +143,7 @@ impl Simulation {
                         cluster,
                         playbook: playbook.to_string(),
                         params,
-                        said: said(),
+                        attribution: said(),
                         overrides,
                     };
                     // The API probes before it starts a run.

@@ -37,7 +37,7 @@ fn statements(bed: &EngineHarness) -> String {
 
 async fn approve(bed: &EngineHarness, run: RunId) {
     let said = sample_attribution();
-    bed.command(OperatorCommand::Approve { run, said, digest: None, max_loss: None })
+    bed.command(OperatorCommand::Approve { run, attribution: said, digest: None, max_loss: None })
         .await
         .unwrap();
 }
@@ -117,7 +117,7 @@ async fn only_failed_nodes_count_as_unhealthy() {
     }
     bed.advance_secs(360).await;
     let cell = cell(&bed);
-    let decisions = cell.state.open_incidents().filter_map(|it| it.standing.as_ref());
+    let decisions = cell.state.open_incidents().filter_map(|it| it.decision.as_ref());
     let text = decisions.map(|it| it.text.as_str()).collect::<Vec<_>>().join("\n");
     assert!(text.contains("8 of 12") && !text.contains("12 of 12"), "{text}");
 }
@@ -128,14 +128,16 @@ async fn manual_repair_is_no_recovery_by_itself() {
     let request = wait_for_request(&bed, "etcd-start-members").await;
     let incident = request.incident.unwrap();
     let (cluster, said) = ("c1".into(), sample_attribution());
-    bed.command(OperatorCommand::Pause { cluster, said, lasts: None }).await.unwrap();
+    bed.command(OperatorCommand::Pause { cluster, attribution: said, duration: None })
+        .await
+        .unwrap();
     bed.wait_until(60, "the withdrawal", async |bed| cell(bed).state.open_runs().next().is_none())
         .await;
     let manual = ManualRunRequest {
         cluster: "c1".into(),
         playbook: "etcd-start-members".into(),
         params: request.plan.params.clone(),
-        said: sample_attribution(),
+        attribution: sample_attribution(),
         overrides: vec![quorate_domain::incident::reason::Reason::Paused],
     };
     bed.command(OperatorCommand::Run(Box::new(manual))).await.unwrap();

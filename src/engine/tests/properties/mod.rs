@@ -163,7 +163,7 @@ impl RepairSimulation {
             cluster: "c1".into(),
             playbook: self.case.playbook.into(),
             params: self.case.manual_run_params(),
-            said: sample_attribution(),
+            attribution: sample_attribution(),
             overrides: Vec::new(),
         };
         tokio::select! {

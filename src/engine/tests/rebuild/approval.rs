@@ -37,7 +37,7 @@ async fn approval_needs_matching_digest() {
     let digest = run.ask.as_ref().map(|(_, ask)| ask.digest.clone());
     let yes = |digest| OperatorCommand::Approve {
         run: run.id,
-        said: sample_attribution(),
+        attribution: sample_attribution(),
         digest,
         max_loss: None,
     };
@@ -181,7 +181,9 @@ async fn pause_rolls_back_run_before_or_after_its_approval() {
             bed.approve(&run, None).await.unwrap();
         }
         let (cluster, said) = ("c1".into(), sample_attribution());
-        bed.command(OperatorCommand::Pause { cluster, said, lasts: None }).await.unwrap();
+        bed.command(OperatorCommand::Pause { cluster, attribution: said, duration: None })
+            .await
+            .unwrap();
         let run = bed.wait_until_finished_or_parked(300).await;
         assert!(matches!(outcome(&run), Some(Outcome::Undone | Outcome::Cancelled)), "{run:?}");
         assert_eq!(run.approval.is_some(), is_approved);
@@ -201,8 +203,8 @@ async fn pause_cancels_rebuild_before_next_action() {
     bed.wait_until(600, "a run", async |bed| !bed.runs().await.is_empty()).await;
     bed.command(OperatorCommand::Pause {
         cluster: "c1".into(),
-        said: sample_attribution(),
-        lasts: None,
+        attribution: sample_attribution(),
+        duration: None,
     })
     .await
     .unwrap();
@@ -345,8 +347,8 @@ async fn rollback_masks_survivor_before_swapping_back() {
         super::abandoned::perform_action(&bed.target, "host.service.unmask", &[m1]).await;
         let paused = OperatorCommand::Pause {
             cluster: "c1".into(),
-            said: sample_attribution(),
-            lasts: None,
+            attribution: sample_attribution(),
+            duration: None,
         };
         bed.command(paused).await.unwrap();
         if started {
@@ -460,7 +462,11 @@ async fn early_abandon_rolls_back() {
     let parked = run.parked.clone().unwrap();
     let advice = bed.advice_for(&run);
     assert!(advice.contains("it is rolled back"), "{advice}");
-    assert!(parked.armed.iter().any(|line| line.contains("unmask")), "{:?}", parked.armed);
+    assert!(
+        parked.pending_cleanup.iter().any(|line| line.contains("unmask")),
+        "{:?}",
+        parked.pending_cleanup
+    );
     bed.command(OperatorCommand::Abandon(run.id, sample_attribution())).await.unwrap();
     bed.wait_until(300, "ends", async |bed| bed.runs().await[0].finished.is_some()).await;
     assert_eq!(bed.target.effect_count("host.service.unmask"), 1);

@@ -28,7 +28,8 @@ async fn only_one_server_rebuilds() {
     let mut accepted = 0;
     for bed in [&one, &other] {
         let (cluster, said) = ("c1".into(), sample_attribution());
-        let accept = OperatorCommand::AcceptHistory { cluster, said, are_others_off: false };
+        let accept =
+            OperatorCommand::AcceptHistory { cluster, attribution: said, are_others_off: false };
         accepted += usize::from(bed.command(accept).await.is_ok());
     }
     assert_eq!(accepted, 1);

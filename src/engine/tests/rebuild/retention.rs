@@ -21,7 +21,7 @@ use quorate_sim::SimulatedMemberState;
 const WEEK: u64 = 7 * 24 * 3600;
 
 async fn retained_data(bed: &EngineHarness, run: RunId) -> RetainedRunFiles {
-    bed.read_cluster_state(move |state| state.kept[&run].clone()).await
+    bed.read_cluster_state(move |state| state.retained_files[&run].clone()).await
 }
 
 async fn assert_clean_refused(bed: &EngineHarness, run: RunId, words: &str) {
@@ -67,7 +67,7 @@ async fn rebuild_data_is_kept_until_unneeded() {
     bed.approve(&asking, None).await.unwrap();
     bed.wait_until_finished_or_parked(900).await;
     let noted = retained_data(&bed, run).await;
-    assert_eq!((noted.aside.len(), noted.aside[0].folders.len()), (1, 2), "{noted:?}");
+    assert_eq!((noted.members.len(), noted.members[0].folders.len()), (1, 2), "{noted:?}");
     assert_clean_refused(&bed, run, "not acknowledged").await;
     let loss = bed.read_cluster_state(|state| state.oldest_unacknowledged_loss().unwrap().id).await;
     bed.command(OperatorCommand::Ack(loss, sample_attribution())).await.unwrap();
@@ -89,8 +89,8 @@ async fn rebuild_data_is_kept_until_unneeded() {
     reload_with_cluster_change(&bed, |_| {}).await;
     bed.command(OperatorCommand::Pause {
         cluster: "c1".into(),
-        said: sample_attribution(),
-        lasts: None,
+        attribution: sample_attribution(),
+        duration: None,
     })
     .await
     .unwrap();
@@ -191,7 +191,7 @@ async fn unrestored_data_is_never_removed() {
         bed.command(OperatorCommand::Abandon(run.id, sample_attribution())).await.unwrap();
         bed.advance_secs(120).await;
     }
-    assert_eq!(retained_data(&bed, run.id).await.worth, RetentionClass::NotPutBack);
+    assert_eq!(retained_data(&bed, run.id).await.class, RetentionClass::NotPutBack);
     assert_clean_refused(&bed, run.id, "only copy of a member's data").await;
 }
 

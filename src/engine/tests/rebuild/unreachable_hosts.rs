@@ -165,9 +165,14 @@ async fn attestation_ends_wait_for_voter() {
         despite_data: true,
         ..AttestationOptions::valid_for(Duration::from_hours(1))
     };
-    bed.command(OperatorCommand::Attest { cluster, member, said: sample_attribution(), terms })
-        .await
-        .unwrap();
+    bed.command(OperatorCommand::Attest {
+        cluster,
+        member,
+        attribution: sample_attribution(),
+        terms,
+    })
+    .await
+    .unwrap();
     assert!(is_parked(&bed.wait_until_finished_or_parked(240).await));
 }
 

@@ -177,7 +177,7 @@ impl FaultSimulation {
     }
 
     fn start_call(&mut self, at: usize, wanted: ActionCallRequest) -> Result<(), String> {
-        let asked = match wanted.what {
+        let asked = match wanted.phase {
             CallPhase::Before => SimRequestKind::Before,
             CallPhase::Act(_) => SimRequestKind::Act,
             CallPhase::Probe(_) => SimRequestKind::Probe,
@@ -220,7 +220,7 @@ impl FaultSimulation {
         is_ours: bool,
     ) -> Result<(), String> {
         let PendingSimRequest::Call(wanted, way) = waiting else { return Ok(()) };
-        if let CallPhase::Act(_) = wanted.what {
+        if let CallPhase::Act(_) = wanted.phase {
             return self.execute_action(at, wanted, way, is_ours);
         }
         if !is_ours {
@@ -236,7 +236,7 @@ impl FaultSimulation {
             Some(SimRequestFault::Late | SimRequestFault::Twice) | None => None,
         };
         let failure = kind.map(|kind| Failure::new(kind, "it goes wrong in this life"));
-        let result = match (&wanted.what, failure) {
+        let result = match (&wanted.phase, failure) {
             (CallPhase::Before, Some(failure)) => ActionPhaseOutcome::Before(Err(failure)),
             (CallPhase::Before, None) => {
                 ActionPhaseOutcome::Before(model::read_before_state(world, &wanted.call))

@@ -113,11 +113,12 @@ impl SimIntake {
         for one in incoming {
             let owner = |labels: &Labels| Self::owner_for_labels(&self.owners, labels);
             let Ok(fold) = self.alerts.observe(&mut delivery, one, owner) else { continue };
-            if fold.seen.needs_write() {
+            if fold.arrival.needs_write() {
                 self.rows.insert(fold.alert.id, fold.alert.to_row());
             }
             let OwnerId(place) = fold.alert.owner();
-            if !matches!(fold.seen, AlertArrival::OldNews(_)) && fold.alert.owner() != OwnerId::NONE
+            if !matches!(fold.arrival, AlertArrival::OldNews(_))
+                && fold.alert.owner() != OwnerId::NONE
             {
                 let place = usize::try_from(place).unwrap_or(usize::MAX);
                 by_cluster.entry(place).or_default().push(fold.alert);

@@ -85,7 +85,7 @@ impl FaultSimulation {
             return Ok(());
         };
         let limits = [Reason::LossBudget.label(), Reason::DailyLimit.label()];
-        let asked = cell.state.open_incidents().filter_map(|one| one.standing.as_ref());
+        let asked = cell.state.open_incidents().filter_map(|one| one.decision.as_ref());
         let reasons: Vec<&str> = asked.filter_map(|one| one.reason.as_deref()).collect();
         if !reasons.iter().any(|reason| limits.contains(reason)) {
             return Ok(());
@@ -116,7 +116,7 @@ impl FaultSimulation {
             (0..=3, Some(run)) if yes => {
                 vec![OperatorCommand::Approve {
                     run: run.id,
-                    said: operator_attribution(),
+                    attribution: operator_attribution(),
                     digest: None,
                     max_loss: None,
                 }]
@@ -132,13 +132,17 @@ impl FaultSimulation {
                 vec![OperatorCommand::Attest {
                     cluster,
                     member: member.into(),
-                    said: operator_attribution(),
+                    attribution: operator_attribution(),
                     terms,
                 }]
             }
             (6, _) => {
                 let lasts = yes.then_some(Duration::from_mins(10));
-                vec![OperatorCommand::Pause { cluster, said: operator_attribution(), lasts }]
+                vec![OperatorCommand::Pause {
+                    cluster,
+                    attribution: operator_attribution(),
+                    duration: lasts,
+                }]
             }
             (7 | 8, _) => vec![OperatorCommand::Unpause(cluster, operator_attribution())],
             _ => Vec::new(),
@@ -158,7 +162,12 @@ impl FaultSimulation {
         for run in cell.state.open_runs() {
             if run.is_awaiting_approval() {
                 let (run, said) = (run.id, operator_attribution());
-                orders.push(OperatorCommand::Approve { run, said, digest: None, max_loss: None });
+                orders.push(OperatorCommand::Approve {
+                    run,
+                    attribution: said,
+                    digest: None,
+                    max_loss: None,
+                });
             } else if run.parked.is_some() {
                 slot.patience.resumed += 1;
                 orders.push(if slot.patience.resumed > RESUMES_MAX {
@@ -177,7 +186,7 @@ impl FaultSimulation {
                 .keys()
                 .map(|loss| OperatorCommand::Ack(*loss, operator_attribution())),
         );
-        let asked = cell.state.open_incidents().filter_map(|one| one.standing.as_ref());
+        let asked = cell.state.open_incidents().filter_map(|one| one.decision.as_ref());
         let reasons: Vec<&str> = asked.filter_map(|one| one.reason.as_deref()).collect();
         let takes_over = slot.is_helped
             && slot.led_since.is_none()
@@ -195,7 +204,12 @@ impl FaultSimulation {
             };
             let attest = |member: MemberName| {
                 let cluster = cluster();
-                OperatorCommand::Attest { cluster, member, said: operator_attribution(), terms }
+                OperatorCommand::Attest {
+                    cluster,
+                    member,
+                    attribution: operator_attribution(),
+                    terms,
+                }
             };
             orders.extend(members.into_iter().map(attest));
         }
@@ -249,7 +263,7 @@ impl SimClusterSlot {
             cluster: self.world.cluster.clone(),
             playbook: "etcd-rebuild-hosts".into(),
             params: BTreeMap::new(),
-            said: operator_attribution(),
+            attribution: operator_attribution(),
             overrides: vec![Reason::Attempts, Reason::Backoff, Reason::Cooldown],
         }))
     }

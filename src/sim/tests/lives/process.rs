@@ -50,7 +50,7 @@ pub(super) fn build_cell_setup(
         rules: Arc::clone(rules),
         catalogue: catalogue(),
         commands: Arc::new(SimCommandDescriber),
-        look_every,
+        probe_interval: look_every,
         store_on_target: false,
         is_retired: false,
     })
@@ -170,7 +170,7 @@ impl FaultSimulation {
                 return Ok(());
             };
             slot.not_before.take_if(|held| *held <= now);
-            let is_due = cell.wake.is_some_and(|wake| wake <= now);
+            let is_due = cell.wake_at.is_some_and(|wake| wake <= now);
             if slot.not_before.is_some() || (slot.inbox.is_empty() && !is_due) {
                 self.set_cell_timer(at);
                 return Ok(());
@@ -184,7 +184,7 @@ impl FaultSimulation {
                 self.report.urgent_hours += 1;
             }
             slot.laws.check_step_rate(self.now)?;
-            if step.records.is_empty() && step.observed.is_none() {
+            if step.records.is_empty() && step.last_known.is_none() {
                 self.adopt_committed_step(at, step, when)?;
             } else {
                 return self
@@ -195,7 +195,7 @@ impl FaultSimulation {
 
     fn set_cell_timer(&mut self, at: usize) {
         let slot = &self.slots[at];
-        let wake = slot.cell.as_ref().and_then(|cell| cell.wake);
+        let wake = slot.cell.as_ref().and_then(|cell| cell.wake_at);
         let wake = if slot.inbox.is_empty() { wake } else { Some(slot.last_at) };
         let due = wake.map(|wake| slot.not_before.map_or(wake, |held| held.max(wake)));
         if let Some(due) = due {
@@ -258,7 +258,7 @@ impl FaultSimulation {
             slot.laws.reset_counts_on_resume(record);
             self.report.records += 1;
         }
-        if let Some(observed) = &committing.step.observed {
+        if let Some(observed) = &committing.step.last_known {
             slot.observed = Some(observed.as_ref().clone());
         }
         slot.laws.check_problems(&committing.step, committing.at, self.ahead)?;

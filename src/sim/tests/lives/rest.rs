@@ -57,7 +57,7 @@ impl FaultSimulation {
         let mut waits = BTreeMap::new();
         for cell in self.slots.iter().filter_map(|slot| slot.cell.as_ref()) {
             for incident in cell.state.open_incidents() {
-                let reason = incident.standing.as_ref().and_then(|one| one.reason.clone());
+                let reason = incident.decision.as_ref().and_then(|one| one.reason.clone());
                 *waits.entry(reason.unwrap_or_else(|| "none".into())).or_default() += 1;
             }
         }
@@ -82,7 +82,7 @@ impl FaultSimulation {
                     describe_incident(incident)
                 ));
             }
-            let reason = incident.standing.as_ref().and_then(|standing| standing.reason.as_deref());
+            let reason = incident.decision.as_ref().and_then(|standing| standing.reason.as_deref());
             let waits = reason
                 .and_then(Reason::parse)
                 .is_some_and(|reason| VALID_WAIT_REASONS.contains(&reason));
@@ -108,7 +108,7 @@ impl FaultSimulation {
 }
 
 fn describe_incident(incident: &Incident) -> String {
-    let standing = incident.standing.as_ref();
+    let standing = incident.decision.as_ref();
     let standing = standing
         .map_or_else(String::new, |one| format!("{} ({:?}): {}", one.action, one.reason, one.text));
     format!("{} of {}, {standing}", incident.id, incident.subject.response)

@@ -16,7 +16,7 @@ fn format_spec(row: &ActionSpec) -> String {
         (row.promotes, " promotes"),
         (row.fences, " fences"),
         (row.chooses, " chooses"),
-        (row.proves, " proves"),
+        (row.verifies_data, " proves"),
     ];
     let flags: String = flags.iter().filter(|(on, _)| *on).map(|(_, word)| *word).collect();
     let changes = row.changes.label();
@@ -146,7 +146,7 @@ fn catalogue_matches_golden_list() {
 fn chooses_and_proves_flags_are_unique() {
     let all = catalogue();
     assert_eq!(all.values().filter(|row| row.chooses).count(), 1);
-    assert_eq!(all.values().filter(|row| row.proves).count(), 1);
+    assert_eq!(all.values().filter(|row| row.verifies_data).count(), 1);
 }
 
 #[test]
@@ -163,19 +163,23 @@ fn every_action_spec_is_complete() {
         assert!(row.undo.is_none_or(|undo| all.contains_key(undo)), "{}: no such undo", row.name);
         let reads = row.changes == ChangeScope::Nothing;
         assert!(!(reads && (row.fences || row.quiesces || row.is_final)), "{}", row.name);
-        assert!(!(row.chooses || row.proves) || reads, "{} judges what it changed", row.name);
+        assert!(
+            !(row.chooses || row.verifies_data) || reads,
+            "{} judges what it changed",
+            row.name
+        );
         assert!(!row.fences || row.quiesces, "{} fences what it does not quiesce", row.name);
         let asks = row.name.starts_with("kubernetes.");
-        assert_eq!(asks, !row.verbs.is_empty(), "{}: what may it ask of the API?", row.name);
+        assert_eq!(asks, !row.permissions.is_empty(), "{}: what may it ask of the API?", row.name);
         let dry_runs = [
             ("kubernetes.diff", "kubernetes.apply"),
             ("kubernetes.check_drain", "kubernetes.drain"),
         ];
         if let Some((_, real)) = dry_runs.into_iter().find(|(name, _)| *name == row.name) {
-            assert_eq!(row.verbs, all[real].verbs, "a dry run needs the same rights");
+            assert_eq!(row.permissions, all[real].permissions, "a dry run needs the same rights");
             continue;
         }
-        let writes = row.verbs.iter().flat_map(|rule| rule.verbs);
+        let writes = row.permissions.iter().flat_map(|rule| rule.verbs);
         let writes = writes.filter(|verb| !["get", "list", "watch"].contains(verb)).count() > 0;
         assert!(!asks || writes != reads, "{}: its verbs are not what it changes", row.name);
     }

@@ -78,8 +78,8 @@ pub fn evaluate_may_start(call: &Call) -> Result<CallSuccess, Failure> {
         serving: names("serving"),
         hanging: names("hanging"),
         down: names("down"),
-        whole: names("whole"),
-        heeded: names("heeded"),
+        complete: names("whole"),
+        possibly_ahead: names("heeded"),
     };
     let name = call.text("member").unwrap_or_default();
     let Err(StartRefusal { holder, is_next }) = election.check_safe_to_start(name) else {

@@ -275,12 +275,12 @@ pub(crate) async fn run_preflight_checks(
     let due = certificates.iter().filter(|one| one.is_renewal_overdue(now()));
     let certificates = due.map(|one| {
         let text = format!("The certificate expires at {}. Renew it.", text::time(one.until));
-        Finding::new(Capability::Certificates, &one.whose, Err(text))
+        Finding::new(Capability::Certificates, &one.owner, Err(text))
     });
     let all =
         hosts.into_iter().flatten().chain(clones).chain(members).chain(raft).chain(certificates);
     let mut all: Vec<Finding> = all.chain(prometheus).chain(alertmanager).chain(bucket).collect();
-    all.sort_by_key(|found| found.what);
+    all.sort_by_key(|found| found.capability);
     all
 }
 
@@ -376,7 +376,7 @@ pub(crate) async fn host_findings(
     let clock = Finding::new(Capability::Clock, host, clock);
     let mut found = examined.found;
     if let Some(why) = unfit {
-        found.retain(|one| one.what != Capability::Tools);
+        found.retain(|one| one.capability != Capability::Tools);
         found.push(Finding::new(Capability::Tools, host, Err(why)));
     }
     [host_is, clock].into_iter().chain(found).collect()

@@ -130,9 +130,9 @@ pub(crate) async fn probe_cluster(
         hosts,
         certificates: Vec::new(),
         voters,
-        unread,
+        read_error: unread,
         refused,
-        rivals,
+        split_reads: rivals,
         discovered: None,
         claims,
         local_lists,
@@ -389,7 +389,7 @@ async fn probe_member(
         let holds = host.query_agent(ReadRevisions(member.name.clone()));
         let exit = host.query_agent(ReadLastExit(member.name.clone()));
         let (holds, exit) = Box::pin(join(holds, exit)).await;
-        (found.holds, found.exit) = (holds.ok().flatten(), exit.ok().flatten());
+        (found.revision_bounds, found.exit) = (holds.ok().flatten(), exit.ok().flatten());
     }
     let denies = has_exited || data.value().is_some_and(|data| data.state != DataState::Present);
     // The client port answered, but the host reports no process or no data. The member may have exited between those

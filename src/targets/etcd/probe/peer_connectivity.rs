@@ -137,13 +137,13 @@ impl HostRequest for MemberDiagnosticsRequest {
         let seen = HostReport {
             runs,
             is_blank: data.is_ok_and(|data| data != DataState::Present),
-            hangs: hangs
+            hang_cause: hangs
                 .or_else(|| is_frozen.then(|| "its cgroup is frozen (`systemctl thaw`)".into())),
             write_ms,
             certificate,
             authority,
             peers,
-            ways: ways.into_iter().collect(),
+            peer_connections: ways.into_iter().collect(),
         };
         Ok(MemberDiagnosticsReport { now, seen })
     }
@@ -175,7 +175,7 @@ fn read_peer_tls_files(process: &Process) -> Result<PeerTls, String> {
     let dated = |(text, file): &(String, String)| {
         let Validity { from, until } = Validity::of_pem(text.as_bytes())?;
         Some(CertificateValidity {
-            whose: file.clone(),
+            owner: file.clone(),
             from,
             until,
             holder: CertificateHolder::Other,

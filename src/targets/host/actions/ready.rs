@@ -70,7 +70,7 @@ async fn await_ready(on: ActionContext<'_>) -> Result<CallSuccess, Failure> {
             return Ok(done_without_output(false));
         }
         if began.elapsed() >= READY_TIMEOUT {
-            let log = seen.said.last().map_or("nothing", String::as_str);
+            let log = seen.log_lines.last().map_or("nothing", String::as_str);
             let message = format!("{name} on {host} did not become ready. It last logged: {log}");
             return Err(Failure::new(ErrorKind::Timeout, message));
         }

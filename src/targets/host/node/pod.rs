@@ -103,7 +103,7 @@ pub(super) async fn probe_static_pod(
         is_pod: true,
         off: is_off.then_some(ServiceOffReason::NoManifest),
         restarts,
-        said,
+        log_lines: said,
         answer: None,
     };
     Ok((seen, process, text.unwrap_or_default()))

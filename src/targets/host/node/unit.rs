@@ -96,7 +96,7 @@ pub(super) async fn probe_unit(
         is_pod: false,
         off: masked_or_disabled(&shown),
         restarts: shown.get("NRestarts").parse().unwrap_or_default(),
-        said: journal_tail(name, limit).await,
+        log_lines: journal_tail(name, limit).await,
         answer: None,
     };
     Ok((seen, shown.get("ExecStart").to_owned()))

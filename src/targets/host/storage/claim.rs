@@ -48,9 +48,9 @@ fn read_file(path: &Path) -> Result<Option<Claim>, Failure> {
         Ok::<_, io::Error>((text, written.elapsed().unwrap_or_default()))
     };
     match read() {
-        Ok((text, silent)) => {
-            Ok(serde_json::from_str(&text).ok().map(|claim| Claim { silent, ..claim }))
-        }
+        Ok((text, silent)) => Ok(serde_json::from_str(&text)
+            .ok()
+            .map(|claim| Claim { since_renewal: silent, ..claim })),
         Err(error) if matches!(error.kind(), NotFound | NotADirectory) => Ok(None),
         Err(error) => Err(io_failure("reading", path, &error)),
     }
@@ -170,7 +170,7 @@ mod tests {
             run: RunId(Uuid::from_u128(run)),
             by: format!("quorate {run}"),
             since: Time(minutes * 60_000),
-            silent: Duration::ZERO,
+            since_renewal: Duration::ZERO,
         }
     }
 

@@ -37,7 +37,7 @@ pub(crate) fn read_data_state(places: &MemberRunPaths) -> Result<DataDirReading,
         let aside = aside.unwrap_or_default();
         DataDirReading {
             owner: wal::member_id(&log),
-            aside,
+            quarantined_wals: aside,
             free_bytes: [&places.data_dir, &log]
                 .iter()
                 .filter_map(|it| files::free_bytes(it).ok())
@@ -47,7 +47,7 @@ pub(crate) fn read_data_state(places: &MemberRunPaths) -> Result<DataDirReading,
     } else {
         DataDirReading {
             attached: volumes::attached_file_system_ids(),
-            aside: aside?,
+            quarantined_wals: aside?,
             ..DataDirReading::from_state(state, None, volumes)
         }
     })

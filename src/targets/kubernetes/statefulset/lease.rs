@@ -47,12 +47,12 @@ fn claim_in(lease: &Json) -> Option<Claim> {
     let claim: Claim =
         serde_json::from_str(lease["metadata"]["annotations"][CLAIM_ANNOTATION].as_str()?).ok()?;
     let renewed = lease["spec"]["renewTime"].as_str()?.parse().ok()?;
-    Some(Claim { silent: now().since(renewed), ..claim })
+    Some(Claim { since_renewal: now().since(renewed), ..claim })
 }
 
 fn lease_fields_for_claim(claim: &Claim) -> Json {
     let at = now().to_string().replace('Z', "000Z"); // The API requires six decimals.
-    let noted = json!(Claim { silent: Duration::ZERO, ..claim.clone() }).to_string();
+    let noted = json!(Claim { since_renewal: Duration::ZERO, ..claim.clone() }).to_string();
     json!({
         "metadata": {"annotations": {CLAIM_ANNOTATION: noted}},
         "spec": {"holderIdentity": format!("quorate/{}", claim.run), "renewTime": at},

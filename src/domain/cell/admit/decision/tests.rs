@@ -66,7 +66,7 @@ fn default_facts(ledger: &Ledger) -> Facts<'_> {
     Facts {
         now: NOW,
         ever_healthy: Some(true),
-        blind: None,
+        isolation: None,
         paused: None,
         maintenance: None,
         silenced: false,
@@ -122,7 +122,7 @@ fn first_blocking_guard_gives_reason() {
     let ledger = ledger_with_outcomes(&[(Outcome::Succeeded, 10)]);
     let mut all = default_facts(&ledger);
     all.ever_healthy = Some(false);
-    all.blind = Some("no control target answers");
+    all.isolation = Some("no control target answers");
     all.maintenance = Some(Time::MAX);
     all.paused = Some("paused by ann: upgrade".into());
     all.silenced = true;
@@ -134,7 +134,7 @@ fn first_blocking_guard_gives_reason() {
     check_decision(&all, "skip", Some(Reason::Forming));
     all.ever_healthy = Some(true);
     check_decision(&all, "skip", Some(Reason::Blind));
-    all.blind = None;
+    all.isolation = None;
     check_decision(&all, "skip", Some(Reason::Paused));
     all.paused = None;
     check_decision(&all, "wait", Some(Reason::Maintenance));

@@ -11,7 +11,8 @@ impl Cell {
     /// The voters that are down, and whose last start during the present fault ended with an error about their WAL or
     /// database. Each comes with that error.
     pub fn damaged_members(&self) -> BTreeMap<MemberName, String> {
-        let members = self.last_observation().into_iter().flat_map(|look| &look.judgement.members);
+        let members =
+            self.last_observation().into_iter().flat_map(|probe| &probe.judgement.members);
         let down = members.filter(|(_, member)| member.voter && member.alive != Some(true));
         down.filter_map(|(name, _)| Some((name.clone(), self.damage_of(name)?))).collect()
     }

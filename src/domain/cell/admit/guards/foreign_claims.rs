@@ -18,18 +18,18 @@ const FINISHED_CLAIM_WINDOW: Duration = Duration::from_hours(24);
 
 impl Cell {
     /// A valid claim in this probe by a run of another server.
-    pub fn foreign_claim<'l>(&self, look: &'l Observation) -> Option<&'l Claim> {
+    pub fn foreign_claim<'l>(&self, probe: &'l Observation) -> Option<&'l Claim> {
         let is_another =
             |claim: &&Claim| !self.state.runs.contains_key(&claim.run) && claim.is_in_force();
-        look.evidence.claims.iter().find(is_another)
+        probe.evidence.claims.iter().find(is_another)
     }
 
     /// The claim files that this server's finished runs could not remove, because the hosts were unreachable. Other
     /// servers cannot tell that they are obsolete.
-    fn leftover_claims<'l>(&'l self, look: &'l Observation) -> impl Iterator<Item = &'l Claim> {
-        look.evidence.claims.iter().filter(|claim| {
+    fn leftover_claims<'l>(&'l self, probe: &'l Observation) -> impl Iterator<Item = &'l Claim> {
+        probe.evidence.claims.iter().filter(|claim| {
             let finished = self.state.runs.get(&claim.run).and_then(|run| run.finished.as_ref());
-            claim.is_in_force() && finished.is_some_and(|(.., at)| *at < look.evidence.at)
+            claim.is_in_force() && finished.is_some_and(|(.., at)| *at < probe.evidence.at)
         })
     }
 
@@ -53,7 +53,7 @@ impl Cell {
         let listed = read.chain(views.flat_map(|view| &view.members));
         let idle = listed.filter(|listed| listed.never_started() && !listed.learner);
         let idle: BTreeMap<_, &ListedMember> = idle.map(|listed| (listed.id, listed)).collect();
-        let told = idle.into_iter().map(|(id, listed)| {
+        let descriptions = idle.into_iter().map(|(id, listed)| {
             format!(
                 "Someone else added {} ({id}) as a voter, and it has never started. It raises the quorum size and \
                  keeps other members from joining. Start it with --initial-cluster-state=existing, or remove it with \
@@ -61,18 +61,18 @@ impl Cell {
                 listed.peer_urls.join(",")
             )
         });
-        let told: Vec<String> = told.collect();
-        (!told.is_empty()).then(|| told.join(". "))
+        let descriptions: Vec<String> = descriptions.collect();
+        (!descriptions.is_empty()).then(|| descriptions.join(". "))
     }
 
     /// Removes the claim files that this server's finished runs left on the hosts, and renews the open run's claim when
     /// it is due. The open run may wait days for an operator, far longer than a claim lasts.
-    pub(in crate::cell) fn claim_upkeep_effects(&self, look: &Observation) -> Vec<Effect> {
+    pub(in crate::cell) fn claim_upkeep_effects(&self, probe: &Observation) -> Vec<Effect> {
         let is_due = |run: &RunId| {
-            look.evidence.claims.iter().any(|claim| claim.run == *run && claim.is_due())
+            probe.evidence.claims.iter().any(|claim| claim.run == *run && claim.is_due())
         };
         let renew =
             self.state.control_plane_run().map(|run| run.id).filter(is_due).map(Effect::Renew);
-        self.leftover_claims(look).map(|claim| Effect::Unclaim(claim.run)).chain(renew).collect()
+        self.leftover_claims(probe).map(|claim| Effect::Unclaim(claim.run)).chain(renew).collect()
     }
 }

@@ -27,12 +27,12 @@ pub(in crate::cell) enum Harm {
 
 impl Harm {
     /// Why the state of quorate's own network blocks a playbook. `by_person` is true if an approver decides.
-    pub(super) fn objection(self, look: Option<&Observation>, by_person: bool) -> Option<&str> {
-        let look = look.filter(|_| self != Self::None)?;
+    pub(super) fn objection(self, probe: Option<&Observation>, by_person: bool) -> Option<&str> {
+        let probe = probe.filter(|_| self != Self::None)?;
         let is_unattended = self == Self::Severe && !by_person;
-        let is_silent = is_unattended && isolation_reason(&look.evidence.control).is_some();
+        let is_silent = is_unattended && isolation_reason(&probe.evidence.control).is_some();
         let silent = is_silent.then_some("Prometheus or Alertmanager does not respond");
-        look.judgement.blind.as_deref().or(silent)
+        probe.judgement.isolation.as_deref().or(silent)
     }
 
     /// Classifies a playbook by its declaration and its actions.

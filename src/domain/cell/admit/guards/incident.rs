@@ -143,7 +143,7 @@ impl<'a, 'r> IncidentGuards<'a, 'r> {
         }
         let harm = playbook.map_or(Harm::Some, |one| cell.harm_of(one.destroys, &one.steps));
         let facts = Facts {
-            blind: harm.objection(cell.last_observation(), true),
+            isolation: harm.objection(cell.last_observation(), true),
             has_rung: rung.is_some(),
             rung_from: rung
                 .map_or(now, |rung| incident.confirmed_at.unwrap_or(now).after(rung.after)),
@@ -151,7 +151,7 @@ impl<'a, 'r> IncidentGuards<'a, 'r> {
             declared: playbook.zip(rung).map_or_else(Vec::new, |(playbook, rung)| {
                 let params = rung_params(rung, &self.bindings).unwrap_or_default();
                 let destroyed = playbook.members_at_risk(&params);
-                let declares =
+                let guard_inputs =
                     GuardInputs::at_dispatch(playbook.destroys, destroyed, &playbook.steps);
                 let mut guards = if playbook.only_reads() {
                     Vec::new()
@@ -161,7 +161,7 @@ impl<'a, 'r> IncidentGuards<'a, 'r> {
                 // The run checks this guard again, and then requests approval.
                 guards.retain(|it| !(incident.is_retry_due && matches!(it, Guard::Unhealthy(_))));
                 guards.extend(cell.removal_guard(playbook, &params));
-                guards.extend(playbook_guards(cell, &declares, cell.last_observation()));
+                guards.extend(playbook_guards(cell, &guard_inputs, cell.last_observation()));
                 guards
             }),
             observes: name.filter(|_| off.is_some()).map(PlaybookName::to_string),

@@ -26,7 +26,10 @@ impl Cell {
 
     /// Whether the cluster is paused because the shared database has lost commits.
     pub fn is_paused_by_rollback(&self) -> bool {
-        self.state.paused.as_ref().is_some_and(|it| it.said.by == Self::ROLLBACK_PAUSE_AUTHOR)
+        self.state
+            .paused
+            .as_ref()
+            .is_some_and(|it| it.attribution.by == Self::ROLLBACK_PAUSE_AUTHOR)
     }
 
     /// The end of the current maintenance window, or `None` if there is none. A manual run can override the windows

@@ -102,7 +102,7 @@ fn incident_facts<'a>(
     Facts {
         now,
         ever_healthy: domain_of(response.about).ever_healthy(cell),
-        blind: cell.last_observation().and_then(|look| look.judgement.blind.as_deref()),
+        isolation: cell.last_observation().and_then(|probe| probe.judgement.isolation.as_deref()),
         paused: pause_message(cell, now, None),
         maintenance: cell.maintenance_end(None, now),
         silenced: cell.is_silenced(response, &incident.subject, signals, now),
@@ -156,24 +156,24 @@ pub(in crate::cell) fn due_diagnostic<'r>(
 
 /// A run that keeps every new repair from starting: another server's, or a parked one during a quorum loss.
 pub(in crate::cell) fn external_conflict(cell: &Cell) -> Option<Conflict> {
-    let look = cell.last_observation()?;
-    if let Some(text) = cell.blocking_run_advice(look) {
+    let probe = cell.last_observation()?;
+    if let Some(text) = cell.blocking_run_advice(probe) {
         return Some(Conflict { text, needs_person: true });
     }
-    Some(Conflict { text: cell.foreign_claim(look)?.to_string(), needs_person: false })
+    Some(Conflict { text: cell.foreign_claim(probe)?.to_string(), needs_person: false })
 }
 
 /// The run that keeps a manual run of this plan from starting, whether this server's or another's.
 pub(in crate::cell) fn conflicting_run(
     cell: &Cell,
     plan: &Plan,
-    aim: &RunSubject<'_>,
+    run_subject: &RunSubject<'_>,
 ) -> Option<Conflict> {
     let external = external_conflict(cell);
     if external.as_ref().is_some_and(|conflict| conflict.needs_person) {
         return external;
     }
-    let own = cell.blocking_run(&cell.plan_request(aim, plan, Mode::Propose));
+    let own = cell.blocking_run(&cell.plan_request(run_subject, plan, Mode::Propose));
     own.map(|(_, text)| Conflict { text, needs_person: false }).or(external)
 }
 
@@ -202,7 +202,7 @@ fn grace_facts(
     let first_until = incident.opened_at.after(response.grace.r#for);
     let confirms = response.evaluate_confirm(bindings);
     let streaks = cell.streaks_of(incident.id);
-    let is_unseen = streaks.first_sample.is_none() && cell.sight.failed.is_none();
+    let is_unseen = streaks.first_sample.is_none() && cell.probes.failed.is_none();
     GraceFacts {
         complete: streaks.confirming.is_complete(now, &response.grace),
         holds: confirms.as_ref().ok().copied().filter(|_| streaks.first_sample.is_some()),
@@ -222,7 +222,7 @@ fn grace_facts(
 
 /// The earliest time at which the next probe can deliver a sample.
 fn next_sample_time(cell: &Cell, now: Time) -> Time {
-    cell.sight.look_due.max(now.after(MIN_SAMPLE_WAIT))
+    cell.probes.probe_due.max(now.after(MIN_SAMPLE_WAIT))
 }
 
 /// The properties of a playbook and its run that select and configure the guards.
@@ -283,30 +283,32 @@ impl GuardInputs {
     }
 }
 
-/// The guards that a playbook's declarations require, each evaluated against `look`.
+/// The guards that a playbook's declarations require, each evaluated against `probe`.
 pub(in crate::cell) fn playbook_guards(
     cell: &Cell,
-    declares: &GuardInputs,
-    look: Option<&Observation>,
+    guard_inputs: &GuardInputs,
+    probe: Option<&Observation>,
 ) -> Vec<Guard> {
-    if declares.destroys == DestructionLevel::Nothing {
+    if guard_inputs.destroys == DestructionLevel::Nothing {
         return Vec::new();
     }
-    let destroys_data = declares.destroys == DestructionLevel::Data;
+    let destroys_data = guard_inputs.destroys == DestructionLevel::Data;
     // Skip the version check when restoring a cluster that quorate has no record of. No version is stored, and the
     // restore opens no member's existing data.
-    let versioned = look.filter(|_| !restores_total_loss(cell, declares, look));
-    let mut guards = vec![version_guard(cell, versioned), tools_capability_guard(cell, declares)];
-    if destroys_data && !declares.needs_no_survivor {
-        let is_there = voters(look).any(|(_, m)| holds_data(m) || may_hold_data(m));
+    let versioned = probe.filter(|_| !restores_total_loss(cell, guard_inputs, probe));
+    let mut guards =
+        vec![version_guard(cell, versioned), tools_capability_guard(cell, guard_inputs)];
+    if destroys_data && !guard_inputs.needs_no_survivor {
+        let is_there = voters(probe).any(|(_, m)| holds_data(m) || may_hold_data(m));
         guards.push(Guard::Survivor { is_there });
     }
-    let may_replace_damaged = declares.by_person && declares.destroys == DestructionLevel::Member;
+    let may_replace_damaged =
+        guard_inputs.by_person && guard_inputs.destroys == DestructionLevel::Member;
     let damaged = if may_replace_damaged { cell.damaged_members() } else { BTreeMap::new() };
-    guards.push(permanence_guard(look, declares, &damaged));
-    if destroys_data && !declares.by_person {
-        guards.extend(cell.unverifiable_rebuild_risks(look).map(Guard::Unseen));
-        guards.extend(loss_budget_guard(cell, declares, look));
+    guards.push(permanence_guard(probe, guard_inputs, &damaged));
+    if destroys_data && !guard_inputs.by_person {
+        guards.extend(cell.unverifiable_rebuild_risks(probe).map(Guard::Unseen));
+        guards.extend(loss_budget_guard(cell, guard_inputs, probe));
         guards.push(Guard::LossOpen(cell.state.oldest_unacknowledged_loss().map(|loss| loss.id)));
         guards.push(Guard::DailyLimit(cell.state.last_automatic_destructive_run()));
     }
@@ -318,14 +320,18 @@ pub(in crate::cell) fn playbook_guards(
 
 /// Whether the playbook restores a backup of a cluster that quorate has no record of, and whose members are all
 /// attested as lost.
-fn restores_total_loss(cell: &Cell, declares: &GuardInputs, look: Option<&Observation>) -> bool {
-    declares.needs_no_survivor
-        && cell.sight.observed.is_none()
-        && look.is_some_and(|look| look.judgement.is_lost() == Some(true))
+fn restores_total_loss(
+    cell: &Cell,
+    guard_inputs: &GuardInputs,
+    probe: Option<&Observation>,
+) -> bool {
+    guard_inputs.needs_no_survivor
+        && cell.probes.last_known.is_none()
+        && probe.is_some_and(|probe| probe.judgement.is_lost() == Some(true))
 }
 
-fn voters(look: Option<&Observation>) -> impl Iterator<Item = (&MemberName, &MemberState)> {
-    look.into_iter().flat_map(|look| &look.judgement.members).filter(|(_, member)| member.voter)
+fn voters(probe: Option<&Observation>) -> impl Iterator<Item = (&MemberName, &MemberState)> {
+    probe.into_iter().flat_map(|probe| &probe.judgement.members).filter(|(_, member)| member.voter)
 }
 
 fn holds_data(member: &MemberState) -> bool {
@@ -338,20 +344,20 @@ fn may_hold_data(member: &MemberState) -> bool {
     member.data.is_none() && member.permanence.is_none()
 }
 
-fn version_guard(cell: &Cell, look: Option<&Observation>) -> Guard {
-    Guard::Version(look.map_or(Ok(()), |look| {
-        let tools = cell.sight.tools.as_ref().and_then(|tools| tools.as_ref().ok());
+fn version_guard(cell: &Cell, probe: Option<&Observation>) -> Guard {
+    Guard::Version(probe.map_or(Ok(()), |probe| {
+        let tools = cell.probes.tools.as_ref().and_then(|tools| tools.as_ref().ok());
         check_version_compatibility(
-            look,
+            probe,
             &cell.quiesced_members(),
-            cell.sight.observed.as_deref(),
+            cell.probes.last_known.as_deref(),
             tools,
         )
     }))
 }
 
-fn tools_capability_guard(cell: &Cell, declares: &GuardInputs) -> Guard {
-    Guard::Capability(match (&cell.sight.tools, &declares.loss) {
+fn tools_capability_guard(cell: &Cell, guard_inputs: &GuardInputs) -> Guard {
+    Guard::Capability(match (&cell.probes.tools, &guard_inputs.loss) {
         (Some(tools), _) => tools.as_ref().map(drop).map_err(Clone::clone),
         // The tools were checked before the run started. The result is missing only because quorate has restarted
         // since.
@@ -368,12 +374,12 @@ fn tools_capability_guard(cell: &Cell, declares: &GuardInputs) -> Guard {
 /// attestation. If the playbook names members to destroy, exactly those are checked, even if they are alive or not
 /// voters. The `damaged` members count as lost if their hosts are reachable.
 fn permanence_guard(
-    look: Option<&Observation>,
-    declares: &GuardInputs,
+    probe: Option<&Observation>,
+    guard_inputs: &GuardInputs,
     damaged: &BTreeMap<MemberName, String>,
 ) -> Guard {
     let is_reachable = |m: &MemberState| {
-        look.and_then(|look| look.evidence.hosts.get(&m.host)).is_none_or(|host| host.reachable)
+        probe.and_then(|probe| probe.evidence.hosts.get(&m.host)).is_none_or(|host| host.reachable)
     };
     let is_settled = |m: &MemberState| match m.permanence {
         Some(Permanence::DiskGone | Permanence::DataGone) => is_reachable(m),
@@ -381,15 +387,15 @@ fn permanence_guard(
         None => false,
     };
     // A member whose data is gone can still fail this guard. If its process state is unknown, say so and why.
-    let untold = |name: &MemberName, member: &MemberState| {
-        let readings = look?.evidence.members.get(name)?;
+    let lacks_version = |name: &MemberName, member: &MemberState| {
+        let readings = probe?.evidence.members.get(name)?;
         let ReadingValue::Unknown { detail, .. } = &readings.process.answer else { return None };
         member.permanence.map(|_| format!("; its process state is unknown: {detail}"))
     };
-    let unstarted = look.map_or_default(|look| look.judgement.unstarted_voters());
-    let is_asked = |name: &MemberName, member: &MemberState| match declares.destroys {
-        DestructionLevel::Member if !declares.destroyed.is_empty() => {
-            declares.destroyed.contains(name)
+    let unstarted = probe.map_or_default(|probe| probe.judgement.unstarted_voters());
+    let is_asked = |name: &MemberName, member: &MemberState| match guard_inputs.destroys {
+        DestructionLevel::Member if !guard_inputs.destroyed.is_empty() => {
+            guard_inputs.destroyed.contains(name)
         }
         DestructionLevel::Nothing | DestructionLevel::Member | DestructionLevel::Data => {
             // A voter that never started has no data to return with, so it need not be permanently lost.
@@ -398,19 +404,19 @@ fn permanence_guard(
             member.voter && member.alive != Some(true) && !member.stranded && !is_absent
         }
     };
-    let all = look.into_iter().flat_map(|look| &look.judgement.members);
+    let all = probe.into_iter().flat_map(|probe| &probe.judgement.members);
     let dead = all.filter(|(name, member)| {
         is_asked(name, member)
             && !is_settled(member)
             && !(damaged.contains_key(*name) && is_reachable(member))
     });
     let may_return = dead.map(|(name, member)| {
-        format!("{name}: {}{}", member.why, untold(name, member).unwrap_or_default())
+        format!("{name}: {}{}", member.why, lacks_version(name, member).unwrap_or_default())
     });
     let is_seen = |name: &&MemberName| {
-        look.is_none_or(|look| look.judgement.members.contains_key(name.as_str()))
+        probe.is_none_or(|probe| probe.judgement.members.contains_key(name.as_str()))
     };
-    let unseen = declares.destroyed.iter().filter(|name| !is_seen(name));
+    let unseen = guard_inputs.destroyed.iter().filter(|name| !is_seen(name));
     let unseen = unseen.map(|name| format!("{name}: not in the cluster or the inventory"));
     let may_return = may_return.chain(unseen).collect();
     Guard::Permanence { may_return }
@@ -420,16 +426,16 @@ fn permanence_guard(
 /// voter must be read first.
 fn loss_budget_guard(
     cell: &Cell,
-    declares: &GuardInputs,
-    look: Option<&Observation>,
+    guard_inputs: &GuardInputs,
+    probe: Option<&Observation>,
 ) -> Option<Guard> {
-    let loss = match &declares.loss {
+    let loss = match &guard_inputs.loss {
         LossEstimateSource::Chosen(loss) => loss.as_deref(),
         LossEstimateSource::FromLook => {
-            if voters(look).any(|(_, m)| holds_data(m) && m.revision.is_none()) {
+            if voters(probe).any(|(_, m)| holds_data(m) && m.revision.is_none()) {
                 return None;
             }
-            look.and_then(|look| look.loss.as_ref())
+            probe.and_then(|probe| probe.loss.as_ref())
         }
     };
     let unknown = || Err("the possible data loss is unknown".to_owned());
@@ -441,7 +447,7 @@ fn loss_budget_guard(
 /// guards in `passed_over`.
 pub(in crate::cell) fn judge_manual_run<T>(
     cell: &Cell,
-    (playbook, plan, aim): (&Playbook, &Plan, &RunSubject<'_>),
+    (playbook, plan, run_subject): (&Playbook, &Plan, &RunSubject<'_>),
     passed_over: &[Reason],
     now: Time,
     judge: impl FnOnce(&Facts<'_>) -> T,
@@ -450,12 +456,14 @@ pub(in crate::cell) fn judge_manual_run<T>(
     let (mut guards, mut ledger) = (decision::no_guards(), Ledger::default());
     if !only_reads && !only_backs_up(&plan.steps) {
         // Read-only playbooks and backups have no rate limits.
-        guards = aim.guard_settings();
+        guards = run_subject.guard_settings();
         // Playbooks without a response share one attempt history but are unrelated, so that history is ignored.
-        let attempts =
-            |response| cell.attempts_for((response, &aim.subject), Some(&plan.playbook), now);
-        ledger = aim.response.map(AsRef::as_ref).map_or_default(attempts);
-        ledger.unhealthy_since = ledger.unhealthy_since.or_else(|| aim.unhealthy_since(cell));
+        let attempts = |response| {
+            cell.attempts_for((response, &run_subject.subject), Some(&plan.playbook), now)
+        };
+        ledger = run_subject.response.map(AsRef::as_ref).map_or_default(attempts);
+        ledger.unhealthy_since =
+            ledger.unhealthy_since.or_else(|| run_subject.unhealthy_since(cell));
     }
     let ignores = |reason| passed_over.contains(&reason);
     if ignores(Reason::Cooldown) {
@@ -463,7 +471,7 @@ pub(in crate::cell) fn judge_manual_run<T>(
     }
     // Skip the time for which the subject must be unhealthy if the operator overrode it. Also skip it for a playbook
     // that always needs approval, such as a drain, which may be run on a healthy subject.
-    if ignores(Reason::Tolerance) || aim.always_needs_approval(plan) {
+    if ignores(Reason::Tolerance) || run_subject.always_needs_approval(plan) {
         guards.tolerance = Duration::ZERO;
     }
     if ignores(Reason::Attempts) {
@@ -471,21 +479,23 @@ pub(in crate::cell) fn judge_manual_run<T>(
     }
     if ignores(Reason::Backoff) {
         ledger.failures = 0;
-        if aim.response.is_some_and(|response| response.retries(&plan.playbook)) {
+        if run_subject.response.is_some_and(|response| response.retries(&plan.playbook)) {
             ledger.recent.retain(|attempt| !attempt.is_failure());
         }
     }
     if ignores(Reason::Approval) {
         ledger.denials = 0;
     }
-    let mut declares = GuardInputs::at_dispatch(plan.destroys, plan.destroyed.clone(), &plan.steps);
+    let mut guard_inputs =
+        GuardInputs::at_dispatch(plan.destroys, plan.destroyed.clone(), &plan.steps);
     // Only advice passes this over. Tools that were never checked then count as usable, but a failed check still blocks.
     if ignores(Reason::Capability) {
-        declares.loss = LossEstimateSource::Chosen(None);
+        guard_inputs.loss = LossEstimateSource::Chosen(None);
     }
     let despite_pause = pause_text(cell, now).filter(|_| ignores(Reason::Paused));
     // Limits on unavailable nodes are checked later, before the run's first change.
-    let mut of_domain = if only_reads { Vec::new() } else { aim.fault_domain_guards(cell, true) };
+    let mut of_domain =
+        if only_reads { Vec::new() } else { run_subject.fault_domain_guards(cell, true) };
     of_domain
         .retain(|guard| !(ignores(Reason::Maintenance) && matches!(guard, Guard::LeftAlone(_))));
     // Backups and drills do not change the cluster, so `observe` mode allows them, as it does on a schedule.
@@ -494,16 +504,22 @@ pub(in crate::cell) fn judge_manual_run<T>(
             && playbook.action_calls().iter().any(|call| call.traits.measures));
     let despite_maintenance = ignores(Reason::Maintenance).then_some(Time::MAX);
     let harm = cell.harm_of(plan.destroys, &plan.steps);
-    let declares =
-        GuardInputs { harm, despite_pause, despite_maintenance, only_reads, of_domain, ..declares };
+    let guard_inputs = GuardInputs {
+        harm,
+        despite_pause,
+        despite_maintenance,
+        only_reads,
+        of_domain,
+        ..guard_inputs
+    };
     let pace = (&ledger, &guards);
     judge(&facts_without_incident(
         cell,
-        aim.fault_domain(),
+        run_subject.fault_domain(),
         cell.last_observation(),
-        &declares,
+        &guard_inputs,
         now,
-        conflicting_run(cell, plan, aim),
+        conflicting_run(cell, plan, run_subject),
         pace,
     ))
 }
@@ -513,18 +529,18 @@ pub(in crate::cell) fn judge_manual_run<T>(
 pub(in crate::cell) fn active_run_decision(
     cell: &Cell,
     domain: &dyn FaultDomain,
-    look: &Observation,
-    declares: &GuardInputs,
+    probe: &Observation,
+    guard_inputs: &GuardInputs,
     now: Time,
 ) -> Decision {
-    let other = cell.foreign_claim(look).map(ToString::to_string);
+    let other = cell.foreign_claim(probe).map(ToString::to_string);
     let conflict = other.map(|text| Conflict { text, needs_person: false });
     let pace = (&Ledger::default(), &decision::no_guards());
     decision::decide(&facts_without_incident(
         cell,
         domain,
-        Some(look),
-        declares,
+        Some(probe),
+        guard_inputs,
         now,
         conflict,
         pace,
@@ -535,8 +551,8 @@ pub(in crate::cell) fn active_run_decision(
 pub(in crate::cell) fn facts_without_incident<'a>(
     cell: &Cell,
     domain: &dyn FaultDomain,
-    look: Option<&'a Observation>,
-    declares: &GuardInputs,
+    probe: Option<&'a Observation>,
+    guard_inputs: &GuardInputs,
     now: Time,
     conflict: Option<Conflict>,
     (ledger, guards): (&'a Ledger, &'a Guards),
@@ -545,24 +561,24 @@ pub(in crate::cell) fn facts_without_incident<'a>(
         now,
         ever_healthy: domain
             .ever_healthy(cell)
-            .map(|seen| seen || restores_total_loss(cell, declares, look)),
-        blind: declares.harm.objection(look, declares.by_person),
-        paused: pause_message(cell, now, declares.despite_pause.as_ref()),
-        maintenance: cell.maintenance_end(declares.despite_maintenance, now),
+            .map(|seen| seen || restores_total_loss(cell, guard_inputs, probe)),
+        isolation: guard_inputs.harm.objection(probe, guard_inputs.by_person),
+        paused: pause_message(cell, now, guard_inputs.despite_pause.as_ref()),
+        maintenance: cell.maintenance_end(guard_inputs.despite_maintenance, now),
         silenced: false,
         inhibited: None,
         grace: GraceFacts {
             complete: true,
             // A non-destructive playbook cannot harm a healthy cluster, so the probe need not confirm the fault. It
             // only has to have a result.
-            holds: if declares.destroys == DestructionLevel::Nothing {
-                look.map(|_| true)
+            holds: if guard_inputs.destroys == DestructionLevel::Nothing {
+                probe.map(|_| true)
             } else {
-                domain.confirms(look, declares.destroys)
+                domain.confirms(probe, guard_inputs.destroys)
             },
             until: now,
             is_first: false,
-            verdict: verdict_line(look),
+            verdict: verdict_line(probe),
             missing: None,
         },
         has_rung: true,
@@ -571,10 +587,10 @@ pub(in crate::cell) fn facts_without_incident<'a>(
         ledger,
         guards,
         declared: {
-            let beside = playbook_guards(cell, declares, look);
-            declares.of_domain.iter().cloned().chain(beside).collect()
+            let beside = playbook_guards(cell, guard_inputs, probe);
+            guard_inputs.of_domain.iter().cloned().chain(beside).collect()
         },
-        observes: (cell.inventory().mode == Mode::Observe && !declares.only_reads)
+        observes: (cell.inventory().mode == Mode::Observe && !guard_inputs.only_reads)
             .then(|| "this playbook".to_owned()),
     }
 }
@@ -582,7 +598,7 @@ pub(in crate::cell) fn facts_without_incident<'a>(
 pub(in crate::cell) fn pause_text(cell: &Cell, now: Time) -> Option<String> {
     cell.state.pause(now).map(|pause| {
         let until = pause.until.map_or(String::new(), |until| format!(" until {until}"));
-        format!("paused by {}{until}: {}", pause.said.by, pause.said.reason)
+        format!("paused by {}{until}: {}", pause.attribution.by, pause.attribution.reason)
     })
 }
 
@@ -595,13 +611,13 @@ pub(in crate::cell) fn pause_message(
 ) -> Option<String> {
     let pause = cell.state.pause(now).filter(|_| pause_text(cell, now).as_ref() != overridden)?;
     let until = pause.until.map(|until| format!(" until {}", crate::base::text::time(until)));
-    let (by, reason) = (&pause.said.by, &pause.said.reason);
+    let (by, reason) = (&pause.attribution.by, &pause.attribution.reason);
     Some(format!("Repairs are paused by {by}{}: {reason}", until.unwrap_or_default()))
 }
 
-fn verdict_line(look: Option<&Observation>) -> String {
-    look.map_or("not probed yet".to_owned(), |look| {
-        format!("{}: {}", look.judgement.quorum.label().replace('_', " "), look.judgement.reason)
+fn verdict_line(probe: Option<&Observation>) -> String {
+    probe.map_or("not probed yet".to_owned(), |probe| {
+        format!("{}: {}", probe.judgement.quorum.label().replace('_', " "), probe.judgement.reason)
     })
 }
 

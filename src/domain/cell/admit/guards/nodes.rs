@@ -58,7 +58,7 @@ impl Cell {
     /// Whether an incident needs an operator because too many nodes are unhealthy.
     pub fn is_held_by_unhealthy_limit(&self, incident: &Incident) -> bool {
         let (subject, reason) =
-            (&incident.subject, incident.standing.as_ref().and_then(|it| it.reason.as_deref()));
+            (&incident.subject, incident.decision.as_ref().and_then(|it| it.reason.as_deref()));
         let response =
             self.response(subject.response.as_str()).filter(|it| it.about == RepairComponent::Node);
         reason == Some(Reason::Budget.label())
@@ -77,9 +77,10 @@ impl Cell {
 
 /// Blocks Kubernetes repairs while etcd may have no quorum or refuses writes, even before an alert says so.
 pub(in crate::cell) fn etcd_health_guard(cell: &Cell) -> Guard {
-    let look = cell.last_observation().filter(|look| look.judgement.is_quorum_absent_or_unknown());
-    Guard::Etcd(look.map_or(cell.write_refusal_reason().map_or(Ok(()), Err), |look| {
-        let judgement = &look.judgement;
+    let probe =
+        cell.last_observation().filter(|probe| probe.judgement.is_quorum_absent_or_unknown());
+    Guard::Etcd(probe.map_or(cell.write_refusal_reason().map_or(Ok(()), Err), |probe| {
+        let judgement = &probe.judgement;
         Err(format!(
             "etcd must recover first. Its verdict is {}: {}.",
             judgement.quorum, judgement.reason
@@ -132,25 +133,27 @@ fn check_group_unhealthy_limit(
     is_there: impl Fn(&NodeState) -> bool,
 ) -> Result<(), String> {
     let Some(most) = most else { return Ok(()) };
-    let (mut all, mut ill, mut unknown) = (0, 0, 0);
+    let (mut all, mut unhealthy, mut unknown) = (0, 0, 0);
     for (name, node) in nodes.nodes.iter().filter(|(_, node)| is_there(node)) {
         let is_disrupted = disruptions.nodes.contains_key(name);
         if is_disrupted || node.verdict != NodeVerdict::Excluded {
             all += 1;
-            ill += usize::from(is_disrupted || node.verdict != NodeVerdict::Ready);
+            unhealthy += usize::from(is_disrupted || node.verdict != NodeVerdict::Ready);
             unknown += usize::from(!is_disrupted && node.verdict == NodeVerdict::Unknown);
         }
     }
     let most = most.limit_for_total(all);
-    if ill <= most {
+    if unhealthy <= most {
         return Ok(());
     }
-    let together =
-        nodes.together.as_ref().map_or(String::new(), |why| format!(" {}", text::sentence(why)));
-    let ill = ill - unknown;
+    let together = nodes
+        .shared_cause
+        .as_ref()
+        .map_or(String::new(), |why| format!(" {}", text::sentence(why)));
+    let unhealthy = unhealthy - unknown;
     let unknown = if unknown > 0 { format!(" and {unknown} are unknown") } else { String::new() };
     Err(format!(
-        "{ill} of {all} nodes in {place} are unhealthy{unknown}, more than the {most} that `max_unhealthy_nodes` allows. Look \
+        "{unhealthy} of {all} nodes in {place} are unhealthy{unknown}, more than the {most} that `max_unhealthy_nodes` allows. Look \
          for a shared cause first, such as the network plugin, a load balancer or a rollout.{together}"
     ))
 }
@@ -197,7 +200,7 @@ fn check_other_server_ready(
         || servers.servers.iter().filter_map(|server| Some((server.host.as_ref()?, server)));
     let others = known().filter(|(host, _)| !is_own(host));
     let mut staying = others.clone().filter(|(host, _)| !going.contains(host));
-    if staying.any(|(_, server)| server.standing.is_ready() == Some(true)) {
+    if staying.any(|(_, server)| server.status.is_ready() == Some(true)) {
         return Ok(());
     }
     let why = |host| {
@@ -233,7 +236,7 @@ fn check_quorum_without_node(
             in the inventory."
             .into());
     }
-    let judgement = cell.last_observation().map(|look| &look.judgement);
+    let judgement = cell.last_observation().map(|probe| &probe.judgement);
     let Some(judgement) = judgement.filter(|it| !it.voters.is_empty()) else {
         if !machines.runs_etcd(place) {
             return Ok(());
@@ -243,8 +246,8 @@ fn check_quorum_without_node(
             .into());
     };
     let here = machines.voters_at(place, judgement);
-    let lives = |name: &MemberName| judgement.members.get(name).and_then(|member| member.alive);
-    let needed: Vec<_> = here.names.iter().filter(|name| lives(name) != Some(false)).collect();
+    let is_alive = |name: &MemberName| judgement.members.get(name).and_then(|member| member.alive);
+    let needed: Vec<_> = here.names.iter().filter(|name| is_alive(name) != Some(false)).collect();
     if needed.is_empty() {
         return Ok(());
     }
@@ -259,7 +262,7 @@ fn check_quorum_without_node(
     // A departing node may be assumed to run the same voter as this one, and then runs another.
     let is_counted_twice = here.is_assumed && here.names.iter().any(|it| leaving.contains(it));
     let stays = |name: &MemberName| !here.names.contains(&name) && !leaving.contains(&name);
-    let live = judgement.voters.iter().filter(|it| lives(it) == Some(true) && stays(it)).count();
+    let live = judgement.voters.iter().filter(|it| is_alive(it) == Some(true) && stays(it)).count();
     let (live, all) = (live.saturating_sub(is_counted_twice.into()), judgement.voters.len());
     if live > all / 2 {
         return Ok(());

@@ -61,10 +61,10 @@ impl Cell {
 
 impl ManualPlan<'_> {
     fn judge<T>(&self, passed_over: &[Reason], judge: impl FnOnce(&Facts<'_>) -> T) -> T {
-        let aim = self.cell.manual_plan_subject(&self.plan, self.now);
+        let run_subject = self.cell.manual_plan_subject(&self.plan, self.now);
         judge_manual_run(
             self.cell,
-            (&self.playbook, &self.plan, &aim),
+            (&self.playbook, &self.plan, &run_subject),
             passed_over,
             self.now,
             judge,

@@ -140,7 +140,7 @@ impl Cell {
     /// add the member back. A member that an unfinished repair took out is then not added automatically either, because
     /// an operator may have added it since and removed it again on purpose.
     fn has_unexplained_departure(&self) -> bool {
-        let Some(row) = self.sight.observed.as_deref() else { return true };
+        let Some(row) = self.probes.last_known.as_deref() else { return true };
         row.given_up.last().is_some_and(|(cluster, id)| {
             let is_its = |run: &Run| run.has_removed_member(*id) && run.removes_only_to_rejoin();
             *cluster == row.voters.cluster_id && !self.state.runs.values().any(is_its)

@@ -32,7 +32,7 @@ impl Cell {
         let with_data = with_data.map(|member| {
             format!("{member} may still have newer data than the backup. That data is moved aside and not used.")
         });
-        let no_record = self.sight.observed.is_none().then(|| NO_RECORD_WARNING.to_owned());
+        let no_record = self.probes.last_known.is_none().then(|| NO_RECORD_WARNING.to_owned());
         let doubt = self.state.doubts.open.first().map(|doubt| {
             format!(
                 "The cluster's known history was last seen at {}, and nobody has accepted the one that served \

@@ -42,11 +42,11 @@ impl Cell {
                     let targets = &mut Arc::make_mut(&mut known).targets;
                     targets.entry(name.clone()).or_insert_with(|| labels.clone());
                 }
-                self.sight.unreadable_silences.take_if(|failure| failure.asked <= known.asked);
+                self.probes.unreadable_silences.take_if(|failure| failure.asked <= known.asked);
                 self.signals.silences = Some(known);
             }
             SilenceReading::Unreadable(failure) if is_new(failure.asked) => {
-                self.sight.unreadable_silences = Some(failure.clone());
+                self.probes.unreadable_silences = Some(failure.clone());
             }
             SilenceReading::Listed(_)
             | SilenceReading::Unreadable(_)
@@ -57,7 +57,7 @@ impl Cell {
     /// Whether the silences can affect a repair or a page now.
     pub fn needs_silences(&self) -> bool {
         self.setup.rules.responses.values().any(|it| it.is_watched_in(self.inventory()))
-            || self.last_observation().is_some_and(|look| look.judgement.may_be_down())
+            || self.last_observation().is_some_and(|probe| probe.judgement.may_be_down())
             || self.signals.alerts().any(|alert| alert.firing)
             || self.has_open_incident_or_run()
     }
@@ -162,7 +162,7 @@ impl Cell {
         signals: &[Signal],
         now: Time,
     ) -> Option<String> {
-        let failure = self.sight.unreadable_silences.as_ref()?;
+        let failure = self.probes.unreadable_silences.as_ref()?;
         let triggers = self.triggering_signals(response, subject, signals, now);
         let is_trigger = |name: &str| triggers.iter().any(|signal| signal.name == name);
         let is_settled = self.signals.alerts_of(subject).into_iter().any(|alert| {
@@ -264,7 +264,7 @@ impl Cell {
 
     /// The members that do not answer, or all if every member answers.
     fn affected_members(&self) -> Vec<&MemberName> {
-        let all = || self.last_observation().into_iter().flat_map(|look| &look.judgement.members);
+        let all = || self.last_observation().into_iter().flat_map(|probe| &probe.judgement.members);
         let are_all_serving = all().all(|(_, member)| member.serving);
         all()
             .filter(|(_, member)| are_all_serving || !member.serving)

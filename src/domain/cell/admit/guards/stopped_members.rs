@@ -83,17 +83,17 @@ impl Cell {
     /// The voters that are down with their data, except those that an open run of the incident is starting already.
     /// While the others have a quorum, a masked member does not hold back the start of another.
     fn stop_causes(&self, incident: &Incident) -> Vec<(&MemberName, StopCause)> {
-        let Some(look) = self.last_observation() else { return Vec::new() };
-        let last_quorum = self.sight.observed.as_ref().map(|known| known.at);
-        let exited = look.judgement.members.iter().filter(|(_, member)| {
+        let Some(probe) = self.last_observation() else { return Vec::new() };
+        let last_quorum = self.probes.last_known.as_ref().map(|known| known.at);
+        let exited = probe.judgement.members.iter().filter(|(_, member)| {
             let has_data = member.data == Some(DataState::Present) && member.permanence.is_none();
             member.voter && member.alive == Some(false) && has_data
         });
         let causes = exited.filter_map(|(name, _)| {
-            let readings = look.evidence.members.get(name)?;
+            let readings = probe.evidence.members.get(name)?;
             let own_start = self.last_start(incident, name);
             if own_start == Some(OwnStart::UnderWay)
-                || (readings.masked && look.judgement.has_quorum())
+                || (readings.masked && probe.judgement.has_quorum())
             {
                 return None;
             }

@@ -103,17 +103,17 @@ fn check_m3_permanence_guard(
 /// Checks the permanence guard for destroying the member `name`.
 #[track_caller]
 fn check_permanence_guard(case: VerdictCase, name: &str, may_return: &[&str]) {
-    let look = Observation {
+    let probe = Observation {
         judgement: case.assess(),
         evidence: case.evidence,
         remembered: RetainedReadings::default(),
         survivor: None,
         loss: None,
-        aside: Vec::new(),
+        quarantined: Vec::new(),
     };
-    let declares = GuardInputs::at_dispatch(DestructionLevel::Member, vec![name.into()], &[]);
+    let guard_inputs = GuardInputs::at_dispatch(DestructionLevel::Member, vec![name.into()], &[]);
     let Guard::Permanence { may_return: found } =
-        permanence_guard(Some(&look), &declares, &BTreeMap::new())
+        permanence_guard(Some(&probe), &guard_inputs, &BTreeMap::new())
     else {
         panic!("another guard")
     };

@@ -53,7 +53,7 @@ impl fmt::Display for MovedMemberData<'_> {
 impl Cell {
     /// Describes the two clusters, if the last full probe found a split.
     pub fn split_brain_description(&self) -> Option<&str> {
-        let found = self.sight.warnings.iter().find(|warning| warning.about == WarningKind::Split);
+        let found = self.probes.warnings.iter().find(|warning| warning.about == WarningKind::Split);
         found.map(|warning| warning.text.as_str())
     }
 
@@ -61,96 +61,101 @@ impl Cell {
     /// only an operator can know that it is off.
     pub(in crate::cell) fn may_run_unobserved(
         &self,
-        look: Option<&Observation>,
+        probe: Option<&Observation>,
         member: &MemberName,
     ) -> bool {
-        let row = self.sight.observed.as_deref();
-        let listed = row.and_then(|row| row.voters.members.get(member));
-        let readings = look.and_then(|look| look.evidence.members.get(member));
-        let is_seen = readings.is_some_and(|one| {
+        let stored = self.probes.last_known.as_deref();
+        let listed = stored.and_then(|stored| stored.voters.members.get(member));
+        let readings = probe.and_then(|probe| probe.evidence.members.get(member));
+        let is_observed = readings.is_some_and(|readings| {
+            // A host that reports on the process, running or not, lets the fence be verified.
+            let has_process_reading = readings.process.value().is_some();
             // A member whose data is gone can still start an empty cluster. Missing data therefore counts as evidence
             // that it is not running only if its host is reachable, or the run keeps its `StatefulSet` pod down.
-            let host = look.and_then(|look| look.evidence.hosts.get(&one.host));
-            let is_held = host.is_none_or(|host| host.reachable)
+            let host = probe.and_then(|probe| probe.evidence.hosts.get(&readings.host));
+            let is_under_control = host.is_none_or(|host| host.reachable)
                 || self.state.control_plane_run().is_some_and(|run| run.keeps_down(member));
-            let gone = one.data.value().filter(|data| data.state != DataState::Present);
-            one.process.value().is_some() || gone.is_some_and(|data| is_held || data.unopened)
+            let missing = readings.data.value().filter(|data| data.state != DataState::Present);
+            let is_down_without_data =
+                missing.is_some_and(|data| is_under_control || data.unopened);
+            has_process_reading || is_down_without_data
         });
-        !is_seen && listed.is_some_and(|listed| !listed.never_started())
+        !is_observed && listed.is_some_and(|listed| !listed.never_started())
     }
 
     /// The risks of a rebuild that quorate cannot check and an operator must review. `None` if there are none.
     pub(in crate::cell) fn unverifiable_rebuild_risks(
         &self,
-        look: Option<&Observation>,
+        probe: Option<&Observation>,
     ) -> Option<String> {
-        let aside = look.into_iter().flat_map(|look| self.unrestored_data(look));
-        let aside = aside.map(|left| self.data_restore_advice(left));
-        let all = aside.chain(self.attestation_only_warning(look)).chain(self.restore_warnings());
-        let all = all.chain(look.and_then(unstarted_voter_warning));
+        let advice = probe.into_iter().flat_map(|probe| self.unrestored_data(probe));
+        let advice = advice.map(|moved| self.data_restore_advice(moved));
+        let all = advice.chain(self.attestation_only_warning(probe)).chain(self.restore_warnings());
+        let all = all.chain(probe.and_then(unstarted_voter_warning));
         all.map(|one| text::sentence(&one)).reduce(|all, one| format!("{all} {one}"))
     }
 
     /// The data that earlier runs moved aside and did not restore, for voters whose hosts answer.
     pub(in crate::cell) fn unrestored_data<'a>(
         &'a self,
-        look: &'a Observation,
+        probe: &'a Observation,
     ) -> BTreeSet<MovedMemberData<'a>> {
-        let state = |left: &MovedMemberData<'_>| look.judgement.members.get(left.member);
+        let state = |moved: &MovedMemberData<'_>| probe.judgement.members.get(moved.member);
         // Skip members that have data again. An operator may have moved it back, which the journal does not show.
         let by_journal = self
             .unrestored_data_from_journal()
-            .filter(|left| state(left).is_some_and(|one| one.data != Some(DataState::Present)));
+            .filter(|moved| state(moved).is_some_and(|one| one.data != Some(DataState::Present)));
         let open = self.state.control_plane_run().map(|run| run.id);
-        let by_hosts = look.aside.iter().filter(|(_, run)| Some(*run) != open);
+        let by_hosts = probe.quarantined.iter().filter(|(_, run)| Some(*run) != open);
         let by_hosts = by_hosts.map(|(name, run)| MovedMemberData {
             member: name.as_str(),
             run: *run,
             place: "old",
         });
-        let is_there = |host| look.evidence.hosts.get(host).is_some_and(|host| host.reachable);
-        let counts = |left: &MovedMemberData<'_>| {
-            state(left).is_some_and(|one| one.voter && is_there(&one.host))
+        let is_reachable = |host| probe.evidence.hosts.get(host).is_some_and(|host| host.reachable);
+        let counts = |moved: &MovedMemberData<'_>| {
+            state(moved).is_some_and(|one| one.voter && is_reachable(&one.host))
         };
         by_journal.chain(by_hosts).filter(counts).collect()
     }
 
     /// Where the data is that earlier runs have moved aside and not put back.
     pub(in crate::cell) fn unrestored_data_locations(&self) -> BTreeSet<String> {
-        let left = self.last_observation().into_iter().flat_map(|look| self.unrestored_data(look));
-        let locations = left.filter_map(|MovedMemberData { member, run, place }| {
+        let moved =
+            self.last_observation().into_iter().flat_map(|probe| self.unrestored_data(probe));
+        let locations = moved.filter_map(|MovedMemberData { member, run, place }| {
             let member = self.inventory().member(member)?;
             Some(format!("{}:{}/.quorate/{run}/{place}", member.host, member.data_dir.display()))
         });
         locations.collect()
     }
 
-    fn data_restore_advice(&self, left: MovedMemberData<'_>) -> String {
-        let then = match self.state.runs.get(&left.run) {
+    fn data_restore_advice(&self, moved: MovedMemberData<'_>) -> String {
+        let then = match self.state.runs.get(&moved.run) {
             None => UNKNOWN_RUN_WARNING,
             Some(run) if run.past_return.is_some() => REBUILT_MEMBER_WARNING,
             Some(_) => "To use that data",
         };
         format!(
-            "{left}. With a `wal_dir`, the WAL is under the same path beside that directory. This may be the newest \
+            "{moved}. With a `wal_dir`, the WAL is under the same path beside that directory. This may be the newest \
              data, and this run does not read it. Deny the request unless an exact copy is already in place. {then}: \
              stop {0}, move any etcd data in its directories aside without deleting it, and move the old data back. \
              Then remove that run's block (`quorate doctor` shows the command) and start {0}, so that the next \
              attempt reads the data.",
-            left.member
+            moved.member
         )
     }
 
     /// The data that finished runs moved aside since the last quorum and did not move back. For pods this is the only
     /// source, because probes cannot read their volumes.
     fn unrestored_data_from_journal(&self) -> impl Iterator<Item = MovedMemberData<'_>> {
-        let read = self.sight.observed.as_deref().map(|row| row.at);
+        let read = self.probes.last_known.as_deref().map(|stored| stored.at);
         let runs = self.state.runs.values();
         let runs = runs.filter(move |run| run.finished.is_some() && Some(run.started_at) > read);
-        let left = runs.flat_map(|run| {
+        let moved = runs.flat_map(|run| {
             parking::pending_cleanup_entries(run).into_iter().map(move |(key, _)| (run, key))
         });
-        left.filter(|(_, key)| key.list == CleanupList::Undo).filter_map(|(run, key)| {
+        moved.filter(|(_, key)| key.list == CleanupList::Undo).filter_map(|(run, key)| {
             let StepKind::Action(call) = &run.plan.step(&key.step)?.kind else { return None };
             (call.traits.fences && call.traits.changes == ChangeScope::Data).then_some(())?;
             let args = &run.steps.get(&key.step)?.args;
@@ -160,24 +165,24 @@ impl Cell {
     }
 
     /// The warning for a rebuild that relies only on attestations that voters are off.
-    fn attestation_only_warning(&self, look: Option<&Observation>) -> Option<String> {
-        let members = look.into_iter().flat_map(|look| &look.judgement.members);
+    fn attestation_only_warning(&self, probe: Option<&Observation>) -> Option<String> {
+        let members = probe.into_iter().flat_map(|probe| &probe.judgement.members);
         let given_up = members.filter(|(name, state)| {
-            let is_word = state.permanence == Some(Permanence::Attested);
-            state.voter && is_word && self.may_run_unobserved(look, name)
+            let is_attested = state.permanence == Some(Permanence::Attested);
+            state.voter && is_attested && self.may_run_unobserved(probe, name)
         });
-        let told: Vec<String> =
-            given_up.map(|(name, _)| last_readings_summary(look, name)).collect();
-        let row = self.sight.observed.as_deref()?;
-        (!told.is_empty()).then(|| {
+        let descriptions: Vec<String> =
+            given_up.map(|(name, _)| last_readings_summary(probe, name)).collect();
+        let stored = self.probes.last_known.as_deref()?;
+        (!descriptions.is_empty()).then(|| {
             format!(
                 "quorate cannot confirm that these attested members are off: {}. They were voters when the cluster \
                  was last read, at {} (revision {}). If they are running, two clusters will accept writes, and the \
                  writes to one of them will be lost. Make sure that they are powered off before you approve: a \
                  machine that refuses connections is still on, and members without data can start an empty cluster.",
-                told.join("; "),
-                text::time(row.at),
-                row.voters.revision
+                descriptions.join("; "),
+                text::time(stored.at),
+                stored.voters.revision
             )
         })
     }
@@ -185,8 +190,8 @@ impl Cell {
 
 /// Warns that a rebuild drops voters that were added but never started. Only an operator knows whether someone is still
 /// about to start them.
-fn unstarted_voter_warning(look: &Observation) -> Option<String> {
-    let unstarted = look.judgement.unstarted_voters();
+fn unstarted_voter_warning(probe: &Observation) -> Option<String> {
+    let unstarted = probe.judgement.unstarted_voters();
     (!unstarted.is_empty()).then(|| {
         format!(
             "This run drops the unstarted voter {} from the cluster. Check that nobody is about to start it.",
@@ -196,8 +201,8 @@ fn unstarted_voter_warning(look: &Observation) -> Option<String> {
 }
 
 /// Summarises the last probe's readings of a member that cannot be observed.
-fn last_readings_summary(look: Option<&Observation>, name: &MemberName) -> String {
-    let Some(readings) = look.and_then(|look| look.evidence.members.get(name)) else {
+fn last_readings_summary(probe: Option<&Observation>, name: &MemberName) -> String {
+    let Some(readings) = probe.and_then(|probe| probe.evidence.members.get(name)) else {
         return format!("{name} (not in the inventory, so it is not probed)");
     };
     let port = readings.client.cause().map_or("answers", UnknownReadingCause::label);

@@ -241,11 +241,11 @@ impl Cell {
     /// The mode of a plan, which is about its subject's node and those in its parameters.
     pub(in crate::cell) fn decide_plan_mode(
         &self,
-        aim: &RunSubject<'_>,
+        run_subject: &RunSubject<'_>,
         plan: &Plan,
         trigger: Trigger<'_>,
     ) -> ModeDecision {
-        let own = aim.subject.node().filter(|_| aim.about == RepairComponent::Node);
+        let own = run_subject.subject.node().filter(|_| run_subject.about == RepairComponent::Node);
         let nodes = plan.nodes.keys().map(NodeName::as_str).chain(own);
         let decision = self.decide_mode(plan.playbook.as_str(), trigger, nodes.clone());
         let is_implicit = decision.mode == Mode::Auto && !decision.is_allowed_by_policy();
@@ -283,8 +283,8 @@ impl Cell {
 
     /// The mode in which an open run would start now.
     pub(in crate::cell) fn decide_run_mode(&self, run: &Run) -> ModeDecision {
-        let aim = self.subject_of_run(run);
-        let response = aim.response.map(AsRef::as_ref);
+        let run_subject = self.subject_of_run(run);
+        let response = run_subject.response.map(AsRef::as_ref);
         let trigger = match run.incident.and_then(|id| self.state.incidents.get(&id)) {
             // After a reload, the rung may be elsewhere in the ladder, or gone.
             Some(incident) => response
@@ -293,13 +293,13 @@ impl Cell {
             None if run.plan.is_routine() => Trigger::Schedule(response),
             None => Trigger::Manual(response),
         };
-        self.decide_plan_mode(&aim, &run.plan, trigger)
+        self.decide_plan_mode(&run_subject, &run.plan, trigger)
     }
 
     /// A node's labels, if the last probe has read them.
     fn node_labels(&self, name: &str) -> Option<&NodeLabels> {
         let all =
-            self.last_nodes_observation()?.nodes.as_ref().filter(|all| all.unread.is_none())?;
+            self.last_nodes_observation()?.nodes.as_ref().filter(|all| all.read_error.is_none())?;
         all.nodes.get(name)?.node.labels.as_ref()
     }
 }

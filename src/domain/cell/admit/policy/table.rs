@@ -147,7 +147,7 @@ impl ModeQuery<'_> {
     fn foresee(&self, decision: ModeDecision, response: Option<&Response>) -> ModeDecision {
         let Self { cluster, playbook, .. } = *self;
         let changes_nothing = playbook.destroys == DestructionLevel::Nothing
-            && playbook.outline.questions.is_empty()
+            && playbook.outline.approval_sections.is_empty()
             && playbook.action_calls().iter().all(|call| !call.traits.changes.affects_cluster());
         if decision.mode == Mode::Propose && changes_nothing {
             return ModeDecision::new(Mode::Auto, Decider::Engine("it changes nothing"));

@@ -412,7 +412,7 @@ impl CellDraft {
     /// Frees the budget of the nodes that the last probe shows as restored or deleted.
     pub(in crate::cell) fn release_restored_nodes(&mut self) {
         let Some(seen) = self.cell.last_nodes_observation() else { return };
-        let Some(nodes) = seen.nodes.as_ref().filter(|nodes| nodes.unread.is_none()) else {
+        let Some(nodes) = seen.nodes.as_ref().filter(|nodes| nodes.read_error.is_none()) else {
             return;
         };
         let disrupted = self.cell.state.disruptions.nodes.iter();

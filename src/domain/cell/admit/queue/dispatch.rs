@@ -70,7 +70,7 @@ impl CellDraft {
     fn record_wait(&mut self, entry: &QueueEntry) {
         let Waiter::Incident(id) = entry.waiter else { return };
         let (action, reason) = entry.wait.action_and_reason();
-        let standing = self.incident(id).and_then(|incident| incident.standing.as_ref());
+        let standing = self.incident(id).and_then(|incident| incident.decision.as_ref());
         let is_recorded = standing.is_some_and(|standing| {
             standing.action == action.label() && standing.reason.as_deref() == Some(reason.label())
         });

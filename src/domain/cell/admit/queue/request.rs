@@ -139,18 +139,18 @@ impl Cell {
     /// The request of a playbook for this subject. `destroys` is the playbook's declaration.
     fn run_request(
         &self,
-        aim: &RunSubject<'_>,
+        run_subject: &RunSubject<'_>,
         destroys: DestructionLevel,
         scope: RunScope,
     ) -> RunRequest {
         RunRequest {
-            subject: aim.subject.clone(),
-            about: aim.about,
+            subject: run_subject.subject.clone(),
+            about: run_subject.about,
             scope,
-            priority: self.repair_priority(aim, destroys),
+            priority: self.repair_priority(run_subject, destroys),
             always_asks: false,
             is_unattended: false,
-            impact: Impact::of_response(&aim.subject.response),
+            impact: Impact::of_response(&run_subject.subject.response),
             is_backup: false,
             is_attested: false,
         }
@@ -164,40 +164,48 @@ impl Cell {
         rung: &Rung,
     ) -> Option<RunRequest> {
         let playbook = self.setup.rules.playbooks.get(&rung.playbook)?;
-        let aim = RunSubject::for_response(
+        let run_subject = RunSubject::for_response(
             response,
             self.state.incidents.get(&incident)?.subject.clone(),
         );
-        Some(self.run_request(&aim, playbook.destroys, self.subject_scope(&aim, &playbook.steps)))
+        Some(self.run_request(
+            &run_subject,
+            playbook.destroys,
+            self.subject_scope(&run_subject, &playbook.steps),
+        ))
     }
 
     /// The request of a planned run that will work in `mode`.
     pub(in crate::cell) fn plan_request(
         &self,
-        aim: &RunSubject<'_>,
+        run_subject: &RunSubject<'_>,
         plan: &Plan,
         mode: Mode,
     ) -> RunRequest {
         RunRequest {
-            always_asks: aim.always_needs_approval(plan),
+            always_asks: run_subject.always_needs_approval(plan),
             is_unattended: mode == Mode::Auto,
             is_attested: plan.ordered.is_some() && plan.needs_attestation(),
             is_backup: plan.is_routine() && !plan.is_scheduled_upkeep(),
-            ..self.run_request(aim, plan.destroys, plan.scope.clone())
+            ..self.run_request(run_subject, plan.destroys, plan.scope.clone())
         }
     }
 
-    fn repair_priority(&self, aim: &RunSubject<'_>, destroys: DestructionLevel) -> RepairPriority {
+    fn repair_priority(
+        &self,
+        run_subject: &RunSubject<'_>,
+        destroys: DestructionLevel,
+    ) -> RepairPriority {
         let repairs_quorum = || {
             (destroys == DestructionLevel::Data
-                || aim.response.is_some_and(|one| self.repairs_quorum(one)))
-                && self.last_observation().is_none_or(|look| !look.judgement.has_quorum())
+                || run_subject.response.is_some_and(|one| self.repairs_quorum(one)))
+                && self.last_observation().is_none_or(|probe| !probe.judgement.has_quorum())
         };
         let is_api_down = || {
             self.last_nodes_observation()
                 .is_some_and(|seen| seen.servers.verdict == ApiServerVerdict::Down)
         };
-        match aim.about {
+        match run_subject.about {
             RepairComponent::Etcd if repairs_quorum() => RepairPriority::Quorum,
             RepairComponent::Api if is_api_down() => RepairPriority::Outage,
             RepairComponent::Etcd | RepairComponent::Api => RepairPriority::ControlPlane,

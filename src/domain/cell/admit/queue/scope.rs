@@ -38,10 +38,10 @@ impl Cell {
     pub(in crate::cell) fn run_scope(
         &self,
         plan: &Plan,
-        aim: &RunSubject<'_>,
+        run_subject: &RunSubject<'_>,
         now: Time,
     ) -> RunScope {
-        let mut scope = self.subject_scope(aim, &plan.steps);
+        let mut scope = self.subject_scope(run_subject, &plan.steps);
         if scope.locks.is_empty() {
             return scope;
         }
@@ -59,14 +59,14 @@ impl Cell {
         // and `uncovered_host` refuses any other.
         let are_hosts_known =
             self.lock_step_targets(&plan.steps, &plan.params, now, &mut scope.locks);
-        if !are_hosts_known && aim.about != RepairComponent::Api {
+        if !are_hosts_known && run_subject.about != RepairComponent::Api {
             scope.locks.extend(RunScope::default().locks);
         }
         let calls = collect_action_calls(&plan.steps);
         // Without `concurrency`, the response does not promise that its HTTP requests affect only the subject, so they
         // may affect etcd.
         if (scope.is_exclusive() || scope.locks.contains(&Lock::Serial))
-            && aim.about.uses_custom_evidence()
+            && run_subject.about.uses_custom_evidence()
             && calls.iter().any(|call| has_unknown_target(call))
         {
             scope.locks.insert(Lock::ControlPlane);
@@ -86,13 +86,13 @@ impl Cell {
     }
 
     /// The part of a run's scope that is known before its playbook is planned.
-    pub(super) fn subject_scope(&self, aim: &RunSubject<'_>, steps: &[Step]) -> RunScope {
+    pub(super) fn subject_scope(&self, run_subject: &RunSubject<'_>, steps: &[Step]) -> RunScope {
         let mut locks = BTreeSet::new();
         if collect_action_calls(steps).into_iter().any(ActionCall::needs_lock) {
-            self.lock_subject(aim, &mut locks);
+            self.lock_subject(run_subject, &mut locks);
         }
         let returns_node =
-            aim.response.is_some_and(|response| response.return_to_service.is_some());
+            run_subject.response.is_some_and(|response| response.return_to_service.is_some());
         RunScope { locks, disrupts: BTreeSet::new(), returns_node }
     }
 
@@ -120,26 +120,26 @@ impl Cell {
         self.setup.catalogue.get(call.action.as_str()).is_some_and(|spec| spec.disrupts)
     }
 
-    fn lock_subject(&self, aim: &RunSubject<'_>, locks: &mut BTreeSet<Lock>) {
-        if aim.response.is_none_or(|response| response.concurrency.is_none()) {
-            locks.insert(if aim.about.uses_custom_evidence() {
+    fn lock_subject(&self, run_subject: &RunSubject<'_>, locks: &mut BTreeSet<Lock>) {
+        if run_subject.response.is_none_or(|response| response.concurrency.is_none()) {
+            locks.insert(if run_subject.about.uses_custom_evidence() {
                 Lock::Serial
             } else {
                 Lock::Cluster
             });
         }
-        let lock = match aim.about {
+        let lock = match run_subject.about {
             RepairComponent::Etcd | RepairComponent::Api => Lock::ControlPlane,
             RepairComponent::Network => Lock::Cluster,
-            RepairComponent::Node => match aim.subject.node() {
+            RepairComponent::Node => match run_subject.subject.node() {
                 Some(node) => return self.lock_node(node, locks),
                 None => Lock::Cluster,
             },
-            RepairComponent::Host => match self.host_of_subject(&aim.subject) {
+            RepairComponent::Host => match self.host_of_subject(&run_subject.subject) {
                 Ok(host) => return self.lock_host(host, locks),
                 Err(_) => Lock::Cluster,
             },
-            RepairComponent::Custom => Lock::Subject(aim.subject.labels.clone()),
+            RepairComponent::Custom => Lock::Subject(run_subject.subject.labels.clone()),
         };
         locks.insert(lock);
     }

@@ -31,7 +31,7 @@ const PREVIEWS_MAX: usize = 100;
 /// The previews for the request of one step.
 #[derive(Clone, Debug)]
 pub(in crate::cell::executor) struct ChangePreviews {
-    asking: Path,
+    requesting_step: Path,
     /// The index in `results` of each call in flight.
     requested: BTreeMap<CallSite, usize>,
     results: Vec<(Path, Option<Result<ObjectChange, Failure>>)>,
@@ -48,7 +48,7 @@ pub(super) struct PreviewedChanges {
 impl RunExecutor<'_> {
     /// Whether the previews for this step's request are still being read.
     pub(super) fn awaits_previews(&self, at: &LocatedStep<'_>) -> bool {
-        let own = self.work.previews.as_ref().filter(|it| it.asking == at.path);
+        let own = self.work.previews.as_ref().filter(|it| it.requesting_step == at.path);
         own.is_some_and(|it| !it.requested.is_empty())
     }
 
@@ -57,10 +57,10 @@ impl RunExecutor<'_> {
         &mut self,
         run: &Run,
         at: &LocatedStep<'_>,
-        look: &Observation,
+        probe: &Observation,
     ) -> Option<PreviewedChanges> {
-        let own = self.work.previews.take().filter(|it| it.asking == at.path);
-        let previews = own.unwrap_or_else(|| self.request_previews(run, at, look));
+        let own = self.work.previews.take().filter(|it| it.requesting_step == at.path);
+        let previews = own.unwrap_or_else(|| self.request_previews(run, at, probe));
         if !previews.requested.is_empty() {
             self.work.previews = Some(previews);
             return None;
@@ -80,28 +80,34 @@ impl RunExecutor<'_> {
         &mut self,
         run: &Run,
         at: &LocatedStep<'_>,
-        look: &Observation,
+        probe: &Observation,
     ) -> ChangePreviews {
         let (now, catalogue) = (self.draft.now, self.draft.cell.setup.catalogue.clone());
         let is_described =
             |action: &str| catalogue.get(action).is_some_and(|it| it.describes_change);
         let mut previews = ChangePreviews {
-            asking: at.path.clone(),
+            requesting_step: at.path.clone(),
             requested: BTreeMap::new(),
             results: Vec::new(),
         };
         if !collect_action_calls(&run.plan.steps).iter().any(|call| is_described(&call.action)) {
             return previews;
         }
-        let calls = predict_remaining(run, &at.path, &self.draft.cell, look, now).calls;
+        let calls = predict_remaining(run, &at.path, &self.draft.cell, probe, now).calls;
         let calls = calls.into_iter().filter(|(_, call)| is_described(&call.action));
         for (path, call) in calls.take(PREVIEWS_MAX) {
             let Some(timeout) = run.plan.step(&path).map(|step| step.timeout) else { continue };
             let place = CallSite::Reading(format!("{path}: preview"), now);
             let key = CallKey { run: run.id, place: place.clone() };
             let what = CallPhase::Before;
-            let wanted =
-                ActionCallRequest { key, call, what, timeout, begin_by: None, stale_at: None };
+            let wanted = ActionCallRequest {
+                key,
+                call,
+                phase: what,
+                timeout,
+                begin_by: None,
+                stale_at: None,
+            };
             self.draft.effects.push(Effect::Call(Box::new(wanted)));
             previews.requested.insert(place, previews.results.len());
             previews.results.push((path, None));

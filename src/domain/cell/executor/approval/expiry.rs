@@ -40,19 +40,19 @@ impl RunExecutor<'_> {
     /// Repeats the request with a later expiry, if a probe since `from` shows the state that it was made for.
     fn renew_request(&mut self, run: &Run, at: &LocatedStep<'_>, from: Time) -> Option<()> {
         let (_, open) = run.ask.as_ref()?;
-        let look = self.probe_since(run, from)??;
+        let probe = self.probe_since(run, from)??;
         let chosen = Self::chosen_survivor(run);
-        let digest = self.approval_digest(run, &look, chosen.as_ref());
+        let digest = self.approval_digest(run, &probe, chosen.as_ref());
         if digest != open.digest || !self.draft.incident_handler().is_still_offered(run) {
             return None;
         }
-        let reasons = self.needs_operator_approval(run, &look, chosen.as_ref()).ok()??;
+        let reasons = self.needs_operator_approval(run, &probe, chosen.as_ref()).ok()??;
         // An approval accepts the objections that its request shows, so a new one needs a new request.
         if !reasons.is_empty() && open.reasons.is_empty() {
             return None;
         }
         let mut ask =
-            self.build_approval_request(run, at, &look, chosen.as_ref(), (digest, &open.show));
+            self.build_approval_request(run, at, &probe, chosen.as_ref(), (digest, &open.show));
         ask.reasons.clone_from(&open.reasons);
         ask.changes.clone_from(&open.changes);
         let event = RunEvent::ApprovalAsked { step: at.path.clone(), ask: Box::new(ask) };

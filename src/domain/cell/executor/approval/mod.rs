@@ -106,19 +106,19 @@ impl RunExecutor<'_> {
         let not_before = self.earliest_approval_probe_time(run, at);
         // An approval applies only to the request that it answered.
         let answer = run.approval.as_ref().filter(|_| step_made_last_request(run, at));
-        let approved = answer.map(|yes| yes.digest.as_str());
-        let Some(look) = self.probe_for_approval(run, at, not_before, approved) else {
+        let approved = answer.map(|approval| approval.digest.as_str());
+        let Some(probe) = self.probe_for_approval(run, at, not_before, approved) else {
             return ApprovalStatus::Later;
         };
-        let Some(look) = look else {
+        let Some(probe) = probe else {
             let text = "The cluster could not be probed.";
             self.fail_unstarted(run, at, Failure::new(ErrorKind::Unavailable, text));
             return ApprovalStatus::Asked;
         };
         let chosen = Self::chosen_survivor(run);
-        let digest = self.approval_digest(run, &look, chosen.as_ref());
+        let digest = self.approval_digest(run, &probe, chosen.as_ref());
         let asked = match answer {
-            Some(yes) if yes.digest != digest => {
+            Some(approval) if approval.digest != digest => {
                 // The cluster's state is no longer the one that was approved. Fail now, before a member is fenced.
                 Err(Failure::new(ErrorKind::RefusedByGuard, STALE_APPROVAL_MESSAGE))
             }
@@ -127,22 +127,22 @@ impl RunExecutor<'_> {
                 .or_else(|| self.guard_objections(run, request_showed_objection(run)))
             {
                 Some(why) => Err(Failure::new(ErrorKind::RefusedByGuard, why)),
-                None => self.refuse_undisclosed_retained_data(run, &look).map(|()| None),
+                None => self.refuse_undisclosed_retained_data(run, &probe).map(|()| None),
             },
-            None => self.needs_operator_approval(run, &look, chosen.as_ref()),
+            None => self.needs_operator_approval(run, &probe, chosen.as_ref()),
         };
         match asked {
             Ok(None) => {
                 return ApprovalStatus::Given {
                     digest,
-                    reachable: members_on_reachable_hosts(&look),
+                    reachable: members_on_reachable_hosts(&probe),
                 };
             }
             Ok(Some(reasons)) => {
-                let Some(previewed) = self.preview_changes(run, at, &look) else {
+                let Some(previewed) = self.preview_changes(run, at, &probe) else {
                     return ApprovalStatus::Later;
                 };
-                self.request_approval(run, at, (&look, show), reasons, previewed);
+                self.request_approval(run, at, (&probe, show), reasons, previewed);
             }
             Err(failure) => self.fail_unstarted(run, at, failure),
         }
@@ -154,7 +154,7 @@ impl RunExecutor<'_> {
         &mut self,
         run: &Run,
         at: &LocatedStep<'_>,
-        (look, show): (&Observation, &[ApprovalSection]),
+        (probe, show): (&Observation, &[ApprovalSection]),
         reasons: Vec<ApprovalReason>,
         PreviewedChanges { changes, failures }: PreviewedChanges,
     ) {
@@ -162,11 +162,11 @@ impl RunExecutor<'_> {
             return self.record_failed_attempt(run.id, &at.path, failure.clone(), true);
         }
         let chosen = Self::chosen_survivor(run);
-        let digest = digest_with_changes(self.state_digest(run, look, chosen.as_ref()), &changes);
-        let mut ask = self.build_approval_request(run, at, look, chosen.as_ref(), (digest, show));
+        let digest = digest_with_changes(self.state_digest(run, probe, chosen.as_ref()), &changes);
+        let mut ask = self.build_approval_request(run, at, probe, chosen.as_ref(), (digest, show));
         (ask.reasons, ask.changes) = (reasons, changes);
-        if let Some(gist) = &mut ask.gist {
-            gist.warnings.extend(failures.iter().map(|(step, failure)| {
+        if let Some(summary) = &mut ask.summary {
+            summary.warnings.extend(failures.iter().map(|(step, failure)| {
                 format!(
                     "The change of the step {step} cannot be shown: {}",
                     text::sentence(&failure.message)
@@ -182,18 +182,18 @@ impl RunExecutor<'_> {
     fn needs_operator_approval(
         &mut self,
         run: &Run,
-        look: &Observation,
+        probe: &Observation,
         chosen: Option<&SurvivorChoice>,
     ) -> Result<Option<Vec<ApprovalReason>>, Failure> {
         use ApprovalCause::{Budget, Defragmentation, Denial, Guard, NewerBackup, Power, Stopped};
         let (is_auto, now) = (Mode::from(run.mode) == Mode::Auto, self.draft.now);
         if is_auto || is_cancellable_rebuild(run) {
-            self.recheck_guards(run, look, chosen, true)?;
+            self.recheck_guards(run, probe, chosen, true)?;
         }
         let cell = &self.draft.cell;
         let risks = [
             (Power, cell.reason_to_ask_for_power(run, now)),
-            (Defragmentation, cell.reason_to_ask_for_defragmentation(run, &look.judgement)),
+            (Defragmentation, cell.reason_to_ask_for_defragmentation(run, &probe.judgement)),
         ];
         if !is_auto {
             let limits = [
@@ -206,12 +206,12 @@ impl RunExecutor<'_> {
         }
         let stop = (Stopped, cell.reason_to_ask_after_stop(run.incident, &run.plan, now));
         let budget = (Budget, self.draft.reason_to_ask_for_disruption(run));
-        let decision = self.guard_decision(run, look, chosen, false);
+        let decision = self.guard_decision(run, probe, chosen, false);
         let first = if let Some(reason) = decision.reason {
             let response =
                 self.draft.cell.run_response_and_subject(run).map(|(it, _)| it.name.clone());
             self.draft
-                .notes
+                .telemetry
                 .extend(response.map(|response| TelemetryEvent::Skipped { response, reason }));
             (Guard, Some(format!("{reason}: {}", decision.text)))
         } else if chosen.is_some_and(|chosen| chosen.has_better_backup) {
@@ -230,8 +230,8 @@ impl RunExecutor<'_> {
     pub(super) fn denial_in_this_outage(&self, run: &Run) -> Option<&(String, String)> {
         let incident = self.draft.incident(run.incident?)?;
         // Include manual runs that started before the first alert.
-        let led = self.draft.cell.sight.observed.as_ref().map(|row| row.at);
-        let since = led.map_or(incident.opened_at, |at| at.min(incident.opened_at));
+        let last_quorum_at = self.draft.cell.probes.last_known.as_ref().map(|row| row.at);
+        let since = last_quorum_at.map_or(incident.opened_at, |at| at.min(incident.opened_at));
         let runs = self.draft.cell.state.runs.values().rev().filter(|other| {
             other.incident.map_or(other.started_at >= since, |id| id == incident.id)
         });
@@ -256,10 +256,10 @@ impl RunExecutor<'_> {
     /// The earliest time at which a probe may have started to be used for this approval. A request needs a probe from
     /// after the run's last step. Accepting an approval needs one from after the approval was given.
     fn earliest_approval_probe_time(&self, run: &Run, at: &LocatedStep<'_>) -> Time {
-        let answered = run.approval.as_ref().map(|yes| yes.at);
+        let answered = run.approval.as_ref().map(|approval| approval.at);
         let before = run.steps.values().map(|row| row.at).max().unwrap_or(run.started_at);
         let due = answered.filter(|_| step_made_last_request(run, at));
-        due.unwrap_or(before).max(self.work.floor)
+        due.unwrap_or(before).max(self.work.readings_valid_from)
     }
 
     fn approval_timeout(&self, run: &Run) -> Duration {
@@ -272,12 +272,12 @@ impl RunExecutor<'_> {
     pub(super) fn revalidate_approval(
         &self,
         run: &Run,
-        look: Option<&Observation>,
+        probe: Option<&Observation>,
     ) -> Result<(), Failure> {
         let refused = |text: String| Failure::new(ErrorKind::RefusedByGuard, text);
-        let look = look.ok_or_else(|| refused("The cluster could not be probed.".into()))?;
+        let probe = probe.ok_or_else(|| refused("The cluster could not be probed.".into()))?;
         let chosen = Self::chosen_survivor(run);
-        let digest = self.approval_digest(run, look, chosen.as_ref());
+        let digest = self.approval_digest(run, probe, chosen.as_ref());
         let upper = self.estimate_loss(chosen.as_ref()).and_then(|loss| loss.upper.max_revisions());
         match (run.effective_approval(), Mode::from(run.mode)) {
             (Some(approval), _) => {
@@ -296,8 +296,8 @@ impl RunExecutor<'_> {
                         "{upper} could be lost, but the approval allows at most {most}."
                     )));
                 }
-                self.refuse_undisclosed_retained_data(run, look)?;
-                self.recheck_guards(run, look, chosen.as_ref(), true)
+                self.refuse_undisclosed_retained_data(run, probe)?;
+                self.recheck_guards(run, probe, chosen.as_ref(), true)
             }
             (None, Mode::Auto) => {
                 if run.last_approval_digest().is_some_and(|before| before != digest) {
@@ -305,7 +305,7 @@ impl RunExecutor<'_> {
                         "The survivor or the members have changed since the guards passed.".into(),
                     ));
                 }
-                self.recheck_guards(run, look, chosen.as_ref(), false)
+                self.recheck_guards(run, probe, chosen.as_ref(), false)
             }
             (None, Mode::Observe | Mode::Propose) => {
                 Err(refused("The run has not been approved.".into()))
@@ -318,12 +318,14 @@ impl RunExecutor<'_> {
     fn refuse_undisclosed_retained_data(
         &self,
         run: &Run,
-        look: &Observation,
+        probe: &Observation,
     ) -> Result<(), Failure> {
         let asked = run.ask.as_ref().filter(|_| run.plan.destroys == DestructionLevel::Data);
         let Some((_, ask)) = asked else { return Ok(()) };
-        let mut aside = self.draft.cell.unrestored_data(look).into_iter();
-        let Some(left) = aside.find(|left| !ask.aside.contains(left.member)) else { return Ok(()) };
+        let mut aside = self.draft.cell.unrestored_data(probe).into_iter();
+        let Some(left) = aside.find(|left| !ask.quarantined_members.contains(left.member)) else {
+            return Ok(());
+        };
         let text = format!(
             "{left}. The approval request did not mention this, so the next attempt requests approval again."
         );
@@ -335,11 +337,11 @@ impl RunExecutor<'_> {
     pub(super) fn recheck_guards(
         &self,
         run: &Run,
-        look: &Observation,
+        probe: &Observation,
         chosen: Option<&SurvivorChoice>,
         approved: bool,
     ) -> Result<(), Failure> {
-        let decision = self.guard_decision(run, look, chosen, approved);
+        let decision = self.guard_decision(run, probe, chosen, approved);
         match decision.reason {
             None => Ok(()),
             Some(reason) => {
@@ -352,35 +354,35 @@ impl RunExecutor<'_> {
     fn guard_decision(
         &self,
         run: &Run,
-        look: &Observation,
+        probe: &Observation,
         chosen: Option<&SurvivorChoice>,
         approved: bool,
     ) -> Decision {
-        let aim = self.draft.cell.subject_of_run(run);
-        let declares = GuardInputs {
+        let run_subject = self.draft.cell.subject_of_run(run);
+        let guard_inputs = GuardInputs {
             destroys: run.plan.destroys,
             destroyed: run.plan.destroyed.clone(),
             harm: self.draft.cell.harm_of(run.plan.destroys, &run.plan.steps),
             needs_no_survivor: needs_no_survivor(&run.plan.steps),
             by_person: approved,
             loss: LossEstimateSource::Chosen(self.estimate_loss(chosen).map(Box::new)),
-            despite_pause: run.plan.ordered.as_ref().and_then(|by_hand| by_hand.pause.clone()),
+            despite_pause: run.plan.ordered.as_ref().and_then(|request| request.pause.clone()),
             despite_maintenance: run.plan.overridden_maintenance_end(),
             only_reads: false, // A read-only playbook never requests approval.
-            of_domain: aim.guards_during_run(&self.draft.cell, run, approved),
+            of_domain: run_subject.guards_during_run(&self.draft.cell, run, approved),
         };
         guards::active_run_decision(
             &self.draft.cell,
-            aim.fault_domain(),
-            look,
-            &declares,
+            run_subject.fault_domain(),
+            probe,
+            &guard_inputs,
             self.draft.now,
         )
     }
 
     /// The current loss estimate for a rebuild from the chosen survivor.
     pub(super) fn estimate_loss(&self, chosen: Option<&SurvivorChoice>) -> Option<Loss> {
-        let SurvivorChoice { kept, may_be_foreign, newer_backup, has_v2_keys, .. } = chosen?;
+        let SurvivorChoice { data: kept, may_be_foreign, newer_backup, has_v2_keys, .. } = chosen?;
         let cell = &self.draft.cell;
         let mut loss = if *may_be_foreign {
             Loss::with_unknown_bounds(kept)
@@ -410,17 +412,17 @@ impl RunExecutor<'_> {
     pub(super) fn approval_digest(
         &self,
         run: &Run,
-        look: &Observation,
+        probe: &Observation,
         chosen: Option<&SurvivorChoice>,
     ) -> String {
         let shown = run.ask.as_ref().map_or(&[][..], |(_, ask)| &ask.changes);
-        digest_with_changes(self.state_digest(run, look, chosen), shown)
+        digest_with_changes(self.state_digest(run, probe, chosen), shown)
     }
 
     fn state_digest(
         &self,
         run: &Run,
-        look: &Observation,
+        probe: &Observation,
         chosen: Option<&SurvivorChoice>,
     ) -> String {
         if self.draft.cell.is_unrelated_to_etcd(run) {
@@ -434,15 +436,21 @@ impl RunExecutor<'_> {
             let version =
                 version.or_else(|| readings.peer.value().map(|peer| peer.version.clone()));
             // A member that is starting reports no version yet, so use the stored one.
-            version.or_else(|| self.draft.cell.sight.observed.as_ref()?.versions.get(name).cloned())
+            version
+                .or_else(|| self.draft.cell.probes.last_known.as_ref()?.versions.get(name).cloned())
         };
-        let members = look.evidence.members.iter();
+        let members = probe.evidence.members.iter();
         let versions = members.filter_map(|(name, row)| Some((name.clone(), version(name, row)?)));
         let nothing = Epoch { cluster_id: EtcdId(0), recoveries: 0 };
         digest::approval_digest(
-            &look.judgement,
-            self.draft.cell.sight.observed.as_ref().map_or(nothing, |observed| observed.epoch),
-            chosen.map(|chosen| Survivor { id: chosen.id, revision: chosen.kept.revision }),
+            &probe.judgement,
+            self.draft
+                .cell
+                .probes
+                .last_known
+                .as_ref()
+                .map_or(nothing, |last_known| last_known.epoch),
+            chosen.map(|chosen| Survivor { id: chosen.id, revision: chosen.data.revision }),
             Mode::from(run.mode),
             &versions.collect(),
             &run.plan.digest,
@@ -514,9 +522,9 @@ fn always_reaches_approve(step: &Step) -> bool {
 }
 
 /// The members whose hosts answer.
-fn members_on_reachable_hosts(look: &Observation) -> BTreeSet<MemberName> {
-    let answers = |host| look.evidence.hosts.get(host).is_some_and(|host| host.reachable);
-    let members = look.evidence.members.iter().filter(|(_, one)| answers(&one.host));
+fn members_on_reachable_hosts(probe: &Observation) -> BTreeSet<MemberName> {
+    let answers = |host| probe.evidence.hosts.get(host).is_some_and(|host| host.reachable);
+    let members = probe.evidence.members.iter().filter(|(_, one)| answers(&one.host));
     members.map(|(name, _)| name.clone()).collect()
 }
 

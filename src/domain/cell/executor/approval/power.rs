@@ -75,8 +75,8 @@ impl Cell {
 
     /// Whether quorate sees no quorum, and the host has a voter that is not permanently lost.
     fn may_hold_quorum(&self, host: &HostName) -> bool {
-        self.last_observation().is_some_and(|look| {
-            let (machines, etcd) = (self.machines(), &look.judgement);
+        self.last_observation().is_some_and(|probe| {
+            let (machines, etcd) = (self.machines(), &probe.judgement);
             let here = machines.voters_at(machines.place_of(host.as_str()), etcd).names;
             let mut voters = here.into_iter().filter_map(|name| etcd.members.get(name));
             !etcd.has_quorum() && voters.any(|it| it.permanence.is_none())

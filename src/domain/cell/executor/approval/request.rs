@@ -25,7 +25,7 @@ impl RunExecutor<'_> {
         &self,
         run: &Run,
         at: &LocatedStep<'_>,
-        look: &Observation,
+        probe: &Observation,
         chosen: Option<&SurvivorChoice>,
         (digest, show): (String, &[ApprovalSection]),
     ) -> ApprovalRequest {
@@ -34,42 +34,50 @@ impl RunExecutor<'_> {
             |chosen| chosen.notes.clone(),
         );
         warnings.extend(self.draft.cell.repair_findings(run));
-        warnings.extend(unmask_warning(run, look));
+        warnings.extend(unmask_warning(run, probe));
         warnings.extend(cancellation_warning(&self.draft.cell, run));
         warnings.extend(self.draft.cell.power_warnings(run, self.draft.now));
-        let tools = self.draft.cell.sight.tools.as_ref().and_then(|tools| tools.as_ref().ok());
+        let tools = self.draft.cell.probes.tools.as_ref().and_then(|tools| tools.as_ref().ok());
         warnings.extend(tools.zip(chosen).and_then(|(tools, chosen)| {
-            versions::older_joiners_warning(tools, &chosen.member, look.judgement.voters.iter())
+            versions::older_joiners_warning(tools, &chosen.member, probe.judgement.voters.iter())
         }));
         let cell = &self.draft.cell;
-        let (mut gist, mut of_etcd) = (ApprovalSummary::default(), Vec::new());
+        let (mut summary, mut of_etcd) = (ApprovalSummary::default(), Vec::new());
         if !cell.is_unrelated_to_etcd(run) {
             warnings.extend(attestations::describe_attestations(
                 cell,
-                &look.judgement,
+                &probe.judgement,
                 self.draft.now,
             ));
             if Mode::from(run.mode) != Mode::Auto {
-                warnings.extend(cell.unverifiable_rebuild_risks(Some(look))); // In `auto` mode, this is the reason for asking.
+                warnings.extend(cell.unverifiable_rebuild_risks(Some(probe))); // In `auto` mode, this is the reason for asking.
             }
-            gist = summary::approval_summary(
-                &look.judgement,
+            summary = summary::approval_summary(
+                &probe.judgement,
                 run.plan.destroys,
                 chosen.map(|one| &one.member),
             );
-            of_etcd = evidence_lines(&look.judgement);
+            of_etcd = evidence_lines(&probe.judgement);
         }
-        let aim = cell.subject_of_run(run);
-        warnings.extend(cell.alert_origin_warning(&aim.subject));
-        let (subject, queries) = (aim.evidence_line(cell), cell.query_lines(&aim.subject));
-        let alerts = if aim.about.uses_custom_evidence() {
-            cell.alert_lines(&aim.subject)
+        let run_subject = cell.subject_of_run(run);
+        warnings.extend(cell.alert_origin_warning(&run_subject.subject));
+        let (subject, queries) =
+            (run_subject.evidence_line(cell), cell.query_lines(&run_subject.subject));
+        let alerts = if run_subject.about.uses_custom_evidence() {
+            cell.alert_lines(&run_subject.subject)
         } else {
             Vec::new()
         };
         let evidence = [subject.as_slice(), &alerts, &queries, &of_etcd, &warnings].concat();
-        let kept = chosen.map(|chosen| chosen.kept.revision);
-        let gist = ApprovalSummary { subject, kept, warnings, alerts, queries, ..gist };
+        let kept = chosen.map(|chosen| chosen.data.revision);
+        let summary = ApprovalSummary {
+            subject,
+            survivor_revision: kept,
+            warnings,
+            alerts,
+            queries,
+            ..summary
+        };
         let ask = ApprovalRequest {
             digest,
             reasons: Vec::new(),
@@ -77,16 +85,16 @@ impl RunExecutor<'_> {
             show: show.to_vec(),
             loss: self.estimate_loss(chosen),
             evidence,
-            gist: Some(gist),
-            reachable: members_on_reachable_hosts(look),
-            aside: self
+            summary: Some(summary),
+            reachable: members_on_reachable_hosts(probe),
+            quarantined_members: self
                 .draft
                 .cell
-                .unrestored_data(look)
+                .unrestored_data(probe)
                 .iter()
                 .map(|left| left.member.into())
                 .collect(),
-            listing: predict_remaining(run, &at.path, cell, look, self.draft.now).listing,
+            listing: predict_remaining(run, &at.path, cell, probe, self.draft.now).listing,
             changes: Vec::new(),
             until: self.draft.now.after(self.approval_timeout(run)),
         };
@@ -144,8 +152,8 @@ pub fn evidence_lines(judgement: &Judgement) -> Vec<String> {
 }
 
 /// Warns that a rebuild will unmask and start the members that are masked.
-fn unmask_warning(run: &Run, look: &Observation) -> Option<String> {
-    let members = look.evidence.members.iter();
+fn unmask_warning(run: &Run, probe: &Observation) -> Option<String> {
+    let members = probe.evidence.members.iter();
     let masked: Vec<&str> = members
         .filter(|(name, one)| run.quiesced.get(*name).unwrap_or(one).masked)
         .map(|(name, _)| name.as_str())

@@ -31,7 +31,7 @@ pub(in crate::cell::executor) fn approval_summary(
         } else {
             format!("{}: {}", judgement.quorum, judgement.reason)
         },
-        away: others
+        down_members: others
             .map(|(name, member)| describe_absent_member(name, member, &judgement.reason))
             .collect(),
         instead: alternative_to_rebuild(judgement).filter(|_| destroys == DestructionLevel::Data),
@@ -64,10 +64,10 @@ fn alternative_to_rebuild(judgement: &Judgement) -> Option<String> {
             text::list(unstarted)
         ));
     }
-    let lives = |name: &&MemberName| {
+    let is_alive = |name: &&MemberName| {
         judgement.members.get(*name).is_some_and(|member| member.alive == Some(true))
     };
-    let (alive, dead): (Vec<_>, Vec<_>) = judgement.voters.iter().partition(lives);
+    let (alive, dead): (Vec<_>, Vec<_>) = judgement.voters.iter().partition(is_alive);
     let lacking = (judgement.voters.len() / 2 + 1).checked_sub(alive.len());
     let lacking = lacking.filter(|lacking| *lacking > 0 && !dead.is_empty())?;
     let names: Vec<&str> = dead.into_iter().map(MemberName::as_str).collect();

@@ -23,8 +23,9 @@ impl StepGates<'_, '_> {
             .incident
             .and_then(|id| cell.state.incidents.get(&id))
             .is_some_and(|one| one.closed.is_none());
-        let aim = cell.subject_of_run(run);
-        let Some(response) = aim.response.filter(|one| is_open && one.about.uses_custom_evidence())
+        let run_subject = cell.subject_of_run(run);
+        let Some(response) =
+            run_subject.response.filter(|one| is_open && one.about.uses_custom_evidence())
         else {
             return Ok(());
         };
@@ -34,11 +35,11 @@ impl StepGates<'_, '_> {
         {
             return Ok(());
         }
-        cell.fresh_sample(&aim.subject, now).ok_or(GateBlocked::Waiting)?;
-        if cell.is_fault_confirmed(response, &aim.subject, None, now) {
+        cell.fresh_sample(&run_subject.subject, now).ok_or(GateBlocked::Waiting)?;
+        if cell.is_fault_confirmed(response, &run_subject.subject, None, now) {
             return Ok(());
         }
-        let (_, why) = aim.fault_domain().verdict(cell, &aim.subject);
+        let (_, why) = run_subject.fault_domain().verdict(cell, &run_subject.subject);
         self.executor.cancel(run.id, &format!("The alert is no longer confirmed: {why}."));
         Err(GateBlocked::Changed)
     }

@@ -29,17 +29,17 @@ impl StepGates<'_, '_> {
         let Self { run, at, action, .. } = *self;
         let was_begun = run.steps.get(&at.path).is_some_and(|row| row.started);
         let is_asked = action.traits.fences || (action.traits.releases && was_begun);
-        if !is_asked || !(was_begun || self.executor.work.is_taken_up) {
+        if !is_asked || !(was_begun || self.executor.work.was_interrupted) {
             return Ok(());
         }
         let fresh = self.executor.freshness_cutoff();
         // Check whether a majority has returned. A routine probe would notice too, but perhaps only after this fence.
         let mut is_seen = true;
         if action.traits.fences && is_cancellable_rebuild(run) {
-            let look = self.executor.probe_since(run, fresh).ok_or(GateBlocked::Waiting)?;
-            is_seen = look.is_some();
-            if look.is_some_and(|look| {
-                self.executor.cancel_if_majority_or_other_cluster_runs(run.id, &look)
+            let probe = self.executor.probe_since(run, fresh).ok_or(GateBlocked::Waiting)?;
+            is_seen = probe.is_some();
+            if probe.is_some_and(|probe| {
+                self.executor.cancel_if_majority_or_other_cluster_runs(run.id, &probe)
             }) {
                 return Err(GateBlocked::Changed);
             }
@@ -70,7 +70,7 @@ impl StepGates<'_, '_> {
                 return Err(GateBlocked::Changed);
             }
         }
-        self.executor.work.is_taken_up &= !(is_seen && action.traits.fences);
+        self.executor.work.was_interrupted &= !(is_seen && action.traits.fences);
         Ok(())
     }
 
@@ -89,12 +89,14 @@ impl StepGates<'_, '_> {
         if FenceCondition::classify(when.source(), member.source()) != FenceCondition::NotServing {
             return Ok(());
         }
-        let look = self
+        let probe = self
             .executor
             .probe_since(run, self.executor.freshness_cutoff())
             .ok_or(GateBlocked::Waiting)?;
-        let state = look.as_ref().and_then(|look| look.judgement.members.get(name));
-        if state.is_some_and(|state| state.quiet == Some(true) || state.alive == Some(false)) {
+        let state = probe.as_ref().and_then(|probe| probe.judgement.members.get(name));
+        if state
+            .is_some_and(|state| state.is_proven_idle == Some(true) || state.alive == Some(false))
+        {
             return Ok(());
         }
         let message = format!(
@@ -114,10 +116,10 @@ impl StepGates<'_, '_> {
             return Ok(());
         }
         let fresh = self.executor.freshness_cutoff();
-        let Some(look) = self.executor.probe_since(run, fresh).ok_or(GateBlocked::Waiting)? else {
+        let Some(probe) = self.executor.probe_since(run, fresh).ok_or(GateBlocked::Waiting)? else {
             return Ok(());
         };
-        let Some(why) = self.executor.unresponsive_fenced_host_message(run, &look) else {
+        let Some(why) = self.executor.unresponsive_fenced_host_message(run, &probe) else {
             return Ok(());
         };
         self.executor.cancel(run.id, &why);
@@ -144,38 +146,38 @@ impl RunExecutor<'_> {
         let Some(member) = member.filter(is_open) else {
             return Ok(None);
         };
-        let shows = |look: &Observation| {
+        let shows = |probe: &Observation| {
             // A reading of the data directory that is untrusted, for example because it shows another member's data,
             // still counts as conclusive here. The playbook reports that problem.
-            let cause = look.evidence.members.get(&member).and_then(|one| one.data.cause());
+            let cause = probe.evidence.members.get(&member).and_then(|one| one.data.cause());
             cause == Some(UnknownReadingCause::Unearned)
-                || !look.judgement.members.get(&member).is_some_and(is_inconclusive)
+                || !probe.judgement.members.get(&member).is_some_and(is_inconclusive)
         };
-        let is_good = |executor: &Self, look: &Observation| {
-            shows(look)
-                && (look.judgement.is_majority_alive()
-                    || executor.predict_no_return_refusal(run, at, &member, look).is_none())
+        let is_good = |executor: &Self, probe: &Observation| {
+            shows(probe)
+                && (probe.judgement.is_majority_alive()
+                    || executor.predict_no_return_refusal(run, at, &member, probe).is_none())
         };
-        let look = self
+        let probe = self
             .probe_until(run, &need, self.freshness_cutoff(), is_good)
             .ok_or(GateBlocked::Waiting)?;
-        if let Some(look) = &look
-            && let Some(failure) = self.predict_no_return_refusal(run, at, &member, look)
+        if let Some(probe) = &probe
+            && let Some(failure) = self.predict_no_return_refusal(run, at, &member, probe)
         {
-            self.work.under_way.remove(&CallSite::Step(at.path.clone()));
-            if !self.cancel_if_majority_or_other_cluster_runs(run.id, look) {
+            self.work.calls.remove(&CallSite::Step(at.path.clone()));
+            if !self.cancel_if_majority_or_other_cluster_runs(run.id, probe) {
                 self.fail_unstarted(run, at, failure);
             }
             return Err(GateBlocked::Changed);
         }
-        let will_do = |look: &Observation| {
-            let is_same = |digest| self.matches_approval_digest(run, look, digest);
-            shows(look)
-                || (!look.judgement.is_unknown() && run.last_approval_digest().is_none_or(is_same))
+        let will_do = |probe: &Observation| {
+            let is_same = |digest| self.matches_approval_digest(run, probe, digest);
+            shows(probe)
+                || (!probe.judgement.is_unknown() && run.last_approval_digest().is_none_or(is_same))
         };
-        if is_cancellable_rebuild(run) && !look.as_deref().is_some_and(will_do) {
+        if is_cancellable_rebuild(run) && !probe.as_deref().is_some_and(will_do) {
             let seen =
-                look.as_ref().map_or("no probe result arrived", |look| &look.judgement.reason);
+                probe.as_ref().map_or("no probe result arrived", |probe| &probe.judgement.reason);
             let why = format!(
                 "{member} was not taken down, because quorate could not observe it: {seen}. Check that its host or \
                  API server answers. Run `quorate clusters {}` to see every reading.",
@@ -190,7 +192,7 @@ impl RunExecutor<'_> {
             self.resume_after_interruption();
             return Err(GateBlocked::Changed);
         }
-        let readings = look.and_then(|look| look.evidence.members.get(&member).cloned());
+        let readings = probe.and_then(|probe| probe.evidence.members.get(&member).cloned());
         Ok(readings.map(|readings| (member, Box::new(readings))))
     }
 
@@ -201,17 +203,17 @@ impl RunExecutor<'_> {
         run: &Run,
         at: &LocatedStep<'_>,
         member: &MemberName,
-        look: &Observation,
+        probe: &Observation,
     ) -> Option<Failure> {
-        let lives = look.judgement.members.get(member)?.alive == Some(true);
+        let is_alive = probe.judgement.members.get(member)?.alive == Some(true);
         let is_decided =
             run.last_approval_digest().is_some() && !has_later_approve_step(run, &at.path);
-        if !(is_cancellable_rebuild(run) && lives && is_decided) {
+        if !(is_cancellable_rebuild(run) && is_alive && is_decided) {
             return None;
         }
-        match self.unresponsive_fenced_host_message(run, look) {
+        match self.unresponsive_fenced_host_message(run, probe) {
             Some(why) => Some(Failure::new(ErrorKind::RefusedByGuard, why)),
-            None => self.revalidate_approval(run, Some(look)).err(),
+            None => self.revalidate_approval(run, Some(probe)).err(),
         }
     }
 
@@ -223,11 +225,11 @@ impl RunExecutor<'_> {
         at: &LocatedStep<'_>,
         member: &MemberName,
     ) -> bool {
-        let look = self.work.look.as_ref().and_then(|seen| seen.look.as_deref());
-        look.is_some_and(|look| {
+        let probe = self.work.probe.as_ref().and_then(|seen| seen.observation.as_deref());
+        probe.is_some_and(|probe| {
             let serves =
-                look.evidence.members.get(member).is_some_and(|one| one.client.value().is_some());
-            serves && self.predict_no_return_refusal(run, at, member, look).is_some()
+                probe.evidence.members.get(member).is_some_and(|one| one.client.value().is_some());
+            serves && self.predict_no_return_refusal(run, at, member, probe).is_some()
         })
     }
 
@@ -235,10 +237,10 @@ impl RunExecutor<'_> {
     pub(super) fn unresponsive_fenced_host_message(
         &self,
         run: &Run,
-        look: &Observation,
+        probe: &Observation,
     ) -> Option<String> {
         let is_unseen = |member: &&Member| {
-            look.evidence.hosts.get(&member.host).is_some_and(|host| !host.reachable)
+            probe.evidence.hosts.get(&member.host).is_some_and(|host| !host.reachable)
         };
         let fenced = run.quiesced.keys().map(MemberName::as_str);
         let mut fenced = fenced.filter_map(|name| self.draft.cell.inventory().member(name));

@@ -99,7 +99,7 @@ impl StepGates<'_, '_> {
 
     /// Drops the call that was prepared for this step.
     fn drop_prepared_call(&mut self) {
-        self.executor.work.under_way.remove(&CallSite::Step(self.at.path.clone()));
+        self.executor.work.calls.remove(&CallSite::Step(self.at.path.clone()));
     }
 
     /// Cancels a run that is no longer allowed, for example after a pause or a change of mode, because whoever paused

@@ -18,13 +18,13 @@ impl StepGates<'_, '_> {
         if !at.step.irreversible || run.past_return.as_ref() == Some(&at.path) {
             return Ok(None);
         }
-        let look = self.executor.final_probe(since).ok_or(GateBlocked::Waiting)?;
-        if let Err(failure) = self.executor.revalidate_approval(run, look.as_deref()) {
+        let probe = self.executor.final_probe(since).ok_or(GateBlocked::Waiting)?;
+        if let Err(failure) = self.executor.revalidate_approval(run, probe.as_deref()) {
             self.drop_prepared_call();
             self.executor.fail_unstarted(run, at, failure);
             return Err(GateBlocked::Changed);
         }
-        Ok(self.executor.work.look.as_ref().map(|seen| seen.began.after(READING_AGE_MAX)))
+        Ok(self.executor.work.probe.as_ref().map(|seen| seen.began.after(READING_AGE_MAX)))
     }
 
     /// Refuses to retry the step that starts a rebuilt cluster if operators may have built another cluster since the
@@ -44,10 +44,10 @@ impl StepGates<'_, '_> {
             .ok_or(GateBlocked::Waiting)?
         {
             None => Some("the cluster could not be probed".to_owned()),
-            Some(look) => {
-                let mut others = look.evidence.members.keys().filter(|name| **name != own);
+            Some(probe) => {
+                let mut others = probe.evidence.members.keys().filter(|name| **name != own);
                 others.find_map(|other| {
-                    self.executor.rival_cluster_evidence(run, &look, other, since)
+                    self.executor.rival_cluster_evidence(run, &probe, other, since)
                 })
             }
         };
@@ -67,11 +67,11 @@ impl RunExecutor<'_> {
     fn rival_cluster_evidence(
         &self,
         run: &Run,
-        look: &Observation,
+        probe: &Observation,
         name: &MemberName,
         since: Time,
     ) -> Option<String> {
-        let readings = look.evidence.members.get(name)?;
+        let readings = probe.evidence.members.get(name)?;
         // The run has not joined any member to its survivor yet, so this member's leader belongs to another cluster,
         // whatever the cluster ID.
         if readings.client.value().is_some_and(|status| status.leader.is_some()) {
@@ -89,11 +89,12 @@ impl RunExecutor<'_> {
         {
             return Some(format!("{name} has data again since it was fenced"));
         }
-        let word = self.draft.cell.state.attested.get(name);
-        let is_given_up =
-            word.is_some_and(|word| word.is_valid_at(self.draft.now) && word.at > since);
+        let attestation = self.draft.cell.state.attested.get(name);
+        let is_given_up = attestation.is_some_and(|attestation| {
+            attestation.is_valid_at(self.draft.now) && attestation.at > since
+        });
         let host = &readings.host;
-        (!look.evidence.hosts.get(host)?.reachable && !is_given_up).then(|| {
+        (!probe.evidence.hosts.get(host)?.reachable && !is_given_up).then(|| {
             format!(
                 "{host} has been unreachable since {name} was fenced there. Bring the host back, or power it off and \
                  run `quorate attest {} {name} --gone --despite-data --reason '…'`",

@@ -54,7 +54,7 @@ impl StepGates<'_, '_> {
                 && !run.has_changed(ChangeScope::affects_cluster)
                 && !self.executor.draft.cell.subject_of_run(run).about.is_of_kubernetes()
         };
-        if !changes(at.step) || !(self.executor.work.is_taken_up || was_asked()) {
+        if !changes(at.step) || !(self.executor.work.was_interrupted || was_asked()) {
             return Ok(());
         }
         let rows =
@@ -81,18 +81,18 @@ impl StepGates<'_, '_> {
         let fresh = run
             .approval
             .iter()
-            .map(|yes| yes.at)
+            .map(|approval| approval.at)
             .fold(self.executor.freshness_cutoff(), Time::max)
             .min(self.executor.draft.now);
         for (path, row, step) in rows().filter(|(_, row, _)| Some(row.order) > last) {
             let earlier = LocatedStep { path: path.clone(), step };
-            let Some(said) =
+            let Some(message) =
                 row.output().map_or(Ok(None), |_| self.reevaluate_step(&earlier, fresh))?
             else {
                 continue;
             };
             let why = format!(
-                "step {path} no longer holds. Check whether someone else has repaired the cluster. {said}"
+                "step {path} no longer holds. Check whether someone else has repaired the cluster. {message}"
             );
             if run.past_return.is_none() {
                 self.executor.cancel(run.id, &why);
@@ -146,22 +146,22 @@ impl StepGates<'_, '_> {
         {
             return Ok(None);
         }
-        let driving = &mut self.executor.work;
-        let is_waiting = driving.awaits_probe && driving.begun_anew.contains_key(&at.path);
-        let times = driving.begun_anew.entry(at.path.clone()).or_default();
+        let in_flight = &mut self.executor.work;
+        let is_waiting = in_flight.awaits_probe && in_flight.restarts.contains_key(&at.path);
+        let times = in_flight.restarts.entry(at.path.clone()).or_default();
         let is_old = action.traits.fences
-            && self.executor.draft.now.since(driving.seen_until) > READING_AGE_MAX;
+            && self.executor.draft.now.since(in_flight.seen_until) > READING_AGE_MAX;
         if is_old && !is_waiting && *times < STALE_PROBE_RESTARTS_MAX {
             *times += 1;
-            driving.seen_until = self.executor.draft.now;
+            in_flight.seen_until = self.executor.draft.now;
             self.executor.resume_after_interruption();
             return Err(GateBlocked::Changed);
         }
-        let look = driving.look.as_ref().and_then(|seen| seen.look.clone());
+        let probe = in_flight.probe.as_ref().and_then(|seen| seen.observation.clone());
         if action.traits.fences
             && is_cancellable_rebuild(run)
-            && look.is_some_and(|look| {
-                self.executor.cancel_if_majority_or_other_cluster_runs(run.id, &look)
+            && probe.is_some_and(|probe| {
+                self.executor.cancel_if_majority_or_other_cluster_runs(run.id, &probe)
             })
         {
             return Err(GateBlocked::Changed);

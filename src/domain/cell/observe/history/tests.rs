@@ -101,7 +101,7 @@ fn doubt_outlasts_its_sign() {
         let cell = after([before, changed, serving(100, None), serving(150, None)]);
         assert_eq!((signs(&cell), is_trusted(&cell)), (vec![sign], false));
         assert_eq!(cell.state.backup_pins(at(30).after(DAY * 400)), [at(0), at(10)], "{sign:?}");
-        assert_eq!(cell.sight.observed.as_ref().unwrap().voters.revision, 100);
+        assert_eq!(cell.probes.last_known.as_ref().unwrap().voters.revision, 100);
         assert!(cell.state.losses.is_empty() && cell.describe_new_history().is_some());
     }
 }
@@ -148,9 +148,13 @@ fn accepted_history_pins_its_backup_until_30_days_after_the_acknowledgement() {
     let restored = Snapshot::decode(&bytes).unwrap().restore(ClusterState::default(), 1);
     assert_eq!(restored.doubts, cell.state.doubts);
 
-    let said = Attribution { by: "ann".into(), reason: "restored".into() };
+    let attribution = Attribution { by: "ann".into(), reason: "restored".into() };
     let (cluster, are_others_off) = (cell.name().clone(), false);
-    let accept = OperatorCommand::AcceptHistory { cluster, said: said.clone(), are_others_off };
+    let accept = OperatorCommand::AcceptHistory {
+        cluster,
+        attribution: attribution.clone(),
+        are_others_off,
+    };
     let mut cell =
         probe(&cell.step(&[Input::Ordered(7, accept)], at(25)).next, serving(160, None), 30);
     assert_eq!((signs(&cell), is_trusted(&cell), cell.state.losses.size()), (vec![], true, 1));
@@ -159,7 +163,8 @@ fn accepted_history_pins_its_backup_until_30_days_after_the_acknowledgement() {
 
     let later = at(30).after(DAY * 100);
     assert_eq!(cell.state.backup_pins(later), [at(0), at(10)]);
-    let acknowledged = Record::LossAcknowledged(LossAcknowledgedRecord { loss: loss.id, said });
+    let acknowledged =
+        Record::LossAcknowledged(LossAcknowledgedRecord { loss: loss.id, attribution });
     cell.state.apply(&acknowledged, later).unwrap();
     let pins = [29, 30].map(|days| cell.state.backup_pins(later.after(DAY * days)).len());
     assert_eq!(pins, [2, 0]);

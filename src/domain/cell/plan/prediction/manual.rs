@@ -85,8 +85,8 @@ pub(in crate::cell) fn cleanup_entry_commands(
 /// The variables of a run's expressions in a scope, based on the last probe.
 fn known_variables(run: &Run, scope: &Path, cell: &Cell) -> BTreeMap<String, Value> {
     let mut values = values::variables_in_scope(run, scope);
-    if let Some(look) = cell.last_observation() {
-        add_etcd_variables(&mut values, look);
+    if let Some(probe) = cell.last_observation() {
+        add_etcd_variables(&mut values, probe);
     }
     values
 }

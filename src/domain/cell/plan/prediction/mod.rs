@@ -45,8 +45,8 @@ pub struct Prediction {
 pub fn predict(plan: &Plan, cell: &Cell, now: Time) -> Prediction {
     let params = plan.params.iter().map(|(name, value)| (name.as_str(), value.clone()));
     let mut values = BTreeMap::from([("params".into(), Value::map(params))]);
-    if let Some(look) = cell.last_observation() {
-        add_etcd_variables(&mut values, look);
+    if let Some(probe) = cell.last_observation() {
+        add_etcd_variables(&mut values, probe);
     }
     values.extend(expected_survivor(plan, cell));
     let mut scope = Scope::new(cell, values, now).with_outcomes(plan);
@@ -61,7 +61,7 @@ pub(in crate::cell) fn predict_remaining(
     run: &Run,
     from: &Path,
     cell: &Cell,
-    look: &Observation,
+    probe: &Observation,
     now: Time,
 ) -> Prediction {
     let mut walker = Walker { run: Some((run, from)), ..Walker::new(cell, &run.plan, run.id) };
@@ -69,7 +69,7 @@ pub(in crate::cell) fn predict_remaining(
     let around = (0..=from.depth()).map(|up| (0..=up).fold(from.clone(), |path, _| path.scope()));
     for path in around.filter(|path| path.is_root() || run.calls.contains_key(path)) {
         let mut values = values::variables_in_scope(run, &path);
-        add_etcd_variables(&mut values, look);
+        add_etcd_variables(&mut values, probe);
         walker.walk_steps(
             steps_in_scope(&run.plan, &path),
             &path,
@@ -84,7 +84,7 @@ pub fn requested_commands(run: &Run, cell: &Cell, now: Time) -> Option<CommandLi
     let (path, request) = run.ask.as_ref()?;
     let is_unphased = request.listing.phases.is_empty() && !request.listing.lines.is_empty();
     Some(match cell.last_observation().filter(|_| is_unphased) {
-        Some(look) => predict_remaining(run, path, cell, look, now).listing,
+        Some(probe) => predict_remaining(run, path, cell, probe, now).listing,
         None => request.listing.clone(),
     })
 }

@@ -20,7 +20,7 @@ fn healthy_reports() -> HostReportsFixture {
     let of = |name: &str| {
         let others = names.into_iter().filter(|other| *other != name);
         let certificate = |whose: &str| CertificateValidity {
-            whose: whose.into(),
+            owner: whose.into(),
             from: days_from_now(-9),
             until: days_from_now(9),
             holder: crate::etcd::health::certificate::CertificateHolder::Other,
@@ -28,14 +28,16 @@ fn healthy_reports() -> HostReportsFixture {
         let seen = HostReport {
             runs: Some(true),
             is_blank: false,
-            hangs: None,
+            hang_cause: None,
             write_ms: Some(3),
             certificate: Some(certificate("/tls/peer.crt")),
             authority: Some(certificate("/tls/ca.crt")),
             peers: BTreeMap::new(),
-            ways: others.map(|other| (other.into(), PeerConnectResult::Open { ms: 1 })).collect(),
+            peer_connections: others
+                .map(|other| (other.into(), PeerConnectResult::Open { ms: 1 }))
+                .collect(),
         };
-        (MemberName::from(name), Ok(TimedHostReport { ahead_ms: 0, seen }))
+        (MemberName::from(name), Ok(TimedHostReport { ahead_ms: 0, report: seen }))
     };
     HostReportsFixture(names.map(of).into())
 }
@@ -47,10 +49,12 @@ impl HostReportsFixture {
     }
 
     /// Sets the result of the connections in `pairs`, each written as `m1>m2`.
-    fn set_connections(self, pairs: &[&str], way: &PeerConnectResult) -> Self {
-        pairs.iter().fold(self, |told, pair| {
+    fn set_connections(self, pairs: &[&str], connection: &PeerConnectResult) -> Self {
+        pairs.iter().fold(self, |fixture, pair| {
             let (from, to) = pair.split_once('>').unwrap();
-            told.edit_report(from, |heard| drop(heard.seen.ways.insert(to.into(), way.clone())))
+            fixture.edit_report(from, |host| {
+                host.report.peer_connections.insert(to.into(), connection.clone());
+            })
         })
     }
 
@@ -61,11 +65,11 @@ impl HostReportsFixture {
     /// Checks that the first line of the diagnosis contains all `words`. It must start with "No leader can be elected"
     /// if `is_why` is true, and must not otherwise.
     #[track_caller]
-    fn check_first_line(&self, is_why: bool, words: &[&str]) {
+    fn check_first_line(&self, is_why: bool, describe: &[&str]) {
         let page = self.diagnosis_text();
         let first = page.lines().next().unwrap();
         assert_eq!(first.starts_with("No leader can be elected. "), is_why, "{page}");
-        for word in words {
+        for word in describe {
             assert!(first.contains(word), "no {word:?} in: {page}");
         }
     }
@@ -100,7 +104,7 @@ fn reports_connection_direction_and_failure() {
     one.check_first_line(false, &["between the peer ports of m3 (", ") and m1 (", "is refused"]);
     // m1 is stopped, and the other two can connect in one direction only.
     let half = healthy_reports()
-        .edit_report("m1", |heard| heard.seen.runs = Some(false))
+        .edit_report("m1", |host| host.report.runs = Some(false))
         .set_connections(&["m2>m3"], &closed(PeerConnectFailure::Dropped));
     half.check_first_line(false, &["m1 is not running", "etcd-start-members"]);
     let line = "Also: m2 does not reach the peer port of m3 (";
@@ -114,12 +118,12 @@ fn reports_connection_direction_and_failure() {
 /// Covers requirements E10, E16 (tests/README.md).
 #[test]
 fn reports_each_certificate_fault_once() {
-    let expired = |name: &str, told: HostReportsFixture| {
-        told.edit_report(name, |heard| {
-            heard.seen.certificate.as_mut().unwrap().until = days_from_now(-1);
+    let expired = |name: &str, fixture: HostReportsFixture| {
+        fixture.edit_report(name, |host| {
+            host.report.certificate.as_mut().unwrap().until = days_from_now(-1);
         })
     };
-    let told = expired("m2", expired("m3", healthy_reports()))
+    let fixture = expired("m2", expired("m3", healthy_reports()))
         .set_connections(
             &["m1>m2", "m1>m3", "m2>m3", "m3>m2"],
             &PeerConnectResult::Distrusts(CertificateRejection::Expired(Some(days_from_now(-1)))),
@@ -131,44 +135,46 @@ fn reports_each_certificate_fault_once() {
         )
         .set_connections(&["m3>m1"], &PeerConnectResult::Refused(CertificateRejection::Unsaid));
     let when = text::time(days_from_now(-1));
-    told.check_first_line(true, &["of m2 and m3 expired", &when, "/tls/peer.crt on h-m2"]);
-    assert!(!told.diagnosis_text().contains("Also"), "{}", told.diagnosis_text());
+    fixture.check_first_line(true, &["of m2 and m3 expired", &when, "/tls/peer.crt on h-m2"]);
+    assert!(!fixture.diagnosis_text().contains("Also"), "{}", fixture.diagnosis_text());
 
-    let strangers = ["m1>m3", "m3>m1", "m2>m3", "m3>m2"];
-    let told = healthy_reports()
-        .set_connections(&strangers, &PeerConnectResult::Distrusts(CertificateRejection::Issuer));
-    told.check_first_line(
+    let unknown_members = ["m1>m3", "m3>m1", "m2>m3", "m3>m2"];
+    let fixture = healthy_reports().set_connections(
+        &unknown_members,
+        &PeerConnectResult::Distrusts(CertificateRejection::Issuer),
+    );
+    fixture.check_first_line(
         false,
         &["m3 does not trust the peer certificate of m1 and m2, and vice versa"],
     );
-    told.check_first_line(false, &["--peer-trusted-ca-file"]);
-    let told = healthy_reports().set_connections(
+    fixture.check_first_line(false, &["--peer-trusted-ca-file"]);
+    let fixture = healthy_reports().set_connections(
         &["m1>m2", "m3>m2"],
         &PeerConnectResult::Distrusts(CertificateRejection::Address),
     );
-    told.check_first_line(false, &["peer certificate of m2 (", "does not include that address"]);
-    let told = healthy_reports()
+    fixture.check_first_line(false, &["peer certificate of m2 (", "does not include that address"]);
+    let fixture = healthy_reports()
         .set_connections(&["m1>m2"], &PeerConnectResult::Refused(CertificateRejection::Unsaid));
-    told.check_first_line(false, &["of m1 is rejected by m2", "rejected connection"]);
+    fixture.check_first_line(false, &["of m1 is rejected by m2", "rejected connection"]);
 
     // Go also checks the validity period of the CA certificate.
-    let over = |heard: &mut TimedHostReport| {
-        heard.seen.authority.as_mut().unwrap().until = days_from_now(-2);
+    let over = |host: &mut TimedHostReport| {
+        host.report.authority.as_mut().unwrap().until = days_from_now(-2);
     };
-    let told =
+    let fixture =
         healthy_reports().edit_report("m1", over).edit_report("m2", over).edit_report("m3", over);
-    told.check_first_line(true, &["The peer CA certificate expired", "/tls/ca.crt on h-m1"]);
+    fixture.check_first_line(true, &["The peer CA certificate expired", "/tls/ca.crt on h-m1"]);
 }
 
 /// Covers requirement E10 (tests/README.md).
 #[test]
 fn skew_matters_only_for_certificates() {
     let ahead =
-        |told: HostReportsFixture| told.edit_report("m3", |heard| heard.ahead_ms = 10 * DAY_MS);
+        |fixture: HostReportsFixture| fixture.edit_report("m3", |host| host.ahead_ms = 10 * DAY_MS);
     let page = ahead(healthy_reports()).diagnosis_text();
     assert!(page.starts_with("No cause was found"), "{page}");
     assert!(page.contains("The clock of h-m3 is 10d ahead. This does not prevent"), "{page}");
-    let told = ahead(healthy_reports())
+    let fixture = ahead(healthy_reports())
         .set_connections(
             &["m3>m1", "m3>m2"],
             &PeerConnectResult::Distrusts(CertificateRejection::Expired(Some(days_from_now(9)))),
@@ -177,23 +183,25 @@ fn skew_matters_only_for_certificates() {
             &["m1>m3", "m2>m3"],
             &PeerConnectResult::Refused(CertificateRejection::Expired(None)),
         );
-    told.check_first_line(
+    fixture.check_first_line(
         false,
         &["clock of h-m3 is 10d ahead, so", "valid peer certificate of m1 and m2"],
     );
-    assert!(!told.diagnosis_text().contains("does not prevent"), "{}", told.diagnosis_text());
+    assert!(!fixture.diagnosis_text().contains("does not prevent"), "{}", fixture.diagnosis_text());
     // If all hosts differ from quorate's clock by the same amount, quorate's clock is the wrong one, and certificate
     // expiry is judged by the hosts' time.
-    let behind = |told: HostReportsFixture, name| {
-        told.edit_report(name, |heard| (heard.ahead_ms, heard.seen.authority) = (10 * DAY_MS, None))
+    let behind = |fixture: HostReportsFixture, name| {
+        fixture.edit_report(name, |host| {
+            (host.ahead_ms, host.report.authority) = (10 * DAY_MS, None);
+        })
     };
-    let told = behind(behind(behind(healthy_reports(), "m1"), "m2"), "m3");
-    let told = told.set_connections(
+    let fixture = behind(behind(behind(healthy_reports(), "m1"), "m2"), "m3");
+    let fixture = fixture.set_connections(
         &["m1>m3", "m2>m3"],
         &PeerConnectResult::Distrusts(CertificateRejection::Expired(Some(days_from_now(9)))),
     );
-    told.check_first_line(false, &["The peer certificate of m3 expired"]);
-    let page = told.diagnosis_text();
+    fixture.check_first_line(false, &["The peer certificate of m3 expired"]);
+    let page = fixture.diagnosis_text();
     assert!(
         page.contains("of quorate's own machine is 10d behind. This does not prevent"),
         "{page}"
@@ -203,18 +211,19 @@ fn skew_matters_only_for_certificates() {
 /// Covers requirement E10 (tests/README.md).
 #[test]
 fn reports_hung_and_slow_members() {
-    let stopped = |heard: &mut TimedHostReport| heard.seen.hangs = Some("it is stopped".into());
-    let slow = |heard: &mut TimedHostReport| heard.seen.write_ms = Some(1900);
+    let stopped =
+        |host: &mut TimedHostReport| host.report.hang_cause = Some("it is stopped".into());
+    let slow = |host: &mut TimedHostReport| host.report.write_ms = Some(1900);
     let silent = PeerConnectResult::Closed(PeerConnectFailure::Silent);
-    let told = healthy_reports()
+    let fixture = healthy_reports()
         .edit_report("m1", stopped)
         .edit_report("m2", slow)
         .set_connections(&["m2>m1", "m3>m1"], &silent);
-    told.check_first_line(true, &["m1 hangs: it is stopped"]);
-    let page = told.diagnosis_text();
+    fixture.check_first_line(true, &["m1 hangs: it is stopped"]);
+    let page = fixture.diagnosis_text();
     assert!(page.contains("Also: The disk of m2 takes 2s"), "{page}");
     assert!(!page.contains("peer port"), "that m1 is silent is explained: {page}");
-    let once = |heard: &mut TimedHostReport| heard.seen.write_ms = Some(600);
+    let once = |host: &mut TimedHostReport| host.report.write_ms = Some(600);
     healthy_reports()
         .edit_report("m1", once)
         .edit_report("m2", once)
@@ -226,10 +235,12 @@ fn reports_hung_and_slow_members() {
 
 #[test]
 fn never_advises_starting_empty_member() {
-    let told = healthy_reports()
-        .edit_report("m1", |heard| (heard.seen.runs, heard.seen.is_blank) = (Some(false), true))
-        .edit_report("m2", |heard| heard.seen.hangs = Some("it is stopped".into()));
-    let page = told.diagnosis_text();
+    let fixture = healthy_reports()
+        .edit_report("m1", |host| {
+            (host.report.runs, host.report.is_blank) = (Some(false), true);
+        })
+        .edit_report("m2", |host| host.report.hang_cause = Some("it is stopped".into()));
+    let page = fixture.diagnosis_text();
     assert!(page.starts_with("No leader can be elected. m2 hangs"), "{page}");
     assert!(
         page.contains("m1 is not running and has no data") && !page.contains("Start it"),

@@ -41,13 +41,13 @@ fn observation(case: &VerdictCase) -> Observation {
         judgement: case.assess(),
         survivor: None,
         loss: None,
-        aside: Vec::new(),
+        quarantined: Vec::new(),
     }
 }
 
 fn warning_texts(inventory: &Etcd, case: &VerdictCase) -> Vec<String> {
-    let (look, row) = (observation(case), case.observed.as_ref());
-    warnings(inventory, &look, row, NOW).into_iter().map(|warning| warning.text).collect()
+    let (probe, row) = (observation(case), case.observed.as_ref());
+    warnings(inventory, &probe, row, NOW).into_iter().map(|warning| warning.text).collect()
 }
 
 #[test]
@@ -58,22 +58,22 @@ fn matching_inventory_gives_no_warning() {
 /// Covers requirements E7, E22 (tests/README.md).
 #[test]
 fn warns_of_divergence_not_lag() {
-    let of_m1 = |revision, applied, read, told: &[Warning]| {
+    let of_m1 = |revision, applied, read, previous: &[Warning]| {
         let mut case = healthy_case()
             .with_last_known_voters(&ALL_MEMBERS, 90)
             .with_member("m1", running_member(revision).with_leader("m1"));
         let client = &mut case.evidence.members.get_mut("m1").unwrap().client;
         let status = MemberStatus { applied_index: applied, ..client.value().unwrap().clone() };
         *client = Reading::known(status, NOW, 1);
-        divergence_warnings(&observation(&case), Some(read), told)
+        divergence_warnings(&observation(&case), Some(read), previous)
     };
-    let told = of_m1(82, 500, 90, &[]);
-    assert!(told[0].text.starts_with("m1 (member 0000000000000001) has applied the same log"));
-    assert_eq!(of_m1(99, 500, 100, &[]), told, "nothing was written since the last look");
+    let previous = of_m1(82, 500, 90, &[]);
+    assert!(previous[0].text.starts_with("m1 (member 0000000000000001) has applied the same log"));
+    assert_eq!(of_m1(99, 500, 100, &[]), previous, "nothing was written since the last look");
     assert_eq!(of_m1(82, 499, 90, &[]), [], "it lags");
     assert_eq!(of_m1(99, 500, 90, &[]), [], "a write came between its two numbers");
-    assert_eq!(of_m1(99, 500, 90, &told), told, "that does not show that it is mended");
-    assert_eq!(of_m1(100, 500, 90, &told), []);
+    assert_eq!(of_m1(99, 500, 90, &previous), previous, "that does not show that it is mended");
+    assert_eq!(of_m1(100, 500, 90, &previous), []);
     let beyond = of_m1(140, 540, 90, &[]);
     assert!(beyond[0].text.contains("a voter reported a revision higher"));
     assert_eq!(of_m1(100, 540, 90, &beyond), beyond, "the others have only passed it");
@@ -139,7 +139,7 @@ fn certificate_is_due_near_expiry() {
     let due = |life: u32, left: u32| {
         let until = Time(0).after(day * life);
         let holder = crate::etcd::health::certificate::CertificateHolder::Other;
-        let one = CertificateValidity { whose: String::new(), from: Time(0), until, holder };
+        let one = CertificateValidity { owner: String::new(), from: Time(0), until, holder };
         one.is_renewal_overdue(until.before(day * left))
     };
     assert!(due(365, 13) && !due(365, 15));
@@ -160,11 +160,11 @@ fn name_warning_exempts_custom_commands() {
 /// Covers requirements E11, E25 (tests/README.md).
 #[test]
 fn never_advises_attesting_the_leader() {
-    let told = |missing: &str| {
+    let previous = |missing: &str| {
         let mut inventory = inventory();
         inventory.members.retain(|member| member.name.as_str() != missing);
         format!("{:?}", warnings(&inventory, &observation(&healthy_case()), None, NOW))
     };
-    assert!(told("m1").contains("is the current leader") && !told("m1").contains("attest"));
-    assert!(told("m2").contains("quorate attest"));
+    assert!(previous("m1").contains("is the current leader") && !previous("m1").contains("attest"));
+    assert!(previous("m2").contains("quorate attest"));
 }

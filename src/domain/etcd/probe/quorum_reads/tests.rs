@@ -172,8 +172,8 @@ fn idle_cluster_keeps_latest_read() {
 #[test]
 fn peak_rate_has_two_bounds() {
     let busiest = |reads: &[(i64, i64)]| {
-        let busiest = state_after_reads(reads).busiest;
-        (busiest.evenly, busiest.at_once)
+        let busiest = state_after_reads(reads).peak_rate;
+        (busiest.mean_per_second, busiest.at_once)
     };
     assert_eq!(busiest(&[(0, 100), (10, 319), (20, 320)]), (20, 219));
     assert_eq!(busiest(&[(0, 100), (100, 9000)]), (0, 0), "who knows how they came");
@@ -185,8 +185,9 @@ fn peak_rate_has_two_bounds() {
 fn renames_members_by_peer_url() {
     let known = last_known_state(&["m1", "m2", "http://m3:2380"], 100);
     let asked_as_before = ProbeConfigHashes::from([("m1".into(), 1), ("m2".into(), 2)]);
-    let named = |peers: [(&str, &str); 3], ways: &ProbeConfigHashes| {
-        let mut row = LastKnownState { ways: Arc::new(asked_as_before.clone()), ..known.clone() };
+    let named = |peers: [(&str, &str); 3], config_hashes: &ProbeConfigHashes| {
+        let mut row =
+            LastKnownState { config_hashes: Arc::new(asked_as_before.clone()), ..known.clone() };
         let template = sample::cluster(["m1"]).etcd.members.remove(0);
         let one = |(name, peer): (&str, &str)| Member {
             name: name.into(),
@@ -195,7 +196,7 @@ fn renames_members_by_peer_url() {
         };
         Arc::make_mut(&mut row.voters.members).get_mut("http://m3:2380").unwrap().peer_urls =
             vec!["http://M3:2380".into()];
-        row.rename_to_match_inventory(&peers.map(one), ways);
+        row.rename_to_match_inventory(&peers.map(one), config_hashes);
         let marks = row.marks.iter().map(|(name, mark)| format!("{name} {mark}"));
         (
             row.voters.members.keys().map(ToString::to_string).collect::<Vec<_>>(),
@@ -246,15 +247,17 @@ fn giving_up_majority_needs_intent() {
 fn moved_entry_needs_new_url() {
     let template = sample::cluster(["m1"]).etcd.members.remove(0);
     let entry = |peer: &str| Member { peer: peer.into(), ..template.clone() };
-    let mut row =
-        LastKnownState { vantages: SmallMap::default(), ..last_known_state(&THREE_MEMBERS, 100) };
+    let mut row = LastKnownState {
+        source_trust: SmallMap::default(),
+        ..last_known_state(&THREE_MEMBERS, 100)
+    };
     let listed = row.voters.members["m1"].peer_urls[0].clone();
     let (alias, new) = (entry("http://alias:1"), entry("http://new:1"));
-    row.spelled = row.peer_url_mismatches(std::slice::from_ref(&alias));
+    row.peer_url_mismatches = row.peer_url_mismatches(std::slice::from_ref(&alias));
     assert_eq!(
         [&entry(&listed), &alias, &new].map(|it| row.has_entry_moved(it)),
         [false, false, true]
     );
-    row.vantages.insert("m1".into(), MemberSourceTrust::default());
+    row.source_trust.insert("m1".into(), MemberSourceTrust::default());
     assert!(!row.has_entry_moved(&new), "its host is the one that showed it");
 }

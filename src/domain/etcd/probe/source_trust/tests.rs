@@ -28,9 +28,9 @@ fn healthy_case(readings: &MemberReadingsBuilder) -> VerdictCase {
 
 /// The last known state that quorate stores after this probe.
 fn state_after_probe(case: &VerdictCase) -> LastKnownState {
-    let said = case.assess().readings_to_retain(&case.evidence, &case.quiesced);
+    let report = case.assess().readings_to_retain(&case.evidence, &case.quiesced);
     let set = case.evidence.voters.clone().unwrap();
-    LastKnownState::from_quorum_read(None, set, said, NOW, 0)
+    LastKnownState::from_quorum_read(None, set, report, NOW, 0)
 }
 
 /// No attestations.
@@ -43,9 +43,9 @@ fn serving_readings() -> MemberReadingsBuilder {
 }
 
 /// The verdict for a probe, given this last known state.
-fn assess_with_state(mut case: VerdictCase, row: &LastKnownState) -> Judgement {
-    case.evidence = discard_untrusted_readings(case.evidence, Some(row), &case.attested);
-    case.observed = Some(row.clone());
+fn assess_with_state(mut case: VerdictCase, stored: &LastKnownState) -> Judgement {
+    case.evidence = discard_untrusted_readings(case.evidence, Some(stored), &case.attested);
+    case.observed = Some(stored.clone());
     case.assess()
 }
 
@@ -83,10 +83,10 @@ fn misconfigured_source_cannot_prove_loss() {
     (elsewhere.0.process, elsewhere.0.data) =
         (known_reading(None), member_without_data(DataState::Missing).0.data);
     let denied = state_after_probe(&healthy_case(&elsewhere));
-    let said = denied.source_contradictions();
-    assert_eq!(said.len(), 4, "process and data of two members: {said:?}");
-    assert_eq!((said[0].member.as_str(), said[0].vantage), ("m2", SourceKind::Host));
-    assert!(said[0].said.contains("h2 reports no process for m2"), "{said:?}");
+    let report = denied.source_contradictions();
+    assert_eq!(report.len(), 4, "process and data of two members: {report:?}");
+    assert_eq!((report[0].member.as_str(), report[0].source), ("m2", SourceKind::Host));
+    assert!(report[0].report.contains("h2 reports no process for m2"), "{report:?}");
     // The hosts of `m2` and `m3` are not trusted, but Prometheus saw both members serving. It can show that they are
     // down, but not that their data is gone.
     let heard = assess_with_state(dead, &denied);
@@ -98,7 +98,7 @@ fn misconfigured_source_cannot_prove_loss() {
         judgement.reason.contains("h2 reports no process for it (ignored: also reported while")
     );
 
-    let never = LastKnownState { vantages: SmallMap::default(), ..denied };
+    let never = LastKnownState { source_trust: SmallMap::default(), ..denied };
     let judgement = assess_with_state(dead, &never);
     assert_eq!(judgement.quorum, Quorum::Unknown, "{}", judgement.reason);
     let heard = discard_untrusted_readings(
@@ -125,11 +125,11 @@ fn fixed_source_is_trusted_again() {
     );
     assert!(heard.members["m2"].process.value().is_some_and(Option::is_some));
     let case = healthy_case(&serving_readings());
-    let said: RetainedReadings = case.assess().readings_to_retain(&case.evidence, &case.quiesced);
+    let report: RetainedReadings = case.assess().readings_to_retain(&case.evidence, &case.quiesced);
     let mended = LastKnownState::from_quorum_read(
         Some(denied),
         quorum_read_of(&ALL_MEMBERS, 101),
-        said,
+        report,
         NOW,
         0,
     );
@@ -150,7 +150,7 @@ fn unmounted_volume_is_not_data_loss() {
         old,
         None,
     )));
-    let fate = |mount: &str, name: &str, attached: Option<&[&str]>| {
+    let outcome = |mount: &str, name: &str, attached: Option<&[&str]>| {
         let found =
             with_data_on_volume(member_without_data(DataState::Empty), mount, name, attached);
         let heard = discard_untrusted_readings(
@@ -165,12 +165,12 @@ fn unmounted_volume_is_not_data_loss() {
         (cause, judgement.members["m2"].permanence)
     };
     let unmounted = (Some(UnknownReadingCause::Unmounted), None);
-    assert_eq!(fate("/", "ext:9", Some(&["ext:9", old])), unmounted);
-    assert_eq!(fate("/", "ext:9", Some(&["ext:9"])), unmounted, "nothing is there instead");
-    assert_eq!(fate(volume, "ext:2", Some(&["ext:2", old])), unmounted, "it is attached");
-    assert_eq!(fate(volume, "ext:2", None), unmounted, "nobody knows what is attached");
-    assert_eq!(fate(volume, "ext:2", Some(&["ext:2"])), (None, Some(Permanence::DiskGone)));
-    assert_eq!(fate(volume, old, None), (None, Some(Permanence::DataGone)));
+    assert_eq!(outcome("/", "ext:9", Some(&["ext:9", old])), unmounted);
+    assert_eq!(outcome("/", "ext:9", Some(&["ext:9"])), unmounted, "nothing is there instead");
+    assert_eq!(outcome(volume, "ext:2", Some(&["ext:2", old])), unmounted, "it is attached");
+    assert_eq!(outcome(volume, "ext:2", None), unmounted, "nobody knows what is attached");
+    assert_eq!(outcome(volume, "ext:2", Some(&["ext:2"])), (None, Some(Permanence::DiskGone)));
+    assert_eq!(outcome(volume, old, None), (None, Some(Permanence::DataGone)));
 }
 
 /// The volume that held a member's data must be remembered after the member leaves the cluster, also through a rebuild,
@@ -203,15 +203,15 @@ fn remembers_volumes_of_former_members() {
         assert_eq!(unmounted(volume, old, None), None);
         assert_eq!(unmounted(volume, "ext:2", Some(&["ext:2"])), None, "it has a new disk");
 
-        let said = case.assess().readings_to_retain(&case.evidence, &case.quiesced);
+        let report = case.assess().readings_to_retain(&case.evidence, &case.quiesced);
         let back = LastKnownState::from_quorum_read(
             Some(left),
             quorum_read_of(&ALL_MEMBERS, 102),
-            said,
+            report,
             NOW,
             recoveries,
         );
-        assert!(back.former.is_empty() && back.vantages["m3"].is_data_source_trusted());
+        assert!(back.former_volumes.is_empty() && back.source_trust["m3"].is_data_source_trusted());
     }
 }
 
@@ -299,13 +299,13 @@ fn foreign_readings_earn_no_trust() {
         state_after_probe(&healthy_case(&readings))
             .source_contradictions()
             .into_iter()
-            .map(|one| one.said)
+            .map(|one| one.report)
             .collect::<Vec<_>>()
     };
     let process = |argv: &[&str]| Process {
         pid: 7,
         started_at: Some(NOW),
-        argv: argv.iter().map(|word| (*word).to_owned()).collect(),
+        argv: argv.iter().map(|attestation| (*attestation).to_owned()).collect(),
         takes_none: false,
         forces: None,
         clients: Vec::new(),
@@ -378,7 +378,7 @@ fn tolerates_prometheus_scrape_lag() {
     let case = healthy_case(&serving_readings().with_prometheus_up(false));
     let first = state_after_probe(&case);
     assert_eq!(first.source_contradictions(), []);
-    let said = |at: Time| {
+    let report = |at: Time| {
         let known = case.assess().readings_to_retain(&case.evidence, &case.quiesced);
         LastKnownState::from_quorum_read(
             Some(first.clone()),
@@ -389,8 +389,8 @@ fn tolerates_prometheus_scrape_lag() {
         )
         .source_contradictions()
     };
-    assert_eq!(said(NOW.after(SCRAPE_LAG_TOLERANCE / 2)), []);
-    assert_eq!(said(NOW.after(SCRAPE_LAG_TOLERANCE)).len(), 2);
+    assert_eq!(report(NOW.after(SCRAPE_LAG_TOLERANCE / 2)), []);
+    assert_eq!(report(NOW.after(SCRAPE_LAG_TOLERANCE)).len(), 2);
 }
 
 /// Covers requirement E6 (tests/README.md). Trust does not carry over to a replacement member.
@@ -405,7 +405,7 @@ fn trust_binds_to_member_id() {
     assert_eq!(heard.members["m3"].process.cause(), Some(UnknownReadingCause::Unearned));
     let next =
         LastKnownState::from_quorum_read(Some(seen), set, RetainedReadings::default(), NOW, 0);
-    assert_eq!(next.vantages.keys().map(MemberName::as_str).collect::<Vec<_>>(), ["m1", "m2"]);
+    assert_eq!(next.source_trust.keys().map(MemberName::as_str).collect::<Vec<_>>(), ["m1", "m2"]);
 }
 
 /// Another machine may have taken over a dead machine's address. Only the original machine can report its member as
@@ -423,12 +423,15 @@ fn different_machine_cannot_prove_loss() {
             [("h2".into(), one(machine)), ("h3".into(), one(3))].into_iter().collect();
         case
     };
-    let row = state_after_probe(&on_machine(healthy_case(&serving_readings()), 2));
+    let stored = state_after_probe(&on_machine(healthy_case(&serving_readings()), 2));
     let dead = || no_quorum_case(&member_without_data(DataState::Missing).without_prometheus());
-    let same = assess_with_state(on_machine(dead(), 2), &row);
+    let same = assess_with_state(on_machine(dead(), 2), &stored);
     assert!(matches!(same.quorum, Quorum::Lost { permanent: true, .. }), "{}", same.reason);
-    let heard =
-        discard_untrusted_readings(on_machine(dead(), 7).evidence, Some(&row), &no_attestations());
+    let heard = discard_untrusted_readings(
+        on_machine(dead(), 7).evidence,
+        Some(&stored),
+        &no_attestations(),
+    );
     let [m2, m3] = ["m2", "m3"].map(|name| &heard.members[name]);
     assert_eq!(
         (m2.process.cause(), m2.data.cause()),
@@ -440,9 +443,9 @@ fn different_machine_cannot_prove_loss() {
     let until = Time(NOW.0 + 1);
     for (meant, cause) in [(7, None), (8, Some(UnknownReadingCause::Unearned))] {
         let mut case = on_machine(dead(), 7).with_attestation("m2", until);
-        let word = case.attested.get_mut("m2").unwrap();
-        word.new_machine = Some(Uuid::from_u128(meant));
-        let heard = discard_untrusted_readings(case.evidence, Some(&row), &case.attested);
+        let attestation = case.attested.get_mut("m2").unwrap();
+        attestation.new_machine = Some(Uuid::from_u128(meant));
+        let heard = discard_untrusted_readings(case.evidence, Some(&stored), &case.attested);
         assert_eq!(heard.members["m2"].process.cause(), cause, "{meant}");
     }
 }
@@ -485,23 +488,23 @@ fn hash_covers_only_probe_configuration() {
 }
 
 fn trusted_process_source(pid: u32, at: i64) -> MemberSourceTrust {
-    let process = Some(SourceTrust::Earned { saw: pid, since: Time(at) });
+    let process = Some(SourceTrust::Earned { reading: pid, since: Time(at) });
     MemberSourceTrust { process, ..MemberSourceTrust::default() }
 }
 
 #[test]
 fn trust_age_resets_on_change() {
-    let mut row = trusted_process_source(7, 10);
-    row.merge_later(MemberSourceTrust::default());
-    assert_eq!(row, trusted_process_source(7, 10));
-    row.merge_later(trusted_process_source(8, 20));
-    assert_eq!(row, trusted_process_source(8, 10));
-    let wrong = |at| Some(SourceTrust::Wrong { said: "no process".into(), since: Time(at) });
-    row.merge_later(MemberSourceTrust { process: wrong(30), ..MemberSourceTrust::default() });
-    row.merge_later(MemberSourceTrust { process: wrong(40), ..MemberSourceTrust::default() });
-    assert_eq!(row.process, wrong(30));
-    row.merge_later(trusted_process_source(9, 50));
-    assert_eq!(row, trusted_process_source(9, 50));
+    let mut stored = trusted_process_source(7, 10);
+    stored.merge_later(MemberSourceTrust::default());
+    assert_eq!(stored, trusted_process_source(7, 10));
+    stored.merge_later(trusted_process_source(8, 20));
+    assert_eq!(stored, trusted_process_source(8, 10));
+    let wrong = |at| Some(SourceTrust::Wrong { report: "no process".into(), since: Time(at) });
+    stored.merge_later(MemberSourceTrust { process: wrong(30), ..MemberSourceTrust::default() });
+    stored.merge_later(MemberSourceTrust { process: wrong(40), ..MemberSourceTrust::default() });
+    assert_eq!(stored.process, wrong(30));
+    stored.merge_later(trusted_process_source(9, 50));
+    assert_eq!(stored, trusted_process_source(9, 50));
 }
 
 /// A majority that votes under its old IDs on new volumes must not be trusted, even though its revision has caught up.

@@ -27,19 +27,19 @@ fn three_member_case(
 
 fn apply_probe(row: LastKnownState, case: &VerdictCase) -> LastKnownState {
     let judgement = case.assess();
-    let look = ProbeWithoutQuorum {
+    let probe = ProbeWithoutQuorum {
         evidence: &case.evidence,
         judgement: &judgement,
         quiesced: &case.quiesced,
         attested: &case.attested,
     };
-    row.update_without_quorum(look)
+    row.update_without_quorum(probe)
 }
 
 /// The write cutoff after one probe.
 #[track_caller]
 fn cutoff_after_probe(case: &VerdictCase) -> Option<Time> {
-    apply_probe(case.observed.clone().unwrap(), case).ended.map(|ended| ended.at)
+    apply_probe(case.observed.clone().unwrap(), case).write_cutoff.map(|ended| ended.at)
 }
 
 /// Covers requirement E9 (tests/README.md). Clients may keep writing to members that quorate cannot reach.
@@ -145,23 +145,23 @@ fn down_or_leaderless_majority_sets_cutoff() {
 
 #[test]
 fn attestation_time_sets_cutoff() {
-    let word = |since: Option<i64>| {
+    let attestation = |since: Option<i64>| {
         let mut case =
             three_member_case(running_member(100), unreachable_member(), unreachable_member());
         for name in ["m2", "m3"] {
             case = case.with_attestation(name, at_second(3600));
-            let word = case.attested.get_mut(name).unwrap();
-            word.since = since.map(at_second);
+            let attestation = case.attested.get_mut(name).unwrap();
+            attestation.since = since.map(at_second);
         }
         case
     };
     assert_eq!(
-        cutoff_after_probe(&word(None)),
+        cutoff_after_probe(&attestation(None)),
         Some(at_second(-5)),
         "it was gone when that was said"
     );
-    assert_eq!(cutoff_after_probe(&word(Some(-12))), Some(at_second(-12)));
-    let mut early = word(Some(-12));
+    assert_eq!(cutoff_after_probe(&attestation(Some(-12))), Some(at_second(-12)));
+    let mut early = attestation(Some(-12));
     early.observed.as_mut().unwrap().voters.began = at_second(-11);
     assert_eq!(cutoff_after_probe(&early), Some(NOW), "a majority answered after that");
 }
@@ -181,7 +181,9 @@ fn cutoff_advances_while_data_exists() {
     let dead = three_member_case(running_member(100), stopped_member(), stopped_member());
     let row = apply_probe(dead.observed.clone().unwrap(), &dead);
     let again = |case: &VerdictCase, seconds: i64| {
-        apply_probe(row.clone(), &probed_at(case, at_second(seconds))).ended.map(|ended| ended.at)
+        apply_probe(row.clone(), &probed_at(case, at_second(seconds)))
+            .write_cutoff
+            .map(|ended| ended.at)
     };
     assert_eq!(again(&dead, 8), Some(at_second(8)));
     let wiped = three_member_case(
@@ -211,7 +213,9 @@ fn permanent_loss_fixes_cutoff() {
     );
     let row = apply_probe(wiped.observed.clone().unwrap(), &wiped);
     let again = |case: &VerdictCase, seconds: i64| {
-        apply_probe(row.clone(), &probed_at(case, at_second(seconds))).ended.map(|ended| ended.at)
+        apply_probe(row.clone(), &probed_at(case, at_second(seconds)))
+            .write_cutoff
+            .map(|ended| ended.at)
     };
     assert_eq!(again(&wiped, 9000), Some(NOW));
     let wrote = three_member_case(
@@ -251,25 +255,25 @@ fn later_election_moves_cutoff() {
         )
     };
     let row = apply_probe(dead(7).observed.clone().unwrap(), &dead(7));
-    let look = |row: &LastKnownState, case: &VerdictCase, seconds| {
+    let probe = |row: &LastKnownState, case: &VerdictCase, seconds| {
         let mut case =
             VerdictCase { quiesced: case.quiesced.clone(), ..probed_at(case, at_second(seconds)) };
         case.evidence.at = at_second(seconds);
         apply_probe(row.clone(), &case)
     };
-    let end = |row: &LastKnownState| row.ended.as_ref().map(|ended| ended.at);
-    let mute = look(&row, &three_member_case(unreachable_member(), wiped(), wiped()), 4);
+    let end = |row: &LastKnownState| row.write_cutoff.as_ref().map(|ended| ended.at);
+    let mute = probe(&row, &three_member_case(unreachable_member(), wiped(), wiped()), 4);
     assert_eq!(end(&mute), Some(NOW), "one that is silent tells of no election");
-    let noticed = look(&mute, &dead(8), 8);
+    let noticed = probe(&mute, &dead(8), 8);
     assert_eq!(end(&noticed), Some(at_second(8)));
-    assert_eq!(end(&look(&noticed, &dead(8), 12)), Some(at_second(8)), "there was no other one");
+    assert_eq!(end(&probe(&noticed, &dead(8), 12)), Some(at_second(8)), "there was no other one");
     let quiesced = dead(8).with_quiesced_member("m2", wiped()).with_quiesced_member("m3", wiped());
     assert_eq!(
-        end(&look(&noticed, &quiesced, 12)),
+        end(&probe(&noticed, &quiesced, 12)),
         Some(at_second(8)),
         "what was read before does not count"
     );
-    assert_eq!(end(&look(&noticed, &dead(9), 16)), Some(at_second(16)));
+    assert_eq!(end(&probe(&noticed, &dead(9), 16)), Some(at_second(16)));
 }
 
 /// A run has stopped m1, which reported no leader before the stop. That earlier report must still show, together with
@@ -315,8 +319,12 @@ fn emptied_majority_writes_until_stopped() {
         member_without_data(DataState::Missing),
     );
     let row = apply_probe(wiped.observed.clone().unwrap(), &wiped);
-    assert!(row.ended.as_ref().unwrap().is_final);
-    assert_eq!(apply_probe(row, &serving).ended, None, "their data is lost, and they write again");
+    assert!(row.write_cutoff.as_ref().unwrap().is_final);
+    assert_eq!(
+        apply_probe(row, &serving).write_cutoff,
+        None,
+        "their data is lost, and they write again"
+    );
 }
 
 /// Covers requirements E11, E19 (tests/README.md).

@@ -41,7 +41,7 @@ fn with_write_cutoff(row: LastKnownState, at: Time) -> LastKnownState {
     let closed = vec!["m2".into(), "m3".into()];
     let (revision, elections) = (row.highest, SmallMap::default());
     let ended = WriteCutoff { at, closed, is_final: true, revision, elections, elected: None };
-    LastKnownState { ended: Some(ended), ..row }
+    LastKnownState { write_cutoff: Some(ended), ..row }
 }
 
 /// Reads at 0 s, 10 s and 20 s; no majority from 24 s on.
@@ -90,7 +90,7 @@ fn window_spans_kept_read_to_cutoff() {
         (None, Some(at_second(24))),
         "it lacks what was there from the beginning"
     );
-    let row = LastKnownState { ended: None, ..state_after_outage() };
+    let row = LastKnownState { write_cutoff: None, ..state_after_outage() };
     let unended = Loss::estimate(&row, with_rate_limit(10), &survivor_at(160));
     assert_eq!((unended.window.until, unended.upper.max_revisions()), (None, None));
     assert_eq!(unended.upper, LossUpperBound::Unknown(UnboundedReason::NoEnd));
@@ -127,21 +127,21 @@ fn upper_bound_uses_configured_rate() {
 /// Covers requirement E17 (tests/README.md).
 #[test]
 fn loss_names_connected_clients() {
-    let told = |name: &str, who: &str| {
+    let reported = |name: &str, who: &str| {
         let clients = [(name.into(), vec![who.to_owned(), "a proxy".into()])].into_iter().collect();
         RetainedReadings { clients, ..RetainedReadings::default() }
     };
     let row = LastKnownState::from_quorum_read(
         None,
         quorum_read_of(&THREE_MEMBERS, 100),
-        told("m1", "an API server"),
+        reported("m1", "an API server"),
         at_second(0),
         0,
     );
     let row = LastKnownState::from_quorum_read(
         Some(row),
         quorum_read_of(&THREE_MEMBERS, 101),
-        told("m2", "a script"),
+        reported("m2", "a script"),
         at_second(9),
         0,
     );
@@ -227,7 +227,7 @@ fn budget_limits_revisions_or_window() {
     assert!(is_within(&unbound, LossBudget::Window(Duration::from_secs(4))));
     let why = unbound.check_within_budget(None).unwrap_err();
     assert!(why.contains("has no `loss_budget`") && why.contains("may be lost (4s, "), "{why}");
-    let unended = LastKnownState { ended: None, ..state_after_outage() };
+    let unended = LastKnownState { write_cutoff: None, ..state_after_outage() };
     let unended = Loss::estimate(&unended, with_rate_limit(50), &survivor_at(160));
     assert!(!is_within(&unended, LossBudget::Window(Duration::MAX)));
     assert!(!is_within(
@@ -256,9 +256,9 @@ fn newer_learner_exceeds_any_budget() {
 fn describes_loss_and_its_basis() {
     #[track_caller]
     fn check_loss_text(loss: &Loss, expected: &[&str]) {
-        let told: Vec<String> =
+        let reported: Vec<String> =
             std::iter::once(loss.describe()).chain(loss.explain_bounds()).collect();
-        assert_eq!(told, expected);
+        assert_eq!(reported, expected);
     }
     let until = "No write was possible after 1970-01-12T13:47:04Z, because m2 and m3 had stopped \
                  or had no leader.";

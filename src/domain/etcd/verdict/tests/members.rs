@@ -333,7 +333,7 @@ fn restart_without_wal_stays_down() {
 fn restart_without_volume_stays_down() {
     let mut before = stopped_member();
     before.0.data = unknown_reading(UnknownReadingCause::Unmounted);
-    let lives = |now| {
+    let is_alive = |now| {
         empty_case()
             .with_quiesced_member("m2", before.clone())
             .with_member("m2", now)
@@ -342,11 +342,11 @@ fn restart_without_volume_stays_down() {
             .alive
     };
     let mut tried = before.clone().with_pid(9);
-    assert_eq!(lives(tried.clone()), Some(true), "it may have run for long");
+    assert_eq!(is_alive(tried.clone()), Some(true), "it may have run for long");
     let ReadingValue::Known(process) = &mut tried.0.process.answer else { panic!("it is read") };
     Option::as_mut(process).unwrap().started_at = Some(tried.0.process.at);
-    assert_eq!(lives(tried.clone()), Some(false));
-    assert_eq!(lives(tried.with_data_state(DataState::Present)), Some(true));
+    assert_eq!(is_alive(tried.clone()), Some(false));
+    assert_eq!(is_alive(tried.with_data_state(DataState::Present)), Some(true));
 }
 
 /// The process that a run is about to stop must not be mistaken for a restart of the member. A leader named in the
@@ -452,7 +452,7 @@ fn quiet_is_proven_or_unknown() {
         (unknown_member().with_metrics(member_id_of("m3"), 100, false), None),
     ] {
         let state = m3_state(readings);
-        assert_eq!(state.quiet, quiet, "{}", state.why);
+        assert_eq!(state.is_proven_idle, quiet, "{}", state.why);
     }
 }
 
@@ -509,7 +509,7 @@ fn detects_foreign_etcd_at_address() {
         let left = healthy_case()
             .with_quorum_read(quorum_read_of(&["m1", "m2"], 1000))
             .with_member("m3", readings);
-        left.assess().members[&MemberName::from("m3")].taken.is_some()
+        left.assess().members[&MemberName::from("m3")].address_conflict.is_some()
     };
     assert!(is_taken(running_member(7).with_cluster_id(EtcdId(0xbad))));
     assert!(is_taken(running_member(7).with_leader("m3")), "it went on alone under the same id");

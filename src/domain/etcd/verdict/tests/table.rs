@@ -202,7 +202,7 @@ fn unqueried_voters_are_never_leaderless() {
         );
         let members = refused.assess().members;
         assert!(members.values().all(|member| member.alive != Some(false) && !member.gone));
-        assert!(members.values().all(|member| member.quiet == Some(false)));
+        assert!(members.values().all(|member| member.is_proven_idle == Some(false)));
     }
     let denied = empty_case().with_members(
         &ALL_MEMBERS,

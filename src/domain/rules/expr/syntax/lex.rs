@@ -154,9 +154,9 @@ impl<'s> Lexer<'s> {
     fn read_string(&mut self, raw: bool) -> Result<ExprToken<'s>, CompileProblem> {
         let from = self.at;
         let quote = if self.peek(0) == Some(b'"') { '"' } else { '\'' };
-        let thrice = if quote == '"' { "\"\"\"" } else { "'''" };
-        let is_long = self.rest().starts_with(thrice);
-        let end = if is_long { thrice } else { &thrice[..1] };
+        let triple_quote = if quote == '"' { "\"\"\"" } else { "'''" };
+        let is_long = self.rest().starts_with(triple_quote);
+        let end = if is_long { triple_quote } else { &triple_quote[..1] };
         self.at += end.len();
         let mut text = String::new();
         loop {

@@ -42,11 +42,11 @@ pub struct Callees {
     /// The playbooks that have been parsed successfully.
     pub read: BTreeMap<PlaybookName, Arc<Playbook>>,
     /// The call cycle of each playbook that is part of one.
-    pub circles: BTreeMap<PlaybookName, Vec<PlaybookName>>,
+    pub cycles: BTreeMap<PlaybookName, Vec<PlaybookName>>,
     /// The names of all playbooks, including those with errors.
     pub names: Vec<String>,
     /// The documents that could not be read, whose errors were already reported.
-    pub unread: UnreadableDocuments,
+    pub unreadable: UnreadableDocuments,
 }
 
 /// The names of the playbooks that a spec calls, found without fully parsing it.
@@ -78,7 +78,7 @@ impl StepParser<'_, '_> {
         let Some(callee) = self.resolve_callee(name, &at.span) else { return (None, None) };
         let with = self.parse_call_params(with, &callee, &at.span, scope);
         self.check_call_safety(&callee, &at.span, around, on_error);
-        self.laws.approved |= always && callee.outline.asks;
+        self.safety_facts.approved |= always && callee.outline.asks;
         let kind = with.map(|with| StepKind::Call {
             playbook: callee.name.clone(),
             with,
@@ -93,13 +93,13 @@ impl StepParser<'_, '_> {
             return Some(callee.clone());
         }
         let known: Vec<&str> = self.callees.names.iter().map(String::as_str).collect();
-        if let Some(circle) = self.callees.circles.get(name) {
+        if let Some(circle) = self.callees.cycles.get(name) {
             let names: Vec<_> = circle.iter().map(PlaybookName::as_str).collect();
             let message = format!("`{name}` is in a call cycle: {}", names.join(" calls "));
             self.sink.add(&codes::CALL_CIRCLE, span, message);
-        } else if self.callees.unread.has(DocumentKind::Playbook, name)
+        } else if self.callees.unreadable.has(DocumentKind::Playbook, name)
             || !known.contains(&name)
-                && self.callees.unread.may_contain(DocumentKind::Playbook, name)
+                && self.callees.unreadable.may_contain(DocumentKind::Playbook, name)
         {
             self.calls_unread = true;
         } else if known.contains(&name) {
@@ -179,10 +179,15 @@ impl StepParser<'_, '_> {
             );
             let help =
                 format!("write `destroys: {}` in the caller's spec", callee.destroys.label());
-            self.laws.report_unsafe(&codes::DESTROYS_LESS, span, (&message, &help), self.sink);
+            self.safety_facts.report_unsafe(
+                &codes::DESTROYS_LESS,
+                span,
+                (&message, &help),
+                self.sink,
+            );
         }
         if let Some(why) = &outline.refusal {
-            self.laws.refusal.get_or_insert_with(|| format!("in {}, {why}", callee.name));
+            self.safety_facts.refusal.get_or_insert_with(|| format!("in {}, {why}", callee.name));
         }
         if outline.irreversible {
             self.record_irreversible_step(span, around);
@@ -195,11 +200,11 @@ impl StepParser<'_, '_> {
             self.check_approval_placement(span, around);
         }
         self.check_call_limits(outline, span, around);
-        self.laws.chose_survivor |= outline.chooses;
-        self.laws.recorded_loss |= outline.records_loss;
-        self.laws
-            .questions
-            .extend(outline.questions.iter().map(|show| (span.clone(), show.clone())));
+        self.safety_facts.chose_survivor |= outline.chooses;
+        self.safety_facts.recorded_loss |= outline.records_loss;
+        self.safety_facts
+            .approval_sections
+            .extend(outline.approval_sections.iter().map(|show| (span.clone(), show.clone())));
         let own = (callee.name.clone(), outline.document.clone());
         self.called.extend(outline.called.clone().into_iter().chain([own]));
     }
@@ -210,11 +215,12 @@ impl StepParser<'_, '_> {
         span: &Range<usize>,
         around: EnclosingLoops,
     ) {
-        let laws = &mut self.laws;
-        laws.loops = laws.loops.max(around.loops + outline.loops);
-        laws.calls = laws.calls.max(outline.calls + 1);
-        laws.steps += outline.steps;
-        let (loops, calls, steps) = (around.loops + outline.loops, laws.calls, laws.steps);
+        let safety_facts = &mut self.safety_facts;
+        safety_facts.loops = safety_facts.loops.max(around.loops + outline.loops);
+        safety_facts.calls = safety_facts.calls.max(outline.calls + 1);
+        safety_facts.steps += outline.steps;
+        let (loops, calls, steps) =
+            (around.loops + outline.loops, safety_facts.calls, safety_facts.steps);
         for (count, most, what) in [
             (loops, LOOP_DEPTH_MAX, "nested loops"),
             (calls, CALL_DEPTH_MAX, "nested calls"),

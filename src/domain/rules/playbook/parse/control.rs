@@ -54,7 +54,7 @@ impl StepParser<'_, '_> {
         let at_once = fields.get("mode").map_or(1, |mode| self.parse_loop_concurrency(mode));
         let around =
             EnclosingLoops { loops: around.loops + 1, parallel: around.parallel || at_once > 1 };
-        self.laws.loops = self.laws.loops.max(around.loops);
+        self.safety_facts.loops = self.safety_facts.loops.max(around.loops);
         if around.loops > LOOP_DEPTH_MAX {
             let message = format!("more than {LOOP_DEPTH_MAX} nested loops");
             self.sink.add(&codes::OUT_OF_RANGE, &fields.span, message);
@@ -73,9 +73,9 @@ impl StepParser<'_, '_> {
         inner
             .declare_step_output(name, Type::record_of(so_far.map(|(name, ty)| (name.into(), ty))));
         inner.resolve_definitions(self.sink);
-        let asked = self.laws.approved;
+        let asked = self.safety_facts.approved;
         let body = body.map(|node| self.parse_steps(node, &mut inner, around));
-        self.laws.approved = asked; // The loop may have no items, so its approval cannot count.
+        self.safety_facts.approved = asked; // The loop may have no items, so its approval cannot count.
         // The loop's output maps item to step name to output. Steps without an output are omitted.
         let item = if body.is_some() {
             Type::record_of(inner.outputs_missing_from(scope))
@@ -83,7 +83,7 @@ impl StepParser<'_, '_> {
             Type::Any
         };
         let output = Type::map(item);
-        self.laws.has_gap |= body.is_none();
+        self.safety_facts.has_gap |= body.is_none();
         let until = until.map(|node| {
             let mut seen = scope.clone();
             let fields = [("output", output.clone())].into_iter().chain(ended.clone());
@@ -226,7 +226,7 @@ impl StepParser<'_, '_> {
                     .and_then(|node| self.compile_output_reference(node, "revision", scope));
                 let rebuilt = rebuilt
                     .and_then(|node| self.compile_output_reference(node, "member_id", scope));
-                self.laws.recorded_loss = true;
+                self.safety_facts.recorded_loss = true;
                 Some(StepKind::RecordLoss { survivor: survivor?, rebuilt: rebuilt? })
             }
             (Some(_), Some(_)) | (None, None) => {
@@ -269,7 +269,7 @@ impl StepParser<'_, '_> {
             show.extend(found.map(|(_, kind)| kind));
         }
         self.check_approval_placement(&node.span, around);
-        self.laws.questions.push((node.span.clone(), show.clone()));
+        self.safety_facts.approval_sections.push((node.span.clone(), show.clone()));
         Some(StepKind::Approve(show))
     }
 }

@@ -55,13 +55,13 @@ impl StepParser<'_, '_> {
         scope: &mut VariableScope,
     ) -> Vec<Step> {
         let Some((phase, span)) = self.find_phase(item) else {
-            self.laws.has_gap = true;
+            self.safety_facts.has_gap = true;
             return Vec::new();
         };
         let errors = self.sink.error_count();
         self.check_phase_order(phase, &span, around);
         let mut used = step_names(&phase.steps).map(|(name, _)| name);
-        if let Some(name) = used.find(|name| self.laws.names.contains_key(*name)) {
+        if let Some(name) = used.find(|name| self.safety_facts.names.contains_key(*name)) {
             let message = format!("the phase `{}` has a step `{name}` too", phase.name);
             let help = "use each phase once, and give your own steps other names";
             self.sink.add_help(&codes::DUPLICATE_STEP, &span, message, help);
@@ -71,7 +71,8 @@ impl StepParser<'_, '_> {
         let steps = self.parse_included_steps(&phase.steps, &mut sink, &span, scope);
         for problem in sink.finish() {
             // Report only the first error, because later ones are probably its consequences.
-            let is_consequence = self.laws.has_phase_error || self.sink.error_count() > errors;
+            let is_consequence =
+                self.safety_facts.has_phase_error || self.sink.error_count() > errors;
             let code = codes::ALL.iter().find(|code| code.id == problem.id);
             if let Some(code) = code.filter(|_| !is_consequence) {
                 let message = format!("in the phase `{}`: {}", phase.name, problem.message);
@@ -80,7 +81,7 @@ impl StepParser<'_, '_> {
                 self.sink.add_help(code, &span, message, help.unwrap_or(read));
             }
         }
-        self.laws.has_phase_error |= self.sink.error_count() > errors;
+        self.safety_facts.has_phase_error |= self.sink.error_count() > errors;
         self.included.push(phase.text.to_owned());
         with_phase_title(steps, &phase.title)
     }
@@ -95,7 +96,7 @@ impl StepParser<'_, '_> {
             let names: Vec<_> = phases::all().iter().map(|phase| phase.name).collect();
             let message = format!("there is no phase `{name}`");
             self.sink.push(&codes::UNKNOWN_PHASE, &node.span, message, suggest(name, &names));
-            self.laws.has_phase_error = true;
+            self.safety_facts.has_phase_error = true;
         }
         Some((phase?, node.span.clone()))
     }
@@ -114,12 +115,12 @@ impl StepParser<'_, '_> {
             format!("come after the phase `{names}`")
         } else if let Some(names) = lacks(&phase.before, later) {
             format!("be followed by the phase `{names}`")
-        } else if phase.needs_approval && !self.laws.approved {
+        } else if phase.needs_approval && !self.safety_facts.approved {
             "come after an `approve` step".to_owned()
         } else {
             return;
         };
-        if !self.laws.has_phase_error {
+        if !self.safety_facts.has_phase_error {
             let message = format!("the phase `{}` must {needs}", phase.name);
             let help = "restore the order of the shipped playbook; to change a phase, paste the steps that \
                         `quorate explain PHASE` prints";
@@ -136,7 +137,8 @@ impl StepParser<'_, '_> {
         scope: &mut VariableScope,
     ) -> Vec<Step> {
         let is_taken = |name: &str| {
-            self.laws.names.contains_key(name) || step_names(list).any(|(own, _)| own == name)
+            self.safety_facts.names.contains_key(name)
+                || step_names(list).any(|(own, _)| own == name)
         };
         if let Some((name, node)) = step_names(hook.steps).find(|(name, _)| is_taken(name)) {
             let message = format!("{playbook} already has a step `{name}`");
@@ -150,7 +152,7 @@ impl StepParser<'_, '_> {
             hook.sink.add_help(&codes::NOT_HERE, &node.span, message, help);
             return Vec::new();
         }
-        if self.laws.passed {
+        if self.safety_facts.is_past_no_return {
             for undo in written.iter().filter_map(|step| step.get("undo")) {
                 let message =
                     format!("this `undo` never runs: {playbook} is past its point of no return");
@@ -160,7 +162,7 @@ impl StepParser<'_, '_> {
         }
         self.included.push(hook.source.to_owned());
         let asks = all_step_nodes(Some(list)).iter().any(|step| step.get("approve").is_some());
-        let is_unapproved = asks && !self.laws.approved;
+        let is_unapproved = asks && !self.safety_facts.approved;
         let steps = self.parse_included_steps(hook.steps, &mut hook.sink, anchor, scope);
         if is_unapproved && changes_before_approval(&steps) {
             let message =
@@ -181,14 +183,15 @@ impl StepParser<'_, '_> {
         at: &Range<usize>,
         scope: &mut VariableScope,
     ) -> Vec<Step> {
-        let outer_names = take(&mut self.laws.names);
-        let (irreversible, questions) = (self.laws.irreversible.len(), self.laws.questions.len());
+        let outer_names = take(&mut self.safety_facts.names);
+        let (irreversible, approval_sections) =
+            (self.safety_facts.irreversible.len(), self.safety_facts.approval_sections.len());
         let mut inner = StepParser {
             catalogue: self.catalogue,
             callees: self.callees,
             sink,
             destroys: self.destroys,
-            laws: take(&mut self.laws),
+            safety_facts: take(&mut self.safety_facts),
             called: BTreeMap::new(),
             included: Vec::new(),
             calls_unread: false,
@@ -196,17 +199,20 @@ impl StepParser<'_, '_> {
         // A `let` name does not cross into another file, so a phase can gain one without a conflict.
         let own_definitions = take(&mut scope.definitions);
         let steps = inner.parse_steps(list, scope, EnclosingLoops::default());
-        self.laws = inner.laws;
+        self.safety_facts = inner.safety_facts;
         self.called.extend(inner.called);
         self.calls_unread |= inner.calls_unread;
         scope.definitions = own_definitions;
         scope.resolve_definitions(self.sink);
-        let laws = &mut self.laws;
-        let spans = laws.names.values_mut().chain(&mut laws.irreversible[irreversible..]);
-        for span in spans.chain(laws.questions[questions..].iter_mut().map(|(span, _)| span)) {
+        let safety_facts = &mut self.safety_facts;
+        let spans =
+            safety_facts.names.values_mut().chain(&mut safety_facts.irreversible[irreversible..]);
+        for span in spans.chain(
+            safety_facts.approval_sections[approval_sections..].iter_mut().map(|(span, _)| span),
+        ) {
             span.clone_from(at);
         }
-        laws.names.extend(outer_names);
+        safety_facts.names.extend(outer_names);
         steps
     }
 }

@@ -24,11 +24,11 @@ pub(super) struct PlaybookSafetyFacts {
     pub(super) irreversible: Vec<Range<usize>>,
     /// Whether an unconditional point of no return precedes the current step, so that the current step is never rolled
     /// back.
-    pub(super) passed: bool,
+    pub(super) is_past_no_return: bool,
     /// Whether an unconditional `approve` step precedes the current step.
     pub(super) approved: bool,
     /// The span and `show` list of each approval request.
-    pub(super) questions: Vec<(Range<usize>, Vec<ApprovalSection>)>,
+    pub(super) approval_sections: Vec<(Range<usize>, Vec<ApprovalSection>)>,
     /// Whether a step could not be parsed. That step may be the approval, survivor choice or point of no return, so
     /// their absence is not reported.
     pub(super) has_gap: bool,
@@ -134,7 +134,7 @@ impl PlaybookSafetyFacts {
             let help = "set `irreversible: true` on the step after which rollback is impossible";
             self.report_unsafe(&codes::NO_IRREVERSIBLE, span, (message, help), sink);
         }
-        for (span, show) in &self.questions {
+        for (span, show) in &self.approval_sections {
             if !ApprovalSection::ALL.iter().all(|kind| show.contains(kind)) {
                 let message = "an approval of data loss always shows evidence, loss and commands";
                 let help = "write `show: [evidence, loss, commands]`";

@@ -110,7 +110,7 @@ impl StepParser<'_, '_> {
             self.check_unique_step_name(name, &beside.name_span);
         }
         let found = self.take_kind_key(&mut fields, CONTROL_KEYS);
-        self.laws.has_gap |= found.is_none();
+        self.safety_facts.has_gap |= found.is_none();
         let beside = RawStepOptions { name: name.unwrap_or_default(), ..beside };
         let mut step = found.and_then(|(key, value)| {
             if CONTROL_KEYS.contains(&key.name.as_str()) {
@@ -133,12 +133,12 @@ impl StepParser<'_, '_> {
     }
 
     fn check_unique_step_name(&mut self, name: &str, span: &Range<usize>) {
-        if let Some(first) = self.laws.names.get(name) {
+        if let Some(first) = self.safety_facts.names.get(name) {
             let (line, _) = line_and_column(self.sink.text(), first.start);
             let message = format!("the step `{name}` is already defined on line {line}");
             self.sink.add(&codes::DUPLICATE_STEP, span, message);
         } else {
-            self.laws.names.insert(name.to_owned(), span.clone());
+            self.safety_facts.names.insert(name.to_owned(), span.clone());
         }
     }
 
@@ -219,8 +219,8 @@ impl StepParser<'_, '_> {
             if spec.is_incidental && !irreversible { OnError::Continue } else { on_error };
         self.check_action_safety_rules(key, spec, value, beside, irreversible.then_some(around));
         let member = value.get("member").and_then(Node::as_str);
-        if let Some(member) =
-            member.filter(|_| spec.fences && !self.laws.has_gap && !self.laws.approved)
+        if let Some(member) = member
+            .filter(|_| spec.fences && !self.safety_facts.has_gap && !self.safety_facts.approved)
         {
             let when = beside.when.and_then(Node::as_str).unwrap_or_default();
             self.check_fence_guard(
@@ -268,25 +268,28 @@ impl StepParser<'_, '_> {
     ) {
         if let Some(around) = irreversible {
             self.record_irreversible_step(&beside.name_span, around);
-            self.laws.passed |= beside.when.is_none();
+            self.safety_facts.is_past_no_return |= beside.when.is_none();
             if let Some((undo, _)) = beside.undo {
                 let message = "the undo of an irreversible step never runs";
                 self.sink.add(&codes::NOT_HERE, &undo.span, message);
             }
-        } else if spec.is_final && !self.laws.passed && !self.laws.has_gap {
+        } else if spec.is_final
+            && !self.safety_facts.is_past_no_return
+            && !self.safety_facts.has_gap
+        {
             let message = format!("{} cannot be rolled back", spec.name);
             let help = "add `irreversible: true`, or move it into `undo` or `finally`";
             self.sink.add_help(&codes::FINAL_FORWARD, &key.span, message, help);
         }
-        self.laws.chose_survivor |= spec.chooses;
-        self.laws.finds_corrupt_member |=
+        self.safety_facts.chose_survivor |= spec.chooses;
+        self.safety_facts.finds_corrupt_member |=
             spec.role == Some(crate::rules::action::Role::FindCorrupt);
-        let fences = spec.fences && !self.laws.has_gap;
-        if fences && self.laws.irreversible.is_empty() && beside.undo.is_none() {
+        let fences = spec.fences && !self.safety_facts.has_gap;
+        if fences && self.safety_facts.irreversible.is_empty() && beside.undo.is_none() {
             let message =
                 format!("{} has no undo, so a failure would leave the member down", spec.name);
             let help = "add `undo`, or move the step after the point of no return";
-            self.laws.report_unsafe(
+            self.safety_facts.report_unsafe(
                 &codes::FENCE_WITHOUT_UNDO,
                 &key.span,
                 (&message, help),
@@ -332,7 +335,12 @@ impl StepParser<'_, '_> {
             let message =
                 format!("{} can lose data, which the playbook does not declare", spec.name);
             let help = "write `destroys: data` in the spec";
-            self.laws.report_unsafe(&codes::DESTROYS_LESS, &key.span, (&message, help), self.sink);
+            self.safety_facts.report_unsafe(
+                &codes::DESTROYS_LESS,
+                &key.span,
+                (&message, help),
+                self.sink,
+            );
         }
     }
 
@@ -412,18 +420,18 @@ impl StepParser<'_, '_> {
             ),
             "record" => {
                 let kind = self.parse_record(value, scope);
-                self.laws.has_gap |= kind.is_none();
+                self.safety_facts.has_gap |= kind.is_none();
                 (kind, None)
             }
             "approve" => {
-                self.laws.approved |= always;
+                self.safety_facts.approved |= always;
                 let output =
                     Type::record([("reachable", Type::list(Type::Str)), ("by_person", Type::Bool)]);
                 (self.parse_approve(value, around), Some(ControlStepTypes::new(output, [])))
             }
             _ => {
                 let (kind, gives) = self.parse_call(value, scope, (around, always), on_error);
-                self.laws.has_gap |= gives.is_none();
+                self.safety_facts.has_gap |= gives.is_none();
                 (kind, gives.or_else(|| Some(ControlStepTypes::new(Type::Any, []))))
             }
         }

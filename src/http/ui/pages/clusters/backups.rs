@@ -31,11 +31,11 @@ pub(crate) fn backups_card(cell: &Cell, now: Time) -> Markup {
 }
 
 fn backup_size(last: &PlaybookRunHistory) -> Option<String> {
-    last.figures.backup_bytes.map(text::bytes)
+    last.measurements.backup_bytes.map(text::bytes)
 }
 
 fn recovery_time(last: &PlaybookRunHistory) -> Option<String> {
-    let took = Duration::from_millis(last.figures.recovery_ms?);
+    let took = Duration::from_millis(last.measurements.recovery_ms?);
     Some(format!("recovered in {}", text::duration(took)))
 }
 

@@ -99,7 +99,7 @@ fn cluster_rows(state: &EngineState, window: Range<usize>) -> RenderedRows {
             html! { a href={ "?cluster=" (percent_encode(cell.name().as_str())) } { (cell.name()) } },
             badge(result),
             html! {
-                @for check in failed.iter().take(FAILURES_MAX) { p.wrap { strong { (check.of) } ": " (text_with_code_spans(&check.text)) } }
+                @for check in failed.iter().take(FAILURES_MAX) { p.wrap { strong { (check.target) } ": " (text_with_code_spans(&check.text)) } }
                 @if at.is_some() { small { (checks.len() - failed.len()) " of " (text::count(checks.len(), "check")) " passed" @if !warnings.is_empty() { ", " (text::count(warnings.len(), "warning")) } } }
             },
             at.map_or_default(|at| relative_time(at, state.now())),

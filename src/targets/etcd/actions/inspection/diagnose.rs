@@ -85,9 +85,10 @@ async fn run_host_checks(
         request_on_host(cluster, &member.host, question, HOST_CHECKS_TIMEOUT),
     );
     let heard = match asked.await {
-        Ok(Ok(MemberDiagnosticsReport { now: theirs, seen })) => {
-            Ok(TimedHostReport { ahead_ms: min_clock_offset_ms(began, theirs, now()), seen })
-        }
+        Ok(Ok(MemberDiagnosticsReport { now: theirs, seen })) => Ok(TimedHostReport {
+            ahead_ms: min_clock_offset_ms(began, theirs, now()),
+            report: seen,
+        }),
         Ok(Err(failure)) => Err(failure.message),
         Err(_) => Err(format!("{} does not respond", member.host)),
     };

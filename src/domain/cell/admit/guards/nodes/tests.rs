@@ -73,7 +73,7 @@ impl NodeGuardFixture {
                 host.address = Some(name.to_string());
             }
         });
-        cell.sight.observed = Some(Arc::new(last_known_state(&ALL_MEMBERS, 100)));
+        cell.probes.last_known = Some(Arc::new(last_known_state(&ALL_MEMBERS, 100)));
         let alive = if self.gone.len() < 2 {
             running_member(100).with_leader("m1")
         } else {
@@ -101,14 +101,17 @@ impl NodeGuardFixture {
             ApiServerProbe { url: host.clone(), host: Some(host.into()), ready, without_etcd: None }
         };
         let nodes = self.nodes.iter().map(|(name, node)| ((*name).into(), Arc::new(node.clone())));
-        let looked = NodeProbeResult {
+        let result = NodeProbeResult {
             pods: Vec::new(),
             began: NOW,
-            servers: ApiServerEvidence { servers: ALL_MEMBERS.map(server).into(), unasked: None },
+            servers: ApiServerEvidence {
+                servers: ALL_MEMBERS.map(server).into(),
+                probe_error: None,
+            },
             nodes: NodesEvidence { nodes: Reading::known(nodes.collect(), NOW, 1), leases: None },
             hosts: [].into(),
         };
-        cell.step(&[Input::NodesLooked(Some(Box::new(looked)))], NOW).next
+        cell.step(&[Input::NodesLooked(Some(Box::new(result)))], NOW).next
     }
 
     /// Checks which guards block a repair of this node, and their messages.
@@ -169,7 +172,7 @@ fn new_node_readiness_survives_restart() {
     let cell = ward.probed_cell();
     ward.mark_not_ready(&["w1"]);
     let mut cell = ward.apply_node_probe(&cell);
-    cell.sight.nodes.discard_results();
+    cell.probes.nodes.discard_results();
     let cell = ward.apply_node_probe(&cell);
     assert_ne!(cell.node("w1").unwrap().verdict, NodeVerdict::Excluded);
     let cell = ward.apply_node_probe(&cell);

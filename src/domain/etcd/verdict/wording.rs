@@ -7,8 +7,8 @@ pub(in crate::etcd) fn describe_never_started(listed: &ListedMember) -> String {
     format!("was added as voter {} and has never started, but counts towards quorum", listed.id)
 }
 
-pub(super) fn describe_attestation(word: &Attestation) -> String {
-    format!("{} attested that it is permanently lost: {}", word.by, word.reason)
+pub(super) fn describe_attestation(attestation: &Attestation) -> String {
+    format!("{} attested that it is permanently lost: {}", attestation.by, attestation.reason)
 }
 
 /// The details of the host and Prometheus readings that were ignored as untrusted.
