@@ -62,6 +62,10 @@ const TIMEOUT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay after a failed `accept`, for example when no file descriptor is left.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 
+/// How long a stopping server waits for a connection's first request. Clients do not retry a request that fails on a new
+/// connection, and a replica that takes the lease stops its standby server while it keeps listening.
+const FIRST_REQUEST_WAIT: Duration = Duration::from_secs(2);
+
 /// The first byte of a TLS connection. No HTTP request begins with it.
 const TLS_HANDSHAKE_RECORD: u8 = 0x16;
 
@@ -151,11 +155,16 @@ async fn handle_connection(
     // A dual-stack listener reports IPv4 clients as IPv4-mapped IPv6 addresses.
     let client = stream.peer_addr().ok().map(|from| ClientIp(from.ip().to_canonical()));
     let connection = Arc::clone(&guard.0);
+    let has_request = CancellationToken::new();
+    let stopping = || async {
+        cancel.cancelled().await;
+        tokio::time::timeout(FIRST_REQUEST_WAIT, has_request.cancelled()).await.unwrap_or_default();
+    };
     let tls = match entrance.tls() {
         Some(tls) if tls.is_optional() => tokio::select! {
             is_tls = begins_with_handshake(&stream) => is_tls.then_some(tls),
             () = connection.wait_closed() => return,
-            () = cancel.cancelled() => return,
+            () = stopping() => return,
         },
         tls => tls,
     };
@@ -173,10 +182,11 @@ async fn handle_connection(
                 Err(error) => return entrance.turned_away(client.map(|client| client.0), &error),
             },
             () = connection.wait_closed() => return,
-            () = cancel.cancelled() => return,
+            () = stopping() => return,
         },
     };
     let service = service_fn(|mut request: Request<Incoming>| {
+        has_request.cancel();
         let working = Arc::new(connection.mark_busy());
         // A streaming response keeps this guard, so that its connection does not count as idle.
         request.extensions_mut().insert(Arc::clone(&working));
@@ -205,7 +215,7 @@ async fn handle_connection(
     tokio::select! {
         result = serving.as_mut() => return log_connection_error(result),
         () = guard.0.wait_closed() => return,
-        () = cancel.cancelled() => serving.as_mut().graceful_shutdown(),
+        () = stopping() => serving.as_mut().graceful_shutdown(),
     }
     tokio::select! {
         result = serving => log_connection_error(result),

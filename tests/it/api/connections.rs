@@ -202,3 +202,21 @@ async fn total_body_size_is_bounded() {
     }
     app.stop().await;
 }
+
+/// A replica that takes the lease replaces its server on the same socket, so the old one may have just accepted a client.
+#[tokio::test]
+async fn stopping_server_answers_an_accepted_connection() {
+    let app = TestApp::start().await;
+    let mut early = connect(&app).await;
+    // Connections are accepted in order.
+    assert_eq!(app.get("/-/healthy").await.code, 200);
+    let address = app.url.trim_start_matches("http://").to_owned();
+    let request = async {
+        while TcpStream::connect(&address).await.is_ok() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        send_and_read_start(&mut early, "GET /-/healthy HTTP/1.1\r\nHost: localhost\r\n\r\n").await
+    };
+    let ((), response) = tokio::join!(app.stop(), request);
+    assert!(response.starts_with("HTTP/1.1 "), "{response:?}");
+}
