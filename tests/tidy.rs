@@ -66,6 +66,21 @@ fn every_rust_file_is_tidy() {
     assert!(offences.is_empty(), "\n{}", offences.join("\n"));
 }
 
+/// Where an action's name means something else. `notify` is a configuration key, a subcommand and a warning of `doctor`.
+/// `escalate` is a decision and a kind of notification.
+const NAMESAKES: [(&str, &str); 10] = [
+    ("notify", "config/"),
+    ("notify", "cli/help.rs"),
+    ("notify", "explain/clusters/doctor.rs"),
+    ("escalate", "domain/incident/mod.rs"),
+    ("escalate", "domain/rules/response/parse/"),
+    ("escalate", "domain/rules/scenario/expect.rs"),
+    ("escalate", "engine/report/logs.rs"),
+    ("escalate", "explain/status.rs"),
+    ("escalate", "notify/conditions.rs"),
+    ("escalate", "targets/monitoring/notify/kind.rs"),
+];
+
 /// An action's properties belong in its catalogue entry. Only its own file and the simulator's table may refer to it by
 /// name.
 #[test]
@@ -81,10 +96,10 @@ fn action_names_are_not_hardcoded() {
         }
         let text = fs::read_to_string(&path).unwrap();
         let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
-        // A configuration key, a subcommand and a warning of `doctor` are also named `notify`.
-        let namesakes = ["config/", "cli/help.rs", "explain/clusters/doctor.rs"];
-        let is_key =
-            |name: &str| name == "notify" && namesakes.iter().any(|it| relative.starts_with(it));
+        let is_key = |name: &str| {
+            let mut places = NAMESAKES.iter().filter(|(namesake, _)| *namesake == name);
+            places.any(|(_, prefix)| relative.starts_with(prefix))
+        };
         let found = names.keys().filter(|name| code.contains(&format!("\"{name}\"")));
         for name in found.filter(|name| !is_key(name)) {
             offences.push(format!("{relative}: \"{name}\": put what you ask into its row"));

@@ -63,6 +63,7 @@ pub(super) const ACTION_MODELS: &[ActionModel] = &[
     rerunnable_action("alertmanager.silence", |world, _| {
         Ok(done_with_fields([], world.alerts.is_some()))
     }),
+    rerunnable_action("escalate", |_, call| Err(Failure::escalation(call))),
     rerunnable_action("etcd.assess", |_, _| Ok(done_with_fields([], false))),
     rerunnable_action("etcd.choose_survivor", |world, call| etcd::choose_survivor(world, call)),
     rerunnable_action("etcd.claim", etcd::acquire_claim),
@@ -177,7 +178,6 @@ pub(super) const ACTION_MODELS: &[ActionModel] = &[
     rerunnable_action("kubernetes.taint", nodes::taint),
     rerunnable_action("kubernetes.uncordon", nodes::uncordon),
     rerunnable_action("kubernetes.untaint", nodes::untaint),
-    rerunnable_action("escalate", |_, call| Err(Failure::escalation(call))),
     rerunnable_action("notify", |_, _| Ok(done_with_fields([], false))),
     rerunnable_action("power.off", power::switch_off),
     rerunnable_action("power.on", power::switch_on),
