@@ -105,7 +105,8 @@ pub struct Cell {
     pub is_stopping: bool,
     /// The inventory entry with its discovered members, if it has only `etcd.endpoints`.
     completed_entry: Option<Arc<Cluster>>,
-    /// The variable `cluster`, and the entry that it was built from. Only simulations spend the memory to keep it.
+    /// The variable `cluster`, and the entry that it was built from. Every decision reads it, so it is kept
+    /// while an incident is open.
     cached_cluster_variable: Option<(Arc<Cluster>, Value)>,
     /// See [`Input::Skew`].
     skew: i64,
@@ -319,7 +320,13 @@ impl Cell {
     /// Applies the inputs in order, then does the work that is due. Pure: the same cell, inputs and time give the same
     /// result.
     pub fn step(&self, inputs: &[Input], now: Time) -> CellTransition {
-        self.clone().step_with(inputs, now, CellDraft::advance_open_runs)
+        let is_deciding = self.state.open_incidents().next().is_some();
+        self.clone_with_cache(is_deciding).step_with(inputs, now, CellDraft::advance_open_runs)
+    }
+
+    fn clone_with_cache(&self, is_cached: bool) -> Self {
+        let entry = || (Arc::clone(self.inventory()), respond::variables::cluster_variable(self));
+        Self { cached_cluster_variable: is_cached.then(entry), ..self.clone() }
     }
 
     fn step_with(

@@ -7,7 +7,7 @@ use super::{
     admit::guards::decision_with_conflict,
     input::Input,
     observe::queries::QuerySample,
-    respond::variables::{cluster_variable, queries_variable, response_bindings, subject_signals},
+    respond::variables::{queries_variable, response_bindings, subject_signals},
 };
 use crate::{
     base::time::Time,
@@ -40,8 +40,7 @@ impl Cell {
     /// Like [`Cell::step`], but every run succeeds as it starts, without approval and without executing a step. Closed
     /// incidents and their runs are dropped, so only the records show them.
     pub fn step_without_acting(&self, inputs: &[Input], now: Time) -> CellTransition {
-        let cached_cluster_variable = Some((Arc::clone(self.inventory()), cluster_variable(self)));
-        let cell = Self { cached_cluster_variable, ..self.clone() };
+        let cell = self.clone_with_cache(true);
         let mut step = cell.step_with(inputs, now, CellDraft::assume_runs_succeed);
         let state = &mut step.next.state;
         for record in &step.records {
