@@ -14,6 +14,10 @@ use quorate_domain::{
 };
 use quorate_targets::{Deadline, Depth, Target as _, dispatch::catalogue::catalogue};
 
+// The simulations spend much of their time allocating.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 fn mk_call(action: &str, args: &[(&str, Value)]) -> Call {
     let args: BTreeMap<String, Value> =
         args.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect();

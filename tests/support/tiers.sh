@@ -1,13 +1,13 @@
 # shellcheck shell=bash
 # Selects and runs Rust tests by their `#[ignore = "tier: …"]` attribute. Sourced by tests/run.
-# shellcheck disable=SC2154 # tests/run sets $scratch and $profile
+# shellcheck disable=SC2154 # tests/run sets $scratch, $profile and $packages
 
 # Ends a command that hangs, so that the summary still names it.
 bounded() { timeout --foreground --kill-after=10 150m "$@"; }
 
 # test_programs CARGO_ARGUMENT…: builds test targets and prints their executables.
 test_programs() {
-    cargo test --locked --profile "$profile" --no-run --message-format json-render-diagnostics "$@" |
+    cargo test --locked --profile "$profile" "${packages[@]}" --no-run --message-format json-render-diagnostics "$@" |
         jq -r 'select(.profile.test and .executable) | .executable'
 }
 

@@ -20,3 +20,7 @@ mod safety;
 #[path = "../../../tests/support/seed.rs"]
 mod test_seed;
 mod upkeep;
+
+// The simulations spend much of their time allocating.
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
