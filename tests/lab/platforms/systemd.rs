@@ -125,7 +125,7 @@ impl SystemdActionHarness {
     fn preflight_finding_with_idle(&self, at_rest: Vec<MemberName>) -> Finding {
         let found =
             block_on_shared_runtime(self.ssh_target(ExtraArgsMethod::DropIn).examine(at_rest));
-        found.into_iter().find(|found| found.what == Capability::Service).unwrap()
+        found.into_iter().find(|found| found.capability == Capability::Service).unwrap()
     }
 
     /// The text of the preflight finding, if it reports a problem.
