@@ -222,7 +222,8 @@ async fn builtin_scenarios_run_with_hooks() {
     let dir = tempfile::tempdir().unwrap();
     let refusal = "{before: fence-others, steps: [{name: never, expect: {that: 'false', message: Change freeze.}}]}";
     fs::write(dir.path().join("hook.yaml"), hook_document(refusal)).unwrap();
-    let tested = run_quorate(&["test", dir.path().to_str().unwrap()], &[]).await;
+    let test = ["test", dir.path().to_str().unwrap(), "--run", "etcd-quorum-lost-acts"];
+    let tested = run_quorate(&test, &[]).await;
     assert!(tested.code == 1 && tested.stdout.contains("Change freeze"), "{tested:?}");
 }
 
@@ -291,8 +292,8 @@ async fn scenario_respects_missing_etcd() {
         let dir = config_dir_with_rules("propose", &rule_document("Scenario", "mine", scenario));
         fs::write(dir.path().join("c1.yaml"), "name: c1\nkubernetes: {in_cluster: true}\n")
             .unwrap();
-        let tested =
-            run_quorate(&["test", dir.path().join("quorate.yaml").to_str().unwrap()], &[]).await;
+        let config = dir.path().join("quorate.yaml");
+        let tested = run_quorate(&["test", config.to_str().unwrap(), "--run", "mine"], &[]).await;
         assert!(tested.code == code && tested.stdout.contains(text), "{tested:?}");
     }
 }

@@ -101,7 +101,12 @@ fn phase_errors_have_their_own_codes() {
 
 #[tokio::test]
 async fn check_warns_of_rebuild_without_fence() {
-    let checked = run_quorate(&["check", "tests/fixtures/unfenced-rebuild.yaml"], &[]).await;
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("rebuild.yaml");
+    // Under its own name, it would replace a built-in playbook whose callers pass parameters.
+    let playbook = fs::read_to_string("tests/fixtures/unfenced-rebuild.yaml").unwrap();
+    fs::write(&file, playbook.replace("name: etcd-rebuild-hosts", "name: mine")).unwrap();
+    let checked = run_quorate(&["check", file.to_str().unwrap()], &[]).await;
     assert!(checked.code == 0 && format!("{checked:?}").contains("Q228"), "{checked:?}");
 }
 
