@@ -122,5 +122,7 @@ async fn builtin_scenarios_run_beside_own_ones() {
     fs::write(dir.path().join("scenario.yaml"), own).unwrap();
     let test = ["test", dir.path().to_str().unwrap(), "--run", "node-problem-diagnoses"];
     let output = run_quorate(&test, &[]).await;
-    assert!(output.stdout.contains("2 scenarios: 2 passed"), "{output:?}");
+    for line in ["ok     node-problem-diagnoses-too\n", "ok     node-problem-diagnoses\n"] {
+        assert!(output.stdout.contains(line), "{output:?}");
+    }
 }
