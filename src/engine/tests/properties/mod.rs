@@ -286,7 +286,8 @@ async fn drive_run_to_end(bed: &EngineHarness, parks: &mut usize, mends: &[Strin
             return run;
         }
         if let Some(parked) = &run.parked {
-            assert!(parked.why.contains("quorate resume"), "{}", parked.why);
+            let advice = bed.advice_for(&run);
+            assert!(advice.contains("quorate resume"), "{advice}");
             *parks += 1;
             if *parks > PARKS_MAX {
                 bed.print_history().await;
