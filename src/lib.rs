@@ -28,7 +28,7 @@
 //! 1. `http::routes::webhook` passes the alert to [`engine::alerts`], which commits it before the request is answered.
 //! 2. The cluster's [`domain::cell::Cell`] opens an incident and asks for probes.
 //! 3. [`targets::Target::assess`] probes the cluster, and [`domain::etcd::verdict::judge`] gives the verdict.
-//! 4. After the grace period, [`domain::incident::decision::decide`] applies the guards and gives a reason.
+//! 4. After the grace period, [`domain::cell::admit::decision::decide`] applies the guards and gives a reason.
 //! 5. [`domain::run::plan`] resolves the playbook, and [`domain::cell::executor`] executes it step by step.
 //!
 //! The cell only decides. The engine commits its records and then performs its effects. After a crash,
@@ -58,7 +58,7 @@
 //!   from `engine/shell`, or answers a [`domain::cell::effect::Effect`], which both `engine/effects` and
 //!   `sim/tests/lives/effects.rs` must perform.
 //! - **A new kind of system to repair:** add a `domain` module with its evidence and verdict, an implementation of
-//!   [`domain::cell::fault::FaultDomain`], and a variant of [`domain::rules::response::RepairComponent`] that is listed
+//!   [`domain::cell::respond::fault::FaultDomain`], and a variant of [`domain::rules::response::RepairComponent`] that is listed
 //!   in its `ALL`. The compiler finds the matches to extend. Search for `RepairComponent::` to find rules that apply to
 //!   only one domain. New evidence needs an input and a method of [`targets::Target`], as in
 //!   `domain/cell/observe/nodes.rs`, a model in `sim/target.rs`, and variables in
