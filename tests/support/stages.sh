@@ -44,21 +44,34 @@ stage_clippy() { cargo clippy --locked --lib --bins --benches --test '*' -- -D w
 
 stage_doc() { RUSTDOCFLAGS=-Dwarnings cargo doc --locked --no-deps && cargo test --locked --doc; }
 
+# Whether a test program runs its long tests in virtual time, so that they do not mind waiting for a core.
+is_simulation() { [[ "${1##*/}" == engine-* || "${1##*/}" == quorate_sim-* ]]; }
+
 stage_unit() {
-    local programs program status=0
+    local programs program tags status=0
     # The store's tests in this tier start PostgreSQL.
     [[ " ${tiers[*]} " != *" ci "* ]] || deploy/lib/install.sh --hosts || return 1
     programs=$(test_programs --tests) || return 1
     mapfile -t programs <<<"$programs"
     for program in "${programs[@]}"; do
-        run_tagged "$program" $((2 * $(nproc))) "${tiers[@]}" || status=1
+        tags=("${tiers[@]}")
+        if is_simulation "$program"; then tags=("${short_tiers[@]}"); fi
+        run_tagged "$program" $((2 * $(nproc))) "${tags[@]}" || status=1
     done
     return "$status"
 }
 
-# The crash-point and random simulations alone. The `unit` stage includes them from the tier `full` on.
-stage_laws() {
-    bounded cargo test --locked --profile full --lib --test engine -- --include-ignored properties:: commit_outcomes:: lives::
+# The long simulations and crash points, at the lowest priority.
+stage_simulations() {
+    local programs program status=0
+    [ "${#long_tiers[@]}" -gt 0 ] || { fail "the simulations are in the long tiers: run tests/run full simulations" && return 1; }
+    programs=$(test_programs --tests) || return 1
+    mapfile -t programs <<<"$programs"
+    for program in "${programs[@]}"; do
+        is_simulation "$program" || continue
+        (renice -n 19 -p "$BASHPID" >/dev/null && run_tagged "$program" "$(nproc)" "${long_tiers[@]}") || status=1
+    done
+    return "$status"
 }
 
 install_lab() {
