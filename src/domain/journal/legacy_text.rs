@@ -78,6 +78,12 @@ pub(crate) fn approval_reasons<'de, D: Deserializer<'de>>(
     })
 }
 
+/// Whether a request of an earlier release showed a guard's objection. The details in parentheses change between probes.
+pub(crate) fn shows_objection(reasons: &[ApprovalReason], explanation: &str) -> bool {
+    let head = explanation.split_once(" (").map_or(explanation, |(head, _)| head);
+    reasons.iter().any(|it| it.cause == ApprovalCause::Unrecorded && it.text.contains(head))
+}
+
 /// Deserializes a data directory reading. Sets `is_foreign_data` if the message says that the data is another member's,
 /// because old records lack that field.
 pub(crate) fn data_reading<'de, D: Deserializer<'de>>(

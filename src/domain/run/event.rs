@@ -27,7 +27,10 @@ use crate::{
         expr::{Value, stored::exact_map},
         playbook::model::ApprovalSection,
     },
-    run::{listing::CommandListing, reasons::ApprovalReason},
+    run::{
+        listing::CommandListing,
+        reasons::{ApprovalReason, NodeObjection},
+    },
 };
 
 /// How a run ended, also the `outcome` of an attempt.
@@ -110,6 +113,9 @@ pub struct ApprovalRequest {
         deserialize_with = "legacy_text::approval_reasons"
     )]
     pub reasons: Vec<ApprovalReason>,
+    /// The objections to a node's repair among these reasons.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub objections: Vec<NodeObjection>,
     /// The chosen survivor.
     pub survivor: Option<MemberName>,
     /// The sections that the step's `show` lists.
@@ -171,6 +177,12 @@ impl ApprovalRequest {
     /// Its reasons as one paragraph. `None` if only the mode requires the approval.
     pub fn why(&self) -> Option<String> {
         ApprovalReason::describe_all(&self.reasons)
+    }
+
+    /// Whether it showed this objection, which has this explanation now.
+    pub fn shows(&self, (objection, explanation): &(NodeObjection, String)) -> bool {
+        self.objections.contains(objection)
+            || legacy_text::shows_objection(&self.reasons, explanation)
     }
 
     /// Removes the sections that `show` does not list.

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::base::text;
+use crate::base::{id::MemberName, text};
 
 /// What makes an approval necessary.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,4 +51,34 @@ impl ApprovalReason {
     pub fn describe_all(reasons: &[Self]) -> Option<String> {
         text::paragraph(reasons.iter().map(|reason| &reason.text))
     }
+}
+
+/// Why a guard objects to the repair of a node. An approval waives the objections that its request showed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+pub enum NodeObjection {
+    /// The node is excluded from repairs.
+    Excluded {
+        /// What excludes it, such as a cordon.
+        by: String,
+    },
+    /// The node has a problem, but someone else is working on it.
+    Claimed,
+    /// It is the only known control plane node.
+    OnlyControlPlane,
+    /// No other API server is ready.
+    NoOtherApiServer,
+    /// It may run a voter, but its host is unknown.
+    UnknownHost,
+    /// It runs etcd, but the voters are unknown.
+    UnknownVoters,
+    /// etcd needs its voters for quorum.
+    NeededVoters {
+        /// The voters on the node's machine.
+        needed: Vec<MemberName>,
+        /// How many voters would stay alive without them.
+        staying: usize,
+        /// How many voters the cluster has.
+        voters: usize,
+    },
 }

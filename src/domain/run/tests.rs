@@ -253,6 +253,7 @@ fn approval_requested(path: &str) -> RunEvent {
         changes: Vec::new(),
         digest: "d".into(),
         reasons: Vec::new(),
+        objections: Vec::new(),
         summary: None,
         reachable: [].into(),
         quarantined_members: [].into(),

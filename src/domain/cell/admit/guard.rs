@@ -8,10 +8,14 @@ use std::time::Duration;
 use crate::{
     base::{id::LossId, text, time::Time},
     incident::reason::{Decision, DecisionAction, Reason},
+    run::reasons::NodeObjection,
 };
 
 /// The window of [`Guard::DailyLimit`].
 const DAILY_LIMIT_WINDOW: Duration = Duration::from_hours(24);
+
+/// The result of a check that an approver can waive. `Err` has the objection and its explanation.
+pub type NodeCheck = Result<(), (NodeObjection, String)>;
 
 /// A precondition of a playbook, with the result of checking it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,13 +23,13 @@ pub enum Guard {
     /// etcd has a quorum and accepts writes, which every Kubernetes repair needs. `Err` gives its state.
     Etcd(Result<(), String>),
     /// The node is not excluded from repairs, for example by a cordon. `Err` says why it is.
-    LeftAlone(Result<(), String>),
+    LeftAlone(NodeCheck),
     /// The number of unhealthy nodes is within `max_unhealthy_nodes`. `Err` gives the counts.
     Unhealthy(Result<(), String>),
     /// Another API server stays up without the node. `Err` says why none would.
-    ControlPlane(Result<(), String>),
+    ControlPlane(NodeCheck),
     /// etcd keeps its quorum without the voters on the node's host; `Err` names them.
-    Voter(Result<(), String>),
+    Voter(NodeCheck),
     /// The etcd versions support this repair. `Err` names what is too old, unknown or mixed.
     Version(Result<(), String>),
     /// The required tools, hosts and permissions are available. `Err` names what is missing.
@@ -83,13 +87,28 @@ impl Guard {
         }
     }
 
+    /// The objection and its explanation, if this guard objects and only an approver who has seen that can waive it.
+    pub fn node_objection(&self) -> Option<&(NodeObjection, String)> {
+        let (Self::LeftAlone(found) | Self::ControlPlane(found) | Self::Voter(found)) = self else {
+            return None;
+        };
+        found.as_ref().err()
+    }
+
     /// The decision if this guard blocks the playbook, or `None` if it passes.
     pub fn blocking_decision(&self, now: Time) -> Option<Decision> {
         match self {
             Self::Etcd(found) => skip_if_failed(Reason::Inhibited, found),
-            Self::LeftAlone(found) => skip_if_failed(Reason::Maintenance, found),
-            Self::Unhealthy(found) | Self::ControlPlane(found) | Self::Voter(found) => {
-                let why = found.as_ref().err()?;
+            Self::LeftAlone(Ok(()))
+            | Self::Unhealthy(Ok(()))
+            | Self::ControlPlane(Ok(()))
+            | Self::Voter(Ok(())) => None,
+            Self::LeftAlone(Err((_, why))) => {
+                Some(Decision::blocked(DecisionAction::Skip, Reason::Maintenance, why.as_str()))
+            }
+            Self::Unhealthy(Err(why))
+            | Self::ControlPlane(Err((_, why)))
+            | Self::Voter(Err((_, why))) => {
                 Some(Decision::blocked(DecisionAction::Ask, Reason::Budget, why.as_str()))
             }
             Self::Version(found) => skip_if_failed(Reason::Version, found),

@@ -89,15 +89,15 @@ impl<'c> RunSubject<'c> {
     ) -> Vec<Guard> {
         let is_change = |row: &StepRun| matches!(row.stage, StepStatus::Done { changed: true, .. });
         let has_begun = run.non_notification_steps().any(is_change);
-        let shown = run.ask.as_ref().and_then(|(_, ask)| ask.why()).unwrap_or_default();
+        let was_shown =
+            |objection: &_| run.ask.as_ref().is_some_and(|(_, ask)| ask.shows(objection));
         let mut guards = self.fault_domain_guards(cell, false);
         guards.retain(|guard| {
             if has_begun && matches!(guard, Guard::LeftAlone(_)) {
                 return false;
             }
-            let is_news = matches!(guard,
-                Guard::LeftAlone(Err(why)) | Guard::ControlPlane(Err(why)) | Guard::Voter(Err(why))
-                    if run.approval.is_some() && !shown.contains(strip_parenthesized_details(why)));
+            let is_news =
+                run.approval.is_some() && guard.node_objection().is_some_and(|it| !was_shown(it));
             !is_weighed || is_news || matches!(guard, Guard::Etcd(_))
         });
         guards
@@ -234,11 +234,6 @@ impl Cell {
         let subject = self.state.incidents.get(&incident)?.subject.clone();
         Some((self.response(subject.response.as_str())?, subject))
     }
-}
-
-/// Strips a message from its first parenthesis on, because those details change between probes.
-fn strip_parenthesized_details(why: &str) -> &str {
-    why.split_once(" (").map_or(why, |(head, _)| head)
 }
 
 /// Recovers the subject labels from a plan's parameters, using the rung's `with` to map them.

@@ -13,7 +13,7 @@ use quorate_domain::{
     incident::{Incident, QuarantineState},
     inventory::{Host, Mode, Transport},
     rules::action::ErrorKind,
-    run::{event::Outcome, state::Run},
+    run::{event::Outcome, reasons::NodeObjection, state::Run},
 };
 use quorate_engine::commands::OperatorCommand;
 use quorate_sim::{
@@ -121,6 +121,22 @@ async fn approval_covers_only_shown_risks() {
     bed.target.set_member_state("m2", SimulatedMemberState::Stopped);
     assert!(wait_for_run_outcome(&bed, 0).await.1.contains("which etcd needs for quorum"));
     assert_eq!(bed.target.effect_count("kubernetes.delete"), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn approval_waives_the_objection_that_it_showed() {
+    let bed =
+        EngineHarness::start_probed(cluster_with_control_planes(), HarnessConfig::new(Mode::Auto))
+            .await;
+    bed.target.set_node("n3", SimulatedNodeState::NotReady);
+    bed.target.set_member_state("m2", SimulatedMemberState::Stopped);
+    bed.advance_secs(30).await;
+    start_manual_run_with(&bed, "node-restart-kubelet", &[("node", "n3")], &[]).await.unwrap();
+    let run = bed.wait_for_approval_request().await;
+    let needed = NodeObjection::NeededVoters { needed: vec!["m3".into()], staying: 1, voters: 3 };
+    assert_eq!(run.ask.as_ref().unwrap().1.objections, [needed]);
+    bed.approve(&run, None).await.unwrap();
+    assert_eq!(wait_for_run_outcome(&bed, 0).await, (Outcome::Succeeded, String::new()));
 }
 
 /// Covers requirements C(f), C(j) (tests/README.md).

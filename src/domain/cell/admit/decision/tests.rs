@@ -45,12 +45,13 @@ fn passing_guards() -> Vec<Guard> {
 fn blocking_guards() -> Vec<(Guard, &'static str, Reason)> {
     let loss = LossId(Uuid::from_u128(1));
     let no = || Err("no".to_owned());
+    let objects = || Err((crate::run::reasons::NodeObjection::Claimed, "no".to_owned()));
     vec![
         (Guard::Etcd(no()), "skip", Reason::Inhibited),
-        (Guard::LeftAlone(no()), "skip", Reason::Maintenance),
+        (Guard::LeftAlone(objects()), "skip", Reason::Maintenance),
         (Guard::Unhealthy(no()), "ask", Reason::Budget),
-        (Guard::ControlPlane(no()), "ask", Reason::Budget),
-        (Guard::Voter(no()), "ask", Reason::Budget),
+        (Guard::ControlPlane(objects()), "ask", Reason::Budget),
+        (Guard::Voter(objects()), "ask", Reason::Budget),
         (Guard::Version(Err("3.4".into())), "skip", Reason::Version),
         (Guard::Capability(Err("no etcdutl".into())), "skip", Reason::Capability),
         (Guard::Survivor { is_there: false }, "escalate", Reason::NoSurvivor),

@@ -11,12 +11,16 @@ use crate::{
         id::{HostName, MemberName},
         text,
     },
-    cell::{Cell, NodesObservation, admit::guard::Guard},
+    cell::{
+        Cell, NodesObservation,
+        admit::guard::{Guard, NodeCheck},
+    },
     host::voters::Place,
     incident::{Incident, reason::Reason},
     journal::disruptions::Disruptions,
     node::verdict::{Judgement, NodeState, NodeVerdict},
     rules::response::{MaxUnhealthy, NodeLimit, RepairComponent},
+    run::reasons::NodeObjection,
 };
 
 /// The guards for repairing one node. If `by_person` is true, omits the guards that are left to the operator who
@@ -34,7 +38,10 @@ pub(in crate::cell) fn node_repair_guards(
         let is_attended =
             |node: &&NodeState| !node.problems.is_empty() && node.is_claimed_by_others();
         let attended = "The node is cordoned, or another controller is working on it.";
-        guards.extend(node.filter(is_attended).map(|_| Guard::LeftAlone(Err(attended.into()))));
+        guards.extend(
+            node.filter(is_attended)
+                .map(|_| Guard::LeftAlone(Err((NodeObjection::Claimed, attended.into())))),
+        );
         let seen = cell.last_nodes_observation();
         guards.push(Guard::Unhealthy(check_unhealthy_limits(
             seen,
@@ -88,9 +95,12 @@ pub(in crate::cell) fn etcd_health_guard(cell: &Cell) -> Guard {
     }))
 }
 
-fn check_not_excluded(node: &NodeState) -> Result<(), String> {
+fn check_not_excluded(node: &NodeState) -> NodeCheck {
     match node.verdict {
-        NodeVerdict::Excluded => Err(format!("The node is excluded from repairs: {}.", node.why)),
+        NodeVerdict::Excluded => Err((
+            NodeObjection::Excluded { by: node.why.to_string() },
+            format!("The node is excluded from repairs: {}.", node.why),
+        )),
         NodeVerdict::Ready
         | NodeVerdict::NotReady
         | NodeVerdict::Unreachable
@@ -187,11 +197,7 @@ fn has_api_server(servers: &Servers, node: &NodeState) -> bool {
 }
 
 /// Checks that another API server stays ready without this node.
-fn check_other_server_ready(
-    servers: &Servers,
-    node: &NodeState,
-    going: &[&HostName],
-) -> Result<(), String> {
+fn check_other_server_ready(servers: &Servers, node: &NodeState, going: &[&HostName]) -> NodeCheck {
     if !node.node.control_plane && !has_api_server(servers, node) {
         return Ok(());
     }
@@ -213,41 +219,39 @@ fn check_other_server_ready(
     let others: Vec<String> =
         others.map(|(host, server)| format!("{host}: {}{}", server.why, why(host))).collect();
     Err(if others.is_empty() {
-        "This is a control plane node, and quorate knows of no other. Set `control_plane: true` on the other control \
-         plane hosts in the inventory. If this is the only one, start the repair with `quorate run`."
-            .into()
+        let text = "This is a control plane node, and quorate knows of no other. Set `control_plane: true` on the other \
+            control plane hosts in the inventory. If this is the only one, start the repair with `quorate run`.";
+        (NodeObjection::OnlyControlPlane, text.into())
     } else {
-        format!(
+        let text = format!(
             "This is a control plane node, and no other API server is ready ({}). Bring another one back first.",
             others.join("; ")
-        )
+        );
+        (NodeObjection::NoOtherApiServer, text)
     })
 }
 
 /// Checks that etcd keeps its quorum without the voters on the node's machine.
-fn check_quorum_without_node(
-    cell: &Cell,
-    node: &NodeState,
-    going: &[&HostName],
-) -> Result<(), String> {
+fn check_quorum_without_node(cell: &Cell, node: &NodeState, going: &[&HostName]) -> NodeCheck {
     let (machines, place) = (cell.machines(), Place::of_node(node));
     if node.host.is_none() && node.node.control_plane && !cell.inventory().etcd.members.is_empty() {
-        return Err("This control plane node may run an etcd voter, but its host is unknown. Set that host's `address` \
-            in the inventory."
-            .into());
+        let text = "This control plane node may run an etcd voter, but its host is unknown. Set that host's `address` \
+            in the inventory.";
+        return Err((NodeObjection::UnknownHost, text.into()));
     }
     let judgement = cell.last_observation().map(|probe| &probe.judgement);
     let Some(judgement) = judgement.filter(|it| !it.voters.is_empty()) else {
         if !machines.runs_etcd(place) {
             return Ok(());
         }
-        return Err("The node runs etcd, and quorate has not read the list of voters. Run `quorate doctor` to see why, or \
-            add an `etcd` section to the cluster's entry."
-            .into());
+        let text = "The node runs etcd, and quorate has not read the list of voters. Run `quorate doctor` to see why, \
+            or add an `etcd` section to the cluster's entry.";
+        return Err((NodeObjection::UnknownVoters, text.into()));
     };
     let here = machines.voters_at(place, judgement);
     let is_alive = |name: &MemberName| judgement.members.get(name).and_then(|member| member.alive);
-    let needed: Vec<_> = here.names.iter().filter(|name| is_alive(name) != Some(false)).collect();
+    let needed = here.names.iter().filter(|name| is_alive(name) != Some(false));
+    let needed: Vec<MemberName> = needed.map(|&name| name.clone()).collect();
     if needed.is_empty() {
         return Ok(());
     }
@@ -269,13 +273,14 @@ fn check_quorum_without_node(
     }
     let runs = match (&node.host, here.is_assumed) {
         (_, true) => "The node may run a voter".to_owned(),
-        (Some(host), false) => format!("The node's host {host} runs {}", text::list(needed)),
-        (None, false) => format!("The node runs {}", text::list(needed)),
+        (Some(host), false) => format!("The node's host {host} runs {}", text::list(&needed)),
+        (None, false) => format!("The node runs {}", text::list(&needed)),
     };
-    Err(format!(
+    let text = format!(
         "{runs}, which etcd needs for quorum. Only {live} of {all} voters would stay alive on other hosts (excluding \
          nodes that are cordoned, under maintenance or deleted). Bring another voter back first."
-    ))
+    );
+    Err((NodeObjection::NeededVoters { needed, staying: live, voters: all }, text))
 }
 
 #[cfg(test)]

@@ -54,6 +54,7 @@ impl RunExecutor<'_> {
         let mut ask =
             self.build_approval_request(run, at, &probe, chosen.as_ref(), (digest, &open.show));
         ask.reasons.clone_from(&open.reasons);
+        ask.objections.clone_from(&open.objections);
         ask.changes.clone_from(&open.changes);
         let event = RunEvent::ApprovalAsked { step: at.path.clone(), ask: Box::new(ask) };
         self.record_run_event(run.id, event);

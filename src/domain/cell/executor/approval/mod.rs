@@ -51,7 +51,7 @@ use crate::{
     run::{
         event::RunEvent,
         path::Path,
-        reasons::{ApprovalCause, ApprovalReason},
+        reasons::{ApprovalCause, ApprovalReason, NodeObjection},
         state::Run,
         todo::LocatedStep,
     },
@@ -165,6 +165,7 @@ impl RunExecutor<'_> {
         let digest = digest_with_changes(self.state_digest(run, probe, chosen.as_ref()), &changes);
         let mut ask = self.build_approval_request(run, at, probe, chosen.as_ref(), (digest, show));
         (ask.reasons, ask.changes) = (reasons, changes);
+        ask.objections = self.shown_objections(run, probe, chosen.as_ref());
         if let Some(summary) = &mut ask.summary {
             summary.warnings.extend(failures.iter().map(|(step, failure)| {
                 format!(
@@ -251,6 +252,22 @@ impl RunExecutor<'_> {
         let held =
             held.map(|one| format!("{}: {}", one.reason.map_or("", Reason::label), one.text));
         text::paragraph(held)
+    }
+
+    /// The objections to a node's repair that a request shows: all of them, or in `auto` mode the one that stopped it.
+    fn shown_objections(
+        &self,
+        run: &Run,
+        probe: &Observation,
+        chosen: Option<&SurvivorChoice>,
+    ) -> Vec<NodeObjection> {
+        let (cell, now) = (&self.draft.cell, self.draft.now);
+        let first = (Mode::from(run.mode) == Mode::Auto)
+            .then(|| self.guard_decision(run, probe, chosen, false));
+        let guards = cell.subject_of_run(run).guards_during_run(cell, run, false);
+        let shown =
+            guards.iter().filter(|it| first.is_none() || it.blocking_decision(now) == first);
+        shown.filter_map(|guard| Some(guard.node_objection()?.0.clone())).collect()
     }
 
     /// The earliest time at which a probe may have started to be used for this approval. A request needs a probe from

@@ -69,18 +69,13 @@ impl RunExecutor<'_> {
             Vec::new()
         };
         let evidence = [subject.as_slice(), &alerts, &queries, &of_etcd, &warnings].concat();
-        let kept = chosen.map(|chosen| chosen.data.revision);
-        let summary = ApprovalSummary {
-            subject,
-            survivor_revision: kept,
-            warnings,
-            alerts,
-            queries,
-            ..summary
-        };
+        let survivor_revision = chosen.map(|chosen| chosen.data.revision);
+        let summary =
+            ApprovalSummary { subject, survivor_revision, warnings, alerts, queries, ..summary };
         let ask = ApprovalRequest {
             digest,
             reasons: Vec::new(),
+            objections: Vec::new(),
             survivor: chosen.map(|chosen| chosen.member.clone()),
             show: show.to_vec(),
             loss: self.estimate_loss(chosen),
