@@ -503,7 +503,7 @@ impl Incident {
     }
 
     fn apply_observation(&mut self, observation: &SubjectObservation) {
-        for (at, line) in observation.timeline_entries(self.milestones.condition()) {
+        for (at, line) in observation.timeline_entries(self.milestones.condition(), None) {
             self.add_timeline_entry(at, line);
         }
         self.milestones.observe(observation);

@@ -67,6 +67,11 @@ pub struct SubjectObservation {
 impl SubjectObservation {
     /// The condition and its reason, as sentences in the past tense.
     pub fn describe(&self) -> String {
+        self.describe_after(None)
+    }
+
+    /// Like [`Self::describe`], but without the reason if `stated` has given the same one.
+    pub fn describe_after(&self, stated: Option<&Self>) -> String {
         let state = match (self.condition, self.verdict.as_str()) {
             (SubjectCondition::Down, "down") => "The Kubernetes API was down",
             (SubjectCondition::Down, "leaderless_alive") => {
@@ -91,13 +96,18 @@ impl SubjectObservation {
             (SubjectCondition::Unhealthy, OWN_ALERT_CONFIRMED) => "The alert reported a fault",
             (SubjectCondition::Unhealthy, _) => "Probes showed the fault",
         };
+        if stated.is_some_and(|stated| stated.text == self.text) {
+            return format!("{state}.");
+        }
         format!("{state}. Details: {}", sentence(&self.text))
     }
 
-    /// The timeline's entries for this observation, oldest first. `before` is the previous condition.
+    /// The timeline's entries for this observation, oldest first. `before` is the previous condition, and `stated` is
+    /// as in [`Self::describe_after`].
     pub fn timeline_entries(
         &self,
         before: Option<SubjectCondition>,
+        stated: Option<&Self>,
     ) -> impl Iterator<Item = (Time, String)> + use<> {
         let earlier = format!(
             "first failed probe: Probes showed a different fault until {}. This time does not count as detection.",
@@ -105,7 +115,7 @@ impl SubjectObservation {
         );
         let is_own_alert = self.verdict == OWN_ALERT_CONFIRMED;
         let change = if is_own_alert { "fault began" } else { self.condition.change_from(before) };
-        let change = format!("{change}: {}", self.describe());
+        let change = format!("{change}: {}", self.describe_after(stated));
         let earlier = self.unhealthy_since.map(|at| (at, earlier));
         earlier.into_iter().chain([(self.since, change)])
     }

@@ -97,15 +97,20 @@ impl NextStepView {
         Instruction::with(text, command).into()
     }
 
+    /// Whether the command is a script for other programs.
+    pub fn is_shell(&self) -> bool {
+        self.action.as_deref() == Some("shell")
+    }
+
     /// The step as lines for a terminal. A command ends its line, so that it can be pasted.
     pub fn lines(&self) -> Vec<String> {
-        match (&self.command, self.action.as_deref()) {
-            (None, _) => vec![self.text.clone()],
-            (Some(script), Some("shell")) => {
+        match &self.command {
+            None => vec![self.text.clone()],
+            Some(script) if self.is_shell() => {
                 let indented = script.lines().map(|line| format!("  {line}"));
                 [self.text.clone()].into_iter().chain(indented).collect()
             }
-            (Some(command), _) => vec![format!("{}: {command}", self.text)],
+            Some(command) => vec![format!("{}: {command}", self.text)],
         }
     }
 }

@@ -3,10 +3,7 @@
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::{
-    details::{main_failure, shorten},
-    sources::observations,
-};
+use super::sources::{main_failure, observations};
 use quorate_domain::{
     base::time::Time,
     incident::{Incident, observation::SubjectCondition},
@@ -65,7 +62,7 @@ impl ImpactView {
                     from: one.since,
                     until,
                     seconds: until.unwrap_or(end).since(one.since).as_secs_f64(),
-                    text: shorten(&one.describe(), failure),
+                    text: one.describe_after(failure),
                 });
             }
         }

@@ -7,7 +7,7 @@ use super::{
     summary::{describe_loss, format_seconds},
 };
 use crate::{
-    LossView,
+    LossView, NextStepView,
     markdown::{MarkdownPage, escape, escape_keeping_code},
 };
 use quorate_domain::base::text::{capitalize, time};
@@ -37,12 +37,8 @@ impl IncidentReportView {
         if self.next.is_empty() {
             page.paragraph("Nothing.");
         }
-        page.push_block(self.next.iter().map(|line| {
-            format!(
-                "- {}",
-                if self.has_own_backticks(line) { escape_step(line) } else { escape(line) }
-            )
-        }));
+        let steps = self.next_steps.iter().flat_map(|step| self.escape_step(step));
+        page.push_block(steps.map(|line| format!("- {line}")));
         let linked = self.linked.iter().map(|one| {
             let about = format!("{} {}", one.response, format_labels(&one.subject));
             let outcome = one.outcome.as_deref().unwrap_or("open").replace('_', " ");
@@ -56,6 +52,25 @@ impl IncidentReportView {
 
     fn escape_sentence(&self, text: &str) -> String {
         if self.has_own_backticks(text) { escape_keeping_code(text) } else { escape(text) }
+    }
+
+    /// The lines of a step, with its command as code.
+    fn escape_step(&self, step: &NextStepView) -> Vec<String> {
+        let code = |line: &str| {
+            if line.contains('`') {
+                escape(line)
+            } else {
+                escape_keeping_code(&format!("`{}`", line.trim()))
+            }
+        };
+        let text = self.escape_sentence(&step.text);
+        match &step.command {
+            None => vec![text],
+            Some(script) if step.is_shell() => {
+                [text].into_iter().chain(script.lines().map(code)).collect()
+            }
+            Some(command) => vec![format!("{text}: {}", code(command))],
+        }
     }
 
     fn write_summary(&self, page: &mut MarkdownPage) {
@@ -121,8 +136,7 @@ impl IncidentReportView {
 
     fn write_timeline(&self, page: &mut MarkdownPage) {
         let rows = self.timeline.iter().map(|entry| {
-            // Other entries quote alerts, operators and output.
-            let keeps_code = entry.text.starts_with("quorate ") && !entry.text.contains('|');
+            let keeps_code = entry.by_quorate && !entry.text.contains('|');
             let text =
                 if keeps_code { self.escape_sentence(&entry.text) } else { escape(&entry.text) };
             format!("| {} | {text} |", time(entry.at))
@@ -158,17 +172,6 @@ fn explain_rate_bound(loss: &LossView) -> Option<String> {
          than the start of the period. It adds the configured rate for each started second until writes stopped. \
          That gives revision {last}, which is {most} beyond the data that is kept."
     ))
-}
-
-/// Escapes a line of `views::advice`, with its command as code. A command is indented, or ends its line.
-fn escape_step(line: &str) -> String {
-    let trailing = line.rfind(": quorate ").filter(|_| !line.ends_with('.')).map(|colon| colon + 2);
-    let start = if line.starts_with("  ") { Some(0) } else { trailing };
-    match start.map(|start| line.split_at(start)) {
-        None => escape_keeping_code(line),
-        Some((_, command)) if command.contains('`') => escape(line),
-        Some((words, command)) => escape_keeping_code(&format!("{words}`{}`", command.trim())),
-    }
 }
 
 fn format_labels(labels: &BTreeMap<String, String>) -> String {

@@ -1,6 +1,5 @@
 //! The report on one incident, for a post-mortem. It is built from the journal, and does not depend on current probes.
 
-mod details;
 mod impact;
 mod markdown;
 mod sources;
@@ -15,8 +14,8 @@ use utoipa::ToSchema;
 pub use self::sources::journal_positions;
 use self::{impact::ImpactView, summary::IncidentSummaryView, timeline::OperatorDecisionView};
 use super::{
-    ChangeView, IncidentDiagnosticView, LossView, OutputAccess, RunView, TimelineEntryView, advice,
-    labels_to_map,
+    ChangeView, IncidentDiagnosticView, LossView, NextStepView, OutputAccess, RunView,
+    TimelineEntryView, advice, labels_to_map,
 };
 use quorate_domain::{
     base::{
@@ -76,6 +75,9 @@ pub struct IncidentReportView {
     pub diagnostics: Vec<IncidentDiagnosticView>,
     /// What is left to do.
     pub next: Vec<String>,
+    /// The same, with each command apart from its text.
+    #[serde(default)]
+    pub next_steps: Vec<NextStepView>,
     /// What the report lacks, and why.
     pub gaps: Vec<String>,
 }
@@ -132,7 +134,7 @@ impl IncidentReportView {
         let changes = runs.iter().flat_map(|run| run.changes.iter().cloned()).collect();
         let linked = linked_incidents(cell, incident);
         let evidence = evidence(records);
-        let next = remaining_work(cell, incident, &runs, &losses, &evidence);
+        let next_steps = remaining_work(cell, incident, &runs, &losses, &evidence);
         let stages = stage_durations(&cell.state, incident, now).into_iter();
         let stages = stages.map(|(stage, took)| StageDurationView {
             stage: stage.label().into(),
@@ -158,7 +160,8 @@ impl IncidentReportView {
             timeline,
             evidence,
             diagnostics,
-            next,
+            next: next_steps.iter().flat_map(NextStepView::lines).collect(),
+            next_steps,
             gaps: sources::gaps(&cell.state, incident, records.len()),
             impact,
             losses,
@@ -234,31 +237,29 @@ fn remaining_work(
     runs: &[RunView],
     losses: &[LossView],
     evidence: &[String],
-) -> Vec<String> {
+) -> Vec<NextStepView> {
     let mut next = Vec::new();
     if incident.closed.is_none() {
-        next.push(format!(
-            "The incident is still open. Follow it: {}",
-            Command::ReviewIncident(incident.id).line()
-        ));
+        let follow = Command::ReviewIncident(incident.id);
+        next.push(NextStepView::with("The incident is still open. Follow it", follow));
     }
     let steps =
         runs.iter().flat_map(advice::run_steps).chain(losses.iter().flat_map(advice::loss_steps));
-    next.extend(steps.flat_map(|step| step.lines()));
+    next.extend(steps);
     for run in runs {
         let findings = cell.current_findings().filter(|finding| finding.run == run.id);
-        next.extend(findings.map(|finding| finding.text.clone()));
+        next.extend(findings.map(|finding| NextStepView::say(&finding.text)));
         // A note in the approval request describes the state before the repair.
         let is_outdated = |note: &str| {
             run.outcome.as_deref() == Some("succeeded")
                 && evidence.iter().any(|line| line.contains(note))
         };
-        next.extend(advice::operator_notes(run).filter(|it| !is_outdated(it)).map(str::to_owned));
+        next.extend(
+            advice::operator_notes(run).filter(|it| !is_outdated(it)).map(NextStepView::say),
+        );
         if run.kept.as_ref().is_some_and(|kept| kept.state == "kept") {
-            let id = run.id.short();
-            next.push(format!(
-                "Old data remains on the hosts. See where it is and when it can be deleted: quorate runs {id}"
-            ));
+            let text = "Old data remains on the hosts. See where it is and when it can be deleted";
+            next.push(NextStepView::with(text, Command::InspectRun(run.id)));
         }
     }
     next

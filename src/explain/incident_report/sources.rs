@@ -6,7 +6,10 @@ use crate::LossView;
 use quorate_domain::{
     base::time::Time,
     cell::Cell,
-    incident::{Incident, IncidentEvent, observation::SubjectObservation},
+    incident::{
+        Incident, IncidentEvent,
+        observation::{SubjectCondition, SubjectObservation},
+    },
     journal::{cluster::ClusterState, record::Record},
     run::state::Run,
 };
@@ -85,6 +88,12 @@ pub(super) fn observations(
         IncidentEvent::IncidentObserved(observation) => Some(observation),
         _ => None,
     })
+}
+
+/// The observation that the summary describes: the first outage, or else the first fault.
+pub(super) fn main_failure(records: &[(Time, Record)]) -> Option<&SubjectObservation> {
+    let first = |condition| observations(records).find(|one| one.condition == condition);
+    first(SubjectCondition::Down).or_else(|| first(SubjectCondition::Unhealthy))
 }
 
 /// Says what is missing from a report that was built from `record_count` records.

@@ -6,9 +6,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{
-    LinkedIncidentView, confirmation,
-    details::{main_failure, without_ignored_readings},
-    impact::ImpactView,
+    LinkedIncidentView, confirmation, impact::ImpactView, sources::main_failure,
     timeline::OperatorDecisionView,
 };
 use crate::{ChangeView, LossView, RunView};
@@ -17,7 +15,7 @@ use quorate_domain::{
         text::{self, capitalize, sentence},
         time::Time,
     },
-    incident::{Incident, IncidentOutcome},
+    incident::{Incident, IncidentOutcome, observation::SubjectObservation},
     journal::record::Record,
 };
 
@@ -94,15 +92,15 @@ pub(super) fn format_seconds(seconds: f64) -> String {
 }
 
 fn describe_failure(records: &[(Time, Record)]) -> String {
-    let first = main_failure(records).map(|one| without_ignored_readings(&one.describe()));
-    match (first, confirmation(records).map(without_ignored_readings)) {
+    let first = main_failure(records).map(SubjectObservation::describe);
+    match (first, confirmation(records)) {
         // The first failed probe may have caught only part of the failure.
-        (Some(first), Some(reason)) if !first.contains(&reason) => {
-            format!("{first} At confirmation: {}", sentence(&reason))
+        (Some(first), Some(reason)) if !first.contains(reason) => {
+            format!("{first} At confirmation: {}", sentence(reason))
         }
         (Some(first), _) => first,
         (None, Some(reason)) => {
-            format!("Probes confirmed the fault. Details: {}", sentence(&reason))
+            format!("Probes confirmed the fault. Details: {}", sentence(reason))
         }
         (None, None) => "Probes did not confirm the alert.".into(),
     }

@@ -4,8 +4,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{
-    details::{main_failure, shorten},
     impact::ImpactView,
+    sources::main_failure,
     summary::{describe_loss, describe_outcome, describe_run_outcome},
 };
 use crate::{LossView, PhaseView, RunView, TimelineEntryView};
@@ -60,7 +60,7 @@ pub(super) fn build(
 ) -> (Vec<TimelineEntryView>, Vec<OperatorDecisionView>) {
     let mut timeline = TimelineBuilder::default();
     if let Some(at) = impact.last_quorum_at {
-        timeline.add(at, "quorate saw a quorum for the last time before the outage.".into());
+        timeline.add_own(at, "quorate saw a quorum for the last time before the outage.".into());
     }
     // Phases and losses come before the records, so that they precede a run's end in the same millisecond.
     for run in runs {
@@ -99,7 +99,11 @@ struct TimelineBuilder {
 
 impl TimelineBuilder {
     fn add(&mut self, at: Time, text: String) {
-        self.entries.push(TimelineEntryView { at, text });
+        self.entries.push(TimelineEntryView { at, text, by_quorate: false });
+    }
+
+    fn add_own(&mut self, at: Time, text: String) {
+        self.entries.push(TimelineEntryView { at, text, by_quorate: true });
     }
 
     fn add_decision(&mut self, at: Time, by: &str, action: &str, object: &str, reason: &str) {
@@ -143,7 +147,7 @@ impl TimelineBuilder {
 
     fn add_loss(&mut self, loss: &LossView) {
         let id = loss.id.short();
-        self.add(loss.at, format!("quorate recorded {id}. {}", describe_loss(loss)));
+        self.add_own(loss.at, format!("quorate recorded {id}. {}", describe_loss(loss)));
         if let Some(ack) = &loss.acknowledged {
             let object = format!("the data loss {id}");
             self.add_decision(ack.at, &ack.by, "acknowledged", &object, &ack.reason);
@@ -162,8 +166,8 @@ impl TimelineBuilder {
                 let is_early =
                     self.is_repairing && observation.condition == SubjectCondition::Healthy;
                 let note = if is_early { " The repair was still running." } else { "" };
-                for (since, line) in observation.timeline_entries(before) {
-                    self.add(since, format!("{}{note}", capitalize(&shorten(&line, failure))));
+                for (since, line) in observation.timeline_entries(before, failure) {
+                    self.add(since, format!("{}{note}", capitalize(&line)));
                 }
                 return;
             }
@@ -181,9 +185,14 @@ impl TimelineBuilder {
             _ if self.is_repaired && event.finds_fault_gone() => return,
             other => describe_incident_event(other),
         };
-        if let Some(line) = line {
-            self.add(at, line);
-        }
+        let by_quorate = matches!(
+            event,
+            IncidentEvent::Decided { .. }
+                | IncidentEvent::IncidentLinked { cause: Some(_) }
+                | IncidentEvent::QuarantineBegan
+                | IncidentEvent::QuarantineEnded { .. }
+        );
+        self.entries.extend(line.map(|text| TimelineEntryView { at, text, by_quorate }));
     }
 
     fn add_run_record(&mut self, at: Time, record: &RunRecord, runs: &[RunView]) {
@@ -191,7 +200,7 @@ impl TimelineBuilder {
         let name = format!("{} ({})", run.playbook, run.id.short());
         match &record.event {
             RunEvent::RunStarted { incident: Some(_), .. } => {
-                self.add(at, format!("quorate started {name}."));
+                self.add_own(at, format!("quorate started {name}."));
             }
             RunEvent::RunStarted { by, plan, .. } => {
                 let said = plan.ordered.as_ref().and_then(|it| it.attribution.as_ref());
@@ -207,7 +216,7 @@ impl TimelineBuilder {
                 let loss =
                     ask.loss.as_ref().map(|loss| format!(" Expected loss: {}.", loss.describe()));
                 let loss = loss.unwrap_or_default();
-                self.add(at, format!("quorate requested approval for {name}.{loss}"));
+                self.add_own(at, format!("quorate requested approval for {name}.{loss}"));
             }
             RunEvent::Approved { by, reason, .. } => {
                 self.add_decision(at, by, "approved", &name, reason);

@@ -137,6 +137,9 @@ pub struct TimelineEntryView {
     pub at: Time,
     /// The description.
     pub text: String,
+    /// In a report, whether it is an action or decision of quorate. Other entries quote alerts, operators and output.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub by_quorate: bool,
 }
 
 impl IncidentView {
@@ -258,7 +261,7 @@ fn merged_timeline(cell: &Cell, incident: &Incident) -> Vec<TimelineEntryView> {
     // The sort is stable. In the same millisecond, a denial precedes its run's end and a request follows its run's start.
     let mut lines = [answers, incident.timeline.clone(), requests].concat();
     lines.sort_by_key(|(at, _)| *at);
-    lines.into_iter().map(|(at, text)| TimelineEntryView { at, text }).collect()
+    lines.into_iter().map(|(at, text)| TimelineEntryView { at, text, by_quorate: false }).collect()
 }
 
 fn find_queue_entry(cell: &Cell, incident: &Incident) -> Option<QueueEntryView> {

@@ -84,13 +84,6 @@ impl Observation {
             source_trust::discard_untrusted_readings(evidence.clone(), last_known, attested);
         let mut judgement = verdict::judge(&trusted, known, quiesced, now);
         total_loss::refine_forming_verdict(&mut judgement, &trusted, known);
-        for wrong in last_known.into_iter().flat_map(LastKnownState::source_contradictions) {
-            let text = format!(
-                "; {} (ignored: also reported while {} was serving)",
-                wrong.report, wrong.member
-            );
-            judgement.reason.push_str(&text);
-        }
         // These strings are kept for every cluster, so release their spare capacity.
         judgement.reason.shrink_to_fit();
         judgement.members.values_mut().for_each(|member| member.why.shrink_to_fit());

@@ -140,7 +140,7 @@ impl MemberObservation {
     }
 }
 
-enum MemberLiveness {
+pub(super) enum MemberLiveness {
     Alive,
     Gone,
     Unreachable,
@@ -324,7 +324,8 @@ fn decide_liveness(
         (None, false) => assess_liveness(readings, expected),
     };
     if !matches!(liveness, MemberLiveness::Alive) {
-        why.extend(untrusted_reading_details(readings).map(|detail| format!("; {detail}")));
+        let ignored = untrusted_reading_details(readings, &liveness);
+        why.extend(ignored.map(|detail| format!("; {detail}")));
         if DiskShortage::of(readings) == Some(DiskShortage::Full) {
             why.push_str("; its data disk is full");
         }

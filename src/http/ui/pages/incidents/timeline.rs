@@ -50,11 +50,9 @@ pub(crate) fn timeline_card(report: &IncidentReportView) -> Markup {
     let body = html! {
         ol.timeline {
             @for entry in &report.timeline {
-                // Other entries quote alerts, operators and output.
-                @let is_own = entry.text.starts_with("quorate ");
-                li.(if is_own { "info" } else { "neutral" }) {
+                li.(if entry.by_quorate { "info" } else { "neutral" }) {
                     p.wrap {
-                        @if is_own && report.has_own_backticks(&entry.text) { (text_with_code_spans(&entry.text)) }
+                        @if entry.by_quorate && report.has_own_backticks(&entry.text) { (text_with_code_spans(&entry.text)) }
                         @else { (text_with_times(&entry.text)) }
                     }
                     small { (timestamp(entry.at)) }
