@@ -33,6 +33,7 @@ use quorate_domain::{
         },
         expr::Value,
     },
+    run::listing::ListedCommand,
 };
 use quorate_targets::{
     AlertState, BRIEF_PROBE_TIMEOUT, Deadline, Depth, Target, Toolsets,
@@ -313,8 +314,8 @@ impl Target for FakeTarget {
         }))
     }
 
-    fn commands(&self, call: &Call) -> Vec<String> {
-        vec![format!("{} {}", call.action, call_subject(call))]
+    fn commands(&self, call: &Call) -> Vec<ListedCommand> {
+        vec![format!("{} {}", call.action, call_subject(call)).into()]
     }
 
     fn query<'a>(&'a self, query: &'a NamedPrometheusQuery) -> BoxFuture<'a, Result<f64, String>> {

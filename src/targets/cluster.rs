@@ -62,6 +62,7 @@ use quorate_domain::{
         },
         expr::Value,
     },
+    run::listing::ListedCommand,
 };
 
 /// The `Target` for one cluster of the inventory.
@@ -520,7 +521,7 @@ impl Target for InventoryTarget {
         ))
     }
 
-    fn commands(&self, call: &Call) -> Vec<String> {
+    fn commands(&self, call: &Call) -> Vec<ListedCommand> {
         let Ok(action) = route::find_action(call) else { return Vec::new() };
         let discovered = self.as_discovered_node(host_of(call));
         let entry =
@@ -531,9 +532,20 @@ impl Target for InventoryTarget {
         let names_member = spec.args.iter().any(|arg| arg.required && arg.ty == ArgType::Member);
         if names_member && on.member().is_err() && spec.changes != ChangeScope::Nothing {
             // The member is not known yet, because an earlier step chooses it.
-            return vec![format!("{} {}", call.action, call.text("member").unwrap_or("<member>"))];
+            return vec![
+                format!("{} {}", call.action, call.text("member").unwrap_or("<member>")).into(),
+            ];
         }
-        action.equivalent_commands(on)
+        let mut commands: Vec<_> =
+            action.equivalent_commands(on).into_iter().map(ListedCommand::from).collect();
+        if let Some(last) = commands.last_mut() {
+            last.details = action.command_details(on);
+            if let Some(condition) = action.command_condition() {
+                (last.text, last.conditional) =
+                    (format!("{} [only if {condition}]", last.text), true);
+            }
+        }
+        commands
     }
 
     fn query<'a>(&'a self, query: &'a NamedPrometheusQuery) -> BoxFuture<'a, Result<f64, String>> {

@@ -85,6 +85,7 @@ use quorate_domain::{
         action::{Call, CallSuccess, Failure, InterruptedCallStatus},
         expr::Value,
     },
+    run::listing::ListedCommand,
 };
 
 /// How thorough a probe is.
@@ -165,7 +166,7 @@ pub trait Target: Send + Sync + Debug {
     ) -> BoxFuture<'a, Result<u64, Failure>>;
 
     /// The equivalent shell commands of a call, for the approver. Values that are not known yet appear as `<…>`.
-    fn commands(&self, call: &Call) -> Vec<String>;
+    fn commands(&self, call: &Call) -> Vec<ListedCommand>;
 
     /// Hashes the keys of the cluster that a probe has just read, also at the revision `checkpoint`. `None` unless a
     /// majority of the voters agrees.

@@ -12,7 +12,7 @@ use super::{
         missing_tools, mk_call, mk_cluster,
     },
 };
-use quorate_domain::rules::expr::Value;
+use quorate_domain::{rules::expr::Value, run::listing::ListedCommand};
 
 /// A change to a member's files. A test applies it before or after it records the state that precedes an action.
 type MemberFilesChange = fn(&Path);
@@ -137,7 +137,8 @@ fn actions_show_equivalent_commands() {
     let target = create_target(Arc::new(cluster));
     let told = |action: &str, args: &[(&str, &str)]| {
         let args: Vec<_> = args.iter().map(|(name, value)| (*name, Value::str(*value))).collect();
-        target.commands(&mk_call(action, &args)).join(" && ")
+        let commands = target.commands(&mk_call(action, &args));
+        commands.iter().flat_map(ListedCommand::lines).collect::<Vec<_>>().join(" && ")
     };
     let run = mk_call("", &[]).run;
     let m1 = ("member", "m1");

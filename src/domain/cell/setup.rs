@@ -8,6 +8,7 @@ use crate::{
         Rules,
         action::{Call, Catalogue},
     },
+    run::listing::ListedCommand,
 };
 
 /// A cell's configuration. It is immutable, and a reload replaces it as a whole.
@@ -31,6 +32,6 @@ pub struct CellConfig {
 
 /// Renders a call as the exact commands that its target would run.
 pub trait CommandRenderer: Send + Sync + Debug {
-    /// The commands, one per line. Unknown values appear as `<…>`.
-    fn commands(&self, call: &Call) -> Vec<String>;
+    /// The commands. Unknown values appear as `<…>`.
+    fn commands(&self, call: &Call) -> Vec<ListedCommand>;
 }

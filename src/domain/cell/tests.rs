@@ -34,6 +34,7 @@ use crate::{
         Rules,
         action::{Call, Catalogue},
     },
+    run::listing::ListedCommand,
 };
 
 const ALL_MEMBERS: [&str; 3] = ["m1", "m2", "m3"];
@@ -42,7 +43,7 @@ const ALL_MEMBERS: [&str; 3] = ["m1", "m2", "m3"];
 struct EmptyCommandRenderer;
 
 impl CommandRenderer for EmptyCommandRenderer {
-    fn commands(&self, _call: &Call) -> Vec<String> {
+    fn commands(&self, _call: &Call) -> Vec<ListedCommand> {
         Vec::new()
     }
 }

@@ -42,3 +42,17 @@ pub struct ListedCommand {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub details: Vec<String>,
 }
+
+impl ListedCommand {
+    /// The command, followed by its details as shell comments.
+    pub fn lines(&self) -> Vec<String> {
+        let details = self.details.iter().map(|detail| format!("#   {detail}"));
+        [self.text.clone()].into_iter().chain(details).collect()
+    }
+}
+
+impl From<String> for ListedCommand {
+    fn from(text: String) -> Self {
+        Self { text, ..Self::default() }
+    }
+}

@@ -26,6 +26,7 @@ use quorate_domain::{
     inventory::Cluster,
     journal::schema1,
     rules::action::Call,
+    run::listing::ListedCommand,
 };
 use quorate_store::{Fence, QUEUED_MAX, Store, StoreError, StreamHead, StreamName};
 use quorate_targets::Target;
@@ -38,7 +39,7 @@ const CLAIMS_MAX: usize = QUEUED_MAX / 2;
 struct TargetCommandDescriber(Arc<dyn Target>);
 
 impl CommandRenderer for TargetCommandDescriber {
-    fn commands(&self, call: &Call) -> Vec<String> {
+    fn commands(&self, call: &Call) -> Vec<ListedCommand> {
         self.0.commands(call)
     }
 }

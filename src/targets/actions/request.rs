@@ -409,7 +409,7 @@ mod tests {
         let body = done.output.get("body").and_then(Value::as_str).unwrap();
         let told = "POST /hook?a=1&node=n1%26all%3Dyes%3B+%24%28id%29 Some(\"r1\") Some(\"Bearer s3cret\") {}";
         assert_eq!((body, done.changed), (told, true));
-        let shown = create_target(sample_cluster().into()).commands(&call).concat();
+        let shown = create_target(sample_cluster().into()).commands(&call).remove(0).text;
         assert!(shown.contains("n1%26all") && !shown.contains("s3cret"), "{shown}");
     }
 

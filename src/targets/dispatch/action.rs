@@ -126,6 +126,16 @@ pub(crate) trait Action: Send + Sync + Debug {
     fn equivalent_commands(&self, _on: ActionContext<'_>) -> Vec<String> {
         Vec::new()
     }
+
+    /// The condition under which the action runs its last command, if it decides that by itself.
+    fn command_condition(&self) -> Option<&'static str> {
+        None
+    }
+
+    /// Lines that belong to the last command, such as a diff.
+    fn command_details(&self, _on: ActionContext<'_>) -> Vec<String> {
+        Vec::new()
+    }
 }
 
 /// Whether an action changes something on its member's host, so that it needs the lock there.

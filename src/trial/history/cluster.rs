@@ -32,6 +32,7 @@ use quorate_domain::{
         action::Call,
         response::{RepairComponent, Response},
     },
+    run::listing::ListedCommand,
 };
 use quorate_targets::{
     dispatch::catalogue::catalogue,
@@ -52,7 +53,7 @@ const STEPS_AT_ONCE_MAX: usize = 100_000;
 struct NoCommands;
 
 impl CommandRenderer for NoCommands {
-    fn commands(&self, _: &Call) -> Vec<String> {
+    fn commands(&self, _: &Call) -> Vec<ListedCommand> {
         Vec::new()
     }
 }

@@ -30,6 +30,7 @@ use quorate_domain::{
         action::{Call, CallSuccess, ErrorKind, Failure, InterruptedCallStatus},
         expr::Value,
     },
+    run::listing::ListedCommand,
 };
 use quorate_sim::FakeTarget;
 use quorate_store::{
@@ -384,7 +385,7 @@ impl Target for GatedTarget {
         })
     }
 
-    fn commands(&self, call: &Call) -> Vec<String> {
+    fn commands(&self, call: &Call) -> Vec<ListedCommand> {
         assert!(!self.1.breaks_steps.load(Ordering::SeqCst), "a step breaks off for the test");
         self.0.commands(call)
     }

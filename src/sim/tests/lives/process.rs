@@ -22,6 +22,7 @@ use quorate_domain::{
         record::{Record, VERSION},
     },
     rules::{Rules, action::Call},
+    run::listing::ListedCommand,
 };
 use quorate_targets::dispatch::catalogue::catalogue;
 
@@ -34,8 +35,8 @@ const INPUTS_MAX: usize = 256;
 struct SimCommandDescriber;
 
 impl CommandRenderer for SimCommandDescriber {
-    fn commands(&self, call: &Call) -> Vec<String> {
-        vec![format!("{} {}", call.action, call_subject(call))]
+    fn commands(&self, call: &Call) -> Vec<ListedCommand> {
+        vec![format!("{} {}", call.action, call_subject(call)).into()]
     }
 }
 

@@ -101,7 +101,7 @@ async fn client_certificate_gets_json_reply() {
     assert_eq!(stored, serde_json::json!({"code": 200, "body": "{\"id\": 7}"}));
     let output = ActionTraits::from(&HttpRequestAction.spec()).decode_output(&stored);
     assert_eq!(output.unwrap().to_json()["json"]["id"], 7);
-    let shown = create_target(sample_cluster().into()).commands(&call).concat();
+    let shown = create_target(sample_cluster().into()).commands(&call).remove(0).text;
     assert!(["--cacert ", "--cert ", "--key "].iter().all(|flag| shown.contains(flag)), "{shown}");
 }
 

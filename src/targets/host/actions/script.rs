@@ -314,6 +314,9 @@ mod tests {
         let words = ["/opt/drain", "--to", "a b", "it's", "$(id)", "x\nyes"];
         let shown = create_target(std::sync::Arc::new(sample_cluster(Path::new("/x"))))
             .commands(&host_run_call("service", &words));
-        assert_eq!(shown, [r#"/opt/drain --to 'a b' "it's" '$(id)' $'x\nyes' [on h1]"#]);
+        assert_eq!(
+            shown,
+            [r#"/opt/drain --to 'a b' "it's" '$(id)' $'x\nyes' [on h1]"#.to_owned().into()]
+        );
     }
 }

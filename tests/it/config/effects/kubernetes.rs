@@ -102,7 +102,7 @@ async fn host_services_override_those_of_the_cluster() {
         ]);
         let call = Call::new("host.service.restart", args, RunId(uuid::Uuid::nil()), Time(0));
         let expected = format!("systemctl restart {unit}.service [on {host}]");
-        assert_eq!(target.commands(&call), [expected]);
+        assert_eq!(target.commands(&call), [expected.into()]);
     }
 }
 

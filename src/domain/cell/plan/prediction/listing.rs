@@ -16,12 +16,6 @@ use crate::{
     },
 };
 
-/// Begins a line that an action adds to its previous command, such as a line of a diff.
-const DETAIL_PREFIX: &str = "#   ";
-
-/// Begins the condition of an action that decides by itself whether to run its command.
-const OWN_CONDITION_MARK: &str = " [only if ";
-
 pub(super) struct Lister<'a> {
     cell: &'a Cell,
     plan: &'a Plan,
@@ -98,21 +92,17 @@ impl<'a> Lister<'a> {
         like: &ListedCommand,
     ) {
         let call = Call::new(action.action.clone(), scope.shown_args(action), self.id, Time(0));
-        let mut lines = self.cell.setup.commands.commands(&call);
+        let mut commands = self.cell.setup.commands.commands(&call);
         // A change that has no equivalent command is shown by the name of its action.
-        if lines.is_empty() && self.is_preview && action.traits.changes.affects_cluster() {
+        if commands.is_empty() && self.is_preview && action.traits.changes.affects_cluster() {
             let member = call.text("member").map(|member| format!(" {member}"));
-            lines.push(format!("{}{}", action.action, member.unwrap_or_default()));
+            commands.push(format!("{}{}", action.action, member.unwrap_or_default()).into());
         }
-        let CommandListing { phases, no_return_at, .. } = &mut self.listing;
-        for line in &lines {
-            let last = phases.last_mut().and_then(|phase| phase.commands.last_mut());
-            if let Some((command, detail)) = last.zip(line.strip_prefix(DETAIL_PREFIX)) {
-                command.details.push(detail.to_owned());
-                continue;
-            }
-            let conditional = like.conditional || line.contains(OWN_CONDITION_MARK);
-            let command = ListedCommand { text: line.clone(), conditional, ..like.clone() };
+        let CommandListing { lines, phases, no_return_at } = &mut self.listing;
+        for mut command in commands {
+            lines.extend(command.lines());
+            command.conditional |= like.conditional;
+            command.only_on_failure = like.only_on_failure;
             let point_of_no_return =
                 no_return_at.is_some() && !phases.iter().any(|it| it.point_of_no_return);
             match phases.last_mut() {
@@ -128,7 +118,6 @@ impl<'a> Lister<'a> {
                 }
             }
         }
-        self.listing.lines.extend(lines);
     }
 }
 

@@ -13,6 +13,7 @@ use crate::{
     },
     run::{
         event::EntryKey,
+        listing::ListedCommand,
         path::Path,
         state::{Run, StepRun},
         values,
@@ -55,7 +56,7 @@ pub(in crate::cell) fn start_commands(run: &Run, cell: &Cell, member: &str) -> V
     let own = own.map(|row| args_from_json(&row.args));
     let args = own.unwrap_or_else(|| BTreeMap::from([("member".to_owned(), Value::str(member))]));
     let (action, run) = (action.action.clone(), run.id);
-    cell.setup.commands.commands(&Call::new(action, args, run, Time(0)))
+    command_lines(cell, &Call::new(action, args, run, Time(0)))
 }
 
 /// The commands of one `undo` or `finally` entry, with its journalled arguments if it has started.
@@ -79,7 +80,11 @@ pub(in crate::cell) fn cleanup_entry_commands(
         Scope::new(cell, values, now).shown_args(&entry.call)
     };
     let action = entry.call.action.clone();
-    cell.setup.commands.commands(&Call::new(action, args, run.id, Time(0)))
+    command_lines(cell, &Call::new(action, args, run.id, Time(0)))
+}
+
+fn command_lines(cell: &Cell, action: &Call) -> Vec<String> {
+    cell.setup.commands.commands(action).iter().flat_map(ListedCommand::lines).collect()
 }
 
 /// The variables of a run's expressions in a scope, based on the last probe.

@@ -65,7 +65,11 @@ impl Action for KillMember {
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
         let Ok(member) = on.member() else { return Vec::new() };
-        vec![format!("kill -9 <process of {}> [only if it is hung]", member.name)]
+        vec![format!("kill -9 <process of {}>", member.name)]
+    }
+
+    fn command_condition(&self) -> Option<&'static str> {
+        Some("it is hung")
     }
 }
 

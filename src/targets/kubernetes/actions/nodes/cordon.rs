@@ -93,9 +93,11 @@ impl Action for Uncordon {
     }
 
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
-        let command =
-            format_kubectl_command(&["uncordon", arg_or_placeholder(on.call, "node", "<node>")]);
-        vec![format!("{command} [only if this run cordoned it]")]
+        vec![format_kubectl_command(&["uncordon", arg_or_placeholder(on.call, "node", "<node>")])]
+    }
+
+    fn command_condition(&self) -> Option<&'static str> {
+        Some("this run cordoned it")
     }
 }
 

@@ -260,8 +260,11 @@ impl Action for UntaintNode {
             arg_or_placeholder(on.call, "node", "<node>"),
             RequestedTaint::from_call(on.call).to_kubectl_syntax(),
         );
-        let command = format_kubectl_command(&["taint", "nodes", node, &format!("{taint}-")]);
-        vec![format!("{command} [only if this run added it]")]
+        vec![format_kubectl_command(&["taint", "nodes", node, &format!("{taint}-")])]
+    }
+
+    fn command_condition(&self) -> Option<&'static str> {
+        Some("this run added it")
     }
 }
 

@@ -123,15 +123,15 @@ impl Action for RunJob {
         Ok(CallSuccess { output, changed: changes != ChangeScope::Nothing })
     }
 
-    /// Shows the whole pod, because its volumes and service account matter as much as its command.
     fn equivalent_commands(&self, on: ActionContext<'_>) -> Vec<String> {
         let create =
             ["-n", arg_or_placeholder(on.call, "namespace", "<namespace>"), "create", "-f", "-"];
-        let pod = pod_spec(on.call).map_or_else(|failure| failure.message, |spec| spec.to_string());
-        vec![
-            format!("{} [a Job with this pod]", format_kubectl_command(&create)),
-            format!("#   {pod}"),
-        ]
+        vec![format!("{} [a Job with this pod]", format_kubectl_command(&create))]
+    }
+
+    /// Shows the whole pod, because its volumes and service account matter as much as its command.
+    fn command_details(&self, on: ActionContext<'_>) -> Vec<String> {
+        vec![pod_spec(on.call).map_or_else(|failure| failure.message, |spec| spec.to_string())]
     }
 }
 

@@ -151,13 +151,14 @@ impl Action for ApplyManifest {
         let mut words = vec!["apply", "--server-side", "--field-manager=quorate", "-f", file];
         words.extend(overwrites_conflicts(on.call).then_some("--force-conflicts"));
         let pin = arg_or_placeholder(on.call, "sha256", "<sha256>");
-        let command = format!(
+        vec![format!(
             "{} [only with the SHA-256 {pin:?}, and these changes]",
             format_kubectl_command(&words)
-        );
-        let diff =
-            arg_or_placeholder(on.call, "diff", "<diff>").lines().map(|line| format!("#   {line}"));
-        [command].into_iter().chain(diff).collect()
+        )]
+    }
+
+    fn command_details(&self, on: ActionContext<'_>) -> Vec<String> {
+        arg_or_placeholder(on.call, "diff", "<diff>").lines().map(str::to_owned).collect()
     }
 }
 
