@@ -6,12 +6,9 @@ use rustix::process::{Resource, getrlimit};
 
 use crate::config::{self, Config, Token as TokenFile, WebhookAuth};
 use quorate_domain::{
-    base::{
-        id::ClusterName,
-        time::{Time, parse_duration},
-    },
+    base::time::{Time, parse_duration},
     inventory::{Cluster, Member},
-    rules::{Rules, action::Catalogue, response::RepairComponent},
+    rules::{Rules, action::Catalogue},
 };
 use quorate_engine::Settings;
 use quorate_http::{
@@ -23,7 +20,7 @@ use quorate_http::{
 };
 use quorate_notify::NotifySettings;
 use quorate_targets::Target;
-use quorate_telemetry::metrics::{Metrics, WithoutEtcd};
+use quorate_telemetry::metrics::Metrics;
 
 /// A factory for a cluster's target, through which it is probed and repaired.
 #[derive(Clone)]
@@ -66,15 +63,9 @@ pub(super) fn declare_metrics(
     clusters: &[(Arc<Cluster>, Arc<dyn Target>)],
     rules: &Rules,
 ) {
-    let without_etcd = clusters.iter().filter(|(cluster, _)| !cluster.has_etcd());
-    let about_etcd =
-        rules.responses.values().filter(|response| response.about == RepairComponent::Etcd);
-    let omitted = WithoutEtcd {
-        clusters: without_etcd.map(|(cluster, _)| cluster.name.clone()).collect(),
-        responses: about_etcd.map(|response| response.name.clone()).collect(),
-    };
-    let clusters: Vec<ClusterName> = clusters.iter().map(|(c, _)| c.name.clone()).collect();
-    metrics.declare(&clusters, &rules.ladders(), &omitted);
+    let clusters: Vec<_> =
+        clusters.iter().map(|(it, _)| (it.name.clone(), it.has_etcd())).collect();
+    metrics.declare(&clusters, rules.ladders());
 }
 
 pub(super) fn engine_settings(

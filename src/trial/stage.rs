@@ -230,9 +230,11 @@ impl TrialHarness {
             self.store = self.store.restart();
         }
         let metrics = Arc::new(Metrics::new("", ""));
-        let (names, ladders) =
-            (std::slice::from_ref(self.cluster_name()), self.settings.rules.ladders());
-        metrics.declare(names, &ladders, &quorate_telemetry::metrics::WithoutEtcd::default());
+        metrics.declare(&[(self.cluster_name().clone(), true)], self.settings.rules.ladders());
+        // A scenario can expect a 0 of any response.
+        for response in self.settings.rules.responses.keys() {
+            metrics.declare_response(self.cluster_name(), response);
+        }
         let target: Arc<dyn Target> = Arc::new(self.model.clone());
         let clusters = vec![(Arc::clone(&self.cluster), target)];
         let (settings, store) = (self.settings.clone(), Arc::clone(&self.store));

@@ -138,6 +138,10 @@ impl RecordReporter {
 
     fn report_incident_record(&self, cell: &Cell, record: &IncidentRecord, at: Time) {
         let (id, cluster) = (record.incident, cell.name());
+        // Any event will do, since the incident may have opened before a restart.
+        if let Some(incident) = cell.state.incidents.get(&id) {
+            self.metrics.declare_response(cluster, &incident.subject.response);
+        }
         match &record.event {
             IncidentEvent::IncidentOpened { subject, alert } => {
                 tracing::info!(incident.id = %id, cluster = %cluster, response = %subject.response,

@@ -27,7 +27,7 @@ use self::{
         WEBHOOK_STATUS_CODES,
     },
     process::ProcessCollector,
-    scrape::{DeclaredSeries, ScrapeCollector, SharedScrapeCollector},
+    scrape::{DeclaredCluster, ScrapeCollector, SharedScrapeCollector},
     table::Events,
 };
 use crate::labels;
@@ -41,7 +41,7 @@ use quorate_domain::{
 
 pub use self::{
     labels::{LabelValue, SeriesLabels},
-    scrape::{ScrapeCallback, WithoutEtcd},
+    scrape::ScrapeCallback,
     series::{Sample, Series},
     table::{MetricDescription, Scrape, metric_descriptions},
 };
@@ -52,8 +52,7 @@ pub const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; cha
 /// The content type of [`Metrics::render_classic`].
 pub const CLASSIC_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// With at most this many clusters, all series exist from startup. Each cluster has about a hundred, so thousands of
-/// clusters would add a hundred megabytes of zeros to every scrape.
+/// With more clusters than this, only their non-zero series are exposed.
 const PREDECLARED_CLUSTERS_MAX: usize = 200;
 
 /// The metrics of this process.
@@ -86,48 +85,54 @@ impl Metrics {
         *self.counts.source.write().unwrap_or_else(PoisonError::into_inner) = Some(source);
     }
 
-    /// Creates the series for these clusters, responses and playbooks, with a value of 0 if they are new. Counters of
-    /// removed ones remain. With very many clusters, only non-zero cluster series are exposed. The clusters in `omitted`
-    /// get no etcd series.
+    /// Sets the clusters, each with whether it has etcd, and the playbooks of each response. A cluster's own series then
+    /// exist at 0. Counters of removed clusters remain.
     pub fn declare(
         &self,
-        clusters: &[ClusterName],
-        responses: &[(ResponseName, Vec<PlaybookName>)],
-        omitted: &WithoutEtcd,
+        clusters: &[(ClusterName, bool)],
+        ladders: Vec<(ResponseName, Vec<PlaybookName>)>,
     ) {
         let clusters = if clusters.len() > PREDECLARED_CLUSTERS_MAX { &[] } else { clusters };
-        let declared = DeclaredSeries {
-            clusters: clusters.into(),
-            responses: responses.into(),
-            omitted: omitted.clone(),
-        };
-        *self.counts.declared.write().unwrap_or_else(PoisonError::into_inner) = declared;
+        let mut declared = self.counts.declared.write().unwrap_or_else(PoisonError::into_inner);
+        let mut before = std::mem::take(&mut declared.clusters);
+        for (name, has_etcd) in clusters.iter().cloned() {
+            let responses = before.remove(&name).map_or_default(|it| it.responses);
+            declared.clusters.insert(name, DeclaredCluster { has_etcd, responses });
+        }
+        declared.ladders = ladders.into_iter().collect();
+    }
+
+    /// Creates a response's series in a cluster at 0. An incident does this before its grace period, so that `increase()`
+    /// sees the first attempt. An idle cluster would otherwise have hundreds of series that never change.
+    pub fn declare_response(&self, cluster: &ClusterName, response: &ResponseName) {
         let events = &self.events;
-        for (response, playbooks) in responses {
-            for outcome in IncidentOutcome::VARIANTS {
-                let labels = labels!(response: response, outcome: *outcome);
-                drop(events.incidents_closed.get_or_create(&labels));
+        for outcome in IncidentOutcome::VARIANTS {
+            let labels = labels!(response: response, outcome: *outcome);
+            drop(events.incidents_closed.get_or_create(&labels));
+        }
+        drop(events.incident_duration_seconds.get_or_create(&labels!(response: response)));
+        let mut declared = self.counts.declared.write().unwrap_or_else(PoisonError::into_inner);
+        if !declared
+            .clusters
+            .get_mut(cluster)
+            .is_some_and(|it| it.responses.insert(response.clone()))
+        {
+            return;
+        }
+        drop(events.subjects_refused.get_or_create(&labels!(cluster: cluster, response: response)));
+        for playbook in declared.ladders.get(response).into_iter().flatten() {
+            for outcome in ATTEMPT_OUTCOMES {
+                let labels = labels!(cluster: cluster, playbook: playbook, outcome: *outcome);
+                drop(events.runs_finished.get_or_create(&labels));
             }
-            drop(events.incident_duration_seconds.get_or_create(&labels!(response: response)));
-            for cluster in clusters.iter().filter(|cluster| !omitted.contains(cluster, response)) {
-                let labels = labels!(cluster: cluster, response: response);
-                drop(events.subjects_refused.get_or_create(&labels));
-                for playbook in playbooks {
-                    for outcome in ATTEMPT_OUTCOMES {
-                        let labels =
-                            labels!(cluster: cluster, playbook: playbook, outcome: *outcome);
-                        drop(events.runs_finished.get_or_create(&labels));
-                    }
-                }
-                for kind in BACKOFFS {
-                    let labels = labels!(cluster: cluster, response: response, kind: *kind);
-                    drop(events.backoff_skips.get_or_create(&labels));
-                }
-                for reason in Reason::VARIANTS {
-                    let labels = labels!(cluster: cluster, response: response, reason: reason);
-                    drop(events.repair_skips.get_or_create(&labels));
-                }
-            }
+        }
+        for kind in BACKOFFS {
+            let labels = labels!(cluster: cluster, response: response, kind: *kind);
+            drop(events.backoff_skips.get_or_create(&labels));
+        }
+        for reason in Reason::VARIANTS {
+            let labels = labels!(cluster: cluster, response: response, reason: reason);
+            drop(events.repair_skips.get_or_create(&labels));
         }
     }
 

@@ -3,7 +3,7 @@
 //! The declared series start at zero, and the engine writes its values over them.
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     fmt,
     sync::{Arc, PoisonError, RwLock},
 };
@@ -29,24 +29,18 @@ use quorate_domain::{
 pub type ScrapeCallback = Box<dyn Fn(&mut Scrape) + Send + Sync>;
 
 /// The clusters and responses whose series exist even when they are 0.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub(super) struct DeclaredSeries {
-    pub(super) clusters: Vec<ClusterName>,
-    pub(super) responses: Vec<(ResponseName, Vec<PlaybookName>)>,
-    pub(super) omitted: WithoutEtcd,
+    pub(super) clusters: BTreeMap<ClusterName, DeclaredCluster>,
+    /// The playbooks of each response.
+    pub(super) ladders: BTreeMap<ResponseName, Vec<PlaybookName>>,
 }
 
-/// The clusters that have no etcd, and the responses that therefore do not apply to them.
-#[derive(Clone, Debug, Default)]
-pub struct WithoutEtcd {
-    pub clusters: BTreeSet<ClusterName>,
-    pub responses: BTreeSet<ResponseName>,
-}
-
-impl WithoutEtcd {
-    pub(super) fn contains(&self, cluster: &ClusterName, response: &ResponseName) -> bool {
-        self.clusters.contains(cluster) && self.responses.contains(response)
-    }
+#[derive(Debug)]
+pub(super) struct DeclaredCluster {
+    pub(super) has_etcd: bool,
+    /// The responses that have had an incident in this cluster.
+    pub(super) responses: BTreeSet<ResponseName>,
 }
 
 /// The collector of the engine's counts.
@@ -84,8 +78,7 @@ fn insert_declared_zeros(to: &mut Scrape, declared: &DeclaredSeries) {
     for state in RUN_STATES {
         to.runs_in_state.set(labels!(state: *state), 0.0);
     }
-    for cluster in &declared.clusters {
-        let has_etcd = !declared.omitted.clusters.contains(cluster);
+    for (cluster, &DeclaredCluster { has_etcd, ref responses }) in &declared.clusters {
         if has_etcd {
             to.data_loss_possible.set(labels!(cluster: cluster), 0.0);
             to.data_loss_events.set(labels!(cluster: cluster), 0.0);
@@ -114,10 +107,9 @@ fn insert_declared_zeros(to: &mut Scrape, declared: &DeclaredSeries) {
         for verdict in NODE_VERDICTS {
             to.nodes.set(labels!(cluster: cluster, verdict: *verdict), 0.0);
         }
-        for (response, playbooks) in &declared.responses {
-            if declared.omitted.contains(cluster, response) {
-                continue;
-            }
+        for (response, playbooks) in
+            responses.iter().filter_map(|name| declared.ladders.get_key_value(name))
+        {
             let of = || labels!(cluster: cluster, response: response);
             to.repair_backoff_until_timestamp_seconds.set(of(), 0.0);
             to.grace_remaining_seconds.set(of(), 0.0);

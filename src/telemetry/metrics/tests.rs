@@ -17,14 +17,15 @@ fn quorum_lost_response() -> ResponseName {
     "etcd-quorum-lost".into()
 }
 
+fn declare(metrics: &Metrics, clusters: &[ClusterName]) {
+    let clusters: Vec<_> = clusters.iter().map(|name| (name.clone(), true)).collect();
+    metrics.declare(&clusters, vec![(quorum_lost_response(), vec!["etcd-rebuild-hosts".into()])]);
+}
+
 fn metrics() -> Metrics {
     let metrics = Metrics::new("1.2.3", "abc");
     metrics.set_scrape(Box::new(|_| ()));
-    metrics.declare(
-        &[prod_cluster()],
-        &[(quorum_lost_response(), vec!["etcd-rebuild-hosts".into()])],
-        &WithoutEtcd::default(),
-    );
+    declare(&metrics, &[prod_cluster()]);
     metrics
 }
 
@@ -59,7 +60,11 @@ fn output_matches_metric_table() {
 
 #[test]
 fn declared_series_exist_at_zero() {
-    let page = metrics().render();
+    let metrics = metrics();
+    assert!(!metrics.render().contains("response="), "no incident has opened");
+    metrics.declare_response(&prod_cluster(), &quorum_lost_response());
+    declare(&metrics, &[prod_cluster()]); // A reload keeps the series.
+    let page = metrics.render();
     let of = r#"{cluster="prod",response="etcd-quorum-lost""#;
     assert_has_line(&page, &format!("quorate_repair_skips_total{of},reason=\"no_survivor\"}} 0"));
     assert_has_line(&page, &format!("quorate_backoff_skips_total{of},kind=\"tolerance\"}} 0"));
@@ -84,12 +89,12 @@ fn many_clusters_omit_zero_series() {
     let metrics = metrics();
     let clusters: Vec<ClusterName> =
         (0..=PREDECLARED_CLUSTERS_MAX).map(|n| format!("c{n}").into()).collect();
-    let responses = [(quorum_lost_response(), vec!["etcd-rebuild-hosts".into()])];
     let lines = |metrics: &Metrics| -> Vec<String> {
         let page = metrics.render();
         page.lines().filter(|line| line.contains("cluster=\"c")).map(str::to_owned).collect()
     };
-    metrics.declare(&clusters, &responses, &WithoutEtcd::default());
+    declare(&metrics, &clusters);
+    metrics.declare_response(&clusters[7], &quorum_lost_response());
     assert!(lines(&metrics).is_empty());
     metrics.repair_skip(&clusters[7], &quorum_lost_response(), "grace");
     metrics.set_scrape(Box::new(|to| to.data_loss_possible.set(labels!(cluster: "c9"), true)));
@@ -99,8 +104,8 @@ fn many_clusters_omit_zero_series() {
         r#"quorate_data_loss_possible{cluster="c9"} 1.0"#.to_owned(),
     ];
     assert_eq!(lines(&metrics), told);
-    metrics.declare(&clusters[1..], &responses, &WithoutEtcd::default());
-    assert!(lines(&metrics).len() > 50 * PREDECLARED_CLUSTERS_MAX, "few enough: all are there");
+    declare(&metrics, &clusters[1..]);
+    assert!(lines(&metrics).len() > 30 * PREDECLARED_CLUSTERS_MAX, "few enough: all are there");
 }
 
 #[test]
@@ -219,6 +224,7 @@ fn record_every_metric(metrics: &Metrics) {
     metrics.notice_failed(&prod_cluster(), "webhook");
     metrics.alerts_invalid(1);
     metrics.alerts_truncated(1);
+    metrics.run_finished(&prod_cluster(), &"etcd-backup".into(), "succeeded");
     metrics.incident_closed(&quorum_lost_response(), "recovered", second);
     metrics.repair_stage(&quorum_lost_response(), "approval", second);
     metrics.backoff_skip(&prod_cluster(), &quorum_lost_response(), "cooldown");

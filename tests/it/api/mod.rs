@@ -97,11 +97,11 @@ async fn health_and_metrics_need_no_token() {
         "quorate_build_info{",
         "quorate_config_last_reload_successful 1",
         "quorate_cluster_verdict{cluster=\"c1\",subject=\"etcd\",verdict=\"lost\"} 0",
-        "quorate_repair_attempts_total{cluster=\"c1\",playbook=\"etcd-rebuild-hosts\",outcome=\"succeeded\"} 0",
         "quorate_data_loss_possible{cluster=\"c1\"} 0",
     ] {
         assert!(page.contains(series), "no {series} in\n{page}");
     }
+    assert!(page.matches("cluster=\"c1\"").count() <= 200, "{page}");
     assert!(
         page.contains("# TYPE quorate_alerts_invalid_total counter\n") && !page.contains("# EOF")
     );

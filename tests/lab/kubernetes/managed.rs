@@ -112,7 +112,7 @@ fn assert_no_etcd_is_shown(quorate: &LabQuorate) {
     assert_eq!(metric("quorate_cluster_verdict", ("verdict", "lost")), None);
     assert_eq!(metric("quorate_data_loss_revisions", ("bound", "upper")), None);
     assert_eq!(metric("quorate_subjects_refused_total", ("response", "etcd-quorum-lost")), None);
-    assert_eq!(metric("quorate_subjects_refused_total", ("response", "node-not-ready")), Some(0.0));
+    assert_eq!(metric("quorate_nodes", ("verdict", "not_ready")), Some(0.0));
     let refused = quorate.cli(&["run", "etcd-backup", "--cluster", CLUSTER, "--reason", "test"]);
     assert!(refused.stderr.contains("has no `etcd` section"), "{}", refused.stderr);
 }
