@@ -197,7 +197,7 @@ impl Endpoint {
 }
 
 /// The credentials for an [`Endpoint`]. The files are read for each request.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Credentials {
     /// A file that contains a bearer token.
     Bearer(PathBuf),

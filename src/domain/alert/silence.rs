@@ -20,7 +20,7 @@ pub struct Silence {
     /// Its ID in Alertmanager.
     pub id: String,
     /// The alerts that it covers.
-    pub matchers: Matchers,
+    pub matchers: Arc<Matchers>,
     /// When it begins. `None` if it has begun.
     pub starts_at: Option<Time>,
     /// When it expires.
@@ -119,7 +119,7 @@ pub(crate) enum Coverage {
 impl Silence {
     /// A silence with these matchers and times, and without an ID.
     pub fn new(matchers: Matchers, starts_at: Option<Time>, ends_at: Time) -> Self {
-        Self { id: String::new(), matchers, starts_at, ends_at }
+        Self { id: String::new(), matchers: Arc::new(matchers), starts_at, ends_at }
     }
 
     /// Whether the silence is in force at `now`.

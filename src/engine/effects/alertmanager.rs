@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use super::{EffectRunner, cell_cancel::CellCancelTokens};
+use super::{EffectRunner, cell_cancel::CellCancelTokens, shared_silences::SilenceList};
 use crate::{
     alerts::{
         IntakeHandle,
@@ -71,8 +71,9 @@ impl EffectRunner {
         cell_cancel: &CellCancelTokens,
     ) {
         let (cluster, events) = (cell.inventory().clone(), self.events.clone());
+        let listed = self.silences.read(cell, target.clone(), asked);
         let work = async move {
-            let mut reading = read_silences(&cluster, &*target, asked).await;
+            let mut reading = select_silences(&cluster, listed.await, asked);
             if let SilenceReading::Listed(known) = &mut reading
                 && !known.silences.is_empty()
                 && cluster.has_etcd()
@@ -123,11 +124,12 @@ async fn add_unlisted_silenced_alerts(
     }));
 }
 
-/// Reads the silences that may cover the cluster's alerts.
-async fn read_silences(cluster: &Cluster, target: &dyn Target, asked: Time) -> SilenceReading {
-    match target.silences().await {
-        Ok(mut silences) => {
-            silences.retain(|silence| silence.may_overlap(&cluster.matches));
+/// Selects the silences that may cover the cluster's alerts.
+fn select_silences(cluster: &Cluster, listed: SilenceList, asked: Time) -> SilenceReading {
+    match listed {
+        Ok((all, asked)) => {
+            let silences =
+                all.iter().filter(|it| it.may_overlap(&cluster.matches)).cloned().collect();
             let known = KnownSilences { silences, asked, ..KnownSilences::default() };
             SilenceReading::Listed(Arc::new(known))
         }

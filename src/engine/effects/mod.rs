@@ -9,6 +9,7 @@ mod nodes;
 mod power;
 pub(crate) mod probe_limits;
 mod queries;
+mod shared_silences;
 
 use std::{panic::AssertUnwindSafe, sync::Arc, time::Duration};
 
@@ -23,6 +24,7 @@ use self::{
     call_cancel::CallCancelRegistry,
     cell_cancel::CellCancelTokens,
     probe_limits::{LastProbeOutcome, ProbeLimits},
+    shared_silences::SharedSilences,
 };
 use super::{Settings, clock::Clock, report::transfers::Transfers, shell::event::EngineEvent};
 use quorate_domain::{
@@ -77,6 +79,7 @@ pub(super) struct EffectRunner {
     /// Limits maintenance and repairs outside the control plane to half of the `acting` slots.
     chores: Arc<Semaphore>,
     call_cancels: CallCancelRegistry,
+    silences: SharedSilences,
     /// Runs housekeeping, such as journal snapshots, one task at a time to limit its CPU and disk use.
     asides: Arc<Semaphore>,
     /// The current limits on concurrent probes and calls.
@@ -115,6 +118,7 @@ impl EffectRunner {
             acting: Arc::new(Semaphore::new(acting)),
             chores: Arc::new(Semaphore::new(acting.div_ceil(2))),
             call_cancels: CallCancelRegistry::default(),
+            silences: SharedSilences::default(),
             asides: Arc::new(Semaphore::new(1)),
             sizes: (looking, acting),
         }
@@ -124,8 +128,9 @@ impl EffectRunner {
         among.spawn_on(work, &self.threads);
     }
 
-    /// Applies new concurrency limits. If a limit is lowered, running work finishes before more starts.
-    pub(super) fn set_concurrency_limits(&mut self, settings: &Settings) {
+    /// Applies a reload. If a concurrency limit is lowered, running work finishes before more starts.
+    pub(super) fn reload(&mut self, settings: &Settings) {
+        self.silences.clear();
         let ((looking, acting), now) = (self.sizes, concurrency_limits(settings));
         for permits in self
             .probe_limits

@@ -75,7 +75,7 @@ impl Engine {
         let settings = Arc::new(settings);
         self.settings = settings.clone();
         self.state.set_settings(settings.clone());
-        self.performer.set_concurrency_limits(&settings);
+        self.performer.reload(&settings);
         let named: BTreeSet<ClusterName> =
             clusters.iter().map(|(cluster, _)| cluster.name.clone()).collect();
         // Use the new inventory, not the cells: a cell with a pending commit applies the reload later.

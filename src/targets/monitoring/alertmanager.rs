@@ -1,6 +1,10 @@
 //! Reads the firing and suppressed alerts from Alertmanager.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError, Weak},
+    time::Duration,
+};
 
 use futures::future::join_all;
 use reqwest::{Method, Url};
@@ -213,17 +217,30 @@ impl SilenceMatcher {
     }
 }
 
+/// Compiles a silence's matchers. It drops any that quorate cannot parse, such as a regex that does not compile. If the
+/// list has too many patterns, it keeps only its start. The silence then covers more alerts, never fewer.
+fn compile_matchers(mut texts: Vec<String>) -> Option<Matchers> {
+    let parse = |texts: &[String]| Matchers::parse(&format!("{{{}}}", texts.join(","))).ok();
+    parse(&texts).or_else(|| {
+        texts.retain(|text| parse(std::slice::from_ref(text)).is_some());
+        parse(&texts).or_else(|| parse(&texts[..LARGE_PATTERNS_MAX.min(texts.len())]))
+    })
+}
+
 fn parse_silences(body: &[u8]) -> Result<Vec<Silence>, serde_json::Error> {
+    /// The matchers that are still in use, by their text. Compiling them costs far more than reading them.
+    static COMPILED: Mutex<BTreeMap<Vec<String>, Weak<Matchers>>> = Mutex::new(BTreeMap::new());
+    let compiled = || COMPILED.lock().unwrap_or_else(PoisonError::into_inner);
     let silences: Vec<AlertmanagerSilence> = serde_json::from_slice(body)?;
-    let parse = |text: &str| Matchers::parse(&format!("{{{text}}}")).ok();
+    compiled().retain(|_, matchers| matchers.strong_count() > 0);
     let matchers = |silence: &AlertmanagerSilence| {
-        // Drop any matcher that quorate cannot parse, such as a regex that does not compile. If the list has too many
-        // patterns, keep only its start. The silence then covers more alerts, never fewer.
-        let texts = silence.matchers.iter().map(SilenceMatcher::to_matcher_string);
-        let mut valid: Vec<_> = texts.filter(|text| parse(text).is_some()).collect();
-        parse(&valid.join(",")).or_else(|| {
-            valid.truncate(LARGE_PATTERNS_MAX);
-            parse(&valid.join(","))
+        let texts: Vec<_> =
+            silence.matchers.iter().map(SilenceMatcher::to_matcher_string).collect();
+        let known = compiled().get(&texts).and_then(Weak::upgrade);
+        known.or_else(|| {
+            let matchers = Arc::new(compile_matchers(texts.clone())?);
+            compiled().insert(texts, Arc::downgrade(&matchers));
+            Some(matchers)
         })
     };
     let current = silences.iter().filter_map(|one| {
@@ -264,11 +281,18 @@ mod tests {
     use super::*;
 
     /// An active silence with `count` matchers for this pattern on `job`.
-    fn silence_with_patterns(pattern: &str, count: usize) -> Matchers {
+    fn silence_with_patterns(pattern: &str, count: usize) -> Arc<Matchers> {
         let matcher = serde_json::json!({"name": "job", "value": pattern, "isRegex": true});
         let matchers = vec![matcher; count];
         let body = serde_json::json!([{"status": {"state": "active"}, "matchers": matchers}]);
         parse_silences(body.to_string().as_bytes()).unwrap().remove(0).matchers
+    }
+
+    #[test]
+    fn matchers_are_compiled_once_while_in_use() {
+        let first = silence_with_patterns("once.*", 1);
+        assert!(Arc::ptr_eq(&first, &silence_with_patterns("once.*", 1)));
+        assert!(!Arc::ptr_eq(&first, &silence_with_patterns("once.*", 2)));
     }
 
     #[test]

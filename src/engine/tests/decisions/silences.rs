@@ -1,6 +1,9 @@
 //! Silences hold the incidents that probes open, although no alert has fired.
 
-use std::{sync::atomic::Ordering, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use crate::harness::{
     EngineHarness, HarnessConfig, QUORUM_ALERT, crash_points::AlertmanagerFault,
@@ -8,7 +11,7 @@ use crate::harness::{
 };
 use quorate_domain::{
     alert::{labels::Matchers, silence::Silence},
-    inventory::{Mode, Triggers},
+    inventory::{Cluster, Mode, Triggers},
     rules::scenario::state::SimulatedChange,
 };
 use quorate_sim::{QuotaFullCause, SimulatedMemberState};
@@ -182,4 +185,32 @@ async fn undecidable_name_asks_and_is_named() {
     let run = start_outage_with_silence(Some(silence)).await.wait_for_approval_request().await;
     let why = run.ask.unwrap().1.why().unwrap();
     assert!(why.contains(&format!("The silence {silence} in Alertmanager may cover")), "{why}");
+}
+
+/// The second model lists no silence, so its cluster can know one only from the reading of the first.
+#[tokio::test(start_paused = true)]
+async fn only_idle_clusters_share_a_reading() {
+    let other = three_member_cluster().with_cluster_name("c2");
+    other.set_alerts(Some(Vec::new()));
+    let bed = start_with_alertmanager(Triggers::Both).await;
+    add_silence(&bed, r#"{alertname=~"etcd.*"}"#);
+    let mut clusters = bed.clusters.clone();
+    let Cluster { alertmanager, triggers, .. } = (*clusters[0].0).clone();
+    let entry = Cluster { alertmanager, triggers, mode: Mode::Propose, ..other.inventory() };
+    // The first cluster reads again at 60 s, and the second one joins just after that.
+    bed.advance_secs(35).await;
+    clusters.push((Arc::new(entry), Arc::new(other.clone())));
+    bed.reload_clusters(clusters).await;
+    bed.advance_secs(70).await;
+    let is_silenced = async || {
+        let read =
+            bed.handle.read(|state| state.cell("c2").unwrap().is_quorum_loss_silenced(state.now()));
+        read.await.unwrap()
+    };
+    assert!(is_silenced().await);
+    for name in ["m2", "m3"] {
+        other.set_member_state(name, SimulatedMemberState::Stopped);
+    }
+    bed.advance_secs(120).await;
+    assert_eq!(bed.runs_of("c2").await[0].state(), "succeeded");
 }

@@ -57,7 +57,12 @@ impl Cell {
     /// Whether the silences can affect a repair or a page now.
     pub fn needs_silences(&self) -> bool {
         self.setup.rules.responses.values().any(|it| it.is_watched_in(self.inventory()))
-            || self.last_observation().is_some_and(|probe| probe.judgement.may_be_down())
+            || self.needs_fresh_silences()
+    }
+
+    /// Whether a decision or a page may be near, so that an earlier reading of the silences will not do.
+    pub fn needs_fresh_silences(&self) -> bool {
+        self.last_observation().is_some_and(|probe| probe.judgement.may_be_down())
             || self.signals.alerts().any(|alert| alert.firing)
             || self.has_open_incident_or_run()
     }
